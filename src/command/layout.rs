@@ -7,19 +7,27 @@
 //!
 //! The keys in the interval that is left have their owner of `from`, all others that of `to`. Each step shortens it.
 //! It may wrap around, so that a move is reversed by exchanging the two sides.
+//!
+//! With an [`Extension`], a key has the position of its `{tag}`, so that a tag has one owner. Without one, as in the
+//! layouts of earlier releases, it has that of its whole name.
+
+pub mod bundle;
 
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use self::bundle::{Bundle, Copying, Hindrance, Stage};
 use super::binary::{Malformed, Reader};
-use super::codec::{Encoded, Key, encoded};
+use super::codec::{Encoded, Key, Trailing, encoded};
 use super::ranges::{MAIN, Move, Ranges, SHARDS_MAX, Slots};
 use crate::slot;
 
 /// The first version of the protocol between nodes that has moves.
 pub const MOVES_VERSION: u32 = 17;
+/// The first version that moves tags whole, and large keys in pieces.
+pub const BUNDLES_VERSION: u32 = 20;
 /// Bits of a position in the order of hashes, as in a SCAN cursor.
 pub const POSITION_BITS: u32 = 38;
 /// Number of positions.
@@ -48,6 +56,17 @@ pub struct Boundary {
     pub is_shared: bool,
 }
 
+/// The part of a layout that needs [`BUNDLES_VERSION`] on all members.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Extension {
+    /// Whether the running move orders the keys by their tags. One that began without that keeps its order.
+    is_by_tag: bool,
+    /// Whether the pending moves let the clients of a tag wait if they write faster than it is copied.
+    is_forced: bool,
+    /// The large bundle at the boundary, or the one whose keys are purged.
+    copying: Option<Copying>,
+}
+
 /// The owners of all keys, and the moves that are accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Layout {
@@ -71,6 +90,8 @@ pub struct Layout {
     ever_spread: BTreeSet<Key>,
     /// Every division of the slots that there has ever been.
     ever_slots: BTreeSet<Slots>,
+    /// `None` until all members know it.
+    pub extension: Option<Extension>,
 }
 
 impl Layout {
@@ -87,12 +108,83 @@ impl Layout {
             ended_ms: 0,
             ever_spread: (shards > 1).then(Key::default).into_iter().collect(),
             ever_slots: [Slots::even(shards)].into(),
+            extension: None,
         }
     }
 
-    /// The position of a key in the order of hashes.
+    /// The same layout with an extension. If it has pinned keys, they move after the running move.
+    pub fn extended(&self) -> Layout {
+        let mut next = self.changed();
+        next.extension.get_or_insert_default();
+        if next.moves.is_empty() {
+            next.begin();
+        }
+        next
+    }
+
+    /// The same layout with forced moves; `None` if that changes nothing.
+    pub fn forced(&self) -> Option<Layout> {
+        let mut next = self.changed();
+        let extension = next.extension.as_mut()?;
+        (!std::mem::replace(&mut extension.is_forced, true) && !self.moves.is_empty())
+            .then_some(next)
+    }
+
+    /// This layout with the next version number, before the other shards get it.
+    fn changed(&self) -> Layout {
+        self.at(Boundary {
+            version: self.boundary.version + 1,
+            is_shared: false,
+            ..self.boundary
+        })
+    }
+
+    /// Whether the running move orders the keys by their tags.
+    #[inline]
+    pub fn is_by_tag(&self) -> bool {
+        self.extension.as_ref().is_some_and(|it| it.is_by_tag)
+    }
+
+    /// Whether a bundle moves even if its clients have to wait. A single key always does: its tag would be split.
+    pub fn is_forced(&self) -> bool {
+        (self.extension.as_ref()).is_some_and(|it| it.is_forced || !it.is_by_tag)
+    }
+
+    /// The large bundle that is copied or purged.
+    pub fn copying(&self) -> Option<&Copying> {
+        self.extension.as_ref()?.copying.as_ref()
+    }
+
+    /// The name of the bundle of a key in the running move.
+    #[inline]
+    pub fn name_of<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+        match self.is_by_tag() {
+            true => slot::hash_tag(key),
+            false => key,
+        }
+    }
+
+    /// The bundle of a key in the running move.
+    pub fn bundle_of(&self, key: &[u8]) -> Bundle {
+        match self.is_by_tag() {
+            true => Bundle::Tag(slot::hash_tag(key).into()),
+            false => Bundle::Key(key.into()),
+        }
+    }
+
+    /// The hash of the bundle of a key.
+    pub fn hash(&self, key: &[u8]) -> u64 {
+        SipHasher13::new_with_keys(self.seed.0, self.seed.1).hash(self.name_of(key))
+    }
+
+    /// The position of a key in the order of the running move.
     pub fn position(&self, key: &[u8]) -> u64 {
-        SipHasher13::new_with_keys(self.seed.0, self.seed.1).hash(key) >> (64 - POSITION_BITS)
+        self.hash(key) >> (64 - POSITION_BITS)
+    }
+
+    /// Whether the running move takes a key from this shard.
+    pub fn leaves(&self, shard: u16, key: &[u8]) -> bool {
+        self.from.owner(key) == shard && self.to.owner(key) != shard
     }
 
     /// The shard of a key.
@@ -114,7 +206,7 @@ impl Layout {
     /// Whether keys with the same `{tag}` may be in different shards.
     #[inline]
     pub fn may_split_tags(&self) -> bool {
-        self.boundary.left > 0 || !self.to.pinned.is_empty()
+        self.boundary.left > 0 && !self.is_by_tag() || !self.to.pinned.is_empty()
     }
 
     /// Whether that holds for the tag of a key.
@@ -174,7 +266,7 @@ impl Layout {
 
     /// The layout that has accepted a move; `None` if that would change nothing. No key has another owner in it.
     pub fn accept(&self, request: &Move, at_ms: u64) -> Option<Layout> {
-        let (before, mut next) = (self.goal(), self.clone());
+        let (before, mut next) = (self.goal(), self.changed());
         let after = before.after(request, self.first_shards);
         if after == before || self.moves.last() == Some(request) {
             return None;
@@ -193,6 +285,9 @@ impl Layout {
             let Boundary { start, left, .. } = self.boundary;
             (next.moves[0], next.ended_ms) = (request.clone(), at_ms);
             std::mem::swap(&mut next.from, &mut next.to);
+            if let Some(extension) = &mut next.extension {
+                extension.copying = self.copying().map(Copying::abandoned);
+            }
             next.boundary.start = (start + left) % POSITIONS;
             next.boundary.left = (POSITIONS - left) * u64::from(self.from.differs(&self.to));
             // It must also hold after the moves that wait, and for longer prefixes.
@@ -209,14 +304,20 @@ impl Layout {
                 next.begin();
             }
         }
-        next.boundary.version += 1;
-        next.boundary.is_shared = false;
         Some(next)
     }
 
     /// Begins the first of the moves, if there is one.
     fn begin(&mut self) {
         self.from = self.to.clone();
+        if let Some(extension) = &mut self.extension {
+            // A tag moves whole from one shard, so its pinned keys first join the others.
+            extension.is_by_tag = self.to.pinned.is_empty();
+            extension.is_forced &= !self.moves.is_empty();
+            if !extension.is_by_tag {
+                self.moves.insert(0, Move::Unite);
+            }
+        }
         if let Some(request) = self.moves.first() {
             self.to = self.from.after(request, self.first_shards);
             (self.boundary.start, self.boundary.left) =
@@ -236,7 +337,7 @@ impl Layout {
     }
 
     fn end_if_done(&mut self) {
-        if (self.boundary.preparing, self.boundary.left) == (0, 0) {
+        if (self.boundary.preparing, self.boundary.left) == (0, 0) && self.copying().is_none() {
             self.moves.remove(0);
             self.begin();
         }
@@ -247,8 +348,11 @@ impl Layout {
         self.shards.max(self.to.slots.shards)
     }
 
-    /// The positions of the next step: at most so many.
+    /// The positions of the next step: at most so many. A copy is handed over alone, and a purge locks no key.
     pub fn next_positions(&self, most: u64) -> Range<u64> {
+        let most = self.copying().map_or(most, |it| {
+            most.min(matches!(it.stage, Stage::Sending(..)).into())
+        });
         let Boundary {
             start,
             left,
@@ -256,6 +360,24 @@ impl Layout {
             ..
         } = self.boundary;
         start..(start + most.min(left) * u64::from(preparing == 0)).min(POSITIONS)
+    }
+
+    /// This layout with another state of its copy, and with a further tag that stays in a shard. The caller then
+    /// applies [`after_step`](Self::after_step).
+    pub fn with_copying(
+        &self,
+        copying: Option<Copying>,
+        stayed: Option<&(Bundle, u16, Hindrance)>,
+    ) -> Layout {
+        let mut next = self.clone();
+        if let Some(&(ref bundle, shard, hindrance)) = stayed {
+            assert!(self.is_by_tag(), "only a whole tag stays");
+            (next.to.stayed).insert(bundle.name().into(), (shard, hindrance));
+        }
+        if let Some(extension) = &mut next.extension {
+            extension.copying = copying;
+        }
+        next
     }
 
     /// The layout after a step up to the position `end`, which has left these keys in their shards.
@@ -302,10 +424,56 @@ impl Layout {
             && left <= POSITIONS
             && (left == 0 || self.from.is_within(self.shards))
             && (left == POSITIONS || self.to.is_within(self.shards))
+            && self.copying().is_none_or(|it| {
+                let purging = match it.stage {
+                    Stage::Sending(..) => it.source,
+                    Stage::Purging(shard, _) => shard,
+                };
+                it.source.max(it.target).max(purging) < self.shards
+            })
     }
 }
 
 encoded! { struct Boundary { version, steps, preparing, start, left, is_shared } }
-encoded! { struct Layout {
-    boundary, first_shards, shards, seed, from, to, moves, ended_ms, ever_spread, ever_slots
-} if Layout::is_valid }
+encoded! { struct Extension { is_by_tag, is_forced, copying } }
+
+/// The extension and the names that have stayed are last, so that a layout without them has the bytes of format 5.
+impl Encoded for Layout {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.boundary.put(out);
+        (self.first_shards, (self.shards, self.seed)).put(out);
+        self.from.put(out);
+        self.to.put(out);
+        self.moves.put(out);
+        self.ended_ms.put(out);
+        self.ever_spread.put(out);
+        self.ever_slots.put(out);
+        if let Some(extension) = &self.extension {
+            extension.put(out);
+            self.from.stayed.put(out);
+            self.to.stayed.put(out);
+        }
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let mut layout = Layout {
+            boundary: Encoded::take(reader)?,
+            first_shards: Encoded::take(reader)?,
+            shards: Encoded::take(reader)?,
+            seed: Encoded::take(reader)?,
+            from: Encoded::take(reader)?,
+            to: Encoded::take(reader)?,
+            moves: Encoded::take(reader)?,
+            ended_ms: Encoded::take(reader)?,
+            ever_spread: Encoded::take(reader)?,
+            ever_slots: Encoded::take(reader)?,
+            extension: Trailing::take(reader)?.0,
+        };
+        if layout.extension.is_some() {
+            (layout.from.stayed, layout.to.stayed) = Encoded::take(reader)?;
+        }
+        Some(layout)
+            .filter(Layout::is_valid)
+            .ok_or(Malformed::Number)
+    }
+}

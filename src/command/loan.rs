@@ -7,6 +7,9 @@
 //!        | 3, lender, name                                        it removes one
 //!        | 4, layout                                              a move begins, changes or ends
 //!        | 5, boundary                                            a step of a move
+//!        | 6, optional marking                                    the bundle that a shard sends, receives or purges
+//!        | 7, bytes as a string, whether they end with an item    a piece of that bundle
+//!        | 8, position (fixed), position (fixed)                  its hidden keys between these are removed
 //! name   = serial (fixed), attempt (fixed)
 //! claim  = extent, number of keys, each key as a string
 //! return = lender, name, time (fixed), changes as a string, reply as a string
@@ -19,6 +22,7 @@ use bytes::Bytes;
 
 use super::binary::{Malformed, Reader};
 use super::codec::{Encoded, Key, encoded, unknown};
+use super::layout::bundle::Marking;
 use super::layout::{Boundary, Layout};
 use super::session::RequestId;
 
@@ -126,11 +130,17 @@ pub enum Record {
     Layout(Arc<Layout>),
     /// A step of a move. The changes up to the next record are those of the keys that it hands over.
     Step(Boundary),
+    /// The shard sends, receives or purges this large bundle from now on, or none.
+    Mark(Option<Marking>),
+    /// Changes of the hidden bundle, and whether they end with a whole one. If not, they wait for the next piece.
+    Piece(Bytes, bool),
+    /// The hidden keys between these two positions are removed.
+    Purge(u64, u64),
 }
 
 /// Whether an encoded record is one of a move. Only those may be among the changes of a return.
 pub fn is_of_move(record: &[u8]) -> bool {
-    matches!(record.first(), Some(4 | 5))
+    matches!(record.first(), Some(4..=8))
 }
 
 encoded! { enum Extent, "the extent of a claim" { 0 => Keys, 1 => Shard, 2 => Listing, 3 => Step(start, end) } }
@@ -144,5 +154,6 @@ encoded! {
         1 => Unlock(name),
         2 => Outbox(returned),
         3 => Forget(lender, name), 4 => Layout(layout), 5 => Step(boundary),
+        6 => Mark(marking), 7 => Piece(bytes, is_whole), 8 => Purge(start, end),
     }
 }

@@ -9,6 +9,7 @@ use std::ops::{Bound, Range, RangeInclusive};
 
 use super::binary::{Malformed, Reader};
 use super::codec::{Encoded, Key, encoded, unknown};
+use super::layout::bundle::Hindrance;
 use crate::slot::{self, SLOTS};
 
 /// The shard that has the keys which are not spread, and executes the units across shards. It never lends.
@@ -101,6 +102,8 @@ pub enum Move {
     Gather(Key),
     /// Divide the slots among so many shards.
     Reshard(u16),
+    /// Bring the pinned keys to the other keys of their tags. The cluster requests this itself.
+    Unite,
 }
 
 impl fmt::Display for Move {
@@ -109,6 +112,7 @@ impl fmt::Display for Move {
             Move::Spread(prefix, _) => write!(f, "SPREAD \"{}\"", prefix.escape_ascii()),
             Move::Gather(prefix) => write!(f, "GATHER \"{}\"", prefix.escape_ascii()),
             Move::Reshard(shards) => write!(f, "RESHARD {shards}"),
+            Move::Unite => f.write_str("the move of the pinned keys"),
         }
     }
 }
@@ -120,8 +124,11 @@ pub struct Ranges {
     pub prefixes: BTreeMap<Key, bool>,
     /// The owners of spread keys.
     pub slots: Slots,
-    /// The keys that were too large to move, with the shards in which they have stayed.
+    /// The keys that were too large for an earlier release to move, with the shards in which they have stayed.
     pub pinned: BTreeMap<Key, u16>,
+    /// The names whose keys could not be copied, with the shards in which they have stayed. The
+    /// [layout](super::layout) encodes them.
+    pub stayed: BTreeMap<Key, (u16, Hindrance)>,
 }
 
 impl Ranges {
@@ -131,6 +138,7 @@ impl Ranges {
             prefixes: [(Key::default(), shards > 1)].into(),
             slots: Slots::even(shards),
             pinned: BTreeMap::new(),
+            stayed: BTreeMap::new(),
         }
     }
 
@@ -151,8 +159,16 @@ impl Ranges {
     /// The shard of a key.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> u16 {
-        let of_range = || self.owner_of_name(slot::hash_tag(key), || slot::of_key(key));
-        self.pinned.get(key).copied().unwrap_or_else(of_range)
+        let name = slot::hash_tag(key);
+        (self.pinned.get(key).copied())
+            .or_else(|| Some(self.stayed.get(name)?.0))
+            .unwrap_or_else(|| self.owner_of_name(name, || slot::of_key(key)))
+    }
+
+    /// The keys and names that are not where their ranges place them, with their shards.
+    fn exceptions(&self) -> impl Iterator<Item = (&Key, u16)> {
+        let pinned = self.pinned.iter().map(|(key, &shard)| (key, shard));
+        pinned.chain(self.stayed.iter().map(|(name, it)| (name, it.0)))
     }
 
     /// The shard of the keys with this name and slot that are not pinned.
@@ -174,8 +190,8 @@ impl Ranges {
     /// Whether a shard other than `main` may have keys with another owner there.
     pub fn loses(&self, shard: u16, other: &Ranges) -> bool {
         let mut prefixes = self.prefixes.keys().chain(other.prefixes.keys());
-        let may_be_pinned = self.pinned.values().any(|&it| it == shard)
-            || other.pinned.keys().any(|key| self.owner(key) == shard);
+        let may_be_pinned = self.exceptions().any(|it| it.1 == shard)
+            || other.exceptions().any(|it| self.owner(it.0) == shard);
         may_be_pinned
             || shard < self.slots.shards
                 && prefixes.any(|it| self.range_of(it).1 && self.differs_at(other, it))
@@ -184,13 +200,14 @@ impl Ranges {
     /// Whether any key has another owner there.
     pub fn differs(&self, other: &Ranges) -> bool {
         let mut prefixes = self.prefixes.keys().chain(other.prefixes.keys());
-        self.pinned != other.pinned || prefixes.any(|it| self.differs_at(other, it))
+        !self.exceptions().eq(other.exceptions()) || prefixes.any(|it| self.differs_at(other, it))
     }
 
     /// The ranges after a move. `main` gets slots only in a cluster that was created with several shards.
     pub fn after(&self, request: &Move, first_shards: u16) -> Ranges {
         let mut next = Ranges {
             pinned: BTreeMap::new(),
+            stayed: BTreeMap::new(),
             ..self.clone()
         };
         let divided = |shards: u16| {
@@ -210,6 +227,7 @@ impl Ranges {
                     .retain(|it, is_spread| !(*is_spread && it.starts_with(prefix)));
             }
             Move::Reshard(shards) => next.slots = divided(shards),
+            Move::Unite => {}
         }
         next
     }
@@ -228,7 +246,7 @@ impl Ranges {
 
     /// Whether all owners are among the first so many shards.
     pub(super) fn is_within(&self, shards: u16) -> bool {
-        self.pinned.values().all(|&it| it < shards)
+        self.exceptions().all(|it| it.1 < shards)
             && (self.slots.shards <= shards || self.prefixes.values().all(|it| !it))
     }
 
@@ -245,6 +263,25 @@ pub fn common_len(one: &[u8], other: &[u8]) -> usize {
         .count()
 }
 
+impl Encoded for Ranges {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.prefixes.put(out);
+        self.slots.put(out);
+        self.pinned.put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let ranges = Ranges {
+            prefixes: Encoded::take(reader)?,
+            slots: Encoded::take(reader)?,
+            pinned: Encoded::take(reader)?,
+            stayed: BTreeMap::new(),
+        };
+        Some(ranges)
+            .filter(Ranges::is_valid)
+            .ok_or(Malformed::Number)
+    }
+}
+
 encoded! { struct Slots { shards, runs } if Slots::is_valid }
-encoded! { struct Ranges { prefixes, slots, pinned } if Ranges::is_valid }
-encoded! { enum Move, "a move" { 0 => Spread(prefix, shards), 1 => Gather(prefix), 2 => Reshard(shards) } }
+encoded! { enum Move, "a move" { 0 => Spread(prefix, shards), 1 => Gather(prefix), 2 => Reshard(shards), 3 => Unite } }

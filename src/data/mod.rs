@@ -15,6 +15,7 @@
 pub mod backup;
 pub mod catalog_file;
 pub mod files;
+pub mod formats;
 pub mod identity;
 pub mod loading;
 pub mod map_file;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
-use crate::command::layout::Layout;
+use crate::command::layout::{Layout, POSITIONS};
 use crate::command::loan::Record;
 use crate::command::ranges::MAIN;
 use crate::shard::recovery::Recovery;
@@ -28,10 +28,13 @@ pub fn latest_layout(shards: &[Recovery]) -> Option<&Arc<Layout>> {
 /// The changes that give a shard this layout. Those that follow in their entry count as a step.
 pub(super) fn layout_changes(layout: &Arc<Layout>) -> Vec<u8> {
     let mut out = Vec::new();
-    for record in [
-        Record::Layout(Arc::clone(layout)),
-        Record::Step(layout.boundary),
-    ] {
+    // A copy may lack pieces. No source has its copier after a restart, so it begins again.
+    let unmarking = [Record::Purge(0, POSITIONS), Record::Mark(None)];
+    for record in [Record::Layout(Arc::clone(layout))]
+        .into_iter()
+        .chain(unmarking.into_iter().filter(|_| layout.extension.is_some()))
+        .chain([Record::Step(layout.boundary)])
+    {
         encode::encode(&Change::Loan(&record.encode()), &mut out);
     }
     out

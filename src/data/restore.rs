@@ -14,8 +14,9 @@ use std::io;
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
+use crate::command::layout::Layout;
+use crate::data::formats::layout_format;
 use crate::disk::encryption::Keyring;
-use crate::disk::header::MOVES_FORMAT;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{DIRECTORY, Disk};
 use crate::shard::members::Members;
@@ -80,8 +81,8 @@ pub fn restore_shards(
                 term: 1,
                 ..HardState::default()
             };
-            let has_layout = shard.store().ledger().latest().layout().is_some();
-            let writer = create_snapshot(target, identity.shards, &part, has_layout)?;
+            let layout = shard.store().ledger().latest().layout();
+            let writer = create_snapshot(target, identity.shards, &part, layout)?;
             shard.store_mut().begin_snapshot();
             write_store(writer, shard.number(), shard.store_mut())?;
         }
@@ -155,8 +156,8 @@ fn copy_section(
     }
     for part in parts {
         let shard = u32::from(part.shard);
-        let has_layout = source.backup.layouts.contains_key(&part.shard);
-        let mut writer = create_snapshot(target, source.backup.shards, &part, has_layout)?;
+        let layout = source.backup.layouts.get(&part.shard);
+        let mut writer = create_snapshot(target, source.backup.shards, &part, layout)?;
         while let Some(of_shard) = tag.filter(|tag| tag & !CONTINUES == shard) {
             writer.block(of_shard, &block)?;
             tag = next(&mut block)?;
@@ -174,7 +175,7 @@ fn create_snapshot(
     target: &Files,
     shards: u16,
     part: &Part,
-    has_layout: bool,
+    layout: Option<&Arc<Layout>>,
 ) -> io::Result<SnapshotWriter> {
     let name = files::snapshot_name(part.shard, part.applied.index);
     let parts = vec![Part {
@@ -185,11 +186,7 @@ fn create_snapshot(
     let (disk, entropy) = (Arc::clone(&target.disk), &mut (target.entropy)());
     let (key, meta) = (target.active_key(), Meta { shards, parts }.encode());
     // Earlier releases must reject the directory: they would start without the users of its catalog.
-    let format = if has_layout {
-        MOVES_FORMAT
-    } else {
-        catalog_file::FORMAT
-    };
+    let format = layout.map_or(catalog_file::FORMAT, |it| layout_format(it));
     SnapshotWriter::create_with(disk, &name, key, entropy, &meta, (format, 0))
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Engine, Event};
 use crate::command::layout::Layout;
-use crate::disk::header::MOVES_FORMAT;
+use crate::data::formats::layout_format;
 use crate::topology::map::META;
 
 impl<T: Default + 'static> Engine<T> {
@@ -29,7 +29,7 @@ impl<T: Default + 'static> Engine<T> {
     pub fn set_layout(&mut self, layout: Arc<Layout>) {
         if self.keyspace.is_later(&layout) {
             self.grow(layout.shards);
-            self.log.raise_version(MOVES_FORMAT);
+            self.log.raise_version(layout_format(&layout));
             self.keyspace.set_layout(layout);
             // Other events may run units.
             self.events.push_front(Event::LayoutChanged);

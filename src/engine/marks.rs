@@ -5,8 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::keyspace::{DbKey, Keyspace, View};
+use crate::command::codec::Encoded;
 use crate::command::data::Time;
 use crate::command::encode::{self, Change};
+use crate::command::loan::{self, Record};
 use crate::command::op::{Action, Op, TtlForm};
 use crate::store::images;
 use crate::wire::reply::Reply;
@@ -47,8 +49,15 @@ impl Marked {
         if !self.terms.contains_key(&shard) || self.bytes > BYTES_MAX {
             return;
         }
+        let mut has_piece = false;
         for change in encode::changes(changes) {
             match change {
+                // The keys of a copied bundle arrive without operations, so their changes are unknown.
+                Change::Loan(record) if loan::is_of_move(record) => match Record::decode(record) {
+                    Ok(Record::Piece(..)) => has_piece = true,
+                    Ok(Record::Mark(None)) if has_piece => self.bytes = usize::MAX,
+                    _ => {}
+                },
                 Change::One(op) => self.add((op.db, op.key)),
                 Change::Transfer(it) => [it.from, it.to].into_iter().for_each(|key| self.add(key)),
                 _ if change.is_bookkeeping() => {}

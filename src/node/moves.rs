@@ -34,8 +34,14 @@ pub struct Mover {
     pub step: Option<NextStep>,
     /// The positions that the next one may take; 0 before the first one.
     pub width: u64,
+    /// Whether the copy of a large bundle is up to date, so that the next step locks it.
+    pub is_copied: bool,
     /// When the last one has begun, and its bytes.
     pub last: (Nanos, u64),
+    /// Steps in a row that have lacked the space for a copy.
+    pub copy_failures: u32,
+    /// How long a step waits for its grants; 0 before the first one.
+    pub patience: Nanos,
     /// No step begins before this time.
     pub rests_until: Nanos,
     /// Why the last step was given up.
@@ -63,6 +69,8 @@ pub struct Moves {
     pub reads: Samples,
     /// A sample of its commands that may use all keys, also of those within other units.
     pub listings: Samples,
+    /// Counts the departures that this node has computed.
+    pub departures: u32,
     /// Number of shards for which the fences of this node were sent.
     pub fenced_shards: u16,
 }

@@ -62,7 +62,7 @@ pub fn split_block(shard: u16, block: Vec<u8>) -> Vec<(u32, Bytes)> {
         let first = rest.split_to(BLOCK_BYTES_MAX);
         blocks.push((u32::from(shard) | CONTINUES, first));
     }
-    blocks.push((u32::from(shard), rest));
+    blocks.extend((!rest.is_empty()).then_some((u32::from(shard), rest)));
     blocks
 }
 

@@ -336,6 +336,7 @@ impl Shard {
     /// Undoes the writes since the last batch.
     pub fn undo_open(&mut self) {
         if let Some(mark) = self.uncommitted.discard_open() {
+            self.store.drop_sender();
             self.store.sessions_mut().undo_open(mark);
             self.store.undo(mark);
         }
@@ -344,6 +345,7 @@ impl Shard {
     /// Undoes all uncommitted writes. If their entries are committed later, they are applied like those of another
     /// leader.
     pub fn undo_all(&mut self) {
+        self.store.drop_sender();
         self.store.sessions_mut().discard_unlogged();
         if let Some(mark) = self.uncommitted.discard_all() {
             self.store.undo(mark);

@@ -57,6 +57,9 @@ encoded! { struct Census { bytes, shares } }
 /// Bytes that the index takes for a key.
 pub const INDEX_BYTES: usize = 8;
 
+/// Scans of a database that has hidden keys.
+const CALLS_MAX: usize = 16;
+
 impl Databases {
     /// Samples about so many keys: the first ones in the order of hashes. It is exact if there are no more.
     pub fn census(&self, most: usize, at_ms: u64) -> Census {
@@ -68,7 +71,9 @@ impl Databases {
             );
             let (wanted, mut samples, mut cursor) =
                 ((most * store.len()).div_ceil(self.len()), Vec::new(), 0);
-            while samples.len() < wanted {
+            // Most keys may be hidden.
+            let mut calls = 0..CALLS_MAX;
+            while samples.len() < wanted && (self.hidden_keys() == 0 || calls.next().is_some()) {
                 cursor = store.scan(cursor, wanted - samples.len(), 0, &mut |key| {
                     samples.extend(store.sample_of(key, at_ms));
                 });

@@ -17,6 +17,7 @@ use super::memory::long::Long;
 use super::memory::usage::{Tracking, Usage};
 use super::snapshot::{Budget, Snapshot};
 use super::structures::dict::Dict;
+use super::structures::table::KeyTest;
 use super::undo::undo_log::{COMMITTED, Mark};
 use super::visit::Visit;
 use super::{Entry, HashSeed, KeyHash, Sample, Source, Stamp};
@@ -24,6 +25,9 @@ use super::{apply, memory, snapshot, types};
 
 /// Expired fields of a hash that one sweep removes, in about a millisecond.
 const SWEEP_FIELDS_MAX: usize = 1000;
+
+/// Hidden keys after which a sample ends.
+const SAMPLED_HIDDEN_MAX: usize = 256;
 
 /// The dictionary of one shard.
 pub struct Store {
@@ -174,7 +178,10 @@ impl Store {
         let mut visit = Visit::new(&mut self.dict, op.key, hash.0, at.at_ms, usage);
         (visit.source, visit.mark) = (source, at.mark);
         visit.fields = self.fields.as_mut();
-        visit.expire(settled_ms);
+        match is_write {
+            true => visit.expire(settled_ms),
+            false => visit.expire_for_read(settled_ms),
+        }
         apply::apply(&mut visit, &op.action, reply);
         if is_write && !visit.has_changed && at.mark != COMMITTED {
             visit.touch();
@@ -215,7 +222,7 @@ impl Store {
     pub fn lookup_hashed(&self, hash: KeyHash, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
         let place = self.dict.place_of_hash(hash.0);
         let entry = self.dict.entry(self.dict.find(place, key)?);
-        (!entry.has_expired(at_ms)).then_some(entry)
+        (!entry.has_expired(at_ms) && !self.dict.hides(key)).then_some(entry)
     }
 
     /// Records a read of a key that has no operation of its own.
@@ -248,7 +255,7 @@ impl Store {
 
     /// Number of keys, including expired ones that are not yet removed.
     pub fn len(&self) -> usize {
-        self.dict.keys()
+        self.dict.keys() - self.dict.hidden_keys()
     }
 
     /// Whether there is no key.
@@ -258,7 +265,7 @@ impl Store {
 
     /// Number of keys with an expiry.
     pub fn expiring(&self) -> usize {
-        self.dict.expiring()
+        self.dict.expiring().min(self.len())
     }
 
     /// Whether the entries take so much of the 32 GiB that a store can address that no more should be written.
@@ -291,7 +298,14 @@ impl Store {
         at_ms: u64,
         found: &mut dyn FnMut(&'s [u8]),
     ) -> u64 {
-        self.dict.scan(cursor, count, at_ms, found)
+        if self.dict.hidden_keys() == 0 {
+            return self.dict.scan(cursor, count, at_ms, found);
+        }
+        self.dict.scan(cursor, count, at_ms, &mut |key| {
+            if !self.dict.hides(key) {
+                found(key);
+            }
+        })
     }
 
     /// Calls `f` for every key that has not expired.
@@ -300,7 +314,7 @@ impl Store {
             pulse::tick(table.len());
             for at in table.addresses() {
                 let entry = self.dict.entry(at);
-                if !entry.has_expired(at_ms) {
+                if !entry.has_expired(at_ms) && !self.dict.hides(self.dict.key(at)) {
                     f(self.dict.key(at), entry);
                 }
             }
@@ -321,7 +335,11 @@ impl Store {
         only_expiring: bool,
         found: &mut dyn FnMut(Sample<'_>) -> bool,
     ) {
-        let mut found = |at| found(self.sample_at(at, at_ms));
+        let mut hidden = 0..SAMPLED_HIDDEN_MAX;
+        let mut found = |at| match self.dict.hides(self.dict.key(at)) {
+            true => hidden.next().is_some(),
+            false => found(self.sample_at(at, at_ms)),
+        };
         self.dict.sample(random, only_expiring, &mut found);
     }
 
@@ -351,6 +369,17 @@ impl Store {
         tables_max: usize,
         removed: &mut dyn FnMut(&[u8], Effect),
     ) -> usize {
+        self.sweep_except(&|_| false, at_ms, tables_max, removed)
+    }
+
+    /// As [`sweep`](Self::sweep), but leaves the keys for which `is_spared` holds as they are.
+    pub(super) fn sweep_except(
+        &mut self,
+        is_spared: KeyTest<'_>,
+        at_ms: u64,
+        tables_max: usize,
+        removed: &mut dyn FnMut(&[u8], Effect),
+    ) -> usize {
         self.dict.undo_log.shrink();
         if !self.may_expire() {
             return 0;
@@ -363,7 +392,7 @@ impl Store {
         let removed_key = &mut |key: &[u8]| removed(key, expired);
         let sweep = self
             .dict
-            .sweep(next, at_ms, tables_max, removed_key, &mut due);
+            .sweep(next, at_ms, tables_max, (removed_key, is_spared), &mut due);
         self.sweep_next = sweep.1;
         let usage = self.usage(false);
         for key in due {
@@ -378,7 +407,7 @@ impl Store {
 
     /// Whether a key or a field of a hash has an expiry.
     pub(super) fn may_expire(&self) -> bool {
-        self.expiring() + self.dict.expiring_hashes() > 0
+        self.dict.expiring() + self.dict.expiring_hashes() > 0
     }
 
     /// Whether there may be expired keys that cannot be removed yet because of the settled time.

@@ -17,6 +17,7 @@ use std::collections::VecDeque;
 use super::ledger::{self, Ledger};
 use crate::command::codec::Encoded;
 use crate::command::encode::{Change, Transfer};
+use crate::command::layout::bundle::Bundle;
 use crate::command::loan::Record;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Op};
@@ -27,6 +28,8 @@ use crate::wire::reply::{Reply, ReplyFormat};
 use super::database::{DeferredFree, Store, read_entries};
 use super::memory::prefetch::Step;
 use super::memory::usage::Tracking;
+use super::moving::hidden;
+use super::moving::sender::Sender;
 use super::sessions::transaction::OpenTransaction;
 use super::sessions::{self, Sessions};
 use super::undo::undo_log::{COMMITTED, Mark};
@@ -39,14 +42,18 @@ const MARK: u8 = 0x80;
 pub struct Databases {
     seed: HashSeed,
     /// By number; at least one.
-    stores: Vec<Store>,
+    pub(super) stores: Vec<Store>,
     /// The numbers for the snapshot in progress.
     labels: Vec<u8>,
     touching: bool,
     tracking: Tracking,
     settled_ms: u64,
     sessions: Sessions,
-    ledger: Ledger,
+    pub(super) ledger: Ledger,
+    /// Set while this replica leads, and a move takes keys from it.
+    pub(super) sender: Option<Box<Sender>>,
+    /// The hidden keys, unless the snapshot in progress is one of the whole replica.
+    omitted: Option<Bundle>,
     transaction: OpenTransaction,
     /// The sessions of the snapshot in progress, until they are taken.
     session_blocks: Vec<Vec<u8>>,
@@ -105,6 +112,8 @@ impl Databases {
             settled_ms: u64::MAX,
             sessions: Sessions::default(),
             ledger: Ledger::default(),
+            sender: None,
+            omitted: None,
             transaction: OpenTransaction::default(),
             session_blocks: Vec::new(),
             swaps: VecDeque::new(),
@@ -128,6 +137,7 @@ impl Databases {
     /// Changes the hash seed. Hashes every key, and copies no value. No snapshot may be in progress.
     pub fn rehash(&mut self, seed: HashSeed) {
         self.seed = seed;
+        self.drop_sender();
         for store in &mut self.stores {
             store.dict.rehash(seed);
             store
@@ -159,6 +169,7 @@ impl Databases {
             store.set_tracking(self.tracking);
             store.set_settled(self.settled_ms);
             store.fields = self.stores[0].fields.as_ref().map(|_| VecDeque::new());
+            store.dict.marked = (self.stores[0].dict.marked.as_ref()).map(|it| it.without_keys());
             self.stores.push(store);
             self.labels.push(label as u8);
         }
@@ -225,7 +236,12 @@ impl Databases {
         reply: &mut Reply<'_>,
     ) -> (Effect, bool) {
         let at = self.ledger.stamp(op, at);
-        self.get_mut(op.db).run(hash, op, source, at, reply)
+        let (effect, has_changed) = self.get_mut(op.db).run(hash, op, source, at, reply);
+        // The target of a copy repeats the operation with this stamp, which may have the time of a lock.
+        if has_changed && self.sender.is_some() {
+            self.follow_op(op, effect, at);
+        }
+        (effect, has_changed)
     }
 
     /// Applies a change whose reply is not needed, and passes each key and its effect to `touched`. Memory of removed
@@ -264,8 +280,11 @@ impl Databases {
             Change::Finished(id, numbers) => self.sessions.finish(id, numbers, at.at_ms),
             Change::Loan(record) => {
                 let record = Record::decode(record).expect("a decoded change is valid");
-                self.ledger.apply(record, at.mark);
+                self.apply_record(record, at);
             }
+        }
+        if self.sender.is_some() && !matches!(change, Change::One(_)) && !change.is_bookkeeping() {
+            self.follow(change, at);
         }
     }
 
@@ -319,6 +338,9 @@ impl Databases {
         self.sessions.commit(mark);
         self.ledger.commit(mark);
         self.stores.iter_mut().for_each(|store| store.commit(mark));
+        if self.has_marking() {
+            self.update_marking(u64::MAX);
+        }
     }
 
     /// Undoes the writes with this mark and later ones.
@@ -331,6 +353,8 @@ impl Databases {
         self.sessions.undo(mark);
         self.ledger.undo(mark);
         self.stores.iter_mut().for_each(|store| store.undo(mark));
+        self.follow_undo(mark);
+        self.update_marking(u64::MAX);
     }
 
     /// Gives a key its committed state until [`forward`](Self::forward). Only reads may run in between; with
@@ -354,6 +378,7 @@ impl Databases {
                 self.swap(one, other);
             }
             self.stores.iter_mut().for_each(Store::exchange_flushed);
+            self.hide_as_of(true);
         }
     }
 
@@ -361,6 +386,7 @@ impl Databases {
     pub fn forward(&mut self) {
         if std::mem::take(&mut self.is_rewound) {
             self.stores.iter_mut().for_each(Store::forward);
+            self.hide_as_of(false);
             for (_, one, other) in self.swaps.clone() {
                 self.swap(one, other);
             }
@@ -491,10 +517,16 @@ impl Databases {
             return 0;
         }
         let at_ms = at_ms.min(self.ledger.oldest_ms());
-        let stores = (0..).zip(&mut self.stores);
+        // Another shard may have got these keys as they are, and would report them again.
+        let (ledger, stores) = (&self.ledger, (0..).zip(&mut self.stores));
+        let marking = ledger.latest().marking().or(ledger.committed().marking());
+        let is_spared = |key: &[u8]| {
+            marking.is_some_and(|it| it.bundle.contains(key))
+                || ledger.has_locks() && ledger.is_locked(key)
+        };
         stores
             .map(|(db, store)| {
-                store.sweep(at_ms, tables_max, &mut |key, effect| {
+                store.sweep_except(&is_spared, at_ms, tables_max, &mut |key, effect| {
                     removed(db, key, effect);
                 })
             })
@@ -538,6 +570,7 @@ impl Databases {
     /// # Panics
     /// A snapshot is in progress.
     pub fn begin_snapshot(&mut self) {
+        self.omitted = self.committed_hidden();
         self.session_blocks = self.ledger.layout_block().into_iter().collect();
         self.with_committed(|all| {
             all.labels = (0..all.stores.len() as u8).collect();
@@ -545,8 +578,10 @@ impl Databases {
         });
     }
 
-    /// Adds the client sessions and the loans to the snapshot that has just begun. Returns false if there are none.
+    /// Adds the client sessions, the loans and the hidden keys to the snapshot that has just begun. Returns false if
+    /// there are none.
     pub fn snapshot_sessions(&mut self) -> bool {
+        self.omitted = None;
         self.session_blocks.extend(self.sessions.blocks());
         self.session_blocks.extend(self.ledger.blocks());
         !self.session_blocks.is_empty()
@@ -562,6 +597,7 @@ impl Databases {
     /// # Panics
     /// A snapshot is in progress.
     pub fn begin_scan(&mut self, db: u8, prefix: &[u8]) {
+        self.omitted = self.committed_hidden();
         self.with_committed(|all| {
             all.labels = (0..all.stores.len() as u8).collect();
             if let Some(store) = all.stores.get_mut(usize::from(db)) {
@@ -605,7 +641,10 @@ impl Databases {
             return Vec::new();
         };
         let mut block = store.take_snapshot_block(block_bytes);
-        if label > 0 {
+        if let Some(bundle) = &self.omitted {
+            block = hidden::without(bundle, &block);
+        }
+        if label > 0 && !block.is_empty() {
             block.splice(0..0, [MARK, label]);
         }
         block
@@ -637,14 +676,14 @@ impl Databases {
                 .map_err(|error| error.to_string());
         }
         if let [ledger::BLOCK_MARK, rest @ ..] = block {
-            return self
-                .ledger
-                .load(rest)
-                .map(|()| 0)
-                .map_err(|error| error.to_string());
+            self.ledger.load(rest).map_err(|error| error.to_string())?;
+            self.update_marking(u64::MAX);
+            return Ok(0);
         }
         let (db, entries) = split_block(block)?;
-        self.get_mut(db).load(entries, at_ms)
+        let store = self.get_mut(db);
+        let hidden = store.dict.hidden_keys();
+        Ok(store.load(entries, at_ms)? + hidden - store.dict.hidden_keys())
     }
 
     /// See [`Store::reserve`].
@@ -663,46 +702,4 @@ impl Databases {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::command::op::{Encoding, Event};
-
-    fn set(databases: &mut Databases, db: u8, key: &[u8]) {
-        let action = Action::Put {
-            event: Event::Set,
-            encoding: Encoding::Plain,
-            value: key,
-            expire_at_ms: None,
-        };
-        let mut unread = Vec::new();
-        let mut reply = Reply::discarded(&mut unread);
-        databases.apply(&Op { db, key, action }, 0, &mut reply);
-    }
-
-    #[test]
-    fn a_snapshot_has_the_databases_of_its_begin() {
-        let seed = HashSeed(1, 2);
-        let mut databases = Databases::new(seed);
-        set(&mut databases, 0, b"a");
-        set(&mut databases, 3, b"b");
-        set(&mut databases, 3, b"c");
-        let digest = databases.digest(0);
-        databases.begin_snapshot();
-        databases.swap(0, 3);
-        assert_ne!(databases.digest(0), digest);
-        set(&mut databases, 3, b"late");
-        set(&mut databases, 5, b"new");
-        drop(databases.clear_one(0));
-        let mut restored = Databases::new(seed);
-        while databases.is_snapshotting() {
-            let is_done = databases.advance_snapshot(1);
-            if is_done || databases.snapshot_bytes() > 0 {
-                let block = databases.take_snapshot_block(1);
-                restored.load(&block, 0).expect("a valid block");
-            }
-        }
-        assert_eq!(restored.digest(0), digest);
-        assert_eq!((restored.len(), databases.len()), (3, 3));
-        assert!(restored.load(&[MARK, 16], 0).is_err() && restored.load(&[MARK, 0], 0).is_err());
-    }
-}
+mod tests;

@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::undo::undo_log::{COMMITTED, Mark};
 use crate::command::binary::Malformed;
 use crate::command::codec::{Encoded, Key};
 use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
+use crate::command::layout::bundle::{Bundle, Marking};
 use crate::command::loan::Extent;
 use crate::command::loan::{Claim, Lock, LockName, Record, Return};
 use crate::command::session::RequestId;
@@ -33,6 +36,9 @@ pub struct State {
     layout: Option<Arc<Layout>>,
     /// The attempt that has locked the keys of a step, and their positions.
     step: Option<(u64, Range<u64>)>,
+    marking: Option<Marking>,
+    /// The pieces that wait for the rest of their last item.
+    fragments: Vec<Bytes>,
 }
 
 impl State {
@@ -40,6 +46,17 @@ impl State {
     #[inline]
     pub fn layout(&self) -> Option<&Arc<Layout>> {
         self.layout.as_ref()
+    }
+
+    /// The large bundle that the shard sends, receives or purges.
+    #[inline]
+    pub fn marking(&self) -> Option<&Marking> {
+        self.marking.as_ref()
+    }
+
+    /// The pieces that wait for the rest of their last item.
+    pub(super) fn fragments(&self) -> &[Bytes] {
+        &self.fragments
     }
 
     /// Number of the steps of all moves so far.
@@ -132,6 +149,10 @@ impl State {
             Record::Step(boundary) => {
                 self.layout = self.layout().map(|it| Arc::new(it.at(*boundary)));
             }
+            Record::Mark(marking) if *marking == self.marking => {}
+            Record::Mark(marking) => (self.marking, self.fragments) = (marking.clone(), Vec::new()),
+            Record::Piece(bytes, false) => self.fragments.push(bytes.clone()),
+            Record::Piece(_, true) | Record::Purge(..) => self.fragments.clear(),
             Record::Outbox(it) => drop(self.outbox.insert((it.lender, it.lock), it.clone())),
             Record::Forget(lender, name) => {
                 self.outbox.remove(&(*lender, *name));
@@ -148,6 +169,8 @@ pub struct Ledger {
     committed: State,
     latest: State,
     uncommitted: VecDeque<(Mark, Record)>,
+    /// On the leader only: the bundle whose clients wait until it is copied. Loans may still lock its keys.
+    paused: Option<Bundle>,
 }
 
 impl Ledger {
@@ -164,7 +187,27 @@ impl Ledger {
     /// Whether a key may be locked. A lock holds from its execution until the commit of its return.
     #[inline]
     pub fn has_locks(&self) -> bool {
-        !self.latest.locks.is_empty() || !self.committed.locks.is_empty() || self.is_stepping()
+        !self.latest.locks.is_empty()
+            || !self.committed.locks.is_empty()
+            || self.is_stepping()
+            || self.has_paused()
+    }
+
+    /// Lets the clients of a bundle wait, or none. Its keys count as locked, by the attempt 0.
+    pub(super) fn pause(&mut self, bundle: Option<&Bundle>) {
+        if self.paused.as_ref() != bundle {
+            self.paused = bundle.cloned();
+        }
+    }
+
+    /// Whether the clients of a bundle wait until it has moved.
+    #[inline]
+    pub fn has_paused(&self) -> bool {
+        self.paused.is_some()
+    }
+
+    fn is_paused(&self, key: &[u8]) -> bool {
+        self.paused.as_ref().is_some_and(|it| it.contains(key))
     }
 
     /// Whether a step is not committed. Its keys count as locked, by the attempt 0.
@@ -181,13 +224,17 @@ impl Ledger {
 
     /// Whether the keys with this name are locked.
     pub fn is_locked(&self, key: &[u8]) -> bool {
-        self.committed.is_locked(key) || self.latest.is_locked(key) || self.is_moving(key)
+        self.committed.is_locked(key)
+            || self.latest.is_locked(key)
+            || self.is_moving(key)
+            || self.is_paused(key)
     }
 
     /// The attempts whose locks conflict with a claim, some of them repeatedly.
     pub fn holders(&self, claim: &Claim) -> impl Iterator<Item = u64> {
         let is_moving = self.is_stepping()
-            && (claim.is_whole() || claim.keys.iter().any(|key| self.is_moving(key)));
+            && (claim.is_whole() || claim.keys.iter().any(|key| self.is_moving(key)))
+            || self.has_paused() && claim.keys.iter().any(|key| self.is_paused(key));
         self.committed
             .holders(claim)
             .chain(self.latest.holders(claim))
@@ -252,7 +299,14 @@ impl Ledger {
             .forgotten
             .iter()
             .map(|(&lender, &serial)| Record::Forget(lender, LockName { serial, attempt: 0 }));
+        let marking = state.marking.clone().map(|it| Record::Mark(Some(it)));
+        let fragments = state
+            .fragments
+            .iter()
+            .map(|it| Record::Piece(it.clone(), false));
         forgotten
+            .chain(marking)
+            .chain(fragments)
             .chain(last)
             .chain(locks)
             .chain(outbox)

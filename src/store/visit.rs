@@ -139,6 +139,16 @@ impl<'d, 'k> Visit<'d, 'k> {
         }
     }
 
+    /// As [`expire`](Self::expire), for a read. A marked key is never removed, and a hidden one is absent.
+    #[inline]
+    pub(super) fn expire_for_read(&mut self, settled_ms: u64) {
+        match self.dict.marks(self.key) {
+            false => self.expire(settled_ms),
+            true if self.dict.hides(self.key) => self.at = None,
+            true => self.expire(0),
+        }
+    }
+
     /// Removes a hash whose fields have all expired.
     #[cold]
     fn remove_emptied(&mut self) {
@@ -644,6 +654,9 @@ impl<'d, 'k> Visit<'d, 'k> {
         if let Some(at) = self.at.take() {
             self.save_replaced(Some(at));
             let hash = self.place.hash;
+            if let Some(marked) = &mut self.dict.marked {
+                marked.count(hash, self.key, -1);
+            }
             self.dict
                 .change(self.place, |table, heap| table.remove(hash, at, heap));
             self.changed(event);

@@ -12,12 +12,12 @@ use crate::command::id::CommandId::{
     self, ClusterCrossings, ClusterGather, ClusterPrefixes, ClusterRanges, ClusterReshard,
     ClusterSpread,
 };
-use crate::command::layout::{Layout, MOVES_VERSION};
+use crate::command::layout::{BUNDLES_VERSION, Layout, MOVES_VERSION};
 use crate::command::loan::Record;
 use crate::command::parse;
 use crate::command::ranges::MAIN;
 use crate::command::ranges::{Move, PREFIX_BYTES_MAX, RANGES_MAX, SHARDS_MAX};
-use crate::disk::header::MOVES_FORMAT;
+use crate::data::formats::layout_format;
 use crate::exec::blocking::can_write;
 use crate::exec::loans::step;
 use crate::exec::run;
@@ -188,10 +188,12 @@ fn accept(
     (request, is_forced): (Move, bool),
     shards: &[Census],
 ) -> Result<(), String> {
-    let Some(next) = layout
-        .accept(&request, ctx.node.engine.at_ms())
-        .map(Arc::new)
-    else {
+    let is_due = layout.extension.is_none() && ctx.node.common_version() >= BUNDLES_VERSION;
+    let extended = is_due.then(|| layout.extended());
+    let layout = extended.as_ref().unwrap_or(layout);
+    let accepted = layout.accept(&request, ctx.node.engine.at_ms());
+    let forced = is_forced.then(|| accepted.as_ref().unwrap_or(layout).forced());
+    let Some(next) = forced.flatten().or(accepted).map(Arc::new) else {
         ctx.node.engine.keyspace.see_all();
         ctx.reply.ok();
         return Ok(());
@@ -217,13 +219,18 @@ fn accept(
     room::check(ctx.node, ctx.net.now(), shards, &goal)?;
     log::info!("{request} is accepted");
     ctx.reply.raw(&(ACCEPTED, Arc::clone(&next)).encode());
-    let engine = &mut ctx.node.engine;
-    engine.log.raise_version(MOVES_FORMAT);
+    log_layout(ctx.node, next);
+    Ok(())
+}
+
+/// Logs a layout in `main` that gives no key another owner.
+pub(super) fn log_layout(node: &mut Node, next: Arc<Layout>) {
+    let engine = &mut node.engine;
+    engine.log.raise_version(layout_format(&next));
     engine.keyspace.change(
         MAIN,
         &Change::Loan(&Record::Layout(next).encode()),
         engine.at_ms(),
         &mut engine.changes,
     );
-    Ok(())
 }

@@ -45,6 +45,11 @@ pub fn on_layout(cx: &mut Cx<'_, Node>) {
 /// Ten times a second.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     cx.app.moves.writes.tick();
+    let keyspace = &mut cx.app.engine.keyspace;
+    for shard in 0..keyspace.count() {
+        let term = keyspace.is_leader(shard).then(|| keyspace.term(shard));
+        keyspace.shard_mut(shard).store_mut().tick_sender(term);
+    }
     cx.app.moves.reads.tick();
     cx.app.moves.listings.tick();
     if let Some(layout) = mover::led_layout(cx.app) {

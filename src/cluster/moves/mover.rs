@@ -12,23 +12,33 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::room;
-use crate::command::layout::{Layout, POSITIONS, PREPARING_STEPS};
+use super::{commands, room};
+use crate::command::layout::{BUNDLES_VERSION, Layout, POSITIONS, PREPARING_STEPS};
 use crate::command::loan::{Claim, Extent};
 use crate::command::ranges::MAIN;
 use crate::exec::blocking::can_write;
 use crate::exec::loans::replica::with_borrower;
+use crate::exec::loans::step::copying::Advance;
 use crate::exec::loans::step::{self, Handover};
 use crate::loan::borrower::Status;
-use crate::loan::message::Demand;
+use crate::loan::message::{Contents, Demand};
 use crate::node::Node;
 use crate::node::loans::Topic;
 use crate::node::moves::{Mover, NextStep};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
+use crate::store::departure::Departure;
 
 /// The time after which a step is tried again that was given up.
 const PAUSE_NANOS: Nanos = 1_000_000_000;
+/// A step waits this many times as long for its grants as earlier ones have, but at least the time that follows. Then
+/// it releases the other shards for a while. Steps that take longer than a pause are left to the borrower's timeouts.
+const PATIENCE_FACTOR: Nanos = 4;
+const PATIENCE_NANOS_MIN: Nanos = 100_000_000;
+const RELEASE_NANOS: Nanos = 300_000_000;
+/// Steps in a row that lack the space for a copy, after which its tag stays. With so many such tags the move pauses.
+const COPY_ATTEMPTS: u32 = 10;
+const STAYED_MAX: usize = 64;
 /// The time in which all nodes learn of the first move, before a key moves.
 const NOTICE_NANOS: Nanos = 300_000_000;
 /// Without `move-rate`, a move gives way to so many writes a second in `main`, which wait behind its steps.
@@ -69,6 +79,10 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
     let Some(layout) = led_layout(node) else {
         return;
     };
+    let has_work = !layout.moves.is_empty() || !layout.to.pinned.is_empty();
+    if has_work && layout.extension.is_none() && node.common_version() >= BUNDLES_VERSION {
+        return commands::log_layout(node, Arc::new(layout.extended()));
+    }
     give_way(node, net);
     let (version, is_due) = (layout.boundary.version, is_due(node, &layout, net.now()));
     let (mover, loans) = (&mut node.moves.mover, &mut node.loans);
@@ -79,11 +93,7 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
         loans.borrower.remove(unit);
     }
     if mover.step.is_none() && is_due {
-        let positions = layout.next_positions(if mover.width == 0 {
-            FIRST_WIDTH
-        } else {
-            mover.width
-        });
+        let positions = layout.next_positions(width(mover, &layout));
         (mover.step, mover.last) = (
             Some(NextStep {
                 version,
@@ -126,13 +136,32 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
     });
     let positions = positions.clone();
     let result = match loans.borrower.status(unit) {
-        Some(Status::Waiting) => return,
+        Some(Status::Waiting) => return release_if_late(node, net.now(), unit),
         Some(Status::Ready(..)) => execute(node, net, &layout, (unit, positions)),
         Some(Status::Failed(_)) | None => {
             Err("a shard has no leader, or does not answer".to_owned())
         }
     };
     end_step(node, net.now(), (&layout, unit), result);
+}
+
+/// The positions that the next step may take.
+fn width(mover: &Mover, layout: &Layout) -> u64 {
+    match (layout.copying(), mover.width) {
+        (Some(_), _) => mover.is_copied.into(),
+        (None, 0) => FIRST_WIDTH,
+        (None, width) => width,
+    }
+}
+
+/// Gives a step up if one shard is slow, as during an election: the clients of the others wait for their locks.
+fn release_if_late(node: &mut Node, now: Nanos, unit: u64) {
+    let mover = &mut node.moves.mover;
+    if (1..PAUSE_NANOS).contains(&mover.patience) && now > mover.last.0 + mover.patience {
+        node.loans.borrower.remove(unit);
+        (mover.step, mover.rests_until) = (None, now + RELEASE_NANOS);
+        mover.patience += mover.patience / 2;
+    }
 }
 
 /// A step was logged, or is given up.
@@ -201,16 +230,13 @@ fn execute(
     let Some(Status::Ready(loans, _)) = node.loans.borrower.status(unit) else {
         unreachable!("the caller has seen the status");
     };
-    let granted = || {
-        loans
-            .values()
-            .filter_map(|it| Some(&it.grant.as_ref()?.contents))
-    };
-    if granted().any(|it| it.lacks_space) || node.engine.lacks_space(MAIN) {
+    let granted = loans.values().filter_map(|it| it.grant.as_ref());
+    let lent: Vec<Contents> = granted.map(|it| it.contents.clone()).collect();
+    if lent.iter().any(|it| it.lacks_space) || node.engine.lacks_space(MAIN) {
         return Err("a disk or a shard is full".to_owned());
     }
-    let own = step::departure(node, MAIN, positions.clone(), node.engine.at_ms());
-    let lent = granted().filter_map(|it| Some((it.departure.0.as_ref()?, &it.images[..])));
+    let own = step::departure(node, MAIN, positions.clone());
+    let lent = (lent.iter()).filter_map(|it| Some((it.departure.0.as_ref()?, &it.images[..])));
     let found: Vec<_> = [(&own.0, &own.1[..])]
         .into_iter()
         .chain(lent)
@@ -221,9 +247,7 @@ fn execute(
     {
         return Err("the shards do not agree on the order of their keys yet".to_owned());
     }
-    let keys: u64 = found.iter().map(|it| it.0.keys).sum();
-    let mut handover = Handover::of(layout, &found, node);
-    room::take(node, &handover.gains)?;
+    let mut handover = fitting(node, layout, &found)?;
     step::apply(node, MAIN, &handover.changes[0]);
     with_borrower(node, |borrower, replica| {
         borrower.on_executed(replica, unit, |it| {
@@ -233,25 +257,96 @@ fn execute(
             ]
         });
     });
+    report(layout, &handover);
+    plan_next(
+        node,
+        net,
+        layout,
+        &handover,
+        found.iter().map(|it| it.0.keys).sum(),
+    );
+    Ok(())
+}
+
+/// The step for which the nodes have the memory. A large tag stays if they keep lacking that for its copy.
+///
+/// # Errors
+/// They lack it for other keys.
+fn fitting(
+    node: &mut Node,
+    layout: &Layout,
+    found: &[(&Departure, &[u8])],
+) -> Result<Handover, String> {
+    let handover = Handover::of(layout, found, node, false);
+    let Advance { begun, bytes, .. } = handover.advance;
+    let fits = begun.map_or(Ok(()), |it| room::check_copy(node, it));
+    let copy_fails = match fits {
+        Ok(()) => match room::take(node, &handover.gains) {
+            Ok(()) => return Ok(handover),
+            Err(reason) if bytes == 0 => return Err(reason),
+            Err(reason) => reason,
+        },
+        Err(reason) => reason,
+    };
+    node.moves.mover.copy_failures += 1;
+    if !layout.is_by_tag()
+        || node.moves.mover.copy_failures < COPY_ATTEMPTS
+        || layout.to.stayed.len() >= STAYED_MAX
+    {
+        return Err(copy_fails);
+    }
+    let handover = Handover::of(layout, found, node, true);
+    room::take(node, &handover.gains).map(|()| handover)
+}
+
+/// Logs the keys that a step leaves in their shards, and the end of a move.
+fn report(layout: &Layout, handover: &Handover) {
+    let shown = |name: &[u8]| name[..name.len().min(100)].escape_ascii().to_string();
     for (key, shard) in &handover.pinned {
         log::warn!(
-            "the key \"{}\" stays in shard {shard}: it has more than 16 MiB",
-            key[..key.len().min(100)].escape_ascii()
+            "the key \"{}\" stays in shard {shard} until all members are upgraded: it has more than 16 MiB",
+            shown(key)
         );
     }
-    let (budget, width, delay) = (
-        step::budget(node),
-        handover.end - positions.start,
-        paced(node, handover.bytes),
-    );
-    if layout.boundary.left == width && layout.boundary.preparing <= 1 {
+    if let Some((bundle, shard, hindrance)) = &handover.advance.stayed {
+        let (name, reason) = (shown(bundle.name()), hindrance.text());
+        log::warn!("the keys with the name or tag \"{name}\" stay in shard {shard}: {reason}");
+    }
+    let width = handover.advance.end - layout.boundary.start;
+    if layout.boundary.left == width
+        && layout.boundary.preparing <= 1
+        && handover.advance.copying.is_none()
+    {
         log::info!("{} is complete", layout.moves[0]);
     }
+}
+
+/// Sets the size and the time of the step after this one. `keys`: those of all shards that lose some.
+fn plan_next(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    layout: &Layout,
+    Handover { advance, bytes, .. }: &Handover,
+    keys: u64,
+) {
+    let bytes = if advance.is_urgent { 0 } else { *bytes };
+    let (budget, width, delay) = (
+        step::budget(node),
+        advance.end - layout.boundary.start,
+        paced(node, bytes),
+    );
     let mover = &mut node.moves.mover;
-    let by_bytes = (width * budget.bytes as u64 / handover.bytes.max(1))
-        .clamp(width / GROWTH_MAX, width * GROWTH_MAX);
-    mover.width = by_bytes.min(POSITIONS * budget.keys as u64 / keys.max(1));
-    mover.last.1 = handover.bytes;
+    // A step that lists tags or copies a large bundle shows nothing about the sizes of the next keys.
+    if layout.boundary.preparing > 0 || width > 0 && layout.copying().is_none() {
+        let by_bytes = (width * budget.bytes as u64 / bytes.max(1))
+            .clamp(width / GROWTH_MAX, width * GROWTH_MAX);
+        mover.width = by_bytes.min(POSITIONS * budget.keys as u64 / keys.max(1));
+    }
+    mover.patience = (PATIENCE_FACTOR * (net.now() - mover.last.0))
+        .max(mover.patience / 8 * 7)
+        .max(PATIENCE_NANOS_MIN);
+    mover.copy_failures = 0;
+    (mover.last.1, mover.is_copied) = (bytes, advance.is_complete);
     if layout.boundary.steps + 1 == u64::from(PREPARING_STEPS) {
         mover.rests_until = net.now() + NOTICE_NANOS;
     }
@@ -259,5 +354,4 @@ fn execute(
         Duration::from_nanos((mover.last.0 + delay).saturating_sub(net.now())),
         |_| {},
     );
-    Ok(())
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::forecast::Forecast;
 use super::warnings::Outlook;
 use crate::command::layout::{Layout, POSITIONS};
-use crate::command::ranges::{MAIN, Move, Ranges, common_len};
+use crate::command::ranges::{MAIN, Move, PREFIX_BYTES_MAX, Ranges, common_len};
 use crate::node::Node;
 use crate::store::census::Census;
 use crate::wire::reply::Reply;
@@ -46,7 +46,7 @@ fn placement(ranges: &Ranges, prefix: &[u8]) -> Field<'static> {
     })
 }
 
-/// The ranges after the accepted moves, those that these end, and the pinned keys.
+/// The ranges after the accepted moves, those that these end, and the keys that are elsewhere.
 pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mut Reply<'_>) {
     let (goal, mut all) = (layout.goal(), layout.from.clone());
     all.prefixes.extend(
@@ -63,7 +63,8 @@ pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mu
         let [keys, bytes] = sizes.entry(all.range_of(&share.name.text).0).or_default();
         (*keys, *bytes) = (*keys + share.keys, *bytes + share.bytes);
     }
-    reply.array(sizes.len() + layout.to.pinned.len());
+    let exceptions = exceptions(node, layout);
+    reply.array(sizes.len() + exceptions.len());
     let mut put = |prefix: &[u8],
                    place: Field<'_>,
                    [keys, bytes]: [u64; 2],
@@ -82,30 +83,61 @@ pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mu
         );
     };
     let progress = ((POSITIONS - layout.boundary.left) * 100 / POSITIONS).min(99);
+    let copied = layout.copying().map_or_else(String::new, |it| {
+        let name = it.bundle.name();
+        let name = name[..name.len().min(PREFIX_BYTES_MAX)].escape_ascii();
+        format!("the large tag or key \"{name}\" moves in pieces")
+    });
     for (prefix, size) in sizes {
         let state = match (
             layout.from.differs_at(&layout.to, prefix),
             &node.moves.mover.pause,
         ) {
             (true, Some(reason)) => ("paused", progress, reason.as_str()),
-            (true, None) => ("moving", progress, ""),
+            (true, None) => ("moving", progress, copied.as_str()),
             (false, _) if layout.to.differs_at(&goal, prefix) => ("queued", 0, ""),
             (false, _) => ("stable", 100, ""),
         };
         put(prefix, placement(&goal, prefix), size, state);
     }
-    for (key, shard) in &layout.to.pinned {
+    for (name, state, reason) in &exceptions {
+        let progress = if *state == "stable" { 100 } else { progress };
         put(
-            key,
+            name,
             Field::Text(b"pinned"),
             [0; 2],
-            (
-                "stable",
-                100,
-                &format!("this key stays in shard {shard}: it had more than 16 MiB"),
-            ),
+            (state, progress, reason),
         );
     }
+}
+
+/// The keys and tags that are not where their ranges place them, each with its state and the reason.
+fn exceptions<'l>(node: &Node, layout: &'l Layout) -> Vec<(&'l [u8], &'static str, String)> {
+    let pinned = layout.to.pinned.iter().map(|(key, shard)| {
+        let reason = format!(
+            "this key stays in shard {shard} until all members are upgraded: it had more than 16 MiB"
+        );
+        (&key[..], "stable", reason)
+    });
+    let stayed = layout.to.stayed.iter().map(|(name, (shard, hindrance))| {
+        let reason = format!(
+            "the keys with this name or tag stay in shard {shard}: {}",
+            hindrance.text()
+        );
+        (&name[..], "stable", reason)
+    });
+    let is_uniting = layout.moves.first() == Some(&Move::Unite);
+    let uniting =
+        layout
+            .from
+            .pinned
+            .keys()
+            .filter(|_| is_uniting)
+            .map(|key| match &node.moves.mover.pause {
+                Some(reason) => (&key[..], "paused", reason.clone()),
+                None => (&key[..], "moving", String::new()),
+            });
+    pinned.chain(stayed).chain(uniting).collect()
 }
 
 /// The beginning of a name that its family shares: up to the first separator after a word, or else the first digit.

@@ -75,6 +75,24 @@ pub(super) fn take(node: &mut Node, gains: &[i64]) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that the nodes of a shard can store a copy of so many bytes, while they still store the original.
+///
+/// # Errors
+/// A node lacks the memory.
+pub(super) fn check_copy(node: &Node, (shard, bytes): (u16, u64)) -> Result<(), String> {
+    let Some((map, _)) = node.place() else {
+        return Ok(());
+    };
+    let lacks = |&id: &NodeId| excess(&node.state_of(id), bytes.cast_signed()).is_some();
+    let full = map.voters(shard).iter().map(|it| it.node()).find(lacks);
+    full.map_or(Ok(()), |id| {
+        Err(format!(
+            "{} lacks the memory for a copy of a large tag or key: raise its maxmemory, delete keys, or add a node",
+            map.describe(id)
+        ))
+    })
+}
+
 /// Checks that the keys of these shards would fit their nodes with other ranges.
 ///
 /// # Errors

@@ -4,6 +4,7 @@ use std::io;
 
 use crate::data::backup;
 use crate::data::files::Files;
+use crate::data::formats::layout_format;
 use crate::data::restore::write_blocks;
 use crate::disk::encryption::Keyring;
 use crate::disk::header::MOVES_FORMAT;
@@ -32,7 +33,13 @@ pub fn write(
             .fold(count, u16::max),
         parts: shards.iter().map(|it| it.part(it.replica())).collect(),
     };
-    let mut writer = backup::create(files, name, &meta, None, MOVES_FORMAT, keyring)?;
+    let layouts = shards
+        .iter()
+        .filter_map(|it| it.store().ledger().latest().layout());
+    let format = layouts
+        .map(|it| layout_format(it))
+        .fold(MOVES_FORMAT, u16::max);
+    let mut writer = backup::create(files, name, &meta, None, format, keyring)?;
     for mut shard in shards {
         shard.store_mut().begin_snapshot();
         write_blocks(shard.number(), shard.store_mut(), &mut |tag, block| {

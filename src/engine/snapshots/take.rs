@@ -8,7 +8,7 @@ use crate::command::layout::PREPARING_STEPS;
 use crate::command::ranges::MAIN;
 use crate::data::backup;
 use crate::data::files::{self, Files};
-use crate::disk::header::MOVES_FORMAT;
+use crate::data::formats::layout_format;
 use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::is_full;
@@ -238,7 +238,7 @@ impl<T: Default + 'static> Engine<T> {
         let parts: Vec<_> = parts.collect();
         let version = match target {
             Target::Snapshot(shard, _) if self.snapshot_sessions(shard) => self.log.version(),
-            _ if self.keyspace.owners().layout().is_some() => MOVES_FORMAT,
+            _ if let Some(layout) = self.keyspace.owners().layout() => layout_format(layout),
             // No log accompanies a backup. A log of format 2 needs no later format of entries.
             Target::Backup(..) if self.log.version() > 2 => SESSIONS_FORMAT,
             _ => FIRST_VERSION,

@@ -135,7 +135,13 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
     }
     if (is_paused || crosses || locked.is_some()) && !needs_no_keys(ctx, unit, shard) {
         return match locked {
-            Some(claim) => await_unlock(ctx, shard, claim),
+            Some(claim) => {
+                // A forced copy may have paused its keys since it has borrowed. No step runs beside that loan.
+                if let Some(number) = ctx.progress.as_mut().and_then(|it| it.unit.take()) {
+                    ctx.node.loans.borrower.remove(number);
+                }
+                await_unlock(ctx, shard, claim)
+            }
             None if is_paused => Verdict::Waits(Awaited::Pause),
             None => borrow::run(ctx, unit, handle),
         };

@@ -144,7 +144,9 @@ impl Keys for Leading<'_> {
                 .waiting
                 .pause
                 .is_some_and(|it| it.includes_reads || !demand.only_reads)
-            || request.round == 0 && node.loans.is_awaited(shard, &demand.claim, arrival)
+            || request.round == 0
+                && !self.ledger().has_paused()
+                && node.loans.is_awaited(shard, &demand.claim, arrival)
         {
             return Admission::Wait;
         }
@@ -164,7 +166,7 @@ impl Keys for Leading<'_> {
         let at_ms = self.ledger().committed().locks()[&request.attempt].at_ms;
         let (departure, (images, answers)) = match request.demand.claim.extent {
             Extent::Step(start, end) => {
-                let (departure, images) = step::departure(self.node, self.shard, start..end, at_ms);
+                let (departure, images) = step::departure(self.node, self.shard, start..end);
                 (Some(departure), (images, None))
             }
             Extent::Keys | Extent::Shard | Extent::Listing => (

@@ -304,8 +304,16 @@ impl Health {
         }
     }
 
-    /// The state of the leader of `main` shows a pause.
+    /// The state of the leader of `main` shows a pause, and the tags that have not moved.
     fn examine_move(&mut self, node: &Node, state: &str) {
+        if let Some(count) = number_in(state, "tags_stayed") {
+            let fix = &format!(
+                "for their names and the remedy: {} cluster ranges",
+                node.command_line("cli")
+            );
+            let text = format!("large tags or keys are pinned to their former shard: {count}");
+            self.add((Warning, "move", 0), text, fix);
+        }
         if text_in(state, "move_paused").is_some() {
             let fix = &format!(
                 "the move continues by itself; for the reason: {}",

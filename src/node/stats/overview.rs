@@ -17,6 +17,12 @@ const STATE_BYTES_MAX: usize = 512;
 const ZONE_BYTES_MAX: usize = 256;
 
 impl Node {
+    /// On the leader of `main`: the number of tags that a move has left in their shards, if there are any.
+    fn stayed_tags(&self) -> Option<i64> {
+        let layout = self.moves.mover.term.and(self.owners().layout())?;
+        Some(layout.to.stayed.len() as i64).filter(|&it| it > 0)
+    }
+
     /// Takes the sample of a second.
     pub fn take_sample(&mut self) {
         let replicas = self.engine.keyspace.replicas();
@@ -87,6 +93,7 @@ impl Node {
                 (options.encryption_keys.is_some() && options.backup_keys.is_none()).then_some(1),
             ),
             ("move_paused", self.moves.mover.pause.as_ref().map(|_| 1)),
+            ("tags_stayed", self.stayed_tags()),
             ("evicts", evicts.then_some(1)),
             (
                 "no_ttls",

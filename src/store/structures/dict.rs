@@ -14,6 +14,7 @@
 //!
 //! Invariants: the cells of a table are one aligned run; `totals` is the sum of all tallies.
 
+use super::marked::MarkedKeys;
 use super::table::{ENTRIES_MAX, INDEX_BYTES_PER_KEY, Item, Table, Tally, hash_of};
 use super::tree::Edits;
 use crate::shared::Shared;
@@ -58,6 +59,8 @@ pub(in crate::store) struct Dict {
     snapshots: u32,
     /// The one in progress.
     snapshot: Option<Box<Snapshot>>,
+    /// The large bundle of a move.
+    pub(in crate::store) marked: Option<Box<MarkedKeys>>,
 }
 
 impl Dict {
@@ -75,6 +78,7 @@ impl Dict {
             buffer: Vec::new(),
             snapshots: 0,
             snapshot: None,
+            marked: None,
         };
         dict.add_table(Table::new(0, 0));
         dict
@@ -103,7 +107,8 @@ impl Dict {
         let old = std::mem::replace(self, Dict::with_capacity(seed, self.keys()));
         // The new tables have the snapshot number 0, so the next snapshot ignores the marks of their entries.
         (self.heap, self.totals, self.snapshots) = (old.heap, old.totals, old.snapshots + 2);
-        self.undo_log = old.undo_log;
+        (self.undo_log, self.marked) = (old.undo_log, old.marked);
+        self.marked.iter_mut().for_each(|it| it.on_rehash());
         self.undo_log.rehash(|key| seed.hash(key));
         for table in old.groups.into_iter().flatten() {
             for at in table.addresses() {
@@ -122,7 +127,9 @@ impl Dict {
 
     /// Returns the dictionary and leaves an empty one.
     pub(in crate::store) fn take(&mut self) -> Dict {
-        std::mem::replace(self, Dict::new(self.seed))
+        let old = std::mem::replace(self, Dict::new(self.seed));
+        self.marked = old.marked.as_ref().map(|it| it.without_keys());
+        old
     }
 
     pub(in crate::store) fn seed(&self) -> HashSeed {
@@ -308,6 +315,9 @@ impl Dict {
     pub(in crate::store) fn insert(&mut self, place: Place, item: &Item<'_>) -> Place {
         let place = self.make_room(place);
         self.preserve(place.table, None);
+        if let Some(marked) = &mut self.marked {
+            marked.count(place.hash, item.key, 1);
+        }
         self.change(place, |table, heap| table.insert(place.hash, item, heap));
         place
     }

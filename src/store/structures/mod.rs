@@ -5,6 +5,7 @@ pub mod collection;
 pub(super) mod dict;
 pub mod large;
 pub(super) mod leaf;
+pub(super) mod marked;
 pub(super) mod records;
 pub(super) mod scan;
 pub(super) mod sequence;

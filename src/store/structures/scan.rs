@@ -5,7 +5,7 @@
 //! split, moved, added or removed between two calls. A scan has no state on the server.
 
 use super::dict::{Dict, Place};
-use super::table::{Table, hash_of};
+use super::table::{KeyTest, Table, hash_of};
 use crate::pulse;
 use crate::store::is_expired;
 use crate::store::memory::entry;
@@ -114,7 +114,7 @@ impl Dict {
             .find_map(|table| {
                 // The low bits choose the entry: the high ones chose the table.
                 let skip = (random & 0xFFFF_FFFF) as usize % table.len();
-                let alive = |at: &u32| !self.has_expired(*at, at_ms);
+                let alive = |at: &u32| !self.has_expired(*at, at_ms) && !self.hides(self.key(*at));
                 let mut rotated = table
                     .addresses()
                     .skip(skip)
@@ -156,7 +156,7 @@ impl Dict {
         next: u32,
         at_ms: u64,
         tables_max: usize,
-        removed: &mut dyn FnMut(&[u8]),
+        (removed, is_spared): (&mut dyn FnMut(&[u8]), KeyTest<'_>),
         due: &mut Vec<Box<[u8]>>,
     ) -> (usize, u32) {
         let (mut swept, mut removed_keys, mut next) = (0, 0, next);
@@ -178,7 +178,9 @@ impl Dict {
                 self.preserve_expired(next, at_ms);
                 let seed = self.seed();
                 let log = std::mem::take(&mut self.undo_log);
-                let is_pending = |key: &[u8]| log.len() > 0 && log.contains(seed.hash(key), key);
+                let is_pending = |key: &[u8]| {
+                    log.len() > 0 && log.contains(seed.hash(key), key) || is_spared(key)
+                };
                 removed_keys += self.change(place, |table, heap| {
                     table.sweep((at_ms, &is_pending), heap, seed, removed, due)
                 });

@@ -26,7 +26,7 @@ use crate::store::memory::long::Long;
 use crate::store::{Entry, HashSeed};
 
 /// A property of keys.
-type KeyTest<'f> = &'f dyn Fn(&[u8]) -> bool;
+pub(in crate::store) type KeyTest<'f> = &'f dyn Fn(&[u8]) -> bool;
 
 /// A table with this many entries splits before the next one is added.
 pub(in crate::store) const ENTRIES_MAX: usize = index::ADDRESSES_MAX;

@@ -12,6 +12,7 @@ use indicatif::{HumanDuration, ProgressBar};
 
 use super::report::{self, Row};
 use crate::config::shell::quoted;
+use crate::slot;
 use crate::tools::connection::{Connection, Target};
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::{Move, Options};
@@ -61,7 +62,7 @@ pub(in crate::tools) fn run(options: &Options, tool: Tool, request: &Move) -> Re
     let rows = cluster.follow(tool, request.wait)?;
     let (pinned, ranges): (Vec<&Row>, Vec<&Row>) =
         rows.iter().partition(|it| it.text("placement") == "pinned");
-    for key in pinned {
+    for key in &pinned {
         print_error(
             tool,
             &format!("{}: {}", quoted(key.prefix()), key.text("reason")),
@@ -76,6 +77,15 @@ pub(in crate::tools) fn run(options: &Options, tool: Tool, request: &Move) -> Re
         Some(_) => String::new(),
         None => return Err(Failure::error("another command has reversed the move")),
     };
+    if pinned
+        .iter()
+        .any(|it| slot::hash_tag(it.prefix()).starts_with(prefix))
+    {
+        return Err(Failure::error(format!(
+            "{} has moved, except for the keys above, which remain usable",
+            quoted(prefix)
+        )));
+    }
     print(format!("{} {result}{size}\n", quoted(prefix)).as_bytes())?;
     if tool == Tool::Spread && cluster.shows_one_master() {
         print_error(tool, ONE_MASTER);

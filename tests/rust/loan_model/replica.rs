@@ -88,7 +88,11 @@ impl History {
         }
         for record in &entry.records {
             match record {
-                Record::Layout(_) | Record::Step(_) => unreachable!("the model has no moves"),
+                Record::Layout(_)
+                | Record::Step(_)
+                | Record::Mark(_)
+                | Record::Piece(..)
+                | Record::Purge(..) => unreachable!("the model has no moves"),
                 Record::Lock(lock) => {
                     let mut others = self.locks.iter().filter(|it| *it.0 != lock.name);
                     assert!(

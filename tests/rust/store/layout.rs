@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use marline::command::codec::{Encoded, Key};
+use marline::command::layout::bundle::{Bundle, Copying, Hindrance, Stage};
 use marline::command::layout::{Layout, POSITIONS};
 use marline::command::loan::{Claim, Extent, Record};
 use marline::command::ranges::{Move, Ranges};
@@ -37,6 +38,7 @@ fn only_a_step_changes_an_owner_and_only_that_of_a_key_which_it_locks() {
                 match (&request, next.goal()) {
                     (Move::Reshard(shards), goal) => assert_eq!(goal.slots.shards, *shards),
                     (Move::Spread(prefix, _), goal) => assert!(goal.range_of(prefix).1),
+                    (Move::Unite, _) => unreachable!("it is not drawn"),
                     (Move::Gather(prefix), goal) => assert!(
                         goal.prefixes
                             .iter()
@@ -122,6 +124,74 @@ fn the_records_of_a_move_and_the_owners_that_they_give_never_change() {
     }
     assert!(
         lines == include_str!("../../golden/layouts.txt"),
+        "now:\n{lines}"
+    );
+}
+
+/// The same for format 6: a pinned key joins its tag, and then tags move whole, are copied, or stay.
+#[test]
+fn the_records_of_bundles_and_the_owners_that_they_give_never_change() {
+    let (key, times) = (|text: &str| Key::from(text.as_bytes()), ((1, 2), 7));
+    let mut layout = Layout::first(1)
+        .accept(&Move::Spread(key("c:"), 4), 5)
+        .unwrap();
+    while !layout.moves.is_empty() {
+        let end = layout.next_positions(POSITIONS).end;
+        let pinned = (end > 0).then(|| (key("{c:1}large"), 0));
+        layout = layout.after_step(end, pinned.into_iter().collect(), times);
+    }
+    layout = layout
+        .extended()
+        .accept(&Move::Gather(key("c:")), 6)
+        .unwrap()
+        .forced()
+        .unwrap();
+    assert_eq!(layout.moves, [Move::Unite, Move::Gather(key("c:"))]);
+    let (bundle, mut records, mut lines) = (Bundle::Tag(key("c:1")), Vec::new(), String::new());
+    while !layout.moves.is_empty() {
+        layout = layout.after_step(
+            layout.next_positions(POSITIONS / 2).end,
+            BTreeMap::new(),
+            times,
+        );
+        let owners =
+            |tag| ["a", "b", "large"].map(|it| layout.owner(format!("{{c:{tag}}}{it}").as_bytes()));
+        assert!(!layout.is_by_tag() || (0..8).map(owners).all(|[a, b, c]| a == b && b == c));
+        lines.extend((0..8).flat_map(owners).map(|it| it.to_string()));
+        lines.push('\n');
+        records.push(Record::Layout(layout.clone().into()));
+    }
+    let sending = Copying {
+        bundle: bundle.clone(),
+        source: 1,
+        target: 2,
+        stage: Stage::Sending(3, 4),
+    };
+    let purging = Copying {
+        bundle: Bundle::Key(key("k")),
+        ..sending.abandoned()
+    };
+    records.extend([
+        Record::Mark(sending.marking(1)),
+        Record::Mark(purging.marking(2)),
+        Record::Mark(None),
+        Record::Piece("items".into(), true),
+        Record::Purge(1, 2),
+    ]);
+    for (copying, hindrance) in [(sending, Hindrance::Writes), (purging, Hindrance::Space)] {
+        let next = layout.with_copying(Some(copying), Some(&(bundle.clone(), 1, hindrance)));
+        assert_eq!(next.owner(b"x{c:1}"), 1);
+        records.push(Record::Layout(next.into()));
+    }
+    for record in records {
+        let bytes = record.encode();
+        assert_eq!(Record::decode(&bytes).unwrap(), record);
+        lines.extend(bytes.iter().map(|it| format!("{it:02x}")));
+        lines.push('\n');
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/bundles.txt");
+    assert!(
+        lines == std::fs::read_to_string(path).unwrap_or_default(),
         "now:\n{lines}"
     );
 }

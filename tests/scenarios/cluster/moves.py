@@ -201,13 +201,13 @@ def a_cluster_with_shards_is_resharded_and_gathered():
 
 
 @scenario(only_marline=True)
-def a_key_above_16_mib_stays_and_is_usable():
+def a_key_above_16_mib_moves_and_is_usable():
     with Cluster() as cluster:
         node = cluster.nodes[0]
         fill(node)
         equal(node.call("SETRANGE", "cache:huge", 17 << 20, "x"), (17 << 20) + 1)
-        contains(tool("spread", node.address, PREFIX), "'cache:huge': this key stays in shard 0")
-        equal(keys_by_shard(cluster)[0], 1)
+        contains(tool("spread", node.address, PREFIX), "'cache:' is spread")
+        check(0 not in keys_by_shard(cluster), "a key has stayed")
         equal(cluster.nodes[1].call("APPEND", "cache:huge", "y"), (17 << 20) + 2)
         check_keys(node)
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use marline::command::layout::{MOVES_VERSION, POSITIONS};
-use marline::disk::header::MOVES_FORMAT;
+use marline::disk::header::{BUNDLES_FORMAT, MOVES_FORMAT};
 use marline::testing::buggify::{self, Size};
 use marline::topology::map::META;
 
@@ -420,7 +420,7 @@ fn keys_move_and_the_format_rises_only_after_all_members_are_upgraded() {
     let formats = |world: &World| [1, 2, 3].map(|it| world.node(it).unwrap().engine.log.version());
     assert_eq!(formats(&world), [MOVES_FORMAT - 1; 3]);
     run_move(&mut world, 1, "RESHARD 3");
-    assert_eq!(formats(&world), [MOVES_FORMAT; 3]);
+    assert_eq!(formats(&world), [BUNDLES_FORMAT; 3]);
 }
 
 /// The node's command line has `--shards 1`, and its identity gets the three shards of the cluster before its map.
