@@ -12,6 +12,7 @@ export MARLINE_PEERS="${MARLINE_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/marline/p
 # The Rust tests that start real clusters, and the longest simulations. They belong to scripts/verify.
 SLOW_RUST_TESTS=(
     node::cluster::
+    scripted::bundles::
     scripted::clocks::a_cluster_works_while_monotonic_clocks_drift
     scripted::disks::another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full
     scripted::eviction::

@@ -45,6 +45,7 @@ impl Clients {
         let drawn = (swarm.losses != Losses::Evicted).then(|| ModelWorkload::draw(swarm));
         let across = (swarm.losses != Losses::Evicted && swarm.plan.has_loans)
             .then(|| ModelWorkload::across_shards(swarm));
+        let tagged = (keeps_all && swarm.plan.has_moves).then(|| ModelWorkload::large_tag(swarm));
         Clients {
             order: Order::new(swarm),
             caches: Caches::default(),
@@ -52,7 +53,7 @@ impl Clients {
             backups: swarm.has_bank().then(Backups::default),
             workload: keeps_all.then(|| Workload::new(swarm, count.unwrap_or(swarm.clients))),
             invalidations: keeps_all.then(Invalidations::default),
-            models: drawn.into_iter().chain(across).collect(),
+            models: drawn.into_iter().chain(across).chain(tagged).collect(),
             rights: (swarm.losses != Losses::Unsynced).then(Rights::default),
         }
     }
@@ -136,6 +137,11 @@ impl Clients {
         self.models.iter_mut().for_each(|it| it.check(world));
         if let Some(Err(why)) = self.workload.as_mut().map(|it| it.check(world)) {
             panic!("{why}");
+        }
+        // Another number of shards would have to be placed first.
+        let has_shards = world.layout().is_some_and(|it| it.to.slots.shards > 1);
+        if has_shards && self.workload.is_some() && world.plan().eviction == "noeviction" {
+            moves::bundles::check_events(world);
         }
     }
 

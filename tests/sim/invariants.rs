@@ -138,6 +138,7 @@ impl Invariants {
                 if has_moved && !world.plan().is_standalone {
                     self.check_state(world, node, shard, status.applied);
                     super::moves::check_owners(world, node, shard);
+                    super::moves::bundles::check_tags(world, node, shard);
                 }
                 if status.is_leader {
                     leaders.push((shard, status.term, replica));

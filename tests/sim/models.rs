@@ -9,6 +9,7 @@
 //! | [`places`] | all of these | elements that scripts move from type to type are never missing or duplicated |
 //! | [`appends`] | lists of several shards | units are strictly serializable |
 //! | [`bank`] | numbers of several shards | their sum is constant. A seed with loans also runs this or `appends` |
+//! | [`backlog`] | a large tag | a queue has exactly its last jobs. A seed with moves also runs this |
 //! | [`streams`] | stream | each entry is new to one consumer, and pending until its XACK |
 //!
 //! A seed runs one of them, at the same time as the [`workload`](super::workload). Each client sends one command at a
@@ -16,6 +17,7 @@
 //! both.
 
 mod appends;
+mod backlog;
 pub mod bank;
 mod counters;
 mod elements;
@@ -115,6 +117,12 @@ impl ModelWorkload {
                 false => Box::new(appends::Appends::default()),
             },
         )
+    }
+
+    /// The model of a large tag that moves.
+    pub fn large_tag(swarm: &Swarm) -> ModelWorkload {
+        let rng = Rng::with_seed(swarm.plan.seed.rotate_left(36));
+        ModelWorkload::new(rng, Box::new(backlog::Backlog::default()))
     }
 
     fn new(rng: Rng, model: Box<dyn Model>) -> ModelWorkload {

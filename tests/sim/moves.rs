@@ -1,5 +1,7 @@
 //! An operator who spreads, gathers and reshards at random, and the checks of moves.
 
+pub mod bundles;
+
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -14,10 +16,16 @@ const MOVES: Duration = Duration::from_secs(240);
 pub struct Operator {
     pending: Option<Client>,
     due_at: u64,
+    /// The steps at the last check of their sizes.
+    steps: u64,
 }
 
 impl Operator {
     pub fn run(&mut self, world: &mut World) {
+        let steps = world.layout().map_or(0, |it| it.boundary.steps);
+        if std::mem::replace(&mut self.steps, steps) != steps {
+            bundles::check_steps(world);
+        }
         if let Some(reply) = self.pending.and_then(|it| world.line(it)) {
             assert!(
                 !reply.starts_with("-ERR") || reply.contains("stopping"),

@@ -30,7 +30,14 @@ impl Default for Scan {
 /// Writes the permanent keys, and restarts nodes that stop at a failpoint meanwhile.
 pub fn write_keys(world: &mut World) {
     let mut commands: BTreeMap<u16, String> = BTreeMap::new();
-    for key in (0..KEYS).map(|key| format!("{PREFIX}{key}")) {
+    // With moves, some have a tag of their own, and many have the same.
+    let tag = |key: usize| match key % 4 {
+        _ if !world.plan().has_moves => String::new(),
+        0 => String::new(),
+        1 => format!("{{p{}}}", key / 8),
+        _ => "{permanent}".to_owned(),
+    };
+    for key in (0..KEYS).map(|key| format!("{PREFIX}{key}{}", tag(key))) {
         let text = commands
             .entry(world.shard_of(&key))
             .or_insert("MSET".to_owned());

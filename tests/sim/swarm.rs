@@ -244,7 +244,7 @@ impl Swarm {
             .push((Size::StepKeys, choose(&mut rng, &[5, 20, 20, 80])));
         swarm
             .sizes
-            .extend((rng.u8(..4) == 0).then(|| (Size::MovedKey, rng.usize(20..200))));
+            .extend((rng.u8(..4) < 2).then(|| (Size::MovedKey, rng.usize(20..200))));
         swarm
     }
 

@@ -11,6 +11,7 @@
 mod addresses;
 mod batches;
 mod bootstrap;
+mod bundles;
 mod catalog;
 mod catalog_lease;
 mod clients;
