@@ -5,7 +5,9 @@
 
 use std::collections::VecDeque;
 
+use super::sharing;
 use crate::command::ranges::MAIN;
+use crate::exec::loans::sharing::{close, on_ended};
 use crate::loan::borrower::Status;
 use crate::node::Node;
 use crate::node::loans::{Aside, Awaited, Progress};
@@ -111,9 +113,8 @@ fn refer(node: &mut Node, net: &Net<'_, Node>, request: &Request<'_>, progress: 
             other.as_ref().map_or(request.args, OwnedArgs::args),
         ),
     );
-    let own = head.request.filter(|id| !id.is_of_client());
     let referred = ForwardedRequest {
-        guard: head.guard.or(own.map(|id| id.outside_of(head.shard))),
+        guard: sharing::guard(request),
         client: token,
         ..ForwardedRequest::encoded(
             ReplyTo::Referral(token),
@@ -178,12 +179,18 @@ pub(super) fn resume(node: &mut Node, net: &mut Net<'_, Node>, run: Run<'_>) -> 
             )
         {
             aside.commands.pop_front();
+            let mut sharing = aside.progress.sharing.take();
+            sharing.iter_mut().for_each(|it| on_ended(node, it));
             (aside.progress, aside.arrival) = (Progress::default(), node.loans.next_arrival());
-            has_ended = true;
+            (aside.progress.sharing, has_ended) = (sharing, true);
+        }
+        if let Some(sharing) = &mut aside.progress.sharing {
+            close(node, sharing);
         }
         if !aside.commands.is_empty() {
             node.loans.aside.insert(key, aside);
         }
     }
+    sharing::widen_all(node);
     has_ended
 }

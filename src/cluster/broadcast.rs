@@ -331,6 +331,10 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         b"LAYOUT" => {
             return super::moves::announce::receive(ctx.node, args.get(1).unwrap_or_default());
         }
+        b"CONTENDED" => {
+            let checksums = args.get(1).unwrap_or_default();
+            return super::contention::receive(ctx.node, ctx.net.now(), checksums);
+        }
         b"LEADER" => return loans::on_leader(ctx.node, args.get(1).unwrap_or_default()),
         b"INVALIDATE" => return invalidate(ctx.node, 0, args.skip(1)),
         b"EVENT" => {

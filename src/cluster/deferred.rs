@@ -14,9 +14,10 @@
 //! A script may use any key, unless it is [confined](confinement). So it keeps its order in all shards. So
 //! does a unit with a `{tag}` whose keys are moving.
 
+use crate::command::ranges::MAIN;
 use crate::command::route::Reach;
 use crate::command::session::RequestId;
-use crate::command::spec::{CommandSpec, Group, flag};
+use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Step;
 use crate::exec::loans::confinement;
 use crate::exec::unit::{Unit, Work};
@@ -27,31 +28,18 @@ use crate::node::peers::request::ForwardedRequest;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 
-use super::forward;
 use super::outbound::{self, Way};
-
-fn rank(unit: &Unit<'_>) -> Rank {
-    match unit.spec.group {
-        _ if unit.spec.is_script() || matches!(unit.work, Work::Transaction(_)) => Rank::Compound,
-        Group::List | Group::SortedSet | Group::Stream if unit.spec.is(flag::DENYOOM) => Rank::Push,
-        _ => Rank::Plain,
-    }
-}
-
-/// The shards of the present client's pending units.
-fn spread<'c>(ctx: &'c mut Context<'_, '_, '_>) -> &'c mut Spread {
-    let (none, pending) = (Spread::new(ctx.node.owners()), &mut ctx.client().pending);
-    if pending.count == 0 {
-        pending.spread = none;
-    }
-    &mut pending.spread
-}
+use super::pending::{rank, spread};
+use super::{across, forward, validation};
 
 /// Defers a client's unit for one shard, or lets it wait. `None`: it starts now.
 #[inline]
 pub(super) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Flow> {
     if ctx.request.ticket.is_some() {
         return None;
+    }
+    if spread(ctx).has_atomic_reads {
+        return Some(validation::follow(ctx, unit));
     }
     let (rank, deferred) = (rank(unit), ctx.node.loans.deferred.get(&ctx.conn));
     // Deferred units wait for the replies of all others.
@@ -69,6 +57,9 @@ pub(super) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
             .owners()
             .layout()
             .is_some_and(|it| unit.has_split_tag(it));
+    if spread(ctx).has_crossing && (shard != MAIN || unit.spec.is(flag::BLOCKING)) {
+        return Some(across::follow(ctx, unit, is_open));
+    }
     // While keys move, a repeated read fails if a later request has a reply in `main`.
     let is_kept = unit.needs.may_write
         || ctx.request.id.is_some()
@@ -99,7 +90,8 @@ pub(super) fn may_split(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bo
     let steps = ctx.node.owners().steps();
     let (has_deferred, spread) = (ctx.node.loans.deferred.contains_key(&ctx.conn), spread(ctx));
     spread.add(Reach::Several, spec.is(flag::WRITE).then_some(Rank::Plain));
-    !has_deferred && !spread.may_collide() && spread.steps == steps
+    let is_ordered = has_deferred || spread.has_crossing || spread.has_atomic_reads;
+    !is_ordered && !spread.may_collide() && spread.steps == steps
 }
 
 /// Sends the deferred units of the clients whose other units are answered. Returns those that must fail, because a

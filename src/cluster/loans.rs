@@ -7,7 +7,7 @@
 //!
 //! Both are requests for a node and have no response, so they never wait behind a unit that waits for them.
 
-use super::cut;
+use super::{contention, cut};
 use super::{forward, inbound};
 use crate::command::codec::Encoded;
 use crate::command::ranges::MAIN;
@@ -191,6 +191,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     replica::update_roles(node, &mut cx.net);
     node.loans.is_due = true;
     cut::tick(node);
+    contention::tick(node, cx.net.now());
     for shard in MAIN + 1..node.engine.keyspace.count() {
         let is_lending = node.loans.lending.contains_key(&shard)
             || node.engine.keyspace.ledger(shard).has_locks();

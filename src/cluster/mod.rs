@@ -21,7 +21,9 @@
 //!   [`broadcast`]: PUBLISH; [`wait`]: WAIT.
 //! - [`serve`], [`received`]: units that other nodes forwarded. [`sessions`], [`fence`]: they run once, and not late.
 //! - `across`: units across shards; [`loans`]: their messages; `aside`: forwarded units that wait for keys;
-//!   `deferred`: the order of pipelines over several shards; [`cut`]: snapshots of all shards at one moment.
+//!   `sharing`: those that share a loan; `contention`: keys that several clients wait for;
+//!   `pending`, `deferred`: the order of pipelines over several shards;
+//!   [`cut`]: snapshots of all shards at one moment.
 //! - [`moves`]: keys are spread over shards, and gathered. [`validation`]: atomic reads of spread keys.
 //! - [`bootstrap`]: from a list of addresses to a cluster; [`founding`]: from a standalone node to a cluster.
 //! - [`joining`]: the address of a new node; [`apply_map`], [`membership`]: nodes join and leave; `absences`: when
@@ -49,6 +51,7 @@ pub mod broadcast;
 pub mod busy;
 pub mod catalog;
 mod condition;
+mod contention;
 pub mod cut;
 pub mod deferred;
 pub mod election;
@@ -73,6 +76,7 @@ pub mod membership;
 pub mod moves;
 pub mod outbound;
 mod overdue;
+mod pending;
 mod readiness;
 pub mod received;
 mod reconfiguration;
@@ -84,6 +88,7 @@ pub mod scatter_gather;
 pub mod sentinel;
 pub mod serve;
 pub mod sessions;
+mod sharing;
 pub mod snapshot_receive;
 pub mod snapshot_send;
 pub mod submit;
@@ -267,6 +272,9 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     if !cx.app.loans.deferred.is_empty() {
         let refused = deferred::release(cx);
         responses::answer_with(cx, refused, responses::NO_LEADER);
+    }
+    if !cx.app.waiting.reads.is_empty() {
+        validation::start_all(cx);
     }
     forward::pump_all(cx.app, false);
     moves::announce::flush(cx.app);

@@ -358,7 +358,8 @@ impl Received {
     }
 }
 
-fn decode_part(args: Args<'_>) -> Option<Part<'_>> {
+/// A command of a forwarded transaction; `None` if it is malformed.
+pub(super) fn decode_part(args: Args<'_>) -> Option<Part<'_>> {
     let (spec, call) = match Message::decode_part(args)? {
         (spec, Message::Script(call)) => (spec, Some(call)),
         (spec, _) => (spec.takes(args.len()).then_some(spec)?, None),

@@ -27,7 +27,7 @@ use crate::wire::request::OwnedArgs;
 
 use super::{
     blocking, broadcast, catalog, fence, forward, scatter_gather, sessions, snapshot_send,
-    transaction, wait,
+    transaction, validation, wait,
 };
 
 /// The reply if no leader was found in time.
@@ -166,7 +166,8 @@ fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
                     .respond_first(ticket.conn, ticket.number, Response::Read(keys));
             }
         }
-        Some(ReplyTo::Part { .. } | ReplyTo::Poll(..) | ReplyTo::None) | None => {}
+        Some(ReplyTo::Part { .. } | ReplyTo::Reads(_) | ReplyTo::Poll(..) | ReplyTo::None)
+        | None => {}
     }
 }
 
@@ -211,6 +212,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
                 }
             }
         }
+        ReplyTo::Reads(conn) => validation::on_reply(cx, (conn, request.shard), ended),
         ReplyTo::Referral(token) => {
             if let Some(referral) = cx.app.loans.referrals.get_mut(&token) {
                 referral.response = Some((outcome, reply.to_vec(), cx.net.now()));
@@ -279,9 +281,11 @@ fn give_up_writes(cx: &mut Cx<'_, Node>, clients: &BTreeSet<ConnId>) {
     let ended = peers.requests.cancel(|request| {
         let is_put_back = match request.reply_to {
             ReplyTo::Client(ticket) => resolve::is_put_back(ticket.command),
-            ReplyTo::Part { .. } | ReplyTo::Referral(_) | ReplyTo::Poll(..) | ReplyTo::None => {
-                false
-            }
+            ReplyTo::Part { .. }
+            | ReplyTo::Reads(_)
+            | ReplyTo::Referral(_)
+            | ReplyTo::Poll(..)
+            | ReplyTo::None => false,
         };
         let conn = request.reply_to.client(gatherings);
         request.is_write && !is_put_back && conn.is_some_and(|conn| clients.contains(&conn))

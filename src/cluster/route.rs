@@ -30,7 +30,9 @@ use crate::order::outcome::{Failure, Outcome};
 use crate::slot;
 use crate::wire::request::Args;
 
-use super::{across, bootstrap, deferred, isolation, outbound, redirect, scatter_gather};
+use super::{
+    across, bootstrap, deferred, isolation, outbound, pending, redirect, scatter_gather, validation,
+};
 
 /// Time between two checks of a read that waits for a leader, or for the certainty that there is none.
 const LEADER_PAUSE: Duration = Duration::from_millis(50);
@@ -200,9 +202,10 @@ fn shard_of(
         let is_validated = scatter_gather::is_divisible(spec.id)
             && !unit.needs.may_write
             && matches!(step, Step::Data(Ok(_)))
-            && ctx.request.id.is_none();
+            && ctx.request.id.is_none()
+            && !pending::spread(ctx).has_crossing;
         return Err(Route::Done(match is_validated {
-            true => scatter_gather::validated(ctx, spec, args),
+            true => validation::send(ctx, spec, args),
             false => across::send(ctx, unit),
         }));
     }

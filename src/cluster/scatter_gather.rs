@@ -34,11 +34,9 @@ use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames;
-use crate::node::peers::gathering::Validation;
 use crate::node::peers::gathering::{Combined, Gathering};
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
-use crate::node::pubsub::monitor;
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
@@ -58,33 +56,20 @@ pub fn is_divisible(command: CommandId) -> bool {
 
 /// Splits a command by the shards of its keys.
 pub fn by_keys(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Flow {
-    let (combined, parts) = split_by_keys(ctx, spec, args);
-    match scatter(ctx, spec, (combined, None), parts) {
+    let (combined, parts) = split_by_keys(ctx.node, spec, args);
+    match scatter(ctx, spec, combined, parts) {
         _ if spec.id == CommandId::Migrate => Flow::Barrier,
         flow => flow,
     }
 }
 
-/// Runs MGET, EXISTS or TOUCH as an [atomic read](super::validation), between the other commands of its
-/// client.
-pub fn validated(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Flow {
-    if ctx.has_earlier_replies() {
-        return Flow::Drain;
-    }
-    monitor::report(ctx, spec, args);
-    let (combined, parts) = split_by_keys(ctx, spec, args);
-    let mut validation = Validation::new(OwnedArgs::copy(args), parts, ctx.net.random());
-    let watches = validation.next_round().expect("a read has a first round");
-    scatter(ctx, spec, (combined, Some(validation)), watches);
-    Flow::Barrier
-}
-
-fn split_by_keys(
-    ctx: &Context<'_, '_, '_>,
+/// How the replies of a command's parts are combined, and these parts with their shards.
+pub(super) fn split_by_keys(
+    node: &Node,
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> (Combined, Vec<(u16, OwnedArgs)>) {
-    let keyspace = &ctx.node.engine.keyspace;
+    let keyspace = &node.engine.keyspace;
     let mut part_of_shard = vec![u16::MAX; keyspace.count().into()];
     let mut part_of_key = Vec::with_capacity(args.len() - 1);
     let mut parts: Vec<(u16, OwnedArgs)> = Vec::new();
@@ -122,12 +107,7 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, client: u64, keys: Args<'_>) -> Flow
         Some((shard, messages::arguments(&message)?))
     });
     let parts = parts.collect();
-    scatter(
-        ctx,
-        table::spec(CommandId::Watch),
-        (Combined::Ok, None),
-        parts,
-    )
+    scatter(ctx, table::spec(CommandId::Watch), Combined::Ok, parts)
 }
 
 /// Splits a command on all keys by shards.
@@ -146,13 +126,13 @@ pub fn by_shards(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'
         _ => (Combined::Ok, OwnedArgs::copy(args)),
     };
     let parts = (0..shards).map(|shard| (shard, part.clone())).collect();
-    scatter(ctx, spec, (combined, None), parts)
+    scatter(ctx, spec, combined, parts)
 }
 
 fn scatter(
     ctx: &mut Context<'_, '_, '_>,
     spec: &CommandSpec,
-    (combined, validation): (Combined, Option<Validation>),
+    combined: Combined,
     parts: Vec<(u16, OwnedArgs)>,
 ) -> Flow {
     let is_write = spec.is(flag::WRITE);
@@ -165,7 +145,6 @@ fn scatter(
         parts_left: 0,
         error: None,
         combined,
-        validation,
     };
     let now = ctx.net.now();
     if matches!(gathering.combined, Combined::Least(_)) {
@@ -227,18 +206,6 @@ pub fn on_reply(
         send_parts(cx.app, now, key, vec![(shard, part)]);
         return None;
     }
-    if let Some(requests) = gathering.next_round() {
-        send_parts(cx.app, now, key, requests);
-        return None;
-    }
     failpoint::reach(Point::PartsGathered);
-    let gathering = gatherings.remove(key);
-    let failed = gathering
-        .validation
-        .iter()
-        .filter(|_| gathering.error.is_some());
-    for (shard, watcher) in failed.flat_map(Validation::watchers) {
-        forward::send_own(cx.app, now, shard, false, &Message::Unwatch(watcher));
-    }
-    Some(gathering.finish())
+    Some(gatherings.remove(key).finish())
 }

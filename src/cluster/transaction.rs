@@ -160,12 +160,13 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Ha
         Reach::Several | Reach::All => Destination::Across,
         _ => shard.map_or(Destination::Node, Destination::Shard),
     };
+    let client = ctx.client();
+    client.last_write = shard.filter(|_| is_clustered).or(client.last_write);
     let flow = submit::submit(ctx, &unit, to, handle);
     if !flow.is_retried() {
         let (db, client) = (ctx.db, ctx.client());
         client.watched = Default::default();
         client.modes.db = db;
-        client.last_write = shard.filter(|_| is_clustered).or(client.last_write);
     }
     flow
 }

@@ -228,8 +228,14 @@ impl<T: Encoded> Encoded for Arc<T> {
 }
 
 /// An optional value at the very end of a message. It takes no byte if it is absent, so earlier versions read the rest.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Trailing<T>(pub Option<T>);
+
+impl<T> Default for Trailing<T> {
+    fn default() -> Self {
+        Trailing(None)
+    }
+}
 
 impl<T: Encoded> Encoded for Trailing<T> {
     fn put(&self, out: &mut Vec<u8>) {

@@ -84,7 +84,7 @@ impl Claim {
             Del | Exists | Mset | Msetex | Msetnx | Psetex | Setex | Setnx | Type | Unlink => {
                 Claim::default()
             }
-            Set if args.len() == 3 => Claim::default(),
+            Set if args.iter().skip(3).all(needs_no_value) => Claim::default(),
             _ => Claim::of_access(spec, args),
         }
     }
@@ -96,6 +96,12 @@ impl Claim {
             extent: Extent::Keys,
         }
     }
+}
+
+/// Whether a word among the options of SET leaves the former value unread.
+fn needs_no_value(word: &[u8]) -> bool {
+    let options = ["EX", "PX", "EXAT", "PXAT", "KEEPTTL", "NX", "XX"];
+    word.iter().all(u8::is_ascii_digit) || options.iter().any(|it| parse::is(word, it))
 }
 
 /// The ownership table: which shard has which keys.

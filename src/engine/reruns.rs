@@ -25,6 +25,11 @@ impl<T: Default + 'static> Engine<T> {
         })
     }
 
+    /// Begins a unit that joins the entry of the last one: only the reply of TIME goes on.
+    pub fn unpin_time(&mut self) {
+        self.clock.unit_us = None;
+    }
+
     /// Sets the reply of TIME in the current unit.
     pub fn pin_time(&mut self, unix_us: u64) {
         self.clock.unit_us = Some(unix_us);

@@ -289,7 +289,10 @@ fn withdraw_if_overtaken(
 #[inline]
 pub fn advance_time(ctx: &mut Context<'_, '_, '_>) {
     if ctx.node.waiting.script.is_none() {
-        ctx.node.engine.advance_time(ctx.node.metrics.clock());
+        match ctx.node.loans.keeps_entry {
+            true => ctx.node.engine.unpin_time(),
+            false => ctx.node.engine.advance_time(ctx.node.metrics.clock()),
+        }
     }
 }
 

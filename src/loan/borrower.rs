@@ -43,6 +43,15 @@ pub struct Loan {
 }
 
 impl Loan {
+    fn all(demands: BTreeMap<u16, Demand>) -> BTreeMap<u16, Loan> {
+        let loan = |demand| Loan {
+            demand,
+            ..Loan::default()
+        };
+        let demands = demands.into_iter();
+        demands.map(|(lender, it)| (lender, loan(it))).collect()
+    }
+
     /// Its queries and their answers, if it is granted and has some.
     pub fn answered(&self) -> Option<(&Queries, &Answers)> {
         let answers = self.grant.as_ref()?.contents.answers.as_ref();
@@ -191,6 +200,12 @@ impl Borrower {
         self.units.len()
     }
 
+    /// The keys that each unit has or waits for.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        let loans = self.units.values().flat_map(|it| it.loans.values());
+        loans.flat_map(|it| it.demand.claim.keys.iter().map(|key| &key[..]))
+    }
+
     /// Whether [`advance`](Self::advance) has nothing to do.
     pub fn is_idle(&self, ledger: &Ledger) -> bool {
         self.units.is_empty()
@@ -215,16 +230,7 @@ impl Borrower {
 
     /// Adds a unit with these demands, by lender. Returns its number.
     pub fn add(&mut self, demands: BTreeMap<u16, Demand>) -> u64 {
-        let loan = |(lender, demand)| {
-            (
-                lender,
-                Loan {
-                    demand,
-                    ..Loan::default()
-                },
-            )
-        };
-        let loans = demands.into_iter().map(loan).collect();
+        let loans = Loan::all(demands);
         (self.last, self.may_start) = (self.last + 1, true);
         self.units.insert(
             self.last,
@@ -234,6 +240,25 @@ impl Borrower {
             },
         );
         self.last
+    }
+
+    /// Gives a unit other demands. It returns the keys that it has, and keeps its place and its age.
+    pub fn replace(&mut self, number: u64, demands: BTreeMap<u16, Demand>) {
+        self.release(number);
+        let unit = self.units.get_mut(&number).expect("the unit has not ended");
+        (unit.loans, unit.refusal) = (Loan::all(demands), None);
+    }
+
+    /// Whether a unit waits for its first attempt, and is not [late](Self::is_late).
+    pub fn is_unstarted(&self, number: u64) -> bool {
+        let is_new = |it: &Unit| it.attempt.is_none() && it.refusal.is_none() && it.runs == 0;
+        self.units.get(&number).is_some_and(is_new) && !self.is_late(number)
+    }
+
+    /// Whether a unit has waited for lenders for as long as a first attempt may take.
+    pub fn is_late(&self, number: u64) -> bool {
+        let unit = self.units.get(&number);
+        unit.is_some_and(|it| it.age > PATIENCE_TICKS)
     }
 
     /// No unit has a higher number than this, and all later ones will.

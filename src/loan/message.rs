@@ -52,6 +52,33 @@ pub struct Demand {
     pub referral: Option<u64>,
     /// What it needs of remote keys and of a listing; `None` if it takes all images.
     pub queries: Trailing<Queries>,
+    /// The kind of the loan, if it is one for a pipeline. The encoding requires `queries` then.
+    pub terms: Trailing<Terms>,
+}
+
+/// The kind of a loan for the units of a pipeline.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Terms {
+    /// Several units [share](super::shared) it. These are the guards of all.
+    Shared(Vec<RequestId>),
+    /// The keys of its unit are in one lender, and the unit borrows them only to keep its order. Its size has a higher
+    /// limit.
+    Detour,
+}
+
+impl Demand {
+    /// The guards of the units, if several share the loan.
+    pub fn shared_guards(&self) -> Option<&[RequestId]> {
+        match &self.terms.0 {
+            Some(Terms::Shared(guards)) => Some(guards),
+            Some(Terms::Detour) | None => None,
+        }
+    }
+
+    /// The most that the lender grants, in bytes.
+    pub fn bytes_max(&self) -> usize {
+        super::bytes_max(self.terms.0 == Some(Terms::Detour))
+    }
 }
 
 /// LEND.
@@ -203,7 +230,8 @@ impl Message {
 
 encoded! { struct Watched { client, keys } }
 encoded! { struct Crossing { referral, claim, watched } }
-encoded! { struct Demand { claim, unread, only_reads, watched, guard, pipeline, referral, queries } }
+encoded! { struct Demand { claim, unread, only_reads, watched, guard, pipeline, referral, queries, terms } }
+encoded! { enum Terms, "the terms of a loan" { 0 => Shared(guards), 1 => Detour } }
 encoded! { struct Request { attempt, round, demand } }
 encoded! { struct Grant { lock, round, contents } }
 encoded! { enum Refusal, "a refusal" { 0 => Unavailable, 1 => TooLarge, 2 => NoMemory, 3 => Overtaken, 4 => TooManyRuns } }

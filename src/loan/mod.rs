@@ -24,10 +24,13 @@
 //! - A lock that belongs to no running attempt and is not in the outbox gets an empty return. That takes the way
 //!   through the outbox too, so a deposed leader of `main` cannot release a lock.
 //! - Running attempts have no key in common, so they do not wait for each other.
+//!
+//! Consecutive units of one connection may [share](shared) a loan.
 
 pub mod borrower;
 pub mod lender;
 pub mod message;
+pub mod shared;
 
 use self::message::Message;
 use crate::command::loan::Record;
@@ -40,6 +43,18 @@ pub const OVERDUE_TICKS: u32 = 100;
 
 /// The most that one lender grants for a unit, and that a unit returns to it, in bytes.
 pub const BYTES_MAX: usize = 64 << 20;
+
+/// The same limit for a [detour](message::Terms::Detour), in bytes. It exceeds the longest value.
+const DETOUR_BYTES_MAX: usize = 576 << 20;
+
+/// The most that one lender grants for a unit, and that the unit returns to it, in bytes.
+pub fn bytes_max(is_detour: bool) -> usize {
+    if is_detour {
+        DETOUR_BYTES_MAX
+    } else {
+        BYTES_MAX
+    }
+}
 
 /// The ticks, a power of two, for which a message with so many bytes is not repeated: it may still be on its way.
 fn transfer_ticks(bytes: usize) -> u32 {

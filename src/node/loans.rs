@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::peers::forwarded::{Lane, ParkedCommand};
+use super::sharing::{Open, Sharing};
 use crate::command::codec::Key;
 use crate::command::loan::{Claim, LockName};
 use crate::command::session::RequestId;
@@ -61,8 +62,20 @@ pub struct Progress {
     pub steps: u64,
     /// Whether it is this shard's part of a read of all keys.
     pub is_part: bool,
+    /// Whether its keys are in one lender, and it borrows them only to keep its order.
+    pub is_detour: bool,
     /// The tokens of its polls.
     pub polls: Vec<u64>,
+    /// In `main`: the loan that it shares with other units of its client. This passes on to the next unit.
+    pub sharing: Option<Box<Sharing>>,
+}
+
+impl Progress {
+    /// The open shared loan, if the unit has no loan of its own.
+    pub fn shared_loan(&mut self) -> Option<&mut Open> {
+        let has_own = self.unit.is_some();
+        self.sharing.as_mut()?.open.as_mut().filter(|_| !has_own)
+    }
 }
 
 /// The state of a unit between its runs on [remote keys](crate::command::remote).
@@ -221,6 +234,10 @@ pub struct Loans {
     pub cut: Option<(u64, u32)>,
     /// The last unit when a cut last ended by itself in this term, or 0.
     pub last_unit_at_expiry: u64,
+    /// Whether a shared loan is open: all units join the open entry of `main`, and time stands still.
+    pub keeps_entry: bool,
+    /// The checksums of the keys that several clients have waited for, each with the time until which that counts.
+    pub contended: BTreeMap<u32, Nanos>,
     /// The deferred writes, by client.
     pub deferred: BTreeMap<ConnId, Deferred>,
     /// Whether a blocked client was not served because one of its keys is lent.

@@ -30,6 +30,7 @@ pub mod moves;
 pub mod peers;
 pub mod prefetch;
 pub mod pubsub;
+pub mod sharing;
 pub mod sql;
 pub mod stats;
 
@@ -212,6 +213,8 @@ pub struct Waiting {
     pub corks: Corks,
     /// Commands that wait for elements.
     pub blocked: Blocked,
+    /// The unanswered atomic reads of keys in several shards, by client.
+    pub reads: BTreeMap<ConnId, clients::reads::Reads>,
     /// Fences that wait for the next unit of their balancer.
     pub fences: Fences,
     /// Clients that wait for snapshots of all shards.

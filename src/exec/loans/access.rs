@@ -27,8 +27,13 @@ pub(in crate::exec) fn check(
         sample.add(node.engine.keyspace.shard(MAIN).store(), keys);
     }
     if let Some(borrowed) = node.engine.keyspace.borrowed() {
-        borrowed.require(Claim::of_command(spec, args).extent);
-        return Ok(());
+        let claim = Claim::of_command(spec, args);
+        borrowed.require(claim.extent);
+        // FLUSHALL and the like would begin another entry.
+        return match claim.is_whole() && node.loans.keeps_entry {
+            true => Err(Some(Obstacle::Foreign(claim))),
+            false => Ok(()),
+        };
     }
     if !node.owners().of_command(spec, args).is_within(shard) {
         Err(node

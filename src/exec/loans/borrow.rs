@@ -5,19 +5,21 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::outbox::TOO_LARGE;
+use super::sharing::{self, Next};
 use super::{pieces, replica};
 use crate::command::codec::Trailing;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
 use crate::command::remote::{Queries, REMOTE_VERSION};
+use crate::command::route::Reach;
 use crate::engine::borrowed::Missed;
 use crate::exec::command::Handle;
 use crate::exec::run::Place;
 use crate::exec::unit::Unit;
 use crate::exec::{admit, blocking, once};
-use crate::loan::BYTES_MAX;
+use crate::loan;
 use crate::loan::borrower::{Loan, Status};
-use crate::loan::message::{Crossing, Demand, Refusal};
+use crate::loan::message::{Crossing, Demand, Refusal, Terms};
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Awaited;
 use crate::node::peers::messages::Attempt;
@@ -61,14 +63,16 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
             .loans
             .renew(progress, ctx.node.engine.keyspace.owners().steps());
     }
-    let Some(progress) = ctx
-        .progress
-        .as_ref()
-        .filter(|_| blocking::can_write(ctx.node, MAIN))
-    else {
+    if !blocking::can_write(ctx.node, MAIN) {
+        return Verdict::Waits(Awaited::Tick);
+    }
+    replica::update_roles(ctx.node, ctx.net);
+    if let Some(verdict) = run_in_pipeline(ctx, unit, handle) {
+        return verdict;
+    }
+    let Some(progress) = &ctx.progress else {
         return Verdict::Waits(Awaited::Tick);
     };
-    replica::update_roles(ctx.node, ctx.net);
     match progress
         .unit
         .and_then(|it| Some((it, ctx.node.loans.borrower.status(it)?)))
@@ -103,6 +107,35 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
         }
     }
     Verdict::Waits(Awaited::Loan)
+}
+
+/// Lets a unit use a loan that it shares with others of its pipeline. `None`: it needs one of its own.
+fn run_in_pipeline(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    handle: Handle,
+) -> Option<Verdict> {
+    let progress = ctx.progress.as_deref_mut()?;
+    let crossing = progress.crossing.clone().unwrap_or_default();
+    progress.is_detour = crossing == Crossing::default()
+        && matches!(unit.reach(ctx.node.owners()), Reach::One(shard) if shard != MAIN);
+    match sharing::advance(ctx, unit)? {
+        Next::Wait => return Some(Verdict::Waits(Awaited::Loan)),
+        Next::GiveUp(number) => {
+            let own = demands(ctx, unit, &crossing);
+            ctx.node.loans.borrower.replace(number, own);
+        }
+        Next::Run => {
+            let (flow, missed) = run_on_images(ctx, unit, 0, handle);
+            if missed.is_empty() {
+                return Some(Verdict::Ran(flow));
+            }
+            ctx.obstacle = None;
+            let crossing = ctx.progress.as_mut()?.crossing.get_or_insert_default();
+            crossing.claim.add(&missed.claim);
+        }
+    }
+    None
 }
 
 /// Whether a unit can run on its grants. Otherwise it requests the next pieces of its images, or new locks because a
@@ -161,7 +194,10 @@ fn demands(
         .pipeline
         .as_deref()
         .filter(|_| crossing.claim.is_empty() && unit.needs.may_write);
+    let is_detour = ctx.progress.as_ref().is_some_and(|it| it.is_detour)
+        && ctx.node.common_version() >= REMOTE_VERSION;
     let base = Demand {
+        terms: Trailing(is_detour.then_some(Terms::Detour)),
         pipeline: ctx.request.id.zip(pipeline.map(Bytes::copy_from_slice)),
         ..base_demand(ctx, unit)
     };
@@ -225,6 +261,21 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
     let progress = &ctx.progress.as_ref().expect("the unit has waited").remote;
     pieces::add_to_images(&mut engine.keyspace, progress);
     let runs = runs.saturating_sub(progress.piece_rounds);
+    let (flow, missed) = run_on_images(ctx, unit, runs, handle);
+    if missed.is_empty() {
+        return Verdict::Ran(flow);
+    }
+    request_missed(ctx, unit, (number, runs), missed);
+    Verdict::Waits(Awaited::Loan)
+}
+
+/// Runs a unit on the images that the keyspace has, and drops them. If it has lacked something, it is undone.
+fn run_on_images(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    runs: u32,
+    handle: Handle,
+) -> (Flow, Missed) {
     pin(ctx, unit, runs);
     // The lenders have the write only after its commit.
     ctx.request.acks_on_leader = false;
@@ -235,12 +286,11 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
     let missed = ctx.node.engine.keyspace.end_borrowing();
     if missed.is_empty() {
         ctx.node.metrics.stats.loans.units += 1;
-        return Verdict::Ran(flow);
+    } else {
+        ctx.node.metrics.stats.loans.reruns += 1;
+        assert!(flow.is_retried(), "a unit that has lacked a key is undone");
     }
-    ctx.node.metrics.stats.loans.reruns += 1;
-    assert!(flow.is_retried(), "a unit that has lacked a key is undone");
-    request_missed(ctx, &unit, (number, runs), missed);
-    Verdict::Waits(Awaited::Loan)
+    (flow, missed)
 }
 
 /// Requests what a unit has lacked in its last run, after so many earlier ones.
@@ -250,11 +300,12 @@ fn request_missed(
     (number, runs): (u64, u32),
     missed: Missed,
 ) {
+    let bytes_max = loan::bytes_max(ctx.progress.as_ref().is_some_and(|it| it.is_detour));
     let has_diverged = missed.remote.has_diverged;
     let has_changed = missed.unused.is_some() || has_diverged;
     let claims = ctx.node.owners().lenders(missed.claim);
     let (queries, base) = (
-        missed.remote.into_queries(runs, BYTES_MAX),
+        missed.remote.into_queries(runs, bytes_max),
         base_demand(ctx, unit),
     );
     replica::with_borrower(ctx.node, |borrower, replica| {

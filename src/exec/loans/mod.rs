@@ -11,6 +11,7 @@
 //!
 //! - [`gate`]: what a unit does next. `access`: the check of each command of a script.
 //! - `borrow`: the runs of a unit in `main`. `outbox`: the end of the last one. `remote`, `pieces`: its large keys.
+//! - [`sharing`], `shared_grant`: several units of a pipeline on one loan.
 //! - [`step`]: a step of a move. [`inquiry`]: repeated requests whose keys have moved. `all_keys`: SCAN and the like
 //!   among keys that move. [`poll`]: their requests to other shards.
 //! - [`confinement`]: scripts that cannot use other keys than their declared ones.
@@ -27,5 +28,7 @@ mod pieces;
 pub mod poll;
 pub(super) mod remote;
 pub mod replica;
+mod shared_grant;
+pub mod sharing;
 pub mod step;
 pub mod waiters;

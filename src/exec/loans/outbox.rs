@@ -3,11 +3,13 @@
 use bytes::Bytes;
 
 use super::replica;
+use crate::command::ranges::MAIN;
 use crate::exec::hold::{self, Running};
 use crate::exec::once;
-use crate::loan::BYTES_MAX;
+use crate::loan;
 use crate::node::clients::ticket::REPEATED;
 use crate::node::context::Context;
+use crate::node::loans::Progress;
 
 /// The error of a unit whose keys are too large for a loan.
 pub(super) const TOO_LARGE: &str = "ERR the command needs several shards, and more than 64 MiB of the keys or values of one: nothing was changed";
@@ -20,12 +22,18 @@ pub(in crate::exec) fn fill(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
         .engine
         .keyspace
         .changed_images(ctx.node.engine.at_ms());
-    if changed.values().any(|changes| changes.len() > BYTES_MAX) {
+    let bytes_max = loan::bytes_max(ctx.progress.as_ref().is_some_and(|it| it.is_detour));
+    if changed.values().any(|changes| changes.len() > bytes_max) {
         hold::abort(ctx, unit, TOO_LARGE);
         changed.clear();
     }
     let missed = ctx.node.engine.keyspace.end_borrowing();
     assert!(missed.is_empty(), "a unit commits only on its own keys");
+    if let Some(open) = ctx.progress.as_deref_mut().and_then(Progress::shared_loan) {
+        changed.values().for_each(|it| open.images.update(it));
+        // The reply waits for the entry that gets the returns.
+        return ctx.node.engine.keyspace.confirm(MAIN, open.at_ms);
+    }
     let progress = ctx
         .progress
         .as_ref()

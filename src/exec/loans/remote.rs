@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::shared_grant;
 use crate::command::data::{Command, Time};
 use crate::command::id::CommandId;
 use crate::command::remote::{Answer, Answers, Call, Queries, RemoteKey, Task};
@@ -46,10 +47,10 @@ pub(super) fn lent<'a>(node: &'a Node, shard: u16, demand: &'a Demand) -> Lent<'
 }
 
 /// Why a lender does not grant images of so many bytes.
-pub(super) fn size_refusal(node: &Node, bytes: usize) -> Option<Refusal> {
+pub(super) fn size_refusal(node: &Node, bytes: usize, bytes_max: usize) -> Option<Refusal> {
     match bytes {
         ..=admit::LONG_BYTES => None,
-        bytes if bytes > BYTES_MAX => Some(Refusal::TooLarge),
+        bytes if bytes > bytes_max => Some(Refusal::TooLarge),
         bytes => admit::length_error(node, bytes).map(|_| Refusal::NoMemory),
     }
 }
@@ -65,19 +66,22 @@ pub(super) fn grant(
     lock_ms: u64,
 ) -> Result<(Vec<u8>, Option<Answers>), Refusal> {
     let lent = lent(node, shard, demand);
+    if let Some(guards) = demand.shared_guards() {
+        return shared_grant::grant(node, shard, &lent, guards);
+    }
     let Some(queries) = &demand.queries.0 else {
         return Ok((lent.images(), None));
     };
     // No new lock has preceded the request for these.
     if !queries.images.is_empty() {
-        size_refusal(node, lent.bytes()).map_or(Ok(()), Err)?;
+        size_refusal(node, lent.bytes(), demand.bytes_max()).map_or(Ok(()), Err)?;
     }
     let (mut images, mut answers) = (lent.images(), outlines(&lent, lock_ms));
     if lent.is_selective() {
         let listing = lent.select(&queries.selections, BYTES_MAX, &mut images);
         answers.listing = Some(listing.ok_or(Refusal::TooLarge)?);
     }
-    answer(node, shard, queries, &mut answers)?;
+    answer(node, shard, (queries, demand.bytes_max()), &mut answers)?;
     Ok((images, Some(answers)))
 }
 
@@ -99,7 +103,7 @@ fn outlines(lent: &Lent<'_>, lock_ms: u64) -> Answers {
         at_ms: lock_ms,
         until_ms,
         keys,
-        listing: None,
+        ..Answers::default()
     }
 }
 
@@ -110,7 +114,7 @@ fn outlines(lent: &Lent<'_>, lock_ms: u64) -> Answers {
 fn answer(
     node: &mut Node,
     shard: u16,
-    queries: &Queries,
+    (queries, bytes_max): (&Queries, usize),
     answers: &mut Answers,
 ) -> Result<(), Refusal> {
     let time = Time {
@@ -129,7 +133,8 @@ fn answer(
                 return Err(Refusal::NoMemory);
             }
             if call.task == Task::Piece(0) {
-                size_refusal(node, answers.keys[place].bytes as usize).map_or(Ok(()), Err)?;
+                size_refusal(node, answers.keys[place].bytes as usize, bytes_max)
+                    .map_or(Ok(()), Err)?;
             }
             tasks.push((place, call, command));
         }
@@ -139,7 +144,7 @@ fn answer(
     }
     node.metrics.stats.loans.calls += tasks.len() as u64;
     node.engine.keyspace.try_out(shard, |keyspace| {
-        let mut left = BYTES_MAX;
+        let mut left = bytes_max;
         for (place, call, command) in tasks {
             let task = (call, command.as_ref());
             let answer = execute(keyspace, time, (place.0, &place.1), task, left);

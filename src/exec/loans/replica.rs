@@ -257,7 +257,7 @@ impl Leading<'_> {
         });
         match is_overtaken {
             true => Some(Refusal::Overtaken),
-            false => remote::size_refusal(self.node, lent.bytes()),
+            false => remote::size_refusal(self.node, lent.bytes(), demand.bytes_max()),
         }
     }
 

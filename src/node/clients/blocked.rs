@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::command::ranges::MAIN;
 use crate::command::route::Owners;
 use crate::command::session::RequestId;
+use crate::config::DATABASES;
 use crate::engine::keyspace::DbKey;
 use crate::loan::message::RemoteWaiter;
 use crate::node::peers::frames;
@@ -353,6 +354,11 @@ impl Queues {
         for number in all.map(|(_, &number)| number).collect::<Vec<_>>() {
             self.take(number);
         }
+    }
+
+    /// Whether a client waits for a key with this name, in any database.
+    pub fn is_awaited(&self, name: &[u8]) -> bool {
+        !self.is_empty() && (0..DATABASES).any(|db| self.by_key.contains_key(&(db, name.into())))
     }
 
     /// A key was changed.

@@ -12,6 +12,7 @@ pub mod message;
 pub mod output;
 pub mod pending;
 pub mod popped;
+pub mod reads;
 pub mod reply_queue;
 pub mod spread;
 pub mod ticket;

@@ -25,6 +25,12 @@ pub struct Spread {
     writes: [Reach; 3],
     /// Whether one is a script that may use undeclared keys, or has a `{tag}` whose keys are in two shards.
     pub is_strict: bool,
+    /// Whether one has keys of several shards. All are then in `main`, which executes them in order.
+    pub has_crossing: bool,
+    /// Number of the units of other shards that `main` has got since the last such unit.
+    pub detours: u8,
+    /// Whether they are [atomic reads](crate::node::clients::reads), and reads that have joined those.
+    pub has_atomic_reads: bool,
     /// The number of steps of moves at which they were routed.
     pub steps: u64,
     /// Whether a write in `main` follows all earlier writes, as it did while that was the only shard.
@@ -49,6 +55,12 @@ impl Spread {
         if let Some(writes) = write.map(|rank| &mut self.writes[rank as usize]) {
             *writes = writes.and(reach);
         }
+    }
+
+    /// Whether there are units, and all were sent to `main`.
+    #[inline]
+    pub fn is_in_main(&self) -> bool {
+        self.all == Reach::One(MAIN)
     }
 
     /// Whether two of them in different shards may use the same key, so that their order matters.

@@ -106,6 +106,12 @@ impl Conditions {
         };
     }
 
+    /// Whether a member, which may be this node, is failing or lacks memory or disk space.
+    pub fn has_shortage(&self) -> bool {
+        let mut all = self.announced.values().map(|it| &it.1).chain([&self.own]);
+        all.any(|it| it.is_failing || it.lacks_memory || it.log_bytes < PLENTY)
+    }
+
     /// The condition of another node.
     pub fn of(&self, node: NodeId) -> Condition {
         let found = self.announced.values().find(|(of, _)| *of == node);

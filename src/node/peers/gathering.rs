@@ -5,7 +5,6 @@ use crate::order::outcome::{Outcome, Refusal};
 use crate::testing::failpoint::{self, Point};
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::reply::Reply;
-use crate::wire::request::OwnedArgs;
 
 use crate::node::clients::ticket::Ticket;
 
@@ -13,6 +12,8 @@ use crate::node::clients::ticket::Ticket;
 const TEXT_BYTES_MAX: usize = 2 << 30;
 /// The reply if the outcome of a part is unknown.
 const UNKNOWN: &str = "UNKNOWN a node that leads one of the shards was lost: in any shard the write was either applied or never will be";
+/// The reply if that of a part cannot be decoded.
+pub const MALFORMED: &str = "ERR malformed reply from another node";
 /// Appended to the error of a part that writes.
 const IN_ONE_SHARD: &[u8] = b" in that shard; other shards may have executed their part";
 
@@ -34,24 +35,6 @@ pub struct Gathering {
     pub error: Option<(Outcome, Vec<u8>)>,
     /// The combination of the replies so far.
     pub combined: Combined,
-    /// Set if the parts are those of an atomic read.
-    pub validation: Option<Validation>,
-}
-
-/// The state of an [atomic read](crate::cluster::validation).
-pub struct Validation {
-    /// The command.
-    pub whole: OwnedArgs,
-    /// Its parts, each with its shard.
-    pub parts: Vec<(u16, OwnedArgs)>,
-    /// The number from which the ids of its watches follow.
-    pub random: u64,
-    /// Number of the rounds that have begun.
-    pub rounds: u32,
-    /// Whether a watch of the present attempt was broken.
-    pub is_broken: bool,
-    /// Whether the present round is the one that borrows.
-    pub borrows: bool,
 }
 
 /// The combined replies of the parts.
@@ -98,14 +81,7 @@ impl Gathering {
                     self.error = Some((outcome, text));
                 }
             }
-            value => match (self.validation.as_mut().filter(|it| !it.borrows), value) {
-                (None, value) => self.combined.add(part, value),
-                (Some(_), Value::Array(replies)) => replies
-                    .into_iter()
-                    .for_each(|it| self.combined.add(part, it)),
-                (Some(_), Value::Simple(_)) => {}
-                (Some(validation), _) => validation.is_broken = true,
-            },
+            value => self.combined.add(part, value),
         }
         self.parts_left -= 1;
         self.parts_left == 0
@@ -158,7 +134,7 @@ pub fn decode(reply: &[u8]) -> Value {
     decoder.feed(reply);
     match decoder.next_value() {
         Ok(Some(value)) => value,
-        _ => Value::Error(b"ERR malformed reply from another node".to_vec()),
+        _ => Value::Error(MALFORMED.into()),
     }
 }
 
@@ -174,7 +150,8 @@ fn severity(outcome: Outcome, text: &[u8]) -> u8 {
 }
 
 impl Combined {
-    fn add(&mut self, part: usize, value: Value) {
+    /// Adds the reply to a part.
+    pub fn add(&mut self, part: usize, value: Value) {
         match (self, value) {
             (Combined::Sum(sum), Value::Int(count)) => *sum += count,
             (Combined::Values { values, .. }, Value::Array(all)) => values[part] = all.into_iter(),
@@ -220,7 +197,8 @@ impl Combined {
         shard.map(|shard| shard as u16)
     }
 
-    fn write(self, reply: &mut Reply<'_>) {
+    /// Writes the reply to the whole command.
+    pub fn write(self, reply: &mut Reply<'_>) {
         match self {
             Combined::Sum(sum) => reply.int(sum),
             Combined::Least(least) => {

@@ -23,6 +23,8 @@ pub enum ReplyTo {
         /// Number of the part.
         part: usize,
     },
+    /// To the running batch of this client's [atomic reads](crate::node::clients::reads).
+    Reads(ConnId),
     /// To the [referral](crate::node::loans::Referral) with this token.
     Referral(u64),
     /// To the [poll](crate::node::loans::Poll) with this token, as the reply with this number.
@@ -37,6 +39,7 @@ impl ReplyTo {
         match self {
             ReplyTo::Client(reply) => Some(reply.conn),
             ReplyTo::Part { gathering, .. } => Some(gatherings.get(*gathering)?.as_ref().conn),
+            ReplyTo::Reads(conn) => Some(*conn),
             ReplyTo::Referral(_) | ReplyTo::Poll(..) | ReplyTo::None => None,
         }
     }

@@ -73,6 +73,7 @@ impl Node {
             all.extend([
                 ("requests", peers.requests.len()),
                 ("gatherings", peers.gatherings.len()),
+                ("atomic reads", self.waiting.reads.len()),
                 ("publishes", peers.broadcast.publishes.len()),
                 ("forwarded", peers.forwarded.len()),
                 ("units that wait for keys", self.loans.aside.len()),

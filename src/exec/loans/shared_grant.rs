@@ -1,0 +1,48 @@
+//! The grant of a [shared loan](crate::loan::shared), in a lender.
+
+use std::collections::BTreeSet;
+
+use crate::command::codec::Key;
+use crate::command::remote::{Answers, Exclusions};
+use crate::command::session::RequestId;
+use crate::exec::once;
+use crate::loan::message::Refusal;
+use crate::loan::shared::{GRANT_BYTES_MAX, KEY_BYTES_MAX};
+use crate::node::Node;
+use crate::store::images::{self, Lent};
+use crate::testing::buggify::{self, Size};
+
+/// The images for a shared loan, and the keys that its units cannot use freely.
+///
+/// # Errors
+/// One of its units was given up, and must not take effect after later requests. The others then borrow alone.
+pub(super) fn grant(
+    node: &Node,
+    shard: u16,
+    lent: &Lent<'_>,
+    guards: &[RequestId],
+) -> Result<(Vec<u8>, Option<Answers>), Refusal> {
+    if guards.iter().any(|&it| once::is_decided(node, shard, it)) {
+        return Err(Refusal::Unavailable);
+    }
+    let lent = Lent {
+        queries: None,
+        ..*lent
+    };
+    let bytes_max = buggify::size(Size::LentKey, KEY_BYTES_MAX);
+    let (mut out, mut large) = (Vec::new(), BTreeSet::<Key>::new());
+    for (db, key, entry) in lent.named() {
+        match images::remote_bytes(entry) <= bytes_max && out.len() < GRANT_BYTES_MAX {
+            true => images::put(db, key, Some(entry), &mut out),
+            false => drop(large.insert(key.into())),
+        }
+    }
+    let (keys, queues) = (lent.claim.keys.iter(), &node.waiting.blocked.queues);
+    let awaited = keys.filter(|key| queues.is_awaited(key)).cloned().collect();
+    let answers = Answers {
+        until_ms: u64::MAX,
+        exclusions: Exclusions { large, awaited },
+        ..Answers::default()
+    };
+    Ok((out, Some(answers)))
+}

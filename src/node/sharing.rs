@@ -1,0 +1,65 @@
+//! The state of the [shared loans](crate::loan::shared) of one connection, on the leader of `main`.
+
+use std::collections::BTreeSet;
+
+use crate::command::codec::Key;
+use crate::loan::shared::Images;
+
+/// The most units that share a loan.
+const UNITS_MAX: usize = 256;
+
+/// A shared loan whose units are running.
+#[derive(Debug)]
+pub struct Open {
+    /// Its number at the borrower.
+    pub number: u64,
+    /// Its keys.
+    pub images: Images,
+    /// Number of the units for which it was requested.
+    pub units: usize,
+    /// Number of those that have ended.
+    pub ended: usize,
+    /// The time of their entry, in Unix milliseconds.
+    pub at_ms: u64,
+    /// [`Keyspace::logged`](crate::engine::keyspace::Keyspace::logged) before the first one.
+    pub logged: u64,
+}
+
+/// The state that passes from one waiting unit of a connection to the next.
+#[derive(Debug)]
+pub struct Sharing {
+    /// The most units that the next loan is requested for. It adapts, so that few keys are locked in vain.
+    pub window: usize,
+    /// Number of the waiting units when the loan of the first one was last widened.
+    pub considered: usize,
+    /// The keys that were too large for the last loan.
+    pub large: BTreeSet<Key>,
+    /// The number at the borrower of the loan that the first unit waits for, and how many units share it.
+    pub requested: Option<(u64, usize)>,
+    /// The loan on which the units are running. It is closed in the turn in which it was opened.
+    pub open: Option<Open>,
+}
+
+impl Default for Sharing {
+    fn default() -> Sharing {
+        Sharing {
+            window: UNITS_MAX,
+            considered: 0,
+            large: BTreeSet::new(),
+            requested: None,
+            open: None,
+        }
+    }
+}
+
+impl Sharing {
+    /// Doubles the window, after a loan has served all of its units.
+    pub fn double_window(&mut self) {
+        self.window = (2 * self.window).min(UNITS_MAX);
+    }
+
+    /// Sets the window after a loan that has served only so many of its units.
+    pub fn limit_to(&mut self, units: usize) {
+        self.window = (2 * units).clamp(1, UNITS_MAX);
+    }
+}
