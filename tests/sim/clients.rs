@@ -8,6 +8,7 @@ use super::invalidations::Invalidations;
 use super::models::ModelWorkload;
 use super::moves::{self, Operator};
 use super::order::Order;
+use super::pipelines::Pipelines;
 use super::rights::Rights;
 use super::scan;
 use super::swarm::{Losses, Swarm};
@@ -31,6 +32,7 @@ pub struct Clients {
     workload: Option<Workload>,
     invalidations: Option<Invalidations>,
     models: Vec<ModelWorkload>,
+    pipelines: Option<Pipelines>,
     rights: Option<Rights>,
 }
 
@@ -54,6 +56,7 @@ impl Clients {
             workload: keeps_all.then(|| Workload::new(swarm, count.unwrap_or(swarm.clients))),
             invalidations: keeps_all.then(Invalidations::default),
             models: drawn.into_iter().chain(across).chain(tagged).collect(),
+            pipelines: (keeps_all && swarm.plan.has_loans).then(|| Pipelines::new(swarm)),
             rights: (swarm.losses != Losses::Unsynced).then(Rights::default),
         }
     }
@@ -67,6 +70,7 @@ impl Clients {
         self.workload.iter_mut().for_each(|it| it.run(world));
         self.invalidations.iter_mut().for_each(|it| it.run(world));
         self.models.iter_mut().for_each(|it| it.run(world));
+        self.pipelines.iter_mut().for_each(|it| it.run(world));
         self.rights.iter_mut().for_each(|it| it.run(world));
     }
 
@@ -119,6 +123,9 @@ impl Clients {
     pub fn disconnect_all(&mut self, world: &mut World) {
         self.caches.check(world);
         self.order.disconnect_all(world);
+        self.pipelines
+            .iter_mut()
+            .for_each(|it| it.disconnect_all(world));
         self.workload
             .iter_mut()
             .for_each(|it| it.disconnect_all(world));
@@ -133,6 +140,7 @@ impl Clients {
     /// Checks the data and the histories, when the replicas are equal.
     pub fn check(&mut self, world: &mut World) {
         self.order.check(world);
+        self.pipelines.iter().for_each(Pipelines::check);
         self.rights.iter_mut().for_each(|it| it.check(world));
         self.models.iter_mut().for_each(|it| it.check(world));
         if let Some(Err(why)) = self.workload.as_mut().map(|it| it.check(world)) {

@@ -39,6 +39,7 @@ mod nemesis;
 mod nonces;
 mod order;
 mod past;
+mod pipelines;
 mod progress;
 mod rights;
 pub mod run;

@@ -10,6 +10,7 @@
 //! node or balancer: a write that arrives late contradicts a later reply. If that process has died, the client takes
 //! new keys, and the old ones are checked at the end.
 //!
+//! If a group is scattered over the shards, half of the pipelines consist mostly of units with several keys.
 //! In some seeds, one client has two databases of its own, and sends FLUSHDB and SWAPDB too.
 
 mod commands;
@@ -174,7 +175,7 @@ impl Session {
 
     /// The command that is sent in place of one that was drawn, if the model does not hold for that one.
     fn adapted(&self, group: Option<usize>, command: Command, version: u32) -> Command {
-        let is_scattered = group.is_some_and(|it| self.groups[it].tag.starts_with(SCATTERED));
+        let is_scattered = group.is_some_and(|it| self.groups[it].is_scattered());
         match command {
             // DEL of keys in several shards runs in parts.
             Command::ClearBoth if is_scattered => Command::Clear,
@@ -182,6 +183,15 @@ impl Session {
             Command::Imitation(_) if version < OUTCOMES_VERSION => Command::Script,
             command => command,
         }
+    }
+
+    /// Notes the lines of a unit that is sent at the time `now`.
+    fn expect(&mut self, group: Option<usize>, command: Command, now: u64) {
+        if command == Command::Transaction {
+            self.pending
+                .extend([Sent::Prefix, Sent::Other, Sent::Other, Sent::Other]);
+        }
+        self.pending.push_back(Sent::Unit(group, command, now));
     }
 
     /// Appends a unit on all groups to a pipeline.
@@ -354,6 +364,7 @@ impl Order {
         // A blocking command that has to wait would close a half-closed connection.
         let mut may_wait = !half_closes && self.rng.u8(..3) == 0;
         let most = [SHORT_PIPELINE, self.pipeline_max][usize::from(self.rng.u8(..3) > 0)];
+        let is_crossing = session.groups.iter().any(Group::is_scattered) && self.rng.bool();
         for _ in 0..self.rng.usize(1..=most) {
             let group = self.rng.usize(..expected.len());
             self.last_value += 1_000;
@@ -362,6 +373,10 @@ impl Order {
                 0..4 => (None, Command::GetAll),
                 4 if session.databases.is_some() => (None, Command::Flush),
                 5 | 6 if session.databases.is_some() && can_swap => (None, Command::Swap),
+                16.. if is_crossing => (
+                    Some(group),
+                    Command::draw_compound(&mut self.rng, self.last_value),
+                ),
                 _ => (
                     Some(group),
                     Command::draw(&mut self.rng, expected[group][0], self.last_value, may_wait),
@@ -382,12 +397,7 @@ impl Order {
                     session.write_for_all(command, &mut text);
                 }
             }
-            if command == Command::Transaction {
-                session
-                    .pending
-                    .extend([Sent::Prefix, Sent::Other, Sent::Other, Sent::Other]);
-            }
-            session.pending.push_back(Sent::Unit(group, command, now));
+            session.expect(group, command, now);
         }
         if quits {
             text.push_str("QUIT\n");

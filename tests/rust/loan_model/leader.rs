@@ -58,8 +58,8 @@ pub(super) enum Event {
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Machine {
-    /// With the borrower's number for each unit that it has, by id.
-    Main(Borrower, BTreeMap<u8, u64>),
+    /// With the borrower's number for each unit that it has, by id, and whether its loan is a shared one.
+    Main(Borrower, BTreeMap<u8, (u64, bool)>),
     Lender(Lender),
 }
 
@@ -225,7 +225,7 @@ impl Machine {
         match (self, event) {
             (Self::Main(it, units), Event::Run(id)) => run(config, turn, it, units, id),
             (Self::Main(it, units), Event::Cancel(id)) => {
-                it.remove(units.remove(&id).expect("the unit was added"));
+                it.remove(units.remove(&id).expect("the unit was added").0);
             }
             (Self::Main(it, _), Event::Advance(admit)) => {
                 if !it.is_idle(&turn.shard.ledger) {
@@ -270,32 +270,43 @@ fn claims(keys: &str) -> BTreeMap<u16, Claim> {
     claims
 }
 
+fn demands(claims: BTreeMap<u16, Claim>) -> BTreeMap<u16, Demand> {
+    let demand = |claim| Demand {
+        claim,
+        ..Demand::default()
+    };
+    let claims = claims.into_iter();
+    claims.map(|(lender, it)| (lender, demand(it))).collect()
+}
+
 /// Takes the next step of a unit. Its client repeats it on every leader whose log lacks it.
 fn run(
     config: &Config,
     turn: &mut Turn<'_>,
     borrower: &mut Borrower,
-    units: &mut BTreeMap<u8, u64>,
+    units: &mut BTreeMap<u8, (u64, bool)>,
     id: u8,
 ) {
     let (stages, digit) = (config.units[usize::from(id) - 1], char::from(b'0' + id));
+    let (shared, stages) = stages
+        .split_once('>')
+        .map_or((None, stages), |(all, own)| (Some(all), own));
     let stage = |runs: u32| stages.split('+').nth(runs as usize).map(claims);
-    let Some(&number) = units.get(&id) else {
+    let own = || demands(stage(0).unwrap_or_default());
+    let Some(&(number, is_shared)) = units.get(&id) else {
         if !turn.shard.latest(MAIN_KEY).contains(digit) {
-            let demand = |(lender, claim)| {
-                (
-                    lender,
-                    Demand {
-                        claim,
-                        ..Demand::default()
-                    },
-                )
-            };
-            let demands = stage(0).into_iter().flatten().map(demand).collect();
-            units.insert(id, borrower.add(demands));
+            let number = borrower.add(own());
+            if let Some(keys) = shared {
+                borrower.replace(number, demands(claims(keys)));
+            }
+            units.insert(id, (number, shared.is_some()));
         }
         return;
     };
+    if is_shared {
+        units.insert(id, (number, false));
+        return borrower.replace(number, own());
+    }
     match borrower.status(number).expect("the unit has not ended") {
         Status::Waiting => return,
         Status::Failed(_) => {}

@@ -10,6 +10,7 @@
 //!
 //! - committed entries are durable, and a new leader applies all earlier terms before it acts;
 //! - a unit and its returns are one entry, as are the changes of a return and its unlock;
+//! - the units that share a loan are one entry too, and so one unit of the model;
 //! - no two leaders use the same number for an attempt;
 //! - a deposed leader answers no reads, and sessions keep `main` from executing a unit that is in its log.
 //!
@@ -52,7 +53,8 @@ const BASIC: &[Fault] = &[Election, Undo, Double, Repeat];
 #[derive(Debug, Clone, Copy)]
 struct Config {
     /// The keys of each unit: `a` and `b` of lender 1, and `x` of lender 2. The unit `a+b` borrows `a`, and then finds
-    /// that it needs `b`. `A` is `a` with a lock on the whole shard.
+    /// that it needs `b`. `A` is `a` with a lock on the whole shard. The unit `ab>a` requests a loan that it would
+    /// share with others, and gives that up at any time for one of `a` alone.
     units: &'static [&'static str],
     /// The keys that their lenders write once.
     writes: &'static str,
@@ -137,6 +139,12 @@ fn conflicting_units_are_serializable() {
 fn units_that_extend_to_each_others_keys_do_not_deadlock() {
     Config::new(&["a+b", "b+a"], "").short_turns().check(0, &[]);
     Config::new(&["a+x", "x+a"], "").short_turns().check(0, &[]);
+}
+
+#[test]
+fn unit_that_gives_up_a_shared_loan_leaves_no_lock() {
+    Config::new(&["ab>a"], "b").short_turns().check(1, ALL);
+    Config::new(&["ab>a", "b"], "").short_turns().check(0, &[]);
 }
 
 #[test]

@@ -38,6 +38,9 @@ const POP_AND_READ: &str =
 pub enum Command {
     Set(i64),
     Get,
+    /// MSET and MGET of `value` and of a key that does not matter.
+    SetTwo(i64),
+    GetTwo,
     Incr,
     Del,
     Push,
@@ -89,6 +92,16 @@ impl Command {
         }
     }
 
+    /// A random unit with several keys. `value`: a number that was never written.
+    pub fn draw_compound(rng: &mut Rng, value: i64) -> Command {
+        match rng.u8(..8) {
+            0 | 1 => Command::SetTwo(value),
+            2 | 3 => Command::GetTwo,
+            4 => Command::Snapshot,
+            _ => Command::Transaction,
+        }
+    }
+
     /// Appends the lines of a command on the one group with this tag.
     pub fn write(self, tag: &str, out: &mut String) {
         use std::fmt::Write;
@@ -96,6 +109,8 @@ impl Command {
         let written = match self {
             Command::Set(value) => writeln!(out, "SET {tag}value {value}"),
             Command::Get => writeln!(out, "GET {tag}value"),
+            Command::SetTwo(value) => writeln!(out, "MSET {tag}value {value} {tag}spare 1"),
+            Command::GetTwo => writeln!(out, "MGET {tag}value {tag}absent"),
             Command::Incr => writeln!(out, "INCR {tag}value"),
             Command::Del => writeln!(out, "DEL {tag}value"),
             Command::Push => writeln!(out, "RPUSH {tag}jobs {ELEMENT}"),
@@ -144,7 +159,8 @@ impl Command {
         let increment = |keys: &mut Keys| *keys.value.insert(keys.value.unwrap_or(0) + 1);
         let clear = |list: &mut i64| i64::from(std::mem::take(list) > 0);
         let first = match self {
-            Command::Set(value) => {
+            Command::GetTwo => return [keys.value.unwrap_or(NIL), NIL, 0],
+            Command::Set(value) | Command::SetTwo(value) => {
                 keys.value = Some(value);
                 OK
             }

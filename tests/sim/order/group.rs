@@ -50,6 +50,11 @@ impl Group {
         }
     }
 
+    /// Whether its keys may be in several shards.
+    pub fn is_scattered(&self) -> bool {
+        self.tag.starts_with(super::SCATTERED)
+    }
+
     /// Continues with the next unit of the client. Panics if no state explains its reply.
     pub fn advance(
         &mut self,

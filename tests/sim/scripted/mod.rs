@@ -32,6 +32,7 @@ mod membership;
 mod moves;
 mod once;
 mod order;
+mod pipelines;
 mod placement;
 mod power;
 mod races;
