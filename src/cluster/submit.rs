@@ -44,6 +44,8 @@ pub fn submit(
     let is_counted = place == Place::Leader(MAIN) && ctx.node.peers.is_some();
     if is_counted {
         sampling::begin(ctx.node, unit);
+    } else if matches!(place, Place::Leader(shard) if shard != MAIN) {
+        ctx.node.moves.spread_writes += u64::from(unit.needs.may_write);
     }
     let flow = match place {
         Place::Leader(shard) if ctx.node.may_have_loans() && !gate::is_free(ctx, unit, shard) => {

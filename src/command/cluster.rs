@@ -17,9 +17,9 @@ macro_rules! cluster_commands {
             {Admin OwnNode Movable Base [] []} "O(N) where N is the size of the cluster map"
             "node-id"
             "Removes a node, reachable or not: its replicas are rebuilt on other nodes first.",
-        ClusterGather "cluster|gather" 3 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
+        ClusterGather "cluster|gather" -3 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
             {Admin OwnNode Movable Base [] []} "O(N) where N is the number of shards"
-            "prefix" "Moves the keys with a prefix into the first shard, and keeps them there.",
+            "prefix [FORCE]" "Moves the keys with a prefix into the first shard, and keeps them there.",
         ClusterHelp "cluster|help" 2 [LOADING] NONE Cluster "5.0.0"
             {Read OwnNode Movable Base [] []} "O(1)"
             ""
@@ -62,9 +62,9 @@ macro_rules! cluster_commands {
         ClusterRanges "cluster|ranges" 2 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of shards"
             "" "Returns the ranges of keys with their sizes, and the progress of their moves.",
-        ClusterReshard "cluster|reshard" 3 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
+        ClusterReshard "cluster|reshard" -3 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
             {Admin OwnNode Movable Base [] []} "O(N) where N is the number of shards"
-            "shards" "Changes the number of shards over which keys are spread.",
+            "shards [FORCE]" "Changes the number of shards over which keys are spread.",
         ClusterShards "cluster|shards" 2 [] NONE Cluster "7.0.0"
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of nodes and shards"
             ""

@@ -36,6 +36,8 @@ pub const POSITIONS: u64 = 1 << POSITION_BITS;
 /// which requests may have been executed without it.
 pub const PREPARING_STEPS: u8 = 2;
 
+/// With so many tags that have stayed, a move pauses if it lacks the space for a further one.
+const STAYED_MAX: usize = 64;
 /// Twice the time for which a balancer repeats a request, in milliseconds.
 const RECENT_MS: u64 = 120_000;
 
@@ -65,6 +67,8 @@ pub struct Extension {
     is_forced: bool,
     /// The large bundle at the boundary, or the one whose keys are purged.
     copying: Option<Copying>,
+    /// When it was added, in Unix milliseconds. Earlier steps may have left expired keys in their former shards.
+    pub since_ms: u64,
 }
 
 /// The owners of all keys, and the moves that are accepted.
@@ -113,9 +117,12 @@ impl Layout {
     }
 
     /// The same layout with an extension. If it has pinned keys, they move after the running move.
-    pub fn extended(&self) -> Layout {
+    pub fn extended(&self, at_ms: u64) -> Layout {
         let mut next = self.changed();
-        next.extension.get_or_insert_default();
+        next.extension.get_or_insert(Extension {
+            since_ms: at_ms,
+            ..Extension::default()
+        });
         if next.moves.is_empty() {
             next.begin();
         }
@@ -148,6 +155,11 @@ impl Layout {
     /// Whether a bundle moves even if its clients have to wait. A single key always does: its tag would be split.
     pub fn is_forced(&self) -> bool {
         (self.extension.as_ref()).is_some_and(|it| it.is_forced || !it.is_by_tag)
+    }
+
+    /// Whether a further tag may stay in its shard for lack of space. Each one makes the layout longer.
+    pub fn may_leave_tag(&self) -> bool {
+        self.is_by_tag() && self.to.stayed.len() < STAYED_MAX
     }
 
     /// The large bundle that is copied or purged.
@@ -209,7 +221,7 @@ impl Layout {
         self.boundary.left > 0 && !self.is_by_tag() || !self.to.pinned.is_empty()
     }
 
-    /// Whether that holds for the tag of a key.
+    /// Whether the tag of this key may be split among shards.
     pub fn splits_tag(&self, key: &[u8]) -> bool {
         let (name, mut pinned) = (
             slot::hash_tag(key),
@@ -435,7 +447,7 @@ impl Layout {
 }
 
 encoded! { struct Boundary { version, steps, preparing, start, left, is_shared } }
-encoded! { struct Extension { is_by_tag, is_forced, copying } }
+encoded! { struct Extension { is_by_tag, is_forced, copying, since_ms } }
 
 /// The extension and the names that have stayed are last, so that a layout without them has the bytes of format 5.
 impl Encoded for Layout {

@@ -177,17 +177,6 @@ pub struct Answers {
     pub keys: BTreeMap<(u8, Key), RemoteKey>,
     /// `None` if the images have all keys, or the unit lists none.
     pub listing: Option<Listing>,
-    /// Of a shared loan, which has no remote keys.
-    pub exclusions: Exclusions,
-}
-
-/// The locked keys that the units of a shared loan cannot use freely.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Exclusions {
-    /// Those whose images are missing because of their size.
-    pub large: BTreeSet<Key>,
-    /// Those for which blocked clients wait. No further unit runs after one that has changed such a key.
-    pub awaited: BTreeSet<Key>,
 }
 
 impl Queries {
@@ -302,5 +291,4 @@ encoded! { enum Selection, "a selection" { 0 => Window(db, position, count), 1 =
 encoded! { struct Queries { calls, images, selections } }
 encoded! { struct RemoteKey { bytes, has_pieces, outline, answers } }
 encoded! { struct Listing { unlisted, ends } }
-encoded! { struct Exclusions { large, awaited } }
-encoded! { struct Answers { at_ms, until_ms, keys, listing, exclusions } if Answers::is_valid }
+encoded! { struct Answers { at_ms, until_ms, keys, listing } if Answers::is_valid }

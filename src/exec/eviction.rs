@@ -8,7 +8,9 @@
 use std::collections::BTreeMap;
 
 use super::overload::is_overloaded;
+use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
+use crate::command::loan::Record;
 use crate::command::op::{Action, Event, Op};
 use crate::engine::eviction::{Ranking, Victim};
 use crate::engine::keyspace::DbKey;
@@ -140,9 +142,15 @@ fn takes_requests(node: &Node, shard: u16) -> bool {
 fn evict_excess(node: &mut Node) -> bool {
     let queues = &node.memory.evictions.queues;
     let is_silent = |shard| queues.get(&shard).is_some_and(Queue::is_silent);
+    // A leader ignores the requests of a new replica, which may still be cancelled.
+    let is_voter = |shard: u16| {
+        node.place().is_none_or(|(map, own)| {
+            shard < map.shards && map.voters(shard).iter().any(|it| it.node() == own)
+        })
+    };
     let mut shards: Vec<u16> = (0..node.engine.keyspace.count())
         .filter(|&shard| evictable_keys(node, shard) > 0)
-        .filter(|&shard| can_remove(node, shard) || !is_silent(shard))
+        .filter(|&shard| can_remove(node, shard) || is_voter(shard) && !is_silent(shard))
         .collect();
     node.memory.is_exhausted = shards.is_empty();
     shards.retain(|&shard| can_remove(node, shard) || takes_requests(node, shard));
@@ -262,15 +270,34 @@ pub fn send_departing(node: &mut Node, shard: u16, changes: &[u8]) {
         return;
     };
     let mut by_shard = BTreeMap::<u16, Vec<Usage>>::new();
-    for change in encode::changes(changes) {
-        if let Change::One(Op { db, key, action }) = change
-            && matches!(action, Action::Del)
+    let mut add = |to: u16, (db, key): DbKey| {
+        if to != shard
             && key.len() <= USAGE_KEY_BYTES_MAX
-            && let Some(sample) = ranking.sample(shard, db, key)
+            && let Some(sample) = ranking.sample(shard, db, &key)
         {
-            let name: DbKey = (db, key.into());
-            let usages = by_shard.entry(layout.to.owner(key)).or_default();
-            usages.push((name, ranking.coldness(shard, &sample)));
+            let coldness = ranking.coldness(shard, &sample);
+            by_shard.entry(to).or_default().push(((db, key), coldness));
+        }
+    };
+    // The source of a large tag purges the keys that it has handed over. A target purges a copy that is given up.
+    let is_source = layout.copying().is_some_and(|it| it.source == shard);
+    for change in encode::changes(changes) {
+        match change {
+            Change::One(Op {
+                db,
+                key,
+                action: Action::Del,
+            }) => add(layout.to.owner(key), (db, key.into())),
+            Change::Loan(record) if is_source => {
+                if let Ok(Record::Purge(start, end)) = Record::decode(record) {
+                    for (db, store) in node.engine.keyspace.shard(shard).store().iter() {
+                        for key in store.hidden_at(&(start..end)) {
+                            add(layout.owner(&key), (db, key));
+                        }
+                    }
+                }
+            }
+            _ => {}
         }
     }
     let mut messages = Vec::new();

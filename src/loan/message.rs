@@ -103,10 +103,23 @@ pub struct Contents {
     pub lacks_memory: bool,
     /// Whether it rejects writes that need space in the log.
     pub lacks_space: bool,
+    /// For a step of a layout with an extension: whether the move has to give way to the writes on its node.
+    pub is_busy: bool,
     /// The response to the queries of the request.
     pub answers: Option<Answers>,
+    /// Set for a shared loan.
+    pub exclusions: Option<Exclusions>,
     /// What it has found for a step of a move.
     pub departure: Trailing<Departure>,
+}
+
+/// The locked keys that the units of a shared loan cannot use freely.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Exclusions {
+    /// The keys whose images are missing because of their size.
+    pub large: BTreeSet<Key>,
+    /// The keys for which blocked clients wait. No further unit runs after one that has changed such a key.
+    pub awaited: BTreeSet<Key>,
 }
 
 impl Contents {
@@ -116,20 +129,22 @@ impl Contents {
     }
 }
 
-/// Earlier versions have only `lacks_space` in the byte whose second bit announces the answers.
+/// One byte has `lacks_space`, whether answers and exclusions follow, and `is_busy`. Earlier versions have fewer bits.
 impl Encoded for Contents {
     fn put(&self, out: &mut Vec<u8>) {
         self.images.put(out);
         (self.watches_until_ms, self.lacks_memory).put(out);
-        out.push(u8::from(self.lacks_space) | u8::from(self.answers.is_some()) << 1);
+        let parts = u8::from(self.answers.is_some()) | u8::from(self.exclusions.is_some()) << 1;
+        out.push(u8::from(self.lacks_space) | parts << 1 | u8::from(self.is_busy) << 3);
         self.answers.iter().for_each(|it| it.put(out));
+        self.exclusions.iter().for_each(|it| it.put(out));
         self.departure.put(out);
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let (images, (watches_until_ms, lacks_memory)) = Encoded::take(reader)?;
         let flags = match reader.byte()? {
-            flags @ 0..4 => flags,
+            flags @ 0..16 => flags,
             code => return Err(unknown("the flags of a grant", code)),
         };
         Ok(Contents {
@@ -137,8 +152,12 @@ impl Encoded for Contents {
             watches_until_ms,
             lacks_memory,
             lacks_space: flags & 1 != 0,
+            is_busy: flags & 8 != 0,
             answers: (flags & 2 != 0)
                 .then(|| Answers::take(reader))
+                .transpose()?,
+            exclusions: (flags & 4 != 0)
+                .then(|| Exclusions::take(reader))
                 .transpose()?,
             departure: Encoded::take(reader)?,
         })
@@ -232,6 +251,7 @@ encoded! { struct Watched { client, keys } }
 encoded! { struct Crossing { referral, claim, watched } }
 encoded! { struct Demand { claim, unread, only_reads, watched, guard, pipeline, referral, queries, terms } }
 encoded! { enum Terms, "the terms of a loan" { 0 => Shared(guards), 1 => Detour } }
+encoded! { struct Exclusions { large, awaited } }
 encoded! { struct Request { attempt, round, demand } }
 encoded! { struct Grant { lock, round, contents } }
 encoded! { enum Refusal, "a refusal" { 0 => Unavailable, 1 => TooLarge, 2 => NoMemory, 3 => Overtaken, 4 => TooManyRuns } }

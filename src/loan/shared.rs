@@ -12,11 +12,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::borrower::Loan;
-use super::message::{Demand, Terms};
+use super::message::{Demand, Exclusions, Terms};
 use crate::command::codec::{Key, Trailing};
 use crate::command::encode::{self, Change};
 use crate::command::loan::Claim;
-use crate::command::remote::{Exclusions, Queries};
+use crate::command::remote::Queries;
 use crate::command::route::Owners;
 use crate::command::session::RequestId;
 
@@ -30,9 +30,9 @@ pub const GRANT_BYTES_MAX: usize = 4 << 20;
 /// The keys that one or more units declare.
 #[derive(Debug, Default)]
 pub struct Declared {
-    /// All of them.
+    /// All declared keys.
     pub keys: BTreeSet<Key>,
-    /// Those whose values may be read.
+    /// The keys whose values may be read.
     pub read: BTreeSet<Key>,
 }
 
@@ -104,9 +104,7 @@ impl Images {
         for (&lender, Loan { demand, grant, .. }) in loans {
             let contents = &grant.as_ref().expect("the loan is granted").contents;
             // Without exclusions, the images may be placeholders of large keys.
-            let Some(Exclusions { large, awaited }) =
-                contents.answers.as_ref().map(|it| &it.exclusions)
-            else {
+            let Some(Exclusions { large, awaited }) = &contents.exclusions else {
                 all.large.extend(demand.claim.keys.iter().cloned());
                 continue;
             };

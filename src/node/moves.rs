@@ -36,6 +36,8 @@ pub struct Mover {
     pub width: u64,
     /// Whether the copy of a large bundle is up to date, so that the next step locks it.
     pub is_copied: bool,
+    /// Whether the leader of another shard was busy at the last step.
+    pub is_lender_busy: bool,
     /// When the last one has begun, and its bytes.
     pub last: (Nanos, u64),
     /// Steps in a row that have lacked the space for a copy.
@@ -69,11 +71,16 @@ pub struct Moves {
     pub reads: Samples,
     /// A sample of its commands that may use all keys, also of those within other units.
     pub listings: Samples,
+    /// The writes in the other shards that this node leads. Each tick drops a tenth, so this is about their rate.
+    pub spread_writes: u64,
     /// Counts the departures that this node has computed.
     pub departures: u32,
     /// Number of shards for which the fences of this node were sent.
     pub fenced_shards: u16,
 }
+
+/// Without `move-rate`, a move gives way to so many writes a second in `main`, or on one node in other shards.
+pub const BUSY_WRITES: u64 = 100;
 
 impl Moves {
     /// The samples of the writes, or of the reads.

@@ -392,7 +392,7 @@ impl Store {
         let removed_key = &mut |key: &[u8]| removed(key, expired);
         let sweep = self
             .dict
-            .sweep(next, at_ms, tables_max, (removed_key, is_spared), &mut due);
+            .sweep(next, at_ms, tables_max, is_spared, removed_key, &mut due);
         self.sweep_next = sweep.1;
         let usage = self.usage(false);
         for key in due {

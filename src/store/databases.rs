@@ -52,7 +52,7 @@ pub struct Databases {
     pub(super) ledger: Ledger,
     /// Set while this replica leads, and a move takes keys from it.
     pub(super) sender: Option<Box<Sender>>,
-    /// The hidden keys, unless the snapshot in progress is one of the whole replica.
+    /// The hidden bundle that the snapshot in progress omits, unless that is one of the whole replica.
     omitted: Option<Bundle>,
     transaction: OpenTransaction,
     /// The sessions of the snapshot in progress, until they are taken.
@@ -339,7 +339,7 @@ impl Databases {
         self.ledger.commit(mark);
         self.stores.iter_mut().for_each(|store| store.commit(mark));
         if self.has_marking() {
-            self.update_marking(u64::MAX);
+            self.update_marking();
         }
     }
 
@@ -354,7 +354,7 @@ impl Databases {
         self.ledger.undo(mark);
         self.stores.iter_mut().for_each(|store| store.undo(mark));
         self.follow_undo(mark);
-        self.update_marking(u64::MAX);
+        self.update_marking();
     }
 
     /// Gives a key its committed state until [`forward`](Self::forward). Only reads may run in between; with
@@ -677,7 +677,7 @@ impl Databases {
         }
         if let [ledger::BLOCK_MARK, rest @ ..] = block {
             self.ledger.load(rest).map_err(|error| error.to_string())?;
-            self.update_marking(u64::MAX);
+            self.update_marking();
             return Ok(0);
         }
         let (db, entries) = split_block(block)?;

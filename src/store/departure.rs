@@ -42,7 +42,7 @@ pub struct StepRequest<'l> {
     pub layout: &'l Arc<Layout>,
     /// The positions that are locked.
     pub positions: Range<u64>,
-    /// How much it reads.
+    /// The limits on the keys and bytes that the step reads.
     pub budget: Budget,
     /// The term of the leader.
     pub term: u64,

@@ -33,7 +33,7 @@ impl Databases {
         }
         self.ledger.apply(record, at.mark);
         if is_mark {
-            self.update_marking(at.at_ms);
+            self.update_marking();
             for store in &mut self.stores {
                 let keys = COUNTED_STEPS * buggify::size(Size::StepKeys, STEP_KEYS);
                 store.dict.count_marked(keys);
@@ -56,7 +56,9 @@ impl Databases {
     }
 
     /// Gives the databases the marking of the ledger. They keep counting its keys until its end is committed.
-    pub(super) fn update_marking(&mut self, at_ms: u64) {
+    pub(super) fn update_marking(&mut self) {
+        let extension = (self.ledger.latest().layout()).and_then(|it| it.extension.as_ref());
+        let left_until_ms = extension.map_or(u64::MAX, |it| it.since_ms);
         let (latest, committed) = (
             self.ledger.latest().marking(),
             self.ledger.committed().marking(),
@@ -66,7 +68,7 @@ impl Databases {
             latest.is_some_and(|it| it.is_hidden),
         );
         for store in &mut self.stores {
-            store.dict.mark(bundle, is_hidden, at_ms);
+            store.dict.mark(bundle, is_hidden, left_until_ms);
         }
         if latest.is_none() || is_hidden {
             self.drop_copier();

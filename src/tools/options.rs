@@ -353,7 +353,7 @@ fn move_mode(tool: Tool, matches: &Matches) -> Result<(Option<&String>, Mode), S
     let mode = match prefix {
         Some(prefix) => Mode::Move(Move {
             prefix: prefix.clone(),
-            is_forced: tool == Tool::Spread && matches.opt_present("force"),
+            is_forced: matches.opt_present("force"),
             wait: seconds(matches, "wait")?,
         }),
         None if tool == Tool::Gather => return Err("expected a PREFIX".to_owned()),

@@ -189,7 +189,7 @@ fn accept(
     shards: &[Census],
 ) -> Result<(), String> {
     let is_due = layout.extension.is_none() && ctx.node.common_version() >= BUNDLES_VERSION;
-    let extended = is_due.then(|| layout.extended());
+    let extended = is_due.then(|| layout.extended(ctx.node.engine.at_ms()));
     let layout = extended.as_ref().unwrap_or(layout);
     let accepted = layout.accept(&request, ctx.node.engine.at_ms());
     let forced = is_forced.then(|| accepted.as_ref().unwrap_or(layout).forced());

@@ -45,6 +45,7 @@ pub fn on_layout(cx: &mut Cx<'_, Node>) {
 /// Ten times a second.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     cx.app.moves.writes.tick();
+    cx.app.moves.spread_writes -= cx.app.moves.spread_writes.div_ceil(10);
     let keyspace = &mut cx.app.engine.keyspace;
     for shard in 0..keyspace.count() {
         let term = keyspace.is_leader(shard).then(|| keyspace.term(shard));

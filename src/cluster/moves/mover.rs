@@ -24,7 +24,7 @@ use crate::loan::borrower::Status;
 use crate::loan::message::{Contents, Demand};
 use crate::node::Node;
 use crate::node::loans::Topic;
-use crate::node::moves::{Mover, NextStep};
+use crate::node::moves::{BUSY_WRITES, Mover, NextStep};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::departure::Departure;
@@ -36,14 +36,11 @@ const PAUSE_NANOS: Nanos = 1_000_000_000;
 const PATIENCE_FACTOR: Nanos = 4;
 const PATIENCE_NANOS_MIN: Nanos = 100_000_000;
 const RELEASE_NANOS: Nanos = 300_000_000;
-/// Steps in a row that lack the space for a copy, after which its tag stays. With so many such tags the move pauses.
+/// Steps in a row that lack the space for a copy, after which it is given up.
 const COPY_ATTEMPTS: u32 = 10;
-const STAYED_MAX: usize = 64;
 /// The time in which all nodes learn of the first move, before a key moves.
 const NOTICE_NANOS: Nanos = 300_000_000;
-/// Without `move-rate`, a move gives way to so many writes a second in `main`, which wait behind its steps.
-const BUSY_WRITES: u64 = 100;
-/// It then rests this many times as long as a step has taken, unless the step was below these bytes.
+/// A move that gives way rests this many times as long as a step has taken, unless the step was below these bytes.
 const REST_FACTOR: Nanos = 3;
 const LIGHT_BYTES: u64 = 64 << 10;
 /// The positions of the first step, before the sizes of keys are known, and by what factor the next one may have more.
@@ -81,7 +78,8 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
     };
     let has_work = !layout.moves.is_empty() || !layout.to.pinned.is_empty();
     if has_work && layout.extension.is_none() && node.common_version() >= BUNDLES_VERSION {
-        return commands::log_layout(node, Arc::new(layout.extended()));
+        let extended = layout.extended(node.engine.at_ms());
+        return commands::log_layout(node, Arc::new(extended));
     }
     give_way(node, net);
     let (version, is_due) = (layout.boundary.version, is_due(node, &layout, net.now()));
@@ -189,7 +187,7 @@ fn give_way(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     }
     mover.last.1 = 0;
-    if node.moves.writes.in_last_second() >= BUSY_WRITES {
+    if mover.is_lender_busy || node.moves.writes.in_last_second() >= BUSY_WRITES {
         let rest = (REST_FACTOR * (net.now() - mover.last.0)).min(PAUSE_NANOS);
         mover.rests_until = mover.rests_until.max(net.now() + rest);
         net.call_later(Duration::from_nanos(rest), |_| {});
@@ -235,6 +233,7 @@ fn execute(
     if lent.iter().any(|it| it.lacks_space) || node.engine.lacks_space(MAIN) {
         return Err("a disk or a shard is full".to_owned());
     }
+    node.moves.mover.is_lender_busy = lent.iter().any(|it| it.is_busy);
     let own = step::departure(node, MAIN, positions.clone());
     let lent = (lent.iter()).filter_map(|it| Some((it.departure.0.as_ref()?, &it.images[..])));
     let found: Vec<_> = [(&own.0, &own.1[..])]
@@ -289,10 +288,9 @@ fn fitting(
         Err(reason) => reason,
     };
     node.moves.mover.copy_failures += 1;
-    if !layout.is_by_tag()
-        || node.moves.mover.copy_failures < COPY_ATTEMPTS
-        || layout.to.stayed.len() >= STAYED_MAX
-    {
+    // A copy that has begun is purged even if the move then has to pause.
+    let can_give_up = layout.may_leave_tag() || layout.copying().is_some();
+    if node.moves.mover.copy_failures < COPY_ATTEMPTS || !can_give_up {
         return Err(copy_fails);
     }
     let handover = Handover::of(layout, found, node, true);

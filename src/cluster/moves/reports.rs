@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use super::forecast::Forecast;
 use super::warnings::Outlook;
+use crate::command::codec::Key;
 use crate::command::layout::{Layout, POSITIONS};
 use crate::command::ranges::{MAIN, Move, PREFIX_BYTES_MAX, Ranges, common_len};
 use crate::node::Node;
@@ -126,18 +127,18 @@ fn exceptions<'l>(node: &Node, layout: &'l Layout) -> Vec<(&'l [u8], &'static st
         );
         (&name[..], "stable", reason)
     });
+    // The running move brings these to their ranges, unless it has passed them.
+    let is_ahead = |name: &&Key| {
+        !layout.to.stayed.contains_key(*name) && layout.owner(name) != layout.to.owner(name)
+    };
     let is_uniting = layout.moves.first() == Some(&Move::Unite);
-    let uniting =
-        layout
-            .from
-            .pinned
-            .keys()
-            .filter(|_| is_uniting)
-            .map(|key| match &node.moves.mover.pause {
-                Some(reason) => (&key[..], "paused", reason.clone()),
-                None => (&key[..], "moving", String::new()),
-            });
-    pinned.chain(stayed).chain(uniting).collect()
+    let uniting = layout.from.pinned.keys().filter(|_| is_uniting);
+    let moving = uniting.chain(layout.from.stayed.keys().filter(is_ahead));
+    let moving = moving.map(|name| match &node.moves.mover.pause {
+        Some(reason) => (&name[..], "paused", reason.clone()),
+        None => (&name[..], "moving", String::new()),
+    });
+    pinned.chain(stayed).chain(moving).collect()
 }
 
 /// The beginning of a name that its family shares: up to the first separator after a word, or else the first digit.

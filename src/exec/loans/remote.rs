@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::shared_grant;
 use crate::command::data::{Command, Time};
 use crate::command::id::CommandId;
 use crate::command::remote::{Answer, Answers, Call, Queries, RemoteKey, Task};
@@ -66,9 +65,6 @@ pub(super) fn grant(
     lock_ms: u64,
 ) -> Result<(Vec<u8>, Option<Answers>), Refusal> {
     let lent = lent(node, shard, demand);
-    if let Some(guards) = demand.shared_guards() {
-        return shared_grant::grant(node, shard, &lent, guards);
-    }
     let Some(queries) = &demand.queries.0 else {
         return Ok((lent.images(), None));
     };
@@ -103,7 +99,7 @@ fn outlines(lent: &Lent<'_>, lock_ms: u64) -> Answers {
         at_ms: lock_ms,
         until_ms,
         keys,
-        ..Answers::default()
+        listing: None,
     }
 }
 

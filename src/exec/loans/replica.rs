@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{remote, step};
+use super::{remote, shared_grant, step};
 use crate::command::codec::Encoded;
 use crate::command::codec::Trailing;
 use crate::command::encode::{self, Change};
@@ -26,6 +26,7 @@ use crate::node::clients::transaction::LeaderTerm;
 use crate::node::loans::Lack;
 use crate::node::loans::Lending;
 use crate::node::loans::Referral;
+use crate::node::moves::BUSY_WRITES;
 use crate::node::pubsub::notifications;
 use crate::reactor::net::Net;
 use crate::store::images::Lent;
@@ -164,25 +165,31 @@ impl Keys for Leading<'_> {
         }
         // No sweep removes a key that was alive then.
         let at_ms = self.ledger().committed().locks()[&request.attempt].at_ms;
-        let (departure, (images, answers)) = match request.demand.claim.extent {
-            Extent::Step(start, end) => {
-                let (departure, images) = step::departure(self.node, self.shard, start..end);
-                (Some(departure), (images, None))
-            }
-            Extent::Keys | Extent::Shard | Extent::Listing => (
-                None,
-                remote::grant(self.node, self.shard, &request.demand, at_ms)?,
-            ),
+        let (demand, mut contents) = (&request.demand, Contents::default());
+        let images = if let Extent::Step(start, end) = demand.claim.extent {
+            let (departure, images) = step::departure(self.node, self.shard, start..end);
+            contents.departure = Trailing(Some(departure));
+            contents.is_busy = self.node.moves.spread_writes >= BUSY_WRITES
+                && (self.ledger().committed().layout()).is_some_and(|it| it.extension.is_some());
+            images
+        } else if let Some(guards) = demand.shared_guards() {
+            let lent = self.lent(demand);
+            let (images, exclusions) = shared_grant::grant(self.node, self.shard, &lent, guards)?;
+            contents.exclusions = Some(exclusions);
+            images
+        } else {
+            let (images, answers) = remote::grant(self.node, self.shard, demand, at_ms)?;
+            contents.answers = answers;
+            images
         };
         let lacks =
             |space| admit::write_error(self.node, self.shard, space, Lack::default()).is_some();
         let contents = Contents {
             images: images.into(),
-            answers,
-            departure: Trailing(departure),
             watches_until_ms: self.watches_until_ms(&request.demand.watched),
             lacks_memory: lacks(Space::Memory) && !lacks(Space::Log),
             lacks_space: lacks(Space::Log),
+            ..contents
         };
         if contents.departure.0.is_none() {
             self.node.metrics.stats.loans.bytes += contents.bytes() as u64;

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::command::codec::Key;
-use crate::command::remote::{Answers, Exclusions};
 use crate::command::session::RequestId;
 use crate::exec::once;
-use crate::loan::message::Refusal;
+use crate::loan::message::{Exclusions, Refusal};
 use crate::loan::shared::{GRANT_BYTES_MAX, KEY_BYTES_MAX};
 use crate::node::Node;
 use crate::store::images::{self, Lent};
@@ -15,13 +14,13 @@ use crate::testing::buggify::{self, Size};
 /// The images for a shared loan, and the keys that its units cannot use freely.
 ///
 /// # Errors
-/// One of its units was given up, and must not take effect after later requests. The others then borrow alone.
+/// A unit of the loan was given up. Each remaining unit then gets its own loan.
 pub(super) fn grant(
     node: &Node,
     shard: u16,
     lent: &Lent<'_>,
     guards: &[RequestId],
-) -> Result<(Vec<u8>, Option<Answers>), Refusal> {
+) -> Result<(Vec<u8>, Exclusions), Refusal> {
     if guards.iter().any(|&it| once::is_decided(node, shard, it)) {
         return Err(Refusal::Unavailable);
     }
@@ -39,10 +38,5 @@ pub(super) fn grant(
     }
     let (keys, queues) = (lent.claim.keys.iter(), &node.waiting.blocked.queues);
     let awaited = keys.filter(|key| queues.is_awaited(key)).cloned().collect();
-    let answers = Answers {
-        until_ms: u64::MAX,
-        exclusions: Exclusions { large, awaited },
-        ..Answers::default()
-    };
-    Ok((out, Some(answers)))
+    Ok((out, Exclusions { large, awaited }))
 }

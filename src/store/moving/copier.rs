@@ -374,7 +374,7 @@ impl Copier {
         }
     }
 
-    /// Drops all that it has not sent.
+    /// Drops the unsent queue.
     pub(in crate::store) fn discard(mut self, stores: &mut [Store]) {
         while let Some(queued) = self.queue.pop_front() {
             self.release(stores, queued);

@@ -13,6 +13,7 @@ use crate::command::op::Event;
 use crate::store::database::Store;
 use crate::store::structures::dict::Dict;
 use crate::store::structures::marked::MarkedKeys;
+use crate::store::structures::table::Table;
 use crate::store::{Stamp, snapshot};
 
 /// Keys that one call of a scan examines during a purge.
@@ -38,13 +39,14 @@ impl Dict {
         hidden.map_or(0, |it| it.keys)
     }
 
-    /// Marks another bundle, or none. If it is hidden from the start, the dictionary has only such keys of it as had
-    /// expired at `at_ms`.
+    /// Marks another bundle, or none. If it is hidden from the start, the dictionary has only such keys of it as an
+    /// earlier release has left behind: they had expired at `at_ms`.
     pub(in crate::store) fn mark(&mut self, bundle: Option<&Bundle>, is_hidden: bool, at_ms: u64) {
         if self.marked.as_ref().map(|it| &it.bundle) != bundle {
             self.marked = bundle.map(|bundle| {
                 let keys = match bundle {
                     Bundle::Key(key) => Some(self.find(self.place(key), key).iter().count()),
+                    Bundle::Tag(_) if self.keys() == 0 => Some(0),
                     Bundle::Tag(_) => is_hidden.then(|| self.count_expired(bundle, at_ms)),
                 };
                 Box::new(MarkedKeys {
@@ -58,12 +60,12 @@ impl Dict {
         self.set_hidden(is_hidden);
     }
 
-    /// Number of the keys of a bundle in the tables that have to be swept.
+    /// Number of the keys of a bundle in the tables that have not been swept since a time.
     fn count_expired(&self, bundle: &Bundle, at_ms: u64) -> usize {
         let tables = (0..self.tables()).map(|number| self.table(number));
         tables
-            .filter(|it| it.earliest_ms() < at_ms)
-            .flat_map(|it| it.addresses())
+            .filter(|it| it.earliest_ms() <= at_ms)
+            .flat_map(Table::addresses)
             .filter(|&at| bundle.contains(self.key(at)))
             .count()
     }
@@ -93,6 +95,13 @@ impl Dict {
 impl Store {
     /// Removes the hidden keys at these positions, without events.
     pub(in crate::store) fn purge(&mut self, positions: &Range<u64>, at: Stamp) {
+        for key in self.hidden_at(positions) {
+            self.visit(&key, at).remove(Event::Del);
+        }
+    }
+
+    /// The names of the hidden keys at these positions. That of a single key may be absent.
+    pub fn hidden_at(&self, positions: &Range<u64>) -> Vec<Key> {
         let (mut cursor, mut keys) = (positions.start, Vec::<Key>::new());
         if let Some(Bundle::Key(key)) = self.dict.marked.as_ref().map(|it| &it.bundle) {
             (cursor, keys) = (POSITIONS, vec![key.clone()]);
@@ -103,11 +112,8 @@ impl Store {
             });
             cursor = if next == 0 { POSITIONS } else { next };
         }
-        for key in keys {
-            if self.dict.hides(&key) && positions.contains(&self.hash(&key).position()) {
-                self.visit(&key, at).remove(Event::Del);
-            }
-        }
+        keys.retain(|key| self.dict.hides(key) && positions.contains(&self.hash(key).position()));
+        keys
     }
 }
 

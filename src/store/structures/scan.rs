@@ -156,7 +156,8 @@ impl Dict {
         next: u32,
         at_ms: u64,
         tables_max: usize,
-        (removed, is_spared): (&mut dyn FnMut(&[u8]), KeyTest<'_>),
+        is_spared: KeyTest<'_>,
+        removed: &mut dyn FnMut(&[u8]),
         due: &mut Vec<Box<[u8]>>,
     ) -> (usize, u32) {
         let (mut swept, mut removed_keys, mut next) = (0, 0, next);

@@ -67,7 +67,8 @@ const OPTIONS: &[Row] = &[
 
     ("leave",         "",  "wait",          "SECONDS", "maximum time to wait (default: until the node has left)"),
     ("spread gather", "",  "wait",          "SECONDS", "maximum time to wait (default: until the keys have moved)"),
-    ("spread",        "",  "force",         "",        "spread the prefix although many of its writes would cross shards"),
+    ("spread",        "",  "force",         "",        "spread the prefix although many of its writes would cross shards, and move busy tags too"),
+    ("gather",        "",  "force",         "",        "move a busy tag although its clients have to wait"),
     ("backup",        "",  "every",         "TIME",    "repeat at this interval, such as 6h, into a directory"),
     ("backup",        "",  "keep",          "N",       "keep only the newest N backups in that directory"),
     ("unflush",       "",  "list",          "",        "only print the flushes that the nodes have, with their times"),

@@ -65,7 +65,11 @@ pub(in crate::tools) fn run(options: &Options, tool: Tool, request: &Move) -> Re
     for key in &pinned {
         print_error(
             tool,
-            &format!("{}: {}", quoted(key.prefix()), key.text("reason")),
+            &format!(
+                "{}: {}",
+                quoted(key.prefix()),
+                key.text("reason").replace("FORCE", "--force")
+            ),
         );
     }
     let range = ranges

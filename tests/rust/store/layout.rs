@@ -128,7 +128,7 @@ fn the_records_of_a_move_and_the_owners_that_they_give_never_change() {
     );
 }
 
-/// The same for format 6: a pinned key joins its tag, and then tags move whole, are copied, or stay.
+/// The same for format 7: a pinned key joins its tag, and then tags move whole, are copied, or stay.
 #[test]
 fn the_records_of_bundles_and_the_owners_that_they_give_never_change() {
     let (key, times) = (|text: &str| Key::from(text.as_bytes()), ((1, 2), 7));
@@ -141,7 +141,7 @@ fn the_records_of_bundles_and_the_owners_that_they_give_never_change() {
         layout = layout.after_step(end, pinned.into_iter().collect(), times);
     }
     layout = layout
-        .extended()
+        .extended(8)
         .accept(&Move::Gather(key("c:")), 6)
         .unwrap()
         .forced()

@@ -65,7 +65,7 @@ def backups_have_each_key_once_while_shards_are_added(tmp_path):
         contains(tool("backup", "--verify", file), f": {len(KEYS)} keys")
         check_restored(tmp_path / file.stem, file)
     tool("restore", file, "--data", tmp_path / "last")
-    equal({it.read_bytes()[10] for it in (tmp_path / "last").glob("snapshot-*")}, {6}, "formats of the snapshots")
+    equal({it.read_bytes()[10] for it in (tmp_path / "last").glob("snapshot-*")}, {7}, "formats of the snapshots")
 
 
 @scenario(only_marline=True, counts_writes=True)

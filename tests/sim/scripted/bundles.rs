@@ -55,8 +55,14 @@ fn check_invariants(world: &World) {
         .nodes()
         .flat_map(|it| (0..3).map(move |shard| (it, shard)))
     {
-        moves::check_owners(world, node, shard);
-        bundles::check_tags(world, node, shard);
+        // A node that starts has only its first shard.
+        if world
+            .node(node)
+            .is_some_and(|it| shard < it.engine.keyspace.count())
+        {
+            moves::check_owners(world, node, shard);
+            bundles::check_tags(world, node, shard);
+        }
     }
 }
 
@@ -425,6 +431,16 @@ fn a_tag_stays_if_a_node_lacks_the_memory_for_its_copy() {
     assert_eq!(world.shard_of("{c:q}n"), source);
     let ranges = world.request(1, "CLUSTER RANGES");
     assert!(ranges.contains("lacks the memory"), "{ranges}");
+    request_move(&mut world, "GATHER c:");
+    world.run_for(3 * SECOND);
+    let ranges = world.request(1, "CLUSTER RANGES");
+    assert!(
+        ranges.contains("c:q placement pinned keys 0 bytes 0 state paused"),
+        "{ranges}"
+    );
+    world.set_maxmemory(node, 0);
+    finish(&mut world);
+    assert_eq!(world.shard_of("{c:q}n"), 0);
 }
 
 #[test]
@@ -486,20 +502,25 @@ fn a_shard_that_does_not_grant_a_step_delays_the_clients_of_the_others_only_brie
     assert_eq!(world.request(1, &format!("MSET{pairs}")), "OK");
     request_move(&mut world, "SPREAD c: FORCE");
     finish(&mut world);
+    world.wait_until_balanced(60 * SECOND);
     world.set_round_trips(Duration::from_millis(4));
     request_move(&mut world, "GATHER c:");
     let has_half = |it: &World| it.layout().unwrap().boundary.left < POSITIONS / 2;
     run_checked(&mut world, "half has moved", has_half);
-    let [main, slow, other] = [0, 1, 2].map(|it| world.leader(it).unwrap());
-    assert!(slow != main && slow != other);
-    // The next step has its grant of shard 2, and waits for that of shard 1.
+    let [main, first, second] = [0, 1, 2].map(|it| world.leader(it).unwrap());
+    let (slow, other, quick) = match first == main {
+        true => (second, first, 1),
+        false => (first, second, 2),
+    };
+    assert!(slow != main && slow != other, "{main} {first} {second}");
+    // The next step has the grant of one shard, and waits for the other.
     world.clog(slow, main, SECOND * 9 / 10);
     world.run_for(SECOND / 25);
     let keys: Vec<String> = (0..300).map(|it| format!("c:{it}")).collect();
-    let ledger = world.node(other).unwrap().engine.keyspace.ledger(2);
+    let ledger = world.node(other).unwrap().engine.keyspace.ledger(quick);
     let locked = keys
         .iter()
-        .find(|it| world.shard_of(it) == 2 && ledger.is_locked(it.as_bytes()));
+        .find(|it| world.shard_of(it) == quick && ledger.is_locked(it.as_bytes()));
     let (request, begun) = (format!("GET {}", locked.unwrap()), world.net.now());
     assert_eq!(world.request(other, &request), "1");
     let waited = Duration::from_nanos(world.net.now() - begun);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use marline::node::eviction::messages::SHARED_EVICTION_VERSION;
+use marline::testing::buggify::{self, Size};
 
 use super::seed;
 use super::world::World;
@@ -338,6 +339,22 @@ fn moved_and_lent_keys_keep_their_idle_time_and_their_frequency() {
         let is_used = |it: &u64| if field == "FREQ" { *it > 15 } else { *it <= 1 };
         let usages = ask(&mut world);
         assert!(usages.iter().all(is_used), "loan: {usages:?}");
+    }
+}
+
+#[test]
+fn the_keys_of_a_tag_that_is_copied_keep_their_idle_time() {
+    buggify::set(Size::StepKeys, Some(10));
+    let mut world = cluster(4, 1, "allkeys-lru");
+    run_move(&mut world, "RESHARD 3");
+    fill(&mut world, "{c:q}", 60, "");
+    world.run_for(15 * SECOND);
+    for words in ["SPREAD c: FORCE", "GATHER c:"] {
+        run_move(&mut world, words);
+        let commands = (0..60).map(|it| format!("OBJECT IDLETIME {{c:q}}{it}"));
+        let times = pipeline(&mut world, &commands.collect::<Vec<_>>());
+        let is_old = |it: &String| it.parse::<u64>().unwrap() >= 14;
+        assert!(times.iter().all(is_old), "{words}: {times:?}");
     }
 }
 

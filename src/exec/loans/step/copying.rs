@@ -1,4 +1,4 @@
-//! The progress of a large [bundle](crate::command::layout::bundle), after the report of its shard.
+//! Computes the next state of a large [bundle](crate::command::layout::bundle) from the report of its shard.
 
 use bytes::Bytes;
 
@@ -54,7 +54,10 @@ impl Advance {
                 Some(&Report::Purge(end)) => purge(layout, copying, shard, (start, end)),
                 _ => unchanged,
             },
-            _ if lacks_space => abandon(layout, copying, Some(Hindrance::Space)),
+            _ if lacks_space => {
+                let hindrance = layout.may_leave_tag().then_some(Hindrance::Space);
+                abandon(layout, copying, hindrance)
+            }
             (Stage::Sending(_, bytes), Some(Report::Pieces(pieces))) => {
                 send(layout, copying, (bytes, pieces), unchanged.end)
             }
