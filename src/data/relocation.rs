@@ -27,12 +27,18 @@ pub fn latest_layout(shards: &[Recovery]) -> Option<&Arc<Layout>> {
 
 /// The changes that give a shard this layout. Those that follow in their entry count as a step.
 pub(super) fn layout_changes(layout: &Arc<Layout>) -> Vec<u8> {
+    changes_with(layout, false)
+}
+
+/// As [`layout_changes`]. With `shows_copy`, the hidden keys become keys of the shard.
+fn changes_with(layout: &Arc<Layout>, shows_copy: bool) -> Vec<u8> {
     let mut out = Vec::new();
     // A copy may lack pieces. No source has its copier after a restart, so it begins again.
-    let unmarking = [Record::Purge(0, POSITIONS), Record::Mark(None)];
+    let purge = (!shows_copy).then_some(Record::Purge(0, POSITIONS));
+    let unmarking = purge.into_iter().chain([Record::Mark(None)]);
     for record in [Record::Layout(Arc::clone(layout))]
         .into_iter()
-        .chain(unmarking.into_iter().filter(|_| layout.extension.is_some()))
+        .chain(unmarking.filter(|_| layout.extension.is_some()))
         .chain([Record::Step(layout.boundary)])
     {
         encode::encode(&Change::Loan(&record.encode()), &mut out);
@@ -97,11 +103,28 @@ impl Relocation {
         behind
     }
 
-    /// The encoded changes that give each shard the latest layout.
-    pub(super) fn layouts(&self) -> BTreeMap<u16, Vec<u8>> {
-        self.ends
-            .keys()
-            .map(|&it| (it, layout_changes(&self.latest)))
+    /// After the outbox is applied: the encoded changes that give each shard the latest layout.
+    pub(super) fn layouts(&self, shards: &[Recovery]) -> BTreeMap<u16, Vec<u8>> {
+        let present = || {
+            shards
+                .iter()
+                .filter(|it| self.ends.contains_key(&it.number()))
+        };
+        // True if the owner's log ends before the handover, and no other shard has the keys.
+        let is_last_copy = |shard: &Recovery| {
+            let marking = state(shard).marking().filter(|it| it.is_hidden);
+            marking.map(|it| it.bundle.name()).is_some_and(|name| {
+                let has_keys = |other: &Recovery| {
+                    let layout = state(other)
+                        .layout()
+                        .unwrap_or(&self.ends[&other.number()].0);
+                    layout.owner(name) == other.number()
+                };
+                self.latest.owner(name) == shard.number() && !present().any(has_keys)
+            })
+        };
+        present()
+            .map(|it| (it.number(), changes_with(&self.latest, is_last_copy(it))))
             .collect()
     }
 
@@ -133,7 +156,7 @@ impl Relocation {
 
     /// After the outbox is applied: the encoded changes of each shard.
     pub(super) fn changes(&self, shards: &[Recovery]) -> BTreeMap<u16, Vec<u8>> {
-        let mut changes = self.layouts();
+        let mut changes = self.layouts(shards);
         // Later values overwrite earlier ones.
         for from in self.behind_by_age(shards) {
             self.for_each_misplaced(shards, from, &mut |db, key, missing| {
@@ -154,6 +177,6 @@ type OnMisplaced<'v> = &'v mut dyn FnMut(u8, &[u8], Option<(u16, Entry<'_>)>);
 pub(super) fn warning(behind: &[u16]) -> String {
     format!(
         "the logs of the shards {behind:?} end at an earlier step of a move: keys that have moved into them since may be \
-         missing or have earlier values"
+         missing, be incomplete or have earlier values"
     )
 }

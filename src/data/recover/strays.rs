@@ -50,7 +50,7 @@ impl<'s> Strays<'s> {
         if self.behind.is_empty() {
             return;
         }
-        for (shard, layout) in self.relocation.layouts() {
+        for (shard, layout) in self.relocation.layouts(self.shards) {
             changes.entry(shard).or_default().extend(layout);
         }
         for &from in &self.behind {

@@ -354,6 +354,47 @@ fn keys_of_two_shards_that_are_behind_a_move_are_saved_as_strays() {
 }
 
 #[test]
+fn the_copy_of_a_large_tag_is_kept_if_its_source_has_removed_the_keys() {
+    let mut world = cluster(seed());
+    run_move(&mut world, 1, "SPREAD probe: FORCE");
+    world.wait_until_balanced(60_000 * MILLISECOND);
+    let of_main = world.nodes_with_replica(0);
+    let is_apart = |shard| {
+        world
+            .nodes_with_replica(shard)
+            .iter()
+            .any(|it| !of_main.contains(it))
+    };
+    let mut tags = (0..).map(|it| format!("probe:{it}"));
+    let tag = tags.find(|it| is_apart(world.shard_of(it))).unwrap();
+    let target = world.shard_of(&tag);
+    let of_target = world.nodes_with_replica(target);
+    let behind = *of_target.iter().find(|it| !of_main.contains(it)).unwrap();
+    let ahead = *of_main.iter().find(|it| !of_target.contains(it)).unwrap();
+    run_move(&mut world, 1, "GATHER probe:");
+    let pairs: String = (0..200).map(|it| format!(" {{{tag}}}{it} 1")).collect();
+    assert_eq!(world.request(1, &format!("MSET{pairs}")), "OK");
+    assert_eq!(world.request(1, "CONFIG SET move-rate 2000"), "OK");
+    world.run_for(2_000 * MILLISECOND);
+    assert_eq!(world.request(1, "CLUSTER SPREAD probe: FORCE"), "OK");
+    world.run_until("most keys are copied", |it| {
+        let keyspace = &it.node(behind).unwrap().engine.keyspace;
+        keyspace.shard(target).store().hidden_keys() > 150
+    });
+    world.kill(behind);
+    moves::finish(&mut world);
+    let mut world = play_in(world, "sleep 1 s\npower off");
+    let remaining = open(&world, &[behind, ahead]);
+    let plan = plan(&remaining).unwrap();
+    let is_named = |it: &String| it.contains("be incomplete");
+    assert!(plan.warnings.iter().any(is_named), "{:?}", plan.warnings);
+    let strays = apply_all(&plan, &remaining);
+    let keys = start(&mut world, &remaining, &strays);
+    let kept = keys.iter().filter(|it| it.contains(&tag)).count();
+    assert!((120..200).contains(&kept), "{kept} keys");
+}
+
+#[test]
 fn a_lost_majority_that_returns_stops_serving() {
     let (world, of_main) = spread_cluster();
     let mut world = play_in(
