@@ -41,6 +41,8 @@ pub struct Applied {
     pub node: NodeId,
     /// The names of its backups with [strays](super::strays), also that of the previous recovery.
     pub strays: Vec<String>,
+    /// Whether it had applied the plan before and had a later report, which is now cancelled.
+    pub has_cancelled: bool,
 }
 
 /// The part of one member.
@@ -74,11 +76,13 @@ pub fn apply(plan: &Plan, files: &Files, shared: Option<&Arc<Keyring>>) -> Resul
         ));
     }
     let (has_begun, own) = (cluster == plan.map.cluster, &plan.reports[&node]);
+    let mut has_cancelled = false;
     match report::saved(files, RECOVERING, shared)? {
         None if has_begun => {}
         // The recovery is repeated from its first step, for another member.
         Some(later) if later.map.cluster == plan.map.cluster => {
             report::cancel(files, shared)?;
+            has_cancelled = true;
         }
         _ => {
             let mut takeover = Takeover::load(plan, files, node)?;
@@ -97,7 +101,11 @@ pub fn apply(plan: &Plan, files: &Files, shared: Option<&Arc<Keyring>>) -> Resul
         .map(|it| it.name)
         .filter(|it| names.contains(it))
         .collect();
-    Ok(Applied { node, strays })
+    Ok(Applied {
+        node,
+        strays,
+        has_cancelled,
+    })
 }
 
 impl<'p> Takeover<'p> {

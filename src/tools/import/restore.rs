@@ -64,15 +64,18 @@ impl Restore {
         );
         let mut writer = Writer::new(Link::open(&target)?, false, &bar);
         let map = self.check_target(&mut writer.link)?;
-        if self.is_forced {
-            writer.link.execute(0, "FLUSHALL", &[])?;
-            writer.delete_libraries()?;
-        }
-        let catalog = CatalogImport::begin(&mut writer.link, &self.backup.catalog, true)?;
         let can_move = |it: &Map| it.shards <= SHARDS_MAX;
         let ranges = self
             .spread_ranges()
             .filter(|_| map.as_ref().is_some_and(can_move));
+        if self.is_forced {
+            if let Some(ranges) = &ranges {
+                check_moves(&mut writer.link, ranges)?;
+            }
+            writer.link.execute(0, "FLUSHALL", &[])?;
+            writer.delete_libraries()?;
+        }
+        let catalog = CatalogImport::begin(&mut writer.link, &self.backup.catalog, true)?;
         if let Some(ranges) = &ranges {
             set_ranges(&mut writer.link, ranges).map_err(|failure| match self.is_forced {
                 true => failure
@@ -207,6 +210,24 @@ fn map_of(link: &mut Link<'_>) -> Result<Option<Map>, Failure> {
             .map(Some)
             .map_err(Failure::error),
     }
+}
+
+/// Checks that the user may send the commands of [`set_ranges`]. The probes then get a syntax error.
+fn check_moves(link: &mut Link<'_>, ranges: &Ranges) -> Result<(), Failure> {
+    let gathers = ranges.prefixes.values().any(|&is_spread| !is_spread);
+    for name in ["RESHARD", "SPREAD"]
+        .into_iter()
+        .chain(gathers.then_some("GATHER"))
+    {
+        let probe: [&[u8]; 4] = [b"CLUSTER", name.as_bytes(), b"", b"no option"];
+        if let Value::Error(text) = link.call(0, &probe)?
+            && text.starts_with(b"NOPERM")
+        {
+            let reason = String::from_utf8_lossy(&text);
+            return Err(Failure::error(format!("{reason}; nothing was changed")));
+        }
+    }
+    Ok(())
 }
 
 /// Gives a cluster without keys these ranges. Shorter prefixes come first, because `GATHER` includes longer ones.

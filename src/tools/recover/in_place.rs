@@ -232,7 +232,16 @@ fn apply_plan(line: &CommandLine, shared: Option<&Arc<Keyring>>) -> Result<(), S
     let (path, directory) = (Path::new(&line.matches.free[0]), Directory::open(line)?);
     let plan = read_plan(line, &line.matches.free[1..], shared)?;
     check(line, &plan)?;
-    let Applied { node, strays } = apply::apply(&plan, &directory.files, shared)?;
+    let Applied {
+        node,
+        strays,
+        has_cancelled,
+    } = apply::apply(&plan, &directory.files, shared)?;
+    if has_cancelled {
+        let text = "this node had applied these reports before, so its later report is cancelled. For another \
+                    recovery, report all nodes again";
+        print_error(line.tool, &format!("warning: {text}"));
+    }
     plan.warnings
         .iter()
         .for_each(|text| print_error(line.tool, &format!("warning: {text}")));

@@ -185,7 +185,8 @@ def a_backup_and_an_earlier_state_fill_a_cluster_that_is_larger_than_any_process
         equal(node.call("SET", "other", 1), "OK")
         contains(tool("restore", backup, "--into", node.address, *keys, code=1), "has keys: --force")
         output = limited("restore", backup, "--into", node.address, "--force", *keys)
-        contains(output, f"restored: {len(KEYS) + 2}, expired: 0, existing: 0, failed: 0")
+        # The function library counts too.
+        contains(output, f"restored: {len(KEYS) + 3}, expired: 0, existing: 0, failed: 0")
         check_all(node)
         equal(node.call("DEL", *KEYS[:20]), 20)
         contains(limited("import", "--no-overwrite", node.address, earlier, *keys), "imported: 20,")
@@ -206,6 +207,11 @@ def a_restore_into_a_node_or_cluster_keeps_the_spread_of_a_backup_from_a_move(tm
             moves.check_keys(target)
         ranges = {it["prefix"]: it["placement"] for it in moves.report(node, "RANGES")}
         equal((ranges, len(moves.keys_by_shard(cluster))), ({"": "main", "cache:": "spread"}, 16))
+        equal(node.call("ACL", "SETUSER", "loader", "on", ">secret", "~*", "+@all", "-cluster|spread"), "OK")
+        (tmp_path / "password").write_text("secret")
+        login = "--user", "loader", "--password-file", tmp_path / "password"
+        contains(tool("restore", backup, "--into", node.address, "--force", *login, code=1), "nothing was changed")
+        moves.check_keys(node)
         for arguments, text in (
             (("--into", node.address, "--data", tmp_path / "data"), "--data cannot be combined"),
             (("--data", tmp_path / "data", "--tls"), "--tls requires --into"),
