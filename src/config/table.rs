@@ -147,7 +147,7 @@ pub static SETTINGS: [Setting; 122] = [
     row("sentinel-auth", "yes", YesNo, Shared, "whether clients of Redis Sentinel need a password to ask for the addresses of the nodes"),
     row("sentinel-events", "auto", Choice(&["auto", "all", "named"]), Shared, "who gets the events of Redis Sentinel for PSUBSCRIBE *: Lettuce (auto), every client (all), or no client with a login (named)"),
     row("cluster-masters", "auto", Choice(&["auto", "all"]), Shared, "the masters that cluster clients see: one if the cluster was created with one shard (auto), or the leaders of all shards with spread keys (all)"),
-    row("cluster-notices", "push", Choice(&["no", "push", "all"]), Shared, "how libraries in cluster mode learn of new masters and members without MOVED: by push messages that they request (push), or also by a closed connection, which ioredis needs (all)"),
+    row("cluster-notices", "members", Choice(&["no", "push", "members", "all"]), Shared, "how libraries in cluster mode learn of new masters and members without MOVED: by push messages that they request (push), or also by a closed connection, which ioredis needs, after a change of members (members) or also of masters (all)"),
     row("cluster-redirects", "", Text, Shared, "clients in cluster mode that get MOVED from a node that stops or leaves: beginnings of their libraries or names, separated by commas; * stands for all"),
     row("availability-zone", "", Text, Runtime, "the zone of the node, also called zone: replicas are spread over the zones, and clients find a near node by it; empty: its host"),
     row("seed", "", OptionalInteger(0, i64::MAX), Startup, "seed of the random numbers; empty takes one from the kernel"),

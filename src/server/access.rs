@@ -162,6 +162,9 @@ pub fn authenticate(
     if !may_receive(ctx.client(), &login, is_tailing) {
         return Err(ctx.error(FORBIDDEN_STREAM));
     }
+    if let Some(labels) = &mut ctx.client().connection.labels {
+        labels.has_late_login = !labels.library.is_empty();
+    }
     if let Some(token) = &login.token {
         end_login_with_token(ctx.conn, token, ctx.node.engine.unix_ms(), ctx.net);
     }

@@ -500,7 +500,7 @@ fn is_lenient(format: ReplyFormat) -> bool {
 impl Protocol<Node> for Session {
     fn data_received(&mut self, cx: &mut Cx<'_, Node>, data: &[u8]) {
         let is_between = self.phase == Phase::Open && self.input.is_none();
-        if self.phase == Phase::Closing || !notices::accepts_input(cx, data.len(), is_between) {
+        if self.phase == Phase::Closing || !notices::accepts_input(cx, data, is_between) {
             return self.phase = Phase::Closing;
         } else if !is_between {
             self.keep(cx, data);

@@ -10,9 +10,10 @@
 //! | node-redis | the same | assigns the slots in it to their masters | ignores it |
 //! | ioredis | a closed connection before a request | reads the slots, repeats the request | reconnects, repeats it |
 //!
-//! A client gets `SMIGRATED` only after `CLIENT MAINT_NOTIFICATIONS ON`. A connection of ioredis is closed only with
-//! `cluster-notices all`, and only if ioredis at the same address has read the slots or asked for Sentinel's master. It
-//! may have asked any member, so the members send each other these addresses: `HOSTS address …`.
+//! A client gets `SMIGRATED` only after `CLIENT MAINT_NOTIFICATIONS ON`. A connection of ioredis is closed only if
+//! ioredis at the same address has read the slots or asked for Sentinel's master. It may have asked any member, so the
+//! members send each other these addresses: `HOSTS address …`. By default it is closed only if the node departs or
+//! ioredis lacks a member. With `cluster-notices all`, a change of masters suffices.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -48,6 +49,9 @@ const CUT_READ_BYTES: usize = 16 << 10;
 const UNUSED: Nanos = 500_000_000;
 /// How long ioredis may send commands to any node while it reads the slots.
 const FALLBACK: Nanos = 1_000_000_000;
+
+/// ioredis sends these itself. If one gets no reply, it drops the node and does not read the slots again.
+const CHANGES_OF_ROLE: [&[u8]; 2] = [b"*1\r\n$8\r\nreadonly\r\n", b"*1\r\n$9\r\nreadwrite\r\n"];
 
 const ENDPOINT_TYPES: [&str; 5] = [
     "internal-ip",
@@ -149,6 +153,7 @@ fn compare(cx: &mut Cx<'_, Node>) {
     let Some(old) = notices.table.replace(new.clone()) else {
         return;
     };
+    notices.has_new_master |= old.masters != new.masters;
     let is_lost =
         |(shard, &master): (&u16, &NodeId)| master == own && new.masters.get(shard) != Some(&own);
     let has_lost = old.masters.iter().any(is_lost);
@@ -253,10 +258,10 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     push(cx, &ready);
 }
 
-/// A client has sent `bytes`. `is_between`: all its earlier requests are complete and have started. Returns false if
+/// A client has sent `data`. `is_between`: all its earlier requests are complete and have started. Returns false if
 /// the input must be ignored, because the connection is closed after its pending replies.
 #[inline]
-pub fn accepts_input(cx: &mut Cx<'_, Node>, bytes: usize, is_between: bool) -> bool {
+pub fn accepts_input(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool {
     let (conn, node) = (cx.net.id(), &mut *cx.app);
     let (Some(peers), Some(client)) = (&node.peers, node.clients.get(conn)) else {
         return true;
@@ -264,8 +269,11 @@ pub fn accepts_input(cx: &mut Cx<'_, Node>, bytes: usize, is_between: bool) -> b
     let notices = &peers.notices;
     if is_ioredis(client) {
         let is_known = host_of(client).is_some_and(|it| notices.hosts.contains(it))
-            && node.config.values.get("cluster-notices") == "all";
-        return !is_known || client.connection.is_proxied || accepts_ioredis(cx, bytes, is_between);
+            && match node.config.values.get("cluster-notices") {
+                "members" => notices.version > 0 || notices.has_new_master,
+                setting => setting == "all",
+            };
+        return !is_known || client.connection.is_proxied || accepts_ioredis(cx, data, is_between);
     }
     if notices.version > 0
         && (notices.is_departing() || is_redis_py(client))
@@ -277,9 +285,10 @@ pub fn accepts_input(cx: &mut Cx<'_, Node>, bytes: usize, is_between: bool) -> b
     true
 }
 
-fn accepts_ioredis(cx: &mut Cx<'_, Node>, bytes: usize, is_between: bool) -> bool {
+fn accepts_ioredis(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool {
     let (conn, now, node) = (cx.net.id(), cx.net.now(), &mut *cx.app);
     let main = masters::leader(node, MAIN);
+    let follows_masters = node.config.values.get("cluster-notices") == "all";
     // An earlier release would answer its next reads from a replica.
     let is_upgraded = node.common_version() >= NOTICES_VERSION;
     let (Some(peers), Some(client)) = (&node.peers, node.clients.get_mut(conn)) else {
@@ -292,24 +301,38 @@ fn accepts_ioredis(cx: &mut Cx<'_, Node>, bytes: usize, is_between: bool) -> boo
     );
     let labels = client.labels_mut();
     // In standalone mode, ioredis fails the rest of a pipeline that is answered in part.
-    let was_cut = std::mem::replace(&mut labels.has_long_read, bytes >= CUT_READ_BYTES);
+    let was_cut = std::mem::replace(&mut labels.has_long_read, data.len() >= CUT_READ_BYTES);
     if now - active > UNUSED {
         labels.used_since = now;
     }
     // Without a connection to its master, ioredis sends all commands to a replica, after READONLY.
     labels.needs_latest = now - labels.used_since.max(since) < FALLBACK
         && main.is_some_and(|it| peers.is_reachable(it));
-    // ioredis does not ask the node that has closed the connection, so it must know another one.
-    let knows_anchor = (notices.anchor.filter(|&it| it != peers.own.node))
-        .and_then(|it| notices.members.get(&it))
-        .is_some_and(|&shown_at| shown_at <= since);
-    // ioredis writes to a replica only if it has lost its master while it was idle.
-    let is_outdated =
-        since < notices.changed_at || client.modes.allow_stale_reads && client.is_writing();
+    let has_late_login = labels.has_late_login;
+    // ioredis does not ask the node that has closed the connection, so it must know another one that closes none. The
+    // anchor closes only a connection on which ioredis takes it for the only master.
+    let is_known = |it: &NodeId| {
+        *it != peers.own.node && notices.members.get(it).is_some_and(|&at| at <= since)
+    };
+    let is_former_master = !client.modes.allow_stale_reads
+        && (notices.table.as_ref()).is_some_and(|it| it.masters.len() == 1);
+    let knows_other = match notices.anchor {
+        Some(anchor) if anchor == peers.own.node && is_former_master => {
+            (notices.members.keys()).any(|it| is_known(it) && masters::stays(peers, *it))
+        }
+        anchor => anchor.as_ref().is_some_and(is_known),
+    };
+    let lacks_member = notices.members.values().any(|&shown_at| shown_at > since);
+    let is_outdated = since < notices.changed_at
+        && (follows_masters || lacks_member || notices.is_departing())
+        // ioredis writes to a replica only if it has lost its master while it was idle.
+        || follows_masters && client.modes.allow_stale_reads && client.is_writing();
     let is_closed = is_outdated
-        && (notices.is_departing() || is_upgraded && knows_anchor && now - since >= CLOSED_AGE_MIN)
+        && (notices.is_departing() || is_upgraded && knows_other && now - since >= CLOSED_AGE_MIN)
         && (is_between && !was_cut)
+        && !CHANGES_OF_ROLE.iter().any(|it| data.starts_with(it))
         && client.is_plain()
+        && !(has_late_login || client.modes.ack_on_leader || client.modes.no_evict)
         && client.watched.keys.is_empty();
     if is_closed {
         let address = &client.connection.peer;

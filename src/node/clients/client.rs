@@ -118,6 +118,8 @@ pub struct Labels {
     pub version: Vec<u8>,
     /// CLIENT CAPA redirect.
     pub can_redirect: bool,
+    /// Whether it has logged in after it has named its library. ioredis does not repeat such a login.
+    pub has_late_login: bool,
     /// For ioredis: whether the last read from its connection may have ended within a pipeline.
     pub has_long_read: bool,
     /// For ioredis: since when its requests have followed each other without a long pause.

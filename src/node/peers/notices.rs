@@ -66,11 +66,13 @@ pub struct Notices {
     pub version: u64,
     /// The version of the last change for which libraries have to reassign slots.
     pub moved_version: u64,
+    /// Whether a master has changed so far, also one that did not concern the clients of this node.
+    pub has_new_master: bool,
     /// When the last change was found.
     pub changed_at: Nanos,
     /// The sequence number of its `SMIGRATED`. Libraries ignore one that they have already got from any node.
     pub sequence: i64,
-    /// The member that closes no connection, so that ioredis can read the slots from it.
+    /// The member that keeps its connections as a replica, so that ioredis can read the slots from it.
     pub anchor: Option<NodeId>,
     /// The clients that have sent `CLIENT MAINT_NOTIFICATIONS ON`, with the version that each has.
     pub listeners: BTreeMap<ConnId, u64>,

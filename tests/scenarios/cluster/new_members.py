@@ -12,8 +12,7 @@ from support.server import eventually, marline_binary
 from support.steady import LIBRARIES, Steady, make_progress, running
 
 PORTS_ONLY = "the client programs take only ports"
-# ioredis needs it.
-NOTICES = "--cluster-notices=all"
+ALL_NOTICES = "--cluster-notices=all"
 
 
 def add(cluster):
@@ -57,19 +56,32 @@ def cluster_clients(cluster, kinds=("writes", "reads", "idle")):
 
 @scenario(only_marline=True, seconds=240, loopback=PORTS_ONLY)
 def cluster_clients_get_no_error_while_the_followers_and_then_the_leader_are_replaced(tmp_path):
-    with Cluster([NOTICES]) as cluster:
+    with Cluster() as cluster:
         replace_all(cluster, tmp_path, leader_last(cluster), cluster_clients(cluster))
 
 
 @scenario(only_marline=True, seconds=240, loopback=PORTS_ONLY)
 def cluster_clients_get_no_error_while_the_leader_and_then_the_followers_are_replaced(tmp_path):
-    with Cluster([NOTICES]) as cluster:
+    with Cluster() as cluster:
         replace_all(cluster, tmp_path, leader_last(cluster)[::-1], cluster_clients(cluster))
+
+
+@scenario(only_marline=True, seconds=240, loopback=PORTS_ONLY)
+def ioredis_gets_no_error_if_its_former_master_is_replaced_last(tmp_path):
+    with Cluster() as cluster:
+        first, program = cluster.leader_of("0"), Steady("ioredis", "cluster", cluster.ports)
+        with running(tmp_path, [program]):
+            equal(first.call("FAILOVER"), "OK")
+            eventually(lambda: cluster.leader_of("0") is not first, "the leader stays")
+            for node in sorted(cluster.nodes, key=lambda it: it is first):
+                add(cluster)
+                remove(cluster, node)
+                make_progress([program], 60)
 
 
 @scenario(only_marline=True, seconds=300, loopback=PORTS_ONLY)
 def cluster_clients_get_no_error_while_all_of_several_masters_are_replaced(tmp_path):
-    with Cluster([NOTICES, "--cluster-masters", "all"]) as cluster:
+    with Cluster(["--cluster-masters", "all"]) as cluster:
         moves.move(cluster.nodes[0], "RESHARD", 7)
         moves.move(cluster.nodes[0], "SPREAD", "")
         replace_all(cluster, tmp_path, list(cluster.nodes), cluster_clients(cluster))
@@ -77,7 +89,7 @@ def cluster_clients_get_no_error_while_all_of_several_masters_are_replaced(tmp_p
 
 @scenario(only_marline=True, seconds=240, loopback=PORTS_ONLY)
 def clients_of_sentinel_and_of_the_balancer_continue_when_all_nodes_are_replaced(tmp_path):
-    with Cluster([NOTICES]) as cluster, Balancer(cluster.nodes) as balancer:
+    with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
         programs = [Steady(it, "sentinel", cluster.ports) for it in ("ioredis", "node-redis")]
         programs += [Steady(it, "plain", [balancer.port]) for it in LIBRARIES]
         replace_all(cluster, tmp_path, leader_last(cluster), programs)
@@ -101,7 +113,7 @@ def is_closed(client):
 
 @scenario(only_marline=True, loopback="the notices contain addresses")
 def a_leaving_node_notifies_redirects_or_closes_only_the_connections_that_expect_it(_server):
-    with Cluster([NOTICES, "--cluster-redirects", "jedis"]) as cluster:
+    with Cluster(["--cluster-redirects", "jedis"]) as cluster:
         leader, other = cluster.leader_of("0"), add(cluster)
         tool, listener, silent, named = (leader.connect() for _ in range(4))
         for client in (tool, listener, silent):
@@ -112,6 +124,8 @@ def a_leaving_node_notifies_redirects_or_closes_only_the_connections_that_expect
         expect(named, ("CLIENT SETINFO LIB-NAME jedis", "OK"))
         ioredis, watching = as_ioredis(leader), as_ioredis(leader)
         expect(watching, ("WATCH k", "OK"))
+        logged_in, changing = as_ioredis(leader), as_ioredis(leader)
+        expect(logged_in, ("AUTH default any", "OK"))
         equal(leader.call("CLUSTER", "LEAVE"), "OK")
 
         kind, _, [[source, target, slots]] = listener.read_reply()
@@ -128,18 +142,21 @@ def a_leaving_node_notifies_redirects_or_closes_only_the_connections_that_expect
         eventually(lambda: is_closed(ioredis) or writes.append(1), "ioredis keeps its connection")
         equal(int(other.call("GET", "count") or 0), len(writes), "executed writes")
         expect(watching, ("PING", "PONG"))
+        expect(logged_in, ("PING", "PONG"))
+        equal([changing.call("readonly"), changing.call("readwrite")], ["OK", "OK"])
+        check(is_closed(changing), "ioredis keeps its connection after a change of its role")
 
 
 @scenario(only_marline=True, seconds=240, loopback=PORTS_ONLY)
-def redis_py_and_node_redis_learn_of_new_members_without_a_setting(tmp_path):
-    with Cluster() as cluster:
+def redis_py_and_node_redis_need_only_the_push_messages(tmp_path):
+    with Cluster(["--cluster-notices=push"]) as cluster:
         programs = [Steady(it, "cluster", cluster.ports) for it in LIBRARIES if it != "ioredis"]
         replace_all(cluster, tmp_path, leader_last(cluster), programs)
 
 
 @scenario(only_marline=True)
-def by_default_a_leaving_node_keeps_the_connections_of_ioredis(_server):
-    with Cluster(["--cluster-redirects", "jedis"]) as cluster:
+def with_only_push_messages_a_leaving_node_keeps_the_connections_of_ioredis(_server):
+    with Cluster(["--cluster-notices=push", "--cluster-redirects", "jedis"]) as cluster:
         leader = cluster.leader_of("0")
         ioredis, named = as_ioredis(leader), leader.connect()
         with as_ioredis(leader) as refresher:
@@ -176,7 +193,7 @@ def maintenance_notifications_need_resp3_and_valid_arguments(server):
 @scenario(only_marline=True)
 def ioredis_reads_from_the_leader_at_first_when_it_turns_to_a_replica(_server):
     """While it reads the slots, it sends the commands for its master to any node, after READONLY."""
-    with Cluster([NOTICES]) as cluster:
+    with Cluster([ALL_NOTICES]) as cluster:
         follower = leader_last(cluster)[0]
         cluster.wait_until_caught_up()
         with as_ioredis(follower) as refresher:
