@@ -91,7 +91,10 @@ impl Samples {
     #[inline]
     pub fn is_due(&mut self) -> bool {
         self.counts.0 += 1;
-        self.counts.0 > self.counts.1 + self.counts.1 / 2
+        // The distances differ between ticks. Fixed ones would always miss some commands of a repeated pipeline.
+        let sampled = self.counts.1;
+        self.counts.0 > sampled + sampled / 4
+            && self.counts.0 > sampled + sampled / 4 + self.ticks % (sampled / 2 + 1)
     }
 
     /// Begins the sample of the present unit.
