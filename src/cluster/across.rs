@@ -6,19 +6,21 @@
 //! goes to its own shard waits for the replies: by then, the changed keys are locked until they have their changes.
 
 use super::outbound::{self, Way};
-use super::{contention, pending};
+use super::{contention, forward, pending};
 use crate::command::id::CommandId;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
 use crate::command::route::Reach;
-use crate::command::spec::flag;
+use crate::command::session::RequestId;
+use crate::command::spec::{CommandSpec, flag};
 use crate::exec::admit::{self, Space};
-use crate::exec::unit::Unit;
+use crate::exec::unit::{Unit, Work};
 use crate::loan::message::Crossing;
 use crate::loan::shared::{KEY_BYTES_MAX, SHARING_VERSION};
+use crate::node::Node;
+use crate::node::clients::spread::Mixing;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Lack;
-use crate::slot;
 
 /// The most units of other shards that `main` gets in a row after one across shards. Then the connection drains, so
 /// that its commands go to their own shards again.
@@ -31,12 +33,14 @@ pub(super) fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
 
 /// Lets a unit within one shard follow the pending units across shards: through `main`, or after their replies.
 /// `is_open`: whether it may use keys that it does not declare.
-pub(super) fn follow(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, is_open: bool) -> Flow {
-    // A repeated request is checked for later replies only in the shard of its keys.
-    let has_id = ctx.request.id.is_some();
-    // A loan needs space in two logs, and memory on the leader of `main`.
-    let has_shortage = (ctx.node.peers.as_ref()).is_some_and(|it| it.conditions.has_shortage())
-        || admit::write_error(ctx.node, MAIN, Space::Memory, Lack::default()).is_some();
+pub(super) fn follow(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+    is_open: bool,
+) -> Flow {
+    // Only the shard of its keys checks whether a repeated request was overtaken, unless `main` repeats it.
+    let is_bound = ctx.request.id.is_some() && !is_repeated_in_main(ctx, unit);
     let (count, keys) = (
         pending::spread(ctx).detours + 1,
         unit.claim(Claim::of_command).keys,
@@ -44,12 +48,12 @@ pub(super) fn follow(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, is_open: bo
     let is_suitable = match keys.first() {
         None => false,
         Some(key) if keys.len() == 1 => !is_open && is_cheap(ctx, unit, key),
-        // Such keys are in one shard only by chance.
-        Some(first) => (keys.iter()).any(|key| slot::hash_tag(key) != slot::hash_tag(first)),
+        Some(_) => unit.has_several_tags(),
     };
     match is_suitable
-        && !has_id
-        && !has_shortage
+        && !is_bound
+        && !has_shortage(ctx.node)
+        && forward::reaches_leader(ctx.node, shard)
         && count <= DETOURS_MAX
         && ctx.node.common_version() >= SHARING_VERSION
     {
@@ -58,14 +62,67 @@ pub(super) fn follow(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, is_open: bo
     }
 }
 
+/// Whether a loan may fail for want of space in two logs, or of memory on the leader of `main`.
+fn has_shortage(node: &Node) -> bool {
+    (node.peers.as_ref()).is_some_and(|it| it.conditions.has_shortage())
+        || admit::write_error(node, MAIN, Space::Memory, Lack::default()).is_some()
+}
+
+/// Whether a read across shards goes to `main`, although it could be [validated](super::validation) without a lock. It
+/// does if that keeps its pipeline from draining, and delays no other clients.
+pub(super) fn takes_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
+    let (is_waiting, spread) = (ctx.has_earlier_replies(), pending::spread(ctx));
+    let (has_crossing, mixing) = (spread.has_crossing, &mut ctx.client().pending.mixing);
+    let is_mixed = match (*mixing, is_waiting) {
+        (Mixing::Interrupted | Mixing::Resumed, true) if !has_crossing => {
+            *mixing = Mixing::Resumed;
+            return false;
+        }
+        _ => std::mem::take(mixing) == Mixing::Resumed,
+    };
+    (has_crossing || is_mixed && ctx.node.common_version() >= SHARING_VERSION)
+        && !has_shortage(ctx.node)
+        && !(unit.claim(Claim::of_command).keys.iter())
+            .any(|key| contention::is_contended(ctx.node, key))
+}
+
+/// Whether a balancer's request within one lender may take a detour, so that `main` decides on its repetitions as on
+/// those of a unit across shards. It asks the lender for an earlier attempt, which needs a layout.
+pub(super) fn is_repeated_in_main(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
+    ctx.request.id.is_some_and(RequestId::is_of_balancer)
+        && ctx.request.ticket.is_none()
+        && ctx.node.owners().layout().is_some()
+        && ctx.node.common_version() >= SHARING_VERSION
+        && !unit.spec.is(flag::BLOCKING)
+        && ![CommandId::Migrate, CommandId::Watch].contains(&unit.spec.id)
+        && unit.watched().is_none()
+        && unit.has_several_tags()
+}
+
 /// Whether a loan of its one key changes nothing for a unit, and delays no other clients.
 fn is_cheap(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, key: &[u8]) -> bool {
     use CommandId::{Bitfield, Restore, Setbit, Setrange};
     // OBJECT, MEMORY USAGE and RESTORE concern more than an image. The others may create a long one from a few bytes.
-    let is_plain = !unit.spec.is_subcommand()
-        && !matches!(unit.spec.id, Restore | Bitfield | Setbit | Setrange);
+    let is_plain = |spec: &CommandSpec| {
+        !spec.is_subcommand() && !matches!(spec.id, Restore | Bitfield | Setbit | Setrange)
+    };
+    let (is_plain, bytes) = match unit.work {
+        Work::Transaction(exec) => {
+            let words = exec.parts.iter().flat_map(|it| it.args.iter());
+            (
+                exec.parts.iter().all(|it| is_plain(it.spec)),
+                words.map(<[u8]>::len).sum(),
+            )
+        }
+        Work::Command(..) | Work::Watch(..) => (is_plain(unit.spec), ctx.request.bytes),
+    };
+    let reply_bytes =
+        (ctx.client().pending.forwarded_reply_bytes).filter(|_| !unit.needs.may_write);
+    // A forced copy lets only the commands in its source wait.
+    let copying = ctx.node.owners().layout().and_then(|it| it.copying());
     is_plain
-        && ctx.request.bytes <= KEY_BYTES_MAX
+        && copying.is_none_or(|it| !it.bundle.contains(key))
+        && bytes.max(reply_bytes.unwrap_or(0)) <= KEY_BYTES_MAX
         && !ctx.client().modes.no_touch
         && !contention::is_contended(ctx.node, key)
 }

@@ -44,6 +44,12 @@ pub(super) fn attempt(
     if has_ended || progress.awaited.is_none() {
         return has_ended;
     }
+    // The questions of one poll follow no unit, and may all have to wait.
+    if let Some(aside) = node.loans.aside.get_mut(&(lane, request.head.client)) {
+        aside.commands.push_back(ParkedCommand::new(request));
+        node.loans.end(&progress);
+        return true;
+    }
     let (commands, arrival) = (
         VecDeque::from([ParkedCommand::new(request)]),
         node.loans.next_arrival(),
@@ -62,6 +68,10 @@ pub(super) fn attempt(
 /// The client whose earlier units a request has to follow.
 fn client_of(request: &Request<'_>) -> Option<u64> {
     use Message::{Acknowledge, Ask, Census, Fence, Part, Unblock, Unwatch};
+    // The error of `decode` would search for a similar command.
+    if messages::has_crossing(request.args) {
+        return Some(request.head.client);
+    }
     match Message::decode(request.args, request.head.flags) {
         // A unit without a client may wait for the questions of its own poll.
         Ok((_, Fence(..) | Acknowledge(..) | Unblock(_) | Part(_) | Ask(..) | Census(_))) => None,
@@ -180,7 +190,9 @@ pub(super) fn resume(node: &mut Node, net: &mut Net<'_, Node>, run: Run<'_>) -> 
         {
             aside.commands.pop_front();
             let mut sharing = aside.progress.sharing.take();
-            sharing.iter_mut().for_each(|it| on_ended(node, it));
+            sharing
+                .iter_mut()
+                .for_each(|it| on_ended(node, it, aside.commands.len()));
             (aside.progress, aside.arrival) = (Progress::default(), node.loans.next_arrival());
             (aside.progress.sharing, has_ended) = (sharing, true);
         }
@@ -191,6 +203,6 @@ pub(super) fn resume(node: &mut Node, net: &mut Net<'_, Node>, run: Run<'_>) -> 
             node.loans.aside.insert(key, aside);
         }
     }
-    sharing::widen_all(node);
+    sharing::widen_all(node, net);
     has_ended
 }

@@ -1,8 +1,9 @@
-//! Keys that several clients wait for.
+//! Keys that take no detour: several clients wait for them, or they are too large for a shared loan.
 //!
 //! A command on one key may [follow units across shards through `main`](super::across), which locks that key for some
 //! commits. That must not delay other clients for long. So at each tick, every leader names the keys that at least two
-//! units are waiting for. For some seconds, all nodes then send the commands on these keys to their own shards.
+//! units are waiting for, and `main` names the large ones. For some seconds, all nodes then send the commands on these
+//! keys to their own shards.
 //!
 //! ```text
 //!   CONTENDED checksums     to all nodes, without a response
@@ -24,7 +25,7 @@ const EXAMINED_MAX: usize = 8_192;
 const NAMED_MAX: usize = 256;
 const KEPT_MAX: usize = 65_536;
 
-/// Whether several clients have recently waited for a key.
+/// Whether a leader has recently named a key.
 pub(super) fn is_contended(node: &Node, key: &[u8]) -> bool {
     node.loans.contended.contains_key(&crc32c::crc32c(key))
 }
@@ -32,7 +33,8 @@ pub(super) fn is_contended(node: &Node, key: &[u8]) -> bool {
 /// Ten times a second: names the contended keys, and forgets earlier ones.
 pub(super) fn tick(node: &mut Node, now: Nanos) {
     node.loans.contended.retain(|_, until| *until > now);
-    if node.loans.aside.len() < 2 || node.common_version() < SHARING_VERSION {
+    let large = std::mem::take(&mut node.loans.too_large);
+    if node.loans.aside.len() < 2 && large.is_empty() || node.common_version() < SHARING_VERSION {
         return;
     }
     let awaited = node
@@ -46,6 +48,7 @@ pub(super) fn tick(node: &mut Node, now: Nanos) {
     let awaited = awaited.flatten().map(|key| &key[..]);
     let mut named = repeated(awaited.filter(|key| node.engine.keyspace.is_locked(key)));
     named.extend(repeated(node.loans.borrower.keys()));
+    named.extend(large.into_iter().take(NAMED_MAX));
     if let Some(peers) = node.peers.as_mut().filter(|_| !named.is_empty()) {
         let bytes = named.encode();
         peers.send_to_all(frames::command(&[b"CONTENDED", &bytes]).args());

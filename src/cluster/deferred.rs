@@ -58,10 +58,15 @@ pub(super) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
             .layout()
             .is_some_and(|it| unit.has_split_tag(it));
     if spread(ctx).has_crossing && (shard != MAIN || unit.spec.is(flag::BLOCKING)) {
-        return Some(across::follow(ctx, unit, is_open));
+        return Some(across::follow(ctx, unit, shard, is_open));
     }
-    // While keys move, a repeated read fails if a later request has a reply in `main`.
+    // A request that `main` repeats fails if a later one has a reply there, and so does a read while keys move.
+    let precedes_main = shard != MAIN && across::is_repeated_in_main(ctx, unit);
+    if precedes_main && ctx.request.is_repeated {
+        return Some(across::send(ctx, unit));
+    }
     let is_kept = unit.needs.may_write
+        || precedes_main
         || ctx.request.id.is_some()
             && ctx
                 .node
@@ -70,7 +75,7 @@ pub(super) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
                 .is_some_and(|it| it.is_recent(ctx.node.engine.at_ms()));
     let (steps, spread) = (ctx.node.owners().steps(), spread(ctx));
     spread.add(Reach::One(shard), is_kept.then_some(rank));
-    spread.is_strict |= is_open;
+    spread.is_strict |= is_open || precedes_main;
     if spread.may_collide() || spread.steps != steps {
         return Some(Flow::Drain);
     }

@@ -217,6 +217,12 @@ pub fn send_own(node: &mut Node, now: Nanos, shard: u16, is_write: bool, message
     send(node, now, shard, is_write, request);
 }
 
+/// Whether this node knows a leader of a shard, and reaches it.
+pub(super) fn reaches_leader(node: &Node, shard: u16) -> bool {
+    let known = leader_of(node, shard).zip(node.peers.as_ref());
+    known.is_some_and(|(id, peers)| id == peers.own.node || peers.is_reachable(id))
+}
+
 /// The node that leads a shard, as far as this node knows.
 pub fn leader_of(node: &Node, shard: u16) -> Option<NodeId> {
     let peers = node.peers.as_ref()?;

@@ -122,10 +122,7 @@ pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
     }
     replica::update_roles(node, &mut cx.net);
     let logged = node.engine.keyspace.logged();
-    if std::mem::take(&mut node.loans.has_unserved) {
-        node.waiting.blocked.queues.on_all_changed();
-        wake::serve(node, &mut cx.net, handle);
-    }
+    wake::serve_unlocked(node, &mut cx.net, handle);
     let busy = node
         .loans
         .lending

@@ -14,7 +14,7 @@ pub(super) fn rank(unit: &Unit<'_>) -> Rank {
     }
 }
 
-/// The shards of the present client's pending units.
+/// The shards of the current client's pending units.
 pub(super) fn spread<'c>(ctx: &'c mut Context<'_, '_, '_>) -> &'c mut Spread {
     let (none, pending) = (Spread::new(ctx.node.owners()), &mut ctx.client().pending);
     if pending.count == 0 {

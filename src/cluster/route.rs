@@ -31,7 +31,7 @@ use crate::slot;
 use crate::wire::request::Args;
 
 use super::{
-    across, bootstrap, deferred, isolation, outbound, pending, redirect, scatter_gather, validation,
+    across, bootstrap, deferred, isolation, outbound, redirect, scatter_gather, validation,
 };
 
 /// Time between two checks of a read that waits for a leader, or for the certainty that there is none.
@@ -203,7 +203,7 @@ fn shard_of(
             && !unit.needs.may_write
             && matches!(step, Step::Data(Ok(_)))
             && ctx.request.id.is_none()
-            && !pending::spread(ctx).has_crossing;
+            && !across::takes_read(ctx, unit);
         return Err(Route::Done(match is_validated {
             true => validation::send(ctx, spec, args),
             false => across::send(ctx, unit),

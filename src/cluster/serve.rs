@@ -15,6 +15,7 @@ use crate::cluster::redirect::notices;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
+use crate::exec::wake;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Progress;
@@ -129,6 +130,8 @@ pub fn resume_aside(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
     if cx.app.loans.aside.is_empty() {
         return false;
     }
+    // Blocked clients get the elements of a return before any later command.
+    wake::serve_unlocked(cx.app, &mut cx.net, handle);
     cx.app.metrics.end_run(cx.net.clock());
     let has_run = aside::resume(
         cx.app,

@@ -9,7 +9,7 @@ use crate::command::ranges::MAIN;
 use crate::command::route::Owners;
 use crate::command::session::RequestId;
 use crate::command::spec::flag;
-use crate::exec::admit::Needs;
+use crate::exec::admit::{self, Needs};
 use crate::exec::command::Step;
 use crate::exec::loans::sharing;
 use crate::exec::unit::{Exec, Part, Unit, Work};
@@ -21,6 +21,7 @@ use crate::node::loans::Aside;
 use crate::node::peers::forwarded::ParkedCommand;
 use crate::node::peers::frames::Request;
 use crate::node::peers::messages::{self, Message};
+use crate::reactor::net::Net;
 use crate::wire::request::OwnedArgs;
 
 /// The most keys that the units of a shared loan declare.
@@ -29,34 +30,43 @@ const KEYS_MAX: usize = 2_048;
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// Before attempts start: lets the units of each connection share the loan that the first one needs.
-pub(super) fn widen_all(node: &mut Node) {
+pub(super) fn widen_all(node: &mut Node, net: &Net<'_, Node>) {
     if node.common_version() < SHARING_VERSION {
         return;
     }
     let (owners, loans) = (node.engine.keyspace.owners(), &mut node.loans);
+    let mut has_read = false;
     for (((_, shard), _), aside) in &mut loans.aside {
         if *shard == MAIN && aside.commands.len() > 1 {
-            widen(owners, &mut loans.borrower, aside);
+            has_read |= widen(owners, &mut loans.borrower, aside);
         }
+    }
+    // A read that had to wait for the lease of an idle `main` would end the loan. This renews it before the grants.
+    if has_read {
+        admit::has_lease(node, net, MAIN);
     }
 }
 
-fn widen(owners: &Owners, borrower: &mut Borrower, aside: &mut Aside) {
+/// Extends the loan of one connection. Returns true if a unit that it has considered only reads.
+fn widen(owners: &Owners, borrower: &mut Borrower, aside: &mut Aside) -> bool {
     let progress = &mut aside.progress;
     let has_met_keys = |it: &Crossing| !it.claim.is_empty();
     let Some(number) = progress.unit.filter(|&it| borrower.is_unstarted(it)) else {
-        return;
+        return false;
     };
     if progress.crossing.as_ref().is_some_and(has_met_keys) || progress.steps != owners.steps() {
-        return;
+        return false;
     }
     let sharing = progress.sharing.get_or_insert_default();
     let count = aside.commands.len().min(sharing.window);
-    if count < 2 || std::mem::replace(&mut sharing.considered, count) == count {
-        return;
+    if count < 2
+        || sharing.overdue > 0
+        || std::mem::replace(&mut sharing.considered, count) == count
+    {
+        return false;
     }
     let (mut all, mut guards, mut only_reads) = (Declared::default(), Vec::new(), true);
-    let (mut units, mut bytes) = (0, 0);
+    let (mut units, mut bytes, mut has_read) = (0, 0, false);
     for request in aside
         .commands
         .iter()
@@ -77,6 +87,7 @@ fn widen(owners: &Owners, borrower: &mut Borrower, aside: &mut Aside) {
         all.read.extend(declared.read);
         guards.extend(guard(&request));
         only_reads &= is_read;
+        has_read |= is_read;
         units += 1;
     }
     if units > 1 {
@@ -84,6 +95,7 @@ fn widen(owners: &Owners, borrower: &mut Borrower, aside: &mut Aside) {
         borrower.replace(number, all.demands(owners, &guards, only_reads));
         sharing.requested = Some((number, units));
     }
+    has_read
 }
 
 /// The id that the lenders know as fenced when a request is given up.

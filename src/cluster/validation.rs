@@ -28,6 +28,7 @@ use crate::exec::unit::{Unit, Work};
 use crate::loan::message::Crossing;
 use crate::node::Node;
 use crate::node::clients::reads::{BATCH_MAX, Batch, Member, Part, Read, Reads};
+use crate::node::clients::spread::Mixing;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::gathering;
 use crate::node::peers::messages::{self, Message};
@@ -61,6 +62,9 @@ pub(super) fn send(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args
 
 /// Lets a unit within one shard follow the atomic reads of its client: in their batch, or after their replies.
 pub(super) fn follow(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
+    if unit.needs.may_write {
+        ctx.client().pending.mixing = Mixing::Interrupted;
+    }
     let Work::Command(args, Step::Data(Ok(command))) = unit.work else {
         return Flow::Drain;
     };
@@ -165,11 +169,6 @@ fn take_batch(node: &Node, reads: &mut Reads) -> (Vec<Member>, BTreeMap<u16, Vec
     let (mut members, mut commands) = (Vec::new(), BTreeMap::<u16, Vec<OwnedArgs>>::new());
     let kind = |it: &Read| (it.ticket.db, it.ticket.format, it.flags);
     let (first, mut arguments) = (kind(&reads.waiting[0]), 0);
-    let has_leader = |shard| {
-        let peers = node.peers.as_ref();
-        forward::leader_of(node, shard)
-            .is_some_and(|id| peers.is_some_and(|it| it.is_reachable(id)))
-    };
     while members.len() < reads.window
         && arguments < ARGUMENTS_MAX
         && let Some(read) = reads.waiting.pop_front_if(|it| kind(it) == first)
@@ -185,7 +184,9 @@ fn take_batch(node: &Node, reads: &mut Reads) -> (Vec<Member>, BTreeMap<u16, Vec
             }
         };
         // Earlier reads do not wait for the election that a later one needs.
-        let is_served = |(shard, _): &(u16, _)| commands.contains_key(shard) || has_leader(*shard);
+        let is_served = |(shard, _): &(u16, _)| {
+            commands.contains_key(shard) || forward::reaches_leader(node, *shard)
+        };
         if !members.is_empty() && !parts.iter().all(is_served) {
             reads.waiting.push_front(read);
             break;

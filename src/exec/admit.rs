@@ -188,7 +188,9 @@ pub fn refusal(node: &Node, shard: u16, needs: Needs, lack: Lack) -> Option<Fail
 /// Whether this node, a follower of the shard, or a lender of the present unit, exceeds `maxmemory`.
 #[inline]
 fn is_exhausted(node: &Node, shard: u16, lack: Lack) -> bool {
-    node.memory.is_exhausted || lack.memory || eviction::has_full_follower(node, shard)
+    lack.memory
+        || (node.memory.is_exhausted || eviction::has_full_follower(node, shard))
+            && !lack.is_decisive
 }
 
 /// Whether the process has only its reserve of memory left.

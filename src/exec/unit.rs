@@ -18,6 +18,7 @@ use crate::node::clients::transaction::Watcher;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::{Attempt, ScriptCall};
 use crate::node::pubsub::invalidation;
+use crate::slot;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::admit::Needs;
@@ -173,6 +174,19 @@ impl<'a> Unit<'a> {
                 .keys
                 .iter()
                 .any(|key| layout.splits_tag(key))
+    }
+
+    /// Whether it declares keys without a common `{tag}`. Such keys are in one shard only by chance.
+    pub fn has_several_tags(&self) -> bool {
+        if let Work::Command(args, _) = self.work
+            && self.spec.keys.positions(args).nth(1).is_none()
+        {
+            return false;
+        }
+        let keys = self.claim(Claim::of_command).keys;
+        let mut tags = keys.iter().map(|key| slot::hash_tag(key));
+        let first = tags.next();
+        tags.any(|it| Some(it) != first)
     }
 
     /// Whether it runs a script, and so may use keys that it does not declare.

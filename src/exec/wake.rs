@@ -285,3 +285,11 @@ pub fn on_moved(node: &mut Node, now: Nanos) {
         }
     }
 }
+
+/// Serves the blocked clients that have met a lock before.
+pub fn serve_unlocked(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
+    if std::mem::take(&mut node.loans.has_unserved) {
+        node.waiting.blocked.queues.on_all_changed();
+        serve(node, net, handle);
+    }
+}

@@ -261,6 +261,11 @@ impl Borrower {
         unit.is_some_and(|it| it.age > PATIENCE_TICKS)
     }
 
+    /// Whether a lender has let an attempt time out, and has not answered since.
+    pub fn is_silent(&self, lender: u16) -> bool {
+        self.silent.contains(&lender)
+    }
+
     /// No unit has a higher number than this, and all later ones will.
     pub fn last_unit(&self) -> u64 {
         self.last

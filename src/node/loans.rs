@@ -176,6 +176,8 @@ pub struct Lack {
     pub memory: bool,
     /// Those that need space in its log.
     pub space: bool,
+    /// Whether the unit changes only keys of lenders, so that the `maxmemory` of `main` does not concern it.
+    pub is_decisive: bool,
 }
 
 /// A shard other than `main` that this node leads.
@@ -236,8 +238,10 @@ pub struct Loans {
     pub last_unit_at_expiry: u64,
     /// Whether a shared loan is open: all units join the open entry of `main`, and time stands still.
     pub keeps_entry: bool,
-    /// The checksums of the keys that several clients have waited for, each with the time until which that counts.
+    /// The checksums of the keys that take no detour, each with the time until which that counts.
     pub contended: BTreeMap<u32, Nanos>,
+    /// The checksums of the keys that were too large for a shared loan since the last tick.
+    pub too_large: BTreeSet<u32>,
     /// The deferred writes, by client.
     pub deferred: BTreeMap<ConnId, Deferred>,
     /// Whether a blocked client was not served because one of its keys is lent.

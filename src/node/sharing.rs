@@ -38,6 +38,10 @@ pub struct Sharing {
     pub requested: Option<(u64, usize)>,
     /// The loan on which the units are running. It is closed in the turn in which it was opened.
     pub open: Option<Open>,
+    /// Whether the first unit has failed because a lender has not answered.
+    pub has_timed_out: bool,
+    /// Number of the units that were waiting behind such a unit. They do not wait for that lender again.
+    pub overdue: usize,
 }
 
 impl Default for Sharing {
@@ -48,6 +52,8 @@ impl Default for Sharing {
             large: BTreeSet::new(),
             requested: None,
             open: None,
+            has_timed_out: false,
+            overdue: 0,
         }
     }
 }

@@ -21,6 +21,8 @@ const KEYS: usize = 4;
 const PIPELINE_MAX: usize = 10;
 /// Longest pause between two pipelines of the writer, in nanoseconds.
 const PAUSE_NS: u64 = 800_000_000;
+/// The same for the reader, which would otherwise take most of the time of a seed with a fast network.
+const READ_PAUSE_NS: u64 = 10_000_000;
 /// Sets its keys and the one that it has not declared.
 const SCRIPT: &str =
     "for _, k in ipairs{ARGV[2], unpack(KEYS)} do redis.call('SET', k, ARGV[1]) end return 1";
@@ -59,6 +61,7 @@ pub struct Pipelines {
     /// The least values that the reads of the present pipeline may return.
     least: State,
     next_at: u64,
+    next_read_at: u64,
 }
 
 fn key(generation: usize, key: usize) -> String {
@@ -84,6 +87,7 @@ impl Pipelines {
             reader: None,
             least: State::default(),
             next_at: 0,
+            next_read_at: 0,
         }
     }
 
@@ -99,7 +103,9 @@ impl Pipelines {
             self.next_at = world.net.now() + PAUSE_NS;
             self.write(world);
         }
-        if is_writing(self) && self.reader.as_ref().is_none_or(|it| it.pending.is_empty()) {
+        let is_idle = self.reader.as_ref().is_none_or(|it| it.pending.is_empty());
+        if is_writing(self) && is_idle && self.next_read_at <= world.net.now() {
+            self.next_read_at = world.net.now() + self.rng.u64(..READ_PAUSE_NS);
             self.read(world);
         }
     }

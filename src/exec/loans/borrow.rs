@@ -20,6 +20,7 @@ use crate::exec::{admit, blocking, once};
 use crate::loan;
 use crate::loan::borrower::{Loan, Status};
 use crate::loan::message::{Crossing, Demand, Refusal, Terms};
+use crate::loan::shared::SHARING_VERSION;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Awaited;
 use crate::node::peers::messages::Attempt;
@@ -50,6 +51,7 @@ pub(super) enum Verdict {
 
 /// Takes the next step of an admitted unit.
 pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle) -> Verdict {
+    note_detour(ctx, unit);
     if admit::refusal(ctx.node, MAIN, unit.needs, ctx.request.lack).is_some()
         && ctx.request.attempt != Attempt::Withdraw
     {
@@ -83,6 +85,9 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
             }
         }
         Some((_, Status::Failed(refusal))) => {
+            if let (Refusal::Unavailable, Some(progress)) = (refusal, &mut ctx.progress) {
+                progress.sharing.get_or_insert_default().has_timed_out = true;
+            }
             return Verdict::Fails(match refusal {
                 Refusal::Unavailable => UNAVAILABLE,
                 Refusal::TooManyRuns => TOO_MANY_RUNS,
@@ -98,6 +103,12 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
                 unit,
                 progress.crossing.as_ref().unwrap_or(&Crossing::default()),
             );
+            // It has waited behind a unit that has failed for the same reason.
+            if progress.sharing.as_ref().is_some_and(|it| it.overdue > 0)
+                && (demands.keys()).any(|&it| ctx.node.loans.borrower.is_silent(it))
+            {
+                return Verdict::Fails(UNAVAILABLE);
+            }
             let number = ctx.node.loans.borrower.add(demands);
             ctx.progress
                 .iter_mut()
@@ -109,16 +120,24 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
     Verdict::Waits(Awaited::Loan)
 }
 
+/// Notes whether the keys of a unit are in one lender.
+fn note_detour(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) {
+    if let Some(progress) = ctx.progress.as_deref_mut() {
+        progress.is_detour = (progress.crossing.as_ref())
+            .is_none_or(|it| *it == Crossing::default())
+            && matches!(unit.reach(ctx.node.owners()), Reach::One(shard) if shard != MAIN);
+        // A script may write to undeclared keys of `main`.
+        ctx.request.lack.is_decisive = progress.is_detour && !unit.has_script();
+    }
+}
+
 /// Lets a unit use a loan that it shares with others of its pipeline. `None`: it needs one of its own.
 fn run_in_pipeline(
     ctx: &mut Context<'_, '_, '_>,
     unit: &Unit<'_>,
     handle: Handle,
 ) -> Option<Verdict> {
-    let progress = ctx.progress.as_deref_mut()?;
-    let crossing = progress.crossing.clone().unwrap_or_default();
-    progress.is_detour = crossing == Crossing::default()
-        && matches!(unit.reach(ctx.node.owners()), Reach::One(shard) if shard != MAIN);
+    let crossing = ctx.progress.as_ref()?.crossing.clone().unwrap_or_default();
     match sharing::advance(ctx, unit)? {
         Next::Wait => return Some(Verdict::Waits(Awaited::Loan)),
         Next::GiveUp(number) => {
@@ -195,7 +214,7 @@ fn demands(
         .as_deref()
         .filter(|_| crossing.claim.is_empty() && unit.needs.may_write);
     let is_detour = ctx.progress.as_ref().is_some_and(|it| it.is_detour)
-        && ctx.node.common_version() >= REMOTE_VERSION;
+        && ctx.node.common_version() >= SHARING_VERSION;
     let base = Demand {
         terms: Trailing(is_detour.then_some(Terms::Detour)),
         pipeline: ctx.request.id.zip(pipeline.map(Bytes::copy_from_slice)),

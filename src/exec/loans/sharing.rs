@@ -72,6 +72,7 @@ fn open(node: &mut Node, progress: &mut Progress, number: u64, units: usize) {
         unreachable!("the caller has seen the status");
     };
     let (mut images, at_ms) = (Images::new(loans), node.engine.at_ms());
+    (node.loans.too_large).extend(images.large.iter().map(|key| crc32c::crc32c(key)));
     let sharing = progress.sharing.get_or_insert_default();
     (sharing.large, progress.unit) = (std::mem::take(&mut images.large), None);
     node.engine.keyspace.open_entry(MAIN, at_ms);
@@ -115,8 +116,12 @@ fn begin_borrowing(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Nex
     Some(Next::Run)
 }
 
-/// A unit has ended. Closes the loan if the next unit must not run on it.
-pub fn on_ended(node: &mut Node, sharing: &mut Sharing) {
+/// A unit has ended, and so many wait behind it. Closes the loan if the next unit must not run on it.
+pub fn on_ended(node: &mut Node, sharing: &mut Sharing, waiting: usize) {
+    sharing.overdue = match std::mem::take(&mut sharing.has_timed_out) {
+        true => waiting,
+        false => sharing.overdue.saturating_sub(1),
+    };
     (sharing.requested, sharing.considered) = (None, 0);
     let Some(open) = &mut sharing.open else {
         return sharing.double_window();

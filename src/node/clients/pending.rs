@@ -5,7 +5,7 @@ use crate::order::Order;
 use crate::testing::buggify::{self, Size};
 
 use super::reply_queue::ReplyQueue;
-use super::spread::Spread;
+use super::spread::{Mixing, Spread};
 use super::ticket::Ticket;
 
 /// Commands of one client that may be pending.
@@ -51,6 +51,8 @@ pub struct PendingReplies {
     pub watching: Box<[u16]>,
     /// Their shards.
     pub spread: Spread,
+    /// Whether its reads across shards alternate with writes.
+    pub mixing: Mixing,
     /// Whether the session waits for a [`Message::Drained`](super::message::Message::Drained).
     pub notify_when_drained: bool,
     /// Replies that the front end of the client has to convert; `None` if they are sent as they are.

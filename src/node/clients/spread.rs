@@ -16,6 +16,19 @@ pub enum Rank {
     Push,
 }
 
+/// How far a pipeline has alternated between reads across shards and writes. Each change drains it, unless `main` gets
+/// them all.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mixing {
+    /// It has not.
+    #[default]
+    No,
+    /// A write has waited for such reads.
+    Interrupted,
+    /// The next such read waits for that write.
+    Resumed,
+}
+
 /// The shards of some units.
 #[derive(Debug, Default)]
 pub struct Spread {
@@ -23,9 +36,9 @@ pub struct Spread {
     all: Reach,
     /// Of the writes, by rank.
     writes: [Reach; 3],
-    /// Whether one is a script that may use undeclared keys, or has a `{tag}` whose keys are in two shards.
+    /// Whether one of the units keeps its order in all shards, as a script that may use undeclared keys does.
     pub is_strict: bool,
-    /// Whether one has keys of several shards. All are then in `main`, which executes them in order.
+    /// Whether one of the units has keys of several shards. All are then in `main`, which executes them in order.
     pub has_crossing: bool,
     /// Number of the units of other shards that `main` has got since the last such unit.
     pub detours: u8,

@@ -345,10 +345,13 @@ pub fn with_crossing(crossing: &Crossing, message: Args<'_>) -> Box<[u8]> {
 
 /// The inverse of [`with_crossing`]; `None` if the arguments are those of another message.
 pub fn split_crossing(args: Args<'_>) -> Option<(Crossing, Args<'_>)> {
-    let crossing = args
-        .get(1)
-        .filter(|_| args.len() > 2 && args.at(0) == b"BORROW")?;
+    let crossing = args.get(1).filter(|_| has_crossing(args))?;
     Some((Crossing::decode(crossing).ok()?, args.skip(2)))
+}
+
+/// Whether the arguments are those of a unit across shards.
+pub fn has_crossing(args: Args<'_>) -> bool {
+    args.len() > 2 && args.at(0) == b"BORROW"
 }
 
 /// The arguments in the result of [`Message::encode`]; `None` if they are malformed.

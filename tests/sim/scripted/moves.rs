@@ -185,6 +185,43 @@ fn a_move_rests_while_clients_write_unless_it_has_a_rate() {
 }
 
 #[test]
+fn a_move_also_rests_while_clients_write_to_spread_keys() {
+    let [idle, busy] = [0, 2].map(|writes| {
+        let mut world = cluster("always");
+        for key in keys() {
+            world.request(1, &format!("SETRANGE {key} 19999 v"));
+        }
+        run_move(&mut world, 1, "SPREAD d:");
+        world.set_round_trips(Duration::from_millis(20));
+        assert_eq!(world.request(1, "CLUSTER SPREAD c:"), "OK");
+        let (writer, mut rounds) = (world.connect(1), 0);
+        while !world.layout().unwrap().moves.is_empty() {
+            (0..writes).for_each(|_| world.send(writer, "INCR d:stays"));
+            world.run_for(Duration::from_millis(5));
+            rounds += 1;
+        }
+        rounds
+    });
+    assert!(2 * busy > 3 * idle, "{idle} {busy}");
+}
+
+#[test]
+fn a_random_key_is_found_at_once_between_the_steps_of_a_move() {
+    let mut world = cluster("always");
+    world.set_round_trips(Duration::from_millis(10));
+    assert_eq!(world.request(1, "CLUSTER SPREAD c:"), "OK");
+    while !world.layout().unwrap().moves.is_empty() {
+        let client = send(&mut world, 2, "RANDOMKEY");
+        let key = world.wait_for_line(client, SECOND);
+        assert!(
+            key.as_ref().is_some_and(|it| it.starts_with("c:")),
+            "{key:?}"
+        );
+        world.close(client);
+    }
+}
+
+#[test]
 fn the_reverse_command_cancels_a_move() {
     let mut world = cluster("always");
     world.set_round_trips(Duration::from_millis(40));

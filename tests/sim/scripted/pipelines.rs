@@ -109,12 +109,8 @@ fn check_idle(world: World) {
 #[test]
 fn fifty_writes_across_shards_take_one_lock_on_a_leader_a_follower_and_the_balancer() {
     let (mut world, [x, y]) = spread();
-    world.start_balancer();
-    world.run_for(2 * SECOND);
+    let balanced = balanced(&mut world);
     let [leader, follower] = nodes(&world).map(|it| world.connect(it));
-    let balanced = world.connect_to_balancer();
-    world.send(balanced, "HELLO LINE");
-    world.wait_for_line(balanced, SECOND).unwrap();
     let script = "EVAL \"return redis.call('INCR', KEYS[1]) + redis.call('INCR', KEYS[2])\" 2";
     for client in [leader, follower, balanced] {
         for (text, expected) in [
@@ -132,6 +128,49 @@ fn fifty_writes_across_shards_take_one_lock_on_a_leader_a_follower_and_the_balan
         }
     }
     check_idle(world);
+}
+
+/// Every third transaction has both keys in one lender.
+fn increments_by_chance([x, y]: &[Vec<String>; 2]) -> String {
+    pipeline(|at| increments(&x[0], [&y[0], &x[1], &y[1]][at % 3]))
+}
+
+fn counted_by_chance() -> Vec<String> {
+    Vec::from_iter((0..DEPTH).map(|at| format!("*2 {} {}", at + 1, at / 3 + 1)))
+}
+
+fn balanced(world: &mut World) -> Client {
+    world.start_balancer();
+    world.run_for(2 * SECOND);
+    world.open(Entrance::Balancer, Format::Resp2)
+}
+
+#[test]
+fn keys_that_share_a_shard_by_chance_do_not_end_a_pipeline_of_the_balancer() {
+    let (mut world, keys) = spread();
+    let client = balanced(&mut world);
+    let (replies, locks, trips) = measure(&mut world, client, &increments_by_chance(&keys));
+    assert_eq!(replies, counted_by_chance());
+    assert!(
+        locks <= 2 && trips <= 8,
+        "{locks} locks, {trips} round trips"
+    );
+}
+
+#[test]
+fn the_balancer_repeats_such_a_pipeline_without_a_second_effect_or_an_error() {
+    for (lost, step) in (1..=3).flat_map(|it| (0..4).map(move |step| (it, step))) {
+        let (mut world, keys) = spread();
+        // No move is recent.
+        world.run_for(125 * SECOND * u32::from(step == 2));
+        let (client, text) = (balanced(&mut world), increments_by_chance(&keys));
+        world.send(client, text.trim_end());
+        world.run_for(ROUND_TRIP * (step + 1));
+        world.crash(lost);
+        assert_eq!(replies(&mut world, client, &text), counted_by_chance());
+        let read = format!("GET {}", keys[0][0]);
+        assert_eq!(world.request(lost % 3 + 1, &read), "50");
+    }
 }
 
 #[test]
@@ -368,6 +407,103 @@ fn a_blocked_client_is_served_between_two_units_of_a_pipeline() {
     assert_eq!(run(&mut world, 2, &text), ["*2 1 1", "*2 (nil) 2"]);
     let served = world.wait_for_line(worker, SECOND);
     assert_eq!(served, Some(format!("*2 {queue} job")));
+}
+
+#[test]
+fn a_blocked_client_gets_the_element_of_a_detour_before_a_later_command() {
+    let (mut world, [x, y]) = spread();
+    let queue = &x[1];
+    for node in 1..=3 {
+        let worker = send(&mut world, 1, &format!("BLPOP {queue} 0"));
+        world.run_for(SECOND);
+        let text = format!("MSET {} 1 {} 1\nRPUSH {queue} job", x[0], y[0]);
+        assert_eq!(run(&mut world, node, &text), ["OK", "1"]);
+        let leader = world.leader(1).unwrap();
+        assert_eq!(world.request(leader, &format!("LPOP {queue}")), "(nil)");
+        let served = world.wait_for_line(worker, SECOND);
+        assert_eq!(served, Some(format!("*2 {queue} job")));
+    }
+}
+
+#[test]
+fn commands_on_a_large_key_stop_taking_detours() {
+    let (mut world, [x, y]) = spread();
+    let grow = format!("SETRANGE {} {KEY_BYTES_MAX} x", x[1]);
+    world.request(1, &grow);
+    let appends = format!("APPEND {} y\n", x[1]).repeat(20);
+    let (client, text) = (
+        world.connect(2),
+        format!("MSET {} 1 {} 1\n{appends}", x[0], y[0]),
+    );
+    measure(&mut world, client, &text);
+    let (replies, locks, _) = measure(&mut world, client, &text);
+    assert_eq!(
+        (&replies[20], locks),
+        (&(KEY_BYTES_MAX + 41).to_string(), 1)
+    );
+}
+
+#[test]
+fn reads_across_shards_that_alternate_with_writes_share_loans() {
+    let (mut world, [x, y]) = spread();
+    let unit = |at: usize| match (at % 2, at / 2) {
+        (0, 0) => (
+            format!("MGET {} {}", x[0], y[0]),
+            "*2 (nil) (nil)".to_owned(),
+        ),
+        (0, n) => (format!("MGET {} {}", x[n], y[n]), format!("*2 {n} (nil)")),
+        (_, n) => (format!("SET {} {}", x[n + 1], n + 1), "OK".to_owned()),
+    };
+    let client = world.connect(2);
+    let (replies, locks, trips) = measure(&mut world, client, &pipeline(|at| unit(at).0));
+    assert_eq!(replies, Vec::from_iter((0..DEPTH).map(|at| unit(at).1)));
+    assert!(
+        locks == 1 && trips <= 12,
+        "{locks} locks, {trips} round trips"
+    );
+    let (_, locks, _) = measure(&mut world, client, &format!("{}\n{}", unit(1).0, unit(2).0));
+    assert_eq!(locks, 0);
+}
+
+#[test]
+fn units_that_wait_behind_a_failed_one_do_not_wait_for_the_same_lender_again() {
+    let (mut world, [x, y]) = spread();
+    let [main, one, other] = [0, 1, 2].map(|it| world.leader(it).unwrap());
+    let (paused, x, y) = match other == main {
+        true => (one, y, x),
+        false => (other, x, y),
+    };
+    assert_eq!(world.request(paused, "CLIENT PAUSE 60000 WRITE"), "OK");
+    let (healthy, sent_at) = (increments(&x[0], "other"), world.net.now());
+    let text = format!("{healthy}\nSET {} 1\nMSET {} 1 {} 1\n", y[0], x[1], y[1]).repeat(5);
+    for (at, replies) in run(&mut world, main, &text).chunks(3).enumerate() {
+        assert_eq!(replies[0], format!("*2 {0} {0}", at + 1));
+        assert!(
+            replies[1..].iter().all(|it| it.starts_with("-CLUSTERDOWN")),
+            "{replies:?}"
+        );
+    }
+    assert!(world.net.now() - sent_at < 14_000_000_000);
+}
+
+#[test]
+fn a_detour_needs_no_memory_on_the_leader_of_main() {
+    let (mut world, [x, y]) = cluster(Plan {
+        nodes: 6,
+        ..Plan::new(seed())
+    });
+    world.wait_until_balanced(60 * SECOND);
+    let main = world.leader(0).unwrap();
+    let lacks_main = |shard| !world.nodes_with_replica(shard).contains(&main);
+    let key = if lacks_main(1) { &x[1] } else { &y[1] };
+    assert!(lacks_main(world.shard_of(key)));
+    let entrance = world.leader(world.shard_of(key)).unwrap();
+    world.set_maxmemory(main, 1);
+    world.run_for(3 * SECOND);
+    let text = format!("DEL {} {}\nSET {key} 1\nSET other 1", x[0], y[0]);
+    let replies = run(&mut world, entrance, &text);
+    assert_eq!(replies[..2], ["0", "OK"]);
+    assert!(replies[2].starts_with("-OOM"), "{replies:?}");
 }
 
 #[test]
