@@ -11,10 +11,16 @@ SQL_TARGET="${XDG_CACHE_HOME:-$HOME/.cache}/marline/sql"
 export MARLINE_PEERS="${MARLINE_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/marline/peers}"
 # The Rust tests that start real clusters, and the longest simulations. They belong to scripts/verify.
 SLOW_RUST_TESTS=(
+    loan_model::unit_that_gives_up_a_shared_loan
     node::cluster::
+    scripted::bundles::a_copy_survives
+    scripted::bundles::a_reversal
+    scripted::bundles::a_tag_stays_if
+    scripted::bundles::the_keys_of_a_tag_have_one_owner
     scripted::bundles::
     scripted::clocks::a_cluster_works_while_monotonic_clocks_drift
     scripted::disks::another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full
+    scripted::disks::another_node_leads_within_10_s_if_the_disk_of_the_leader_is_slow
     scripted::eviction::
     scripted::exactly_once::rebalancing::
     scripted::failover::chosen_leader_stays_over_restarts_and_clients_notice_nothing
@@ -22,6 +28,7 @@ SLOW_RUST_TESTS=(
     scripted::loans::remote::random_members_and_new_ids
     scripted::loans::remote::small_units_copy_no_large_key
     scripted::machines::a_node_takes_part_3_s_after_its_network_is_back
+    scripted::membership::a_follower_that_lags_behind_under_load
     scripted::membership::a_machine_leaves_and_rejoins_with_an_empty_directory
     scripted::membership::a_node_joins_under_load_without_client_errors
     scripted::membership::a_running_node_is_removed_under_load
@@ -30,6 +37,8 @@ SLOW_RUST_TESTS=(
     scripted::recover_in_place::recovery_is_repeated
     scripted::secrets::a_node_with_a_wrong_secret_stays_out_and_disturbs_nothing
     scripted::secrets::a_secret_is_replaced_under_load_without_closing_a_link
+    store::model::a_scan_returns_each_lasting_key_exactly_once
+    tools::client::only_read_only_commands_are_repeated_after_a_missing_reply
 )
 
 # Exports MARLINE_BIN. Unless it names a binary already, the release build is made.
