@@ -1,7 +1,7 @@
 //! `marline restore DIRECTORY --until TIME`: loads an [earlier state](past) of a node or cluster.
 //!
-//! Several directories are read twice, so that only the keys of one are in memory: first for the outlines of their
-//! shards, by which all are settled, and then for the keys.
+//! Several directories are loaded in parts, so that the keys take less memory than on a node: first for the outlines of
+//! their shards, by which all are settled, and then for the keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,6 +23,12 @@ use crate::store::HashSeed;
 use crate::tools::history::{directories, time};
 use crate::tools::offline::CommandLine;
 use crate::tools::output::{counted, print_warning};
+
+/// The parts of one directory. Each takes a pass over its log. With one, the tool needs more memory than the node.
+const PARTS_PER_DIRECTORY: usize = 2;
+
+/// Some shards of the directory at a position.
+type Part = (usize, BTreeMap<u16, Plan>);
 
 /// The keys of a moment, with the current catalog.
 pub(super) struct State {
@@ -47,8 +53,9 @@ impl State {
     ) -> (String, io::Result<Vec<String>>) {
         let (identity, shards) = (identity(self.plans.len() as u16), self.shards.len() as u64);
         let (catalog, until, mut keys) = (std::mem::take(&mut self.catalog), self.until.clone(), 0);
-        let rounds = if self.has_keys { 1 } else { self.pasts.len() };
-        let settled = (0..rounds).flat_map(|at| match self.settled(at) {
+        let parts = parts_of(&self.plans, self.pasts.len(), PARTS_PER_DIRECTORY);
+        let rounds = if self.has_keys { 1 } else { parts.len() };
+        let settled = (0..rounds).flat_map(|at| match self.settled(&parts[at], at == 0) {
             Ok(shards) => shards.into_iter().map(Ok).collect(),
             Err(reason) => vec![Err(io::Error::other(reason))],
         });
@@ -65,18 +72,14 @@ impl State {
         )
     }
 
-    /// The settled shards of the directory at this position, or all if they have their keys. The first directory also
-    /// returns the empty ones.
-    fn settled(&mut self, at: usize) -> Result<Vec<Recovery>, String> {
+    /// The settled shards of a part, or all if they have their keys. The first part also returns the empty ones.
+    fn settled(&mut self, (at, own): &Part, is_first: bool) -> Result<Vec<Recovery>, String> {
         let mut shards = match self.has_keys {
             true => std::mem::take(&mut self.shards),
             false => {
-                let is_other = |it: &&Recovery| {
-                    self.plans[usize::from(it.number())].is_some_and(|plan| plan.directory != at)
-                };
-                let mut shards =
-                    load_own(&self.pasts[at], &self.paths[at], &plans_of(&self.plans, at))?;
-                shards.extend(self.shards.iter().filter(is_other).map(Recovery::outline));
+                let others = (self.shards.iter()).filter(|it| !own.contains_key(&it.number()));
+                let mut shards = load_own(&self.pasts[*at], &self.paths[*at], own)?;
+                shards.extend(others.map(Recovery::outline));
                 shards
             }
         };
@@ -87,8 +90,8 @@ impl State {
             self.pasts[0].identity.seed,
         )?;
         shards.retain(|it| {
-            self.has_keys
-                || self.plans[usize::from(it.number())].map_or(0, |plan| plan.directory) == at
+            let is_empty = self.plans[usize::from(it.number())].is_none();
+            self.has_keys || own.contains_key(&it.number()) || is_empty && is_first
         });
         Ok(shards)
     }
@@ -167,14 +170,21 @@ fn plans_of(plans: &[Option<Plan>], directory: usize) -> BTreeMap<u16, Plan> {
     (0..).zip(plans).filter_map(own).collect()
 }
 
-/// Loads the shards of one directory.
-fn load_own(past: &Past, path: &str, plans: &BTreeMap<u16, Plan>) -> Result<Vec<Recovery>, String> {
-    match plans.is_empty() {
-        true => Ok(Vec::new()),
-        false => past
-            .load(plans)
-            .map_err(|damage| directories::message(path, damage)),
+/// Divides the plans of each of the `directories` into at most `count` parts.
+fn parts_of(plans: &[Option<Plan>], directories: usize, count: usize) -> Vec<Part> {
+    let mut parts = Vec::new();
+    for at in 0..directories {
+        let own: Vec<(u16, Plan)> = plans_of(plans, at).into_iter().collect();
+        let chunks = own.chunks(own.len().div_ceil(count).max(1));
+        parts.extend(chunks.map(|it| (at, it.iter().copied().collect())));
     }
+    parts
+}
+
+/// Loads shards of one directory.
+fn load_own(past: &Past, path: &str, plans: &BTreeMap<u16, Plan>) -> Result<Vec<Recovery>, String> {
+    let loaded = past.load(plans);
+    loaded.map_err(|damage| directories::message(path, damage))
 }
 
 /// Loads the shards that the cluster has had at the time of the plans, or their outlines, and leaves one plan for each
@@ -186,8 +196,9 @@ fn load_planned(
     has_keys: bool,
 ) -> Result<Vec<Recovery>, String> {
     let mut shards = Vec::new();
-    for (at, (past, path)) in pasts.iter().zip(paths).enumerate() {
-        let own = load_own(past, path, &plans_of(plans, at))?.into_iter();
+    let count = if has_keys { 1 } else { PARTS_PER_DIRECTORY };
+    for (at, part) in parts_of(plans, pasts.len(), count) {
+        let own = load_own(&pasts[at], &paths[at], &part)?.into_iter();
         shards.extend(own.map(|it| if has_keys { it } else { it.outline() }));
     }
     let count = past::shard_count_of(pasts, &shards);
