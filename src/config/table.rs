@@ -140,7 +140,7 @@ pub static SETTINGS: [Setting; 122] = [
     row("tls-cluster", "auto", Choice(&["auto", "yes", "no"]), Shared, "whether MIGRATE uses TLS if the node has a certificate; auto: unless the target is on this machine and answers without"),
     row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Shared, "number of replicas of each shard of a new cluster; CONFIG SET changes that of a running one"),
     row("replace-after", "600", Seconds, Shared, "time for which a member may be unreachable before other nodes take over its replicas; 0: never"),
-    row("move-rate", "0", Bytes(0, 1 << 40), Shared, "bytes of keys that CLUSTER SPREAD, GATHER and RESHARD move per second; 0: full speed, and a quarter of that while clients write"),
+    row("move-rate", "0", Bytes(0, 1 << 40), Shared, "bytes of keys that CLUSTER SPREAD, GATHER and RESHARD move per second; 0: full speed, and a sixth of that while clients write"),
     row("ignore-settings", "", Text, Startup, "shared settings for which this node uses its own value instead of that of CONFIG SET, separated by commas"),
     row("sentinel-name", "mymaster", Text, Shared, "master names under which clients of Redis Sentinel find the nodes, separated by commas"),
     row("sentinel-roles", "no", YesNo, Shared, "whether followers report the role slave in ROLE and INFO, which some clients of Redis Sentinel require of a replica"),

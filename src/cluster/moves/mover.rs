@@ -41,7 +41,7 @@ const COPY_ATTEMPTS: u32 = 10;
 /// The time in which all nodes learn of the first move, before a key moves.
 const NOTICE_NANOS: Nanos = 300_000_000;
 /// A move that gives way rests this many times as long as a step has taken, unless the step was below these bytes.
-const REST_FACTOR: Nanos = 3;
+const REST_FACTOR: Nanos = 5;
 const LIGHT_BYTES: u64 = 64 << 10;
 /// The positions of the first step, before the sizes of keys are known, and by what factor the next one may have more.
 const FIRST_WIDTH: u64 = POSITIONS >> 12;
