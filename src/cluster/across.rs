@@ -5,6 +5,8 @@
 //! [share a loan](crate::loan::shared). Most units of other shards that follow them take the same way. A unit that
 //! goes to its own shard waits for the replies: by then, the changed keys are locked until they have their changes.
 
+use std::time::Duration;
+
 use super::outbound::{self, Way};
 use super::{contention, forward, pending};
 use crate::command::id::CommandId;
@@ -18,6 +20,7 @@ use crate::exec::unit::{Unit, Work};
 use crate::loan::message::Crossing;
 use crate::loan::shared::{KEY_BYTES_MAX, SHARING_VERSION};
 use crate::node::Node;
+use crate::node::clients::message::Message;
 use crate::node::clients::spread::Mixing;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Lack;
@@ -25,6 +28,8 @@ use crate::node::loans::Lack;
 /// The most units of other shards that `main` gets in a row after one across shards. Then the connection drains, so
 /// that its commands go to their own shards again.
 const DETOURS_MAX: u8 = 32;
+/// How long a unit waits for a balancer that sends no acknowledgements. A working one sends one every second.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Sends a client's unit whose keys are in several shards to `main`.
 pub(super) fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
@@ -127,6 +132,22 @@ fn is_cheap(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, key: &[u8]) -> bool 
         && !contention::is_contended(ctx.node, key)
 }
 
+/// Lets a balancer's unit wait, while the balancer may still repeat an earlier one that has
+/// [failed](crate::node::clients::failures). A balancer that is silent has to use another connection.
+#[inline]
+pub(super) fn follow_failure(ctx: &mut Context<'_, '_, '_>, is_crossing: bool) -> Option<Flow> {
+    ctx.request.id.filter(|_| ctx.request.ticket.is_none())?;
+    let (conn, failures) = (ctx.conn, &mut ctx.node.waiting.failures);
+    let waited = Duration::from_nanos(failures.wait(conn, is_crossing, ctx.net.now())?);
+    if waited >= SILENCE_MAX {
+        ctx.client().pending.order.on_refused();
+    }
+    (ctx.net).call_later(SILENCE_MAX.saturating_sub(waited), move |cx| {
+        cx.net.post(conn, Message::Resume);
+    });
+    Some(Flow::Locked)
+}
+
 fn send_to_main(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, detours: u8) -> Flow {
     // A repeated unit may have its reply in any shard.
     let is_alone = unit.watched().is_some()
@@ -139,6 +160,8 @@ fn send_to_main(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, detours: u8) -> 
             || !outbound::may_leave(ctx, [MAIN].into_iter(), outbound::is_write(unit)))
     {
         return Flow::Drain;
+    } else if let Some(flow) = follow_failure(ctx, true) {
+        return flow;
     }
     let spread = pending::spread(ctx);
     spread.add(Reach::One(MAIN), Some(pending::rank(unit)));

@@ -79,7 +79,12 @@ pub(super) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
     if spread.may_collide() || spread.steps != steps {
         return Some(Flow::Drain);
     }
-    (is_queued || spread.defers(shard, rank, is_kept)).then(|| defer(ctx, unit, shard, rank))
+    let is_deferred = is_queued || spread.defers(shard, rank, is_kept);
+    let can_run = !matches!(unit.work, Work::Command(_, Step::Script(Err(_))));
+    if can_run && let Some(flow) = across::follow_failure(ctx, is_open) {
+        return Some(flow);
+    }
+    is_deferred.then(|| defer(ctx, unit, shard, rank))
 }
 
 fn defer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, rank: Rank) -> Flow {

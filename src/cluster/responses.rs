@@ -201,6 +201,14 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
             }
         }
         ReplyTo::Part { gathering, part } => {
+            let peers = cx
+                .app
+                .peers
+                .as_ref()
+                .filter(|_| outcome != Outcome::Executed);
+            if let Some(conn) = peers.and_then(|it| request.reply_to.client(&it.gatherings)) {
+                answer::note_failure(cx.app, conn, request.id, None);
+            }
             if let Some((pending, outcome, reply)) =
                 scatter_gather::on_reply(cx, gathering, part, ended)
             {

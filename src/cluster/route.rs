@@ -291,6 +291,8 @@ fn in_parts(
     let shards = 0..ctx.node.engine.keyspace.count();
     if !deferred::may_split(ctx, spec) || !outbound::may_leave(ctx, shards, spec.is(flag::WRITE)) {
         return Route::Done(Flow::Drain);
+    } else if let Some(flow) = across::follow_failure(ctx, false) {
+        return Route::Done(flow);
     }
     monitor::report(ctx, spec, args);
     Route::Done(split(ctx, spec, args))

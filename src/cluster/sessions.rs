@@ -9,6 +9,7 @@ use crate::command::session::{
 use crate::exec::once;
 use crate::node::Node;
 use crate::node::clients::blocked::Blocked;
+use crate::node::clients::message;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
@@ -141,6 +142,9 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         return ctx.error(MALFORMED);
     };
     let node = &mut *ctx.node;
+    for conn in (node.waiting.failures).acknowledge(session | OF_BALANCER, &numbers) {
+        ctx.net.post(conn, message::Message::Resume);
+    }
     if !node.is_loading() {
         (0..node.engine.keyspace.count())
             .for_each(|shard| once::acknowledge(node, shard, session | OF_BALANCER, &numbers));

@@ -2,7 +2,8 @@
 //!
 //! An acknowledged write is on a majority of its shard's replicas, so that WAIT waits only if it asks for more. The
 //! leader of the shard that the connection wrote to last knows which log entries each follower has; the write is no
-//! later than the last entry when WAIT arrives. For a balancer's connection that has not written, all shards count.
+//! later than the last entry when WAIT arrives. For a balancer's connection, all shards count until it has
+//! written after its first WAIT.
 //!
 //! The leader checks again and again until enough replicas have the entry or the time is over, at most [`WAIT_MAX`]: a
 //! node that forwarded the command does not wait forever. It answers only while its lease is valid; a former leader
@@ -150,9 +151,14 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Fl
         known.reply(&mut ctx.reply);
         return Flow::Continue;
     }
-    // A balancer may have sent the writes of its client through other connections.
-    let may_have_written = is_alone || has_map && ctx.client().connection.is_proxied;
     let has_one_shard = is_alone || ctx.node.owners().shards() == 1;
+    // A balancer may have sent the writes of its client through other connections.
+    let client = ctx.client();
+    let is_first = !std::mem::replace(&mut client.connection.has_waited, true);
+    if is_first && client.is_guarded() && !has_one_shard {
+        client.last_write = None;
+    }
+    let may_have_written = is_alone || has_map && ctx.client().connection.is_proxied;
     let only = (may_have_written && has_one_shard).then_some(0);
     let Some(shard) = ctx.client().last_write.or(only) else {
         if may_have_written {

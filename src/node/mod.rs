@@ -68,6 +68,7 @@ use auth::users::Access;
 use catalog::state::CatalogState;
 use clients::blocked::Blocked;
 use clients::client::Clients;
+use clients::failures::Failures;
 use clients::fences::Fences;
 use clients::held::{Held, Notice};
 use clients::message::{Message, TaskResult};
@@ -217,6 +218,8 @@ pub struct Waiting {
     pub reads: BTreeMap<ConnId, clients::reads::Reads>,
     /// Fences that wait for the next unit of their balancer.
     pub fences: Fences,
+    /// Errors that their balancers may not have yet.
+    pub failures: Failures,
     /// Clients that wait for snapshots of all shards.
     pub snapshots: Vec<ConnId>,
     /// Clients that wait for a backup, with its name.
@@ -672,6 +675,7 @@ impl Node {
         self.engine.marks.remove(&client.id);
         self.engine.reports_entries = !self.listeners.tails.is_empty();
         self.waiting.paused.retain(|&paused| paused != conn);
+        self.waiting.failures.remove(conn);
     }
 }
 

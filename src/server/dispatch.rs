@@ -16,6 +16,7 @@ use crate::exec::account;
 use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
 use crate::node::catalog::admission;
+use crate::node::clients::answer;
 use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
 use crate::node::clients::marks::Marks;
 use crate::node::context::{Context, DelayedReply, Flow, Request, Wait};
@@ -298,6 +299,13 @@ fn run_once(
     let flow = request(ctx, command, request_bytes);
     if once.is_repeated && ctx.outcome == Outcome::Refused(Refusal::Busy) {
         ctx.client().pending.order.on_refused();
+    }
+    if ctx.outcome != Outcome::Executed {
+        let command = resolve::command(command).map(|it| it.id);
+        answer::note_failure(ctx.node, ctx.conn, once.id, command);
+    }
+    if let Some(id) = once.id.filter(|_| !flow.is_retried()) {
+        ctx.client().connection.last_number = id.number;
     }
     (ctx.request, ctx.pipeline) = (outer, None);
     flow

@@ -371,7 +371,8 @@ impl Session {
                 let conn = cx.net.id();
                 blocking::on_end_of_input(cx.app, &mut cx.net, conn);
             }
-            Phase::Held | Phase::Closing => {}
+            Phase::Held if !cx.app.waiting.failures.contains(cx.net.id()) => {}
+            Phase::Closing => {}
             // Only reading shows that a blocked client has left. A congested one may read only after it has sent
             // everything.
             _ if was_paused && !self.has_ended => cx.net.resume_reading(),
@@ -509,6 +510,8 @@ impl Protocol<Node> for Session {
                 Phase::Open => self.resume(cx),
                 Phase::Congested | Phase::Closing => {}
                 Phase::Draining if blocking::is_waiting(cx.app, cx.net.id()) => {}
+                // Its balancer acknowledges the failure only after the client has read the earlier replies.
+                Phase::Held if cx.app.waiting.failures.contains(cx.net.id()) => {}
                 Phase::Waiting(_) | Phase::Held | Phase::Draining if len > WAITING_BYTES_MAX => {
                     cx.net.pause_reading();
                 }

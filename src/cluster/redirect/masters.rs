@@ -3,6 +3,8 @@
 //! A node has no Raft state of a shard without a local replica. So each member sends `LEADS shard term …` to the others
 //! when its shards change. That serves only the replies to clients: requests find their leader by themselves.
 
+use std::time::Duration;
+
 use crate::cluster::forward;
 use crate::command::ranges::{Ranges, Slots};
 use crate::command::route::Owners;
@@ -15,6 +17,8 @@ use crate::wire::request::{Args, OwnedArgs};
 
 /// The first version whose nodes know the requests `LEADS` and `HOSTS`.
 pub const NOTICES_VERSION: u32 = 19;
+/// The shortest `timeout` with which a client of a balancer may have several connections.
+const IDLE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// Ticks after which `LEADS` is repeated.
 const REPEAT_TICKS: u64 = 20;
 
@@ -91,6 +95,22 @@ pub fn routes(node: &Node) -> [(&'static str, Vec<String>); 3] {
         ("marline_slots", slots.collect()),
         ("marline_leaders", leaders.collect()),
     ]
+}
+
+/// How many further connections balancers may open for clients of other nodes; if negative, they close so many.
+///
+/// They must not take the places of other clients. And a client's first connection must not time out while it uses
+/// another one.
+pub fn spare_clients(node: &Node) -> i64 {
+    let options = &node.config.options;
+    let is_limited = options.clients_per_address_max > 0
+        || options.idle_timeout.is_some_and(|it| it < IDLE_TIMEOUT_MIN);
+    let places = if is_limited {
+        0
+    } else {
+        options.clients_max / 2
+    };
+    places as i64 - node.clients.admitted_count() as i64
 }
 
 /// At every tick: sends the shards that this node leads on the links that lack them, unless every member has all

@@ -37,8 +37,9 @@ impl Node {
             if login.user == *user {
                 continue;
             }
-            let user = Arc::clone(user);
-            if let Some(lease_end) = lease_end.filter(|_| login.may_be_refused_by(&user)) {
+            let (is_outdated, user) = (login.may_be_refused_by(user), Arc::clone(user));
+            self.access.outdated_logins += u64::from(is_outdated);
+            if let Some(lease_end) = lease_end.filter(|_| is_outdated) {
                 if client.pending.unconverted.is_some()
                     && self.waiting.blocked.commands.contains_key(&conn)
                 {

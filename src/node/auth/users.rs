@@ -93,6 +93,8 @@ pub struct Access {
     log_len_max: usize,
     /// Denials since the start or CONFIG RESETSTAT, by their reason.
     pub denials: BTreeMap<&'static str, u64>,
+    /// How often a user was changed so that the login of a connected client might fail now.
+    pub outdated_logins: u64,
     /// The latest authentications.
     logins: VecDeque<RecentLogin>,
 }
@@ -117,6 +119,7 @@ impl Access {
             log: VecDeque::new(),
             log_len_max: GROUPED_MAX,
             denials: BTreeMap::new(),
+            outdated_logins: 0,
             logins: VecDeque::new(),
         }
     }

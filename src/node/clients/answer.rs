@@ -3,7 +3,9 @@
 //! The replies of one client are sent in the order of its commands. Over several batches, and with replies from other
 //! nodes, [`ReplyQueue`](super::reply_queue::ReplyQueue) restores it.
 
+use crate::command::id::CommandId;
 use crate::command::session::RequestId;
+use crate::command::table;
 use crate::node::peers::OUTCOMES_VERSION;
 use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::app::Cx;
@@ -117,6 +119,12 @@ pub fn answer(
     match ticket.origin {
         Origin::Client | Origin::Blocked => {
             let errors = (outcome != Outcome::Executed).then(|| {
+                note_failure(
+                    node,
+                    conn,
+                    ticket.id,
+                    (count == 1).then_some(ticket.command),
+                );
                 let marks = marks_of(node, conn);
                 marks.with_outcome(outcome, reply).repeat(count as usize)
             });
@@ -138,6 +146,23 @@ pub fn answer(
             respond(node, conn, number, Response::Served(token, reply));
         }
         Origin::Node => {}
+    }
+}
+
+/// Notes that a request with this id has failed. Without a command, later ones that have started have too.
+#[cold]
+pub fn note_failure(
+    node: &mut Node,
+    conn: ConnId,
+    id: Option<RequestId>,
+    command: Option<CommandId>,
+) {
+    let client = node.clients.get(conn).filter(|it| it.is_guarded());
+    if let Some((client, id)) = client.zip(id.filter(|it| it.is_of_balancer())) {
+        let number = id.number.max(client.connection.last_number);
+        let has_script =
+            command.is_none_or(|it| it == CommandId::Exec || table::spec(it).is_script());
+        (node.waiting.failures).add(conn, RequestId { number, ..id }, has_script);
     }
 }
 
@@ -429,6 +454,10 @@ pub fn disconnect(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
 
 /// Closes the connection of a client in place of the reply with this ticket.
 pub fn disconnect_at(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket) {
+    if !net.is_disconnecting_of(ticket.conn) {
+        let (address, shard) = (node.clients.address_of(ticket.conn), ticket.shard);
+        log::info!("closing client {address}: its command for shard {shard} has lost the leader");
+    }
     end_blocked(node, net, ticket, 0);
     disconnect(node, net, ticket.conn);
 }

@@ -101,6 +101,10 @@ pub struct Connection {
     pub guard: Option<RequestId>,
     /// The encoded numbers of the requests that the balancer repeats through it.
     pub pipeline: Option<Rc<[u8]>>,
+    /// The number of the last request of the balancer that has started.
+    pub last_number: u64,
+    /// Whether it has sent WAIT or WAITAOF. Until then, the balancer may send the writes of its client elsewhere.
+    pub has_waited: bool,
     /// Whether it gets the outcomes of its requests.
     pub marks: Marks,
     /// Its user.
@@ -510,6 +514,8 @@ impl Clients {
             is_proxied: false,
             guard: None,
             pipeline: None,
+            last_number: 0,
+            has_waited: false,
             marks: Marks::Off,
             login,
         };

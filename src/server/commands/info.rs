@@ -543,6 +543,8 @@ fn routes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         for (name, value) in masters::routes(it.node) {
             out.add(name, value.join(","));
         }
+        out.add("marline_spare_clients", masters::spare_clients(it.node));
+        out.add("marline_outdated_logins", it.node.access.outdated_logins);
     }
 }
 
