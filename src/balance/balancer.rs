@@ -13,8 +13,8 @@ use crate::reactor::protocol::ClientFactory;
 use crate::reactor::timer::Nanos;
 use crate::tls::expiry::Expiry;
 
-use super::conversation::marks::Marks;
 use super::conversation::{Conversation, Loss};
+use super::direct::{Direct, Former, Rules};
 use super::fence::Fence;
 use super::limits::Limits;
 use super::metrics::Metrics;
@@ -56,6 +56,8 @@ pub struct Client {
     pub conversation: Conversation,
     /// Its node if keys are spread.
     pub placement: Placement,
+    /// Its connections to other leaders.
+    pub direct: Direct,
     /// `None`: it sends commands.
     pub http: Option<HttpRequest>,
     /// The connection to a node that it uses.
@@ -136,8 +138,10 @@ pub struct Upstream {
     pub need: Need,
     /// Which HTTP requests it fits; `None`: it is for commands.
     pub http: Option<HttpAccess>,
-    /// Its client; `None`: it is being closed, or kept for the next HTTP request.
+    /// Its client; `None`: it is being closed, parked, or kept for the next HTTP request.
     pub owner: Option<ConnId>,
+    /// The client that uses another connection now, and may return to this one.
+    pub parked_for: Option<ConnId>,
     /// Its outgoing connection with all attempts.
     pub connector: Option<ConnectorId>,
     /// Its connection while the replies to settings are missing. Requests would run even if one of those fails.
@@ -156,6 +160,8 @@ pub struct Upstream {
     pub is_guarded: bool,
     /// Until when its client counts as one that reads too slowly.
     pub lags_until: Nanos,
+    /// When it was opened.
+    pub opened_at: Nanos,
     /// When it last had a reply, or a request while none was pending.
     pub active_at: Nanos,
     /// Whether its node is not ready, so that it gets no further requests.
@@ -170,17 +176,6 @@ pub struct Upstream {
     pub loss: Loss,
     /// The working connection that its client has left for it, until the node has accepted the client.
     pub former: Option<Former>,
-}
-
-/// A connection to which a client returns if its next node rejects it.
-#[derive(Debug)]
-pub struct Former {
-    /// The key of its [`Upstream`].
-    pub key: usize,
-    /// Its id, because the key may be used again.
-    pub conn: ConnId,
-    /// The state of its marks.
-    pub marks: Marks,
 }
 
 /// Creates the factory of the connection to a node with this key, for the client with this address.
@@ -201,6 +196,8 @@ pub struct Balancer {
     pub leaders: Leaders,
     /// Keys by which the node of a client is chosen, at least 1. With fewer, simulated clients move more often.
     pub sample_keys: usize,
+    /// When a client gets connections to other leaders.
+    pub direct: Rules,
     /// The number of the last client.
     accepted: usize,
     /// Opens them.
@@ -262,6 +259,7 @@ impl Balancer {
             idle: Vec::new(),
             leaders: Leaders::default(),
             sample_keys: SAMPLE_KEYS,
+            direct: Rules::default(),
             accepted: (session >> 48) as usize,
             upstream_factory,
             buffer: Vec::new(),

@@ -9,11 +9,12 @@ use crate::wire::opening::{Found, Opening};
 use crate::wire::request::{self, Parser, Progress};
 
 use super::balancer::{Balancer, Client, Message};
-use super::eviction;
+use super::direct::Rules;
 use super::http::HttpProtocol;
 use super::limits::Limits;
 use super::relay::{self, OUTPUT, forward};
 use super::routes::Routes;
+use super::{connections, eviction};
 
 /// A client that closes its side so soon after its last request may still read an element, as on a node.
 const HALF_CLOSE_MAX: Nanos = 1_000_000_000;
@@ -39,7 +40,7 @@ impl ClientProtocol {
     fn parse(
         &mut self,
         client: &mut Client,
-        (limits, routes): (&Limits, Option<&Routes>),
+        (limits, routes, rules): (&Limits, Option<&Routes>, &Rules),
         input: &[u8],
     ) -> (u64, usize) {
         let (conversation, mut at, mut count) = (&mut client.conversation, 0, 0);
@@ -63,6 +64,8 @@ impl ClientProtocol {
                     let args = self.parser.args(rest);
                     if let Some(routes) = routes {
                         client.placement.sample(routes, args);
+                        let is_idle = conversation.is_idle();
+                        (client.direct).on_request((routes, rules), args, is_idle, count == 0);
                     }
                     conversation.on_request(args, &rest[..consumed]);
                     (at, count) = (at + consumed, count + 1);
@@ -124,7 +127,7 @@ impl Protocol<Balancer> for ClientProtocol {
         }
         let input = if kept.is_empty() { data } else { &kept };
         let routes = cx.app.nodes.routes.as_ref();
-        let (count, used) = self.parse(client, (&cx.app.limits, routes), input);
+        let (count, used) = self.parse(client, (&cx.app.limits, routes, &cx.app.direct), input);
         client.placement.requests += count;
         let (limits, conversation) = (&cx.app.limits, &client.conversation);
         if conversation.bytes() > limits.kept_bytes()
@@ -180,11 +183,11 @@ impl Protocol<Balancer> for ClientProtocol {
     }
 
     fn pause_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        relay::pause(cx);
+        connections::pause(cx, cx.net.id());
     }
 
     fn resume_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        relay::resume(cx);
+        connections::resume(cx);
     }
 
     fn connection_lost(&mut self, cx: &mut Cx<'_, Balancer>, _: &Reason) {

@@ -165,6 +165,7 @@ pub struct Conversation {
     pub marks: Marks,
     /// Whether the client has asked for marks itself.
     wants_marks: bool,
+    changes: u64,
 }
 
 impl Conversation {
@@ -222,6 +223,23 @@ impl Conversation {
     /// Whether the next request can be sent to another node than the last one, and nothing is lost by that.
     pub fn is_movable(&self) -> bool {
         self.prepared.is_empty() && !(self.is_bound() || self.is_waiting())
+    }
+
+    /// Whether the only request is a new command on keys that any connection with the client's settings can take.
+    pub fn has_single_command(&self) -> bool {
+        let is_plain = |it: &Request| {
+            matches!(it.kind, Kind::Read | Kind::Write) && it.script.is_none() && it.number == 0
+        };
+        self.requests.len() == 1
+            && is_plain(&self.requests[0])
+            && self.is_movable()
+            && !(self.has_ended || self.is_revoking)
+            && !(self.settings.reads_replicas() || self.settings.acks_on_leader())
+    }
+
+    /// How many requests have changed what a connection of this client is, or may have closed its other ones.
+    pub fn changes(&self) -> u64 {
+        self.changes
     }
 
     /// Whether the client would lose something on another node, also between two requests.
@@ -362,6 +380,11 @@ impl Conversation {
         let is_setting = matches!(kind, Kind::Setting | Kind::Reset);
         self.may_log_in = is_setting || self.may_log_in && !self.is_idle();
         self.is_fixed |= !is_setting && spec.is_some_and(kind::names_connection);
+        let is_special = matches!(
+            kind,
+            Kind::Once | Kind::Subscription(..) | Kind::Queued(Queued::Setting | Queued::Once)
+        );
+        self.changes += u64::from(is_setting || is_special);
         let request = Request {
             arguments: args.len(),
             script: command.and_then(Use::of),

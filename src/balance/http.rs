@@ -15,8 +15,8 @@ use crate::wire::http::{
 use crate::wire::opening::{Found, Opening};
 
 use super::balancer::{Balancer, HttpRequest, Message};
-use super::eviction;
 use super::relay::{self, OUTPUT, forward};
+use super::{connections, eviction};
 
 /// Silence after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -186,11 +186,11 @@ impl Protocol<Balancer> for HttpProtocol {
     }
 
     fn pause_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        relay::pause(cx);
+        connections::pause(cx, cx.net.id());
     }
 
     fn resume_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        relay::resume(cx);
+        connections::resume(cx);
     }
 
     fn message(&mut self, cx: &mut Cx<'_, Balancer>, _: Message) {

@@ -22,7 +22,7 @@ pub struct Limits {
     /// Its `maxmemory-clients`; 0: none.
     pub(super) clients_bytes: usize,
     /// Whether its clients have to log in.
-    needs_login: bool,
+    pub(super) needs_login: bool,
     /// The memory of all clients when it was last added up, and the bytes that had been received until then.
     pub(super) measured: (usize, u64),
 }

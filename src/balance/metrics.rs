@@ -24,6 +24,8 @@ pub struct Metrics {
     pub failed: Counter,
     /// Clients that were moved to a better node between two requests.
     pub moved: Counter,
+    /// Requests that went to the leader of their keys instead of the node of their client.
+    pub direct: Counter,
     clients: Gauge,
     connections: Gauge,
     /// The days left and the level of the renewal. Registered only if there is a certificate.
@@ -57,6 +59,10 @@ impl Default for Metrics {
             "moved_clients",
             "Clients that were moved to a better node between two requests",
         );
+        let direct = counter(
+            "direct_requests",
+            "Requests that went to the leader of their keys instead of the node of their client",
+        );
         let (clients, connections) = (Gauge::default(), Gauge::default());
         let nodes = Family::default();
         registry.register("clients", "Connections of clients", clients.clone());
@@ -79,6 +85,7 @@ impl Default for Metrics {
             lost,
             failed,
             moved,
+            direct,
             clients,
             connections,
             certificate: None,

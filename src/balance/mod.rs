@@ -12,6 +12,8 @@
 //! - [`conversation`]: the requests without a reply, and what is repeated if a node is lost.
 //! - [`kind`]: what a request means. [`state`]: what a connection remembers. [`numbering`]: the client session.
 //! - [`placement`], [`rebalance`]: which node a client uses when keys are spread. [`routes`]: where the keys are.
+//! - [`direct`], [`steering`]: single commands go to the leaders of their keys.
+//! - [`connections`]: to the nodes. [`failover`]: a node or a connection is lost.
 //! - [`admission`]: only nodes of the balancer's cluster are used.
 //! - [`fence`]: the writes of disconnected clients do not arrive late.
 //! - [`upstream`]: a connection to a node. [`replies`]: where replies end.
@@ -23,8 +25,11 @@
 pub mod admission;
 pub mod balancer;
 pub mod client;
+pub mod connections;
 pub mod conversation;
+pub mod direct;
 pub mod eviction;
+pub mod failover;
 pub mod fence;
 pub mod files;
 pub mod http;
@@ -41,6 +46,7 @@ pub mod replies;
 pub mod routes;
 pub mod scripts;
 pub mod state;
+pub mod steering;
 pub mod upstream;
 pub mod watch;
 

@@ -12,6 +12,7 @@ use crate::reactor::timer::Nanos;
 use crate::wire::decode::Value;
 
 use super::admission::Admission;
+use super::direct::Offer;
 use super::routes::Routes;
 
 /// How long a node that could not be reached is avoided.
@@ -58,6 +59,8 @@ pub struct Node {
     pub is_busy: bool,
     /// False if its last report shows a release that does not understand the PROXY protocol.
     pub knows_proxy_header: bool,
+    /// What it has reported for direct connections.
+    pub offer: Offer,
     /// Members that it reaches, according to its last report.
     reach: usize,
     /// Slots that it leads.
@@ -85,6 +88,7 @@ impl Node {
             is_ready: true,
             is_busy: false,
             knows_proxy_header: true,
+            offer: Offer::default(),
             reach: 0,
             slots: 0,
             is_leader: false,
@@ -141,6 +145,8 @@ pub struct Nodes {
     ranges: Vec<Range>,
     /// `None` unless keys are spread.
     pub routes: Option<Routes>,
+    /// Whether the cluster has several shards, with or without spread keys.
+    pub has_shards: bool,
     /// The state of the cluster in a sentence.
     verdict: String,
     /// Which of them report the id of the cluster.
@@ -155,6 +161,7 @@ impl Nodes {
             list: addresses.into_iter().map(Node::new).collect(),
             ranges: Vec::new(),
             routes: None,
+            has_shards: false,
             verdict: String::new(),
         }
     }
@@ -199,6 +206,11 @@ impl Nodes {
     /// Whether a node should get further clients.
     pub fn can_use(&self, node: usize, now: Nanos) -> bool {
         self.list[node].works(now) && self.list[node].is_usable(now)
+    }
+
+    /// What a node has reported for direct connections.
+    pub fn offer_mut(&mut self, node: usize) -> &mut Offer {
+        &mut self.list[node].offer
     }
 
     /// The nodes that lead a shard and should get further clients, in ascending order.
@@ -327,6 +339,7 @@ impl Nodes {
             .and_then(|own| own.get("address"))
             .map(|&own| own.to_owned());
         it.run = fields.get("run_id").map(|&run| run.to_owned());
+        it.offer.update(&fields, now);
         it.is_ready = fields.get("marline_ready") != Some(&"0");
         it.knows_proxy_header = fields.contains_key("marline_proxy_protocol")
             || !fields.contains_key("marline_version");
@@ -431,6 +444,7 @@ impl Nodes {
             let mut items = fields.get(&*format!("node{member}"))?.split(',');
             self.find(items.find_map(|it| it.strip_prefix("address="))?)
         });
+        self.has_shards = (fields.get("marline_leaders")).is_some_and(|it| it.contains(','));
         for node in &mut self.list {
             node.is_leader = node.slots > 0;
         }

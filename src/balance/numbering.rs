@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use crate::command::session::{encode_numbers, finished_numbers};
+use crate::order::outcome::Outcome;
 use crate::wire::encode::encode_request;
 
 /// Ranges in one acknowledgement, so that it fits the limits of a client that has not authenticated.
@@ -35,6 +36,10 @@ pub struct Numbering {
     pub is_decided: bool,
     /// Bytes of the replies that have arrived since the last acknowledgement.
     unacknowledged: usize,
+    /// Whether one of them is a failure, for whose acknowledgement later requests may wait.
+    has_failure: bool,
+    /// Whether that acknowledgement has its timer.
+    is_planned: bool,
 }
 
 impl Numbering {
@@ -46,6 +51,8 @@ impl Numbering {
             is_accepted: false,
             is_decided: false,
             unacknowledged: 0,
+            has_failure: false,
+            is_planned: false,
         }
     }
 
@@ -79,8 +86,19 @@ impl Numbering {
     }
 
     /// A numbered request has ended, with a reply of this length.
-    pub fn on_finished(&mut self, bytes: usize) {
+    pub fn on_finished(&mut self, bytes: usize, outcome: Outcome) {
         self.unacknowledged += bytes + 1;
+        self.has_failure |= outcome != Outcome::Executed;
+    }
+
+    /// Makes an acknowledgement due at the next tick, also if no further request has ended.
+    pub fn repeat_acknowledgement(&mut self) {
+        self.unacknowledged += 1;
+    }
+
+    /// Returns true once if the next acknowledgement should not wait for the tick.
+    pub fn take_urgency(&mut self) -> bool {
+        self.has_failure && !std::mem::replace(&mut self.is_planned, true)
     }
 
     /// Whether an acknowledgement is due.
@@ -90,8 +108,11 @@ impl Numbering {
 
     /// The requests that acknowledge all numbers except the `pending` ones.
     pub fn acknowledgements(&mut self, pending: Vec<u64>) -> Vec<Vec<u8>> {
-        self.unacknowledged = 0;
+        (self.unacknowledged, self.has_failure, self.is_planned) = (0, false, false);
         let ranges = finished_numbers(self.last, pending);
+        if ranges.is_empty() {
+            return vec![self.probe()];
+        }
         let chunks = ranges.chunks(RANGES_MAX);
         chunks.map(|it| self.request(&encode_numbers(it))).collect()
     }

@@ -67,6 +67,7 @@ struct Config {
     has_http_on_main_port: bool,
     http_hosts: Vec<String>,
     io_threads: usize,
+    is_direct: bool,
     trusted_proxies: TrustedProxies,
     files: Files,
     watch: Watch,
@@ -129,6 +130,7 @@ pub fn grammar() -> Options {
             "LIST",
         )
         .optopt("", "io-threads", "threads: one relays, and the others read, write and encrypt (1)", "NUMBER")
+        .optflag("", "one-connection", "each client uses one node, also if its keys are spread")
         .optopt("", "user", "user that asks the nodes who leads", "NAME")
         .optopt("", "password-file", "file with its password", "FILE");
     add_tls(&mut grammar).optflag("", "help", "print this help");
@@ -215,6 +217,7 @@ fn configuration(matches: &Matches) -> Result<Config, String> {
         http: (http > 0).then_some(SocketAddr::new(ip, http)),
         has_http_on_main_port,
         io_threads: threads - 1,
+        is_direct: !matches.opt_present("one-connection"),
         http_hosts: parse_list(&option("http-hosts", "")),
         trusted_proxies: TrustedProxies::parse(&parse_list(&option("trusted-proxies", "")))
             .map_err(|reason| format!("--trusted-proxies: {reason}"))?,
@@ -234,7 +237,7 @@ fn serve(config: Config) -> i32 {
         Ok(backend) => backend,
         Err(error) => return fail("cannot start", &error),
     };
-    raise_descriptor_limit();
+    let descriptors = raise_descriptor_limit();
     let limits = Limits {
         connections_max: usize::MAX,
         connect_ms: 1_000,
@@ -251,6 +254,7 @@ fn serve(config: Config) -> i32 {
     );
     balancer.nodes.admission.expect(config.cluster);
     balancer.io_threads = config.io_threads;
+    balancer.direct.sockets_max = if config.is_direct { descriptors / 2 } else { 0 };
     balancer.http_hosts = config.http_hosts;
     balancer.trusted_proxies = config.trusted_proxies;
     let mut reactor = Reactor::new(backend, balancer, limits);

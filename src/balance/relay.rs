@@ -4,6 +4,8 @@
 //! [placement](super::placement) chooses another one. As long as its node answers, its further requests are held back
 //! until the pending ones have their replies, so that none is repeated.
 //!
+//! Single commands may go [directly](super::direct) to other leaders.
+//!
 //! A client that sends HTTP has a connection for each request, which is kept for the next one. Each connection begins
 //! with a PROXY header, so that the node applies its limits to the address of the client.
 
@@ -18,12 +20,13 @@ use crate::reactor::timer::Nanos;
 use crate::wire::http::{GUARD_HEADER, date, problem};
 use crate::wire::opening::{Found, Opening};
 
-use super::balancer::{Balancer, Former, Message, Scanner, Upstream};
+use super::balancer::{Balancer, Message, Scanner};
+use super::connections::{abandon, is_open, open, release, release_former, retire};
 use super::conversation::Loss;
 use super::conversation::closure::Closure;
-use super::fence::Closing;
-use super::nodes::{Need, SUSPECTED};
-use super::replies::{Replies, Responses};
+use super::direct::Former;
+use super::nodes::Need;
+use super::steering::{self, Way};
 
 /// How long clients wait for a node before they get an error.
 const WAIT: Nanos = 10_000_000_000;
@@ -32,13 +35,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The error when no node can be reached.
 const NO_NODE: Failure<'_> =
     Failure::failed("CLUSTERDOWN no node can be reached: the command was not executed");
-/// The error of HTTP requests after a node was lost.
-const UNKNOWN: Failure<'_> = Failure::new(
-    Outcome::Unknown,
-    "UNKNOWN the node that ran the command was lost: it may have been executed",
-);
-/// If a node closes a connection so soon after its subscriber has not read, that is the reason.
-const LAG: Nanos = 3_000_000_000;
 /// Bytes that the buffer for requests and replies keeps.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
 /// A value of any length must fit. Reading is paused long before.
@@ -50,21 +46,31 @@ pub const OUTPUT: OutputLimits = OutputLimits {
 
 /// Sends the requests of a client that no node has yet.
 pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
-    let now = cx.net.now();
-    let app = &mut *cx.app;
-    let Some(client) = app.clients.get_mut(&id) else {
+    let Some(client) = cx.app.clients.get(&id) else {
         return;
     };
     if !client.conversation.has_unsent() || client.is_pausing || client.is_closing {
         return;
     }
-    if !app.numbering.is_decided && client.conversation.has_unsent_write() {
+    if !cx.app.numbering.is_decided && client.conversation.has_unsent_write() {
         if !client.conversation.is_waiting() {
             pause_client(cx, id);
         }
         return;
     }
-    let mut former = None;
+    match client.direct.may_steer().then(|| steering::steer(cx, id)) {
+        None | Some(Way::Home) => send_home(cx, id),
+        Some(Way::Direct(key)) => send(cx, id, key),
+        Some(Way::Wait) => {}
+    }
+}
+
+/// Sends the requests of a client through its own connection, which is first moved or opened if necessary.
+fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    let (now, app, mut former) = (cx.net.now(), &mut *cx.app, None);
+    let Some(client) = app.clients.get_mut(&id) else {
+        return;
+    };
     if let Some(key) = client.upstream {
         let (upstream, need) = (&mut app.upstreams[key], client.need());
         let conversation = &client.conversation;
@@ -108,19 +114,12 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     }
 }
 
-/// Closes the connection that a client has left, if it is still open.
-pub(super) fn release_former(cx: &mut Cx<'_, Balancer>, former: Option<Former>) {
-    if let Some(former) = former.filter(|it| is_open(cx.app, it)) {
-        release(cx, former.key, true);
-    }
-}
-
-fn is_open(app: &Balancer, former: &Former) -> bool {
-    (app.upstreams.get(former.key)).is_some_and(|it| it.conn == Some(former.conn))
-}
-
 /// A node has rejected the client of a new connection. Returns true if it continues on its former one.
 pub(super) fn return_to_former(cx: &mut Cx<'_, Balancer>, key: usize) -> bool {
+    if let Some(id) = steering::on_rejected(cx, key) {
+        settle(cx, id);
+        return true;
+    }
     let upstream = cx.app.upstreams.get_mut(key);
     let left = upstream.and_then(|it| Some((it.owner?, it.former.take()?)));
     let Some((id, former)) = left.filter(|it| is_open(cx.app, &it.1)) else {
@@ -173,27 +172,6 @@ pub fn become_http(cx: &mut Cx<'_, Balancer>) {
     }
 }
 
-/// The client of this connection does not read its replies: the node that sends them must wait.
-pub fn pause(cx: &mut Cx<'_, Balancer>) {
-    if let Some(conn) = set_lag(cx.app, cx.net.id(), Nanos::MAX) {
-        cx.net.pause_reading_of(conn);
-    }
-}
-
-/// The client of this connection reads again.
-pub fn resume(cx: &mut Cx<'_, Balancer>) {
-    if let Some(conn) = set_lag(cx.app, cx.net.id(), cx.net.now() + LAG) {
-        cx.net.resume_reading_of(conn);
-    }
-}
-
-/// Notes until when a client counts as one that reads too slowly. Returns its connection to a node.
-fn set_lag(app: &mut Balancer, id: ConnId, until: Nanos) -> Option<ConnId> {
-    let upstream = app.upstreams.get_mut(app.clients.get(&id)?.upstream?)?;
-    upstream.lags_until = until;
-    upstream.conn
-}
-
 /// The client of this connection sends no more.
 pub fn end(cx: &mut Cx<'_, Balancer>) {
     let id = cx.net.id();
@@ -217,6 +195,7 @@ fn pass_on_end(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 /// The client of this connection has left. It stays until the elements that it has not got are put back.
 pub fn leave(cx: &mut Cx<'_, Balancer>) {
     let id = cx.net.id();
+    steering::close_all(cx, id);
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
@@ -267,22 +246,6 @@ pub fn drain(cx: &mut Cx<'_, Balancer>) {
     clients.into_iter().for_each(|id| settle(cx, id));
 }
 
-/// Closes a connection to a node that its client does not need any more. One that `is_idle` is reset: otherwise its
-/// port would be in use for a minute.
-fn release(cx: &mut Cx<'_, Balancer>, key: usize, is_idle: bool) {
-    if let Some(upstream) = cx.app.upstreams.get_mut(key) {
-        upstream.owner = None;
-        match upstream.conn.or(upstream.opening) {
-            Some(conn) if is_idle => cx.net.abort(conn),
-            Some(conn) => cx.net.lose(conn),
-            None => {}
-        }
-        if let Some(connector) = upstream.connector.take() {
-            cx.net.disconnect(connector);
-        }
-    }
-}
-
 /// Finds a connection for a client that has none. Returns false if no node can be used.
 fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) -> bool {
     let client = cx.app.clients.get(&id);
@@ -304,7 +267,7 @@ fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) -> bool {
 }
 
 /// Lets a client with requests try again later.
-fn pause_client(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+pub(super) fn pause_client(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let client = cx.app.clients.get_mut(&id);
     if let Some(client) = client.filter(|it| it.conversation.has_unsent() && !it.is_pausing) {
         client.failing_since.get_or_insert(cx.net.now());
@@ -324,7 +287,7 @@ fn try_again(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 }
 
 /// Whether no node has the requests of a client, and none has answered them for too long.
-fn is_late(cx: &Cx<'_, Balancer>, id: ConnId) -> bool {
+pub(super) fn is_late(cx: &Cx<'_, Balancer>, id: ConnId) -> bool {
     let client = cx
         .app
         .clients
@@ -335,7 +298,7 @@ fn is_late(cx: &Cx<'_, Balancer>, id: ConnId) -> bool {
 }
 
 /// No node has accepted the requests of a client in time.
-fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+pub(super) fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
@@ -415,48 +378,9 @@ pub(super) fn raise_fence(cx: &mut Cx<'_, Balancer>) {
     }
 }
 
-/// Opens a connection to a node for a client.
-fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize {
-    let (it, client) = (cx.app.nodes.get(node), &cx.app.clients[&id]);
-    let (port, scanner) = match client.http {
-        None => (it.address.port(), Scanner::Replies(Replies::default())),
-        Some(_) => (it.http_port, Scanner::Responses(Responses::default())),
-    };
-    let key = cx.app.upstreams.insert(Upstream {
-        node,
-        need: client.need(),
-        http: client.http_access(),
-        owner: Some(id),
-        connector: None,
-        opening: None,
-        conn: None,
-        scanner,
-        partial: Vec::new(),
-        is_streaming: false,
-        guard: None,
-        is_guarded: false,
-        lags_until: 0,
-        active_at: cx.net.now(),
-        is_draining: false,
-        doubts: cx.app.fence.of(node).doubts,
-        is_half_closed: false,
-        has_ended: false,
-        loss: Loss::Closed,
-        former: None,
-    });
-    let factory = (cx.app.upstream_factory)(key, client.address);
-    cx.app.upstreams[key].connector = Some(match it.resolved {
-        Some(mut address) => {
-            address.set_port(port);
-            (cx.net).connect_at(address, it.address.host().to_string(), factory)
-        }
-        None => (cx.net).connect(it.address.clone().with_port(port).to_string(), factory),
-    });
-    key
-}
-
 /// Continues after a client has got replies: with its next requests, or with the end of its connection.
 pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    steering::come_back(cx, id);
     let app = &mut *cx.app;
     let Some(client) = app.clients.get_mut(&id) else {
         return;
@@ -488,7 +412,12 @@ pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 }
 
 /// Sends a client the same error for several requests.
-fn reply_errors(cx: &mut Cx<'_, Balancer>, id: ConnId, count: usize, failure: Failure<'_>) {
+pub(super) fn reply_errors(
+    cx: &mut Cx<'_, Balancer>,
+    id: ConnId,
+    count: usize,
+    failure: Failure<'_>,
+) {
     let client = cx.app.clients.get(&id);
     let error = match client.and_then(|it| it.http.as_ref()) {
         Some(request) => {
@@ -515,177 +444,6 @@ fn reply_errors(cx: &mut Cx<'_, Balancer>, id: ConnId, count: usize, failure: Fa
         }
     };
     cx.net.write_to(id, &error.repeat(count));
-}
-
-/// A connection to a node is closed, or will be: no further request may use it.
-pub(super) fn retire(app: &mut Balancer, key: usize) {
-    app.idle.retain(|idle| *idle != key);
-    if let Some(upstream) = app.upstreams.get_mut(key) {
-        (upstream.opening, upstream.conn, upstream.guard) = (None, None, None);
-    }
-}
-
-/// Closes a connection to a node, so that its client continues elsewhere.
-pub(super) fn abandon(cx: &mut Cx<'_, Balancer>, key: usize, loss: Loss) {
-    if let Some(upstream) = cx.app.upstreams.get_mut(key) {
-        upstream.loss = loss;
-        match upstream.conn.or(upstream.opening) {
-            Some(conn) => cx.net.abort(conn),
-            None => upstream
-                .connector
-                .into_iter()
-                .for_each(|it| cx.net.disconnect(it)),
-        }
-        retire(cx.app, key);
-    }
-}
-
-/// Moves the clients of a node to others: all of them, or those that lose nothing by it. Of these, a client that still
-/// gets replies moves when it has all.
-pub(super) fn evacuate(cx: &mut Cx<'_, Balancer>, node: usize, is_forced: bool) {
-    let (app, now, mut abandoned) = (&mut *cx.app, cx.net.now(), Vec::new());
-    let answers = !app
-        .nodes
-        .is_silent_for(node, Duration::from_nanos(SUSPECTED), now);
-    for (key, upstream) in app.upstreams.iter_mut().filter(|(_, it)| it.node == node) {
-        let client = upstream.owner.and_then(|id| app.clients.get(&id));
-        let can_move = !upstream.is_streaming
-            && client.is_none_or(|it| it.conversation.can_continue() && !it.has_left());
-        let gets_replies = answers
-            && now.saturating_sub(upstream.active_at) < SUSPECTED
-            && client.is_some_and(|it| it.conversation.expects_replies());
-        upstream.is_draining = can_move;
-        abandoned.extend((is_forced || can_move && !gets_replies).then_some(key));
-    }
-    for key in abandoned {
-        abandon(cx, key, Loss::Abandoned);
-    }
-}
-
-/// The connection to a node was closed, or could not be established.
-pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
-    let now = cx.net.now();
-    retire(cx.app, key);
-    let Some(mut upstream) = cx.app.upstreams.try_remove(key) else {
-        return;
-    };
-    release_former(cx, upstream.former.take());
-    let client = upstream.owner.and_then(|id| cx.app.clients.get_mut(&id));
-    let client = client.filter(|client| client.upstream == Some(key));
-    let has_requests = (client.as_ref())
-        .is_some_and(|it| it.conversation.is_waiting() && !it.conversation.has_ended());
-    // Connections are also closed for a good reason: after QUIT, or because no client needs them.
-    let has_failed = upstream.connector.is_some() && upstream.loss == Loss::Closed;
-    let is_subscribed = client
-        .as_ref()
-        .is_some_and(|it| it.conversation.is_subscribed());
-    let is_too_slow = has_failed && is_subscribed && upstream.lags_until > now;
-    if has_failed && (!was_connected || has_requests) && !is_too_slow {
-        cx.app.nodes.avoid(upstream.node, now);
-    }
-    let (Some(id), Some(client)) = (upstream.owner, client) else {
-        return;
-    };
-    client.upstream = None;
-    cx.net.resume_reading_of(id);
-    if !was_connected || resume_elsewhere(cx, id, &upstream, upstream.is_streaming || is_too_slow) {
-        match upstream.loss {
-            _ if is_late(cx, id) => give_up(cx, id),
-            Loss::Refused => pause_client(cx, id),
-            Loss::Closed | Loss::Abandoned => settle(cx, id),
-        }
-    }
-}
-
-/// Prepares the requests of a client for another node, or fails them. Returns false if it is disconnected.
-/// `is_cut`: it misses replies or messages that no other node can send.
-fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_cut: bool) -> bool {
-    let (now, app, loss) = (cx.net.now(), &mut *cx.app, lost.loss);
-    let Some(client) = app.clients.get_mut(&id) else {
-        return false;
-    };
-    let was_waiting = u64::from(client.conversation.is_waiting());
-    let has_left = client.has_left() && client.http.is_none() && loss != Loss::Refused;
-    let resumed = match () {
-        () if is_cut => Err(Closure::Cut),
-        () if has_left => Err(Closure::Left),
-        () => (client.conversation).on_lost(loss, now, app.numbering.is_accepted),
-    };
-    if let Ok(message) = resumed {
-        app.metrics.repeated.inc_by(was_waiting);
-        // A client that waits for an element also waits for a node that has one.
-        let is_refused = loss == Loss::Refused && client.conversation.has_unsent();
-        client.failing_since =
-            match was_waiting > 0 && !client.conversation.is_blocked() || is_refused {
-                true => client.failing_since.or(Some(now)),
-                false => None,
-            };
-        cx.net.write_to(id, message);
-        return true;
-    }
-    app.metrics.lost.inc_by(was_waiting);
-    let (may_write_later, is_http) = (client.conversation.may_write_later(), client.http.is_some());
-    // A node closes a connection whose bytes are only passed on after QUIT, too.
-    let has_ended = lost.has_ended && client.conversation.is_unread();
-    if let Some(closure) = resumed.err().filter(|_| (!is_http || is_cut) && !has_ended) {
-        log_closure(app, id, closure);
-    }
-    if may_write_later {
-        // The connections of a node that is killed end in order too.
-        if let Some(&watch) = app.watches.get(&lost.node).filter(|_| lost.has_ended) {
-            app.clients.entry(id).and_modify(|it| it.is_closing = true);
-            let (node, doubts) = (lost.node, lost.doubts);
-            app.fence.closing.push(Closing {
-                client: id,
-                node,
-                doubts,
-                is_cut,
-            });
-            cx.net.post(watch, Message::Confirm(id));
-            return false;
-        }
-        raise_fence(cx);
-    }
-    fail_client(cx, id, is_cut)
-}
-
-/// Ends the clients that wait for a sign of life of their node, as far as `condition` holds. `doubts`: its answer.
-pub(super) fn end_closing(
-    cx: &mut Cx<'_, Balancer>,
-    doubts: Option<i64>,
-    condition: impl Fn(&Closing) -> bool,
-) {
-    let ended: Vec<Closing> = cx
-        .app
-        .fence
-        .closing
-        .extract_if(.., |it| condition(it))
-        .collect();
-    for closing in ended {
-        if closing.doubts != doubts {
-            raise_fence(cx);
-        }
-        let client = cx.app.clients.get(&closing.client);
-        let is_waiting = client.is_some_and(|it| !it.conversation.is_revoking());
-        if is_waiting && fail_client(cx, closing.client, closing.is_cut) {
-            settle(cx, closing.client);
-        }
-    }
-}
-
-/// Disconnects a client whose requests cannot be repeated. Returns true if it has got an HTTP error instead.
-fn fail_client(cx: &mut Cx<'_, Balancer>, id: ConnId, is_cut: bool) -> bool {
-    let Some(client) = cx.app.clients.get_mut(&id) else {
-        return false;
-    };
-    client.is_closing = client.http.is_none() || is_cut;
-    if client.is_closing {
-        disconnect(cx, id);
-        return false;
-    }
-    let (count, _) = client.conversation.fail();
-    reply_errors(cx, id, count, UNKNOWN);
-    true
 }
 
 /// The node does not accept the client of a connection: it gets `reply`, and is disconnected. The node has not failed,

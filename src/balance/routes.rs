@@ -5,8 +5,10 @@
 use std::collections::BTreeMap;
 
 use crate::command::ranges::{MAIN, Ranges};
+use crate::command::resolve;
 use crate::slot;
 use crate::wire::http::percent_decoded;
+use crate::wire::request::Args;
 
 /// Which node has which keys.
 #[derive(Debug)]
@@ -61,6 +63,14 @@ impl Routes {
         let slot = slot::of_key(key);
         let before = &self.runs[..self.runs.partition_point(|it| it.0 <= slot)];
         before.last().map_or(MAIN, |it| it.1)
+    }
+
+    /// The shard of all keys of a command; `None` if it has none, or keys of several.
+    pub fn shard_of_command(&self, args: Args<'_>) -> Option<u16> {
+        let spec = resolve::command(args).filter(|it| it.takes(args.len()))?;
+        let keys = spec.keys.positions(args).filter_map(|at| args.get(at));
+        let mut shards = keys.map(|key| self.shard_of(key));
+        shards.next().filter(|&first| shards.all(|it| it == first))
     }
 
     /// The node that leads a shard.

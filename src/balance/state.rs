@@ -47,6 +47,7 @@ pub struct Settings {
     is_resp3: bool,
     reads_replicas: bool,
     avoids_eviction: bool,
+    acks_on_leader: bool,
 }
 
 impl Settings {
@@ -68,7 +69,10 @@ impl Settings {
                 Part::NoEvict
             }
             CommandId::ClientNoTouch => Part::NoTouch,
-            CommandId::ClientAck => Part::Ack,
+            CommandId::ClientAck => {
+                self.acks_on_leader = parse::is(args.at(2), "LEADER");
+                Part::Ack
+            }
             CommandId::ClientTracking if parse::is(args.at(2), "OFF") => {
                 return (self.parts).retain(|part, _| !matches!(part, Part::Tracking(_)));
             }
@@ -124,6 +128,11 @@ impl Settings {
     /// Whether reads may go to any replica.
     pub fn reads_replicas(&self) -> bool {
         self.reads_replicas
+    }
+
+    /// Whether its writes may be uncommitted after their replies, so that only their connection sees them.
+    pub fn acks_on_leader(&self) -> bool {
+        self.acks_on_leader
     }
 
     /// Whether `maxmemory-clients` spares the client.

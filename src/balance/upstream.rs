@@ -17,13 +17,13 @@ use crate::wire::decode::{Decoder, Limits};
 use crate::wire::opening::proxy_header;
 
 use super::balancer::{Balancer, Scanner};
+use super::connections::{self, retire};
 use super::conversation::closure::Closure;
 use super::conversation::marks::Received;
 use super::conversation::{Loss, Verdict};
-use super::eviction;
-use super::relay::{self, OUTPUT, reject, retire};
+use super::relay::{self, OUTPUT, reject};
 use super::replies::{self, Malformed};
-use super::watch;
+use super::{eviction, failover, steering, watch};
 
 /// Unused connections for HTTP are closed after this time. Nodes close theirs after 60 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -123,7 +123,7 @@ impl UpstreamProtocol {
         };
         if !cx.app.nodes.admits_connection(node, answer, cx.net.now()) {
             self.is_misdirected.set(true);
-            relay::abandon(cx, self.key, Loss::Refused);
+            connections::abandon(cx, self.key, Loss::Refused);
             return None;
         }
         if self.settings == 0 {
@@ -166,7 +166,8 @@ impl UpstreamProtocol {
     fn on_setting_reply(&mut self, cx: &mut Cx<'_, Balancer>, reply: &[u8]) -> Option<()> {
         let app = &mut *cx.app;
         let upstream = app.upstreams.get_mut(self.key)?;
-        let marks = &mut app.clients.get_mut(&upstream.owner?)?.conversation.marks;
+        let conversation = &mut app.clients.get_mut(&upstream.owner?)?.conversation;
+        let (has_login, marks) = (conversation.settings().has_login(), &mut conversation.marks);
         let is_accepted = match marks.on_received(reply) {
             Received::Mark => return Some(()),
             Received::Killed => false,
@@ -174,7 +175,7 @@ impl UpstreamProtocol {
         };
         let outcome = marks.take_outcome(reply);
         if outcome.moves_client() || outcome == Outcome::Refused(Refusal::Busy) {
-            relay::abandon(cx, self.key, Loss::Refused);
+            connections::abandon(cx, self.key, Loss::Refused);
             return None;
         }
         match self.next {
@@ -189,6 +190,10 @@ impl UpstreamProtocol {
                     app.limits.learn(reply);
                 }
                 (self.next, upstream.is_guarded) = (Setting::OfClient, is_accepted);
+                // It has connected before a password was required.
+                if app.limits.needs_login && !has_login && relay::return_to_former(cx, self.key) {
+                    return None;
+                }
             }
             Setting::OfClient if is_accepted => {}
             Setting::OfClient => {
@@ -214,8 +219,9 @@ impl UpstreamProtocol {
         };
         upstream.conn = upstream.opening.take();
         let (owner, former) = (upstream.owner, upstream.former.take());
-        relay::release_former(cx, former);
+        connections::release_former(cx, former);
         if let Some(id) = owner {
+            steering::on_accepted(cx.app, id, cx.net.now());
             relay::forward(cx, id);
         }
     }
@@ -224,6 +230,9 @@ impl UpstreamProtocol {
     fn relay(&self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
         let Some(id) = cx.app.upstreams.get(self.key).and_then(|it| it.owner) else {
             // The node closes the connection, and sends the reason.
+            if let Some(id) = steering::killed_client(cx.app, self.key, data) {
+                failover::close(cx, id, Closure::Killed);
+            }
             return cx.net.abort_connection();
         };
         if cx.net.is_disconnecting_of(id)
@@ -237,22 +246,8 @@ impl UpstreamProtocol {
         cx.app.buffer = out;
         match result {
             Ok(()) => relay::settle(cx, id),
-            Err(Stop::Repeat(loss)) => relay::abandon(cx, self.key, loss),
-            Err(Stop::Close(closure)) => {
-                relay::log_closure(cx.app, id, closure);
-                // Its connection lingers, and no other node may get its requests meanwhile.
-                let mut is_late = false;
-                if let Some(client) = cx.app.clients.get_mut(&id) {
-                    (client.upstream, is_late) = (None, client.conversation.may_write_later());
-                    client.is_closing = true;
-                    client.conversation.fail();
-                }
-                relay::disconnect(cx, id);
-                relay::abandon(cx, self.key, Loss::Abandoned);
-                if is_late {
-                    relay::raise_fence(cx);
-                }
-            }
+            Err(Stop::Repeat(loss)) => connections::abandon(cx, self.key, loss),
+            Err(Stop::Close(closure)) => failover::close(cx, id, closure),
         }
         watch::acknowledge(cx, false);
         eviction::evict(cx);
@@ -444,7 +439,7 @@ impl Factory<Balancer> for UpstreamFactory {
     fn stop_factory(&mut self, cx: &mut Cx<'_, Balancer>) {
         // A connection that has failed its check has carried no request, so every client can continue elsewhere.
         let was_connected = self.was_connected && !self.is_misdirected.get();
-        relay::on_lost(cx, self.key, was_connected);
+        failover::on_lost(cx, self.key, was_connected);
     }
 }
 

@@ -13,13 +13,15 @@ use crate::reactor::id::ConnId;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::wire::decode::{Decoder, Limits, Value};
 
-use super::balancer::{Balancer, Message};
-use super::{rebalance, relay};
+use super::balancer::{Balancer, Client, Message};
+use super::{failover, rebalance, relay, steering};
 
 /// Time between two questions.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Time between two checks for nodes that fail, and between two acknowledgements.
 const TICK: Duration = Duration::from_millis(100);
+/// Time after a failed request until its acknowledgement.
+const URGENT: Duration = Duration::from_millis(2);
 /// Time between two attempts to connect an idle client.
 const RECONNECT: Duration = Duration::from_secs(1);
 /// A node that is silent for so long is not used any more, unless it is busy or the only one.
@@ -81,7 +83,7 @@ impl Watch {
         match cx.app.nodes.on_id(self.node, answer, is_old) {
             Ok(()) => return self.begin(cx),
             // The machine that had the address may not have closed its connections.
-            Err(Refusal::Wrong(_)) => relay::evacuate(cx, self.node, true),
+            Err(Refusal::Wrong(_)) => failover::evacuate(cx, self.node, true),
             Err(Refusal::NotReady(_)) => {}
         }
         ask_later(cx);
@@ -162,7 +164,7 @@ impl Watch {
             (Some(Question::Fence(height)), reply) => self.on_fence_reply(cx, height, &reply),
             (Some(Question::Confirm(client)), reply) => {
                 self.on_fence_reply(cx, None, &reply);
-                relay::end_closing(cx, doubts(&reply).or(NO_ANSWER), |it| it.client == client);
+                failover::end_closing(cx, doubts(&reply).or(NO_ANSWER), |it| it.client == client);
             }
             (Some(Question::Info), info) => self.info = Some(info),
             (Some(Question::Slots), slots) => {
@@ -178,7 +180,7 @@ impl Watch {
                     let found = cx.app.nodes.on_report(self.node, info, &slots, now);
                     // A machine that has restarted does not close its connections.
                     if run.is_some() && run != cx.app.nodes.get(self.node).run {
-                        relay::evacuate(cx, self.node, true);
+                        failover::evacuate(cx, self.node, true);
                     }
                     found.into_iter().for_each(|node| watch(cx, node));
                 }
@@ -249,7 +251,7 @@ impl Protocol<Balancer> for Watch {
         cx.app.watches.remove(&self.node);
         // A node that starts again has lost the fence that it had not passed on.
         cx.app.fence.confirmed.remove(&self.node);
-        relay::end_closing(cx, NO_ANSWER, |it| it.node == self.node);
+        failover::end_closing(cx, NO_ANSWER, |it| it.node == self.node);
     }
 
     fn timed_out(&mut self, cx: &mut Cx<'_, Balancer>) {
@@ -266,13 +268,19 @@ pub fn start(cx: &mut Cx<'_, Balancer>) {
     reconnect(cx);
 }
 
-/// Gives idle clients a connection whose node was lost, so that the limits and lists of the nodes include them.
+/// Every second: gives idle clients a connection whose node was lost, so that the limits and lists of the nodes include
+/// them.
 fn reconnect(cx: &mut Cx<'_, Balancer>) {
     cx.net.call_later(RECONNECT, reconnect);
     let clients = cx.app.clients.iter();
     let unconnected = clients.filter(|(_, it)| it.upstream.is_none() && !it.connects_on_demand);
     let ids: Vec<ConnId> = unconnected.map(|(&id, _)| id).collect();
     ids.into_iter().for_each(|id| relay::connect_idle(cx, id));
+    // A request may wait for an acknowledgement that its node has missed, or for the reply before it to be read.
+    let is_waiting = |it: &Client| it.conversation.is_waiting();
+    if cx.app.nodes.has_shards && cx.app.clients.values().any(is_waiting) {
+        cx.app.numbering.repeat_acknowledgement();
+    }
 }
 
 /// Moves clients away from nodes that fail, chooses the nodes of the others, and acknowledges replies.
@@ -283,16 +291,20 @@ fn tick(cx: &mut Cx<'_, Balancer>) {
         if cx.app.nodes.is_failing(node, now) {
             // The process of a silent node, or its machine, does not work, but its connections exist.
             let is_silent = cx.app.nodes.is_silent_for(node, SILENCE, now);
-            relay::evacuate(cx, node, is_silent);
+            failover::evacuate(cx, node, is_silent);
         }
     }
     rebalance::tick(cx.app, now);
+    steering::tick(cx);
     acknowledge(cx, true);
 }
 
 /// Sends every node the numbers that have their replies, if that is due.
 pub(super) fn acknowledge(cx: &mut Cx<'_, Balancer>, is_tick: bool) {
     let app = &mut *cx.app;
+    if app.nodes.has_shards && app.numbering.take_urgency() {
+        cx.net.call_later(URGENT, |cx| acknowledge(cx, true));
+    }
     if app.numbering.is_due(is_tick) {
         let pending = app
             .clients

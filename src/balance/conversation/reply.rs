@@ -87,7 +87,7 @@ impl Conversation {
             }
         }
         if request.number > 0 {
-            numbering.on_finished(reply.len());
+            numbering.on_finished(reply.len(), outcome);
         }
         if let Some(script) = request.script {
             self.update_scripts(script, (outcome, is_error), scripts);

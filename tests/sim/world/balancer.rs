@@ -44,6 +44,10 @@ impl World {
         if self.plan().has_moves && session.is_multiple_of(2) {
             balancer.sample_keys = 1;
         }
+        // In half of all runs, their single commands go to the leaders from the start.
+        if session & 2 == 0 {
+            (balancer.direct.streak_min, balancer.direct.detours_min) = (1, 1);
+        }
         let mut process = Reactor::new(backend, balancer, Limits::default());
         let options = ListenOptions::new(address());
         let factory = Box::new(ClientFactory::default());
@@ -72,7 +76,9 @@ impl World {
         let balancer = self.balancer();
         let mut clients: Vec<_> = balancer.clients.values().collect();
         clients.sort_by_key(|it| it.number);
-        let keys = clients.iter().map(|it| it.upstream.unwrap());
+        let keys = clients
+            .iter()
+            .map(|it| it.direct.home().or(it.upstream).unwrap());
         keys.map(|key| balancer.upstreams[key].node + 1).collect()
     }
 

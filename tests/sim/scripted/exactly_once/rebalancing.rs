@@ -47,7 +47,7 @@ impl Counter {
 }
 
 /// Four nodes with one shard that can be spread over five others, and a balancer.
-fn cluster() -> World {
+pub(super) fn cluster() -> World {
     let mut world = World::bootstrapped(Plan {
         nodes: 4,
         shards: 1,

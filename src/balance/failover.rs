@@ -1,0 +1,197 @@
+//! What becomes of the clients of a node that fails, and of a connection to a node that ends.
+
+use std::time::Duration;
+
+use crate::order::outcome::{Failure, Outcome};
+use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
+
+use super::balancer::{Balancer, Message, Upstream};
+use super::connections::{abandon, release_former, retire};
+use super::conversation::Loss;
+use super::conversation::closure::Closure;
+use super::fence::Closing;
+use super::nodes::SUSPECTED;
+use super::relay::{
+    disconnect, give_up, is_late, log_closure, pause_client, raise_fence, reply_errors, settle,
+};
+use super::steering;
+
+/// The error of HTTP requests after a node was lost.
+const UNKNOWN: Failure<'_> = Failure::new(
+    Outcome::Unknown,
+    "UNKNOWN the node that ran the command was lost: it may have been executed",
+);
+
+/// Moves the clients of a node to others: all of them, or those that lose nothing by it. Of these, a client that still
+/// gets replies moves when it has all.
+pub(super) fn evacuate(cx: &mut Cx<'_, Balancer>, node: usize, is_forced: bool) {
+    let (app, now, mut abandoned) = (&mut *cx.app, cx.net.now(), Vec::new());
+    let answers = !app
+        .nodes
+        .is_silent_for(node, Duration::from_nanos(SUSPECTED), now);
+    for (key, upstream) in app.upstreams.iter_mut().filter(|(_, it)| it.node == node) {
+        let client = upstream.owner.and_then(|id| app.clients.get(&id));
+        let can_move = !upstream.is_streaming
+            && client.is_none_or(|it| it.conversation.can_continue() && !it.has_left());
+        let gets_replies = answers
+            && now.saturating_sub(upstream.active_at) < SUSPECTED
+            && client.is_some_and(|it| it.conversation.expects_replies());
+        upstream.is_draining = can_move;
+        abandoned.extend((is_forced || can_move && !gets_replies).then_some(key));
+    }
+    for key in abandoned {
+        abandon(cx, key, Loss::Abandoned);
+    }
+}
+
+/// The connection to a node was closed, or could not be established.
+pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
+    let now = cx.net.now();
+    retire(cx.app, key);
+    let Some(mut upstream) = cx.app.upstreams.try_remove(key) else {
+        return;
+    };
+    release_former(cx, upstream.former.take());
+    let client = upstream.owner.and_then(|id| cx.app.clients.get_mut(&id));
+    let client = client.filter(|client| client.upstream == Some(key));
+    let has_requests = (client.as_ref())
+        .is_some_and(|it| it.conversation.is_waiting() && !it.conversation.has_ended());
+    // Connections are also closed for a good reason: after QUIT, or because no client needs them.
+    let has_failed = upstream.connector.is_some() && upstream.loss == Loss::Closed;
+    let is_subscribed = client
+        .as_ref()
+        .is_some_and(|it| it.conversation.is_subscribed());
+    let is_too_slow = has_failed && is_subscribed && upstream.lags_until > now;
+    if has_failed && (!was_connected || has_requests) && !is_too_slow {
+        cx.app.nodes.avoid(upstream.node, now);
+    }
+    let (Some(id), Some(client)) = (upstream.owner, client) else {
+        return;
+    };
+    client.upstream = None;
+    cx.net.resume_reading_of(id);
+    if steering::on_lost(cx, id) {
+        return settle(cx, id);
+    }
+    if !was_connected || resume_elsewhere(cx, id, &upstream, upstream.is_streaming || is_too_slow) {
+        match upstream.loss {
+            _ if is_late(cx, id) => give_up(cx, id),
+            Loss::Refused => pause_client(cx, id),
+            Loss::Closed | Loss::Abandoned => settle(cx, id),
+        }
+    }
+}
+
+/// Prepares the requests of a client for another node, or fails them. Returns false if it is disconnected.
+/// `is_cut`: it misses replies or messages that no other node can send.
+fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_cut: bool) -> bool {
+    let (now, app, loss) = (cx.net.now(), &mut *cx.app, lost.loss);
+    let Some(client) = app.clients.get_mut(&id) else {
+        return false;
+    };
+    let was_waiting = u64::from(client.conversation.is_waiting());
+    let has_left = client.has_left() && client.http.is_none() && loss != Loss::Refused;
+    let resumed = match () {
+        () if is_cut => Err(Closure::Cut),
+        () if has_left => Err(Closure::Left),
+        () => (client.conversation).on_lost(loss, now, app.numbering.is_accepted),
+    };
+    if let Ok(message) = resumed {
+        app.metrics.repeated.inc_by(was_waiting);
+        // A client that waits for an element also waits for a node that has one.
+        let is_refused = loss == Loss::Refused && client.conversation.has_unsent();
+        client.failing_since =
+            match was_waiting > 0 && !client.conversation.is_blocked() || is_refused {
+                true => client.failing_since.or(Some(now)),
+                false => None,
+            };
+        cx.net.write_to(id, message);
+        return true;
+    }
+    app.metrics.lost.inc_by(was_waiting);
+    let (may_write_later, is_http) = (client.conversation.may_write_later(), client.http.is_some());
+    // A node closes a connection whose bytes are only passed on after QUIT, too.
+    let has_ended = lost.has_ended && client.conversation.is_unread();
+    if let Some(closure) = resumed.err().filter(|_| (!is_http || is_cut) && !has_ended) {
+        log_closure(app, id, closure);
+    }
+    if may_write_later {
+        // The connections of a node that is killed end in order too.
+        if let Some(&watch) = app.watches.get(&lost.node).filter(|_| lost.has_ended) {
+            app.clients.entry(id).and_modify(|it| it.is_closing = true);
+            let (node, doubts) = (lost.node, lost.doubts);
+            app.fence.closing.push(Closing {
+                client: id,
+                node,
+                doubts,
+                is_cut,
+            });
+            cx.net.post(watch, Message::Confirm(id));
+            return false;
+        }
+        raise_fence(cx);
+    }
+    fail_client(cx, id, is_cut)
+}
+
+/// Ends the clients that wait for a sign of life of their node, as far as `condition` holds. `doubts`: its answer.
+pub(super) fn end_closing(
+    cx: &mut Cx<'_, Balancer>,
+    doubts: Option<i64>,
+    condition: impl Fn(&Closing) -> bool,
+) {
+    let ended: Vec<Closing> = cx
+        .app
+        .fence
+        .closing
+        .extract_if(.., |it| condition(it))
+        .collect();
+    for closing in ended {
+        if closing.doubts != doubts {
+            raise_fence(cx);
+        }
+        let client = cx.app.clients.get(&closing.client);
+        let is_waiting = client.is_some_and(|it| !it.conversation.is_revoking());
+        if is_waiting && fail_client(cx, closing.client, closing.is_cut) {
+            settle(cx, closing.client);
+        }
+    }
+}
+
+/// Disconnects a client whose requests cannot be repeated. Returns true if it has got an HTTP error instead.
+fn fail_client(cx: &mut Cx<'_, Balancer>, id: ConnId, is_cut: bool) -> bool {
+    let Some(client) = cx.app.clients.get_mut(&id) else {
+        return false;
+    };
+    client.is_closing = client.http.is_none() || is_cut;
+    if client.is_closing {
+        disconnect(cx, id);
+        return false;
+    }
+    let (count, _) = client.conversation.fail();
+    reply_errors(cx, id, count, UNKNOWN);
+    true
+}
+
+/// Disconnects a client that must not continue on another connection.
+pub(super) fn close(cx: &mut Cx<'_, Balancer>, id: ConnId, closure: Closure) {
+    log_closure(cx.app, id, closure);
+    let Some(client) = cx.app.clients.get_mut(&id) else {
+        return;
+    };
+    // Its connection lingers, and no other node may get its requests meanwhile.
+    let (key, may_write_later) = (
+        client.upstream.take(),
+        client.conversation.may_write_later(),
+    );
+    client.is_closing = true;
+    client.conversation.fail();
+    disconnect(cx, id);
+    if let Some(key) = key {
+        abandon(cx, key, Loss::Abandoned);
+    }
+    if may_write_later {
+        raise_fence(cx);
+    }
+}
