@@ -234,7 +234,10 @@ fn the_keys_of_a_tag_have_one_owner_and_need_no_loan_in_moves_and_reversals() {
     while is_moving(&world) {
         let tag = rng.u8(..130);
         // A key that is created after the listing moves with its tag.
-        let command = format!("COPY {{c:{tag}}}a {{c:{tag}}}new{requests}");
+        let command = match rng.bool() {
+            true => format!("COPY {{c:{tag}}}a {{c:{tag}}}new{requests}"),
+            false => format!("INCR {{c:{tag}}}new{requests}"),
+        };
         assert_eq!(world.request(2, &command), "1");
         requests += 1;
     }

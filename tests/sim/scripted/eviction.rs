@@ -223,6 +223,17 @@ fn three_nodes_evict_the_coldest_of_all_keys() {
 }
 
 #[test]
+fn a_node_that_is_fuller_than_the_others_does_not_empty_its_own_shards() {
+    let mut cache = Cache::new(3, "allkeys-lru");
+    let fullest = cache.world.leader(0).unwrap();
+    for (_, limit) in cache.limits.iter_mut().filter(|it| *it.0 != fullest) {
+        *limit += *limit / 20;
+    }
+    cache.run(40, true);
+    cache.check();
+}
+
+#[test]
 fn three_nodes_evict_the_coldest_of_the_expiring_keys() {
     hot_keys_stay(3, &["volatile-lru", "volatile-lfu", "volatile-ttl"]);
 }
