@@ -22,6 +22,7 @@ SLOW_RUST_TESTS=(
     scripted::disks::another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full
     scripted::disks::another_node_leads_within_10_s_if_the_disk_of_the_leader_is_slow
     scripted::eviction::
+    scripted::exactly_once::direct::a_failed_write_is_not_repeated
     scripted::exactly_once::rebalancing::
     scripted::failover::chosen_leader_stays_over_restarts_and_clients_notice_nothing
     scripted::loans::remote::an_image_arrives_in_pieces
