@@ -130,6 +130,7 @@ def cpu(benchmark: Benchmark) -> None:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--sizes", nargs="+", type=int, default=[2_000_000, 200_000], help="keys (2000000 200000)")
+    parser.add_argument("--connections", type=int, default=96, help="of the case busiest (96)")
     parser.add_argument("--scale", type=float, default=1, help="factor for the sizes of the cases with goals (1)")
     add_peers_option(parser)
     parser.set_defaults(rounds=3)

@@ -19,7 +19,7 @@ from support.balancer import Balancer
 from support.harness import equal
 from support.server import REDIS, VALKEY, Server, eventually, free_port
 
-KEYS, CONNECTIONS, REPLICAS, SLOTS = 100_000, 96, 3, 16384
+KEYS, REPLICAS, SLOTS = 100_000, 3, 16384
 PIPELINES = (1, 16)
 GET_PERCENT = {"GET": 100, "SET": 0}
 CLUSTER_CLIENT, BALANCER, VALKEY_CLUSTER = "a cluster client", "the balancer", "Valkey Cluster"
@@ -34,8 +34,9 @@ Targets = list[tuple[str, int]]
 Costs = dict[tuple[str, int, str, int], float]
 
 
-def masters(node: Server, keys: int) -> Targets:
+def masters(benchmark: Benchmark, node: Server) -> Targets:
     """Each master with a file of its keys. Its share of the connections is that of the keys."""
+    keys, connections = scaled(benchmark, KEYS), benchmark.options.connections
     ranges = sorted((row[0], row[2][1]) for row in node.call("CLUSTER", "SLOTS"))
     firsts, numbers = [first for first, _ in ranges], collections.defaultdict(list)
     for number in range(keys):
@@ -45,7 +46,7 @@ def masters(node: Server, keys: int) -> Targets:
     for port, own in numbers.items():
         path = node.home / f"keys-{port}"
         path.write_text("".join(f"{number}\n" for number in own))
-        targets.append((f"{port}@{path}", max(1, round(CONNECTIONS * len(own) / keys))))
+        targets.append((f"{port}@{path}", max(1, round(connections * len(own) / keys))))
     return targets
 
 
@@ -78,12 +79,13 @@ def marline(benchmark: Benchmark, count: int) -> Costs:
         fill(cluster, keys)
         if count > REPLICAS:
             move(first, "SPREAD", "", "FORCE")
-            eventually(lambda: len(masters(first, keys)) == count, "a node leads no shard", 120, 0.5)
+            eventually(lambda: len(masters(benchmark, first)) == count, "a node leads no shard", 120, 0.5)
             eventually(cluster.has_preferred_leaders, "a leader will change", 120, 0.5)
-        costs = measure(benchmark, CLUSTER_CLIENT, cluster.nodes, masters(first, keys))
+        costs = measure(benchmark, CLUSTER_CLIENT, cluster.nodes, masters(benchmark, first))
         with Balancer(cluster.nodes) as balancer:
             eventually(balancer.knows_leaders, "the balancer does not know the leaders")
-            return costs | measure(benchmark, BALANCER, cluster.nodes, [(str(balancer.port), CONNECTIONS)])
+            targets = [(str(balancer.port), benchmark.options.connections)]
+            return costs | measure(benchmark, BALANCER, cluster.nodes, targets)
 
 
 @contextlib.contextmanager
@@ -117,7 +119,7 @@ def busiest(benchmark: Benchmark) -> None:
     for count in (REPLICAS, 6, 12):
         costs |= marline(benchmark, count)
         with valkey_cluster(count) as nodes:
-            costs |= measure(benchmark, VALKEY_CLUSTER, nodes, masters(nodes[0], scaled(benchmark, KEYS)))
+            costs |= measure(benchmark, VALKEY_CLUSTER, nodes, masters(benchmark, nodes[0]))
     for entrance in (CLUSTER_CLIENT, BALANCER, VALKEY_CLUSTER):
         for command in GET_PERCENT:
             for pipeline in PIPELINES:
