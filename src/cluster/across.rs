@@ -5,8 +5,6 @@
 //! [share a loan](crate::loan::shared). Most units of other shards that follow them take the same way. A unit that
 //! goes to its own shard waits for the replies: by then, the changed keys are locked until they have their changes.
 
-use std::time::Duration;
-
 use super::outbound::{self, Way};
 use super::{contention, forward, pending};
 use crate::command::id::CommandId;
@@ -24,12 +22,11 @@ use crate::node::clients::message::Message;
 use crate::node::clients::spread::Mixing;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Lack;
+use crate::reactor::app::Cx;
 
 /// The most units of other shards that `main` gets in a row after one across shards. Then the connection drains, so
 /// that its commands go to their own shards again.
 const DETOURS_MAX: u8 = 32;
-/// How long a unit waits for a balancer that sends no acknowledgements. A working one sends one every second.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Sends a client's unit whose keys are in several shards to `main`.
 pub(super) fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
@@ -137,15 +134,19 @@ fn is_cheap(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, key: &[u8]) -> bool 
 #[inline]
 pub(super) fn follow_failure(ctx: &mut Context<'_, '_, '_>, is_crossing: bool) -> Option<Flow> {
     ctx.request.id.filter(|_| ctx.request.ticket.is_none())?;
-    let (conn, failures) = (ctx.conn, &mut ctx.node.waiting.failures);
-    let waited = Duration::from_nanos(failures.wait(conn, is_crossing, ctx.net.now())?);
-    if waited >= SILENCE_MAX {
+    let failures = &mut ctx.node.waiting.failures;
+    if failures.wait(ctx.conn, is_crossing, ctx.net.now())? {
         ctx.client().pending.order.on_refused();
+        ctx.net.post(ctx.conn, Message::Resume);
     }
-    (ctx.net).call_later(SILENCE_MAX.saturating_sub(waited), move |cx| {
-        cx.net.post(conn, Message::Resume);
-    });
     Some(Flow::Locked)
+}
+
+/// At every tick: resumes the units whose balancers are silent.
+pub(super) fn tick(cx: &mut Cx<'_, Node>) {
+    for conn in cx.app.waiting.failures.overdue(cx.net.now()) {
+        cx.net.post(conn, Message::Resume);
+    }
 }
 
 fn send_to_main(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, detours: u8) -> Flow {

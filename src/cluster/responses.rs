@@ -26,7 +26,7 @@ use crate::wire::reply::encoded;
 use crate::wire::request::OwnedArgs;
 
 use super::{
-    blocking, broadcast, catalog, fence, forward, scatter_gather, sessions, snapshot_send,
+    across, blocking, broadcast, catalog, fence, forward, scatter_gather, sessions, snapshot_send,
     transaction, validation, wait,
 };
 
@@ -333,6 +333,7 @@ fn fail_lost(cx: &mut Cx<'_, Node>, lost: Vec<ForwardedRequest>) {
 
 /// At every tick: fails requests that have waited too long, and sends those that have found a leader.
 pub fn tick(cx: &mut Cx<'_, Node>) {
+    across::tick(cx);
     let now = cx.net.now();
     let peers = cx.app.peers.as_ref();
     let busy = peers.map_or_else(Vec::new, |peers| peers.requests.busy());

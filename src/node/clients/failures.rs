@@ -12,6 +12,9 @@ use crate::command::session::RequestId;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 
+/// How long a unit waits for a balancer that sends no acknowledgements. A working one sends one every second.
+const SILENCE_MAX: Nanos = 3_000_000_000;
+
 /// The last failed request of a connection. A balancer gets the replies in their order.
 #[derive(Debug)]
 struct Failure {
@@ -50,15 +53,25 @@ impl Failures {
         waiting
     }
 
-    /// How long the next unit of a connection has waited; `None` if it need not. `is_crossing`: it may use keys of
-    /// other shards than the one that keeps its reply.
+    /// Whether the next unit of a connection has waited too long; `None` if it need not wait. `is_crossing`: it may
+    /// use keys of other shards than the one that keeps its reply.
     #[inline]
-    pub fn wait(&mut self, conn: ConnId, is_crossing: bool, now: Nanos) -> Option<Nanos> {
+    pub fn wait(&mut self, conn: ConnId, is_crossing: bool, now: Nanos) -> Option<bool> {
         let failure = self
             .0
             .get_mut(&conn)
             .filter(|it| is_crossing || it.has_script)?;
-        Some(now - *failure.awaited_since.get_or_insert(now))
+        Some(now - *failure.awaited_since.get_or_insert(now) >= SILENCE_MAX)
+    }
+
+    /// The connections whose units have waited too long.
+    pub fn overdue(&self, now: Nanos) -> impl Iterator<Item = ConnId> {
+        let is_overdue =
+            move |it: &Failure| it.awaited_since.is_some_and(|at| now - at >= SILENCE_MAX);
+        self.0
+            .iter()
+            .filter(move |it| is_overdue(it.1))
+            .map(|it| *it.0)
     }
 
     /// Whether a connection has a failure.
