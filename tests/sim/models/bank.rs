@@ -49,7 +49,9 @@ impl Model for Bank {
     }
 
     fn check(&mut self, world: &mut World) {
-        let reply = world.request(world.members()[0], &format!("MGET {}", ACCOUNTS.join(" ")));
+        // The transfer of a client that has left may still run, and with `--shards` a plain MGET reads in parts.
+        let (node, read) = (world.members()[0], format!("MGET {}", ACCOUNTS.join(" ")));
+        let [_, _, reply] = ["MULTI", &read, "EXEC"].map(|it| world.request(node, it));
         assert!(reply.starts_with('*'), "{reply}");
         check_reply(&reply);
     }
