@@ -117,7 +117,7 @@ def resp(*words):
 
 def tasks_of_programs(server, programs):
     """The requests of `marline work` and of a client that adds tasks, one at a time. Each client belongs to one of the programs."""
-    text = (ROOT / "src/jobs/scripts.rs").read_text()
+    text = (ROOT / "src/programs/jobs/scripts.rs").read_text()
     script = re.search('const FINISH: &str = r"(.*?)"', text, re.DOTALL)[1].strip()
     sha = server.call("SCRIPT", "LOAD", script)
     keys = [[f"marline:{kind}:{{{name}}}{job}" for kind, job in (("tasks", ""), ("job", ":a"), ("results", ":a"))] for name in range(programs)]

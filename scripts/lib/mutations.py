@@ -1,8 +1,8 @@
 """Tests the simulator with the known bugs in tests/sim/mutations. Run it as `scripts/soak mutations`.
 
-All patches are compiled into one library, in a copy of the sources. A function that a patch changes begins there with
+All patches are compiled into one build, in a copy of the sources. A function that a patch changes begins there with
 
-    if crate::mutation::is_active(NUMBER) { return { THE PATCHED BODY }; }
+    if marline_base::mutation::is_active(NUMBER) { return { THE PATCHED BODY }; }
 
 and the variable MARLINE_MUTATION names the active one. A patch may therefore change only the bodies of functions.
 They are found by their indentation, which rustfmt guarantees.
@@ -40,7 +40,9 @@ FUNCTION = re.compile(
 )
 
 SWITCH = """
-mod mutation {
+extern crate self as marline_base;
+
+pub mod mutation {
     const NAMES: &[&str] = &%s;
     static ACTIVE: std::sync::LazyLock<Option<usize>> = std::sync::LazyLock::new(|| {
         let name = std::env::var("%s").ok()?;
@@ -48,7 +50,7 @@ mod mutation {
     });
 
     #[inline]
-    pub(crate) fn is_active(number: usize) -> bool {
+    pub fn is_active(number: usize) -> bool {
         *ACTIVE == Some(number)
     }
 }
@@ -108,19 +110,20 @@ def mutated_sources(names: list[str]) -> dict[str, str]:
         try:
             for path, patched in patched_files(name).items():
                 for offset, body in changed_bodies(name, path, patched).items():
-                    branch = f"if crate::mutation::is_active({number}) {{ return {{ // {name}\n{body}}}; }}\n"
+                    branch = f"if marline_base::mutation::is_active({number}) {{ return {{ // {name}\n{body}}}; }}\n"
                     branches[path][offset] += branch
         except MutationError as error:
             errors.append(str(error))
     if errors:
         raise MutationError("\n".join(errors))
-    sources = {"src/lib.rs": (ROOT / "src/lib.rs").read_text(), "tests/rust/main.rs": SCENARIOS_MAIN}
+    sources = {str(lib.relative_to(ROOT)): "#![allow(warnings)]\n" + lib.read_text() for lib in ROOT.glob("src/*/lib.rs")}
+    sources["src/base/lib.rs"] += SWITCH % (json.dumps(names), VARIABLE)
+    sources["tests/rust/main.rs"] = SCENARIOS_MAIN
     for path, by_offset in branches.items():
         text = (ROOT / path).read_text()
         for offset in sorted(by_offset, reverse=True):
             text = text[:offset] + by_offset[offset] + text[offset:]
         sources[path] = text
-    sources["src/lib.rs"] = "#![allow(warnings)]\n" + sources["src/lib.rs"] + SWITCH % (json.dumps(names), VARIABLE)
     return sources
 
 

@@ -8,8 +8,10 @@ use crate::config::Options;
 use crate::config::file::quoted;
 use crate::config::printed;
 use crate::config::values::Values;
-use crate::data::files::IDENTITY;
-use crate::data::opening::{kernel_entropy, open_backup_keyring, open_keyring, require_usable};
+use crate::directory::files::IDENTITY;
+use crate::directory::opening::{
+    kernel_entropy, open_backup_keyring, open_keyring, require_usable,
+};
 use crate::node::peers::secrets::ClusterSecrets;
 use crate::server::user_files;
 use crate::tls;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use env_logger::{Builder, Env, Target, WriteStyle};
 use jiff::Timestamp;
 
+use super::log_targets::WithTargets;
 use crate::node::stats::log_lines;
 
 /// Bytes of lines that wait for the thread.
@@ -101,7 +102,9 @@ pub fn start(is_json: bool) {
             output.write_all(line.as_bytes())
         });
     }
-    builder.init();
+    let logger = builder.build();
+    log::set_max_level(logger.filter());
+    log::set_boxed_logger(Box::new(WithTargets(logger))).expect("the log is started once");
     std::panic::set_hook(Box::new(move |panic| {
         let text = format!("marline {panic}\n{}", Backtrace::capture());
         let text = match is_json {

@@ -5,6 +5,7 @@
 
 mod check;
 pub mod log_output;
+mod log_targets;
 pub mod manual;
 pub mod reload;
 pub mod sql_engine;
@@ -26,8 +27,8 @@ use crate::config::renamed;
 use crate::config::unix_socket::UnixSocket;
 use crate::config::values::{self, Values};
 use crate::config::{Options, TlsFiles};
-use crate::data::files::Files;
-use crate::data::opening::{self, kernel_entropy};
+use crate::directory::files::Files;
+use crate::directory::opening::{self, kernel_entropy};
 use crate::disk::real::Lock;
 use crate::machine::account::Account;
 use crate::machine::allocator::SPARING_VARIABLES;

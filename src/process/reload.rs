@@ -9,14 +9,14 @@ use std::sync::mpsc;
 use getopts::Matches;
 
 use crate::access::token::TokenKeys;
-use crate::cluster::handshake;
+use crate::cluster::peers::handshake;
 use crate::config::environment;
 use crate::config::renamed;
 use crate::config::table::Mutability;
 use crate::config::values::{self, Invalid, Origin, Values};
 use crate::config::{Options, TlsFiles};
-use crate::data::files::IDENTITY;
-use crate::data::opening::kernel_entropy;
+use crate::directory::files::IDENTITY;
+use crate::directory::opening::kernel_entropy;
 use crate::node::Node;
 use crate::node::peers::secrets::ClusterSecrets;
 use crate::reactor::remote::Remote;

@@ -57,7 +57,7 @@ def test_additions_of_valkey_reply_as_there(seed):
 
 def test_store_has_the_replies_and_events_of_redis(seed):
     """Runs the Rust test that `cargo test` ignores because it needs a redis-server."""
-    cargo = "cargo test --locked --workspace --test main -- --ignored store::redis::"
+    cargo = "cargo test --locked --workspace --test lower -- --ignored store::redis::"
     with Server(REDIS) as redis:
         output = run("env", f"MARLINE_REDIS={redis.address}", f"MARLINE_SEED={seed}", *cargo.split(), timeout=600)
     assert "ok. 1 passed" in output

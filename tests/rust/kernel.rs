@@ -2,12 +2,6 @@
 //!
 //! A child process holds copies of all descriptors between `fork` and `exec`, so no test here may start one.
 
-mod disk {
-    mod contract;
-}
-mod reactor {
-    mod contract;
-}
 mod tools {
     mod offline;
 }

@@ -1,6 +1,7 @@
-//! The architecture as a test. `src/lib.rs` declares the modules from the lowest layer to the highest: this test reads
+//! The architecture as a test. Each `lib.rs` declares its modules from the lowest layer to the highest: this test reads
 //! the sources and fails if a module imports from its own layer or a higher one, or if files import each other in a
-//! cycle. It also checks what keeps the sources readable: the length of files, lines and functions.
+//! cycle. Cargo checks the imports between crates. The test also checks what keeps the sources readable: the length of
+//! files, lines and functions.
 //!
 //! It reads text, not syntax trees: comments are removed, then every path that begins with `crate`, `super` or a
 //! submodule is followed to the module that it names. Each error is `file:line: what is wrong`, with the rule.
@@ -23,7 +24,7 @@ const INTENDED_CYCLES: &[(&str, &str)] = &[
 ];
 
 /// The reactor's modules and their own submodules import each other. Such imports are ignored there.
-const CYCLES_WITH_PARENTS: &str = "src/reactor/";
+const CYCLES_WITH_PARENTS: &str = "src/net/reactor/";
 
 /// One source file.
 struct Source {
@@ -69,11 +70,18 @@ fn sources(folder: &str) -> Vec<Source> {
     files(&root().join(folder), &mut paths);
     let source = |path: &PathBuf| {
         let relative = path.strip_prefix(root()).unwrap();
-        let parts = path
-            .strip_prefix(root().join(folder))
-            .unwrap()
-            .with_extension("");
-        let parts = parts.iter().map(|part| part.to_str().unwrap().to_owned());
+        let inside = path.strip_prefix(root().join(folder)).unwrap();
+        // A crate below `src/` is no module.
+        let is_in_crate = root()
+            .join(folder)
+            .join(inside.iter().next().unwrap())
+            .join("lib.rs")
+            .exists();
+        let parts = inside.with_extension("");
+        let parts = parts
+            .iter()
+            .skip(usize::from(is_in_crate))
+            .map(|part| part.to_str().unwrap().to_owned());
         Source {
             path: relative.to_str().unwrap().to_owned(),
             text: fs::read_to_string(path).unwrap(),
@@ -85,7 +93,7 @@ fn sources(folder: &str) -> Vec<Source> {
     paths.iter().map(source).collect()
 }
 
-/// The layer of each module, as `src/lib.rs` declares them: `// L1`, then its modules.
+/// The layer of each module, as a `lib.rs` declares them: `// L1`, then its modules.
 fn layers(lib: &str) -> BTreeMap<String, u32> {
     let mut layers = BTreeMap::new();
     let mut layer = None;
@@ -95,22 +103,30 @@ fn layers(lib: &str) -> BTreeMap<String, u32> {
             let next = digits.parse().unwrap();
             assert!(
                 Some(next) > layer,
-                "src/lib.rs:{}: layers are declared from the lowest up",
+                "lib.rs:{}: layers are declared from the lowest up",
                 number + 1
             );
             layer = Some(next);
-        } else if let Some(rest) = line.strip_prefix("pub mod ") {
+        } else if let Some(rest) = line.trim_start_matches("pub ").strip_prefix("mod ") {
             let layer = layer.expect("a line `// Ln` precedes the first module");
             layers.insert(rest.trim_end_matches(';').to_owned(), layer);
         }
     }
-    assert!(layers.len() > 5, "src/lib.rs declares modules");
+    assert!(!layers.is_empty(), "lib.rs declares modules");
     layers
 }
 
-fn layers_of(sources: &[Source]) -> BTreeMap<String, u32> {
-    let lib = sources.iter().find(|source| source.path == "src/lib.rs");
-    layers(&lib.unwrap().text)
+/// The `lib.rs` that declares each module, and its layer there.
+fn layers_of(sources: &[Source]) -> BTreeMap<String, (&str, u32)> {
+    let libs = sources.iter().filter(|it| it.path.ends_with("/lib.rs"));
+    let mut all = BTreeMap::new();
+    for lib in libs {
+        for (module, layer) in layers(&lib.text) {
+            let other = all.insert(module, (lib.path.as_str(), layer));
+            assert_eq!(other, None, "{}: two crates have one module", lib.path);
+        }
+    }
+    all
 }
 
 /// The text without comments; strings that end on their line are replaced by blanks.
@@ -265,20 +281,18 @@ fn modules_import_only_from_lower_layers() {
         let Some(module) = source.module.first() else {
             continue;
         };
-        let Some(&layer) = layers.get(module) else {
-            errors.push(format!(
-                "{}:1: src/lib.rs does not declare {module}",
-                source.path
-            ));
+        let Some(&(lib, layer)) = layers.get(module) else {
+            errors.push(format!("{}:1: no lib.rs declares {module}", source.path));
             continue;
         };
         for import in imports(source) {
             let other = import.to.first().map_or("", String::as_str);
             let reason = match layers.get(other) {
                 _ if other == module => continue,
-                None => "not declared in src/lib.rs".to_owned(),
-                Some(above) if *above > layer => format!("in a higher layer, L{above}"),
-                Some(same) if *same == layer => "in the same layer".to_owned(),
+                None => "declared in no lib.rs".to_owned(),
+                Some((below, _)) if *below != lib => continue,
+                Some((_, above)) if *above > layer => format!("in a higher layer, L{above}"),
+                Some((_, same)) if *same == layer => "in the same layer".to_owned(),
                 Some(_) => continue,
             };
             let (path, line) = (&source.path, import.line);
@@ -398,7 +412,11 @@ fn source_files_are_readable() {
             check_blocks(&source.text, &mut report);
         }
         for (number, line) in code(&source.text).lines().enumerate() {
-            if line.trim_start().starts_with("pub use ") {
+            // A macro gets the path of its module by `pub use name;`.
+            if line.trim_start().starts_with("pub use ")
+                && line.contains("::")
+                && source.path != "src/lib.rs"
+            {
                 report(number + 1, "one path for each name: no re-exports");
             }
         }
@@ -459,7 +477,12 @@ fn check_blocks(text: &str, report: &mut dyn FnMut(usize, &str)) {
 fn every_test_file_is_declared() {
     let read = |path: &Path| fs::read_to_string(root().join(path)).unwrap_or_default();
     let roots = ["Cargo.toml", "tests/rust/main.rs"].map(|path| read(Path::new(path)));
-    let roots = roots.concat().replace("\"../", "\"tests/");
+    let lower =
+        read(Path::new("tests/rust/Cargo.toml")).replace("path = \"", "path = \"tests/rust/");
+    let roots = roots.concat().replace("\"../", "\"tests/") + &lower;
+    let inline = ["main", "kernel", "contracts"]
+        .map(|it| read(Path::new(&format!("tests/rust/{it}.rs"))))
+        .concat();
     for Source { path, .. } in sources("tests") {
         // The fuzz targets and the simulated devices are crates of their own.
         if path.contains("/src/") || roots.contains(&format!("path = \"{path}\"")) {
@@ -472,15 +495,17 @@ fn every_test_file_is_declared() {
             folder.with_extension("rs"),
             folder.join("mod.rs"),
             folder.join("main.rs"),
+            folder.join("lower.rs"),
         ];
-        let in_kernel = format!(
-            "mod {} {{\n    {declaration}",
-            folder.file_name().unwrap().display()
-        );
+        let opening = format!("mod {} {{", folder.file_name().unwrap().display());
+        let mut blocks = inline
+            .split(&opening)
+            .skip(1)
+            .filter_map(|it| it.split('}').next());
         let is_declared = parents
             .iter()
             .any(|parent| read(parent).contains(&declaration))
-            || read(Path::new("tests/rust/kernel.rs")).contains(&in_kernel);
+            || blocks.any(|block| block.contains(&declaration));
         assert!(is_declared, "{path}:1: declare it in its parent module");
     }
 }

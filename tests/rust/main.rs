@@ -1,16 +1,14 @@
 //! The integration tests, linked into one executable. `cargo test --test main node::durable::` runs one module.
 //!
 //! The tests share a process, so none may change its environment, directory or limits. [`settings`] has the variables
-//! that all of them obey.
+//! that all of them obey. The tests of the lower crates are in `lower.rs`.
 
-mod disk;
 #[path = "../fuzz/replay.rs"]
 mod fuzz;
 mod layers;
 mod loan_model;
 mod manual;
 mod node;
-mod reactor;
 mod releases;
 #[path = "../sim/scripted/mod.rs"]
 mod scripted;
@@ -21,5 +19,8 @@ mod shard;
 #[path = "../sim/main.rs"]
 #[expect(dead_code, reason = "the command line is for scripts/sim")]
 mod sim;
-mod store;
+mod store {
+    mod streams;
+    mod undo;
+}
 mod tools;

@@ -1,6 +1,6 @@
 //! Backups of all shards within a cut, one shard after the other. If the cut has held, the [bank] is balanced.
 
-use marline::data::loading::LIBRARIES;
+use marline::directory::loading::LIBRARIES;
 use marline::disk::snapshot_file::read::SnapshotReader;
 use marline::shard::meta::CONTINUES;
 use marline::store::databases;

@@ -3,13 +3,13 @@
 //! - The log leads from the oldest snapshot of a node to the state with which the node would start.
 //! - All nodes that have the state of some moment have the same one.
 
-use marline::data::settlement::Settlement;
+use marline::directory::settlement::Settlement;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use marline::data::loading;
-use marline::data::past::{self, Past, Plan};
+use marline::directory::loading;
+use marline::directory::past::{self, Past, Plan};
 use marline::disk::{Disk, FileInfo, ReadOnly};
 use marline::shard::recovery::Recovery;
 

@@ -24,7 +24,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use marline::data::files::Keys;
+use marline::directory::files::Keys;
 use marline::disk::encryption::{Entropy, Keyring};
 use marline::node::Node;
 use marline::node::peers::secrets::ClusterSecrets;

@@ -1,6 +1,6 @@
 """Drives faulty_disk.c, and leaves in a data directory what a power failure would have left.
 
-Durable is what the strictest reading of POSIX guarantees, as src/disk/mod.rs assumes: bytes after a sync of their file
+Durable is what the strictest reading of POSIX guarantees, as src/storage/disk/mod.rs assumes: bytes after a sync of their file
 that began after they were written, names after a sync of the directory. Of everything else any subset may survive, in
 any order, and a write may be torn at any sector.
 """

@@ -17,7 +17,7 @@ use super::marline_fuzz;
 use libfuzzer_sys::fuzz_target;
 use marline::config::Options;
 use marline::config::values::{Origin, Values};
-use marline::data::files::{Files, Keys};
+use marline::directory::files::{Files, Keys};
 use marline::disk::encryption::{Entropy, Keyring};
 use marline::node::Node;
 use marline::reactor::backend::Backend;

@@ -14,7 +14,7 @@ use super::marline_fuzz;
 #[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::command::encode::Change;
-use marline::data::loading;
+use marline::directory::loading;
 use marline::disk::encryption::{Entropy, KEY_BYTES};
 use marline::disk::wal::replay::{self, End};
 use marline::disk::wal::writer::{SEGMENT_BYTES_MIN, Wal};

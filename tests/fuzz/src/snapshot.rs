@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 #[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
-use marline::data::{identity, loading};
+use marline::directory::{identity, loading};
 use marline::disk::snapshot_file::BLOCK_BYTES_MAX;
 use marline::disk::snapshot_file::read::{SnapshotReader, verify};
 use marline::disk::{Disk, FileInfo};

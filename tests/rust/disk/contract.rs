@@ -9,8 +9,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
-use marline::disk::real::RealDisk;
-use marline::disk::{DIRECTORY, Disk};
+use marline_storage::disk::real::RealDisk;
+use marline_storage::disk::{DIRECTORY, Disk};
 use simulation::disk::rot::Rot;
 use simulation::disk::{Crash, Fault, SimDisk};
 

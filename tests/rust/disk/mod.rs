@@ -1,4 +1,4 @@
-//! The log and the other files of a node. `contract` is a module of `kernel.rs`.
+//! The log and the other files of a node. `contract` is a module of `contracts.rs`.
 
 mod files;
 mod wal;

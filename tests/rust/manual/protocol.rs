@@ -447,7 +447,10 @@ fn every_error_is_documented() {
         .flat_map(|it| it.split('`').skip(1).step_by(2))
         .collect();
     let mut texts: Vec<String> = [
-        "server", "cluster", "exec", "node", "engine", "command", "store", "script",
+        "daemon",
+        "protocol/command",
+        "protocol/script",
+        "storage/store",
     ]
     .iter()
     .flat_map(|module| files(&format!("src/{module}")))

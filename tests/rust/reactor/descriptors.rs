@@ -8,11 +8,11 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use marline::reactor::Reactor;
-use marline::reactor::app::{App, Cx};
-use marline::reactor::limits::{Limits, ListenOptions};
-use marline::reactor::mio_backend::MioBackend;
-use marline::reactor::protocol::{Factory, Protocol};
+use marline_net::reactor::Reactor;
+use marline_net::reactor::app::{App, Cx};
+use marline_net::reactor::limits::{Limits, ListenOptions};
+use marline_net::reactor::mio_backend::MioBackend;
+use marline_net::reactor::protocol::{Factory, Protocol};
 
 struct Server;
 impl App for Server {

@@ -9,10 +9,10 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use marline::reactor::Reactor;
-use marline::reactor::app::App;
-use marline::reactor::backend::{Backend, Lane, Raw};
-use marline::reactor::limits::{Limits, ListenOptions};
+use marline_net::reactor::Reactor;
+use marline_net::reactor::app::App;
+use marline_net::reactor::backend::{Backend, Lane, Raw};
+use marline_net::reactor::limits::{Limits, ListenOptions};
 use simulation::net::{DRIFT_MAX_PPM, Faults, SimBackend, SimNet};
 
 const SECOND: u64 = 1_000_000_000;

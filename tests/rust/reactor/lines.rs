@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use marline::reactor::Reactor;
-use marline::reactor::app::{App, Cx};
-use marline::reactor::id::ConnId;
-use marline::reactor::limits::{Limits, ListenOptions};
-use marline::reactor::line::{Flow, LineHandler, LineReceiver};
-use marline::reactor::protocol::{ClientFactory, Factory, Protocol, Reason};
+use marline_net::reactor::Reactor;
+use marline_net::reactor::app::{App, Cx};
+use marline_net::reactor::id::ConnId;
+use marline_net::reactor::limits::{Limits, ListenOptions};
+use marline_net::reactor::line::{Flow, LineHandler, LineReceiver};
+use marline_net::reactor::protocol::{ClientFactory, Factory, Protocol, Reason};
 use simulation::net::{Faults, SimBackend, SimNet};
 
 #[derive(Default)]

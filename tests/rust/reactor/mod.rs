@@ -1,4 +1,4 @@
-//! The event loop, on the real and on a simulated network. `contract` is a module of `kernel.rs`.
+//! The event loop, on the real and on a simulated network. `contract` is a module of `contracts.rs`.
 
 mod descriptors;
 mod faults;

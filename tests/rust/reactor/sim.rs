@@ -4,13 +4,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use marline::reactor::Reactor;
-use marline::reactor::app::{App, Cx};
-use marline::reactor::backend::Backend;
-use marline::reactor::id::ConnId;
-use marline::reactor::limits::{Limits, ListenOptions};
-use marline::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
-use marline::reactor::reconnect::{Backoff, Reconnecting};
+use marline_net::reactor::Reactor;
+use marline_net::reactor::app::{App, Cx};
+use marline_net::reactor::backend::Backend;
+use marline_net::reactor::id::ConnId;
+use marline_net::reactor::limits::{Limits, ListenOptions};
+use marline_net::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
+use marline_net::reactor::reconnect::{Backoff, Reconnecting};
 use simulation::net::{Faults, SimBackend, SimNet};
 
 #[derive(Default)]

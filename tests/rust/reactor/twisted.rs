@@ -6,14 +6,14 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::thread::{self, JoinHandle};
 
-use marline::reactor::Reactor;
-use marline::reactor::app::{App, Cx};
-use marline::reactor::id::ConnId;
-use marline::reactor::limits::{Limits, ListenOptions};
-use marline::reactor::line::{Flow, LineHandler, LineReceiver};
-use marline::reactor::mio_backend::MioBackend;
-use marline::reactor::protocol::{Factory, Protocol, Reason};
-use marline::reactor::remote::Remote;
+use marline_net::reactor::Reactor;
+use marline_net::reactor::app::{App, Cx};
+use marline_net::reactor::id::ConnId;
+use marline_net::reactor::limits::{Limits, ListenOptions};
+use marline_net::reactor::line::{Flow, LineHandler, LineReceiver};
+use marline_net::reactor::mio_backend::MioBackend;
+use marline_net::reactor::protocol::{Factory, Protocol, Reason};
+use marline_net::reactor::remote::Remote;
 
 /// Sends its input back.
 mod echo {

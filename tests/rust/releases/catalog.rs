@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use marline::data::opening::{kernel_entropy, open_existing};
-use marline::data::{backup, catalog_file};
+use marline::directory::opening::{kernel_entropy, open_existing};
+use marline::directory::{backup, catalog_file};
 use marline::disk::Disk;
 use marline::disk::snapshot_file::write::SnapshotWriter;
 use marline::wire::rdb::write::libraries_payload;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use marline::command::encode;
-use marline::data::{identity, map_file, opening};
+use marline::directory::{identity, map_file, opening};
 use marline::disk::Disk;
 use marline::disk::encryption::KEYRING_VERSION;
 use marline::disk::header::{HEADER_BYTES, SESSIONS_FORMAT, VERSION};
@@ -148,7 +148,7 @@ fn meta_block(sandbox: &Sandbox, directory: &str, prefix: &str) -> Vec<u8> {
 fn written_entries(sandbox: &Sandbox) -> u32 {
     let (disk, mut sum) = (open(sandbox, "single"), 0u32);
     let directory =
-        marline::data::loading::load_directory(&disk, &|_| None, &mut |_, _| {}).unwrap();
+        marline::directory::loading::load_directory(&disk, &|_| None, &mut |_, _| {}).unwrap();
     for shard in directory.shards {
         let mut shard = shard.finish();
         let store = shard.store_mut();

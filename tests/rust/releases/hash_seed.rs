@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use marline::command::op::{Action, Op, SetExpiry};
-use marline::data::map_file::put_text;
-use marline::data::{identity, opening};
+use marline::directory::map_file::put_text;
+use marline::directory::{identity, opening};
 use marline::store::HashSeed;
 use marline::store::databases::Databases;
 use marline::wire::reply::{Reply, ReplyFormat};

@@ -81,7 +81,7 @@ fn every_recorded_name_exists() {
         let missing: Vec<&str> = names.lines().filter(|line| !exists(line)).collect();
         assert!(
             missing.is_empty(),
-            "see src/config/renamed.rs: {missing:#?}"
+            "see src/base/config/renamed.rs: {missing:#?}"
         );
     }
 }

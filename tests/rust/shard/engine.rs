@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use marline::command::encode::Change;
 use marline::config::Sync;
-use marline::data::files::{Files, parse_snapshot_name};
-use marline::data::identity::Identity;
-use marline::data::{loading, map_file};
+use marline::directory::files::{Files, parse_snapshot_name};
+use marline::directory::identity::Identity;
+use marline::directory::{loading, map_file};
 use marline::engine::keyspace::Keyspace;
 use marline::engine::snapshots::{Policy, QueuedBackup};
 use marline::engine::startup::LoadOptions;

@@ -2,13 +2,13 @@
 //!
 //! The events of one command are in the order of [`Event::ALL`]; those of Redis were sorted accordingly.
 
-use marline::command::data::{Command, Many, Time};
-use marline::command::op::{Action, Effect, Encoding, Event, Op};
-use marline::command::{parse, table};
-use marline::store::HashSeed;
-use marline::store::database::Store;
-use marline::wire::reply::{Reply, ReplyFormat};
-use marline::wire::request::OwnedArgs;
+use marline_protocol::command::data::{Command, Many, Time};
+use marline_protocol::command::op::{Action, Effect, Encoding, Event, Op};
+use marline_protocol::command::{parse, table};
+use marline_protocol::wire::reply::{Reply, ReplyFormat};
+use marline_protocol::wire::request::OwnedArgs;
+use marline_storage::store::HashSeed;
+use marline_storage::store::database::Store;
 
 const NOW_MS: u64 = 1_750_000_000_000;
 

@@ -1,29 +1,29 @@
 //! Changes as bytes for the log and as text: each one is decoded as it was encoded, other bytes are rejected, and the
 //! bytes of `tests/golden/operations.txt` never change.
 
-use marline::command::binary::{Coded, Malformed};
-use marline::command::data::{Command, Time};
-use marline::command::encode::describe;
-use marline::command::encode::{Change, Transaction, decode, encode};
-use marline::command::op::{
+use marline_base::config::KEY_BYTES_MAX;
+use marline_protocol::command::binary::{Coded, Malformed};
+use marline_protocol::command::data::{Command, Time};
+use marline_protocol::command::encode::describe;
+use marline_protocol::command::encode::{Change, Transaction, decode, encode};
+use marline_protocol::command::op::{
     Action, BitFieldOp, BitFieldVerb, Encoding, Event, ExpireCondition, GetExExpiry, Op, Overflow,
     Set, SetAnswer, SetCondition, SetExpiry,
 };
-use marline::command::operands::Side;
-use marline::command::operands::{AddOptions, FieldCondition, ScoreBound, ScoredMembers};
-use marline::command::operands::{PopCount, Random};
-use marline::command::session::{Replies, RequestId};
-use marline::command::stream_id::{ClaimIdle, IdmpDuration, IdmpMaxSize, Limit};
-use marline::command::stream_id::{
+use marline_protocol::command::operands::Side;
+use marline_protocol::command::operands::{AddOptions, FieldCondition, ScoreBound, ScoredMembers};
+use marline_protocol::command::operands::{PopCount, Random};
+use marline_protocol::command::session::{Replies, RequestId};
+use marline_protocol::command::stream_id::{ClaimIdle, IdmpDuration, IdmpMaxSize, Limit};
+use marline_protocol::command::stream_id::{
     Count, DeliveredAt, EntriesAdded, EntriesRead, Force, JustId, LastId, MaxDeletedId, MkStream,
     NewId, NoAck, NoMkStream, Now, OptionalId, RetryCount, StreamId, Trim,
 };
-use marline::command::stream_options::{CountedIds, References, Release, StreamOptions};
-use marline::command::strings::{FieldPairs, Fields, Strings};
-use marline::command::{parse, table};
-use marline::config::KEY_BYTES_MAX;
-use marline::wire::quote;
-use marline::wire::request::{Args, OwnedArgs};
+use marline_protocol::command::stream_options::{CountedIds, References, Release, StreamOptions};
+use marline_protocol::command::strings::{FieldPairs, Fields, Strings};
+use marline_protocol::command::{parse, table};
+use marline_protocol::wire::quote;
+use marline_protocol::wire::request::{Args, OwnedArgs};
 
 use crate::settings::seed;
 

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use marline::command::data::{Command, Time};
-use marline::command::op::{Effect, Event};
-use marline::command::{parse, table};
-use marline::store::HashSeed;
-use marline::store::database::Store;
-use marline::wire::reply::{Reply, ReplyFormat};
-use marline::wire::request::OwnedArgs;
+use marline_protocol::command::data::{Command, Time};
+use marline_protocol::command::op::{Effect, Event};
+use marline_protocol::command::{parse, table};
+use marline_protocol::wire::reply::{Reply, ReplyFormat};
+use marline_protocol::wire::request::OwnedArgs;
+use marline_storage::store::HashSeed;
+use marline_storage::store::database::Store;
 
 use crate::settings::seed;
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use marline::command::codec::{Encoded, Key};
-use marline::command::layout::bundle::{Bundle, Copying, Hindrance, Stage};
-use marline::command::layout::{Layout, POSITIONS};
-use marline::command::loan::{Claim, Extent, Record};
-use marline::command::ranges::{Move, Ranges};
-use marline::slot::SLOTS;
+use marline_protocol::command::codec::{Encoded, Key};
+use marline_protocol::command::layout::bundle::{Bundle, Copying, Hindrance, Stage};
+use marline_protocol::command::layout::{Layout, POSITIONS};
+use marline_protocol::command::loan::{Claim, Extent, Record};
+use marline_protocol::command::ranges::{Move, Ranges};
+use marline_protocol::slot::SLOTS;
 
 fn draw_move(rng: &mut Rng) -> Move {
     let prefix = Key::from(["", "a", "ab", "b"][rng.usize(..4)].as_bytes());
@@ -189,7 +189,7 @@ fn the_records_of_bundles_and_the_owners_that_they_give_never_change() {
         lines.extend(bytes.iter().map(|it| format!("{it:02x}")));
         lines.push('\n');
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/bundles.txt");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../golden/bundles.txt");
     assert!(
         lines == std::fs::read_to_string(path).unwrap_or_default(),
         "now:\n{lines}"

@@ -1,6 +1,6 @@
 //! Measurements of the store, which print figures and check nothing. They need gigabytes of memory and an idle machine.
 //!
-//! `cargo test --release --test store_measure -- --ignored --nocapture --test-threads 1`
+//! `cargo test --release -p lower --test store_measure -- --ignored --nocapture --test-threads 1`
 
 #![allow(
     clippy::disallowed_methods,
@@ -9,11 +9,11 @@
 
 use std::time::{Duration, Instant};
 
-use marline::command::encode::{Change, decode, encode_op};
-use marline::command::op::{Action, Op, Set, SetAnswer, SetExpiry};
-use marline::store::HashSeed;
-use marline::store::database::Store;
-use marline::wire::reply::{Reply, ReplyFormat};
+use marline_protocol::command::encode::{Change, decode, encode_op};
+use marline_protocol::command::op::{Action, Op, Set, SetAnswer, SetExpiry};
+use marline_protocol::wire::reply::{Reply, ReplyFormat};
+use marline_storage::store::HashSeed;
+use marline_storage::store::database::Store;
 
 const KEYS: u64 = 10_000_000;
 const SHARDS: u64 = 16;

@@ -1,4 +1,5 @@
-//! The store: replies, changes, snapshots and undo. `measure` is a program of its own.
+//! The store: replies, changes and snapshots. `measure` is a program of its own. `streams` and `undo` need the
+//! interpreter of the daemon, and are modules of `main.rs`.
 
 mod cases;
 mod encode;
@@ -7,5 +8,3 @@ mod layout;
 mod model;
 mod redis;
 mod snapshot;
-mod streams;
-mod undo;

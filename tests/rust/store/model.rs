@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
-use marline::command::op::{
+use marline_protocol::command::op::{
     Action, Encoding, Event, GetExExpiry, Op, Set, SetAnswer, SetCondition, SetExpiry, TtlForm,
 };
-use marline::store::HashSeed;
-use marline::store::database::Store;
-use marline::wire::reply::{Reply, ReplyFormat};
+use marline_protocol::wire::reply::{Reply, ReplyFormat};
+use marline_storage::store::HashSeed;
+use marline_storage::store::database::Store;
 
 use crate::settings::seed;
 

@@ -1,6 +1,6 @@
 //! The store against a real Redis 7: random commands, equal replies and equal keyspace events.
 //!
-//! `MARLINE_REDIS=127.0.0.1:6379 cargo test --test main store::redis:: -- --ignored --nocapture`
+//! `MARLINE_REDIS=127.0.0.1:6379 cargo test -p lower --test lower store::redis:: -- --ignored --nocapture`
 //!
 //! All keys of that server are deleted. `MARLINE_SEED` repeats a run.
 
@@ -14,13 +14,13 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use marline::command::data::{Command, Many, Time};
-use marline::command::op::Op;
-use marline::command::{parse, table};
-use marline::store::HashSeed;
-use marline::store::database::Store;
-use marline::wire::reply::{Reply, ReplyFormat};
-use marline::wire::request::OwnedArgs;
+use marline_protocol::command::data::{Command, Many, Time};
+use marline_protocol::command::op::Op;
+use marline_protocol::command::{parse, table};
+use marline_protocol::wire::reply::{Reply, ReplyFormat};
+use marline_protocol::wire::request::OwnedArgs;
+use marline_storage::store::HashSeed;
+use marline_storage::store::database::Store;
 
 const BATCH: usize = 500;
 const BATCHES: usize = 400;

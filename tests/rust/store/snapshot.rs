@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use marline::command::op::{
+use marline_protocol::command::op::{
     Action, BitFieldOp, BitFieldVerb, Encoding, Event, GetExExpiry, Op, Overflow, Set, SetAnswer,
     SetCondition, SetExpiry,
 };
-use marline::store::HashSeed;
-use marline::store::database::Store;
-use marline::wire::reply::{Reply, ReplyFormat};
+use marline_protocol::wire::reply::{Reply, ReplyFormat};
+use marline_storage::store::HashSeed;
+use marline_storage::store::database::Store;
 
 use crate::settings::seed;
 

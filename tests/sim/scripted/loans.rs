@@ -6,7 +6,7 @@ mod remote;
 
 use std::time::Duration;
 
-use marline::data::recover::Survivor;
+use marline::directory::recover::Survivor;
 use marline::disk::header::LOANS_FORMAT;
 use marline::loan::LOANS_VERSION;
 use marline::store::ledger::Ledger;

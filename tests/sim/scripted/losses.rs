@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use marline::cluster::repair;
-use marline::data::files::MAP;
+use marline::cluster::members::repair;
+use marline::directory::files::MAP;
 use marline::disk::wal::manifest::MANIFEST;
 use marline::testing::buggify::{self, Size};
 use marline::topology::map::META;

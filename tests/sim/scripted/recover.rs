@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use marline::data::files::{Files, RECOVERING};
-use marline::data::recover::Survivor;
+use marline::directory::files::{Files, RECOVERING};
+use marline::directory::recover::Survivor;
 use simulation::disk::{Crash, SimDisk};
 
 use super::script::play_in;

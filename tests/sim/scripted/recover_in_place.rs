@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use marline::data::files::{Files, RECOVERING};
-use marline::data::recover::apply::apply;
-use marline::data::recover::plan::{Plan as Recovery, Remains};
-use marline::data::recover::{Survivor, report};
-use marline::data::{backup, loading};
+use marline::directory::files::{Files, RECOVERING};
+use marline::directory::recover::apply::apply;
+use marline::directory::recover::plan::{Plan as Recovery, Remains};
+use marline::directory::recover::{Survivor, report};
+use marline::directory::{backup, loading};
 use marline::disk::encryption::Keyring;
 use marline::testing::buggify::{self, Size};
 use marline::topology::map::META;

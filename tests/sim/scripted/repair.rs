@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use marline::data::files::DAMAGED;
-use marline::data::files::Files;
-use marline::data::recover::{Recovered, Survivor};
+use marline::directory::files::DAMAGED;
+use marline::directory::files::Files;
+use marline::directory::recover::{Recovered, Survivor};
 use marline::disk::header::{HEADER_BYTES, Header, Kind, VERSION};
 
 use super::script::play_in;

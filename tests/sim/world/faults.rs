@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use marline::cluster::repair;
+use marline::cluster::members::repair;
 use marline::config::address::Address;
-use marline::data::files::{DAMAGED, Files};
+use marline::directory::files::{DAMAGED, Files};
 use marline::reactor::timer::Nanos;
 use marline::server::shutdown;
 use marline::topology::map::{Map, Member};

@@ -1,6 +1,6 @@
 //! Cluster secrets.
 
-use marline::cluster::handshake;
+use marline::cluster::peers::handshake;
 use marline::node::peers::secrets::ClusterSecrets;
 
 use super::troubles::Trouble;

@@ -3,8 +3,9 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use marline::disk::Disk;
-use marline::disk::encryption::{Keyring, require_private};
+use marline_base::secrets::require_private;
+use marline_storage::disk::Disk;
+use marline_storage::disk::encryption::Keyring;
 
 use super::entropy;
 use super::memory::MemoryDisk;

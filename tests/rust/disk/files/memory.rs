@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use marline::disk::{DIRECTORY, Disk, FileInfo};
+use marline_storage::disk::{DIRECTORY, Disk, FileInfo};
 
 #[derive(Default)]
 struct File {

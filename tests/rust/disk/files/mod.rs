@@ -6,7 +6,7 @@ mod keyring;
 mod memory;
 mod snapshot;
 
-use marline::disk::encryption::Entropy;
+use marline_storage::disk::encryption::Entropy;
 
 /// Reproducible random bytes.
 fn entropy(seed: u64) -> Entropy {

@@ -4,17 +4,17 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use marline::data::loading::load_snapshot;
-use marline::disk::encryption::Keyring;
-use marline::disk::snapshot_file::BLOCK_BYTES_MAX;
-use marline::disk::snapshot_file::read::{SnapshotReader, Summary, verify};
-use marline::disk::snapshot_file::write::SnapshotWriter;
-use marline::disk::{Damage, Disk};
-use marline::shard::members::Members;
-use marline::shard::meta::{Meta, Part};
-use marline::shard::section::HardState;
-use marline::shard::state::{AppliedState, SOLE_REPLICA};
-use marline::store::HashSeed;
+use marline_storage::directory::loading::load_snapshot;
+use marline_storage::disk::encryption::Keyring;
+use marline_storage::disk::snapshot_file::BLOCK_BYTES_MAX;
+use marline_storage::disk::snapshot_file::read::{SnapshotReader, Summary, verify};
+use marline_storage::disk::snapshot_file::write::SnapshotWriter;
+use marline_storage::disk::{Damage, Disk};
+use marline_storage::shard::members::Members;
+use marline_storage::shard::meta::{Meta, Part};
+use marline_storage::shard::section::HardState;
+use marline_storage::shard::state::{AppliedState, SOLE_REPLICA};
+use marline_storage::store::HashSeed;
 
 use super::entropy;
 use super::memory::MemoryDisk;
@@ -359,7 +359,7 @@ fn writers_and_readers_can_move_between_threads() {
 
 fn golden(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden/snapshot-1")
+        .join("../golden/snapshot-1")
         .join(name)
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use marline::disk::Disk;
-use marline::disk::wal::segment_name;
+use marline_storage::disk::Disk;
+use marline_storage::disk::wal::segment_name;
 use simulation::disk::rot::Rot;
 use simulation::disk::{Crash, SimDisk};
 

@@ -8,10 +8,10 @@
 
 use std::sync::Arc;
 
-use marline::disk::wal::manifest::Manifest;
-use marline::disk::wal::writer::Wal;
-use marline::disk::wal::{self, replay};
-use marline::disk::{Damage, Disk};
+use marline_storage::disk::wal::manifest::Manifest;
+use marline_storage::disk::wal::writer::Wal;
+use marline_storage::disk::wal::{self, replay};
+use marline_storage::disk::{Damage, Disk};
 use simulation::disk::{Crash, Fault, SimDisk};
 
 use super::{entropy, key, secret};

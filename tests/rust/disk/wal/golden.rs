@@ -4,15 +4,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use marline::disk::Disk;
-use marline::disk::real::RealDisk;
-use marline::disk::wal::writer::Wal;
+use marline_storage::disk::Disk;
+use marline_storage::disk::real::RealDisk;
+use marline_storage::disk::wal::writer::Wal;
 
 use super::{entropy, key, read};
 
 fn directory(kind: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden/wal-1")
+        .join("../golden/wal-1")
         .join(kind)
 }
 

@@ -9,11 +9,11 @@ mod writing;
 
 use std::sync::Arc;
 
-use marline::disk::encryption::{Entropy, KEY_BYTES};
-use marline::disk::wal::ActiveKey;
-use marline::disk::wal::replay::{self, End};
-use marline::disk::wal::writer::Wal;
-use marline::disk::{Damage, Disk};
+use marline_storage::disk::encryption::{Entropy, KEY_BYTES};
+use marline_storage::disk::wal::ActiveKey;
+use marline_storage::disk::wal::replay::{self, End};
+use marline_storage::disk::wal::writer::Wal;
+use marline_storage::disk::{Damage, Disk};
 
 /// The secret of a key. In these tests every id has one.
 fn secret(id: u32) -> Option<[u8; KEY_BYTES]> {

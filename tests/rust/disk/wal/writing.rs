@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use marline::disk::Disk;
-use marline::disk::wal::writer::Wal;
-use marline::disk::wal::{self, replay};
+use marline_storage::disk::Disk;
+use marline_storage::disk::wal::writer::Wal;
+use marline_storage::disk::wal::{self, replay};
 use simulation::disk::{Crash, Fault, SimDisk};
 
 use super::{key, read, reopen};

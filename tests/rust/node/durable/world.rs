@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use marline::config::Options;
 use marline::config::values::{Origin, Values};
-use marline::data::files::{Files, Keys};
+use marline::directory::files::{Files, Keys};
 use marline::disk::encryption::{Entropy, Keyring};
 use marline::node::Node;
 use marline::reactor::Reactor;

@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use marline::reactor::limits::ListenOptions;
-use marline::reactor::protocol::Reason;
-use marline::reactor::reconnect::{Backoff, Reconnecting};
+use marline_net::reactor::limits::ListenOptions;
+use marline_net::reactor::protocol::Reason;
+use marline_net::reactor::reconnect::{Backoff, Reconnecting};
 
 use super::harness::{ANY, Acts, Env, Pair, Probes, echo};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use marline::reactor::limits::Limits;
-use marline::reactor::protocol::Reason;
+use marline_net::reactor::limits::Limits;
+use marline_net::reactor::protocol::Reason;
 
 use super::harness::{Acts, Env, Pair, amount, echo, pattern};
 

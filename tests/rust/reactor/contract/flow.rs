@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use marline::reactor::limits::{Limits, OutputLimits};
-use marline::reactor::protocol::Reason;
+use marline_net::reactor::limits::{Limits, OutputLimits};
+use marline_net::reactor::protocol::Reason;
 
 use super::harness::{Acts, Env, Pair, amount, echo, pattern};
 

@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use marline::reactor::Reactor;
-use marline::reactor::app::{App, Cx};
-use marline::reactor::backend::Backend;
-use marline::reactor::id::ConnId;
-use marline::reactor::limits::{Limits, ListenOptions};
-use marline::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
-use marline::reactor::timer::Nanos;
-use marline::reactor::transport::TlsConfig;
+use marline_net::reactor::Reactor;
+use marline_net::reactor::app::{App, Cx};
+use marline_net::reactor::backend::Backend;
+use marline_net::reactor::id::ConnId;
+use marline_net::reactor::limits::{Limits, ListenOptions};
+use marline_net::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
+use marline_net::reactor::timer::Nanos;
+use marline_net::reactor::transport::TlsConfig;
 use simulation::net::{Faults, SimBackend, SimNet};
 
 use super::stepped::{Clock, SteppedBackend};

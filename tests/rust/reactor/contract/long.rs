@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use marline::pulse;
-use marline::reactor::Reactor;
-use marline::reactor::app::Cx;
-use marline::reactor::limits::Limits;
+use marline_base::pulse;
+use marline_net::reactor::Reactor;
+use marline_net::reactor::app::Cx;
+use marline_net::reactor::limits::Limits;
 
 use super::harness::{Acts, Calm, Env, Log, Pair, Probes, echo, run_nested_turn};
 

@@ -1,6 +1,6 @@
 //! Connection slots: ids of closed connections stay invalid when their slot is reused.
 
-use marline::reactor::limits::{Limits, ListenOptions};
+use marline_net::reactor::limits::{Limits, ListenOptions};
 
 use super::harness::{ANY, Acts, Env, Pair, Probes, echo};
 

@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use marline::reactor::backend::{
+use marline_net::reactor::backend::{
     AcceptError, Backend, Job, Lane, Lookup, Offloaded, Raw, Ready, Wake,
 };
-use marline::reactor::limits::ListenOptions;
-use marline::reactor::mio_backend::MioBackend;
-use marline::reactor::timer::Nanos;
-use marline::reactor::transport::Transport;
+use marline_net::reactor::limits::ListenOptions;
+use marline_net::reactor::mio_backend::MioBackend;
+use marline_net::reactor::timer::Nanos;
+use marline_net::reactor::transport::Transport;
 
 /// The clock of both reactors of a scenario. It never runs faster than the kernel's.
 pub struct Clock {

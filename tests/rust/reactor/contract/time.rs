@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use marline::reactor::app::Cx;
-use marline::reactor::protocol::Reason;
+use marline_net::reactor::app::Cx;
+use marline_net::reactor::protocol::Reason;
 
 use super::harness::{Acts, Env, Log, Pair};
 

@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use marline::config::TlsFiles;
-use marline::reactor::limits::Limits;
-use marline::reactor::protocol::Reason;
-use marline::reactor::transport::{TlsConfig, TlsError};
-use marline::tls::{self, create};
+use marline_base::config::TlsFiles;
+use marline_net::reactor::limits::Limits;
+use marline_net::reactor::protocol::Reason;
+use marline_net::reactor::transport::{TlsConfig, TlsError};
+use marline_net::tls::{self, create};
 use rustls::{ClientConnection, StreamOwned};
 
 use super::harness::{

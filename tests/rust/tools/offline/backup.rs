@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use marline::data::backup::{self, Backup};
+use marline::directory::backup::{self, Backup};
 use marline::disk::encryption::Keyring;
 use marline::disk::{Damage, Disk};
 use simulation::disk::SimDisk;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use marline::data::files::BALLAST;
+use marline::directory::files::BALLAST;
 use marline::disk::encryption::Keyring;
 use marline::tools::offline::Verdict;
 use simulation::disk::SimDisk;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use marline::command::op::{Action, Op, Set, SetAnswer, SetExpiry};
-use marline::data::backup;
-use marline::data::files::{self, Files, Keys};
-use marline::data::identity::{self, Identity};
-use marline::data::loading;
+use marline::directory::backup;
+use marline::directory::files::{self, Files, Keys};
+use marline::directory::identity::{self, Identity};
+use marline::directory::loading;
 use marline::disk::Disk;
 use marline::disk::encryption::{Entropy, Keyring};
 use marline::disk::snapshot_file::write::SnapshotWriter;

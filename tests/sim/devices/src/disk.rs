@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fastrand::Rng;
 
-use marline::disk::{DIRECTORY, Disk, FileInfo};
+use marline_storage::disk::{DIRECTORY, Disk, FileInfo};
 
 pub mod rot;
 

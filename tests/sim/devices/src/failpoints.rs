@@ -1,6 +1,6 @@
 //! Classes of failpoints: which ones a node reaches only in certain runs.
 
-use marline::testing::failpoint::Point;
+use marline_base::testing::failpoint::Point;
 
 /// Whether a node reaches this point while it starts, and seldom or never later.
 pub fn is_at_start(point: Point) -> bool {

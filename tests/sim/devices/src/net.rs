@@ -1,6 +1,6 @@
-//! The simulated network of [`marline::reactor::sim`], beside the simulated disks.
+//! The simulated network of [`marline_net::reactor::sim`], beside the simulated disks.
 
-use marline::reactor::sim;
+use marline_net::reactor::sim;
 
 /// Maximum drift of a monotonic clock, in parts per million.
 pub const DRIFT_MAX_PPM: i32 = sim::DRIFT_MAX_PPM;

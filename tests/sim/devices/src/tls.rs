@@ -9,8 +9,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use fastrand::Rng;
-use marline::reactor::transport::TlsConfig;
-use marline::tls::{self, Environment};
+use marline_net::reactor::transport::TlsConfig;
+use marline_net::tls::{self, Environment};
 use rcgen::{CertificateParams, KeyPair, PKCS_ED25519, SerialNumber, date_time_ymd};
 use rustls::crypto::{ActiveKeyExchange, CryptoProvider, GetRandomFailed, SecureRandom};
 use rustls::crypto::{SharedSecret, SupportedKxGroup};

@@ -1,0 +1,259 @@
+//! A unit for a shard that another node leads becomes a [message](crate::node::peers::messages) to that node.
+
+use crate::command::id::CommandId;
+use crate::command::session::RequestId;
+use crate::command::spec::{CommandSpec, flag};
+use crate::command::{parse, resolve, table};
+use crate::exec::call::Call;
+use crate::exec::command::Step;
+use crate::exec::unit::{Exec, Unit, Work};
+use crate::exec::{account, blocking, reads};
+use crate::loan::message::Crossing;
+use crate::node::clients::spread::Rank;
+use crate::node::context::{Context, Flow};
+use crate::node::peers::frames::{REPEATABLE, REPEATED, WAITS};
+use crate::node::peers::messages::{self, Attempt, Message};
+use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::peers::{KEPT_REPLIES_VERSION, SCRIPT_READS_VERSION, SESSIONS_VERSION};
+use crate::node::pubsub::monitor;
+use crate::order::outcome::Outcome;
+use crate::testing::failpoint::{self, Point};
+use crate::wire::reply::ReplyFormat;
+use crate::wire::request::{Args, OwnedArgs};
+
+use super::{forward, sessions};
+
+/// How a unit gets to its shard.
+#[derive(Clone, Copy)]
+pub enum Way<'c> {
+    /// At the end of the turn.
+    Direct,
+    /// The same, as a unit across shards. A blocking command needs no crossing: it declares all of its keys.
+    Across(&'c Crossing),
+    /// When the earlier writes of its client are answered: see [`deferred`](crate::cluster::loans::deferred).
+    Deferred(Rank),
+}
+
+impl Way<'_> {
+    fn rank(self) -> Option<Rank> {
+        match self {
+            Way::Deferred(rank) => Some(rank),
+            Way::Direct | Way::Across(_) => None,
+        }
+    }
+}
+
+/// Whether the [order](crate::order) of its connection lets the present request be forwarded to these shards now.
+pub fn may_leave(
+    ctx: &mut Context<'_, '_, '_>,
+    mut shards: impl Iterator<Item = u16>,
+    is_write: bool,
+) -> bool {
+    let Some(client) = ctx.node.clients.get(ctx.conn) else {
+        return true;
+    };
+    let (order, engine) = (&client.pending.order, &ctx.node.engine);
+    shards.all(|shard| order.may_leave(shard, || engine.is_idle(shard)))
+        && (!is_write || sessions::number_reads(ctx.node, ctx.conn))
+}
+
+/// The timeout of a unit that may wait for elements.
+fn timeout_ms(unit: &Unit<'_>) -> Option<u64> {
+    match unit.work {
+        Work::Command(_, Step::Data(Ok(command))) if unit.spec.is(flag::BLOCKING) => {
+            blocking::timeout_ms(command)
+        }
+        Work::Command(..) | Work::Transaction(_) | Work::Watch(..) => None,
+    }
+}
+
+/// Whether a unit is forwarded with a number.
+pub fn is_write(unit: &Unit<'_>) -> bool {
+    match unit.work {
+        Work::Transaction(exec) => !only_reads(exec),
+        _ => unit.needs.may_write || unit.spec.is(flag::WRITE) || timeout_ms(unit).is_some(),
+    }
+}
+
+fn only_reads(exec: &Exec<'_>) -> bool {
+    exec.parts.iter().all(|part| part.spec.effect.is_read())
+}
+
+/// Forwards a unit to the leader of a shard. The response is its reply.
+pub fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Flow {
+    send_with(ctx, unit, shard, Way::Direct)
+}
+
+/// A message with the [`Crossing`] of its unit, if that has one.
+fn wrapped(message: Box<[u8]>, way: Way<'_>) -> Box<[u8]> {
+    let Way::Across(crossing) = way else {
+        return message;
+    };
+    messages::with_crossing(
+        crossing,
+        messages::arguments(&message).unwrap_or_default().args(),
+    )
+}
+
+/// As [`send`], in another way.
+pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way: Way<'_>) -> Flow {
+    let (spec, version) = (unit.spec, ctx.node.common_version());
+    let (args, step) = match unit.work {
+        Work::Command(args, step) => (args, step),
+        Work::Transaction(exec) => return send_transaction(ctx, exec, shard, way),
+        Work::Watch(watcher, keys) => {
+            let message = Message::Watch(watcher.id, keys).encode(version);
+            forward::request(ctx, spec.id, message, shard, false);
+            return Flow::Pending;
+        }
+    };
+    let message = match step {
+        // The first attempt may have run through a node that has the script.
+        Step::Script(Err(text)) if !ctx.request.is_repeated => {
+            account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
+            return Flow::Continue;
+        }
+        Step::Script(call) => encode_call(ctx, call, false),
+        Step::Data(_) if ctx.request.attempt == Attempt::Revoke => {
+            Message::Revoke(args).encode(version)
+        }
+        Step::Data(_) if let Some(timeout_ms) = timeout_ms(unit) => {
+            monitor::report(ctx, spec, args);
+            blocking::park(ctx, spec, args, shard, timeout_ms);
+            send_blocked(ctx, args);
+            return Flow::Barrier;
+        }
+        Step::Data(_) if unit.needs.is_due => Message::Return(args).encode(version),
+        Step::Data(_) | Step::Server => Message::Command(args).encode(version),
+    };
+    monitor::report(ctx, spec, args);
+    forward::request_with(
+        ctx,
+        spec.id,
+        wrapped(message, way),
+        (shard, is_write(unit)),
+        0,
+        way.rank(),
+    );
+    match spec.id == CommandId::Migrate {
+        // It deletes its keys later: no command of its client may run before.
+        true => Flow::Barrier,
+        false => Flow::Pending,
+    }
+}
+
+fn encode_call(
+    ctx: &mut Context<'_, '_, '_>,
+    call: &Result<Call<'_>, String>,
+    is_part: bool,
+) -> Box<[u8]> {
+    // Such a leader does not report what the script reads.
+    if ctx.node.common_version() < SCRIPT_READS_VERSION && reads::is_cached(ctx) {
+        reads::report(ctx, None);
+    }
+    let mut call = call.as_ref().map(|call| call.message(ctx.node));
+    // A transaction with a script keeps its order in all shards, so it relies on no verdict.
+    if is_part && let Ok(call) = &mut call {
+        call.is_confined = false;
+    }
+    Message::Script(call.map_err(Into::into)).encode(ctx.node.common_version())
+}
+
+/// Sends an attempt of the blocked command of the present client.
+fn send_blocked(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
+    let (version, node) = (ctx.node.common_version(), &mut *ctx.node);
+    let ticket = node.waiting.blocked.commands[&ctx.conn].ticket;
+    let id = ticket.id.or_else(|| sessions::next_id(node, ticket.shard));
+    let id = id.unwrap_or_else(|| RequestId::single(ctx.net.random()));
+    let Some(command) = ctx.node.waiting.blocked.commands.get_mut(&ctx.conn) else {
+        return;
+    };
+    let attempt = command.on_sent(id);
+    let is_repeatable = version >= SESSIONS_VERSION
+        || version >= KEPT_REPLIES_VERSION
+            && (resolve::removes_elements(table::spec(ticket.command))
+                || attempt == Attempt::Withdraw);
+    let message = Message::Blocking {
+        args,
+        client: command.client,
+        token: id.token(),
+        attempt,
+    };
+    let set = forward::flag_if;
+    let flags = WAITS | set(REPEATABLE, is_repeatable) | set(REPEATED, command.is_repeated);
+    let (reply_to, message) = (ReplyTo::Client(command.ticket), message.encode(version));
+    let mut request = ForwardedRequest::encoded(reply_to, ticket.db, ticket.format, flags, message);
+    request.id = (version >= SESSIONS_VERSION).then_some(id);
+    forward::send(ctx.node, ctx.net.now(), ticket.shard, true, request);
+}
+
+fn send_transaction(
+    ctx: &mut Context<'_, '_, '_>,
+    exec: &Exec<'_>,
+    shard: u16,
+    way: Way<'_>,
+) -> Flow {
+    let version = ctx.node.common_version();
+    // Among nodes without sessions, only a transaction of single writes has an id.
+    let is_repeatable = (KEPT_REPLIES_VERSION..SESSIONS_VERSION).contains(&version)
+        && exec.watched.is_none()
+        && exec
+            .parts
+            .iter()
+            .all(|part| resolve::is_single_write(part.args))
+        && matches!(ctx.reply.format(), ReplyFormat::Resp2 | ReplyFormat::Resp3);
+    let token =
+        is_repeatable.then(|| (ctx.request.id).map_or_else(|| ctx.net.random(), RequestId::token));
+    let (db, mut parts) = (ctx.db, OwnedArgs::default());
+    for part in &exec.parts {
+        parts.push(&encode_part(ctx, part.spec, part.args));
+    }
+    let selected = Some(std::mem::replace(&mut ctx.db, db)).filter(|&selected| selected != db);
+    ctx.client().pending.selected = selected;
+    // No leader knows so many watched keys.
+    let has_lost_watches = ctx.request.attempt == Attempt::Withdraw;
+    let watched = exec.watched.map_or(0, |(_, count)| count as u32);
+    let message = Message::Transaction {
+        client: (exec.watched.map(|(watcher, _)| watcher.id))
+            .or(has_lost_watches.then_some(ctx.request.client)),
+        watched: if has_lost_watches { u32::MAX } else { watched },
+        token,
+        parts: parts.args(),
+    };
+    failpoint::reach(Point::TransactionForwarded);
+    let flags = forward::flag_if(REPEATABLE, is_repeatable);
+    forward::request_with(
+        ctx,
+        CommandId::Exec,
+        wrapped(message.encode(version), way),
+        (shard, !only_reads(exec)),
+        flags,
+        way.rank(),
+    );
+    match selected {
+        // The next command needs the database.
+        Some(_) => Flow::Barrier,
+        None => Flow::Pending,
+    }
+}
+
+/// Accounts for a command of a transaction that is forwarded, and returns it as the leader expects it.
+fn encode_part(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+) -> Box<[u8]> {
+    monitor::report(ctx, spec, args);
+    ctx.count(spec.id);
+    if spec.id == CommandId::Select {
+        ctx.db = parse::selected(args).unwrap_or(ctx.db);
+    } else if spec.id == CommandId::ScriptLoad {
+        // A later command may call it. An error is reported by the leader.
+        drop(ctx.node.scripts.add(args.at(2), true));
+    } else if spec.is_script()
+        && let Step::Script(call) = Step::parse(ctx, spec, args)
+    {
+        return encode_call(ctx, &call, true);
+    }
+    Message::Command(args).encode(ctx.node.common_version())
+}

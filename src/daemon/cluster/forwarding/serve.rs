@@ -1,0 +1,221 @@
+//! Commands that other nodes forward to the leader of their shard.
+//!
+//! They run like those of a client, on behalf of the link's session; responses carry the id of the request. What this
+//! node cannot execute because it does not lead the shard is rejected, and with it everything that the sender sends
+//! before it knows ([`FRESH`](crate::node::peers::frames::FRESH)), so that no command overtakes an earlier one.
+//!
+//! ```text
+//!   link ─▶ command ─┬─▶ run ─▶ response
+//!                    ├─▶ not admitted yet, leadership being transferred, or link congested: parked,
+//!                    │   and with it later commands of the same link and shard, except reads of other clients
+//!                    └─▶ another node leads: rejected
+//! ```
+
+use crate::cluster::redirect::notices;
+use crate::command::resolve;
+use crate::command::spec::{CommandSpec, flag};
+use crate::exec::command::Handle;
+use crate::exec::wake;
+use crate::node::clients::answer;
+use crate::node::context::{Context, Flow};
+use crate::node::loans::Progress;
+use crate::node::peers::forwarded::{Lane, Turn};
+use crate::node::peers::frames::{self, ANY, Head, NO_WRITE_PENDING, Request};
+use crate::node::{Node, prefetch};
+use crate::reactor::app::Cx;
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
+use crate::testing::failpoint::{self, Point};
+use crate::topology::map::META;
+use crate::wire::request::Args;
+
+use super::received;
+use crate::cluster::loans::aside;
+use crate::cluster::peers::inbound;
+use crate::cluster::pubsub::broadcast;
+
+/// How long the commands of other nodes run in one turn before the next ones wait.
+const SLICE_NANOS: Nanos = 10_000_000;
+
+/// The response to a request for the leader of the meta shard that was not forwarded to it.
+pub const NOT_DIRECT: &str = "ERR this command must be sent within REPL FORWARD";
+
+/// Unsent bytes on a link at which commands that arrive on it wait.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// REPL FORWARD: a frame of requests.
+pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle) -> Flow {
+    if args.at(2).is_empty() {
+        // A ping: see the module `links`.
+        ctx.reply.bulk(&[]);
+        return Flow::Continue;
+    }
+    let frame = inbound::whole_frame(ctx, args.at(2));
+    let frame = &frame[..];
+    let mut ranges = std::mem::take(&mut ctx.node.scratch.ranges);
+    let (mut rest, mut prefetched_to) = (frame, frame.len());
+    while !rest.is_empty() {
+        if rest.len() <= prefetched_to {
+            prefetched_to = prefetch::prefetch_forwarded(ctx.node, rest);
+        }
+        match frames::take_request(&mut rest, &mut ranges) {
+            Ok(request) if request.head.shard == ANY && notices::receive(ctx, request.args) => {}
+            Ok(request) if request.head.shard == ANY => broadcast::serve(ctx, &request),
+            Ok(request) => serve(ctx, &request, handle),
+            Err(reason) => {
+                log::warn!("closing a node's link: {reason}");
+                return Flow::Close;
+            }
+        }
+    }
+    ctx.node.scratch.ranges = ranges;
+    Flow::Continue
+}
+
+/// Runs a command, unless earlier ones of its lane wait.
+fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) {
+    let lane = (ctx.conn, request.head.shard);
+    let Some(peers) = &mut ctx.node.peers else {
+        return;
+    };
+    failpoint::reach(Point::CommandReceived);
+    let is_alone = |is_kind: fn(&CommandSpec) -> bool| {
+        request.head.flags & NO_WRITE_PENDING != 0
+            && resolve::command(request.args).is_some_and(is_kind)
+    };
+    let is_unit = || is_alone(resolve::is_unit);
+    let turn = peers.forwarded.on_request(lane, request.head, is_unit);
+    if turn == Turn::Waits || !attempt(ctx.node, ctx.net, (lane, turn), request, handle) {
+        failpoint::reach(Point::CommandParked);
+        if let Some(peers) = &mut ctx.node.peers {
+            peers
+                .forwarded
+                .park(lane, request, is_alone(|spec| spec.is(flag::READONLY)));
+        }
+    }
+}
+
+/// Runs parked commands that need not wait any longer. Returns true if there were any.
+pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
+    let peers = cx.app.peers.as_mut();
+    let Some(peers) = peers.filter(|peers| !peers.forwarded.is_empty()) else {
+        return false;
+    };
+    let mut has_run = false;
+    cx.app.metrics.end_run(cx.net.clock());
+    // The first lane may take all the room for uncommitted writes.
+    let mut lanes: Vec<_> = peers.forwarded.take_parked().into_iter().collect();
+    let first = cx.net.random() as usize % lanes.len();
+    lanes.rotate_left(first);
+    for (lane, mut parked) in lanes {
+        while let Some(first) = parked.commands.front()
+            && attempt(
+                cx.app,
+                &mut cx.net,
+                (lane, Turn::Next),
+                &first.request(),
+                handle,
+            )
+        {
+            parked.commands.pop_front();
+            has_run = true;
+        }
+        if let Some(peers) = &mut cx.app.peers {
+            peers.forwarded.put_back(lane, parked);
+        }
+    }
+    cx.app.metrics.end_run(cx.net.clock());
+    has_run
+}
+
+/// Runs the units whose keys are available now. Returns true if there were any.
+pub fn resume_aside(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
+    if cx.app.loans.aside.is_empty() {
+        return false;
+    }
+    // Blocked clients get the elements of a return before any later command.
+    wake::serve_unlocked(cx.app, &mut cx.net, handle);
+    cx.app.metrics.end_run(cx.net.clock());
+    let has_run = aside::resume(
+        cx.app,
+        &mut cx.net,
+        &|node, net, place, request, progress| {
+            run(node, net, place, request, Some(progress), handle)
+        },
+    );
+    cx.app.metrics.end_run(cx.net.clock());
+    has_run
+}
+
+/// At the end of a turn: whether commands wait for the next one, because they have used up their time in this one.
+pub fn awaits_turn(node: &Node) -> bool {
+    is_sliced(node)
+        && (node.peers.as_ref())
+            .is_some_and(|peers| !peers.forwarded.is_empty() || !node.loans.aside.is_empty())
+}
+
+/// Whether forwarded commands have used up their time in this turn.
+fn is_sliced(node: &Node) -> bool {
+    (node.peers.as_ref()).is_some_and(|peers| peers.forwarded.turn_nanos > SLICE_NANOS)
+}
+
+/// Runs or rejects a command, or sets it aside. Returns false if it has to wait in its lane.
+#[inline]
+fn attempt(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    place: (Lane, Turn),
+    request: &Request<'_>,
+    handle: Handle,
+) -> bool {
+    if !node.may_have_loans() || request.head.shard == META {
+        return run(node, net, place, request, None, handle);
+    }
+    aside::attempt(
+        node,
+        net,
+        place,
+        request,
+        &|node, net, place, request, progress| {
+            run(node, net, place, request, Some(progress), handle)
+        },
+    )
+}
+
+/// Runs or rejects a command. Returns false if it has to wait.
+fn run(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    (lane, turn): (Lane, Turn),
+    request: &Request<'_>,
+    progress: Option<&mut Progress>,
+    handle: Handle,
+) -> bool {
+    let Head { id, shard, .. } = request.head;
+    let link = lane.0;
+    let peers = node.peers.as_ref();
+    let sender = node
+        .clients
+        .get(link)
+        .and_then(|client| client.peer.as_ref());
+    let is_own = sender
+        .zip(peers)
+        .is_some_and(|(sender, peers)| sender.name == peers.own.name);
+    // A leader that stops without a successor leaves the commands of other nodes to the next one.
+    let is_leaving = !is_own && !node.lifecycle.stopping.accepts_writes();
+    let is_rejecting = peers.is_some_and(|peers| peers.forwarded.is_rejecting(lane));
+    if is_rejecting || is_leaving || !node.engine.keyspace.is_leader(shard) {
+        match progress.is_some_and(|it| it.referral.is_some()) && request.head.request.is_some() {
+            true => answer::reject_undecided(node, link, shard, id),
+            false => answer::reject_forwarded(node, link, shard, id),
+        }
+        return true;
+    }
+    let response_bytes = peers.map_or(0, |peers| peers.forwarded.response_bytes(link));
+    let is_congested = net.out_len_of(link) + response_bytes > RESPONSE_BYTES_MAX;
+    let lacks_catalog = !node.has_current_catalog() && shard != META;
+    if is_congested || is_sliced(node) || lacks_catalog || node.is_transferring(shard) {
+        return false;
+    }
+    received::run(node, net, (link, turn, is_own), request, progress, handle)
+}

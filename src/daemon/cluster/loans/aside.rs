@@ -1,0 +1,208 @@
+//! Forwarded units that wait for keys: lent ones, or those of other shards.
+//!
+//! That may take many commits, or until a shard has a leader again. So such a unit leaves its
+//! [lane](crate::cluster::forwarding::serve), and only the later units of its own client wait behind it.
+
+use std::collections::VecDeque;
+
+use super::sharing;
+use crate::command::ranges::MAIN;
+use crate::exec::loans::sharing::{close, on_ended};
+use crate::loan::borrower::Status;
+use crate::node::Node;
+use crate::node::loans::{Aside, Awaited, Progress};
+use crate::node::peers::forwarded::{Lane, ParkedCommand, Turn};
+use crate::node::peers::frames::{NO_TOUCH, Request};
+use crate::node::peers::messages::{self, Message};
+use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::peers::routes::Kind;
+use crate::reactor::net::Net;
+use crate::wire::request::OwnedArgs;
+
+/// Runs or rejects a request. Returns false if it has to wait.
+pub(in crate::cluster) type Run<'r> =
+    &'r dyn Fn(&mut Node, &mut Net<'_, Node>, (Lane, Turn), &Request<'_>, &mut Progress) -> bool;
+
+/// Runs a request, or sets it aside. Returns false if it has to wait in its lane.
+pub(in crate::cluster) fn attempt(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    (lane, turn): (Lane, Turn),
+    request: &Request<'_>,
+    run: Run<'_>,
+) -> bool {
+    let client = (!node.loans.aside.is_empty()).then(|| client_of(request));
+    // Until a node learns that all members know loans, its requests name no client.
+    for client in client.flatten().into_iter().flat_map(|it| [it, 0]) {
+        if let Some(aside) = node.loans.aside.get_mut(&(lane, client)) {
+            aside.commands.push_back(ParkedCommand::new(request));
+            return true;
+        }
+    }
+    let mut progress = Progress::default();
+    let has_ended = step(node, net, (lane, turn), request, &mut progress, run);
+    if has_ended || progress.awaited.is_none() {
+        return has_ended;
+    }
+    // The questions of one poll follow no unit, and may all have to wait.
+    if let Some(aside) = node.loans.aside.get_mut(&(lane, request.head.client)) {
+        aside.commands.push_back(ParkedCommand::new(request));
+        node.loans.end(&progress);
+        return true;
+    }
+    let (commands, arrival) = (
+        VecDeque::from([ParkedCommand::new(request)]),
+        node.loans.next_arrival(),
+    );
+    node.loans.aside.insert(
+        (lane, request.head.client),
+        Aside {
+            commands,
+            progress,
+            arrival,
+        },
+    );
+    true
+}
+
+/// The client whose earlier units a request has to follow.
+fn client_of(request: &Request<'_>) -> Option<u64> {
+    use Message::{Acknowledge, Ask, Census, Fence, Part, Unblock, Unwatch};
+    // The error of `decode` would search for a similar command.
+    if messages::has_crossing(request.args) {
+        return Some(request.head.client);
+    }
+    match Message::decode(request.args, request.head.flags) {
+        // A unit without a client may wait for the questions of its own poll.
+        Ok((_, Fence(..) | Acknowledge(..) | Unblock(_) | Part(_) | Ask(..) | Census(_))) => None,
+        Ok((_, Unwatch(client))) => Some(client),
+        _ => Some(request.head.client),
+    }
+}
+
+/// Runs a request once. Returns true if it has ended.
+fn step(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    place: (Lane, Turn),
+    request: &Request<'_>,
+    progress: &mut Progress,
+    run: Run<'_>,
+) -> bool {
+    let (mut request, is_in_main) = (*request, request.head.shard == MAIN);
+    if is_in_main && let Some((crossing, args)) = messages::split_crossing(request.args) {
+        (progress.crossing, request.args) = (Some(crossing), args);
+    }
+    let is_lock = |awaited: &Option<Awaited>| matches!(awaited, Some(Awaited::Unlock(_)));
+    let has_waited = is_lock(&progress.awaited.take());
+    let has_ended = run(node, net, place, &request, progress);
+    node.metrics.stats.loans.waits += u64::from(!has_waited && is_lock(&progress.awaited));
+    if has_ended {
+        node.loans.end(progress);
+    } else if !is_in_main {
+        refer(node, net, &request, progress);
+    }
+    has_ended
+}
+
+/// Sends a unit to `main` if its last run has met a key of another shard.
+fn refer(node: &mut Node, net: &Net<'_, Node>, request: &Request<'_>, progress: &mut Progress) {
+    let (Some(crossing), Some(token), Some(peers)) =
+        (progress.crossing.take(), progress.referral, &mut node.peers)
+    else {
+        return;
+    };
+    let other = progress
+        .referred
+        .take()
+        .and_then(|it| messages::arguments(&it));
+    let (head, message) = (
+        request.head,
+        messages::with_crossing(
+            &crossing,
+            other.as_ref().map_or(request.args, OwnedArgs::args),
+        ),
+    );
+    let referred = ForwardedRequest {
+        guard: sharing::guard(request),
+        client: token,
+        ..ForwardedRequest::encoded(
+            ReplyTo::Referral(token),
+            head.db,
+            head.format,
+            head.flags & NO_TOUCH,
+            message,
+        )
+    };
+    // It is repeated like a read: this shard grants it no second lock after it was executed.
+    peers.requests.add(MAIN, Kind::Read, net.now(), referred);
+}
+
+/// Whether the first unit of a client may get further now.
+fn is_due(node: &Node, shard: u16, aside: &Aside) -> bool {
+    let (loans, progress, keyspace) = (&node.loans, &aside.progress, &node.engine.keyspace);
+    !keyspace.is_leader(shard)
+        || match &progress.awaited {
+            None => true,
+            Some(Awaited::Unlock(claim)) => keyspace.ledger(shard).holders(claim).next().is_none(),
+            Some(Awaited::Pause) => loans.borrower.pausing().is_none(),
+            Some(Awaited::Loan) => !matches!(
+                progress.unit.and_then(|it| loans.borrower.status(it)),
+                Some(Status::Waiting)
+            ),
+            Some(Awaited::Referral) => {
+                let referral = progress.referral.and_then(|it| loans.referrals.get(&it));
+                let id = aside.commands[0].request().head.request;
+                referral.is_none_or(|it| it.response.is_some())
+                    && id.is_none_or(|id| keyspace.ledger(shard).holder_of(id).is_none())
+            }
+            Some(Awaited::Poll(token)) => loans.polls.get(token).is_none_or(|it| it.missing == 0),
+            Some(Awaited::Step) => {
+                node.moves.mover.step.is_none() && !keyspace.ledger(shard).is_stepping()
+            }
+            Some(Awaited::Tick) => false,
+        }
+}
+
+/// Runs the units that need not wait any longer, in the order of their arrival. Returns true if one has ended.
+pub(in crate::cluster) fn resume(node: &mut Node, net: &mut Net<'_, Node>, run: Run<'_>) -> bool {
+    let (are_all_due, mut has_ended) = (std::mem::take(&mut node.loans.is_due), false);
+    let due = node
+        .loans
+        .aside
+        .iter()
+        .filter(|(((_, shard), _), it)| are_all_due || is_due(node, *shard, it));
+    let mut due: Vec<(u64, (Lane, u64))> = due.map(|(&key, it)| (it.arrival, key)).collect();
+    due.sort_unstable();
+    for (_, key) in due {
+        let Some(mut aside) = node.loans.aside.remove(&key) else {
+            continue;
+        };
+        while let Some(first) = aside.commands.front()
+            && step(
+                node,
+                net,
+                (key.0, Turn::Next),
+                &first.request(),
+                &mut aside.progress,
+                run,
+            )
+        {
+            aside.commands.pop_front();
+            let mut sharing = aside.progress.sharing.take();
+            sharing
+                .iter_mut()
+                .for_each(|it| on_ended(node, it, aside.commands.len()));
+            (aside.progress, aside.arrival) = (Progress::default(), node.loans.next_arrival());
+            (aside.progress.sharing, has_ended) = (sharing, true);
+        }
+        if let Some(sharing) = &mut aside.progress.sharing {
+            close(node, sharing);
+        }
+        if !aside.commands.is_empty() {
+            node.loans.aside.insert(key, aside);
+        }
+    }
+    sharing::widen_all(node, net);
+    has_ended
+}

@@ -1,0 +1,169 @@
+//! The order of a pipeline over several shards: data precede their signal.
+//!
+//! ```text
+//!   SET job:1 …    SET job:2 …     ─▶ their shards ─▶ answered ─┐
+//!   LPUSH queue 1  LPUSH queue 2   ─▶ deferred ─────────────────┴─▶ the shard of the queue
+//! ```
+//!
+//! A unit is deferred while its connection has pending writes of a lower [rank](Rank) in other shards. Later writes to
+//! its shard queue behind it, and the other commands of the same turn go on. A deferred unit is a request that has its
+//! place among the replies, but no route yet.
+//!
+//! After a step of a move, the same key may lead to another shard. A unit then waits for all pending ones.
+//!
+//! A script may use any key, unless it is [confined](confinement). So it keeps its order in all shards. So
+//! does a unit with a `{tag}` whose keys are moving.
+
+use crate::command::ranges::MAIN;
+use crate::command::route::Reach;
+use crate::command::session::RequestId;
+use crate::command::spec::{CommandSpec, flag};
+use crate::exec::command::Step;
+use crate::exec::loans::confinement;
+use crate::exec::unit::{Unit, Work};
+use crate::node::Node;
+use crate::node::clients::spread::{Rank, Spread};
+use crate::node::context::{Context, Flow};
+use crate::node::peers::request::ForwardedRequest;
+use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
+
+use super::across;
+use super::pending::{rank, spread};
+use crate::cluster::forwarding::outbound::{self, Way};
+use crate::cluster::forwarding::{forward, validation};
+
+/// Defers a client's unit for one shard, or lets it wait. `None`: it starts now.
+#[inline]
+pub(in crate::cluster) fn order(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+) -> Option<Flow> {
+    if ctx.request.ticket.is_some() {
+        return None;
+    }
+    if spread(ctx).has_atomic_reads {
+        return Some(validation::follow(ctx, unit));
+    }
+    let (rank, deferred) = (rank(unit), ctx.node.loans.deferred.get(&ctx.conn));
+    // Deferred units wait for the replies of all others.
+    if deferred.is_some_and(|it| it.since != ctx.net.now() || unit.spec.is(flag::BLOCKING)) {
+        return Some(Flow::Drain);
+    }
+    let is_queued = deferred.is_some_and(|it| it.shards.contains(&shard));
+    let is_open = match unit.work {
+        Work::Command(_, Step::Script(Ok(call))) => !confinement::holds(ctx.node, &call.program),
+        _ => rank == Rank::Compound && unit.has_script(),
+    };
+    let is_open = is_open
+        || ctx
+            .node
+            .owners()
+            .layout()
+            .is_some_and(|it| unit.has_split_tag(it));
+    if spread(ctx).has_crossing && (shard != MAIN || unit.spec.is(flag::BLOCKING)) {
+        return Some(across::follow(ctx, unit, shard, is_open));
+    }
+    // A request that `main` repeats fails if a later one has a reply there, and so does a read while keys move.
+    let precedes_main = shard != MAIN && across::is_repeated_in_main(ctx, unit);
+    if precedes_main && ctx.request.is_repeated {
+        return Some(across::send(ctx, unit));
+    }
+    let is_kept = unit.needs.may_write
+        || precedes_main
+        || ctx.request.id.is_some()
+            && ctx
+                .node
+                .owners()
+                .layout()
+                .is_some_and(|it| it.is_recent(ctx.node.engine.at_ms()));
+    let (steps, spread) = (ctx.node.owners().steps(), spread(ctx));
+    spread.add(Reach::One(shard), is_kept.then_some(rank));
+    spread.is_strict |= is_open || precedes_main;
+    if spread.may_collide() || spread.steps != steps {
+        return Some(Flow::Drain);
+    }
+    let is_deferred = is_queued || spread.defers(shard, rank, is_kept);
+    let can_run = !matches!(unit.work, Work::Command(_, Step::Script(Err(_))));
+    if can_run && let Some(flow) = across::follow_failure(ctx, is_open) {
+        return Some(flow);
+    }
+    is_deferred.then(|| defer(ctx, unit, shard, rank))
+}
+
+fn defer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, rank: Rank) -> Flow {
+    let is_plain = !unit.spec.is(flag::BLOCKING) && unit.watched().is_none();
+    if !is_plain || !outbound::is_write(unit) || ctx.request.is_repeated {
+        return Flow::Drain;
+    }
+    outbound::send_with(ctx, unit, shard, Way::Deferred(rank))
+}
+
+/// Whether a client's command may start that runs in parts.
+pub(in crate::cluster) fn may_split(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
+    let steps = ctx.node.owners().steps();
+    let (has_deferred, spread) = (ctx.node.loans.deferred.contains_key(&ctx.conn), spread(ctx));
+    spread.add(Reach::Several, spec.is(flag::WRITE).then_some(Rank::Plain));
+    let is_ordered = has_deferred || spread.has_crossing || spread.has_atomic_reads;
+    !is_ordered && !spread.may_collide() && spread.steps == steps
+}
+
+/// Sends the deferred units of the clients whose other units are answered. Returns those that must fail, because a
+/// balancer repeats an earlier one.
+pub(in crate::cluster) fn release(cx: &mut Cx<'_, Node>) -> Vec<ForwardedRequest> {
+    let mut refused = Vec::new();
+    let (clients, all) = (&cx.app.clients, &mut cx.app.loans.deferred);
+    all.retain(|&conn, _| clients.get(conn).is_some());
+    let due = all.iter().filter(|(conn, it)| {
+        // Nothing may follow the fence of a connection that this node closes.
+        !cx.net.is_disconnecting_of(**conn)
+            && clients
+                .get(**conn)
+                .is_some_and(|client| client.pending.count as usize == it.requests.len())
+    });
+    for conn in due.map(|(&conn, _)| conn).collect::<Vec<ConnId>>() {
+        release_client(cx, conn, &mut refused);
+    }
+    refused
+}
+
+fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<ForwardedRequest>) {
+    let Some(mut deferred) = cx.app.loans.deferred.remove(&conn) else {
+        return;
+    };
+    let mut requests = std::mem::take(&mut deferred.requests);
+    if cx
+        .app
+        .clients
+        .get(conn)
+        .is_some_and(|it| !it.pending.order.may_start())
+    {
+        let numbered =
+            requests.extract_if(.., |(it, _)| it.id.is_some_and(RequestId::is_of_balancer));
+        refused.extend(numbered.map(|(request, _)| request));
+    }
+    deferred.shards.clear();
+    let mut spread = Spread::new(cx.app.owners());
+    for (request, rank) in requests {
+        let shard = request.shard;
+        spread.add(Reach::One(shard), Some(rank));
+        match deferred.shards.contains(&shard) || spread.defers(shard, rank, true) {
+            true => deferred.add(request, rank),
+            false => forward::send(cx.app, cx.net.now(), shard, true, request),
+        }
+    }
+    if !deferred.requests.is_empty() {
+        cx.app.loans.deferred.insert(conn, deferred);
+    }
+}
+
+/// Sends the deferred units of a client that has left by itself. A balancer repeats its own.
+pub fn send_left(cx: &mut Cx<'_, Node>, conn: ConnId) {
+    let deferred = cx.app.loans.deferred.remove(&conn);
+    for (request, _) in deferred.into_iter().flat_map(|it| it.requests) {
+        if !request.id.is_some_and(RequestId::is_of_balancer) {
+            forward::send(cx.app, cx.net.now(), request.shard, true, request);
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! How clients in cluster mode get to the right nodes.
+//!
+//! Such a client asks for the slots again only after `MOVED` or an error. Every node accepts every key, so it would
+//! keep sending to a node until that has gone.
+//!
+//! - [`masters`]: the slots and masters that clients are shown.
+//! - [`notices`]: what common libraries get instead of `MOVED`.
+//! - This file: `MOVED` before a node stops or leaves, for the clients that `cluster-redirects` names.
+
+pub mod masters;
+pub mod notices;
+
+use crate::command::spec::CommandSpec;
+use crate::node::clients::client::Client;
+use crate::node::context::Context;
+use crate::node::{Node, Stopping};
+use crate::slot;
+use crate::wire::request::Args;
+
+use super::forwarding::forward;
+
+/// Whether `cluster-redirects` names any clients.
+pub fn is_enabled(node: &Node) -> bool {
+    !node.config.values.get("cluster-redirects").is_empty()
+}
+
+/// Whether `cluster-redirects` names a client: by the beginning of its library or its name.
+fn is_named(node: &Node, client: &Client) -> bool {
+    let labels = client.connection.labels.as_deref();
+    let has_label = |name: &[u8]| {
+        labels.is_some_and(|it| it.library.starts_with(name) || it.name.starts_with(name))
+    };
+    let mut names = node
+        .config
+        .values
+        .get("cluster-redirects")
+        .split(',')
+        .map(str::trim);
+    names.any(|name| name == "*" || !name.is_empty() && has_label(name.as_bytes()))
+}
+
+/// The error that sends the current command, whose keys are in `shard`, to the master of their slot. Other nodes must
+/// have all slots: the client then gets slots without this one, and may close its connection at once, so none of its
+/// later commands may be left waiting here.
+#[inline]
+pub(super) fn moved(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    shard: u16,
+) -> Option<String> {
+    let node = &*ctx.node;
+    let peers = node.peers.as_ref().filter(|_| !ctx.is_typed)?;
+    let is_stopping = matches!(node.lifecycle.stopping, Stopping::HandingOver(_));
+    if !(is_stopping || peers.notices.is_departing()) {
+        return None;
+    }
+    let client = node.clients.get(ctx.conn).filter(|it| is_named(node, it))?;
+    let is_direct = !client.connection.is_proxied && client.pending.unconverted.is_none();
+    let other_leader = |it| {
+        forward::leader_of(node, it).filter(|&it| it != peers.own.node && peers.is_reachable(it))
+    };
+    let is_replaced = match is_stopping {
+        true => (0..node.engine.keyspace.count()).all(|it| other_leader(it).is_some()),
+        false => node.lifecycle.stopping == Stopping::No,
+    };
+    let slot = slot::of_key(args.get(spec.keys.positions(args).next()?)?);
+    let shard = (peers.notices.table.as_ref()).map_or(shard, |it| it.slots.of(slot));
+    let master = masters::master(node, shard).filter(|&it| it != peers.own.node);
+    let master = master.filter(|_| is_direct && is_replaced)?;
+    let address = &peers.map.as_ref()?.nodes.get(&master)?.address;
+    let text = format!("MOVED {slot} {}:{}", address.host(), address.port());
+    ctx.node.lifecycle.redirected_at = Some(ctx.net.now());
+    Some(text)
+}

@@ -1,0 +1,416 @@
+//! How clients in cluster mode learn of new masters and members without `MOVED`.
+//!
+//! Every node accepts every key, so such a client would never read the slots again. And a node cannot distinguish its
+//! connections from those of the same library in standalone mode. So each notice is one that a standalone client
+//! survives with its default options:
+//!
+//! | library | notice | in cluster mode | in standalone mode |
+//! |---|---|---|---|
+//! | redis-py, go-redis | the push message `SMIGRATED` | reads the slots | ignores it |
+//! | node-redis | the same | assigns the slots in it to their masters | ignores it |
+//! | ioredis | a closed connection before a request | reads the slots, repeats the request | reconnects, repeats it |
+//!
+//! A client gets `SMIGRATED` only after `CLIENT MAINT_NOTIFICATIONS ON`. A connection of ioredis is closed only if
+//! ioredis at the same address has read the slots or asked for Sentinel's master. It may have asked any member, so the
+//! members send each other these addresses: `HOSTS address …`. By default it is closed only if the node departs or
+//! ioredis lacks a member. With `cluster-notices all`, a change of masters suffices.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use crate::cluster::peers::inbound;
+use crate::command::id::CommandId;
+use crate::command::parse::{self, SYNTAX};
+use crate::command::ranges::MAIN;
+use crate::config::address::Address;
+use crate::node::clients::client::Client;
+use crate::node::clients::output;
+use crate::node::context::{Context, Flow};
+use crate::node::peers::Peers;
+use crate::node::peers::frames::{self, Head};
+use crate::node::peers::notices::{Notices, Table};
+use crate::node::{Node, Stopping};
+use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
+use crate::topology::map::NodeId;
+use crate::wire::reply::{self, ReplyFormat};
+use crate::wire::request::{Args, OwnedArgs};
+
+use super::masters::{self, NOTICES_VERSION};
+
+/// Least time between two changes, unless the node departs. Leaders often change in quick succession.
+const INTERVAL: Nanos = 1_000_000_000;
+/// Least age of a connection that is closed, unless the node departs.
+const CLOSED_AGE_MIN: Nanos = 2_000_000_000;
+/// A read of this length may have ended in the middle of what the client has written at once.
+const CUT_READ_BYTES: usize = 16 << 10;
+/// Silence after which a connection to a replica counts as unused.
+const UNUSED: Nanos = 500_000_000;
+/// How long ioredis may send commands to any node while it reads the slots.
+const FALLBACK: Nanos = 1_000_000_000;
+
+/// ioredis sends these itself. If one gets no reply, it drops the node and does not read the slots again.
+const CHANGES_OF_ROLE: [&[u8]; 2] = [b"*1\r\n$8\r\nreadonly\r\n", b"*1\r\n$9\r\nreadwrite\r\n"];
+
+const ENDPOINT_TYPES: [&str; 5] = [
+    "internal-ip",
+    "internal-fqdn",
+    "external-ip",
+    "external-fqdn",
+    "none",
+];
+const NEEDS_RESP3: &str = "ERR maintenance notifications need RESP3: send HELLO 3 first";
+
+fn has_library(client: &Client, name: &[u8]) -> bool {
+    let labels = client.connection.labels.as_deref();
+    labels.is_some_and(|it| it.library.starts_with(name))
+}
+
+fn is_ioredis(client: &Client) -> bool {
+    has_library(client, b"ioredis") || has_library(client, b"iovalkey")
+}
+
+/// Whether the library reads all slots after any `SMIGRATED`, and reads its connection only for a reply.
+fn is_redis_py(client: &Client) -> bool {
+    has_library(client, b"redis-py")
+}
+
+fn host_of(client: &Client) -> Option<IpAddr> {
+    client.connection.peer.ip().map(|it| it.to_canonical())
+}
+
+/// CLIENT MAINT_NOTIFICATIONS ON|OFF [moving-endpoint-type type]. The type concerns only `MOVING`, which is never sent.
+pub fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    let is_on = parse::is(args.at(2), "ON");
+    let has_type = args.len() == 5
+        && parse::is(args.at(3), "moving-endpoint-type")
+        && ENDPOINT_TYPES.iter().any(|it| parse::is(args.at(4), it));
+    if !(is_on || parse::is(args.at(2), "OFF")) || args.len() > 3 && !has_type {
+        ctx.reply.error_bytes(&SYNTAX.text);
+        return Flow::Continue;
+    } else if is_on && ctx.client().modes.format != ReplyFormat::Resp3 {
+        return ctx.error(NEEDS_RESP3);
+    }
+    // The balancer follows the changes itself.
+    let is_listener = is_on && !ctx.client().is_guarded();
+    if let Some(peers) = &mut ctx.node.peers {
+        let notices = &mut peers.notices;
+        // A client that connects to a departing node has outdated slots.
+        let version = (notices.version).saturating_sub(notices.is_departing().into());
+        notices.has_unsent |= version < notices.version;
+        match is_listener {
+            true => notices.listeners.insert(ctx.conn, version),
+            false => notices.listeners.remove(&ctx.conn),
+        };
+    }
+    ctx.reply.ok();
+    Flow::Continue
+}
+
+/// The current table; `None` while a shard has no reachable replica.
+fn table(node: &Node) -> Option<Table> {
+    let (peers, slots) = (node.peers.as_ref()?, masters::slots(node));
+    let is_up = |it: &NodeId| *it == peers.own.node || peers.is_reachable(*it);
+    let master = |(_, shard)| {
+        let master = masters::master(node, shard).filter(is_up);
+        Some((shard, master.or_else(|| masters::substitute(peers, shard))?))
+    };
+    let masters: BTreeMap<u16, NodeId> = slots.runs().map(master).collect::<Option<_>>()?;
+    let is_going =
+        node.lifecycle.stopping != Stopping::No || !masters::stays(peers, peers.own.node);
+    Some(Table {
+        is_departing: is_going && masters.values().all(|&it| it != peers.own.node),
+        slots,
+        masters,
+    })
+}
+
+/// Compares the masters and members with those of the last comparison.
+fn compare(cx: &mut Cx<'_, Node>) {
+    let (now, main) = (cx.net.now(), masters::master(cx.app, MAIN));
+    let is_stopping = cx.app.lifecycle.stopping != Stopping::No;
+    let (Some(new), Some(peers)) = (table(cx.app), &mut cx.app.peers) else {
+        return;
+    };
+    let departs = new.is_departing && !peers.notices.is_departing();
+    let is_early = peers.notices.version > 0 && now - peers.notices.changed_at < INTERVAL;
+    let Some(map) = (peers.map.as_ref()).filter(|_| departs || !(is_early || is_stopping)) else {
+        return;
+    };
+    let shown = new.masters.keys().flat_map(|&shard| map.voters(shard));
+    let staying = shown
+        .map(|it| it.node())
+        .filter(|&it| masters::stays(peers, it));
+    let (staying, own): (Vec<NodeId>, _) = (staying.collect(), peers.own.node);
+    let notices = &mut peers.notices;
+    notices.members.retain(|it, _| map.nodes.contains_key(it));
+    let count = notices.members.len();
+    for &member in &staying {
+        notices.members.entry(member).or_insert(now);
+    }
+    notices.anchor = staying.into_iter().filter(|&it| Some(it) != main).min();
+    let Some(old) = notices.table.replace(new.clone()) else {
+        return;
+    };
+    notices.has_new_master |= old.masters != new.masters;
+    let is_lost =
+        |(shard, &master): (&u16, &NodeId)| master == own && new.masters.get(shard) != Some(&own);
+    let has_lost = old.masters.iter().any(is_lost);
+    // With `useReplicas`, node-redis reports an error if slots go to a node that it knows as a replica.
+    let has_moved = departs || old.slots != new.slots || has_lost && new.masters.len() > 1;
+    let has_changed = has_moved || has_lost || notices.members.len() > count;
+    if has_changed && cx.app.config.values.get("cluster-notices") != "no" {
+        notices.version += 1;
+        (notices.changed_at, notices.has_unsent) = (now, true);
+        // Below 2^53, so that it is exact in JavaScript.
+        notices.sequence = (cx.net.wall_ms() << 10 | (u64::from(own) % 1024)).cast_signed();
+        if has_moved {
+            notices.moved_version = notices.version;
+        }
+    }
+}
+
+/// The message that assigns all slots of other masters: `SMIGRATED sequence [[source, target, slots] …]`.
+fn message(peers: &Peers) -> Option<Vec<u8>> {
+    let (table, map) = (peers.notices.table.as_ref()?, peers.map.as_ref()?);
+    let text = |address: &Address| format!("{}:{}", address.host(), address.port());
+    let own = map.nodes.get(&peers.own.node).map(|it| &it.address);
+    let source = text(own.unwrap_or(&peers.own.address));
+    let mut targets: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (slots, shard) in table.slots.runs() {
+        let master = table.masters.get(&shard);
+        let other = master.filter(|&&it| it != peers.own.node);
+        if let Some(member) = other.and_then(|it| map.nodes.get(it)) {
+            let range = format!("{}-{}", slots.start(), slots.end());
+            let ranges = targets.entry(text(&member.address)).or_default();
+            ranges.push(range);
+        }
+    }
+    Some(reply::encoded(ReplyFormat::Resp3, |push| {
+        push.push(3);
+        push.bulk(b"SMIGRATED");
+        push.int(peers.notices.sequence);
+        push.array(targets.len());
+        for (target, ranges) in &targets {
+            push.array(3);
+            for word in [&source, target, &ranges.join(",")] {
+                push.bulk(word.as_bytes());
+            }
+        }
+    }))
+}
+
+/// Whether a listener that has this version lacks a change that concerns it.
+fn is_due(notices: &Notices, client: &Client, version: u64) -> bool {
+    let latest = match is_redis_py(client) {
+        true => notices.version,
+        false => notices.moved_version,
+    };
+    version < latest && client.modes.format == ReplyFormat::Resp3 && !client.is_subscribed()
+}
+
+fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
+    let Some(peers) = cx.app.peers.as_mut().filter(|_| !conns.is_empty()) else {
+        return;
+    };
+    let version = peers.notices.version;
+    (peers.notices.listeners).extend(conns.iter().map(|&conn| (conn, version)));
+    let Some(message) = message(peers) else {
+        return;
+    };
+    // node-redis splits an address at its first colon.
+    let mut members = peers.map.iter().flat_map(|map| map.nodes.values());
+    let has_ipv6 = members.any(|it| it.address.host().contains(':'));
+    for &conn in conns {
+        if !has_ipv6 || cx.app.clients.get(conn).is_some_and(is_redis_py) {
+            output::push(cx.app, &mut cx.net, conn, &message);
+        }
+    }
+}
+
+/// At every tick: finds changes, and sends them to the listeners that need not wait for their next request.
+pub fn tick(cx: &mut Cx<'_, Node>) {
+    if cx.app.peers.is_none() || cx.app.is_loading() {
+        return;
+    }
+    masters::announce(cx.app);
+    compare(cx);
+    let (clients, blocked) = (&cx.app.clients, &cx.app.waiting.blocked.commands);
+    let Some(peers) = &mut cx.app.peers else {
+        return;
+    };
+    send_hosts(peers);
+    let notices = &mut peers.notices;
+    if !notices.has_unsent {
+        return;
+    }
+    let listeners = notices.listeners.iter();
+    let due = listeners.filter(|&(&conn, &version)| {
+        clients.get(conn).is_some_and(|it| {
+            is_due(notices, it, version) && (notices.is_departing() || !is_redis_py(it))
+        })
+    });
+    // node-redis fails the commands that have no reply five seconds after the message.
+    let (waiting, ready): (Vec<ConnId>, Vec<ConnId>) =
+        (due.map(|(&conn, _)| conn)).partition(|conn| blocked.contains_key(conn));
+    notices.has_unsent = !waiting.is_empty();
+    push(cx, &ready);
+}
+
+/// A client has sent `data`. `is_between`: all its earlier requests are complete and have started. Returns false if
+/// the input must be ignored, because the connection is closed after its pending replies.
+#[inline]
+pub fn accepts_input(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool {
+    let (conn, node) = (cx.net.id(), &mut *cx.app);
+    let (Some(peers), Some(client)) = (&node.peers, node.clients.get(conn)) else {
+        return true;
+    };
+    let notices = &peers.notices;
+    if is_ioredis(client) {
+        let is_known = host_of(client).is_some_and(|it| notices.hosts.contains(it))
+            && match node.config.values.get("cluster-notices") {
+                "members" => notices.version > 0 || notices.has_new_master,
+                setting => setting == "all",
+            };
+        return !is_known || client.connection.is_proxied || accepts_ioredis(cx, data, is_between);
+    }
+    if notices.version > 0
+        && (notices.is_departing() || is_redis_py(client))
+        && (notices.listeners.get(&conn)).is_some_and(|&it| is_due(notices, client, it))
+        && is_between
+    {
+        push(cx, &[conn]);
+    }
+    true
+}
+
+fn accepts_ioredis(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool {
+    let (conn, now, node) = (cx.net.id(), cx.net.now(), &mut *cx.app);
+    let main = masters::leader(node, MAIN);
+    let follows_masters = node.config.values.get("cluster-notices") == "all";
+    // An earlier release would answer its next reads from a replica.
+    let is_upgraded = node.common_version() >= NOTICES_VERSION;
+    let (Some(peers), Some(client)) = (&node.peers, node.clients.get_mut(conn)) else {
+        return true;
+    };
+    let (notices, since, active) = (
+        &peers.notices,
+        client.connection.since,
+        client.connection.active,
+    );
+    let labels = client.labels_mut();
+    // In standalone mode, ioredis fails the rest of a pipeline that is answered in part.
+    let was_cut = std::mem::replace(&mut labels.has_long_read, data.len() >= CUT_READ_BYTES);
+    if now - active > UNUSED {
+        labels.used_since = now;
+    }
+    // Without a connection to its master, ioredis sends all commands to a replica, after READONLY.
+    labels.needs_latest = now - labels.used_since.max(since) < FALLBACK
+        && main.is_some_and(|it| peers.is_reachable(it));
+    let has_late_login = labels.has_late_login;
+    // ioredis does not ask the node that has closed the connection, so it must know another one that closes none. The
+    // anchor closes only a connection on which ioredis takes it for the only master.
+    let is_known = |it: &NodeId| {
+        *it != peers.own.node && notices.members.get(it).is_some_and(|&at| at <= since)
+    };
+    let is_former_master = !client.modes.allow_stale_reads
+        && (notices.table.as_ref()).is_some_and(|it| it.masters.len() == 1);
+    let knows_other = match notices.anchor {
+        Some(anchor) if anchor == peers.own.node && is_former_master => {
+            (notices.members.keys()).any(|it| is_known(it) && masters::stays(peers, *it))
+        }
+        anchor => anchor.as_ref().is_some_and(is_known),
+    };
+    let lacks_member = notices.members.values().any(|&shown_at| shown_at > since);
+    let is_outdated = since < notices.changed_at
+        && (follows_masters || lacks_member || notices.is_departing())
+        // ioredis writes to a replica only if it has lost its master while it was idle.
+        || follows_masters && client.modes.allow_stale_reads && client.is_writing();
+    let is_closed = is_outdated
+        && (notices.is_departing() || is_upgraded && knows_other && now - since >= CLOSED_AGE_MIN)
+        && (is_between && !was_cut)
+        && !CHANGES_OF_ROLE.iter().any(|it| data.starts_with(it))
+        && client.is_plain()
+        && !(has_late_login || client.modes.ack_on_leader || client.modes.no_evict)
+        && client.watched.keys.is_empty();
+    if is_closed {
+        let address = &client.connection.peer;
+        log::debug!("closing client {address}: ioredis has to read the slots again");
+        match client.pending.count {
+            0 => cx.net.lose_connection(),
+            _ => client.pending.notify_when_drained = true,
+        }
+    }
+    !is_closed
+}
+
+/// A connection has ended. ioredis reads the slots, and asks Sentinel, on one that it closes afterwards.
+pub fn on_closed(node: &mut Node, conn: ConnId) {
+    let (Some(peers), Some(client)) = (&mut node.peers, node.clients.get(conn)) else {
+        return;
+    };
+    let notices = &mut peers.notices;
+    notices.listeners.remove(&conn);
+    let has_asked = matches!(
+        client.connection.last_command,
+        Some(
+            CommandId::ClusterSlots
+                | CommandId::SentinelGetMasterAddrByName
+                | CommandId::SentinelSentinels
+        )
+    );
+    if let Some(host) = host_of(client).filter(|_| has_asked && is_ioredis(client))
+        && notices.hosts.insert(host)
+    {
+        notices.hosts.unsent.push(host);
+    }
+}
+
+/// Sends all addresses on a new link, and on the others those that this node has found since the last tick.
+fn send_hosts(peers: &mut Peers) {
+    let mut hosts = std::mem::take(&mut peers.notices.hosts);
+    let unsent = std::mem::take(&mut hosts.unsent);
+    for (_, link) in peers.other_links() {
+        if !link.speaks(NOTICES_VERSION) {
+            continue;
+        }
+        let addresses = match std::mem::replace(&mut link.announced.has_hosts, true) {
+            true => unsent.clone(),
+            false => hosts.iter().collect(),
+        };
+        if !addresses.is_empty() {
+            let mut request = OwnedArgs::default();
+            request.push(b"HOSTS");
+            for address in addresses {
+                request.push(address.to_string().as_bytes());
+            }
+            frames::put_request(&mut link.requests, Head::of_node(0), request.args());
+        }
+    }
+    peers.notices.hosts = hosts;
+}
+
+/// Processes a request of another member if it is `LEADS` or `HOSTS`. Returns whether it is.
+pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> bool {
+    match args.at(0) {
+        b"LEADS" => {
+            let sender = inbound::sender(ctx);
+            masters::on_announced(ctx.node, sender, args);
+        }
+        b"HOSTS" => on_hosts(ctx.node, args),
+        _ => return false,
+    }
+    true
+}
+
+/// HOSTS: adds the addresses that another member knows.
+fn on_hosts(node: &mut Node, args: Args<'_>) {
+    let Some(peers) = &mut node.peers else {
+        return;
+    };
+    let parse = |word: &[u8]| str::from_utf8(word).ok()?.parse::<IpAddr>().ok();
+    for address in args.skip(1).iter().filter_map(parse) {
+        peers.notices.hosts.insert(address);
+    }
+}

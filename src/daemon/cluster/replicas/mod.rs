@@ -1,0 +1,12 @@
+//! The leaders of shards, and replicas that lag behind.
+//!
+//! - [`election`]: the ticks of Raft; [`leader_transfer`]: leaders move to where the map wants them.
+//! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
+//! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
+
+pub mod election;
+pub mod failover;
+pub mod leader_transfer;
+pub mod sentinel;
+pub mod snapshot_receive;
+pub mod snapshot_send;

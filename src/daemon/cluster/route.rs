@@ -1,0 +1,345 @@
+//! Where a unit runs: here, on the leader of its shard, on several nodes, or nowhere.
+//!
+//! [`Owners`](crate::command::route::Owners) finds the shards of its keys; this file adds what the node knows of their
+//! leaders, and of the client.
+
+use std::time::Duration;
+
+use crate::command::data::{Command, Many};
+use crate::command::id::CommandId;
+use crate::command::layout::MOVES_VERSION;
+use crate::command::ranges::MAIN;
+use crate::command::ranges::SHARDS_MAX;
+use crate::command::route::Owners;
+use crate::command::route::Reach;
+use crate::command::sort;
+use crate::command::spec::{CommandSpec, flag};
+use crate::engine::cursor::ALL_SLOTS;
+use crate::engine::keyspace::cursor_shard;
+use crate::exec::account;
+use crate::exec::admit::STOPPING;
+use crate::exec::command::Step;
+use crate::exec::run::{self, Place};
+use crate::exec::unit::{Unit, Work};
+use crate::node::clients::answer;
+use crate::node::clients::message::Message;
+use crate::node::context::{Context, Flow};
+use crate::node::pubsub::monitor;
+use crate::node::{Node, peers};
+use crate::order::outcome::{Failure, Outcome};
+use crate::slot;
+use crate::wire::request::Args;
+
+use super::forwarding::{outbound, scatter_gather, validation};
+use super::health::isolation;
+use super::loans::{across, deferred};
+use super::members::bootstrap;
+use super::redirect;
+
+/// Time between two checks of a read that waits for a leader, or for the certainty that there is none.
+const LEADER_PAUSE: Duration = Duration::from_millis(50);
+
+/// The error of a command that must be atomic and whose keys are in several shards.
+pub const CROSSSLOT: &str =
+    "CROSSSLOT Keys in request don't hash to the same shard: give them a common {tag}";
+
+/// The error of SWAPDB.
+const NOT_TOGETHER: &str =
+    "ERR SWAPDB needs a single shard: several cannot exchange databases at the same moment";
+
+/// The error of SORT with patterns that may name keys of other shards.
+const PATTERNS: &str = "CROSSSLOT BY and GET patterns of SORT may name keys of other shards: begin them with the {tag} of the sorted key";
+
+/// Why a command of a client that uses the database `db` is rejected in this cluster.
+pub fn feature_error(
+    node: &Node,
+    db: u8,
+    spec: &CommandSpec,
+    args: Args<'_>,
+) -> Option<&'static str> {
+    node.peers.as_ref().filter(|_| !node.has_loans())?;
+    if spec.id == CommandId::Swapdb && node.engine.keyspace.count() > 1 {
+        return Some(NOT_TOGETHER);
+    }
+    let has_distant_patterns = || {
+        let owners = node.owners();
+        let named = sort::pattern_slots(args).chain([slot::of_key(args.at(1))]);
+        owners.of_slots(named) == Reach::Several
+    };
+    if spec.has_key_patterns() && has_distant_patterns() {
+        return Some(PATTERNS);
+    }
+    peers::missing_feature(node.common_version(), db, spec, args)
+}
+
+/// What is known about the shard of a unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Destination {
+    /// Nothing: it is the command of a client.
+    Open,
+    /// It needs the leader of this shard.
+    Shard(u16),
+    /// It was sent to this node as the leader of this shard, and is not forwarded.
+    Here(u16),
+    /// It needs several shards.
+    Across,
+    /// It has no keys, and runs on this node.
+    Node,
+}
+
+/// What becomes of a unit.
+pub enum Route {
+    /// It runs on this node.
+    Here(Place),
+    /// It was forwarded, has to wait, or was rejected.
+    Done(Flow),
+}
+
+fn rejected(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) -> Route {
+    account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
+    Route::Done(Flow::Continue)
+}
+
+/// Decides where a unit runs, and forwards it if that is another node.
+pub fn route(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) -> Route {
+    // A node that stops would not wait for the reply of the leader.
+    if !ctx.node.lifecycle.stopping.accepts_writes()
+        && unit.needs.may_write
+        && ctx.request.ticket.is_none()
+        && !matches!(to, Destination::Here(_) | Destination::Node)
+    {
+        return Route::Done(refuse_while_stopping(ctx, unit.spec));
+    }
+    let shard = match (to, unit.work) {
+        (Destination::Open, Work::Command(args, step)) => match shard_of(ctx, unit, args, step) {
+            Ok(shard) if let Some(text) = redirect::moved(ctx, unit.spec, args, shard) => {
+                return rejected(ctx, unit.spec, &text);
+            }
+            Ok(shard) => shard,
+            Err(route) => return route,
+        },
+        (Destination::Open, _) => {
+            unreachable!("the shard of a transaction is known when it is queued")
+        }
+        (Destination::Shard(shard), _) => shard,
+        (Destination::Here(shard), _) => return check_received(ctx, unit, shard),
+        (Destination::Across, _) => return Route::Done(across::send(ctx, unit)),
+        (Destination::Node, _) => return on_node(ctx),
+    };
+    if ctx.node.has_loans()
+        && let Some(flow) = deferred::order(ctx, unit, shard)
+    {
+        return Route::Done(flow);
+    }
+    if runs_here(ctx.node, shard) {
+        return Route::Here(Place::Leader(shard));
+    }
+    Route::Done(forward(ctx, unit, shard))
+}
+
+/// Keeps a write from running. A program gets no reply before its connection is closed: unlike after an error, it then
+/// sends the write to another node.
+#[cold]
+fn refuse_while_stopping(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Flow {
+    if answer::disconnects_if_unknown(ctx.node, ctx.conn) && !ctx.client().is_guarded() {
+        return Flow::Locked;
+    }
+    run::refuse(ctx, spec, STOPPING);
+    Flow::Continue
+}
+
+/// Forwards a unit to the leader of a shard, when the order of its connection allows that.
+pub fn forward(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Flow {
+    match outbound::may_leave(ctx, [shard].into_iter(), outbound::is_write(unit)) {
+        true => outbound::send(ctx, unit, shard),
+        false => Flow::Drain,
+    }
+}
+
+/// The receiver checks again that it has all keys. Of a command on all keys, it executes the part of its shard.
+fn check_received(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Route {
+    match unit.reach(ctx.node.owners()) {
+        reach if reach == Reach::All || reach.is_within(shard) => Route::Here(Place::Leader(shard)),
+        _ if ctx.node.owners().layout().is_some() => Route::Here(Place::Leader(shard)),
+        _ if shard == MAIN && ctx.node.may_have_loans() && unit.spec.id != CommandId::Migrate => {
+            Route::Here(Place::Leader(shard))
+        }
+        _ => rejected(ctx, unit.spec, CROSSSLOT),
+    }
+}
+
+/// A unit that needs no leader runs after everything that its client has requested before.
+fn on_node(ctx: &mut Context<'_, '_, '_>) -> Route {
+    match ctx.has_earlier_replies() {
+        true => Route::Done(Flow::Drain),
+        false => Route::Here(Place::Node),
+    }
+}
+
+/// The shard whose leader a client's command needs.
+///
+/// # Errors
+/// What becomes of the command if it needs none, or several.
+fn shard_of(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    args: Args<'_>,
+    step: &Step<'_>,
+) -> Result<u16, Route> {
+    let (spec, reach) = (unit.spec, unit.reach(ctx.node.owners()));
+    // The error of typed arguments gets the syntax of the command, which only this node adds.
+    if ctx.is_typed && matches!(step, Step::Data(Err(error)) if error.without_key.is_none()) {
+        return Err(Route::Here(Place::Node));
+    }
+    if let Some(text) = feature_error(ctx.node, ctx.db, spec, args) {
+        return Err(rejected(ctx, spec, text));
+    }
+    if reach != Reach::None && has_no_map(ctx.node) {
+        let text = bootstrap::waiting_text(ctx.node);
+        run::refuse(ctx, spec, Failure::unavailable(&text));
+        return Err(Route::Done(Flow::Continue));
+    }
+    if ctx.node.has_loans() && borrows(ctx, unit, reach) {
+        // No one shard could keep the reply of a read with an id.
+        let is_validated = scatter_gather::is_divisible(spec.id)
+            && !unit.needs.may_write
+            && matches!(step, Step::Data(Ok(_)))
+            && ctx.request.id.is_none()
+            && !across::takes_read(ctx, unit);
+        return Err(Route::Done(match is_validated {
+            true => validation::send(ctx, spec, args),
+            false => across::send(ctx, unit),
+        }));
+    }
+    let shard = match (reach, step) {
+        (Reach::One(shard), _) => shard,
+        (Reach::Any, _) => 0,
+        (Reach::All, Step::Data(Ok(Command::Many(Many::Scan { cursor, .. })))) => {
+            let shard = Some(cursor_shard(*cursor)).filter(|&it| it < ctx.node.owners().shards());
+            return shard.ok_or(Route::Here(Place::Node));
+        }
+        (Reach::All, Step::Data(Ok(_))) => {
+            return Err(in_parts(ctx, spec, args, scatter_gather::by_shards));
+        }
+        (Reach::None | Reach::All, _) => return Err(Route::Here(Place::Node)),
+        (Reach::Several, _) if scatter_gather::is_divisible(spec.id) => {
+            return Err(in_parts(ctx, spec, args, scatter_gather::by_keys));
+        }
+        (Reach::Several, Step::Data(Err(_))) if ctx.node.has_loans() => {
+            return Err(Route::Here(Place::Node));
+        }
+        (Reach::Several, _) if ctx.node.has_loans() => {
+            return Err(in_parts(ctx, spec, args, scatter_gather::by_keys));
+        }
+        (Reach::Several, _) => return Err(rejected(ctx, spec, CROSSSLOT)),
+    };
+    let is_invalid_write = matches!(step, Step::Data(Err(_))) && spec.is(flag::WRITE);
+    if unit.needs.sees_latest || is_invalid_write {
+        ctx.client().last_write = Some(shard);
+    } else if ctx.client().allows_stale_reads()
+        // A read that a balancer has numbered must not see the write that follows it when both are repeated.
+        && (!ctx.request.must_commit || spec.is(flag::BLOCKING))
+        && let Some(route) = route_stale_read(ctx, unit, shard)
+    {
+        return Err(route);
+    }
+    Ok(shard)
+}
+
+/// Whether a command runs in `main` on borrowed keys, and not in parts.
+fn borrows(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, reach: Reach) -> bool {
+    let layout = ctx.node.owners().layout();
+    match reach {
+        Reach::All => {
+            unit.needs.may_write
+                || match unit.work {
+                    // Another node may have got the layout first.
+                    Work::Command(_, Step::Data(Ok(Command::Many(Many::Scan { cursor, .. }))))
+                        if cursor_shard(*cursor) == ALL_SLOTS =>
+                    {
+                        ctx.node.owners().shards() <= SHARDS_MAX
+                            && ctx.node.common_version() >= MOVES_VERSION
+                    }
+                    Work::Command(_, Step::Data(Ok(_))) => {
+                        layout.is_some()
+                            || ctx
+                                .node
+                                .place()
+                                .is_some_and(|(map, _)| map.growth.is_some())
+                    }
+                    Work::Command(..) | Work::Transaction(_) | Work::Watch(..) => false,
+                }
+        }
+        Reach::Several => {
+            // It was atomic before the keys were spread, or their tag was split. And a balancer may repeat it when
+            // it would have other parts.
+            let is_whole = layout.is_some_and(|it| {
+                it.first_shards == 1 || ctx.request.id.is_some() || unit.has_split_tag(it)
+            });
+            (is_whole || !scatter_gather::is_divisible(unit.spec.id))
+                && unit.spec.id != CommandId::Migrate
+        }
+        Reach::None | Reach::Any | Reach::One(_) => false,
+    }
+}
+
+/// Forwards a command in the parts into which `split` divides it.
+fn in_parts(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    split: fn(&mut Context<'_, '_, '_>, &CommandSpec, Args<'_>) -> Flow,
+) -> Route {
+    let shards = 0..ctx.node.engine.keyspace.count();
+    if !deferred::may_split(ctx, spec) || !outbound::may_leave(ctx, shards, spec.is(flag::WRITE)) {
+        return Route::Done(Flow::Drain);
+    } else if let Some(flow) = across::follow_failure(ctx, false) {
+        return Route::Done(flow);
+    }
+    monitor::report(ctx, spec, args);
+    Route::Done(split(ctx, spec, args))
+}
+
+/// After READONLY the local replica answers, after everything that the client has requested before. Until it has caught
+/// up, that is left to the leader (`None`), unless there can be none.
+fn route_stale_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Route> {
+    let keyspace = &ctx.node.engine.keyspace;
+    let replica = (!keyspace.is_absent(shard)).then(|| keyspace.shard(shard));
+    let replica = replica.filter(|replica| replica.was_complete())?;
+    // The keys may be on their way to it.
+    let state = replica.store().ledger().committed();
+    if state.steps() != keyspace.owners().steps()
+        && !unit
+            .reach(&Owners::of(state.layout()?.clone()))
+            .is_within(shard)
+    {
+        return None;
+    }
+    if !replica.has_caught_up() && !isolation::lacks_quorum(ctx.node.peers.as_ref()?, shard) {
+        let conn = ctx.conn;
+        return replica.leader().is_none().then(|| {
+            ctx.net
+                .call_later(LEADER_PAUSE, move |cx| cx.net.post(conn, Message::Resume));
+            Route::Done(Flow::Locked)
+        });
+    }
+    Some(on_node(ctx))
+}
+
+/// Whether this node leads a shard, and no earlier command is on its way to another one.
+pub fn runs_here(node: &Node, shard: u16) -> bool {
+    let is_leader = node.engine.keyspace.is_leader(shard) && !node.is_transferring(shard);
+    is_leader && !has_forwarded(node, shard)
+}
+
+/// Whether the node has no cluster map yet, or no longer a valid one.
+pub fn has_no_map(node: &Node) -> bool {
+    let peers = node.peers.as_ref();
+    peers.is_none_or(|peers| peers.map.is_none() || peers.own.is_removed)
+}
+
+/// Whether forwarded commands for a shard are pending: a command that ran here now would overtake them.
+fn has_forwarded(node: &Node, shard: u16) -> bool {
+    let peers = node.peers.as_ref();
+    peers.is_some_and(|peers| peers.requests.has_pending(shard))
+}

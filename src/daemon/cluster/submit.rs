@@ -1,0 +1,106 @@
+//! The one way in: every unit of a client, of another node, or that runs again, is submitted here.
+//!
+//! ```text
+//!   client ─┐                      ┌─ here ──▶ admit ─▶ execute ─▶ hold ─▶ wake blocked clients
+//!   peer   ─┼─▶ Unit ─▶ submit ─▶ route
+//!   retry  ─┘                      └─ elsewhere ─▶ message ─▶ submit there
+//! ```
+
+use crate::command::ranges::MAIN;
+use crate::command::spec::{CommandSpec, flag};
+use crate::exec::command::{self, Handle, Step};
+use crate::exec::loans::gate;
+use crate::exec::run::Place;
+use crate::exec::unit::{self, Unit};
+use crate::exec::{account, wake};
+use crate::node::Stall;
+use crate::node::context::{Context, Flow};
+use crate::node::peers::messages::Attempt;
+use crate::order::outcome::Outcome;
+use crate::wire::request::Args;
+
+use super::forwarding::fence;
+use super::moves::sampling;
+use super::route::{self, Destination, Route};
+
+/// Runs a unit on this node, or forwards it.
+#[inline]
+pub fn submit(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    to: Destination,
+    handle: Handle,
+) -> Flow {
+    if ctx.request.guard.is_some() && !ctx.node.waiting.fences.is_empty() {
+        fence::activate(ctx);
+    }
+    let place = match ctx.node.peers {
+        None => Place::Leader(0),
+        Some(_) => match route::route(ctx, unit, to) {
+            Route::Here(place) => place,
+            Route::Done(flow) => return flow,
+        },
+    };
+    let is_counted = place == Place::Leader(MAIN) && ctx.node.peers.is_some();
+    if is_counted {
+        sampling::begin(ctx.node, unit);
+    } else if matches!(place, Place::Leader(shard) if shard != MAIN) {
+        ctx.node.moves.spread_writes += u64::from(unit.needs.may_write);
+    }
+    let flow = match place {
+        Place::Leader(shard) if ctx.node.may_have_loans() && !gate::is_free(ctx, unit, shard) => {
+            run_with_loans(ctx, unit, (shard, to), handle)
+        }
+        _ => unit.run(ctx, place, handle),
+    };
+    if is_counted {
+        let samples = ctx.node.moves.samples(unit.needs.may_write);
+        samples.end(flow.is_retried() || flow == Flow::Pending);
+    }
+    // A read that runs again serves no blocked command: further reads may precede one in its pipeline.
+    if ctx.node.waiting.blocked.queues.has_ready()
+        && !flow.is_retried()
+        && ctx.request.attempt != Attempt::Withdraw
+    {
+        wake::serve(ctx.node, ctx.net, handle);
+    }
+    flow
+}
+
+/// Runs a unit in a shard whose keys may be lent. If it has to wait for keys, this node forwards it to itself.
+#[inline(never)]
+fn run_with_loans(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    (shard, to): (u16, Destination),
+    handle: Handle,
+) -> Flow {
+    let flow = gate::run(ctx, unit, shard, handle);
+    match ctx.stall.take_if(|it| *it == Stall::Keys) {
+        Some(_) if to != Destination::Here(shard) => route::forward(ctx, unit, shard),
+        _ => flow,
+    }
+}
+
+/// Parses a command, and submits it if it is on keys or a script. Any other one runs on this node.
+#[inline]
+pub fn command(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    to: Destination,
+    handle: Handle,
+) -> Flow {
+    unit::advance_time(ctx);
+    let step = Step::parse(ctx, spec, args);
+    if !matches!(step, Step::Server) {
+        return submit(ctx, &Unit::command(spec, args, &step), to, handle);
+    }
+    if spec.is(flag::WRITE | flag::READONLY)
+        && let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args)
+    {
+        account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
+        return Flow::Continue;
+    }
+    command::execute(ctx, spec, args, &step, handle)
+}

@@ -1,0 +1,564 @@
+//! The steps of a snapshot or backup, from the queue to the published file.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use crate::command::layout::PREPARING_STEPS;
+use crate::command::ranges::MAIN;
+use crate::directory::backup;
+use crate::directory::files::{self, Files};
+use crate::directory::formats::layout_format;
+use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
+use crate::disk::snapshot_file::write::SnapshotWriter;
+use crate::disk::wal::is_full;
+use crate::disk::{DIRECTORY, Disk, history};
+use crate::engine::{Engine, Event, Thread};
+use crate::reactor::timer::Nanos;
+use crate::shard::meta::{Meta, split_block};
+use crate::testing::failpoint::{self, Point};
+
+use super::{
+    AHEAD_BYTES_MAX, Active, BackupError, LastSnapshot, Policy, QueuedBackup, RETRY_PAUSE, Saved,
+    Target, tombstone,
+};
+
+/// For so long after the preparation of a cut, no queued snapshot begins.
+const HELD_NANOS: Nanos = 2_000_000_000;
+/// The longest time by which the cuts of queries delay one snapshot, and those of backups.
+const HELD_NANOS_MAX: Nanos = 10_000_000_000;
+const RESERVED_NANOS_MAX: Nanos = 600_000_000_000;
+
+/// Begins a file of the format `version`.
+fn create_file(
+    files: Files,
+    target: &Target,
+    meta: &Meta,
+    version: u16,
+) -> io::Result<SnapshotWriter> {
+    match target {
+        Target::Backup(it) => {
+            let keyring = it.keyring.as_deref();
+            backup::create(
+                &files,
+                &it.name,
+                meta,
+                it.catalog.as_ref(),
+                version,
+                keyring,
+            )
+        }
+        &Target::Snapshot(shard, index) => {
+            let name = files::snapshot_name(shard, index);
+            let (key, mut entropy) = (files.active_key(), (files.entropy)());
+            SnapshotWriter::create_with(
+                files.disk,
+                &name,
+                key,
+                &mut entropy,
+                &meta.encode(),
+                (version, 0),
+            )
+        }
+    }
+}
+
+fn remove_older(
+    disk: &dyn Disk,
+    shard: u16,
+    index: u64,
+    history_ms: Option<u64>,
+) -> io::Result<()> {
+    for file in disk.list()? {
+        let snapshot = files::parse_snapshot_name(&file.name);
+        if snapshot.is_some_and(|(of, at)| of == shard && at < index) {
+            history::retire(disk, &file.name, history_ms)?;
+        }
+    }
+    failpoint::reach(Point::OldSnapshotsRemoved);
+    disk.sync(DIRECTORY)
+}
+
+impl<T: Default + 'static> Engine<T> {
+    /// Queues snapshots that are due and starts the next one.
+    pub(in crate::engine) fn tick_snapshots(&mut self, policy: &Policy) {
+        let unused = self.keyspace.take_unused_snapshots();
+        if self.snapshots.files.is_some() && !self.is_loading() {
+            // A new snapshot replaces their files.
+            unused.into_iter().for_each(|it| self.snapshots.requeue(it));
+            self.tick_history(policy.keep_ms);
+            self.queue_due(policy);
+            self.begin_next();
+        }
+    }
+
+    /// Queues a backup, which ends with an [`Event::BackupFinished`]. Returns false if its name is queued already.
+    pub fn queue_backup(&mut self, backup: QueuedBackup) -> bool {
+        let queued = &mut self.snapshots.queue.backups;
+        let is_new = queued.iter().all(|it| it.name != backup.name);
+        if is_new {
+            queued.push_back(backup);
+            self.snapshots.reserved_until = 0;
+            self.begin_next();
+        }
+        is_new
+    }
+
+    /// Delays queued snapshots, so that all nodes become free for those of a cut. Returns whether this one is.
+    /// A backup precedes queries, and so does a snapshot that has waited too long.
+    pub fn prepare_cut(&mut self, is_for_backup: bool) -> bool {
+        let (snapshots, now) = (&mut self.snapshots, self.clock.now);
+        if is_for_backup {
+            snapshots.reserved_until = now + HELD_NANOS;
+        } else if now < snapshots.reserved_until {
+            return false;
+        }
+        if !snapshots.queue.shards.is_empty() {
+            let held = snapshots.held.get_or_insert(now..now);
+            let longest = if is_for_backup && !self.log.is_full() {
+                RESERVED_NANOS_MAX
+            } else {
+                HELD_NANOS_MAX
+            };
+            held.end = (now + HELD_NANOS).min(held.start + longest);
+            if held.end <= now && snapshots.paused_until <= now {
+                return false;
+            }
+        }
+        snapshots.active.is_none()
+            && snapshots.queue.backups.is_empty()
+            && !(0..self.keyspace.count()).any(|it| self.is_scanned(it))
+    }
+
+    /// Whether a shard that this node leads is being read for a query, a file or another node.
+    fn is_scanned(&self, shard: u16) -> bool {
+        self.keyspace.is_leader(shard) && self.keyspace.is_snapshotting(shard)
+    }
+
+    fn queue_due(&mut self, policy: &Policy) {
+        let (snapshots, now) = (&mut self.snapshots, self.clock.now);
+        let log_bytes_max = policy.log_bytes_max.max(snapshots.last.bytes);
+        let is_log_long = self.log.stats.bytes_since_snapshot >= log_bytes_max;
+        let interval_ms = match self.log.is_full() {
+            true => Some(RETRY_PAUSE.as_millis() as u64),
+            false => policy.interval_ms,
+        };
+        for (&shard, saved) in &snapshots.saved {
+            let age_ms = now.saturating_sub(saved.since) / 1_000_000;
+            let is_old = interval_ms.is_some_and(|ms| age_ms >= ms);
+            if (is_log_long || is_old) && self.keyspace.applied(shard) > saved.index {
+                snapshots.queue.shards.insert(shard);
+            }
+        }
+        if is_log_long {
+            self.log.stats.bytes_since_snapshot = 0;
+        }
+    }
+
+    /// The next queued shard that has to be saved, with the index up to which it will be.
+    fn next_queued(&mut self) -> Option<(u16, u64)> {
+        let snapshots = &mut self.snapshots;
+        while let Some(shard) = snapshots.queue.shards.pop_first() {
+            let index = self.keyspace.applied(shard);
+            let is_forced = snapshots.queue.forced.remove(&shard);
+            let saved = snapshots.saved.get(&shard).map_or(0, |saved| saved.index);
+            if is_forced || index > saved && !self.keyspace.is_absent(shard) {
+                return Some((shard, index));
+            }
+        }
+        None
+    }
+
+    /// Starts the next snapshot or backup, unless one is being taken.
+    fn begin_next(&mut self) {
+        let is_paused =
+            self.clock.now < self.snapshots.paused_until && self.snapshots.queue.backups.is_empty();
+        if self.snapshots.active.is_some() || is_paused {
+            return;
+        }
+        let Some(files) = self.snapshots.files.clone().filter(|_| !self.is_founding()) else {
+            return;
+        };
+        let (target, shards) =
+            if let Some(mut backup) = self.snapshots.queue.backups.front().cloned() {
+                if backup.shards.is_empty() {
+                    backup.shards.extend(0..self.keyspace.count());
+                }
+                if !self.can_back_up(&backup.shards) {
+                    return;
+                }
+                if self.splits_step(&backup.shards) {
+                    // The step may wait for the space that the snapshots after this backup would free.
+                    if self.log.is_full() {
+                        self.finish_backup(Err(BackupError::Incomplete));
+                    }
+                    return;
+                }
+                let shards = VecDeque::from(backup.shards.clone());
+                (Target::Backup(backup), shards)
+            } else if self
+                .snapshots
+                .held
+                .as_ref()
+                .is_some_and(|it| self.clock.now < it.end)
+            {
+                return;
+            } else if let Some((shard, index)) = self.next_queued() {
+                (Target::Snapshot(shard, index), VecDeque::from([shard]))
+            } else {
+                self.snapshots.held = None;
+                return self.finish_queue();
+            };
+        // A snapshot that waits for a scan keeps its turn.
+        if matches!(target, Target::Snapshot(shard, _) if !self.is_scanned(shard)) {
+            self.snapshots.held = None;
+        }
+        let is_in_use = |shard: &u16| {
+            self.keyspace.is_snapshotting(*shard) || self.snapshots.receiving.contains(shard)
+        };
+        if shards.iter().any(is_in_use) {
+            // The shard is being sent to or received from another node: retried at the next tick.
+            if let Target::Snapshot(shard, _) = target {
+                self.snapshots.requeue(shard);
+            }
+            return;
+        }
+        self.begin_file(files, target, shards);
+    }
+
+    /// Starts the snapshots of these shards, and their file.
+    fn begin_file(&mut self, files: Files, mut target: Target, shards: VecDeque<u16>) {
+        failpoint::reach(Point::SnapshotBegun);
+        if let Target::Backup(backup) = &target {
+            self.snapshots.last_begun.clone_from(&backup.name);
+        }
+        let parts = shards
+            .iter()
+            .map(|&shard| self.keyspace.begin_snapshot(shard));
+        let parts: Vec<_> = parts.collect();
+        let version = match target {
+            Target::Snapshot(shard, _) if self.snapshot_sessions(shard) => self.log.version(),
+            _ if let Some(layout) = self.keyspace.owners().layout() => layout_format(layout),
+            // No log accompanies a backup. A log of format 2 needs no later format of entries.
+            Target::Backup(..) if self.log.version() > 2 => SESSIONS_FORMAT,
+            _ => FIRST_VERSION,
+        };
+        let keys = parts.iter().map(|part| part.keys).sum();
+        let shard_count = self.keyspace.count();
+        let mut meta = Meta {
+            shards: shard_count,
+            parts,
+        };
+        let is_tombstone = shards
+            .iter()
+            .all(|&it| self.keyspace.shard(it).needs_no_file());
+        self.snapshots.active = Some(Active {
+            target: target.clone(),
+            shards,
+            blocks: VecDeque::new(),
+            bytes: 0,
+            writer: None,
+            started: self.clock.now,
+            keys,
+            is_invalid: false,
+            lacks_memory: false,
+        });
+        let create = move || {
+            if let Target::Snapshot(_, index) = &mut target
+                && is_tombstone
+            {
+                tombstone::supersede_files(&files, &mut meta.parts[0])?;
+                *index = meta.parts[0].applied.index;
+            }
+            Ok((create_file(files, &target, &meta, version)?, target))
+        };
+        self.defer(Thread::Pool, create, Engine::on_file_created);
+        self.events.push_back(Event::ContinueSnapshot);
+    }
+
+    fn on_file_created(&mut self, outcome: io::Result<(SnapshotWriter, Target)>) {
+        if let (Some(active), Ok((_, target))) = (&mut self.snapshots.active, &outcome) {
+            active.target = target.clone();
+        }
+        self.on_blocks_written(outcome.map(|(writer, _)| writer));
+    }
+
+    /// Adds the client sessions to the snapshot of a shard that has just begun, if all members can read them. Returns
+    /// false if it adds none.
+    pub fn snapshot_sessions(&mut self, shard: u16) -> bool {
+        let store = self.keyspace.shard_mut(shard).store_mut();
+        self.log.version() >= SESSIONS_FORMAT && store.snapshot_sessions()
+    }
+
+    /// Whether this node can answer reads of these shards now. If not, the backup fails if this node does not lead one
+    /// of them; otherwise it begins when the lease is renewed.
+    fn can_back_up(&mut self, shards: &[u16]) -> bool {
+        let clocks = self.clocks(self.clock.now);
+        let keyspace = &mut self.keyspace;
+        let mut shards = shards.iter();
+        let unreadable = shards.find(|&&shard| !keyspace.can_read(shard, clocks));
+        if let Some(&shard) = unreadable
+            && !self.keyspace.is_leader(shard)
+        {
+            self.finish_backup(Err(BackupError::NotLeader(shard)));
+        }
+        unreadable.is_none()
+    }
+
+    /// Whether `main` is among these shards, and has committed a step of a move that another one still lacks.
+    fn splits_step(&self, shards: &[u16]) -> bool {
+        let steps = |shard| {
+            self.keyspace
+                .ledger(shard)
+                .committed()
+                .steps()
+                .max(PREPARING_STEPS.into())
+        };
+        let is_behind = |&it: &u16| it < self.keyspace.owners().shards() && steps(it) < steps(MAIN);
+        shards.contains(&MAIN) && shards.iter().any(is_behind)
+    }
+
+    /// All queued snapshots are done.
+    fn finish_queue(&mut self) {
+        let snapshots = &mut self.snapshots;
+        let has_finished = std::mem::take(&mut snapshots.has_finished);
+        let has_waiter = std::mem::take(&mut snapshots.queue.has_waiter);
+        if has_finished {
+            let keys = self.keyspace.len();
+            log::info!("snapshots: all changed shards are saved, {keys} keys");
+        }
+        if has_finished || has_waiter {
+            snapshots.saved_ms = self.clock.at_ms;
+            snapshots.saved_writes = self.changes.writes;
+        }
+        if has_waiter {
+            self.events.push_back(Event::SnapshotsFinished(true));
+        }
+    }
+
+    /// Takes the next slice of the snapshot: once a turn, after [`Event::ContinueSnapshot`].
+    pub fn continue_snapshot(&mut self, now: Nanos) {
+        self.clock.now = now;
+        let Some(active) = &mut self.snapshots.active else {
+            return;
+        };
+        let has_failed = |&shard: &u16| self.keyspace.has_snapshot_failed(shard);
+        active.lacks_memory |= !active.is_invalid && active.shards.iter().any(has_failed);
+        active.is_invalid |= active.lacks_memory;
+        if active.is_invalid {
+            let shards = std::mem::take(&mut active.shards);
+            shards
+                .into_iter()
+                .for_each(|shard| self.keyspace.abandon_snapshot(shard));
+        }
+        if let Some(&shard) = active.shards.front() {
+            let (blocks, is_done) = self.keyspace.next_snapshot_blocks(shard);
+            for block in blocks {
+                active.bytes += block.len();
+                active.blocks.extend(split_block(shard, block));
+            }
+            if is_done {
+                active.shards.pop_front();
+            }
+        }
+        let goes_on = !active.shards.is_empty() && active.bytes < AHEAD_BYTES_MAX;
+        self.feed_snapshot();
+        if goes_on {
+            self.events.push_back(Event::ContinueSnapshot);
+        }
+    }
+
+    /// Gives the writer the blocks that have gathered, if no job holds it.
+    pub(in crate::engine) fn feed_snapshot(&mut self) {
+        let Some(active) = &mut self.snapshots.active else {
+            return;
+        };
+        if active.blocks.is_empty() {
+            if active.shards.is_empty() {
+                self.publish_snapshot();
+            }
+            return;
+        }
+        let Some(mut writer) = active.writer.take() else {
+            return;
+        };
+        let blocks = std::mem::take(&mut active.blocks);
+        let write = move || {
+            for (tag, block) in &blocks {
+                writer.block(*tag, block)?;
+            }
+            Ok(writer)
+        };
+        self.defer(Thread::Pool, write, Engine::on_blocks_written);
+    }
+
+    fn on_blocks_written(&mut self, outcome: io::Result<SnapshotWriter>) {
+        let writer = match outcome {
+            Ok(writer) => writer,
+            Err(error) => return self.abandon_snapshot(&error),
+        };
+        let Some(active) = &mut self.snapshots.active else {
+            return;
+        };
+        let was_ahead = active.bytes >= AHEAD_BYTES_MAX;
+        active.writer = Some(writer);
+        active.bytes = active.blocks.iter().map(|(_, block)| block.len()).sum();
+        match was_ahead && !active.shards.is_empty() {
+            true => self.events.push_back(Event::ContinueSnapshot),
+            false => self.feed_snapshot(),
+        }
+    }
+
+    /// Publishes the snapshot after all blocks were written. A snapshot of one shard may hold a part of a record, whose
+    /// other parts must be durable in the log first.
+    fn publish_snapshot(&mut self) {
+        let Some(active) = &self.snapshots.active else {
+            return;
+        };
+        if active.is_invalid {
+            return self.discard_snapshot();
+        }
+        if !self.is_durable(active.started) {
+            return;
+        }
+        let active = self.snapshots.active.as_mut();
+        if let Some(writer) = active.and_then(|active| active.writer.take()) {
+            self.defer(
+                Thread::Pool,
+                move || writer.finish(),
+                Engine::on_snapshot_published,
+            );
+        }
+    }
+
+    /// Drops a snapshot that is invalid.
+    fn discard_snapshot(&mut self) {
+        let has_writer = |active: &mut Active| active.writer.is_some();
+        let Some(active) = self.snapshots.active.take_if(has_writer) else {
+            return;
+        };
+        if active.lacks_memory {
+            let reason = "the process has no memory for the old values of changed keys";
+            return self.retry_later(&active.target, reason);
+        }
+        if let Target::Backup(..) = active.target {
+            self.finish_backup(Err(BackupError::Incomplete));
+        }
+        self.begin_next();
+    }
+
+    fn finish_backup(&mut self, result: Result<(), BackupError>) {
+        if let Some(backup) = self.snapshots.queue.backups.pop_front() {
+            let finished = Event::BackupFinished(backup.name, result);
+            self.events.push_back(finished);
+        }
+    }
+
+    fn on_snapshot_published(&mut self, outcome: io::Result<u64>) {
+        let bytes = match outcome {
+            Ok(bytes) => bytes,
+            Err(error) => return self.abandon_snapshot(&error),
+        };
+        failpoint::reach(Point::SnapshotPublished);
+        let Some(active) = self.snapshots.active.take() else {
+            return;
+        };
+        let took_ms = self.clock.now.saturating_sub(active.started) / 1_000_000;
+        let keys = active.keys;
+        self.snapshots.last = LastSnapshot {
+            failed: false,
+            took_ms,
+            bytes,
+            keys,
+        };
+        match active.target {
+            Target::Snapshot(shard, index) => {
+                log::debug!(
+                    "shard {shard}: snapshot up to index {index}: {keys} keys, {bytes} bytes, {took_ms} ms"
+                );
+                self.snapshots.has_finished = true;
+                // If the replica was removed while this file was synced, its tombstone follows.
+                if self.keyspace.is_absent(shard) && !active.is_invalid {
+                    self.log.segments.forget(shard);
+                }
+                self.on_shard_saved(shard, index);
+            }
+            Target::Backup(QueuedBackup { name, .. }) => {
+                log::info!("backup {name}: {keys} keys, {bytes} bytes, {took_ms} ms");
+                self.finish_backup(Ok(()));
+            }
+        }
+        self.begin_next();
+    }
+
+    /// Notes a snapshot that was received from a shard's leader and has replaced the shard.
+    pub(in crate::engine) fn record_installed(&mut self, shard: u16, index: u64) {
+        self.snapshots.on_shard_replaced(shard);
+        if self.snapshots.files.is_some() {
+            self.on_shard_saved(shard, index);
+        }
+    }
+
+    /// Removes the log segments and older snapshots that a new snapshot replaces.
+    fn on_shard_saved(&mut self, shard: u16, index: u64) {
+        let since = self.clock.now;
+        self.snapshots.saved.insert(shard, Saved { index, since });
+        let saved = self.snapshots.saved.iter();
+        self.recycle_log(saved.map(|(&shard, saved)| (shard, saved.index)).collect());
+        failpoint::reach(Point::LogTruncated);
+        let Some(files) = &self.snapshots.files else {
+            return;
+        };
+        let (disk, history_ms) = (Arc::clone(&files.disk), self.history_ms());
+        self.defer(
+            Thread::Pool,
+            move || remove_older(&*disk, shard, index, history_ms),
+            |engine, removed| match removed {
+                // They are removed after the next snapshot.
+                Err(error) if is_full(&error) => log::warn!("cannot remove old snapshots: {error}"),
+                Err(error) => engine.fail_disk(&error),
+                Ok(()) => {}
+            },
+        );
+    }
+
+    /// Gives up the snapshot after an error.
+    fn abandon_snapshot(&mut self, error: &io::Error) {
+        let Some(active) = self.snapshots.active.take() else {
+            return;
+        };
+        for &shard in &active.shards {
+            self.keyspace.abandon_snapshot(shard);
+        }
+        // An error of another file system does not concern the log.
+        let files = self.snapshots.files.as_ref();
+        if matches!(active.target, Target::Backup(_))
+            && files.is_some_and(|it| it.backups.device() != it.disk.device())
+        {
+            return self.retry_later(&active.target, &error.to_string());
+        }
+        if !is_full(error) {
+            return self.fail_disk(error);
+        }
+        self.retry_later(&active.target, &error.to_string());
+        self.on_disk_full(error);
+    }
+
+    /// Reports a snapshot or backup that has failed, and pauses before the next one.
+    fn retry_later(&mut self, target: &Target, reason: &str) {
+        log::warn!(
+            "snapshot failed: {reason}; retrying in {} s",
+            RETRY_PAUSE.as_secs()
+        );
+        let snapshots = &mut self.snapshots;
+        snapshots.last.failed = true;
+        snapshots.paused_until = self.clock.now + RETRY_PAUSE.as_nanos() as Nanos;
+        match *target {
+            Target::Snapshot(shard, _) => snapshots.requeue(shard),
+            Target::Backup(..) => self.finish_backup(Err(BackupError::Incomplete)),
+        }
+        if std::mem::take(&mut self.snapshots.queue.has_waiter) {
+            self.events.push_back(Event::SnapshotsFinished(false));
+        }
+    }
+}

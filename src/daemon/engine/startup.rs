@@ -1,0 +1,105 @@
+//! The state of a node while [`recovery`](super::recovery) loads its data.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::config::Sync;
+use crate::directory::files::Files;
+use crate::directory::identity::Identity;
+use crate::disk::Damage;
+use crate::disk::wal::manifest::Snapshots;
+use crate::disk::wal::replay::End;
+use crate::reactor::timer::Nanos;
+use crate::shard::recovery::Recovery;
+use crate::topology::map::Map;
+
+/// Progress of loading; threads add to it.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// Bytes of the files to be read.
+    pub bytes_total: AtomicU64,
+    /// Bytes that were read.
+    pub bytes_read: AtomicU64,
+    /// Keys loaded from snapshots.
+    pub keys: AtomicU64,
+}
+
+impl Progress {
+    /// Progress in percent.
+    pub fn percent(&self) -> u64 {
+        let total = self.bytes_total.load(Ordering::Relaxed).max(1);
+        (self.bytes_read.load(Ordering::Relaxed) * 100 / total).min(100)
+    }
+}
+
+/// How a data directory is loaded.
+pub struct LoadOptions {
+    /// The identity that a new directory gets.
+    pub identity: Identity,
+    /// Whether the number of shards was configured: an existing directory must have the same one.
+    pub is_shard_count_given: bool,
+    /// Whether the node is neither a member of a cluster nor about to become one.
+    pub is_standalone: bool,
+    /// The data directory, for messages.
+    pub directory: String,
+    /// The address of the node, for messages.
+    pub address: String,
+    /// When records are synced.
+    pub sync: Sync,
+}
+
+/// What was loaded, beside the shards.
+pub struct Loaded {
+    /// The identity of the directory.
+    pub identity: Identity,
+    /// The last cluster map that was stored.
+    pub map: Option<Map>,
+}
+
+/// The state of a start.
+#[derive(Default)]
+pub(super) struct Startup {
+    pub(super) loading: Option<Loading>,
+    /// The first record of a log that could not be begun on a full disk.
+    pub(super) unwritten: Option<FirstRecord>,
+}
+
+impl Startup {
+    pub(super) fn is_loading(&self) -> bool {
+        self.loading.is_some()
+    }
+
+    pub(super) fn progress(&self) -> Option<&Progress> {
+        self.loading.as_ref().map(|loading| &*loading.progress)
+    }
+}
+
+/// Data that are being loaded.
+pub(super) struct Loading {
+    pub(super) options: LoadOptions,
+    pub(super) files: Files,
+    pub(super) progress: Arc<Progress>,
+    pub(super) started: Nanos,
+    /// Number of snapshots that are not loaded yet.
+    pub(super) snapshots_left: usize,
+    /// By index; `None` until its snapshot is loaded.
+    pub(super) shards: Vec<Option<Recovery>>,
+    pub(super) map: Option<Map>,
+    /// The first damage in a snapshot.
+    pub(super) damage: Option<Damage>,
+}
+
+/// The first record of the new segment.
+pub(super) struct FirstRecord {
+    pub(super) files: Files,
+    /// Name of the node.
+    pub(super) node: String,
+    pub(super) end: End,
+    /// The snapshots that the log continues.
+    pub(super) snapshots: Snapshots,
+    /// Version of the format.
+    pub(super) version: u16,
+    pub(super) payload: Vec<u8>,
+    pub(super) number: u64,
+    pub(super) last_indices: Vec<(u16, u64)>,
+}

@@ -1,0 +1,697 @@
+//! The state of one node.
+//!
+//! [`Node`] is shared by all sessions of a reactor. Commands run in [`exec`](crate::exec); everything here is state
+//! with the operations on it:
+//!
+//! - [`clients`]: their records, the order of their replies, and what waits for a commit or for elements.
+//! - [`auth`]: their users, rights and passwords. [`pubsub`]: what they listen to, and what they have in their caches.
+//! - [`functions`]: function libraries. [`long_script`]: a script that takes long. [`memory`]: `maxmemory`.
+//! - [`catalog`]: stored users, functions, tables and settings. [`migrating`]: the keys that MIGRATE is sending.
+//! - [`eviction`]: the keys to evict. [`sql`]: SQL, which another process computes.
+//! - [`stats`]: what is measured and reported.
+//! - [`peers`]: the other nodes of the cluster. [`loans`]: units across shards. [`moves`]: keys change shards.
+//! - [`context`]: what a command runs with, and what it returns.
+//!
+//! Time: every command runs as of [`Engine::at_ms`], which never decreases. Expired keys are absent at once and removed
+//! soon.
+
+pub mod auth;
+pub mod catalog;
+pub mod clients;
+pub mod context;
+pub mod dump;
+pub mod eviction;
+pub mod functions;
+pub mod loans;
+pub mod long_script;
+pub mod memory;
+pub mod migrating;
+pub mod moves;
+pub mod peers;
+pub mod prefetch;
+pub mod pubsub;
+pub mod sharing;
+pub mod sql;
+pub mod stats;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::ops::Range;
+
+use crate::access::token::TokenKeys;
+use crate::access::user::User;
+use crate::command::route::Owners;
+use crate::config::Options;
+use crate::config::address::Address;
+use crate::config::streams::StreamSettings;
+use crate::config::values::{Origin, Values};
+use crate::directory::files::{self, Files};
+use crate::directory::identity::Identity;
+use crate::engine::Engine;
+use crate::engine::keyspace::Keyspace;
+use crate::engine::snapshots::Policy;
+use crate::engine::startup::LoadOptions;
+use crate::loan::LOANS_VERSION;
+use crate::machine::account::Account;
+use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
+use crate::reactor::timer::{Nanos, TimerId};
+use crate::script::Scripts;
+use crate::store::HashSeed;
+use crate::tls::expiry::Expiry;
+use crate::tls::hosts::Hosts;
+use crate::wire::reply::Reply;
+use crate::wire::request::Parser;
+
+use auth::passwords::cache::Passwords;
+use auth::users::Access;
+use catalog::state::CatalogState;
+use clients::blocked::Blocked;
+use clients::client::Clients;
+use clients::failures::Failures;
+use clients::fences::Fences;
+use clients::held::{Held, Notice};
+use clients::message::{Message, TaskResult};
+use clients::reply_queue::Corks;
+use clients::ticket::Ticket;
+use clients::transaction::Watcher;
+use clients::transaction::Watches;
+use long_script::state::LongScript;
+use peers::Peers;
+use peers::secrets::ClusterSecrets;
+use pubsub::barrier::Barrier;
+use pubsub::event_classes::EventClasses;
+use pubsub::subscribers::PubSub;
+use pubsub::tails::Tails;
+use pubsub::tracking::{Tracking, Writer};
+use sql::queries::state::Queries;
+use stats::metrics::Metrics;
+
+/// The options of a node.
+pub struct Config {
+    /// As text, with their origins, without the shared settings.
+    pub own: Values,
+    /// The values in effect.
+    pub values: Values,
+    /// Parsed.
+    pub options: Options,
+    /// The seed of everything random.
+    pub seed: u64,
+    /// Clients for which the process has descriptors.
+    pub clients_max: usize,
+}
+
+/// Progress of a stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stopping {
+    /// The node is running.
+    No,
+    /// Since then, other nodes take over its leaderships and clients. It still executes commands.
+    HandingOver(Nanos),
+    /// Since then, writes are rejected; pending commands finish.
+    Draining(Nanos),
+    /// The log is being closed.
+    Closing,
+}
+
+impl Stopping {
+    /// Whether commands are still executed.
+    pub fn accepts_writes(self) -> bool {
+        matches!(self, Stopping::No | Stopping::HandingOver(_))
+    }
+}
+
+/// Start, identity and end of a node.
+pub struct Lifecycle {
+    /// Progress of a stop.
+    pub stopping: Stopping,
+    /// When a client last got `MOVED` because of it, or the handover last kept clients from getting that.
+    pub redirected_at: Option<Nanos>,
+    /// Why the process must end with an error.
+    pub fatal: Option<String>,
+    /// The data directory until it is loaded.
+    pub files: Option<Files>,
+    /// Random; new at every start.
+    pub run_id: String,
+    /// The node's name, which lasts as long as its data.
+    pub name: String,
+    /// The address that the node listens on.
+    pub listening: SocketAddr,
+    /// The port for HTTP; 0: there is none.
+    pub http_port: u16,
+    /// When the certificates in use expire.
+    pub certificates: Expiry,
+    /// The hosts for which its certificate is valid.
+    pub certificate_hosts: Option<Hosts>,
+    /// How often certificates were loaded.
+    pub certificate_loads: u64,
+    /// Version of the protocol between nodes.
+    pub peer_version: u32,
+    /// The id of its process.
+    pub process_id: u32,
+    /// The path of its program.
+    pub executable: std::path::PathBuf,
+    /// Monotonic time of the start.
+    pub started: Nanos,
+    /// Unix milliseconds of the start.
+    pub started_ms: u64,
+}
+
+/// CLIENT PAUSE.
+#[derive(Debug, Clone, Copy)]
+pub struct Pause {
+    /// When it ends.
+    pub until: Nanos,
+    /// Whether reads are paused as well.
+    pub includes_reads: bool,
+    /// The timer that ends it.
+    pub timer: TimerId,
+}
+
+/// What a command waits for before it is admitted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stall {
+    /// This node leads the shard, but has not applied the entries of earlier leaders.
+    Log(u16),
+    /// The lease of this shard.
+    Lease(u16),
+    /// The commit of earlier writes, of which there are too many.
+    Commit,
+    /// Keys that are lent, or in another shard. Only a forwarded unit waits for them.
+    Keys,
+    /// The eviction of keys that other nodes lead.
+    Eviction,
+    /// The next turn.
+    Turn,
+}
+
+/// Computes a reply.
+pub type Work = Box<dyn FnOnce(&mut Reply<'_>) + Send>;
+
+/// Replies to be computed on another thread, one after the other.
+#[derive(Default)]
+pub struct Jobs {
+    /// Those that have not begun.
+    pub waiting: VecDeque<(Ticket, Work)>,
+    /// Whether one is running.
+    pub is_running: bool,
+}
+
+/// Clients that wait for something other than the log.
+#[derive(Default)]
+pub struct Waiting {
+    /// Sessions whose next command is not admitted yet.
+    pub stalled: Vec<(ConnId, Stall)>,
+    /// By shard: from when to when its lease was needed in vain.
+    pub leaseless: BTreeMap<u16, Range<Nanos>>,
+    /// Replies to be computed on another thread.
+    pub jobs: Jobs,
+    /// The present pause.
+    pub pause: Option<Pause>,
+    /// Sessions that it holds back.
+    pub paused: Vec<ConnId>,
+    /// Clients with corked replies.
+    pub corks: Corks,
+    /// Commands that wait for elements.
+    pub blocked: Blocked,
+    /// The unanswered atomic reads of keys in several shards, by client.
+    pub reads: BTreeMap<ConnId, clients::reads::Reads>,
+    /// Fences that wait for the next unit of their balancer.
+    pub fences: Fences,
+    /// Errors that their balancers may not have yet.
+    pub failures: Failures,
+    /// Clients that wait for snapshots of all shards.
+    pub snapshots: Vec<ConnId>,
+    /// Clients that wait for a backup, with its name.
+    pub backups: Vec<(String, ConnId)>,
+    /// While a thread reads the history for a client: the [`Node::other_bytes`] before it began.
+    pub reading_past: Option<usize>,
+    /// The client that receives an RDB file, and the shards that are still to be read.
+    pub dump: Option<(ConnId, VecDeque<u16>)>,
+    /// The script that is running, if it takes long.
+    pub script: Option<LongScript>,
+    /// SQL queries.
+    pub queries: Queries,
+    /// The keys of migrations that wait for their targets.
+    pub migrating: migrating::Migrating,
+    /// Where another node has reached this standalone one in order to join it. Writes wait until it is a cluster.
+    pub founding: Option<Address>,
+}
+
+/// What clients listen to.
+#[derive(Default)]
+pub struct Listeners {
+    /// Channels and patterns.
+    pub pubsub: PubSub,
+    /// Watched keys.
+    pub watches: Watches,
+    /// Keys in the caches of clients.
+    pub tracking: Tracking,
+    /// Replies to those clients that wait for the invalidations of other nodes.
+    pub barrier: Barrier,
+    /// Classes of keyspace notifications.
+    pub key_events: EventClasses,
+    /// Clients that see all commands: MONITOR.
+    pub monitors: Vec<ConnId>,
+    /// Clients that follow the log: REPL TAIL.
+    pub tails: Tails,
+    /// Whether caches or subscribers, here or on other nodes, need to learn of changed keys.
+    pub wants_changes: bool,
+    /// The notices of the present unit.
+    pub notices: Vec<Notice>,
+}
+
+/// Capacity that a reused buffer keeps, in bytes.
+const SCRATCH_BYTES_MAX: usize = 512 << 10;
+
+/// Buffers that are reused by every turn.
+#[derive(Default)]
+pub struct Scratch {
+    /// Replies of a session.
+    pub replies: Vec<u8>,
+    /// Replies that arrive from other nodes.
+    pub forwarded: Vec<u8>,
+    /// Positions of arguments.
+    pub ranges: Vec<Range<usize>>,
+    /// A parser at the start of a request.
+    pub parser: Parser,
+}
+
+impl Scratch {
+    /// Clears a buffer for its next use, and frees the memory of an unusually long reply.
+    pub fn reuse(mut buffer: Vec<u8>) -> Vec<u8> {
+        buffer.clear();
+        buffer.shrink_to(SCRATCH_BYTES_MAX);
+        buffer
+    }
+}
+
+/// The state of a node.
+pub struct Node {
+    /// Shards, log and snapshots.
+    pub engine: Engine<Held>,
+    /// Clients.
+    pub clients: Clients,
+    /// What clients wait for.
+    pub waiting: Waiting,
+    /// What clients listen to.
+    pub listeners: Listeners,
+    /// Users and their rights, and which nodes may become peers.
+    pub access: Access,
+    /// Stored users, functions, tables and settings.
+    pub catalog: CatalogState,
+    /// Lua scripts.
+    pub scripts: Scripts,
+    /// The other nodes, if this one belongs to a cluster or is about to.
+    pub peers: Option<Box<Peers>>,
+    /// Units across shards.
+    pub loans: loans::Loans,
+    /// Moves of keys between shards.
+    pub moves: moves::Moves,
+    /// The limit of the memory.
+    pub memory: Memory,
+    /// Counters.
+    pub metrics: Metrics,
+    /// Options.
+    pub config: Config,
+    /// Start, identity and end.
+    pub lifecycle: Lifecycle,
+    /// Buffers.
+    pub scratch: Scratch,
+}
+
+impl Node {
+    /// A node without keys. Everything random depends on `seed`.
+    pub fn new(values: Values, options: Options, seed: u64) -> Node {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let hash_seed = HashSeed(random.u64(..), random.u64(..));
+        let run_id: String = (0..40)
+            .map(|_| char::from_digit(random.u32(..16), 16).unwrap_or('0'))
+            .collect();
+        let mut password_key = [0; 32];
+        random.fill(&mut password_key);
+        let keyspace = match options.is_standalone() {
+            true => Keyspace::new(options.shards, hash_seed),
+            false => Keyspace::absent(options.shards, hash_seed),
+        };
+        let mut node = Node {
+            engine: Engine::new(keyspace, hash_seed),
+            clients: Clients::new(random.u64(..)),
+            waiting: Waiting::default(),
+            listeners: Listeners::default(),
+            access: Access::new(password_key),
+            catalog: CatalogState::default(),
+            scripts: Scripts::default(),
+            peers: None,
+            loans: loans::Loans::default(),
+            moves: moves::Moves::default(),
+            memory: Memory::default(),
+            metrics: Metrics::default(),
+            config: Config {
+                own: values.clone(),
+                values: values.clone(),
+                options: options.clone(),
+                seed,
+                clients_max: usize::MAX,
+            },
+            lifecycle: Lifecycle {
+                stopping: Stopping::No,
+                redirected_at: None,
+                fatal: None,
+                files: None,
+                name: run_id.clone(),
+                run_id,
+                listening: SocketAddr::from(([0, 0, 0, 0], 0)),
+                http_port: 0,
+                certificates: Expiry::default(),
+                certificate_hosts: None,
+                certificate_loads: 0,
+                peer_version: peers::VERSION,
+                process_id: std::process::id(),
+                executable: std::env::current_exe().unwrap_or_default(),
+                started: 0,
+                started_ms: 0,
+            },
+            scratch: Scratch::default(),
+        };
+        if !options.is_standalone() {
+            node.clients.number_as_member();
+        }
+        node.apply_config(values, options);
+        node
+    }
+
+    /// Uses this version of the protocol between nodes, to test upgrades.
+    pub fn with_peer_version(mut self, version: u32) -> Node {
+        self.lifecycle.peer_version = version;
+        self
+    }
+
+    /// Limits `maxclients`, because the process has no descriptors for more.
+    pub fn with_clients_max(mut self, clients_max: usize) -> Node {
+        self.config.clients_max = clients_max;
+        let (values, options) = (self.config.own.clone(), self.config.options.clone());
+        self.apply_config(values, options);
+        self
+    }
+
+    /// Sets the memory that the process may use, from which the default limits of client buffers are derived.
+    pub fn with_memory(mut self, account: Account) -> Node {
+        self.memory.account = account;
+        let (values, options) = (self.config.own.clone(), self.config.options.clone());
+        self.apply_config(values, options);
+        self
+    }
+
+    /// Accepts nodes of other machines, if they know one of these secrets.
+    pub fn with_cluster_secrets(mut self, secrets: ClusterSecrets) -> Node {
+        self.access.admission.secrets = Some(secrets);
+        self
+    }
+
+    /// Finds hashes of passwords with this key, which must be secret: see [`Passwords::new`].
+    pub fn with_password_key(mut self, key: [u8; 32]) -> Node {
+        self.access.passwords = Passwords::new(key);
+        self
+    }
+
+    /// Accepts tokens with these keys.
+    pub fn with_token_keys(mut self, keys: TokenKeys) -> Node {
+        self.access.token_keys = keys;
+        self
+    }
+
+    /// Adds users that files define.
+    pub fn with_users(mut self, users: Vec<User>) -> Node {
+        self.access.users.configure(users);
+        self
+    }
+
+    /// Keeps its data in these files.
+    pub fn with_files(mut self, files: Files) -> Node {
+        self.lifecycle.files = Some(files);
+        self
+    }
+
+    /// Starts to load the data directory.
+    pub fn load(&mut self, files: Files, now: Nanos) {
+        let options = &self.config.options;
+        let load = LoadOptions {
+            identity: Identity {
+                shards: options.shards,
+                node: self.lifecycle.run_id.clone(),
+                seed: self.engine.hash_seed(),
+            },
+            is_shard_count_given: self.config.values.is_given("shards"),
+            is_standalone: options.is_standalone(),
+            directory: (options.data.as_ref())
+                .map_or(String::new(), |path| path.display().to_string()),
+            address: options
+                .announce
+                .as_ref()
+                .unwrap_or(&options.bind)
+                .to_string(),
+            sync: options.sync,
+        };
+        self.engine.load(files, load, now);
+    }
+
+    /// Applies the node's own values and the options that were parsed from them. Shared settings take precedence.
+    pub fn apply_config(&mut self, own: Values, options: Options) {
+        let (mut values, mut options) = self
+            .with_settings(&own)
+            .unwrap_or_else(|| (own.clone(), options));
+        self.config.own = own;
+        if let Some((map, _)) = self
+            .place()
+            .filter(|(map, _)| map.replicas != options.replicas)
+        {
+            options.replicas = map.replicas;
+            // Always valid: the map has the same bounds.
+            let _ = values.set("replicas", &map.replicas.to_string(), Origin::Command);
+        }
+        // An I/O thread has a descriptor to wait on, and one that wakes it.
+        let of_threads = 2 * options.io_threads;
+        let clients_max = self.config.clients_max.saturating_sub(of_threads).max(1);
+        if options.clients_max > clients_max {
+            if self.config.options.clients_max != clients_max {
+                log::warn!(
+                    "maxclients is {clients_max} instead of {}: the process can open no more files (ulimit -n)",
+                    options.clients_max
+                );
+            }
+            options.clients_max = clients_max;
+        }
+        if values.get("maxclients").parse().unwrap_or(0) > clients_max {
+            // Always valid: it is lower than the valid value before.
+            let _ = values.set("maxclients", &clients_max.to_string(), Origin::Default);
+        }
+        options.fit_to_memory(&mut values, self.memory.account.bytes_max());
+        self.listeners.key_events = EventClasses::parse(&options.notify_keyspace_events);
+        let has_short_threshold = options.slowlog_threshold_us.is_some_and(|us| us < 1_000);
+        self.metrics.command_logs.configure(&values);
+        self.metrics.slots.configure(&values);
+        self.metrics.times_each = has_short_threshold
+            || options.latency_threshold_ms.is_some()
+            || self.metrics.slots.is_measuring();
+        self.engine.slow_disk_ms = options.slow_disk_ms;
+        self.engine.keyspace.streams = StreamSettings::read(&values);
+        self.access
+            .set_log_len(values.get("acllog-max-len").parse().unwrap_or_default());
+        self.config.values = values;
+        self.config.options = options;
+        self.configure_memory();
+        self.update_recording();
+    }
+
+    /// Takes the number of shards from the data directory or the cluster map.
+    pub fn set_shard_count(&mut self, shards: u16) {
+        if self.config.options.shards != shards {
+            let origin = Origin::File(files::IDENTITY.to_owned(), 1);
+            // Always valid: an identity holds the value of this option.
+            for values in [&mut self.config.own, &mut self.config.values] {
+                let _ = values.set("shards", &shards.to_string(), origin.clone());
+            }
+            self.config.options.shards = shards;
+        }
+    }
+
+    /// When snapshots are due.
+    pub fn snapshot_policy(&self) -> Policy {
+        let options = &self.config.options;
+        let interval = options.snapshot_interval;
+        Policy {
+            log_bytes_max: options.snapshot_log_bytes,
+            interval_ms: interval.map(|interval| interval.as_millis() as u64),
+            keep_ms: self.config.values.number("keep-history") * 1000,
+        }
+    }
+
+    /// When all changed shards were last saved, in Unix milliseconds; without a data directory, when the node started.
+    pub fn last_save_ms(&self) -> u64 {
+        match self.engine.snapshots.files() {
+            Some(_) => self.engine.snapshots.saved_ms,
+            None => self.lifecycle.started_ms,
+        }
+    }
+
+    /// Whether data are being loaded.
+    pub fn is_loading(&self) -> bool {
+        self.engine.is_loading()
+    }
+
+    /// Why the process must end with an error.
+    pub fn fatal(&self) -> Option<&str> {
+        self.lifecycle.fatal.as_deref()
+    }
+
+    /// Whether the node belongs to a cluster or is about to.
+    pub fn is_clustered(&self) -> bool {
+        self.peers.is_some() || !self.config.options.is_standalone()
+    }
+
+    /// Whether the client of a connection sees a cluster: `redis_mode` in INFO, `mode` in HELLO.
+    pub fn shows_cluster(&self, conn: ConnId) -> bool {
+        let is_proxied =
+            (self.clients.get(conn)).is_some_and(|client| client.connection.is_proxied);
+        let has_one_address = is_proxied && self.owners().first_shards() == 1;
+        self.is_clustered()
+            && self
+                .config
+                .options
+                .shows_cluster
+                .unwrap_or(!has_one_address)
+    }
+
+    /// Which shard has which keys.
+    #[inline]
+    pub fn owners(&self) -> &Owners {
+        self.engine.keyspace.owners()
+    }
+
+    /// Whether the leadership of a shard is being transferred, or about to be.
+    pub fn is_transferring(&self, shard: u16) -> bool {
+        let peers = self.peers.as_ref();
+        self.engine.keyspace.is_transferring(shard)
+            || peers.is_some_and(|peers| peers.is_transferring(shard))
+    }
+
+    /// Records changed keys only while a client needs them.
+    pub fn update_recording(&mut self) {
+        let peers = self.peers.as_ref();
+        let has_remote = peers.is_some_and(|peers| !peers.broadcast.listeners.is_empty());
+        let listeners = &mut self.listeners;
+        let has_caches = !listeners.tracking.is_empty() || has_remote;
+        let wants_changes = has_caches || listeners.key_events.is_enabled();
+        if !std::mem::replace(&mut listeners.wants_changes, wants_changes) && has_caches {
+            // Uncommitted writes have left no notices, and the next reads do not see them.
+            for shard in 0..self.engine.keyspace.count() {
+                let batch = self.engine.hold(shard, 0, 0);
+                batch
+                    .into_iter()
+                    .for_each(|batch| batch.held.notices.push(Notice::AllChanged(Writer::NONE)));
+            }
+        }
+        let mut remote = peers
+            .into_iter()
+            .flat_map(|it| it.broadcast.listeners.values());
+        self.engine.changes.records_fields =
+            listeners.key_events.has_fields() || remote.any(|(_, it)| it.events.has_fields());
+        self.engine.changes.recording = wants_changes
+            || !listeners.watches.is_empty()
+            || !self.waiting.blocked.queues.is_empty();
+    }
+
+    /// The version of the protocol between nodes that all members of the cluster speak.
+    #[inline]
+    pub fn common_version(&self) -> u32 {
+        let map = self.peers.as_ref().and_then(|peers| peers.map.as_ref());
+        map.map_or(peers::VERSION, |map| map.version)
+    }
+
+    /// Whether keys may be lent. Other nodes may learn before this one that all members know loans.
+    #[inline]
+    pub fn may_have_loans(&self) -> bool {
+        self.lifecycle.peer_version >= LOANS_VERSION
+            && self.peers.is_some()
+            && self.engine.keyspace.count() > 1
+    }
+
+    /// Whether units may have keys of several shards of the cluster.
+    #[inline]
+    pub fn has_loans(&self) -> bool {
+        self.may_have_loans() && self.common_version() >= LOANS_VERSION
+    }
+
+    /// Ends CLIENT PAUSE.
+    pub fn end_pause(&mut self, net: &mut Net<'_, Node>) {
+        if let Some(pause) = self.waiting.pause.take() {
+            net.cancel(pause.timer);
+        }
+        let paused = self.waiting.paused.drain(..);
+        paused.for_each(|conn| net.post(conn, Message::Resume));
+    }
+
+    /// Answers the clients that wait for snapshots.
+    pub fn on_snapshots_finished(&mut self, result: &TaskResult, net: &mut Net<'_, Node>) {
+        for conn in self.waiting.snapshots.drain(..) {
+            net.post(conn, Message::Done(result.clone()));
+        }
+    }
+
+    /// Answers the client that waits for a backup.
+    pub fn on_backup_finished(&mut self, name: &str, result: TaskResult, net: &mut Net<'_, Node>) {
+        let backups = &mut self.waiting.backups;
+        if let Some(at) = backups.iter().position(|(queued, _)| queued == name) {
+            let (_, conn) = backups.remove(at);
+            net.post(conn, Message::Done(result));
+        }
+    }
+
+    /// Ends the watches of a client in one shard, or in all. Returns false if this node does not keep them.
+    pub fn end_watches(&mut self, watcher: Watcher, shard: Option<u16>) -> bool {
+        let is_kept = self.listeners.watches.remove(watcher, shard);
+        if is_kept {
+            self.update_recording();
+        }
+        is_kept
+    }
+
+    /// Removes the client of a closed connection.
+    pub fn remove_client(&mut self, conn: ConnId) {
+        let Some(client) = self.clients.remove(conn) else {
+            return;
+        };
+        if let Some(subscriptions) = &client.subscriptions {
+            self.listeners.pubsub.remove_all(subscriptions, conn);
+        }
+        self.end_watches(client.watcher(), None);
+        if let Some(tracking) = &client.tracking {
+            self.listeners.tracking.remove(conn, &tracking.prefixes);
+            self.update_recording();
+        }
+        self.listeners.monitors.retain(|&monitor| monitor != conn);
+        self.listeners.tails.remove(conn);
+        self.engine.marks.remove(&client.id);
+        self.engine.reports_entries = !self.listeners.tails.is_empty();
+        self.waiting.paused.retain(|&paused| paused != conn);
+        self.waiting.failures.remove(conn);
+    }
+}
+
+/// The state of the memory.
+#[derive(Default)]
+pub struct Memory {
+    /// The memory that the process may still take.
+    pub account: Account,
+    /// The time of the last periodic measurement of the memory.
+    pub(super) measured_at: Nanos,
+    /// When the budget of the logs was last divided.
+    pub(super) divided_at: Nanos,
+    /// The state of eviction.
+    pub evictions: eviction::Evictions,
+    /// Bytes that counted at the end of the last turn, besides keys and values.
+    pub(super) overhead: usize,
+    /// Whether writes that need memory are rejected, as of the start of the last unit that may write.
+    pub is_exhausted: bool,
+}

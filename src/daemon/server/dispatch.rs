@@ -1,0 +1,547 @@
+//! From a request to its handler: find the command, check whether it may run now, run it, account for it.
+//!
+//! The checks have Redis's order, because only the first error is returned: unknown command, wrong number of arguments,
+//! rights of the user, long script, subscribed client, pause, transaction. A command that is rejected while a
+//! transaction is being typed makes it fail.
+
+use crate::cluster::forwarding::sessions;
+use crate::cluster::members::repair;
+use crate::cluster::route::Destination;
+use crate::cluster::submit;
+use crate::cluster::transaction as cluster_transaction;
+use crate::command::id::CommandId;
+use crate::command::session::RequestId;
+use crate::command::spec::{CommandSpec, Group, flag};
+use crate::command::{parse, resolve, table};
+use crate::exec::account;
+use crate::exec::admit::{self, OUT_OF_MEMORY};
+use crate::exec::command::Step;
+use crate::node::catalog::admission;
+use crate::node::clients::answer;
+use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
+use crate::node::clients::marks::Marks;
+use crate::node::context::{Context, DelayedReply, Flow, Request, Wait};
+use crate::node::peers::messages::Attempt;
+use crate::node::peers::{ORDER_VERSION, OWN_IDS_VERSION};
+use crate::node::pubsub::invalidation;
+use crate::order::outcome::{Failure, Outcome, Refusal};
+use crate::wire::number;
+use crate::wire::reply::{self, ReplyFormat};
+use crate::wire::request::{Args, OwnedArgs};
+
+use super::commands::{marks, pubsub, script, transaction};
+use super::handlers::handle;
+use super::{access, audit, catalog};
+
+/// The error of commands before all data are in memory.
+const LOADING: &str = "LOADING Marline is loading the dataset in memory";
+/// The error of DEBUG where it is disabled.
+const NO_DEBUG: &str = "ERR DEBUG command not allowed: see the option enable-debug-command";
+/// The error of a numbered request before the node knows that all members have sessions.
+const NO_SESSIONS: Failure<'_> = Failure::unavailable(
+    "TRYAGAIN this node accepts no numbered requests yet: the command was not executed",
+);
+
+/// Runs one request of `request_bytes` bytes.
+pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usize) -> Flow {
+    let has_lease = ctx.node.has_current_catalog();
+    let flow = check_and_run(ctx, args, request_bytes, has_lease);
+    if !has_lease && !flow.is_retried() {
+        admission::on_finished(ctx);
+    }
+    flow
+}
+
+/// `has_lease`: whether the node's catalog is current.
+#[inline]
+fn check_and_run(
+    ctx: &mut Context<'_, '_, '_>,
+    args: Args<'_>,
+    request_bytes: usize,
+    has_lease: bool,
+) -> Flow {
+    let found = find(ctx, args);
+    let (maxmemory, client) = (ctx.node.config.options.memory.bytes_max, ctx.client());
+    let is_unlimited = client.connection.login.is_unlimited;
+    let may_run =
+        |spec: &&CommandSpec| may_follow(client, spec) && !client.pending.is_full(maxmemory);
+    if client.pending.count > 0 && !found.as_ref().is_ok_and(may_run) {
+        return Flow::Drain;
+    }
+    let spec = match found {
+        Ok(spec)
+            if spec.id == CommandId::ReplOnce
+                && let Some(once) = parse_once(ctx, args) =>
+        {
+            return run_once(ctx, once, args.skip(4), request_bytes);
+        }
+        Ok(spec)
+            if spec.id == CommandId::ReplScript
+                && let Some(call) = script::supply(ctx, args) =>
+        {
+            return request(ctx, call, request_bytes);
+        }
+        Ok(spec) if spec.id == CommandId::ReplRaw && marks::are_on(ctx) => return marks::end(ctx),
+        Ok(spec) => spec,
+        Err(_) if is_http(args) => return reject_http(ctx),
+        Err((spec, text)) => return reject_with_syntax(ctx, spec, args, &text),
+    };
+    if !has_lease && let Some(flow) = catalog::without_lease(ctx, spec, args, refuse) {
+        return flow;
+    }
+    if !is_unlimited && let Some(text) = access::denial(ctx, spec, args) {
+        return reject_in_turn(ctx, spec, Failure::refused(Refusal::Denied, &text));
+    }
+    if ctx.node.is_loading()
+        && let Some(flow) = reject_while_loading(ctx, spec)
+    {
+        return flow;
+    }
+    if let Some(script) = &ctx.node.waiting.script
+        && let Some(text) = script.refusal(spec, args)
+    {
+        return refuse(ctx, spec, Failure::refused(Refusal::Busy, text));
+    }
+    if request_bytes > admit::LONG_BYTES
+        && let Some(flow) = reject_long(ctx, spec, request_bytes)
+    {
+        return flow;
+    }
+    let (now, client) = (ctx.net.now(), ctx.client());
+    client.connection.active = now;
+    client.connection.last_command = Some(spec.id);
+    let (modes, is_plain, guard) = (client.modes, client.is_plain(), client.connection.guard);
+    (ctx.request.client, ctx.request.follows_write) = (client.id, client.pending.has_writes);
+    (ctx.db, ctx.request.acks_on_leader) = (modes.db, modes.ack_on_leader);
+    if ctx.node.waiting.pause.is_some() && is_paused(ctx, spec, args) {
+        return Flow::Paused;
+    }
+    (ctx.request.bytes, ctx.request.guard) = (request_bytes, guard);
+    let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
+    let flow = match is_plain {
+        true => run(ctx, spec, args),
+        false => run_with_modes(ctx, spec, args),
+    };
+    if audit::is_audited(spec) && !flow.is_retried() {
+        audit::command(ctx, spec, args);
+    }
+    if ctx.reply.errors() != errors {
+        add_syntax(ctx, args, before);
+    }
+    flow
+}
+
+/// Rejects an unknown command, or one with a wrong number of arguments.
+#[cold]
+fn reject_with_syntax(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: Option<&'static CommandSpec>,
+    args: Args<'_>,
+    text: &[u8],
+) -> Flow {
+    let before = ctx.reply.len();
+    let flow = reject(ctx, spec, (Outcome::Failed, text));
+    add_syntax(ctx, args, before);
+    flow
+}
+
+/// Rejects a long request for which a node lacks the memory. One that is repeated may have been executed.
+#[cold]
+fn reject_long(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    bytes: usize,
+) -> Option<Flow> {
+    let is_final = ctx.request.is_repeated || ctx.client().peer.is_some();
+    let text = admit::length_error(ctx.node, bytes).filter(|_| !is_final)?;
+    Some(reject_in_turn(ctx, spec, Failure::failed(text)))
+}
+
+/// Rejects a request once all earlier ones of its client are answered.
+fn reject_in_turn(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    failure: Failure<'_>,
+) -> Flow {
+    match ctx.client().pending.count {
+        0 => refuse(ctx, spec, failure),
+        _ => Flow::Drain,
+    }
+}
+
+/// Rejects a command that may not run before the data are loaded. If the stored users are lost, no command may.
+#[cold]
+fn reject_while_loading(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Option<Flow> {
+    let is_setting = spec.is(flag::LOADING);
+    let text = match (repair::pending(ctx.node), is_setting) {
+        (None, may_run) => (!may_run).then(|| LOADING.to_owned()),
+        (Some(repair), true) if repair.knows_users => None,
+        (Some(_), _) => Some(repair::waiting_text(ctx.node)),
+    }?;
+    let flow = refuse(ctx, spec, Failure::unavailable(&text));
+    // After a refused AUTH or SELECT, later commands would run as another user or in another database.
+    Some(if is_setting { Flow::Close } else { flow })
+}
+
+/// Whether a command may run before the pending replies of its client are sent: it is on keys, part of a
+/// transaction, or independent of all others.
+fn may_follow(client: &Client, spec: &CommandSpec) -> bool {
+    let is_on_keys =
+        spec.is(flag::WRITE | flag::READONLY) && spec.group != Group::Scripting || spec.is_script();
+    let is_allowed = match spec.id {
+        CommandId::Multi | CommandId::Ping | CommandId::Echo => true,
+        CommandId::ReplOnce | CommandId::ReplScript => true,
+        // Pending commands carry their database.
+        CommandId::Select => true,
+        CommandId::Quit | CommandId::Reset | CommandId::ReplRaw => false,
+        // The last command was a message only if all pending ones are. Messages keep their order.
+        CommandId::Publish | CommandId::Spublish if client.transaction.is_none() => matches!(
+            client.connection.last_command,
+            Some(CommandId::Publish | CommandId::Spublish)
+        ),
+        _ => client.transaction.is_some(),
+    };
+    // MIGRATE sends the committed state of its keys.
+    (is_on_keys || is_allowed) && spec.id != CommandId::Migrate
+}
+
+/// The error of an invalid request, and its command if that is known.
+type Invalid = (Option<&'static CommandSpec>, Vec<u8>);
+
+/// The command of a request.
+#[inline]
+fn find(ctx: &Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpec, Invalid> {
+    match table::find(args.at(0)).filter(|spec| !spec.is_subcommand()) {
+        Some(spec) if resolve::has_subcommand(spec, args) => match spec.id {
+            CommandId::Debug if !may_debug(ctx) => Err((Some(spec), NO_DEBUG.into())),
+            _ => resolve::subcommand(spec, args).map_err(|text| (Some(spec), text)),
+        },
+        Some(spec) if !spec.takes(args.len()) => {
+            Err((Some(spec), resolve::wrong_arity(spec).into_bytes()))
+        }
+        Some(spec) if parse::exceeds_databases(spec, args, ctx.node.config.options.databases) => {
+            Err((Some(spec), parse::NO_SUCH_DATABASE.into()))
+        }
+        Some(spec) => Ok(spec),
+        None => Err((None, resolve::unknown(args))),
+    }
+}
+
+/// Whether `enable-debug-command` allows DEBUG to the present client.
+fn may_debug(ctx: &Context<'_, '_, '_>) -> bool {
+    let is_local = |client: &Client| match client.connection.peer {
+        ClientAddress::Tcp(address) => address.ip().to_canonical().is_loopback(),
+        ClientAddress::Unix(_) => true,
+    };
+    match ctx.node.config.values.get("enable-debug-command") {
+        "local" => ctx.node.clients.get(ctx.conn).is_some_and(is_local),
+        mode => mode == "yes",
+    }
+}
+
+/// The request that a valid REPL ONCE describes. Its id is `session:number`, or a number that the client uses once.
+fn parse_once(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Request> {
+    let (attempt, text) = (number::parse_u64(args.at(2))?, args.at(3));
+    let command = resolve::command(args.skip(4))?;
+    if !resolve::is_unit(command) || ctx.request.id.is_some() {
+        return None;
+    }
+    let (version, login) = (ctx.node.common_version(), &ctx.client().connection.login);
+    let RequestId {
+        session, number, ..
+    } = match number::parse_u64(text) {
+        None => RequestId::parse(text)?,
+        Some(id) if version >= OWN_IDS_VERSION => RequestId::single(login.request_id(id)),
+        // During an upgrade, another attempt may run on a node that takes the id as it is.
+        Some(id) => RequestId::single(id),
+    };
+    let is_withdrawn = attempt == 0 && number > 0 && command.id == CommandId::Exec;
+    let can_revoke = resolve::is_put_back(command.id) && version >= ORDER_VERSION;
+    // The reply of another command must not pass for the element that a pop has removed.
+    let salt = command.name.bytes().filter(|_| can_revoke && number > 0);
+    let owner = salt.fold(login.owner(), |it, byte| {
+        it.wrapping_mul(31).wrapping_add(byte.into()).max(1)
+    });
+    Some(Request {
+        is_repeated: attempt > 1 || is_withdrawn,
+        attempt: match attempt {
+            _ if is_withdrawn => Attempt::Withdraw,
+            3 if number > 0 => can_revoke.then_some(Attempt::Revoke)?,
+            _ => Attempt::Wait,
+        },
+        ..Request::with_id(Some(RequestId {
+            session,
+            number,
+            owner,
+        }))
+    })
+}
+
+/// REPL ONCE: runs a command with an id. The permissions of the client are checked for that command.
+fn run_once(
+    ctx: &mut Context<'_, '_, '_>,
+    once: Request,
+    command: Args<'_>,
+    request_bytes: usize,
+) -> Flow {
+    if once.must_commit
+        && !(sessions::has_sessions(ctx.node) && ctx.client().pending.order.may_start())
+    {
+        // The commands that follow must not overtake this one, which the balancer sends to another node.
+        return match ctx.client().pending.count {
+            0 => ctx.fail(NO_SESSIONS).or(Flow::Close),
+            _ => Flow::Drain,
+        };
+    }
+    let outer = std::mem::replace(&mut ctx.request, once);
+    if once.is_repeated {
+        ctx.pipeline = ctx.client().connection.pipeline.clone();
+    }
+    let flow = request(ctx, command, request_bytes);
+    if once.is_repeated && ctx.outcome == Outcome::Refused(Refusal::Busy) {
+        ctx.client().pending.order.on_refused();
+    }
+    if ctx.outcome != Outcome::Executed {
+        let command = resolve::command(command).map(|it| it.id);
+        answer::note_failure(ctx.node, ctx.conn, once.id, command);
+    }
+    if let Some(id) = once.id.filter(|_| !flow.is_retried()) {
+        ctx.client().connection.last_number = id.number;
+    }
+    (ctx.request, ctx.pipeline) = (outer, None);
+    flow
+}
+
+/// A request was not executed, and has its error after the first `before` bytes: adds its mark. If a balancer repeats
+/// that request, those that follow must not overtake it.
+#[cold]
+pub fn on_failure(ctx: &mut Context<'_, '_, '_>, before: usize) {
+    let (outcome, client) = (std::mem::take(&mut ctx.outcome), ctx.client());
+    if outcome.moves_client() {
+        client.pending.order.on_refused();
+    }
+    let marks = client.connection.marks;
+    if marks == Marks::On && ctx.reply.len() > before {
+        let error = marks.with_outcome(outcome, ctx.reply.written_from(before));
+        ctx.reply.truncate(before);
+        ctx.reply.raw(&error);
+    }
+}
+
+/// Whether a request is HTTP: another site's page may be using the client's browser to send commands. Browsers end
+/// every request line with the version, and encode blanks before it.
+fn is_http(args: Args<'_>) -> bool {
+    let version = args.get(2);
+    version.is_some_and(|version| version.starts_with(b"HTTP/")) || parse::is(args.at(0), "HOST:")
+}
+
+/// Adds the syntax of the command to an error about its arguments, if a person may have typed it. Programs compare
+/// the text of such errors with Redis's.
+fn add_syntax(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, before: usize) {
+    const ERRORS: [&[u8]; 4] = [
+        b"-ERR syntax error",
+        b"-ERR wrong number of arguments",
+        b"{\"error\":\"ERR syntax error",
+        b"{\"error\":\"ERR wrong number of arguments",
+    ];
+    let reply = ctx.reply.written_from(before);
+    if ctx.is_typed && ERRORS.iter().any(|error| reply.starts_with(error)) {
+        ctx.reply.extend_error(&resolve::syntax_hint(args));
+    }
+}
+
+fn reject_http(ctx: &mut Context<'_, '_, '_>) -> Flow {
+    let address = &ctx.client().connection.peer;
+    log::warn!("closing client {address}: HTTP request on the command port");
+    ctx.reply
+        .error("ERR Protocol error: this port does not speak HTTP");
+    Flow::Close
+}
+
+fn refuse(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, failure: Failure<'_>) -> Flow {
+    reject(ctx, Some(spec), (failure.outcome, failure.text.as_bytes()))
+}
+
+fn reject(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: Option<&CommandSpec>,
+    (outcome, text): (Outcome, &[u8]),
+) -> Flow {
+    let client = ctx.client();
+    if let Some(transaction) = &mut client.transaction {
+        transaction.is_broken = true;
+    }
+    invalidation::end_exception(client, spec);
+    let before = ctx.reply.len();
+    account::reject(ctx, spec, (outcome, text));
+    if spec.is_some_and(|spec| spec.id == CommandId::Exec) {
+        ctx.reply.truncate(before);
+        transaction::abort(ctx, text);
+    }
+    apply_reply_mode(ctx, before);
+    Flow::Continue
+}
+
+/// Removes the reply after the first `before` bytes if CLIENT REPLY asks for it.
+fn apply_reply_mode(ctx: &mut Context<'_, '_, '_>, before: usize) {
+    let mode = ctx.client().modes.replies;
+    // Confirmations of subscriptions are push messages, not replies.
+    let is_push = ctx
+        .client()
+        .connection
+        .last_command
+        .is_some_and(pubsub::confirms)
+        && !reply::is_error(ctx.reply.written_from(before));
+    if mode != ReplyMode::On && !is_push {
+        ctx.reply.truncate(before);
+    }
+    if mode == ReplyMode::SkipNext {
+        ctx.client().modes.replies = ReplyMode::On;
+    }
+}
+
+/// Whether CLIENT PAUSE holds this command back.
+fn is_paused(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> bool {
+    let now = ctx.net.now();
+    let Some(pause) = ctx.node.waiting.pause else {
+        return false;
+    };
+    if pause.until <= now {
+        ctx.node.end_pause(ctx.net);
+        return false;
+    }
+    let is_exempt = matches!(
+        spec.id,
+        CommandId::ClientUnpause | CommandId::ClientPause | CommandId::Quit | CommandId::Reset
+    );
+    // A balancer would give up a node that leaves these unanswered.
+    let is_probe = spec.is_of_balancer()
+        || spec.id == CommandId::ClusterSlots
+        || spec.id == CommandId::Info && args.iter().any(|word| parse::is(word, "NODES"));
+    // Replication continues. The commands that other nodes forward wait at their admission.
+    let is_of_node = ctx.client().peer.is_some() || spec.id == CommandId::ReplHello;
+    if is_exempt || is_probe || is_of_node {
+        return false;
+    }
+    let Some(transaction) = ctx.client().transaction.take() else {
+        return pause.includes_reads || may_write(ctx, spec, args);
+    };
+    let mut queued = transaction.queued.iter().map(OwnedArgs::args);
+    let writes = |args| resolve::command(args).is_some_and(|spec| may_write(ctx, spec, args));
+    let is_held_back = spec.id == CommandId::Exec && (pause.includes_reads || queued.any(writes));
+    ctx.client().transaction = Some(transaction);
+    is_held_back
+}
+
+/// Whether CLIENT PAUSE WRITE concerns a command.
+fn may_write(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> bool {
+    spec.is(flag::WRITE)
+        || spec.is_script() && Step::parse(ctx, spec, args).needs(spec, args).may_write
+        || matches!(spec.id, CommandId::Publish | CommandId::Spublish)
+}
+
+/// Runs a command of a client that is subscribed, has begun a transaction, or has set CLIENT REPLY or NO-TOUCH.
+fn run_with_modes(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+) -> Flow {
+    let client = ctx.client();
+    if client.modes.format == ReplyFormat::Resp2
+        && client.is_subscribed()
+        && !pubsub::is_allowed_while_subscribed(spec.id)
+    {
+        let text = pubsub::not_allowed_text(spec);
+        return refuse(ctx, spec, Failure::failed(&text));
+    }
+    if client.transaction.is_some() {
+        // A command that changes replies or their format has no place within a reply.
+        if spec.is(flag::NO_MULTI) {
+            let text = "ERR Command not allowed inside a transaction";
+            return refuse(ctx, spec, Failure::failed(text));
+        }
+        let runs_now = matches!(
+            spec.id,
+            CommandId::Exec
+                | CommandId::Discard
+                | CommandId::Multi
+                | CommandId::Watch
+                | CommandId::Quit
+                | CommandId::Reset
+        );
+        if !runs_now {
+            return queue(ctx, spec, args);
+        }
+    }
+    let modes = ctx.client().modes;
+    let before = ctx.reply.len();
+    invalidation::on_request(ctx.node, ctx.conn, spec, args);
+    ctx.node.engine.keyspace.set_touching(!modes.no_touch);
+    let flow = run(ctx, spec, args);
+    ctx.node.engine.keyspace.set_touching(true);
+    let is_retried = flow.is_retried();
+    if !is_retried {
+        invalidation::end_exception(ctx.client(), Some(spec));
+    }
+    if spec.id != CommandId::ClientReply && !is_retried {
+        apply_reply_mode(ctx, before);
+    }
+    match flow {
+        Flow::Wait(wait) if modes.replies != ReplyMode::On => Flow::Wait(Wait {
+            answer: DelayedReply::Nothing,
+            ..wait
+        }),
+        flow => flow,
+    }
+}
+
+/// Adds a command to the client's transaction.
+fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
+    if let Err((outcome, text)) = cluster_transaction::check_queued(ctx, spec, args) {
+        return refuse(ctx, spec, Failure::new(outcome, &text));
+    }
+    // EXEC decides in a cluster, by the memory of the leader; and for a balancer, which may repeat what was executed.
+    let can_evict = ctx.node.config.options.memory.eviction.is_some();
+    if spec.is(flag::DENYOOM)
+        && !can_evict
+        && ctx.node.peers.is_none()
+        && ctx.node.excess_bytes() > 0
+        && !ctx.client().connection.is_proxied
+    {
+        return refuse(ctx, spec, Failure::failed(OUT_OF_MEMORY));
+    }
+    let queued = ctx.client().transaction.as_ref().map_or(0, |it| it.bytes());
+    if queued > admit::LONG_BYTES
+        && let Some(flow) = reject_long(ctx, spec, queued + ctx.request.bytes)
+    {
+        return flow;
+    }
+    let Some(transaction) = &mut ctx.client().transaction else {
+        return Flow::Continue;
+    };
+    transaction.queue(args);
+    let bytes = transaction.bytes();
+    if bytes > ctx.node.config.options.request_bytes_max {
+        let address = &ctx.client().connection.peer;
+        log::warn!(
+            "closing client {address}: its transaction of {bytes} bytes exceeds client-query-buffer-limit"
+        );
+        ctx.reply
+            .error("ERR the transaction is larger than client-query-buffer-limit");
+        if ctx.client().is_guarded() {
+            let notice = ctx.client().connection.marks.of_kill();
+            ctx.reply.raw(&notice);
+        }
+        return Flow::Close;
+    }
+    let before = ctx.reply.len();
+    ctx.reply.simple("QUEUED");
+    apply_reply_mode(ctx, before);
+    Flow::Continue
+}
+
+/// Runs a command that may run, on this node or on another one.
+#[inline]
+fn run(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
+    submit::command(ctx, spec, args, Destination::Open, handle)
+}

@@ -1,0 +1,289 @@
+//! The end of each turn: the engine's events, forwarded commands, and messages to other nodes.
+
+use std::time::Duration;
+
+use crate::cluster::forwarding::{responses, serve};
+use crate::cluster::members::{apply_map, repair};
+use crate::cluster::peers::time;
+use crate::cluster::replicas::{leader_transfer, snapshot_send};
+use crate::cluster::{self, lost, redirect};
+use crate::config::PASSWORDS_WITHOUT_SECRET;
+use crate::engine::batches::Outcome;
+use crate::engine::startup::Loaded;
+use crate::engine::{Event, Job, Thread};
+use crate::exec::{admit, eviction, release};
+use crate::node::catalog::renewal;
+use crate::node::clients::answer;
+use crate::node::clients::client::Client;
+use crate::node::clients::held::Held;
+use crate::node::clients::message::{Message, TaskResult};
+use crate::node::dump;
+use crate::node::pubsub::{invalidation, notifications, tail};
+use crate::node::sql::scan;
+use crate::node::{Node, Stopping};
+use crate::reactor::app::{App, Cx};
+use crate::reactor::timer::Nanos;
+
+use super::commands::backup;
+use super::commands::server::SAVING_FAILED;
+use super::handlers::handle;
+
+/// How long a node that stops waits until others lead its shards.
+const HANDOVER_MAX: Nanos = 3_000_000_000;
+/// How long a member of a cluster that stops serves its clients, so that a balancer can notice it and use another node.
+const FAREWELL: Nanos = 1_500_000_000;
+/// How long it stays after the handover and after the last `MOVED`, so that clients get one and can ask for the slots.
+const REDIRECTED: Nanos = 1_000_000_000;
+/// How long a member that stops waits for the replies to the writes that it has forwarded.
+const FORWARDED_MAX: Nanos = 2_000_000_000;
+
+impl App for Node {
+    type Message = Message;
+
+    fn begin(cx: &mut Cx<'_, Node>) {
+        time::begin(cx);
+        renewal::begin_turn(cx);
+        if !cx.app.waiting.fences.closed.is_empty() {
+            responses::give_up_closed(cx);
+        }
+        if let Some(peers) = &mut cx.app.peers {
+            peers.forwarded.turn_nanos = 0;
+        }
+    }
+
+    fn commit(cx: &mut Cx<'_, Node>) {
+        if eviction::evict(cx.app) {
+            // There is more to evict.
+            cx.net.call_later(Duration::ZERO, |_| {});
+        }
+        run(cx);
+        if cx.app.waiting.founding.is_some() && cluster::found(cx) {
+            run(cx);
+        }
+        if cx.app.lifecycle.stopping != Stopping::No {
+            advance_stop(cx);
+            run(cx);
+        }
+        if serve::awaits_turn(cx.app) {
+            cx.net.call_later(Duration::ZERO, |_| {});
+        }
+        cx.app.watch_memory(&mut cx.net);
+    }
+}
+
+/// Moves everything on as far as possible: at the end of each turn, and after each job of the engine.
+fn run(cx: &mut Cx<'_, Node>) {
+    cluster::process_link_events(cx);
+    cluster::moves::announce::adopt(cx.app);
+    leader_transfer::advance(cx.app);
+    let mut are_clients_first = false;
+    loop {
+        while let Some(event) = poll(cx) {
+            // Entries of an earlier leader precede the units that an event may run.
+            notifications::report_committed(cx.app, &mut cx.net);
+            process(cx, event);
+        }
+        notifications::report_committed(cx.app, &mut cx.net);
+        release::acknowledge(cx);
+        are_clients_first |= admit::resume_stalled(cx.app, &mut cx.net);
+        // They may hold locks, so they get the room that a commit has made before all other writes.
+        let has_resumed = serve::resume_aside(cx, handle);
+        if (are_clients_first || !serve::resume(cx, handle))
+            && !cluster::blocking::advance(cx, handle)
+            && !(has_resumed | cluster::loans::advance(cx, handle))
+            && (cx.app.is_loading() || !cx.app.engine.keyspace.has_ready())
+        {
+            break;
+        }
+    }
+    if are_clients_first {
+        cx.net.call_later(Duration::ZERO, |_| {});
+    }
+    if cx.app.listeners.wants_changes {
+        cluster::pubsub::broadcast::invalidate_after_elections(cx.app);
+    }
+    invalidation::send(cx.app, &mut cx.net);
+    cluster::pubsub::barrier::advance(cx);
+    cluster::flush(cx);
+}
+
+/// The next event of the engine, which may apply or undo long entries meanwhile.
+fn poll(cx: &mut Cx<'_, Node>) -> Option<Event<Held>> {
+    let now = cx.net.clock();
+    cx.net.keep_alive_during(|| cx.app.engine.poll(now))
+}
+
+fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
+    match event {
+        Event::Run(job) => run_job(cx, job),
+        Event::WakeAt(time) => {
+            let delay = Duration::from_nanos(time.saturating_sub(cx.net.now()));
+            cx.net.call_later(delay, |_| {});
+        }
+        Event::ContinueSnapshot => {
+            cx.net.call_later(Duration::ZERO, |cx| {
+                cx.app.engine.continue_snapshot(cx.net.clock());
+            });
+        }
+        Event::Finished(held, outcome) => {
+            let left = &mut cx.app.waiting.fences.batches_left;
+            *left = left.saturating_sub((outcome == Outcome::Committed).into());
+            release::release(cx, held, outcome, |cx, reply| {
+                lost::fail(cx, reply, outcome, handle);
+            });
+            if cx.app.config.options.memory.bytes_max > 0 {
+                cx.app.engine.free_removed();
+            }
+        }
+        Event::Applied(entry) => tail::report(cx.app, &mut cx.net, &entry),
+        Event::LayoutChanged => cluster::moves::on_layout(cx),
+        Event::MapChanged => apply_map::on_meta_changed(cx),
+        Event::SnapshotInstalled(shard) => {
+            snapshot_send::forget(cx.app, shard);
+            scan::forget(cx.app, shard);
+            dump::forget(cx.app, shard);
+            cx.app.memory.evictions.on_loaded(shard);
+        }
+        Event::SnapshotsFinished(is_done) => {
+            cx.app
+                .on_snapshots_finished(&saving_result(is_done), &mut cx.net);
+        }
+        Event::BackupFinished(name, result) => {
+            let result = backup::result(result);
+            cx.app.on_backup_finished(&name, result, &mut cx.net);
+        }
+        Event::Loaded(loaded) => {
+            let Loaded { identity, map } = *loaded;
+            take_shard_count(cx.app, identity.shards, map.is_some());
+            cx.app.lifecycle.name = identity.node;
+            for shard in (0..cx.app.engine.keyspace.count()).filter(|_| map.is_some()) {
+                cx.app.memory.evictions.on_loaded(shard);
+            }
+            cluster::start(cx, map);
+            // A member needs neither --cluster nor --join, so its options have not shown this. Its command line must
+            // keep working.
+            let options = &cx.app.config.options;
+            if cx.app.peers.is_some()
+                && options.has_users()
+                && options.cluster_secret_file.is_none()
+            {
+                log::warn!("cluster-secret-file: {PASSWORDS_WITHOUT_SECRET}");
+            }
+        }
+        Event::Damaged(damage, remains) => repair::start(cx, &damage, *remains),
+        Event::DiskLatency(nanos) => cx.app.record_latency("disk", nanos / 1_000_000),
+        Event::Fatal(reason) => fail(cx, reason),
+    }
+}
+
+/// Takes the number of shards that the directory has, unless it is empty and `--shards` names another one.
+fn take_shard_count(node: &mut Node, stored: u16, has_map: bool) {
+    let wanted = node.config.options.shards;
+    if !has_map && wanted != stored && node.config.values.is_given("shards") {
+        if node.engine.keyspace.replicas().next().is_none() {
+            return;
+        }
+        log::warn!(
+            "shards is {stored} instead of {wanted}: the directory has replicas of a cluster"
+        );
+    }
+    node.set_shard_count(stored);
+}
+
+fn saving_result(is_done: bool) -> TaskResult {
+    match is_done {
+        true => TaskResult::Ok,
+        false => TaskResult::Error(SAVING_FAILED.to_owned()),
+    }
+}
+
+fn run_job(cx: &mut Cx<'_, Node>, Job { thread, run: work }: Job<Held>) {
+    match thread {
+        Thread::Loop => {
+            let started = cx.net.clock();
+            let completion = cx.net.without_keepalives(work);
+            let took = cx.net.clock() - started;
+            cx.app.engine.complete_inline(completion, took);
+        }
+        Thread::Disk => cx.net.defer_to_disk(work, |cx, completion| {
+            cx.app.engine.complete(completion, cx.net.clock());
+            run(cx);
+        }),
+        Thread::Pool => cx.net.defer_to_thread(work, |cx, completion| {
+            cx.app.engine.complete(completion, cx.net.clock());
+        }),
+    }
+}
+
+/// Stops the node at once. Several jobs may fail for the same reason: the first one counts.
+pub fn fail(cx: &mut Cx<'_, Node>, reason: String) {
+    if cx.app.lifecycle.fatal.is_none() {
+        log::error!("{reason}");
+        cx.app.lifecycle.fatal = Some(reason);
+        cx.net.stop_now();
+    }
+}
+
+/// Continues a stop when no command is pending any more.
+fn advance_stop(cx: &mut Cx<'_, Node>) {
+    if let Stopping::HandingOver(since) = cx.app.lifecycle.stopping {
+        let elapsed = cx.net.now() - since;
+        let is_handing_over = leader_transfer::has_more(cx.app) && elapsed < HANDOVER_MAX;
+        if is_handing_over && redirect::is_enabled(cx.app) {
+            cx.app.lifecycle.redirected_at = Some(cx.net.now());
+        }
+        let has_clients = || cx.app.clients.iter().any(|client| client.peer.is_none());
+        let redirected_at = cx.app.lifecycle.redirected_at;
+        let is_redirecting = redirected_at.is_some_and(|at| cx.net.now() - at < REDIRECTED);
+        let is_leaving = is_handing_over
+            || is_redirecting && elapsed < HANDOVER_MAX + 2 * REDIRECTED
+            || cx.app.is_clustered() && has_clients() && elapsed < FAREWELL;
+        if is_leaving {
+            return;
+        }
+        cx.app.lifecycle.stopping = Stopping::Draining(cx.net.now());
+        while answer::uncork(cx.app, &mut cx.net) {}
+    }
+    if let Stopping::Draining(since) = cx.app.lifecycle.stopping
+        && cx.net.now() - since < FORWARDED_MAX
+        && has_pending_writes(cx.app)
+    {
+        return;
+    }
+    let (engine, stopping) = (&mut cx.app.engine, &mut cx.app.lifecycle.stopping);
+    if engine.is_at_rest() {
+        let is_closing = matches!(stopping, Stopping::Draining(_)) && engine.close_log();
+        *stopping = Stopping::Closing;
+        if !is_closing {
+            cx.net.stop();
+        }
+    } else if engine.log.is_stuck() {
+        log::warn!(
+            "stopping although some writes found no space on the disk; they were not acknowledged"
+        );
+        cx.net.stop();
+    }
+}
+
+/// Whether a member waits for the reply to a write. A blocking command counts only while an attempt of it is running.
+fn has_pending_writes(node: &Node) -> bool {
+    let Some(peers) = &node.peers else {
+        return false;
+    };
+    let blocked = &node.waiting.blocked;
+    let is_parked = |conn| {
+        blocked
+            .commands
+            .get(conn)
+            .is_some_and(|it| !it.state.is_running())
+    };
+    let waits =
+        |it: &Client, is_parked: bool| it.pending.has_writes && it.pending.count > is_parked.into();
+    // Elements that are put back have no client.
+    let mut requests = peers
+        .requests
+        .busy()
+        .into_iter()
+        .flat_map(|(shard, _)| peers.requests.of_shard(shard));
+    requests.any(|it| it.is_write) || node.clients.iter().any(|it| waits(it, is_parked(&it.conn)))
+}

@@ -1,0 +1,205 @@
+//! The server: sessions of clients, the commands they send, and the main loop that ties the layers together.
+//!
+//! The way of a `SET k v`:
+//!
+//! 1. [`session`] parses the request from the bytes that the reactor has read.
+//! 2. [`dispatch`] checks whether the command may run now.
+//! 3. [`exec`](crate::exec) executes it on the store and holds its reply; the session goes on.
+//! 4. [`main_loop`], at the end of the turn: the [engine](crate::engine) hands all changes to Raft and the log.
+//! 5. When they are persisted and committed, [`exec::release`](crate::exec::release) sends the replies.
+//!
+//! In a cluster, [`cluster::route`](crate::cluster::route) forwards the command after step 2 if another node leads its
+//! shard.
+
+pub mod access;
+pub mod audit;
+mod catalog;
+pub mod certificates;
+pub mod commands;
+pub mod dispatch;
+pub mod entrance;
+pub mod handlers;
+pub mod http;
+mod input;
+mod login_timeout;
+pub mod main_loop;
+pub mod session;
+pub mod shutdown;
+pub mod user_files;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::cluster;
+use crate::config::{self, Options};
+use crate::directory::catalog_file;
+use crate::directory::files::{Files, MAP};
+use crate::exec::wake;
+use crate::node::Node;
+use crate::node::clients::client_memory;
+use crate::node::pubsub::notifications;
+use crate::reactor::Reactor;
+use crate::reactor::app::Cx;
+use crate::reactor::backend::Backend;
+
+use crate::reactor::limits::{Limits, ListenOptions};
+use crate::shard::state::TICK_NANOS;
+use crate::testing::buggify::{self, Size};
+
+use entrance::Port;
+use session::SessionFactory;
+
+/// Time between two ticks. The same as Raft's, so that an idle node wakes up for both at once.
+const TICK: Duration = Duration::from_nanos(TICK_NANOS);
+/// Timeout of a connection attempt to another node, in milliseconds. A new attempt begins sooner than TCP repeats a
+/// lost one for the second time.
+const CONNECT_MS: u64 = 1_000;
+/// Ticks per second.
+const TICKS_PER_SECOND: u64 = 1_000_000_000 / TICK_NANOS;
+
+/// Starts a node on `backend`. Returns the reactor and the address that the node listens on.
+///
+/// # Errors
+/// The address cannot be listened on.
+pub fn start<B: Backend>(mut backend: B, node: Node) -> io::Result<(Reactor<B, Node>, SocketAddr)> {
+    let options = node.config.options.clone();
+    let address = resolve_bind(&mut backend, &options)?;
+    let limits = Limits {
+        // The session factory limits clients, and CONFIG SET can change that limit.
+        connections_max: usize::MAX,
+        drain_ms: options.shutdown_timeout.as_millis() as u64,
+        connect_ms: CONNECT_MS,
+        ..Limits::default()
+    };
+    let mut reactor = Reactor::new(backend, node, limits);
+    let listen = listen_options(&options, address);
+    let has_http = options
+        .http_on_main_port
+        .unwrap_or(address.ip().is_loopback());
+    let main = if has_http { Port::Both } else { Port::Commands };
+    let (_, address) = reactor.listen(&listen, Box::new(main))?;
+    if let Some(port) = options.peer_port {
+        let addr = SocketAddr::new(address.ip(), port);
+        let factory = SessionFactory {
+            peer_address: Some(addr),
+            ..SessionFactory::default()
+        };
+        let listens = reactor.listen(&ListenOptions { addr, ..listen }, Box::new(factory));
+        listens
+            .map_err(|error| io::Error::new(error.kind(), format!("peer-port {port}: {error}")))?;
+    }
+    reactor.with(|cx| {
+        let (now, wall_ms) = (cx.net.now(), cx.net.wall_ms());
+        cx.app.lifecycle.listening = address;
+        cx.app.lifecycle.http_port = if has_http { address.port() } else { 0 };
+        cx.app.lifecycle.started = now;
+        cx.app.lifecycle.started_ms = wall_ms;
+        cx.net.call_later(TICK, tick);
+        match cx.app.lifecycle.files.take() {
+            Some(files) => load(cx, files),
+            None => cluster::start(cx, None),
+        }
+    });
+    Ok((reactor, address))
+}
+
+/// How to listen on an address.
+pub fn listen_options(options: &Options, addr: SocketAddr) -> ListenOptions {
+    ListenOptions {
+        addr,
+        backlog: options.backlog,
+        keepalive_secs: options.keepalive.map_or(0, |time| time.as_secs()),
+    }
+}
+
+/// Starts to load the data directory. The catalog is in effect before the first client connects.
+fn load(cx: &mut Cx<'_, Node>, files: Files) {
+    // A member needs no --cluster, and accepts clients while it loads.
+    let listed = files.disk.list().unwrap_or_default();
+    if listed.iter().any(|file| file.name == MAP) {
+        cx.app.clients.number_as_member();
+        cx.app.catalog.validity.until = 0;
+    }
+    match catalog_file::read_stored(&files.disk) {
+        Ok(catalog) => {
+            cx.app.apply_catalog(catalog, &mut cx.net);
+            cx.app.load(files, cx.net.clock());
+        }
+        // Loading finds the same damage, and has it repaired.
+        Err(damage) if damage.file == MAP && damage.is_corruption => {
+            cx.app.load(files, cx.net.clock());
+        }
+        Err(damage) => main_loop::fail(cx, damage.to_string()),
+    }
+}
+
+/// The address to listen on.
+fn resolve_bind(backend: &mut impl Backend, options: &Options) -> io::Result<SocketAddr> {
+    let bind = &options.bind;
+    if let Some(ip) = bind.ip() {
+        return Ok((ip, bind.port()).into());
+    }
+    let found = backend.lookup(&bind.to_string())()?;
+    let address = found.first().ok_or(io::ErrorKind::NotFound)?;
+    config::check_bind(address.ip(), options.is_protected()).map_err(io::Error::other)?;
+    Ok(*address)
+}
+
+/// Ten times a second: log, snapshots, expired keys, samples for INFO, and the cluster.
+fn tick(cx: &mut Cx<'_, Node>) {
+    cx.net.call_later(TICK, tick);
+    let now = cx.net.clock();
+    let node = &mut *cx.app;
+    let ticks = (cx.net.now() - node.lifecycle.started) / TICK_NANOS;
+    let sweeps = ticks.is_multiple_of(buggify::size(Size::SweepRounds, 1) as u64);
+    let policy = node.snapshot_policy();
+    node.engine.tick(now, &policy, sweeps);
+    if ticks.is_multiple_of(TICKS_PER_SECOND) {
+        log_loading(node);
+        node.engine.record_time();
+        node.engine.keyspace.expire_sessions(node.engine.at_ms());
+        node.take_sample();
+        node.log_health(now);
+        node.record_events();
+        if let Some(hot_keys) = &mut node.metrics.hot_keys {
+            hot_keys.is_active_at(cx.net.now());
+        }
+        node.set_tracking();
+    }
+    notifications::report_committed(node, &mut cx.net);
+    wake::tick(node, &mut cx.net);
+    sample(cx);
+    client_memory::evict(cx.app, &mut cx.net);
+    catalog::store_deferred(cx.app, &mut cx.net);
+    cluster::tick(cx);
+    cluster::redirect::notices::tick(cx);
+}
+
+/// Logs the progress of loading.
+fn log_loading(node: &Node) {
+    let is_waiting = cluster::members::repair::pending(node).is_some();
+    if let Some(progress) = node.engine.loading_progress().filter(|_| !is_waiting) {
+        let keys = progress.keys.load(Ordering::Relaxed);
+        log::info!("loading: {} %, {keys} keys", progress.percent());
+    }
+}
+
+/// Takes samples of rates, memory and latency.
+fn sample(cx: &mut Cx<'_, Node>) {
+    let reactor = *cx.net.stats();
+    let memory = cx.app.used_bytes();
+    let (stats, rates) = (&mut cx.app.metrics.stats, &mut cx.app.metrics.rates);
+    let counters = [
+        (&mut rates.commands, stats.commands),
+        (&mut rates.bytes_read, reactor.bytes_read),
+        (&mut rates.bytes_written, reactor.bytes_written),
+    ];
+    for (rate, count) in counters {
+        rate.sample(count, TICKS_PER_SECOND);
+    }
+    stats.memory_peak = stats.memory_peak.max(memory);
+    cx.app
+        .record_latency("turn", reactor.turn_ns_last / 1_000_000);
+}

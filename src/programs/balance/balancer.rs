@@ -1,0 +1,303 @@
+//! The state of the balancer: clients, nodes, and the connections between them.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+
+use slab::Slab;
+
+use crate::config::proxies::TrustedProxies;
+use crate::reactor::app::App;
+use crate::reactor::id::{ConnId, ConnectorId};
+use crate::reactor::protocol::ClientFactory;
+use crate::reactor::timer::Nanos;
+use crate::tls::expiry::Expiry;
+
+use super::conversation::{Conversation, Loss};
+use super::direct::{Direct, Former, Rules};
+use super::fence::Fence;
+use super::limits::Limits;
+use super::metrics::Metrics;
+use super::nodes::{Need, Nodes};
+use super::numbering::Numbering;
+use super::placement::{Leaders, Placement, SAMPLE_KEYS};
+use super::scripts::Scripts;
+use crate::wire::replies::{Malformed, Replies, Responses};
+
+/// What distinguishes the connections for HTTP to a node: the address of their clients, unless those are on the
+/// balancer's own machine, and their credentials, of which a node remembers the last ones.
+pub type HttpAccess = (Option<IpAddr>, Rc<str>);
+
+/// The present request of an HTTP client.
+#[derive(Debug, Clone)]
+pub struct HttpRequest {
+    /// Its credentials.
+    pub authorization: Rc<str>,
+    /// Whether the response has no body.
+    pub is_head: bool,
+    /// The slot of its key.
+    pub slot: Option<u16>,
+    /// The shard of its key, if keys are spread.
+    pub shard: Option<u16>,
+    /// Whether the client expects the connection to be closed afterwards.
+    pub is_last: bool,
+}
+
+/// A client.
+#[derive(Debug, Default)]
+pub struct Client {
+    /// Counts the clients, from a random number on: several balancers must not choose the same nodes.
+    pub number: usize,
+    /// The address of its connection, for the log.
+    pub peer: Option<SocketAddr>,
+    /// Its address; `None` on the balancer's own machine.
+    pub address: Option<SocketAddr>,
+    /// Its requests.
+    pub conversation: Conversation,
+    /// Its node if keys are spread.
+    pub placement: Placement,
+    /// Its connections to other leaders.
+    pub direct: Direct,
+    /// `None`: it sends commands.
+    pub http: Option<HttpRequest>,
+    /// The connection to a node that it uses.
+    pub upstream: Option<usize>,
+    /// Since when no node has answered its first request.
+    pub failing_since: Option<Nanos>,
+    /// Whether it waits for its next attempt to find a node.
+    pub is_pausing: bool,
+    /// Whether it is about to be disconnected: its requests are not sent.
+    pub is_closing: bool,
+    /// Whether it gets a connection to a node only for a request: it sends HTTP, or a node has refused it.
+    pub connects_on_demand: bool,
+    /// Bytes that it has sent and that are not yet a request.
+    pub input_bytes: usize,
+}
+
+impl Client {
+    /// What the next connection for HTTP must fit; `None`: it sends commands.
+    pub fn http_access(&self) -> Option<HttpAccess> {
+        let ip = self.address.map(|address| address.ip());
+        (self.http.as_ref()).map(|request| (ip, Rc::clone(&request.authorization)))
+    }
+
+    /// Whether it has closed its side, and its node must learn that: a blocked command would take an element that is
+    /// never read.
+    pub fn has_left(&self) -> bool {
+        self.conversation.has_ended() && (self.http.is_some() || self.conversation.passes_on_end())
+    }
+
+    /// What the next request needs.
+    pub fn need(&self) -> Need {
+        match &self.http {
+            Some(request) => request.shard.map_or(Need::Slot(request.slot), Need::Shard),
+            None if self.conversation.settings().reads_replicas() => Need::Any(self.number),
+            None => (self.placement.target).map_or(Need::Leader(self.number), Need::Node),
+        }
+    }
+}
+
+/// Finds the ends of replies.
+#[derive(Debug)]
+pub enum Scanner {
+    /// Of commands.
+    Replies(Replies),
+    /// Of HTTP requests.
+    Responses(Responses),
+}
+
+impl Scanner {
+    /// Whether no reply has begun.
+    pub fn is_between(&self) -> bool {
+        match self {
+            Scanner::Replies(replies) => replies.is_between(),
+            Scanner::Responses(responses) => responses.is_between(),
+        }
+    }
+
+    /// See [`Replies::next`].
+    pub fn next(&mut self, input: &[u8], is_head: bool) -> Result<(usize, bool), Malformed> {
+        match self {
+            Scanner::Replies(replies) => replies.next(input),
+            Scanner::Responses(responses) => responses.next(input, is_head),
+        }
+    }
+
+    /// Whether the last reply is an error reply to a command.
+    pub fn is_error(&self) -> bool {
+        matches!(self, Scanner::Replies(replies) if replies.is_error())
+    }
+}
+
+/// A connection to a node.
+#[derive(Debug)]
+pub struct Upstream {
+    /// The number of the node.
+    pub node: usize,
+    /// What that was chosen for.
+    pub need: Need,
+    /// Which HTTP requests it fits; `None`: it is for commands.
+    pub http: Option<HttpAccess>,
+    /// Its client; `None`: it is being closed, parked, or kept for the next HTTP request.
+    pub owner: Option<ConnId>,
+    /// The client that uses another connection now, and may return to this one.
+    pub parked_for: Option<ConnId>,
+    /// Its outgoing connection with all attempts.
+    pub connector: Option<ConnectorId>,
+    /// Its connection while the replies to settings are missing. Requests would run even if one of those fails.
+    pub opening: Option<ConnId>,
+    /// `None`: it is being established.
+    pub conn: Option<ConnId>,
+    /// Finds the ends of replies.
+    pub scanner: Scanner,
+    /// The present reply so far. The client gets it when it is complete, so that another node can send it instead.
+    pub partial: Vec<u8>,
+    /// Whether the client has got the beginning of the present reply, which is long.
+    pub is_streaming: bool,
+    /// Its guard, while it is open.
+    pub guard: Option<u64>,
+    /// Whether the node has accepted that. An earlier release does not, nor scripts and revocations.
+    pub is_guarded: bool,
+    /// Until when its client counts as one that reads too slowly.
+    pub lags_until: Nanos,
+    /// When it was opened.
+    pub opened_at: Nanos,
+    /// When it last had a reply, or a request while none was pending.
+    pub active_at: Nanos,
+    /// Whether its node is not ready, so that it gets no further requests.
+    pub is_draining: bool,
+    /// The doubts of its node when it was opened.
+    pub doubts: Option<i64>,
+    /// Whether the node was sent the end of its client's input. Further requests need another connection.
+    pub is_half_closed: bool,
+    /// Whether the node has closed it in order.
+    pub has_ended: bool,
+    /// Why it is being closed.
+    pub loss: Loss,
+    /// The working connection that its client has left for it, until the node has accepted the client.
+    pub former: Option<Former>,
+}
+
+/// Creates the factory of the connection to a node with this key, for the client with this address.
+pub type UpstreamFactory = fn(usize, Option<SocketAddr>) -> Box<dyn ClientFactory<Balancer>>;
+
+/// The state of the balancer.
+#[derive(Debug)]
+pub struct Balancer {
+    /// The nodes.
+    pub nodes: Nodes,
+    /// Clients by their connection.
+    pub clients: BTreeMap<ConnId, Client>,
+    /// Connections to nodes.
+    pub upstreams: Slab<Upstream>,
+    /// Those for HTTP that no client uses, the last one used at the end.
+    pub idle: Vec<usize>,
+    /// The nodes among which clients are divided.
+    pub leaders: Leaders,
+    /// Keys by which the node of a client is chosen, at least 1. With fewer, simulated clients move more often.
+    pub sample_keys: usize,
+    /// When a client gets connections to other leaders.
+    pub direct: Rules,
+    /// The number of the last client.
+    accepted: usize,
+    /// Opens them.
+    pub upstream_factory: UpstreamFactory,
+    /// For requests and replies on their way; empty between two calls.
+    pub buffer: Vec<u8>,
+    /// The numbers of requests.
+    pub numbering: Numbering,
+    /// The scripts of clients.
+    pub scripts: Scripts,
+    /// The limits on clients.
+    pub limits: Limits,
+    /// The guards of connections.
+    pub fence: Fence,
+    /// The connections on which nodes are asked, by node.
+    pub watches: BTreeMap<usize, ConnId>,
+    /// Counters.
+    pub metrics: Metrics,
+    /// The request with which the balancer itself authenticates; empty: it does not.
+    pub login: Vec<u8>,
+    /// Host names under which it answers `/`, besides addresses and `localhost`; empty: all, as for `/health`.
+    pub http_hosts: Vec<String>,
+    /// I/O threads besides the reactor's own.
+    pub io_threads: usize,
+    /// The proxies that may name the address of a client.
+    pub trusted_proxies: TrustedProxies,
+    /// When the certificates in use expire.
+    pub certificates: Expiry,
+    /// Whether clients are disconnected as soon as they have their replies.
+    pub is_draining: bool,
+}
+
+/// A message to a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Message {
+    /// To that of a node: it is time for the next questions.
+    Ask,
+    /// To the same: an acknowledgement to send.
+    Acknowledge(Rc<[u8]>),
+    /// To the same: the fence was raised.
+    Fence,
+    /// To the same: this client waits for a sign of life.
+    Confirm(ConnId),
+    /// To that of an HTTP client: its request was answered.
+    Answered,
+}
+
+impl App for Balancer {
+    type Message = Message;
+}
+
+impl Balancer {
+    /// A balancer for these nodes. `session` is a random number that no client can guess.
+    pub fn new(nodes: Nodes, session: u64, upstream_factory: UpstreamFactory) -> Balancer {
+        Balancer {
+            nodes,
+            clients: BTreeMap::new(),
+            upstreams: Slab::new(),
+            idle: Vec::new(),
+            leaders: Leaders::default(),
+            sample_keys: SAMPLE_KEYS,
+            direct: Rules::default(),
+            accepted: (session >> 48) as usize,
+            upstream_factory,
+            buffer: Vec::new(),
+            numbering: Numbering::new(session),
+            scripts: Scripts::default(),
+            limits: Limits::default(),
+            fence: Fence::new(session ^ 1),
+            watches: BTreeMap::new(),
+            metrics: Metrics::default(),
+            login: Vec::new(),
+            http_hosts: Vec::new(),
+            io_threads: 0,
+            trusted_proxies: TrustedProxies::default(),
+            certificates: Expiry::default(),
+            is_draining: false,
+        }
+    }
+
+    /// A client has connected.
+    pub fn add_client(&mut self, id: ConnId, peer: SocketAddr) {
+        self.accepted += 1;
+        let number = self.accepted;
+        let client = Client {
+            number,
+            peer: Some(peer),
+            address: Some(peer).filter(|peer| !peer.ip().to_canonical().is_loopback()),
+            ..Client::default()
+        };
+        self.clients.insert(id, client);
+    }
+
+    /// Takes an idle connection to a node.
+    pub fn take_idle(&mut self, node: usize, access: &HttpAccess) -> Option<usize> {
+        let upstreams = &self.upstreams;
+        let fits = |&key: &usize| {
+            upstreams[key].node == node && upstreams[key].http.as_ref() == Some(access)
+        };
+        let at = self.idle.iter().rposition(fits)?;
+        Some(self.idle.remove(at))
+    }
+}

@@ -1,0 +1,126 @@
+//! Opens, pauses and closes the connections to the nodes.
+
+use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
+
+use super::balancer::{Balancer, Scanner, Upstream};
+use super::conversation::Loss;
+use super::direct::Former;
+use crate::wire::replies::{Replies, Responses};
+
+/// If a node closes a connection so soon after its subscriber has not read, that is the reason.
+const LAG: Nanos = 3_000_000_000;
+
+/// Opens a connection to a node for a client.
+pub(super) fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize {
+    let (it, client) = (cx.app.nodes.get(node), &cx.app.clients[&id]);
+    let (port, scanner) = match client.http {
+        None => (it.address.port(), Scanner::Replies(Replies::default())),
+        Some(_) => (it.http_port, Scanner::Responses(Responses::default())),
+    };
+    let key = cx.app.upstreams.insert(Upstream {
+        node,
+        need: client.need(),
+        http: client.http_access(),
+        owner: Some(id),
+        parked_for: None,
+        connector: None,
+        opening: None,
+        conn: None,
+        scanner,
+        partial: Vec::new(),
+        is_streaming: false,
+        guard: None,
+        is_guarded: false,
+        lags_until: 0,
+        opened_at: cx.net.now(),
+        active_at: cx.net.now(),
+        is_draining: false,
+        doubts: cx.app.fence.of(node).doubts,
+        is_half_closed: false,
+        has_ended: false,
+        loss: Loss::Closed,
+        former: None,
+    });
+    let factory = (cx.app.upstream_factory)(key, client.address);
+    cx.app.upstreams[key].connector = Some(match it.resolved {
+        Some(mut address) => {
+            address.set_port(port);
+            (cx.net).connect_at(address, it.address.host().to_string(), factory)
+        }
+        None => (cx.net).connect(it.address.clone().with_port(port).to_string(), factory),
+    });
+    key
+}
+
+/// Closes a connection to a node that its client does not need any more. One that `is_idle` is reset: otherwise its
+/// port would be in use for a minute.
+pub(super) fn release(cx: &mut Cx<'_, Balancer>, key: usize, is_idle: bool) {
+    if let Some(upstream) = cx.app.upstreams.get_mut(key) {
+        (upstream.owner, upstream.parked_for) = (None, None);
+        match upstream.conn.or(upstream.opening) {
+            Some(conn) if is_idle => cx.net.abort(conn),
+            Some(conn) => cx.net.lose(conn),
+            None => {}
+        }
+        if let Some(connector) = upstream.connector.take() {
+            cx.net.disconnect(connector);
+        }
+    }
+}
+
+/// Closes the connection that a client has left, if it is still open.
+pub(super) fn release_former(cx: &mut Cx<'_, Balancer>, former: Option<Former>) {
+    if let Some(former) = former.filter(|it| is_open(cx.app, it)) {
+        release(cx, former.key, true);
+    }
+}
+
+pub(super) fn is_open(app: &Balancer, former: &Former) -> bool {
+    (app.upstreams.get(former.key)).is_some_and(|it| it.conn == Some(former.conn))
+}
+
+/// A connection to a node is closed, or will be: no further request may use it.
+pub(super) fn retire(app: &mut Balancer, key: usize) {
+    app.idle.retain(|idle| *idle != key);
+    if let Some(upstream) = app.upstreams.get_mut(key) {
+        (upstream.opening, upstream.conn, upstream.guard) = (None, None, None);
+    }
+}
+
+/// Closes a connection to a node, so that its client continues elsewhere.
+pub(super) fn abandon(cx: &mut Cx<'_, Balancer>, key: usize, loss: Loss) {
+    if let Some(upstream) = cx.app.upstreams.get_mut(key) {
+        upstream.loss = loss;
+        match upstream.conn.or(upstream.opening) {
+            Some(conn) => cx.net.abort(conn),
+            None => upstream
+                .connector
+                .into_iter()
+                .for_each(|it| cx.net.disconnect(it)),
+        }
+        retire(cx.app, key);
+    }
+}
+
+/// A client does not read its replies: the node that sends them must wait.
+pub fn pause(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    if let Some(conn) = set_lag(cx.app, id, Nanos::MAX) {
+        cx.net.pause_reading_of(conn);
+    }
+}
+
+/// The client of this connection reads again.
+pub fn resume(cx: &mut Cx<'_, Balancer>) {
+    if let Some(conn) = set_lag(cx.app, cx.net.id(), cx.net.now() + LAG) {
+        cx.net.resume_reading_of(conn);
+    }
+}
+
+/// Notes until when a client counts as one that reads too slowly. Returns its connection to a node.
+fn set_lag(app: &mut Balancer, id: ConnId, until: Nanos) -> Option<ConnId> {
+    let upstream = app.upstreams.get_mut(app.clients.get(&id)?.upstream?)?;
+    upstream.lags_until = until;
+    upstream.conn
+}

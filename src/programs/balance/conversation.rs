@@ -1,0 +1,605 @@
+//! The requests of a client that have no reply yet, so that another node can continue when one is lost.
+//!
+//! ```text
+//!   sent       GET a   INCR b (7)   BLPOP c (8)                           the node is lost
+//!   repeated   settings   subscriptions   WATCH, MULTI …   GET a   INCR b (7)   BLPOP c (8)
+//! ```
+//!
+//! - A write has a [number](super::numbering), by which the next leader knows whether it was executed. So has a read
+//!   that a write follows. The rules of [`order`] decide when a request may be sent.
+//! - The next connection first gets the [state](super::state) of the client. The replies to that are hidden.
+//! - Watches end with their node: the next EXEC returns nil, unless it was executed already. A cache is invalidated.
+//! - If a request cannot be repeated, or [may have crashed](Progress) two nodes, the client is disconnected, as if it
+//!   had been connected to the lost node.
+//! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
+
+pub mod closure;
+mod loss;
+pub mod marks;
+mod reply;
+mod request;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use crate::command::id::CommandId;
+use crate::command::{parse, resolve};
+use crate::order::Order;
+use crate::order::outcome::Outcome;
+use crate::order::progress::Progress;
+use crate::reactor::timer::Nanos;
+use crate::wire::http::Method;
+use crate::wire::request::Args;
+
+use super::kind::{self, Kind, Queued};
+use super::numbering::{Attempt, Numbering};
+use super::scripts::{self, Scripts, Use};
+use super::state::{Settings, Subscriptions, with_args};
+use crate::wire::replies;
+use closure::Closure;
+use marks::Marks;
+use request::Request;
+
+/// Bytes that the buffer of an idle client keeps.
+const IDLE_BYTES_MAX: usize = 16 << 10;
+/// Scripts of which a connection remembers that its node has them.
+const SUPPLIED_MAX: usize = 256;
+/// Ranges of numbers without a reply, beyond which a client's next write waits: they must fit into `REPL GUARD`.
+const RANGES_MAX: usize = 128;
+
+/// Sent in place of a CLIENT TRACKING that names another client: the node replies that the balancer rejects that.
+const REDIRECT_TO_NONE: &[u8] = b"CLIENT TRACKING ON REDIRECT balancer\r\n";
+/// The message that empties the cache of a client.
+const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
+
+/// Why the connection to a node has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// The node has closed it, or has crashed.
+    Closed,
+    /// The balancer has given it up.
+    Abandoned,
+    /// The same, because the node has not executed the first request.
+    Refused,
+}
+
+/// What becomes of a reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// The client gets it.
+    Pass,
+    /// The client gets the mark of this outcome, and then the reply.
+    Mark(Outcome),
+    /// It is dropped.
+    Hide,
+    /// The client gets it, and then this message.
+    Append(&'static [u8]),
+    /// The client gets this one instead.
+    Replace(&'static [u8]),
+    /// Another node must execute the request.
+    Repeat(Loss),
+    /// The client is disconnected.
+    Close(Closure),
+}
+
+/// What the present node has of the requests.
+#[derive(Debug, Default)]
+struct Sent {
+    count: usize,
+    bytes: usize,
+    order: Order,
+    progress: Progress,
+    /// The last number, and how many of the requests begin a range of numbers.
+    last_number: u64,
+    ranges: usize,
+    /// When the last blocking command was sent.
+    blocked_at: Nanos,
+    /// Confirmations of the first request that have arrived, and how many it gets.
+    confirmations: (usize, usize),
+    /// Whether SCRIPT FLUSH may be among them.
+    is_flushing: bool,
+}
+
+impl Sent {
+    fn add(&mut self, request: &mut Request, now: Nanos) {
+        (self.count, self.bytes) = (self.count + 1, self.bytes + request.bytes);
+        if request.number > 0 {
+            let last = std::mem::replace(&mut self.last_number, request.number);
+            request.begins_range = last + 1 != request.number;
+            self.ranges += usize::from(request.begins_range);
+        }
+        if let Some(kind) = request.order_kind(request.number > 0) {
+            self.order.on_sent(kind);
+        }
+        if request.kind == Kind::Blocking {
+            self.blocked_at = now;
+        }
+    }
+
+    fn remove(&mut self, request: &Request) {
+        (self.count, self.bytes) = (self.count - 1, self.bytes - request.bytes);
+        self.ranges -= usize::from(request.begins_range);
+        if let Some(kind) = request.order_kind(request.number > 0) {
+            self.order.on_answered(kind);
+        }
+        self.confirmations = (0, 0);
+    }
+}
+
+/// The requests of one client, and its state.
+#[derive(Debug, Default)]
+pub struct Conversation {
+    /// Requests without a reply, then bytes that are only passed on: `text[begin..]`.
+    text: Vec<u8>,
+    begin: usize,
+    requests: VecDeque<Request>,
+    sent: Sent,
+    /// Number of writes that the present node does not have.
+    unsent_writes: usize,
+    /// The hashes of scripts that it has.
+    supplied: BTreeSet<String>,
+    settings: Settings,
+    subscriptions: Subscriptions,
+    /// Answered requests that prepare the next ones: WATCH, MULTI and its commands, CLIENT CACHING.
+    prepared: Vec<(Request, Vec<u8>)>,
+    /// Their bytes.
+    prepared_bytes: usize,
+    /// Whether the next EXEC must return nil.
+    has_lost_watches: bool,
+    /// If the last request of the client is part of a transaction: whether that only reads so far.
+    queueing: Option<bool>,
+    /// Requests that may have removed an element which the client will not get.
+    unanswered_pops: Vec<(Request, Vec<u8>)>,
+    /// Whether the client has left, and the requests revoke those.
+    is_revoking: bool,
+    /// Whether it has sent a setting since it was last idle, which may be a login.
+    may_log_in: bool,
+    /// Whether it has closed its side of the connection.
+    has_ended: bool,
+    /// Whether it stays with its node as long as that works.
+    is_fixed: bool,
+    /// The balancer's own reply to its last request, which follows all others: to QUIT, for example.
+    last_reply: Option<&'static [u8]>,
+    /// Whether bytes are only passed on.
+    is_raw: bool,
+    /// The marks of the present node.
+    pub marks: Marks,
+    /// Whether the client has asked for marks itself.
+    wants_marks: bool,
+    changes: u64,
+}
+
+impl Conversation {
+    /// Whether bytes are only passed on.
+    pub fn is_raw(&self) -> bool {
+        self.is_raw
+    }
+
+    /// Whether the bytes of the node need not be read any more.
+    pub fn is_unread(&self) -> bool {
+        self.is_raw && self.is_idle() && !self.marks.are_expected()
+    }
+
+    /// Whether the client has asked for marks.
+    pub fn wants_marks(&self) -> bool {
+        self.wants_marks
+    }
+
+    /// Whether nothing waits for a reply.
+    pub fn is_idle(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    /// Whether a node has a request without a reply.
+    pub fn is_waiting(&self) -> bool {
+        self.sent.count > 0
+    }
+
+    /// The memory of the requests that another node would need, in bytes.
+    pub fn bytes(&self) -> usize {
+        let count = self.requests.len() + self.prepared.len();
+        self.text.len() - self.begin + self.prepared_bytes + count * size_of::<Request>()
+    }
+
+    /// Whether there is something to send.
+    pub fn has_unsent(&self) -> bool {
+        self.begin + self.sent.bytes < self.text.len()
+    }
+
+    /// Whether a write is among that.
+    pub fn has_unsent_write(&self) -> bool {
+        self.unsent_writes > 0
+    }
+
+    /// Bytes of the requests that wait for a blocked command.
+    pub fn blocked_bytes(&self) -> usize {
+        (self.text.len() - self.begin - self.sent.bytes) * usize::from(self.sent.order.is_blocked())
+    }
+
+    /// Whether it has subscriptions.
+    pub fn is_subscribed(&self) -> bool {
+        !self.subscriptions.is_empty()
+    }
+
+    /// Whether the next request can be sent to another node than the last one, and nothing is lost by that.
+    pub fn is_movable(&self) -> bool {
+        self.prepared.is_empty() && !(self.is_bound() || self.is_waiting())
+    }
+
+    /// Whether the only request is a new command on keys that any connection with the client's settings can take.
+    pub fn has_single_command(&self) -> bool {
+        let is_plain = |it: &Request| {
+            matches!(it.kind, Kind::Read | Kind::Write) && it.script.is_none() && it.number == 0
+        };
+        self.requests.len() == 1
+            && is_plain(&self.requests[0])
+            && self.is_movable()
+            && !(self.has_ended || self.is_revoking)
+            && !(self.settings.reads_replicas() || self.settings.acks_on_leader())
+    }
+
+    /// How many requests have changed what a connection of this client is, or may have closed its other ones.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Whether the client would lose something on another node, also between two requests.
+    pub fn is_bound(&self) -> bool {
+        let is_listening = !self.subscriptions.is_empty() || self.settings.is_tracking();
+        self.is_raw || is_listening || self.is_fixed
+    }
+
+    /// A node has rejected the client, which stays on its former connection from now on.
+    pub fn stay(&mut self, marks: Marks) {
+        (self.marks, self.is_fixed) = (marks, true);
+    }
+
+    /// Whether requests are pending whose replies will arrive soon: the first one does not wait for an element.
+    pub fn expects_replies(&self) -> bool {
+        self.is_waiting() && !self.is_blocked()
+    }
+
+    /// Whether another node could continue now.
+    pub fn can_continue(&self) -> bool {
+        let mut sent = self.requests.range(..self.sent.count);
+        let is_bound = self.has(Kind::Exec)
+            && (self.has(Kind::Queued(Queued::Setting)) || self.has(Kind::Queued(Queued::Once)));
+        !self.is_raw && !is_bound && sent.all(Request::can_be_repeated)
+    }
+
+    /// Whether the present node has a request of this kind that is unanswered, or prepares the next ones.
+    fn has(&self, kind: Kind) -> bool {
+        let prepared = self.prepared.iter().map(|(it, _)| it);
+        let mut known = prepared.chain(self.requests.range(..self.sent.count));
+        known.any(|it| it.kind == kind)
+    }
+
+    /// Whether a node may have executed a write that has no reply.
+    pub fn may_have_written(&self) -> bool {
+        (self.requests.iter()).any(|it| it.is_repeated && it.kind.is_write())
+    }
+
+    /// Whether a node may have a write that has no reply, and execute it later.
+    pub fn may_write_later(&self) -> bool {
+        let is_write = |it: &Request| it.kind.is_write() || it.kind == Kind::Once;
+        let mut requests = self.requests.iter().enumerate();
+        self.is_raw
+            || !self.is_revoking
+                && requests.any(|(at, it)| (at < self.sent.count || it.is_repeated) && is_write(it))
+    }
+
+    /// Whether the node must learn that the client sends no more: it has all bytes that are only passed on, or a
+    /// command that would wait for an element.
+    pub fn passes_on_end(&self) -> bool {
+        self.is_raw && !self.has_unsent() || self.sent.order.is_blocked()
+    }
+
+    /// The reply after which the client is disconnected, if it has sent its last request. What follows is ignored.
+    pub fn last_reply(&self) -> Option<&'static [u8]> {
+        self.last_reply
+    }
+
+    /// The present request is the last one, and gets this reply.
+    pub fn end_with(&mut self, reply: &'static [u8]) {
+        self.last_reply = Some(reply);
+    }
+
+    /// The client has closed its side of the connection.
+    pub fn on_end(&mut self) {
+        self.has_ended = true;
+    }
+
+    /// The client has left: it gets no further element.
+    pub fn on_gone(&mut self) {
+        self.has_ended = true;
+        self.requests.iter_mut().for_each(|it| it.has_waited = true);
+    }
+
+    /// Whether it has closed its side.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Whether the client has left, and the requests only put back its elements.
+    pub fn is_revoking(&self) -> bool {
+        self.is_revoking
+    }
+
+    /// Whether the client has logged in, or may have with a request without a reply.
+    pub fn may_be_logged_in(&self) -> bool {
+        self.settings.has_login() || self.may_log_in && !self.is_idle()
+    }
+
+    /// Whether the first request may wait for an element.
+    pub fn is_blocked(&self) -> bool {
+        self.requests
+            .front()
+            .is_some_and(|it| it.kind == Kind::Blocking)
+    }
+
+    /// What a connection must be sent before the requests of this client.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The numbers of the requests without a reply.
+    pub fn numbers(&self) -> impl Iterator<Item = u64> {
+        let pops = self.unanswered_pops.iter().map(|(it, _)| it);
+        let numbers = self.requests.iter().chain(pops).map(|it| it.number);
+        numbers.filter(|&number| number > 0)
+    }
+
+    /// The client has sent a request.
+    pub fn on_request(&mut self, args: Args<'_>, bytes: &[u8]) {
+        let spec = resolve::command(args);
+        let command = spec.filter(|it| it.takes(args.len())).map(|it| it.id);
+        if command == Some(CommandId::Quit) {
+            return self.end_with(b"+OK\r\n");
+        }
+        let kind = kind::kind_of(spec, args);
+        let kind = match self.queueing {
+            Some(true) if kind == Some(Kind::Exec) => Some(Kind::ReadingExec),
+            Some(_) => kind.and_then(Kind::in_transaction),
+            None => kind,
+        };
+        let Some(kind) = kind else {
+            self.pass_on();
+            return self.on_raw(bytes);
+        };
+        let only_reads = self.queueing == Some(true) && spec.is_none_or(|it| it.effect.is_read());
+        self.queueing = match kind {
+            Kind::Multi => Some(true),
+            Kind::Queued(_) => Some(only_reads),
+            _ => None,
+        };
+        let names_client = command == Some(CommandId::ClientTracking) && has_redirect(args);
+        let bytes = if names_client {
+            REDIRECT_TO_NONE
+        } else {
+            bytes
+        };
+        let is_setting = matches!(kind, Kind::Setting | Kind::Reset);
+        self.may_log_in = is_setting || self.may_log_in && !self.is_idle();
+        self.is_fixed |= !is_setting && spec.is_some_and(kind::names_connection);
+        let is_special = matches!(
+            kind,
+            Kind::Once | Kind::Subscription(..) | Kind::Queued(Queued::Setting | Queued::Once)
+        );
+        self.changes += u64::from(is_setting || is_special);
+        let request = Request {
+            arguments: args.len(),
+            script: command.and_then(Use::of),
+            asks_for_marks: command == Some(CommandId::ReplMarks),
+            is_pop: kind == Kind::Blocking && command.is_some_and(resolve::is_put_back),
+            ..Request::new(bytes.len(), kind)
+        };
+        self.push(request, bytes);
+    }
+
+    /// The client has sent a request over HTTP.
+    pub fn on_http_request(&mut self, method: Method, bytes: &[u8]) {
+        let is_read = matches!(method, Method::Get | Method::Head | Method::Options);
+        let kind = if is_read {
+            Kind::Repeatable
+        } else {
+            Kind::Once
+        };
+        self.push(Request::new(bytes.len(), kind), bytes);
+    }
+
+    fn push(&mut self, request: Request, bytes: &[u8]) {
+        self.text.extend_from_slice(bytes);
+        self.unsent_writes += usize::from(request.kind.is_write());
+        self.requests.push_back(request);
+    }
+
+    /// From now on, bytes are only passed on.
+    pub fn pass_on(&mut self) {
+        self.is_raw = true;
+    }
+
+    /// The client has sent bytes that are only passed on.
+    pub fn on_raw(&mut self, bytes: &[u8]) {
+        self.text.extend_from_slice(bytes);
+    }
+
+    /// The next requests are sent through a new connection.
+    pub fn on_connected(&mut self) {
+        self.supplied.clear();
+        self.marks = Marks::default();
+    }
+
+    /// Appends the requests that the node may get now. `scripts`: if the node accepts their texts.
+    pub fn take_unsent(
+        &mut self,
+        numbering: &mut Numbering,
+        mut scripts: Option<&mut Scripts>,
+        now: Nanos,
+        out: &mut Vec<u8>,
+    ) {
+        let sent = &mut self.sent;
+        sent.is_flushing &= sent.count > 0;
+        for request in self.requests.range_mut(sent.count..) {
+            let kind = request.kind;
+            let is_unwatched = kind.is_exec() && self.has_lost_watches;
+            let needs_number = request.number > 0
+                || is_unwatched
+                || kind.is_write()
+                || kind.is_read() && self.unsent_writes > 0;
+            let must_wait = request
+                .order_kind(needs_number)
+                .is_some_and(|it| !sent.order.may_send(it));
+            let gets_number = needs_number && request.number == 0;
+            if (must_wait || gets_number && sent.ranges >= RANGES_MAX) && numbering.is_accepted {
+                break;
+            }
+            if gets_number {
+                request.number = numbering.next_number();
+            }
+            let text = &self.text[self.begin + sent.bytes..][..request.bytes];
+            let attempt = match request.is_repeated {
+                _ if self.is_revoking => Attempt::Revoked,
+                _ if is_unwatched => Attempt::Unwatched,
+                true => Attempt::Repeated,
+                false => Attempt::First,
+            };
+            let start = out.len();
+            match request.number {
+                0 => out.extend_from_slice(text),
+                number => numbering.wrap((number, attempt), request.arguments, text, out),
+            }
+            sent.is_flushing |= request.script == Some(Use::Flush);
+            if request.script == Some(Use::Call)
+                && let Some(scripts) = scripts.as_mut().filter(|_| !sent.is_flushing)
+            {
+                for hash in with_args(text, scripts::named).unwrap_or_default() {
+                    if let Some(script) = scripts.get(&hash)
+                        && note_supplied(&mut self.supplied, hash)
+                    {
+                        script.wrap(out, start);
+                    }
+                }
+            }
+            self.has_lost_watches |=
+                kind == Kind::Watch && (request.is_repeated || request.hidden.is_some());
+            self.has_lost_watches &=
+                !(kind.is_exec() || matches!(kind, Kind::Discard | Kind::Unwatch | Kind::Reset));
+            self.unsent_writes -= usize::from(kind.is_write());
+            sent.add(request, now);
+        }
+        if sent.count == self.requests.len() && self.is_raw {
+            self.marks.end(out);
+            // Bytes that are only passed on are not needed again.
+            out.extend(self.text.drain(self.begin + sent.bytes..));
+        }
+    }
+
+    fn has_cache(&self) -> bool {
+        self.settings.is_tracking() && self.settings.is_resp3()
+    }
+
+    /// The first request has its reply, of which this is at least the beginning.
+    pub fn finish_first(&mut self, reply: &[u8]) {
+        let Some(request) = self.requests.pop_front() else {
+            return;
+        };
+        self.sent.remove(&request);
+        let before = self.prepared.len();
+        self.update_state(request, reply);
+        match self.prepared.len() {
+            0 => self.prepared_bytes = 0,
+            len if len > before => self.prepared_bytes += request.bytes,
+            _ => {}
+        }
+        self.begin += request.bytes;
+        // Each byte moves at most once on average.
+        if self.begin * 2 >= self.text.len() {
+            self.text.drain(..self.begin);
+            self.begin = 0;
+        }
+        if self.text.is_empty() {
+            self.text.shrink_to(IDLE_BYTES_MAX);
+            self.requests
+                .shrink_to(IDLE_BYTES_MAX / size_of::<Request>());
+        }
+    }
+
+    /// Applies the first request, which has its reply, to the state of the client.
+    fn update_state(&mut self, request: Request, reply: &[u8]) {
+        let is_error = replies::is_error(reply);
+        let (text, prepared) = (
+            &self.text[self.begin..][..request.bytes],
+            &mut self.prepared,
+        );
+        let in_transaction = prepared
+            .last()
+            .is_some_and(|(it, _)| matches!(it.kind, Kind::Multi | Kind::Queued(_)));
+        let mut set = |text: &[u8]| with_args(text, |args| self.settings.apply(args));
+        let again = Request {
+            hidden: Some(is_error),
+            script: request.script,
+            ..Request::new(request.bytes, request.kind)
+        };
+        if !in_transaction && request.kind != Kind::Multi {
+            prepared.pop_if(|(it, _)| it.kind == Kind::Caching);
+        }
+        match request.kind {
+            // The commands that were taken for queued ones are executed.
+            Kind::Multi if is_error => self.is_raw = true,
+            Kind::Multi | Kind::Queued(_) => prepared.push((again, text.to_vec())),
+            Kind::Exec | Kind::ReadingExec | Kind::Discard if in_transaction => {
+                let is_queued =
+                    |it: &Request| matches!(it.kind, Kind::Queued(_)) && it.hidden == Some(false);
+                let queued = prepared
+                    .drain(..)
+                    .filter(|(it, _)| is_queued(it))
+                    .enumerate();
+                for (at, (_, text)) in
+                    queued.filter(|(_, (it, _))| it.kind == Kind::Queued(Queued::Setting))
+                {
+                    if replies::has_succeeded(reply, at) {
+                        set(&text);
+                    }
+                }
+            }
+            _ if is_error => {}
+            _ if request.asks_for_marks => self.wants_marks = true,
+            Kind::Watch | Kind::Caching => prepared.push((again, text.to_vec())),
+            Kind::Unwatch => prepared.clear(),
+            Kind::Setting => {
+                set(text);
+            }
+            Kind::Subscription(topic, adds) => {
+                with_args(text, |args| self.subscriptions.apply(topic, adds, args));
+            }
+            Kind::Reset => {
+                prepared.clear();
+                (self.settings, self.subscriptions) = Default::default();
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Notes that the node of a connection has a script. Returns false if that was known.
+fn note_supplied(supplied: &mut BTreeSet<String>, hash: String) -> bool {
+    if supplied.len() >= SUPPLIED_MAX && !supplied.contains(&hash) {
+        supplied.clear();
+    }
+    supplied.insert(hash)
+}
+
+/// Whether CLIENT TRACKING has the option REDIRECT.
+fn has_redirect(args: Args<'_>) -> bool {
+    let mut options = args.iter().skip(3);
+    while let Some(option) = options.next() {
+        if parse::is(option, "REDIRECT") {
+            return true;
+        } else if parse::is(option, "PREFIX") {
+            options.next();
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests;

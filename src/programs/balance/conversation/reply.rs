@@ -1,0 +1,171 @@
+//! What becomes of a message from the node: the client gets it, its request is repeated, or the client is disconnected.
+
+use crate::order::outcome::{Outcome, Refusal};
+use crate::reactor::timer::Nanos;
+use crate::wire::opening;
+use crate::wire::request::Args;
+
+use super::super::kind::Kind;
+use super::super::numbering::Numbering;
+use super::super::scripts::{self, Scripts, Use};
+use super::super::state::with_args;
+use super::closure::Closure;
+use super::marks::Received;
+use super::request::Request;
+use super::{Conversation, INVALIDATE_ALL, Loss, Verdict, note_supplied};
+use crate::wire::replies;
+
+/// How often a request is repeated because its leader was deposed. On a node without marks, a script can return
+/// that error for ever.
+pub(super) const UNDECIDED_MAX: u8 = 20;
+/// The reply to PUBLISH if its node was lost: the message may have been delivered.
+pub(super) const NO_RECEIVERS: &[u8] = b":0\r\n";
+
+impl Conversation {
+    /// Whether a reply is a message that no request has asked for.
+    pub fn is_message(&self, reply: &[u8]) -> bool {
+        let subscribes = |request: &Request| matches!(request.kind, Kind::Subscription(..));
+        let is_subscribing = self.requests.front().is_some_and(subscribes);
+        match reply.first() {
+            Some(b'>') => !is_subscribing || !replies::is_confirmation(reply),
+            _ if self.sent.count == 0 => true,
+            _ if self.settings.is_resp3() => false,
+            _ => (is_subscribing || !self.subscriptions.is_empty()) && replies::is_message(reply),
+        }
+    }
+
+    /// The node has sent a reply, of which `reply` is at least the beginning.
+    pub fn on_reply(
+        &mut self,
+        now: Nanos,
+        reply: &[u8],
+        numbering: &mut Numbering,
+        scripts: &mut Scripts,
+    ) -> Verdict {
+        match self.marks.on_received(reply) {
+            Received::Mark => return Verdict::Hide,
+            Received::Killed => return Verdict::Close(Closure::Killed),
+            Received::Other => {}
+        }
+        if let Some(number) = opening::waiting_number(reply) {
+            let waiting = self.requests.iter_mut().find(|it| it.number == number);
+            waiting.into_iter().for_each(|it| it.has_waited = true);
+            return Verdict::Hide;
+        }
+        if self.is_message(reply) {
+            return Verdict::Pass;
+        }
+        let (request, is_error) = (self.requests[0], replies::is_error(reply));
+        let outcome = self.marks.take_outcome(reply);
+        if outcome != Outcome::Executed
+            && let Some(verdict) = self.on_failure(outcome)
+        {
+            return verdict;
+        }
+        // Only a client that has not had to wait may still be reading, as `nc -N` is.
+        if request.is_pop && request.has_waited && self.has_ended {
+            return Verdict::Close(Closure::Left);
+        }
+        let mut verdict = self.verdict(request, outcome, is_error);
+        if matches!(verdict, Verdict::Close(_)) {
+            return verdict;
+        }
+        if let (Kind::Subscription(topic, _), false) = (request.kind, is_error) {
+            let (count, expected) = &mut self.sent.confirmations;
+            if *count == 0 {
+                let text = &self.text[self.begin..][..request.bytes];
+                *expected = with_args(text, |args| self.subscriptions.confirmations(topic, args))
+                    .unwrap_or(1);
+            }
+            *count += 1;
+            if *count <= request.confirmed {
+                verdict = Verdict::Hide;
+            }
+            self.requests[0].confirmed = request.confirmed.max(*count);
+            if count < expected {
+                return verdict;
+            }
+        }
+        if request.number > 0 {
+            numbering.on_finished(reply.len(), outcome);
+        }
+        if let Some(script) = request.script {
+            self.update_scripts(script, (outcome, is_error), scripts);
+        }
+        if request.order_kind(request.number > 0).is_some() {
+            self.sent.progress.on_reply(now);
+        }
+        self.finish_first(reply);
+        verdict
+    }
+
+    /// What becomes of the final reply to a request.
+    fn verdict(&self, request: Request, outcome: Outcome, is_error: bool) -> Verdict {
+        match request.hidden {
+            None if request.kind == Kind::Publish && request.is_repeated => {
+                Verdict::Replace(NO_RECEIVERS)
+            }
+            None if outcome != Outcome::Executed && self.wants_marks => Verdict::Mark(outcome),
+            // A kept reply may be older than the last invalidation.
+            None if request.is_repeated && request.number > 0 && self.has_cache() => {
+                Verdict::Append(INVALIDATE_ALL)
+            }
+            None => Verdict::Pass,
+            Some(was_error) if was_error == is_error => Verdict::Hide,
+            Some(_) => Verdict::Close(Closure::StateRejected),
+        }
+    }
+
+    /// Applies the first request, which has its reply, to the scripts.
+    fn update_scripts(
+        &mut self,
+        script: Use,
+        (outcome, is_error): (Outcome, bool),
+        scripts: &mut Scripts,
+    ) {
+        let text = &self.text[self.begin..];
+        match script {
+            // A script that fails is kept too.
+            Use::Define(at) if matches!(outcome, Outcome::Executed | Outcome::Failed) => {
+                let learn = |args: Args<'_>| scripts.learn(args.at(at.into()), at == 2);
+                with_args(text, learn).map(|hash| note_supplied(&mut self.supplied, hash));
+            }
+            Use::Call if is_error => {
+                let hashes = with_args(text, scripts::named).unwrap_or_default();
+                self.supplied.retain(|hash| !hashes.contains(hash));
+            }
+            Use::Flush if !is_error => *scripts = Scripts::default(),
+            Use::Define(_) | Use::Call | Use::Flush => {}
+        }
+    }
+
+    /// What follows if the first request was not executed. `None`: the error is its reply.
+    fn on_failure(&mut self, outcome: Outcome) -> Option<Verdict> {
+        let request = &mut self.requests[0];
+        let is_again = request.is_repeated || request.hidden.is_some();
+        let may_have_written = is_again && request.kind.is_write();
+        let loss = match outcome {
+            Outcome::Refused(Refusal::Unavailable) => Loss::Refused,
+            Outcome::Refused(Refusal::Busy) if is_again => Loss::Refused,
+            Outcome::Undecided => {
+                let (number, is_last) = (request.number, request.undecided == UNDECIDED_MAX);
+                request.undecided += u8::from(!is_last);
+                if is_last || !self.can_continue() {
+                    // The client would take TRYAGAIN for "not executed".
+                    return (number > 0).then_some(Verdict::Close(Closure::Undecided));
+                }
+                Loss::Abandoned
+            }
+            // The node has not looked for the reply of the earlier attempt.
+            Outcome::Refused(Refusal::Denied) if may_have_written => {
+                return Some(Verdict::Close(Closure::Denied));
+            }
+            _ => return None,
+        };
+        match self.can_continue() {
+            true => Some(Verdict::Repeat(loss)),
+            // An earlier attempt may have been executed.
+            false => may_have_written.then_some(Verdict::Close(Closure::NotRepeatable)),
+        }
+    }
+}

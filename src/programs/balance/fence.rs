@@ -1,0 +1,121 @@
+//! The guards of the connections to the nodes, and the fence that ends those of closed ones.
+//!
+//! If a client is disconnected while a node may still have its write, the balancer raises its fence. Until a node has
+//! confirmed that, it gets no request; afterwards no write of a closed connection is executed behind a later request.
+//! See the daemon's `cluster::forwarding::fence`.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::command::session::{encode_numbers, finished_numbers};
+use crate::reactor::id::ConnId;
+use crate::wire::encode::encode_request;
+
+use super::numbering::RANGES_MAX;
+
+/// A client whose node has closed its connection in order. It is disconnected when that node has shown that it is alive
+/// and has no doubts; otherwise the fence is raised first.
+#[derive(Debug, Clone, Copy)]
+pub struct Closing {
+    /// The client.
+    pub client: ConnId,
+    /// Its node.
+    pub node: usize,
+    /// The doubts of that node when the connection was opened.
+    pub doubts: Option<i64>,
+    /// Whether the client has got a part of a reply.
+    pub is_cut: bool,
+}
+
+/// What a node has answered to the last fence.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Confirmed {
+    /// The height of that fence.
+    pub height: u64,
+    /// How many connections it has closed while their writes had no reply; `None`: it has not answered.
+    pub doubts: Option<i64>,
+}
+
+/// The guards, which have a session of their own: its numbers are never acknowledged otherwise.
+#[derive(Debug)]
+pub struct Fence {
+    session: u64,
+    last_guard: u64,
+    /// How often the fence was raised.
+    pub height: u64,
+    /// By node, since its connection for questions was opened.
+    pub confirmed: BTreeMap<usize, Confirmed>,
+    /// Clients that wait for a sign of life of their node.
+    pub closing: Vec<Closing>,
+}
+
+impl Fence {
+    /// No guards. The session is a secret between the balancer and the nodes.
+    pub fn new(session: u64) -> Fence {
+        Fence {
+            session,
+            last_guard: 0,
+            height: 0,
+            confirmed: BTreeMap::new(),
+            closing: Vec::new(),
+        }
+    }
+
+    /// The guard of a new connection.
+    pub fn next_guard(&mut self) -> u64 {
+        self.last_guard += 1;
+        self.last_guard
+    }
+
+    /// A guard as nodes read it.
+    pub fn text(&self, guard: u64) -> String {
+        format!("{}:{guard}", self.session)
+    }
+
+    /// The request that gives a connection its guard, and names the numbers of the requests that it repeats.
+    pub fn announcement(&self, guard: u64, pipeline: &[Range<u64>]) -> Vec<u8> {
+        let (mut text, guard, numbers) = (Vec::new(), self.text(guard), encode_numbers(pipeline));
+        let words = [&b"REPL"[..], b"GUARD", guard.as_bytes(), &numbers];
+        encode_request(&words[..3 + usize::from(!pipeline.is_empty())], &mut text);
+        text
+    }
+
+    /// What a node has confirmed.
+    pub fn of(&self, node: usize) -> Confirmed {
+        self.confirmed.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Whether a node may get requests.
+    #[inline]
+    pub fn admits(&self, node: usize) -> bool {
+        self.height == 0 || self.of(node).height == self.height
+    }
+
+    /// The requests that end all guards except the `open` ones; at least one.
+    pub fn requests(&self, open: Vec<u64>) -> Vec<Vec<u8>> {
+        let ranges = finished_numbers(self.last_guard, open);
+        let requests: Vec<_> = ranges
+            .chunks(RANGES_MAX)
+            .map(|it| self.request(&encode_numbers(it)))
+            .collect();
+        if requests.is_empty() {
+            vec![self.probe()]
+        } else {
+            requests
+        }
+    }
+
+    /// The request that ends no guard. Its reply is the doubts of the node.
+    pub fn probe(&self) -> Vec<u8> {
+        self.request(&[])
+    }
+
+    fn request(&self, numbers: &[u8]) -> Vec<u8> {
+        let (mut text, session) = (Vec::new(), self.session.to_string());
+        encode_request(
+            &[&b"REPL"[..], b"FENCE", session.as_bytes(), numbers],
+            &mut text,
+        );
+        text
+    }
+}

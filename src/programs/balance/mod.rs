@@ -1,0 +1,53 @@
+//! `marline balance`: one address for a cluster.
+//!
+//! ```text
+//!   [`client`], [`http`] ─ requests ─▶ Conversation ─▶ [`relay`] ─▶ a node that leads shards
+//!   client ◀─────────────── replies ◀─────────────────────┘ lost: another node continues
+//!                                      [`watch`] ─▶ [`nodes`]: who answers, and who leads
+//! ```
+//!
+//! Each client has a connection of its own to a node, so it never waits for another client, and the node applies its
+//! limits and rights as to its own clients. Every node accepts every command; a leader answers soonest.
+//!
+//! - [`conversation`]: the requests without a reply, and what is repeated if a node is lost.
+//! - [`kind`]: what a request means. [`state`]: what a connection remembers. [`numbering`]: the client session.
+//! - [`placement`], [`rebalance`]: which node a client uses when keys are spread. [`routes`]: where the keys are.
+//! - [`direct`], [`steering`]: single commands go to the leaders of their keys.
+//! - [`connections`]: to the nodes. [`failover`]: a node or a connection is lost.
+//! - [`admission`]: only nodes of the balancer's cluster are used.
+//! - [`fence`]: the writes of disconnected clients do not arrive late.
+//! - [`upstream`]: a connection to a node.
+//! - [`scripts`]: for nodes that lack them. [`limits`], [`eviction`]: on the memory of clients.
+//! - [`balancer`]: the state.
+//! - [`metrics`]: for Prometheus.
+//! - [`process`]: the command line. [`files`]: certificates and the password.
+
+pub mod admission;
+pub mod balancer;
+pub mod client;
+pub mod connections;
+pub mod conversation;
+pub mod direct;
+pub mod eviction;
+pub mod failover;
+pub mod fence;
+pub mod files;
+pub mod http;
+pub mod kind;
+pub mod limits;
+pub mod metrics;
+pub mod nodes;
+pub mod numbering;
+pub mod placement;
+pub mod process;
+pub mod rebalance;
+pub mod relay;
+pub mod routes;
+pub mod scripts;
+pub mod state;
+pub mod steering;
+pub mod upstream;
+pub mod watch;
+
+/// Ports of nodes for HTTP, relative to those for commands, unless a node reports another one.
+const HTTP_OFFSET: u16 = 100;

@@ -1,0 +1,188 @@
+//! What the tools that need no running node have in common: command line, keyrings and verdicts.
+//!
+//! The tools open files like a node: the directory is locked, and a keyring must be private. `check` also loads
+//! shards like a node at startup, so that a node can start from everything that it accepts. Results are printed to
+//! stdout, one on a line, and errors of the tool itself to stderr.
+//!
+//! Exit codes: 0 intact, or done; 1 damaged, or failed; 2 wrong usage.
+//!
+//! Deliberately absent: repair. Damaged data is replaced by a backup, see `marline import`.
+
+use std::fmt::Display;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use getopts::{Matches, Options};
+
+use super::output::print_report;
+use crate::config::renamed;
+use crate::directory::opening;
+use crate::disk::Disk;
+use crate::disk::encryption::{KEY_BYTES, Keyring};
+use crate::disk::header::{HEADER_BYTES, Header, Kind};
+use crate::store::HashSeed;
+
+pub(super) const EXIT_OK: i32 = 0;
+pub(super) const EXIT_ERROR: i32 = 1;
+pub(super) const EXIT_USAGE: i32 = 2;
+
+/// Receives the lines that a tool prints.
+pub type Output<'o> = &'o mut dyn FnMut(&str);
+
+/// The result of verifying files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// All data is intact.
+    Intact,
+    /// All checksums are valid. Encrypted files were not decrypted, because there is no keyring.
+    NotDecrypted,
+    /// A file is damaged, or its key is not in the keyring.
+    Damaged,
+}
+
+impl Verdict {
+    pub(super) fn exit_code(self) -> i32 {
+        match self {
+            Verdict::Intact | Verdict::NotDecrypted => EXIT_OK,
+            Verdict::Damaged => EXIT_ERROR,
+        }
+    }
+}
+
+/// Parses the command line of `marline TOOL` and runs the tool. Both results of `body` are exit codes: after an error,
+/// its message has been printed.
+pub(super) fn run_tool(
+    tool: &'static str,
+    usage: &str,
+    grammar: &Options,
+    args: &[String],
+    body: fn(&CommandLine) -> Result<i32, i32>,
+) -> i32 {
+    let matches = parse_arguments(tool, usage, grammar, args);
+    matches
+        .and_then(|matches| body(&CommandLine { matches, tool }))
+        .unwrap_or_else(|code| code)
+}
+
+/// Parses the command line of a tool.
+///
+/// # Errors
+/// The exit code: the help or an error was printed.
+pub(super) fn parse_arguments(
+    tool: &str,
+    usage: &str,
+    grammar: &Options,
+    args: &[String],
+) -> Result<Matches, i32> {
+    let matches = renamed::parse_flags(grammar, args).map_err(|error| usage_error(tool, &error))?;
+    if matches.opt_present("help") {
+        print(&grammar.usage(usage));
+        return Err(EXIT_OK);
+    }
+    Ok(matches)
+}
+
+/// The command line of a tool.
+pub(super) struct CommandLine {
+    pub(super) matches: Matches,
+    pub(super) tool: &'static str,
+}
+
+impl CommandLine {
+    /// The only argument that is not an option.
+    pub(super) fn argument(&self, name: &str) -> Result<PathBuf, i32> {
+        match self.matches.free.as_slice() {
+            [argument] => Ok(PathBuf::from(argument)),
+            _ => Err(usage_error(
+                self.tool,
+                &format!("expected one argument: {name}"),
+            )),
+        }
+    }
+
+    /// Opens the keyrings that are given.
+    pub(super) fn keyrings(&self) -> Result<Vec<Arc<Keyring>>, i32> {
+        let keyrings = open_keyrings(&self.matches.opt_strs("encryption-keys"));
+        keyrings.map_err(|error| self.fail(error))
+    }
+
+    /// Prints the error that ends the tool, and returns the exit code.
+    pub(super) fn fail(&self, error: impl Display) -> i32 {
+        print_error(self.tool, &error);
+        EXIT_ERROR
+    }
+}
+
+/// Opens existing keyrings.
+pub(super) fn open_keyrings(paths: &[impl AsRef<Path>]) -> Result<Vec<Arc<Keyring>>, String> {
+    let open = |path: &Path| Ok(opening::open_keyring(path, false, 0)?.keyring);
+    paths.iter().map(AsRef::as_ref).map(open).collect()
+}
+
+pub(super) fn usage_error(tool: &str, error: &dyn Display) -> i32 {
+    print_error(tool, &format!("{error}\nTry: marline {tool} --help"));
+    EXIT_USAGE
+}
+
+/// Prints to stderr. A failure is ignored: there is no other place to report it.
+pub(super) fn print_error(tool: &str, error: &dyn Display) {
+    let _ = writeln!(std::io::stderr().lock(), "marline {tool}: {error}");
+}
+
+/// Prints a line of a [report](print_report).
+pub(super) fn print(line: &str) {
+    print_report(&format!("{}\n", line.trim_end()));
+}
+
+/// A random seed from the kernel.
+pub(super) fn kernel_seed() -> HashSeed {
+    let mut bytes = [0; 16];
+    opening::kernel_entropy()(&mut bytes);
+    let half = |at: usize| u64::from_le_bytes(std::array::from_fn(|i| bytes[at + i]));
+    HashSeed(half(0), half(8))
+}
+
+/// Whether a file can be decrypted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyStatus {
+    /// The file is not encrypted, or its key is in the keyring.
+    Available,
+    /// The file is encrypted, and there is no keyring.
+    NoKeyring,
+    /// The key with this id is not in the keyring.
+    Missing(u32),
+}
+
+impl KeyStatus {
+    /// The status of a segment, snapshot or backup. A file without a valid header is available, so that reading it
+    /// reports the damage.
+    pub(super) fn of(
+        disk: &dyn Disk,
+        name: &str,
+        kind: Kind,
+        keyring: Option<&Keyring>,
+    ) -> KeyStatus {
+        let mut bytes = [0; HEADER_BYTES];
+        let length = disk.read(name, 0, &mut bytes).unwrap_or(0);
+        let header = Header::decode(&bytes[..length], kind, name);
+        let id = header.map_or(0, |header| header.key_id);
+        match keyring {
+            _ if id == 0 || secret(keyring, id).is_some() => KeyStatus::Available,
+            None => KeyStatus::NoKeyring,
+            Some(_) => KeyStatus::Missing(id),
+        }
+    }
+}
+
+pub(super) fn secret(keyring: Option<&Keyring>, id: u32) -> Option<[u8; KEY_BYTES]> {
+    keyring?.secret(id)
+}
+
+/// The encryption of a file, as printed.
+pub(super) fn key_text(id: u32) -> String {
+    match id {
+        0 => "plain".to_owned(),
+        id => format!("key {id}"),
+    }
+}

@@ -1,0 +1,311 @@
+//! `marline restore FILE --data DIR`: creates the data directory of a standalone node from a backup, or
+//! with `--until` from an earlier state of a node. With `--into`, it [fills a running cluster](Restore) instead.
+
+mod until;
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::backup::verify;
+use super::history::time;
+use super::import::restore::Restore;
+use super::offline::{
+    CommandLine, EXIT_OK, kernel_seed, open_keyrings, print, run_tool, usage_error,
+};
+use super::options::{Mode, connection_options, table, values};
+use super::output::{only_report, print_warning};
+use super::streams::Input;
+use crate::config::environment;
+use crate::directory::backup::{self, Backup};
+use crate::directory::files::{self, BACKUPS, Kind};
+use crate::directory::identity::Identity;
+use crate::directory::opening;
+use crate::directory::restore::{self, Source};
+use crate::disk::encryption::Keyring;
+use crate::disk::real::LOCK;
+use crate::topology::map::NAME_CHARS;
+use crate::wire::rdb::Rdb;
+
+const USAGE: &str = "\
+Usage: marline restore FILE --data DIR [--encryption-keys FILE] [--force]
+       marline restore FILE --into HOST:PORT [--encryption-keys FILE] [--force] [--allow-loss]
+       marline restore DIRECTORY ... --until TIME --data DIR [--encryption-keys FILE] [--force]
+
+Creates the data directory of a standalone node from a backup, which is verified first. The FILE - is
+stdin.
+
+With --into, it fills a running node or cluster that has no keys. A cluster first spreads the same
+prefixes, so no process needs the memory for all keys. --force deletes the keys and functions of
+the target first. To add keys to those of a target, use marline import.
+
+With --until, DIR gets the keys that a node had before TIME. DIRECTORY is the data directory of that
+node, which may be running; name several members if none has all shards. marline history lists the
+times of deletions. TIME is like 2026-11-23T20:10:00.250Z or 2026-11-23T21:10+01:00, an age such as
+10m, or Unix seconds.
+
+DIR must be empty or absent. --force replaces the data in it, and keeps users, backups and unknown files.
+
+An encrypted backup needs its keyrings. The first keyring encrypts the new directory, and is created
+if it does not exist.
+
+Exit codes: 0 restored · 1 failed · 2 usage · 4 cannot connect";
+
+/// Runs the tool with the arguments after `marline restore`, and returns the exit code.
+pub fn run(args: &[String]) -> i32 {
+    run_tool(
+        "restore",
+        USAGE,
+        &table::of_offline("restore"),
+        args,
+        restore,
+    )
+}
+
+fn restore(line: &CommandLine) -> Result<i32, i32> {
+    let is_given = |name: &&str| line.matches.opt_present(name);
+    let address = line.matches.opt_str("into");
+    let error = match address {
+        Some(_) => (["data", "until", "incomplete"].into_iter().find(is_given))
+            .map(|name| format!("--{name} cannot be combined with --into")),
+        None => (table::OF_CONNECTIONS
+            .into_iter()
+            .chain(["cluster-id", "allow-loss"])
+            .find(is_given))
+        .map(|name| format!("--{name} requires --into HOST:PORT")),
+    };
+    match (error, address) {
+        (Some(error), _) => Err(usage_error(line.tool, &error)),
+        (None, Some(address)) => restore_into(line, &address),
+        (None, None) => restore_file(line),
+    }
+}
+
+fn restore_into(line: &CommandLine, address: &str) -> Result<i32, i32> {
+    let (path, wrong) = (line.argument("FILE")?, |error: String| {
+        usage_error(line.tool, &error)
+    });
+    if path.is_dir() {
+        return Err(wrong(
+            "--into requires a backup; marline import reads a data directory".to_owned(),
+        ));
+    }
+    let mut options =
+        connection_options(&line.matches, environment::variable, Mode::Session).map_err(wrong)?;
+    options.nodes = address
+        .split(',')
+        .map(values::address)
+        .collect::<Result<_, _>>()
+        .map_err(wrong)?;
+    let keyrings = line.keyrings()?;
+    let (input, backup) = open_backup(&path, &keyrings)
+        .map_err(|error| line.fail(format!("{error}; nothing was changed")))?;
+    let restore = Restore {
+        input,
+        keyrings,
+        backup,
+        is_forced: line.matches.opt_present("force"),
+        allows_loss: line.matches.opt_present("allow-loss"),
+    };
+    only_report();
+    restore
+        .run(&options)
+        .map_err(|failure| failure.report(line.tool, &options))
+}
+
+fn restore_file(line: &CommandLine) -> Result<i32, i32> {
+    let until_ms = until_ms(line)?;
+    let Some(shown) = line
+        .matches
+        .opt_str("data")
+        .filter(|data| !matches!(&**data, "" | "none"))
+    else {
+        return Err(usage_error(
+            line.tool,
+            &"--data must name a directory, or --into a running node",
+        ));
+    };
+    let directory = Path::new(&shown);
+    let keyrings = line.matches.opt_strs("encryption-keys");
+    let unchanged = |error: String| line.fail(format!("{error}; nothing was changed"));
+    let check_target = || match line.matches.opt_present("force") {
+        true => line
+            .matches
+            .free
+            .iter()
+            .try_for_each(|it| require_outside(Path::new(it), directory))
+            .map_err(unchanged),
+        false => require_empty(directory).map_err(unchanged),
+    };
+    check_target()?;
+    let data = open_data(line, until_ms, &keyrings).map_err(unchanged)?;
+    let (mut target, _lock) = opening::open_for_tool(directory).map_err(unchanged)?;
+    // A node may have used the directory while the backup was verified.
+    check_target()?;
+    let mut files = shown.clone();
+    if let Some(keyring) = keyrings.first() {
+        let is_new = !Path::new(keyring).exists();
+        target.keys =
+            Some(opening::open_keyring(Path::new(keyring), true, now_ms()).map_err(unchanged)?);
+        if is_new {
+            print(&format!(
+                "created the keyring {keyring}: keep a copy of it, the data cannot be read without it"
+            ));
+        }
+        files.push_str(&format!(" --encryption-keys {keyring}"));
+    }
+    let (summary, restored) = match data {
+        Data::Backup(it) => (
+            verify::summary(&it.backup),
+            restore::restore(&it, &target, &new_identity(it.backup.shards)),
+        ),
+        Data::Earlier(it) => it.restore(&target, new_identity),
+    };
+    let failed = |error| {
+        format!("{error}\n{shown} was not restored: repeat with --force, or with another directory")
+    };
+    for name in restored.map_err(|error| line.fail(failed(error)))? {
+        print(&format!("kept the unknown file {name}"));
+    }
+    print(&format!("restored {summary}"));
+    print(&format!("start it with: marline --data {files}"));
+    if until_ms.is_some() {
+        print(&format!(
+            "or bring the missing keys back: marline import --no-overwrite HOST:PORT {files}"
+        ));
+    }
+    Ok(EXIT_OK)
+}
+
+/// The data to restore.
+enum Data {
+    Backup(Source),
+    Earlier(until::State),
+}
+
+/// Verifies or loads the data. The first keyring need not exist yet.
+fn open_data(
+    line: &CommandLine,
+    until_ms: Option<u64>,
+    keyrings: &[String],
+) -> Result<Data, String> {
+    let is_first_new = keyrings
+        .first()
+        .is_some_and(|path| !Path::new(path).exists());
+    let keyrings = open_keyrings(&keyrings[is_first_new.into()..])?;
+    if let Some(until_ms) = until_ms {
+        if until_ms > now_ms() {
+            let until = time::format(until_ms);
+            print_warning(&format!(
+                "{until} is in the future; check the time zone of --until"
+            ));
+        }
+        return until::load(line, &keyrings, until_ms).map(Data::Earlier);
+    }
+    let (input, backup) = open_backup(Path::new(&line.matches.free[0]), &keyrings)?;
+    Ok(Data::Backup(Source {
+        disk: input.disk(),
+        name: input.name,
+        keyrings,
+        backup,
+    }))
+}
+
+/// Verifies a backup, which the keyrings must decrypt.
+fn open_backup(path: &Path, keyrings: &[Arc<Keyring>]) -> Result<(Input, Backup), String> {
+    let input = Input::open(path)?;
+    let name = &input.name;
+    if input.rewound().is_ok_and(|file| Rdb::new(file).is_ok()) {
+        return Err(format!(
+            "{name} is a dump of Redis, not a backup: start a node, and use marline import"
+        ));
+    }
+    let backup = backup::read(
+        &input.disk(),
+        name,
+        keyrings,
+        &mut |_| {},
+        &mut |_, _, _| true,
+    );
+    let backup = backup.map_err(|damage| damage.to_string())?;
+    match backup.encrypted() {
+        Some(id) => Err(format!(
+            "{name} is encrypted: use --encryption-keys with an existing keyring that has key {id}"
+        )),
+        None => Ok((input, backup)),
+    }
+}
+
+/// The time of `--until`, which directories need and a backup must not have.
+fn until_ms(line: &CommandLine) -> Result<Option<u64>, i32> {
+    let (matches, wrong) = (&line.matches, |text: &str| usage_error(line.tool, &text));
+    match matches.opt_str("until") {
+        Some(_)
+            if matches.free.is_empty() || matches.free.iter().any(|it| Path::new(it).is_file()) =>
+        {
+            Err(wrong(
+                "--until requires the data directory of a node; a backup has only one moment",
+            ))
+        }
+        Some(text) => time::parse(&text, now_ms())
+            .map(Some)
+            .map_err(|error| wrong(&error)),
+        None if line.argument("FILE")?.is_dir() || matches.opt_present("incomplete") => Err(wrong(
+            "a data directory and --incomplete require --until TIME; marline history DIR lists times",
+        )),
+        None => Ok(None),
+    }
+}
+
+fn require_empty(directory: &Path) -> Result<(), String> {
+    if !directory.exists() {
+        return Ok(());
+    }
+    let shown = directory.display();
+    let unreadable = |error| format!("{shown}: {error}");
+    for entry in fs::read_dir(directory).map_err(unreadable)? {
+        let name = entry.map_err(unreadable)?.file_name();
+        if name != LOCK && name != BACKUPS {
+            let name = name.display();
+            return Err(format!(
+                "{shown} is not empty, it contains {name} (--force replaces the data)"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the backup is not one of the files that the restore removes.
+fn require_outside(backup: &Path, directory: &Path) -> Result<(), String> {
+    let (Ok(backup), Ok(directory)) = (backup.canonicalize(), directory.canonicalize()) else {
+        return Ok(());
+    };
+    if backup == directory {
+        return Err("--data must name another directory than the one that is read".to_owned());
+    }
+    let name = backup.strip_prefix(directory).ok().and_then(Path::to_str);
+    match name.is_some_and(|name| files::kind(name) != Kind::Unknown) {
+        true => Err(format!(
+            "{} would be removed: copy it to another directory",
+            backup.display()
+        )),
+        false => Ok(()),
+    }
+}
+
+fn new_identity(shards: u16) -> Identity {
+    let mut random = [0; NAME_CHARS / 2];
+    opening::kernel_entropy()(&mut random);
+    Identity {
+        shards,
+        node: random.iter().map(|byte| format!("{byte:02x}")).collect(),
+        seed: kernel_seed(),
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the tool has no reactor")]
+fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| since.as_millis() as u64)
+}

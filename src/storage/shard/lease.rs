@@ -1,0 +1,283 @@
+//! The leader lease: until when a leader may answer reads from its own store without asking the other replicas.
+//!
+//! ```text
+//!   round starts ──heartbeats──▶ majority answers ──▶ lease until: start of the round + promise of the voters
+//! ```
+//!
+//! The heartbeats of a round state a time, and a voter that receives one makes a [`Promise`]: it neither votes nor
+//! campaigns for that long. So no other leader can be elected before the first voter of the answering majority is free
+//! to vote, and it was bound at least from the *start* of the round on. Clocks drift: the lease is shorter by 5 %.
+//!
+//! *The election timeout may change at any time, and differ between replicas.* A leader derives the time from its own
+//! timeout, so that promises do not delay elections, but a voter keeps the promise whatever its timeout is. Promises
+//! are not persisted. Instead none exceeds [`PROMISE_NANOS_MAX`], and a replica starts with one of that length.
+//!
+//! *A machine can be suspended*, and a hypervisor can pause it, with the leader's clock standing still while another
+//! leader is elected. The monotonic clock counts suspension (the reactor's `Backend::now`).
+//! If a hypervisor hides a pause from it, the wall clock will be set right. A lease therefore ends when either clock
+//! has passed its end or the wall clock was set back, and the next one needs another round. A pause that neither clock
+//! shows cannot be detected.
+//!
+//! Raft's own lease reads are not used: they rely on the check-quorum window, which can last two election timeouts, so
+//! that an isolated leader returns stale values.
+//!
+//! Sources: Ongaro's thesis, 6.4.1; etcd-io/raft issue 166 (length of the window); TiKV issue 15035 (votes after a
+//! restart).
+
+use super::state::{Clocks, ELECTION_TICKS, TICK_NANOS};
+
+/// The longest promise: the default election timeout, less the tick that may be nearly over when a heartbeat arrives.
+/// Replicas before version 12 of the protocol between nodes always give and expect this one.
+const PROMISE_NANOS_MAX: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NANOS;
+/// After this time without an answer, another round starts; raft drops read requests without an error.
+const ROUND_NANOS_MAX: u64 = 2 * TICK_NANOS;
+/// Rounds whose answers are awaited: enough for a round trip of the longest election timeout.
+const ROUNDS_MAX: usize = 32;
+
+/// A round of heartbeats.
+#[derive(Debug, Clone, Copy)]
+struct Round {
+    number: u64,
+    start: Clocks,
+    /// The promise that it asks for.
+    promise_nanos: u64,
+}
+
+impl Round {
+    /// The context of its heartbeats: number and promise, 8 bytes each.
+    fn context(self) -> Vec<u8> {
+        [self.number, self.promise_nanos]
+            .map(u64::to_le_bytes)
+            .concat()
+    }
+
+    /// How long after its start the lease ends.
+    fn lease_nanos(self) -> u64 {
+        self.promise_nanos / 100 * 95
+    }
+}
+
+/// The lease of a leader.
+#[derive(Debug, Default)]
+pub(super) struct Lease {
+    /// The rounds without an answer, the oldest first. With long round trips, several are in progress.
+    pending: Vec<Round>,
+    rounds: u64,
+    /// The last round that was confirmed.
+    confirmed: Option<Round>,
+}
+
+/// A voter's promise neither to vote nor to campaign. It is measured in ticks, which never take less than their length.
+#[derive(Debug, Default)]
+pub(super) struct Promise {
+    left_nanos: u64,
+    /// Whether it was given during the current tick, which therefore does not count.
+    is_new: bool,
+}
+
+impl Promise {
+    /// The promise of a replica that has just started: any that it may have given before.
+    pub(super) fn after_start() -> Promise {
+        Promise {
+            left_nanos: PROMISE_NANOS_MAX,
+            is_new: true,
+        }
+    }
+
+    /// Gives the promise that a heartbeat with this context asks for, if it belongs to a round.
+    pub(super) fn give(&mut self, context: &[u8]) {
+        let nanos = match context.as_chunks().0 {
+            [] => return,
+            [_, nanos] => u64::from_le_bytes(*nanos).min(PROMISE_NANOS_MAX),
+            _ => PROMISE_NANOS_MAX,
+        };
+        (self.left_nanos, self.is_new) = (self.left_nanos.max(nanos), true);
+    }
+
+    /// A tick of at least this length has ended.
+    pub(super) fn tick(&mut self, nanos: u64) {
+        if !std::mem::take(&mut self.is_new) {
+            self.left_nanos = self.left_nanos.saturating_sub(nanos);
+        }
+    }
+
+    /// Whether it still holds.
+    pub(super) fn is_binding(&self) -> bool {
+        self.left_nanos > 0
+    }
+}
+
+/// The time since `start` by the clock that has advanced further, in nanoseconds. It is unknown, and taken to be
+/// infinite, if the wall clock was set back: that may have happened during a pause.
+pub fn elapsed(start: Clocks, clocks: Clocks) -> u64 {
+    let Some(wall_ms) = clocks.wall_ms.checked_sub(start.wall_ms) else {
+        return u64::MAX;
+    };
+    let monotonic = clocks.now.saturating_sub(start.now);
+    monotonic.max(wall_ms.saturating_mul(1_000_000))
+}
+
+impl Lease {
+    /// Whether a request may be answered that had arrived when the clocks were read. A round that has started after
+    /// that confirms it however long its answer took (ReadIndex).
+    pub(super) fn is_valid(&self, clocks: Clocks) -> bool {
+        self.confirmed.is_some_and(|round| {
+            clocks.now < round.start.now || elapsed(round.start, clocks) < round.lease_nanos()
+        })
+    }
+
+    /// Starts a round, if half of the lease is over; returns the context to send with its heartbeats. `tick_nanos`: the
+    /// length of this replica's ticks.
+    pub(super) fn begin(&mut self, clocks: Clocks, tick_nanos: u64) -> Option<Vec<u8>> {
+        let is_pending = |round: Round| elapsed(round.start, clocks) < ROUND_NANOS_MAX;
+        let is_fresh = |round: Round| elapsed(round.start, clocks) < round.lease_nanos() / 2;
+        if self.pending.last().copied().is_some_and(is_pending)
+            || self.confirmed.is_some_and(is_fresh)
+        {
+            return None;
+        }
+        self.rounds += 1;
+        if self.pending.len() == ROUNDS_MAX {
+            self.pending.remove(0);
+        }
+        self.pending.push(Round {
+            number: self.rounds,
+            start: clocks,
+            promise_nanos: PROMISE_NANOS_MAX.min((ELECTION_TICKS as u64 - 1) * tick_nanos),
+        });
+        self.pending.last().copied().map(Round::context)
+    }
+
+    /// Extends the lease: a majority has answered the round with this context.
+    pub(super) fn confirm(&mut self, context: &[u8]) {
+        if let Some(at) = self
+            .pending
+            .iter()
+            .position(|round| round.context() == context)
+        {
+            self.confirmed = self.pending.drain(..=at).next_back();
+        }
+    }
+
+    /// Ends the lease: the term or role has changed, or a leadership transfer starts.
+    pub(super) fn end(&mut self) {
+        self.pending.clear();
+        self.confirmed = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASE_NANOS: u64 = 855_000_000;
+
+    /// Both clocks, if they agree.
+    fn at(now: u64) -> Clocks {
+        let wall_ms = 1_700_000_000_000 + now / 1_000_000;
+        Clocks { now, wall_ms }
+    }
+
+    #[test]
+    fn lease_lasts_from_the_start_of_its_round() {
+        let mut lease = Lease::default();
+        assert!(!lease.is_valid(at(0)));
+        let context = lease
+            .begin(at(1_000), TICK_NANOS)
+            .expect("there is no lease");
+        assert_eq!(
+            lease.begin(at(2_000), TICK_NANOS),
+            None,
+            "a round is in progress"
+        );
+        lease.confirm(b"another");
+        assert!(!lease.is_valid(at(3_000)));
+        lease.confirm(&context);
+        assert!(lease.is_valid(at(LEASE_NANOS - 1)));
+        assert!(!lease.is_valid(at(1_000 + LEASE_NANOS)));
+        assert_eq!(
+            lease.begin(at(3_000), TICK_NANOS),
+            None,
+            "the lease is fresh"
+        );
+        assert!(
+            lease
+                .begin(at(2_000 + LEASE_NANOS / 2), TICK_NANOS)
+                .is_some()
+        );
+        lease.end();
+        assert!(!lease.is_valid(at(3_000)));
+    }
+
+    #[test]
+    fn each_of_several_rounds_confirms_a_lease_from_its_own_start() {
+        let mut lease = Lease::default();
+        let [first, second, third] = [0, 1, 2].map(|nth| {
+            let round = lease.begin(at(nth * ROUND_NANOS_MAX), TICK_NANOS);
+            round.expect("the earlier rounds have no answer")
+        });
+        lease.confirm(&first);
+        assert!(lease.is_valid(at(LEASE_NANOS - 1)));
+        assert!(!lease.is_valid(at(LEASE_NANOS)));
+        lease.confirm(&third);
+        // A late answer does not shorten the lease.
+        lease.confirm(&second);
+        assert!(lease.is_valid(at(2 * ROUND_NANOS_MAX + LEASE_NANOS - 1)));
+        assert!(!lease.is_valid(at(2 * ROUND_NANOS_MAX + LEASE_NANOS)));
+    }
+
+    #[test]
+    fn lease_ends_when_one_clock_has_passed_its_end_although_the_other_stood_still() {
+        let mut lease = Lease::default();
+        let context = lease.begin(at(0), TICK_NANOS).expect("there is no lease");
+        lease.confirm(&context);
+        let late = at(LEASE_NANOS);
+        for clocks in [
+            Clocks { now: 0, ..late },
+            Clocks {
+                now: late.now,
+                ..at(0)
+            },
+        ] {
+            assert!(!lease.is_valid(clocks));
+            assert!(
+                lease.begin(clocks, TICK_NANOS).is_some(),
+                "the round was not repeated"
+            );
+            lease.pending.clear();
+        }
+        let set_back = Clocks { now: 1, wall_ms: 0 };
+        assert!(!lease.is_valid(set_back));
+    }
+
+    #[test]
+    fn promise_outlasts_the_lease_whatever_ticks_leader_and_voter_have() {
+        const TICKS: [u64; 4] = [30_000_000, 70_000_000, TICK_NANOS, 500_000_000];
+        for (of_leader, of_voter) in TICKS.into_iter().flat_map(|a| TICKS.map(|b| (a, b))) {
+            let mut lease = Lease::default();
+            let context = lease.begin(at(0), of_leader).expect("there is no lease");
+            lease.confirm(&context);
+            let mut given = Promise::default();
+            given.give(&context);
+            for mut promise in [given, Promise::after_start()] {
+                // The first tick ends at once.
+                promise.tick(of_voter);
+                let mut now = 0;
+                while promise.is_binding() {
+                    promise.tick(of_voter);
+                    now += of_voter;
+                }
+                assert!(!lease.is_valid(at(now)), "{of_leader} and {of_voter}");
+            }
+        }
+    }
+
+    #[test]
+    fn round_of_an_earlier_version_gets_the_longest_promise() {
+        let mut promise = Promise::default();
+        promise.give(&[]);
+        assert!(!promise.is_binding());
+        promise.give(&7_u64.to_le_bytes());
+        assert_eq!(promise.left_nanos, PROMISE_NANOS_MAX);
+    }
+}
