@@ -2,7 +2,7 @@
 //!
 //! Nothing here knows a command or a key: the reactor serves any protocol.
 
-use marline_base::{config, date, pulse, secrets, shared, testing, text};
+use marline_base::{config, pulse, secrets, shared, testing, text};
 
 // L1
 pub mod reactor;

@@ -226,7 +226,7 @@ fn configuration(node: &Node, directory: &Path) -> String {
     let seed = node.engine.hash_seed();
     let key = [seed.0.to_le_bytes(), seed.1.to_le_bytes()].concat();
     let token = hmac::sign(&Key::new(HMAC_SHA256, &key), b"marline sql");
-    let hex = token.as_ref().iter().map(|byte| format!("{byte:02x}"));
+    let hex = base16ct::lower::encode_string(token.as_ref());
     let port = options.sql.port_of(node.lifecycle.listening.port());
     let tls = options.tls.as_ref().map(|files| {
         json!({
@@ -241,7 +241,7 @@ fn configuration(node: &Node, directory: &Path) -> String {
         "socket": directory.join("socket"),
         "directory": directory,
         "listen": SocketAddr::new(node.lifecycle.listening.ip(), port).to_string(),
-        "token": hex.collect::<String>(),
+        "token": hex,
         "tls": tls,
         "postgres": postgres_address(node).map(|it| it.to_string()),
         "keepalive": options.keepalive.map(|it| it.as_secs()),

@@ -5,17 +5,11 @@
 //!
 //! ```text
 //!   certificate = { { [version] serial signature issuer { not-before not-after } … } … }
-//!   time        = 0x17 "YYMMDDHHMMSSZ" | 0x18 "YYYYMMDDHHMMSSZ"
 //! ```
 
-use crate::date;
+use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
+use der::{Decode, Tagged};
 
-/// The tag of a sequence.
-#[doc(hidden)]
-pub const SEQUENCE: u8 = 0x30;
-const VERSION: u8 = 0xa0;
-const SHORT_TIME: u8 = 0x17;
-const LONG_TIME: u8 = 0x18;
 const DAY_MS: i64 = 86_400_000;
 /// The time before the expiry at which a warning and a danger begin: so many days, but at most the lifetime divided by
 /// this number. Issuers that renew automatically do so earlier, usually when a third of the lifetime is left.
@@ -50,7 +44,8 @@ impl Expiry {
     /// That of `chain` and its authority. Of several authorities with its name, or of all if none has it, the last one
     /// to expire counts: a file keeps old ones while they are replaced.
     pub(super) fn of<C: AsRef<[u8]>>(chain: &[C], authorities: &[C]) -> Expiry {
-        let name = |it: &C, at: usize| fields(it.as_ref()).map(|fields| fields[at].to_vec());
+        let name =
+            |it: &C, at: usize| fields(it.as_ref()).map(|fields| fields[at].value().to_vec());
         let issuer = chain.last().and_then(|it| name(it, 0));
         let issuers = authorities.iter().filter(|it| name(it, 2) == issuer);
         let (period, end) = (|it: &C| validity(it.as_ref()), |it: &Validity| it.end_ms);
@@ -94,82 +89,55 @@ impl Expiry {
     }
 }
 
+/// The signed fields of a certificate.
+fn signed_fields(certificate: &[u8]) -> Option<Vec<AnyRef<'_>>> {
+    let parts = Vec::<AnyRef<'_>>::from_der(certificate).ok()?;
+    parts.first()?.decode_as().ok()
+}
+
+fn has_version(fields: &[AnyRef<'_>]) -> bool {
+    fields
+        .first()
+        .is_some_and(|it| it.tag().is_context_specific())
+}
+
 /// Whether a certificate has no field for its version.
 pub(super) fn is_version_1(certificate: &[u8]) -> bool {
-    let fields = element_of(SEQUENCE, certificate).and_then(|it| element_of(SEQUENCE, it.0));
-    fields.is_some_and(|it| it.0.first() != Some(&VERSION))
+    signed_fields(certificate).is_some_and(|it| !has_version(&it))
 }
 
 /// The issuer, the validity and the subject of a certificate.
-fn fields(certificate: &[u8]) -> Option<[&[u8]; 3]> {
-    let mut rest = element_of(SEQUENCE, element_of(SEQUENCE, certificate)?.0)?.0;
-    if rest.first() == Some(&VERSION) {
-        rest = element(rest)?.2;
-    }
-    for _serial_and_signature in 0..2 {
-        rest = element(rest)?.2;
-    }
-    let (issuer, rest) = element_of(SEQUENCE, rest)?;
-    let (validity, rest) = element_of(SEQUENCE, rest)?;
-    Some([issuer, validity, element_of(SEQUENCE, rest)?.0])
+fn fields(certificate: &[u8]) -> Option<[AnyRef<'_>; 3]> {
+    let all = signed_fields(certificate)?;
+    let issuer = usize::from(has_version(&all)) + 2;
+    all.get(issuer..)?.first_chunk().copied()
 }
 
 /// The validity period of a certificate; `None` if it is malformed.
 fn validity(certificate: &[u8]) -> Option<Validity> {
-    let [_, not_before, _] = fields(certificate)?;
+    let [_, period, _] = fields(certificate)?;
+    let times: Vec<AnyRef<'_>> = period.decode_as().ok()?;
+    let [not_before, not_after] = times.try_into().ok()?;
     Some(Validity {
         // A time before 1970 has no Unix time.
         begin_ms: time_ms(not_before).unwrap_or(0),
-        end_ms: time_ms(element(not_before)?.2)?,
+        end_ms: time_ms(not_after)?,
     })
 }
 
-/// The time in the first element, in Unix milliseconds.
-fn time_ms(bytes: &[u8]) -> Option<u64> {
-    let (tag, time, _) = element(bytes)?;
-    let time = str::from_utf8(time).ok().filter(|time| time.is_ascii())?;
-    // Two digits stand for the years from 1950 to 2049.
-    let time = match tag {
-        SHORT_TIME if time < "5" => format!("20{time}"),
-        SHORT_TIME => format!("19{time}"),
-        LONG_TIME => time.to_owned(),
-        _ => return None,
+/// A time of either form, in Unix milliseconds.
+fn time_ms(time: AnyRef<'_>) -> Option<u64> {
+    let since_epoch = match time.decode_as::<UtcTime>() {
+        Ok(short) => short.to_unix_duration(),
+        Err(_) => time.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),
     };
-    let part = |from: usize, to: usize| time.get(from..to);
-    let (year, month, day) = (part(0, 4)?, part(4, 6)?, part(6, 8)?);
-    let (hour, minute, second) = (part(8, 10)?, part(10, 12)?, part(12, 14)?);
-    date::parse(&format!("{year}-{month}-{day}T{hour}:{minute}:{second}Z"))
-}
-
-/// Tag and content of the first element, and what follows it.
-fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&[tag, first], rest) = bytes.split_first_chunk()?;
-    let (length, rest) = match first {
-        0..=0x7f => (usize::from(first), rest),
-        0x81..=0x84 => {
-            let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-            let length = digits
-                .iter()
-                .fold(0, |all, &byte| all << 8 | usize::from(byte));
-            (length, rest)
-        }
-        _ => return None,
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((tag, content, rest))
-}
-
-/// The content of the first element of DER and what follows it, if the element has this tag.
-#[doc(hidden)]
-pub fn element_of(tag: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    element(bytes)
-        .filter(|it| it.0 == tag)
-        .map(|it| (it.1, it.2))
+    Some(since_epoch.as_secs() * 1000)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use marline_base::date;
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     #[test]

@@ -12,8 +12,6 @@
 //!
 //! Sources: RFC 9106 (argon2); the parameters are OWASP's minimum.
 
-use std::fmt::Write;
-
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
@@ -89,11 +87,7 @@ pub fn hash(settings: &str, password: &[u8]) -> String {
 
 /// The SHA-256 hash of a password.
 pub fn sha256(password: &[u8]) -> String {
-    let mut text = String::with_capacity(SHA256_CHARS);
-    for byte in digest(&SHA256, password).as_ref() {
-        write!(text, "{byte:02x}").expect("writing to a string succeeds");
-    }
-    text
+    base16ct::lower::encode_string(digest(&SHA256, password).as_ref())
 }
 
 /// Whether a text can be a hash.

@@ -7,13 +7,11 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use der::Decode;
+use der::asn1::{AnyRef, BitStringRef};
 use jsonwebtoken::{Algorithm, DecodingKey};
 use serde_json::Value;
 
-use crate::tls::expiry::{SEQUENCE, element_of};
-
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
 /// The algorithm identifiers of RSA (RFC 3279) and of P-256 (RFC 5480).
 const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
 const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
@@ -30,8 +28,8 @@ pub(super) type PublicKey = (Algorithm, DecodingKey);
 /// Parses the base64 of a public RSA key.
 pub(super) fn rsa(text: &str) -> Option<PublicKey> {
     let key = subject_key(text, RSA)?;
-    let (modulus, rest) = element_of(INTEGER, element_of(SEQUENCE, &key)?.0)?;
-    rsa_of(modulus, element_of(INTEGER, rest)?.0)
+    let [modulus, exponent] = pair(&key)?;
+    rsa_of(modulus.value(), exponent.value())
 }
 
 /// Parses the base64 of a public key on P-256.
@@ -42,9 +40,14 @@ pub(super) fn p256(text: &str) -> Option<PublicKey> {
 /// The key in a `SubjectPublicKeyInfo` (RFC 5280) of this algorithm.
 fn subject_key(text: &str, algorithm: &[u8]) -> Option<Vec<u8>> {
     let bytes = STANDARD.decode(text).ok()?;
-    let (found, rest) = element_of(SEQUENCE, element_of(SEQUENCE, &bytes)?.0)?;
-    let key = element_of(BIT_STRING, rest)?.0.strip_prefix(&[0])?;
-    (found == algorithm).then(|| key.to_vec())
+    let [found, key] = pair(&bytes)?;
+    let key = key.decode_as::<BitStringRef<'_>>().ok()?.as_bytes()?;
+    (found.value() == algorithm).then(|| key.to_vec())
+}
+
+/// The two elements of a sequence in DER.
+fn pair(bytes: &[u8]) -> Option<[AnyRef<'_>; 2]> {
+    Vec::from_der(bytes).ok()?.try_into().ok()
 }
 
 fn rsa_of(modulus: &[u8], exponent: &[u8]) -> Option<PublicKey> {

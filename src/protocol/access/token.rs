@@ -382,12 +382,7 @@ fn id_of(claims: &Value, token: &str) -> Option<String> {
         _ => return None,
     };
     let hash = digest(&SHA256, text.as_bytes());
-    Some(
-        hash.as_ref()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect(),
-    )
+    Some(base16ct::lower::encode_string(hash.as_ref()))
 }
 
 /// The scopes in `scope` or `scp`, which is a text with blanks or an array.

@@ -291,8 +291,7 @@ impl Key {
 
     /// The key as a line of the keyring file.
     fn line(&self) -> String {
-        let hex = self.secret.iter().map(|byte| format!("{byte:02x}"));
-        let hex: String = hex.collect();
+        let hex = base16ct::lower::encode_string(&self.secret[..]);
         let line = format!("{} {} {hex}", self.id, date::format(self.created_ms));
         let sum = crc32c::crc32c(line.as_bytes());
         format!("{line} {sum:08x}\n")
@@ -336,8 +335,6 @@ impl Key {
 
 fn decode_hex(hex: &str) -> Option<Zeroizing<[u8; KEY_BYTES]>> {
     let mut secret = Zeroizing::new([0; KEY_BYTES]);
-    for (byte, digits) in secret.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?;
-    }
+    base16ct::mixed::decode(hex, &mut secret[..]).ok()?;
     Some(secret)
 }

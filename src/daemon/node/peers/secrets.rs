@@ -21,7 +21,7 @@
 //!
 //! Sources: RFC 2104 (HMAC), ISO/IEC 9798-4 (mutual authentication with a keyed check function).
 
-use std::fmt::{self, Write};
+use std::fmt;
 use std::path::Path;
 
 use ring::hmac::{self, HMAC_SHA256, Key};
@@ -118,7 +118,7 @@ impl ClusterSecrets {
     pub fn nonce(&self) -> String {
         let mut bytes = [0; NONCE_BYTES];
         (self.entropy)()(&mut bytes);
-        hex(&bytes)
+        base16ct::lower::encode_string(&bytes)
     }
 
     /// Proves, as the initiator, that this node knows the first secret.
@@ -139,7 +139,7 @@ impl ClusterSecrets {
     }
 
     fn key_of(&self, role: Role, transcript: &Transcript, proof: &[u8]) -> Option<&Key> {
-        let proof = from_hex(proof)?;
+        let proof = base16ct::mixed::decode_vec(proof).ok()?;
         let message = message(role, transcript);
         // Compares in constant time.
         let is_valid = |key: &&Key| hmac::verify(key, &message, &proof).is_ok();
@@ -154,24 +154,7 @@ fn message(role: Role, transcript: &Transcript) -> Vec<u8> {
 }
 
 fn sign(key: &Key, role: Role, transcript: &Transcript) -> String {
-    hex(hmac::sign(key, &message(role, transcript)).as_ref())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
-}
-
-fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
-    let digits = text.chunks(2).map(|digits| {
-        let digits = str::from_utf8(digits).ok()?;
-        let is_byte = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-        u8::from_str_radix(digits, 16).ok().filter(|_| is_byte)
-    });
-    digits.collect()
+    base16ct::lower::encode_string(hmac::sign(key, &message(role, transcript)).as_ref())
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! ACL: users and their rights.
 
-use std::fmt::Write;
-
 use crate::access::revoked;
 use crate::access::selector::{self, CATEGORIES, Denial, Selector};
 use crate::access::user::{self, DEFAULT, User};
@@ -153,10 +151,7 @@ pub fn generate_password(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow 
     let digits = bits.div_ceil(4);
     let mut bytes = vec![0; digits.div_ceil(2)];
     kernel_entropy()(&mut bytes);
-    let mut text = String::new();
-    for byte in bytes {
-        write!(text, "{byte:02x}").expect("writing to a string succeeds");
-    }
+    let text = base16ct::lower::encode_string(&bytes);
     ctx.reply.bulk(&text.as_bytes()[..digits]);
     Flow::Continue
 }

@@ -62,9 +62,7 @@ impl Nodes {
         let mut options = File::options();
         let options = options.write(true).create_new(true).mode(0o600);
         let mut file = options.open(self.home.join(SECRET))?;
-        secret
-            .iter()
-            .try_for_each(|byte| write!(file, "{byte:02x}"))
+        file.write_all(base16ct::lower::encode_string(&secret).as_bytes())
     }
 
     pub(super) fn launch(&mut self, node: usize, options: &[&str]) -> io::Result<()> {

@@ -470,9 +470,7 @@ mod tests {
             .filter(|it| !it.starts_with('#'))
             .filter_map(|it| it.split_once("  "))
         {
-            let digits = hex.replace(' ', "");
-            let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("hexadecimal");
-            let bytes: Vec<u8> = (0..digits.len()).step_by(2).map(byte).collect();
+            let bytes = base16ct::lower::decode_vec(hex.replace(' ', "")).expect("hexadecimal");
             if let Ok((Change::One(op), _)) = decode(&bytes) {
                 assert_eq!(
                     changed(command),

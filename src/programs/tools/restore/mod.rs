@@ -299,7 +299,7 @@ fn new_identity(shards: u16) -> Identity {
     opening::kernel_entropy()(&mut random);
     Identity {
         shards,
-        node: random.iter().map(|byte| format!("{byte:02x}")).collect(),
+        node: base16ct::lower::encode_string(&random),
         seed: kernel_seed(),
     }
 }

@@ -1,6 +1,5 @@
 //! `marline token`: creates a token with which clients authenticate.
 
-use std::fmt::Write;
 use std::io::Write as _;
 use std::path::Path;
 
@@ -85,11 +84,7 @@ fn parse_ttl(text: &str) -> Option<u64> {
 fn random_id() -> String {
     let mut bytes = [0; 16];
     kernel_entropy()(&mut bytes);
-    let mut id = String::new();
-    for byte in bytes {
-        let _ = write!(id, "{byte:02x}");
-    }
-    id
+    base16ct::lower::encode_string(&bytes)
 }
 
 #[cfg(test)]
