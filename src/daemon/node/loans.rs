@@ -115,27 +115,6 @@ impl Assembly {
     }
 }
 
-/// What a poll is about.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Topic {
-    /// All keys after so many steps. The next step waits for it.
-    Keys(u64),
-    /// Earlier attempts of a request in these shards.
-    Request(RequestId, BTreeSet<u16>),
-    /// The sizes of so many shards.
-    Sizes(u16),
-}
-
-/// Requests of one leader to those of other shards.
-pub struct Poll {
-    /// What they are about.
-    pub topic: Topic,
-    /// Their replies, in order.
-    pub replies: Vec<Vec<u8>>,
-    /// Number of those that have not arrived.
-    pub missing: usize,
-}
-
 /// The forwarded units of one client for one shard, of which the first waits for keys.
 pub struct Aside {
     /// The units, in order.
@@ -230,8 +209,6 @@ pub struct Loans {
     pub is_due: bool,
     /// The referred units, by token.
     pub referrals: BTreeMap<u64, Referral>,
-    /// The polls, by token.
-    pub polls: BTreeMap<u64, Poll>,
     /// The unit of the present cut, and the ticks that it has left.
     pub cut: Option<(u64, u32)>,
     /// The last unit when a cut last ended by itself in this term, or 0.
@@ -272,12 +249,9 @@ impl Loans {
     }
 
     /// A unit has ended: it borrows nothing any more, and gets no further lock.
-    pub fn end(&mut self, progress: &Progress) {
+    pub(super) fn end(&mut self, progress: &Progress) {
         if let Some(unit) = progress.unit {
             self.borrower.remove(unit);
-        }
-        for token in &progress.polls {
-            self.polls.remove(token);
         }
         if let Some(token) = progress.referral {
             self.referrals.remove(&token);

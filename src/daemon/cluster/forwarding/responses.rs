@@ -6,7 +6,6 @@ use crate::cluster::moves;
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::command::session::RequestId;
-use crate::exec::loans::poll;
 use crate::exec::once::{self, FENCED};
 use crate::node::Node;
 use crate::node::catalog::is_change;
@@ -167,8 +166,7 @@ fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
                     .respond_first(ticket.conn, ticket.number, Response::Read(keys));
             }
         }
-        Some(ReplyTo::Part { .. } | ReplyTo::Reads(_) | ReplyTo::Poll(..) | ReplyTo::None)
-        | None => {}
+        Some(ReplyTo::Part(..) | ReplyTo::Reads(_) | ReplyTo::None) | None => {}
     }
 }
 
@@ -201,7 +199,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
                 _ => forward::deliver(cx, &pending, ended),
             }
         }
-        ReplyTo::Part { gathering, part } => {
+        ReplyTo::Part(token, part) => {
             let peers = cx
                 .app
                 .peers
@@ -211,7 +209,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
                 answer::note_failure(cx.app, conn, request.id, None);
             }
             if let Some((pending, outcome, reply)) =
-                scatter_gather::on_reply(cx, gathering, part, ended)
+                scatter_gather::on_reply(cx.app, (token, part), ended)
             {
                 match pending.command {
                     CommandId::Wait | CommandId::Waitaof => {
@@ -227,7 +225,6 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
                 referral.response = Some((outcome, reply.to_vec(), cx.net.now()));
             }
         }
-        ReplyTo::Poll(token, number) => poll::on_reply(cx.app, (token, number), reply),
         ReplyTo::None => {}
     }
 }
@@ -290,11 +287,7 @@ fn give_up_writes(cx: &mut Cx<'_, Node>, clients: &BTreeSet<ConnId>) {
     let ended = peers.requests.cancel(|request| {
         let is_put_back = match request.reply_to {
             ReplyTo::Client(ticket) => resolve::is_put_back(ticket.command),
-            ReplyTo::Part { .. }
-            | ReplyTo::Reads(_)
-            | ReplyTo::Referral(_)
-            | ReplyTo::Poll(..)
-            | ReplyTo::None => false,
+            ReplyTo::Part(..) | ReplyTo::Reads(_) | ReplyTo::Referral(_) | ReplyTo::None => false,
         };
         let conn = request.reply_to.client(gatherings);
         request.is_write && !is_put_back && conn.is_some_and(|conn| clients.contains(&conn))

@@ -20,7 +20,7 @@
 //! | KEYS | all shards | all keys, one shard after the other |
 //! | FLUSHALL, FLUSHDB, without loans | all shards | `OK` |
 //! | WAIT, WAITAOF | all shards | the fewest copies |
-//! | RANDOMKEY | DBSIZE of all shards, then RANDOMKEY of one, chosen by its size | that key |
+//! | RANDOMKEY | DBSIZE and RANDOMKEY of all shards | the key of one, chosen by its size |
 //!
 //! SCAN is forwarded unchanged to the shard in its cursor. Once keys can move, `main` runs the reads of all keys.
 
@@ -34,12 +34,11 @@ use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames;
-use crate::node::peers::gathering::{Combined, Gathering};
+use crate::node::peers::gathering::Purpose;
+use crate::node::peers::merge::{self, Merge};
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::order::outcome::Outcome;
-use crate::reactor::app::Cx;
-use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
@@ -56,19 +55,19 @@ pub fn is_divisible(command: CommandId) -> bool {
 
 /// Splits a command by the shards of its keys.
 pub fn by_keys(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Flow {
-    let (combined, parts) = split_by_keys(ctx.node, spec, args);
-    match scatter(ctx, spec, combined, parts) {
+    let (merge, parts) = split_by_keys(ctx.node, spec, args);
+    match scatter(ctx, spec, merge, parts) {
         _ if spec.id == CommandId::Migrate => Flow::Barrier,
         flow => flow,
     }
 }
 
-/// How the replies of a command's parts are combined, and these parts with their shards.
+/// How the replies of a command's parts are merged, and these parts with their shards.
 pub(in crate::cluster) fn split_by_keys(
     node: &Node,
     spec: &CommandSpec,
     args: Args<'_>,
-) -> (Combined, Vec<(u16, OwnedArgs)>) {
+) -> (Merge, Vec<(u16, OwnedArgs)>) {
     let keyspace = &node.engine.keyspace;
     let mut part_of_shard = vec![u16::MAX; keyspace.count().into()];
     let mut part_of_key = Vec::with_capacity(args.len() - 1);
@@ -86,15 +85,12 @@ pub(in crate::cluster) fn split_by_keys(
         parts[usize::from(*part)].1.push(key);
         part_of_key.push(*part);
     }
-    let combined = match spec.id {
-        CommandId::Mget => Combined::Values {
-            values: parts.iter().map(|_| Vec::new().into_iter()).collect(),
-            part_of_key,
-        },
-        CommandId::Migrate => Combined::NoKey,
-        _ => Combined::Sum(0),
+    let merge = match spec.id {
+        CommandId::Mget => merge::values(part_of_key),
+        CommandId::Migrate => merge::migrated(),
+        _ => merge::sum(),
     };
-    (combined, parts)
+    (merge, parts)
 }
 
 /// Splits WATCH by the shards of its keys.
@@ -107,105 +103,81 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, client: u64, keys: Args<'_>) -> Flow
         Some((shard, messages::arguments(&message)?))
     });
     let parts = parts.collect();
-    scatter(ctx, table::spec(CommandId::Watch), Combined::Ok, parts)
+    scatter(ctx, table::spec(CommandId::Watch), merge::ok(), parts)
 }
 
 /// Splits a command on all keys by shards.
 pub fn by_shards(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Flow {
-    let shards = ctx.node.owners().shards();
-    let (combined, part) = match spec.id {
-        CommandId::Dbsize => (Combined::Sum(0), OwnedArgs::copy(args)),
-        CommandId::Keys => (Combined::Keys(Vec::new()), OwnedArgs::copy(args)),
-        CommandId::Wait | CommandId::Waitaof => {
-            (Combined::Least(Vec::new()), OwnedArgs::copy(args))
-        }
+    let mut requests = vec![OwnedArgs::copy(args)];
+    let merge = match spec.id {
+        CommandId::Dbsize => merge::sum(),
+        CommandId::Keys => merge::keys(usize::MAX),
+        CommandId::Wait | CommandId::Waitaof => merge::least(),
         CommandId::Randomkey => {
-            let sizes = vec![0; shards.into()];
-            (Combined::Sizes(sizes), frames::command(&[b"DBSIZE"]))
+            requests.insert(0, frames::command(&[b"DBSIZE"]));
+            merge::random_key(ctx.net.random())
         }
-        _ => (Combined::Ok, OwnedArgs::copy(args)),
+        _ => merge::ok(),
     };
-    let parts = (0..shards).map(|shard| (shard, part.clone())).collect();
-    scatter(ctx, spec, combined, parts)
+    let of_shard = |shard| requests.iter().map(move |it| (shard, it.clone()));
+    let parts = (0..ctx.node.owners().shards()).flat_map(of_shard).collect();
+    scatter(ctx, spec, merge, parts)
 }
 
 fn scatter(
     ctx: &mut Context<'_, '_, '_>,
     spec: &CommandSpec,
-    combined: Combined,
+    merge: Merge,
     parts: Vec<(u16, OwnedArgs)>,
 ) -> Flow {
-    let is_write = spec.is(flag::WRITE);
-    let gathering = Gathering {
-        flags: forward::flags(ctx),
-        id: forward::chosen_id(ctx),
-        reply: ctx.reserve_reply(spec.id, 0),
-        db: ctx.db,
-        is_write,
-        parts_left: 0,
-        error: None,
-        combined,
-    };
-    let now = ctx.net.now();
-    if matches!(gathering.combined, Combined::Least(_)) {
-        ctx.client().pending.wait = Some(gathering.reply);
+    let (is_write, now) = (spec.is(flag::WRITE), ctx.net.now());
+    let (flags, id) = (forward::flags(ctx), forward::chosen_id(ctx));
+    let ticket = ctx.reserve_reply(spec.id, 0);
+    let is_wait = matches!(spec.id, CommandId::Wait | CommandId::Waitaof);
+    if is_wait {
+        ctx.client().pending.wait = Some(ticket);
     }
     if let Some((shard, _)) = parts.last().filter(|_| is_write) {
         ctx.client().last_write = Some(*shard);
     }
-    if let Some(peers) = &mut ctx.node.peers {
-        let key = peers.gatherings.insert(gathering);
-        send_parts(ctx.node, now, key, parts);
+    let Some(peers) = &mut ctx.node.peers else {
+        return Flow::Pending;
+    };
+    let token = peers.gatherings.begin(
+        Purpose::Split {
+            ticket,
+            is_write,
+            merge,
+        },
+        parts.len(),
+    );
+    // RANDOMKEY sends two requests to one shard, and any key is a correct reply. No write follows WAIT.
+    let is_numbered = !is_wait && spec.id != CommandId::Randomkey;
+    failpoint::reach(Point::PartsSent);
+    for (part, (shard, args)) in parts.into_iter().enumerate() {
+        let reply_to = ReplyTo::Part(token, part);
+        let mut request =
+            ForwardedRequest::new(reply_to, ctx.db, ReplyFormat::Resp2, flags, args.args());
+        let id =
+            id.filter(|_| is_numbered)
+                .map(|id| match ctx.node.common_version() >= MOVES_VERSION {
+                    true => id.of_part(shard),
+                    false => id,
+                });
+        (request.id, request.is_unnumbered_read) = (id, !is_write && is_numbered);
+        forward::send(ctx.node, now, shard, is_write, request);
     }
     Flow::Pending
 }
 
-fn send_parts(node: &mut Node, now: Nanos, key: usize, parts: Vec<(u16, OwnedArgs)>) {
-    let Some(peers) = &mut node.peers else { return };
-    let gathering = &mut peers.gatherings[key];
-    gathering.parts_left = parts.len();
-    let (db, flags, is_write) = (gathering.db, gathering.flags, gathering.is_write);
-    // RANDOMKEY sends two requests to one shard, and any key is a correct reply. No write follows WAIT.
-    let is_numbered = !matches!(
-        gathering.reply.command,
-        CommandId::Randomkey | CommandId::Wait | CommandId::Waitaof
-    );
-    let id = gathering.id.filter(|_| is_numbered);
-    failpoint::reach(Point::PartsSent);
-    for (part, (shard, args)) in parts.into_iter().enumerate() {
-        let reply_to = ReplyTo::Part {
-            gathering: key,
-            part,
-        };
-        let mut request =
-            ForwardedRequest::new(reply_to, db, ReplyFormat::Resp2, flags, args.args());
-        let id = id.map(|id| match node.common_version() >= MOVES_VERSION {
-            true => id.of_part(shard),
-            false => id,
-        });
-        (request.id, request.is_unnumbered_read) = (id, !is_write && is_numbered);
-        forward::send(node, now, shard, is_write, request);
-    }
-}
-
-/// Processes the reply to a part. Returns the outcome and the reply to the client if that is complete.
+/// Processes the reply to a part of any gathering. Returns the outcome and the reply to a client if that is complete.
 pub fn on_reply(
-    cx: &mut Cx<'_, Node>,
-    key: usize,
-    part: usize,
+    node: &mut Node,
+    part: (u64, usize),
     reply: (Outcome, &[u8]),
 ) -> Option<(Ticket, Outcome, Vec<u8>)> {
-    let (now, random) = (cx.net.now(), cx.net.random());
-    let gatherings = &mut cx.app.peers.as_mut()?.gatherings;
-    let gathering = &mut gatherings[key];
-    if !gathering.add(part, reply) {
-        return None;
-    }
-    if let Some(shard) = gathering.next_shard(random) {
-        let part = frames::command(&[b"RANDOMKEY"]);
-        send_parts(cx.app, now, key, vec![(shard, part)]);
-        return None;
-    }
+    failpoint::reach(Point::PartReceived);
+    let ended = node.peers.as_mut()?.gatherings.add(part, reply)?;
     failpoint::reach(Point::PartsGathered);
-    Some(gatherings.remove(key).finish())
+    Some(ended)
 }

@@ -30,7 +30,7 @@ use crate::node::Node;
 use crate::node::clients::reads::{BATCH_MAX, Batch, Member, Part, Read, Reads};
 use crate::node::clients::spread::Mixing;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::gathering;
+use crate::node::peers::merge;
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::pubsub::monitor;
@@ -179,13 +179,13 @@ fn take_batch(node: &Node, reads: &mut Reads) -> (Vec<Member>, BTreeMap<u16, Vec
         && let Some(read) = reads.waiting.pop_front_if(|it| kind(it) == first)
     {
         let (spec, args) = (table::spec(read.ticket.command), read.args.args());
-        let (combined, parts) = match node.owners().of_command(spec, args) {
+        let (merge, parts) = match node.owners().of_command(spec, args) {
             Reach::One(shard) if !scatter_gather::is_divisible(spec.id) => {
                 (None, vec![(shard, read.args.clone())])
             }
             _ => {
-                let (combined, parts) = scatter_gather::split_by_keys(node, spec, args);
-                (Some(combined), parts)
+                let (merge, parts) = scatter_gather::split_by_keys(node, spec, args);
+                (Some(merge), parts)
             }
         };
         // Earlier reads do not wait for the election that a later one needs.
@@ -204,7 +204,7 @@ fn take_batch(node: &Node, reads: &mut Reads) -> (Vec<Member>, BTreeMap<u16, Vec
         members.push(Member {
             read,
             shards,
-            combined,
+            merge,
         });
     }
     (members, commands)
@@ -325,14 +325,12 @@ fn answer(cx: &mut Cx<'_, Node>, Batch { members, parts }: Batch) {
     for member in members {
         let (ticket, shards) = (member.read.ticket, member.shards.into_iter());
         let own: Option<Vec<&[u8]>> = shards.map(&mut next).collect();
-        let bytes = match (own, member.combined) {
-            (None, _) => reply::encoded(ticket.format, |it| it.error(gathering::MALFORMED)),
+        let bytes = match (own, member.merge) {
+            (None, _) => reply::encoded(ticket.format, |it| it.error(merge::MALFORMED)),
             (Some(own), None) => own.concat(),
-            (Some(own), Some(mut combined)) => {
-                for (part, bytes) in own.into_iter().enumerate() {
-                    combined.add(part, gathering::decode(bytes));
-                }
-                reply::encoded(ticket.format, |it| combined.write(it))
+            (Some(own), Some(merge)) => {
+                let parts = own.into_iter().map(merge::decode).collect();
+                reply::encoded(ticket.format, |it| merge(parts, it))
             }
         };
         forward::deliver(cx, &ticket, (Outcome::Executed, &bytes));

@@ -13,6 +13,7 @@ use crate::node::Node;
 use crate::node::loans::{Aside, Awaited, Progress};
 use crate::node::peers::forwarded::{Lane, ParkedCommand, Turn};
 use crate::node::peers::frames::{NO_TOUCH, Request};
+use crate::node::peers::gathering::Gathering;
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
@@ -47,7 +48,7 @@ pub(in crate::cluster) fn attempt(
     // The questions of one poll follow no unit, and may all have to wait.
     if let Some(aside) = node.loans.aside.get_mut(&(lane, request.head.client)) {
         aside.commands.push_back(ParkedCommand::new(request));
-        node.loans.end(&progress);
+        node.end_unit(&progress);
         return true;
     }
     let (commands, arrival) = (
@@ -98,7 +99,7 @@ fn step(
     let has_ended = run(node, net, place, &request, progress);
     node.metrics.stats.loans.waits += u64::from(!has_waited && is_lock(&progress.awaited));
     if has_ended {
-        node.loans.end(progress);
+        node.end_unit(progress);
     } else if !is_in_main {
         refer(node, net, &request, progress);
     }
@@ -156,7 +157,7 @@ fn is_due(node: &Node, shard: u16, aside: &Aside) -> bool {
                 referral.is_none_or(|it| it.response.is_some())
                     && id.is_none_or(|id| keyspace.ledger(shard).holder_of(id).is_none())
             }
-            Some(Awaited::Poll(token)) => loans.polls.get(token).is_none_or(|it| it.missing == 0),
+            Some(Awaited::Poll(token)) => node.poll(*token).is_none_or(Gathering::is_complete),
             Some(Awaited::Step) => {
                 node.moves.mover.step.is_none() && !keyspace.ledger(shard).is_stepping()
             }

@@ -149,7 +149,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
         && outbox.any(|it| step::is_step(&it.changes))
         && let Some(progress) = &mut ctx.progress
     {
-        ctx.node.loans.end(progress);
+        ctx.node.end_unit(progress);
         progress.awaited = Some(Awaited::Tick);
         return Some(Flow::Locked);
     }

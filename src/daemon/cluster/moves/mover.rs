@@ -23,8 +23,8 @@ use crate::exec::loans::step::{self, Handover};
 use crate::loan::borrower::Status;
 use crate::loan::message::{Contents, Demand};
 use crate::node::Node;
-use crate::node::loans::Topic;
 use crate::node::moves::{BUSY_WRITES, Mover, NextStep};
+use crate::node::peers::gathering::Topic;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::departure::Departure;
@@ -60,9 +60,9 @@ pub(super) fn led_layout(node: &mut Node) -> Option<Arc<Layout>> {
                 ..Mover::default()
             },
         );
-        old.weighing
-            .and_then(|(token, _)| node.loans.polls.remove(&token));
+        old.weighing.and_then(|(token, _)| node.end_poll(token));
     }
+    let keyspace = &node.engine.keyspace;
     let (latest, known) = (
         keyspace.ledger(MAIN).latest().layout()?,
         node.owners().layout()?,
@@ -108,12 +108,9 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     };
     // A cut among the first shard alone has no lock.
+    let polls = || node.peers.iter().flat_map(|it| it.gatherings.iter());
     if unit.is_none()
-        && (loans.cut.is_some()
-            || loans
-                .polls
-                .values()
-                .any(|it| matches!(it.topic, Topic::Keys(_))))
+        && (loans.cut.is_some() || polls().any(|it| matches!(it.topic(), Some(Topic::Keys(_)))))
     {
         return;
     }

@@ -13,7 +13,7 @@ use crate::exec::loans::poll::{self, Question};
 use crate::node::Node;
 use crate::node::context::Context;
 use crate::node::context::Flow;
-use crate::node::loans::Topic;
+use crate::node::peers::gathering::{Gathering, Topic};
 use crate::node::peers::messages::Message;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -81,7 +81,7 @@ pub(super) fn of_all(ctx: &mut Context<'_, '_, '_>) -> Option<Vec<Option<Census>
     }) {
         Ok(token) => Some(collect(
             ctx.node,
-            &ctx.node.loans.polls[&token].replies,
+            &ctx.node.poll(token)?.replies,
             SAMPLED_KEYS,
         )),
         Err(awaited) => {
@@ -144,12 +144,8 @@ pub(super) fn weigh(node: &mut Node, net: &mut Net<'_, Node>, layout: &Layout) {
         }
         return;
     };
-    let Some((_, poll)) = node
-        .loans
-        .polls
-        .extract_if(token..=token, |_, it| it.missing == 0)
-        .next()
-    else {
+    let is_complete = node.poll(token).is_some_and(Gathering::is_complete);
+    let Some(poll) = is_complete.then(|| node.end_poll(token)).flatten() else {
         return;
     };
     node.moves.mover.weighing = None;

@@ -41,7 +41,7 @@ use crate::node::peers::broadcast::{CACHES, PendingPublish};
 use crate::node::peers::frames::{self, Head, Request, Response};
 use crate::node::peers::link::Listening;
 use crate::node::peers::survey::{Question, write_part};
-use crate::node::peers::{Peers, SURVEY_VERSION, gathering, messages};
+use crate::node::peers::{Peers, SURVEY_VERSION, merge, messages};
 use crate::node::pubsub;
 use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
@@ -254,7 +254,7 @@ fn add_answer(cx: &mut Cx<'_, Node>, key: usize, reply: &[u8]) {
     let publishes = &mut peers.broadcast.publishes;
     let publish = &mut publishes[key];
     if let Some(survey) = &mut publish.survey {
-        survey.add(gathering::decode(reply));
+        survey.add(merge::decode(reply));
     } else if let Some(count) = reply.strip_prefix(b":") {
         publish.receivers += number::parse_i64(count.trim_ascii_end()).unwrap_or(0);
     }
@@ -341,7 +341,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         }
         b"CONTENDED" => {
             let checksums = args.get(1).unwrap_or_default();
-            return crate::cluster::loans::contention::receive(ctx.node, ctx.net.now(), checksums);
+            return loans::contention::receive(ctx.node, ctx.net.now(), checksums);
         }
         b"LEADER" => return loans::on_leader(ctx.node, args.get(1).unwrap_or_default()),
         b"INVALIDATE" => return invalidate(ctx.node, 0, args.skip(1)),

@@ -8,13 +8,12 @@ use crate::command::data::{Command, Many};
 use crate::command::layout::MOVES_VERSION;
 use crate::command::ranges::MAIN;
 use crate::engine::cursor::Cursor;
-use crate::engine::keyspace::put_keys;
 use crate::node::Node;
 use crate::node::context::Context;
 use crate::node::loans::Awaited;
-use crate::node::loans::Topic;
 use crate::node::peers::frames;
-use crate::node::peers::gathering;
+use crate::node::peers::gathering::Topic;
+use crate::node::peers::merge::{self, items, text};
 use crate::node::peers::messages::Message;
 use crate::wire::decode::Value;
 use crate::wire::number;
@@ -43,16 +42,10 @@ pub(super) fn read(
         return Err(Awaited::Step);
     }
     let token = poll::complete(ctx, topic, || questions(args, command, shards))?;
-    let parts: Vec<Value> = ctx.node.loans.polls[&token]
-        .replies
-        .iter()
-        .map(|it| gathering::decode(it))
-        .collect();
-    Ok(reply::encoded(ctx.reply.format(), |reply| {
-        match parts.iter().find(|it| matches!(it, Value::Error(_))) {
-            Some(Value::Error(text)) => reply.error_bytes(text),
-            _ => combine(ctx.node, command, &parts, reply),
-        }
+    let parts = ctx.node.poll(token).expect("the poll is complete").values();
+    Ok(reply::encoded(ctx.reply.format(), |reply| match parts {
+        Ok(parts) => combine(ctx.node, command, parts, reply),
+        Err((_, text)) => reply.error_bytes(&text),
     }))
 }
 
@@ -85,31 +78,7 @@ fn questions(args: Args<'_>, command: &Command<'_>, shards: u16) -> Vec<Question
     (0..shards).flat_map(of_shard).collect()
 }
 
-fn items(value: &Value) -> &[Value] {
-    if let Value::Array(all) = value {
-        all
-    } else {
-        &[]
-    }
-}
-
-fn text(value: &Value) -> Option<&[u8]> {
-    if let Value::Bulk(text) = value {
-        Some(text)
-    } else {
-        None
-    }
-}
-
-fn count(value: &Value) -> u64 {
-    if let Value::Int(count) = value {
-        count.unsigned_abs()
-    } else {
-        0
-    }
-}
-
-fn combine(node: &Node, command: &Command<'_>, parts: &[Value], reply: &mut Reply<'_>) {
+fn combine(node: &Node, command: &Command<'_>, parts: Vec<Value>, reply: &mut Reply<'_>) {
     let texts = || parts.iter().flat_map(items).filter_map(text);
     match *command {
         Command::Many(Many::Scan { cursor, .. }) => {
@@ -132,28 +101,10 @@ fn combine(node: &Node, command: &Command<'_>, parts: &[Value], reply: &mut Repl
             );
         }
         Command::Many(Many::RandomKey) => {
-            let mut found = parts
-                .as_chunks()
-                .0
-                .iter()
-                .filter_map(|[size, key]| Some((count(size).max(1), text(key)?)));
-            let mut nth = node
-                .engine
-                .time()
-                .random
-                .checked_rem(found.clone().map(|it| it.0).sum());
-            let chosen = found.find(|it| {
-                nth = nth.and_then(|nth| nth.checked_sub(it.0));
-                nth.is_none()
-            });
-            reply.bulk_or_nil(chosen.map(|it| it.1));
+            merge::random_key(node.engine.time().random)(parts, reply);
         }
-        Command::Many(Many::DbSize | Many::CountKeysInSlot { .. }) => {
-            reply.int(parts.iter().map(count).sum::<u64>().cast_signed());
-        }
-        Command::Many(Many::GetKeysInSlot { count, .. }) => {
-            put_keys(&texts().take(count).collect::<Vec<_>>(), reply);
-        }
-        _ => put_keys(&texts().collect::<Vec<_>>(), reply),
+        Command::Many(Many::DbSize | Many::CountKeysInSlot { .. }) => merge::sum()(parts, reply),
+        Command::Many(Many::GetKeysInSlot { count, .. }) => merge::keys(count)(parts, reply),
+        _ => merge::keys(usize::MAX)(parts, reply),
     }
 }

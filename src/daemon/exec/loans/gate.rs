@@ -75,7 +75,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
     let referral = || ctx.progress.as_ref()?.crossing.as_ref()?.referral;
     if unit.needs.is_due && matches!(verdict, Verdict::Fails(_)) && referral().is_none() {
         if let Some(progress) = &mut ctx.progress {
-            ctx.node.loans.end(progress);
+            ctx.node.end_unit(progress);
         }
         verdict = Verdict::Waits(Awaited::Tick);
     }

@@ -24,7 +24,7 @@ use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::Context;
 use crate::node::context::Flow;
 use crate::node::loans::Awaited;
-use crate::node::loans::Topic;
+use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::messages::Message;
 use crate::store::sessions::session::{Found, NOTE};
@@ -103,13 +103,13 @@ fn keep_answer(
     (shard, id): (u16, RequestId),
     token: u64,
 ) -> Option<Verdict> {
-    let answers = &ctx.node.loans.polls[&token].replies;
+    let answers = &ctx.node.poll(token).expect("the poll is complete").replies;
     let is_complete = answers.iter().all(|it| it.first() >= Some(&NEW));
     let known = match answers.iter().max()?.split_first() {
         Some((&REPLIED, reply)) => reply.to_vec(),
         Some((&FORGOTTEN, _)) => reply::encoded(ctx.reply.format(), |it| it.error(once::FORGOTTEN)),
         _ if !is_complete && (unit.needs.is_due || ctx.request.attempt == Attempt::Revoke) => {
-            ctx.node.loans.polls.remove(&token);
+            ctx.node.end_poll(token);
             return Some(Verdict::Waits(Awaited::Tick));
         }
         _ if !is_complete => {

@@ -1,8 +1,9 @@
-//! Polls: the leader of a shard sends requests to those of others, and a unit waits for all replies.
+//! Polls: [gatherings](crate::node::peers::gathering) of the leader of a shard. A unit waits for all their replies.
 
 use crate::node::Node;
 use crate::node::context::Context;
-use crate::node::loans::{Awaited, Poll, Topic};
+use crate::node::loans::Awaited;
+use crate::node::peers::gathering::{Gathering, Purpose, Topic};
 use crate::node::peers::request::ForwardedRequest;
 use crate::node::peers::request::ReplyTo;
 use crate::node::peers::routes::Kind;
@@ -19,19 +20,15 @@ pub fn begin(
     (topic, db): (Topic, u8),
     questions: Vec<Question>,
 ) -> u64 {
-    let (token, missing) = (net.random().max(1), questions.len());
-    node.loans.polls.insert(
-        token,
-        Poll {
-            topic,
-            replies: vec![Vec::new(); missing],
-            missing,
-        },
-    );
     let peers = node.peers.as_mut().expect("only a cluster has polls");
+    let token = peers
+        .gatherings
+        .begin(Purpose::Poll(topic), questions.len());
+    // The questions follow no unit of any client.
+    let client = net.random().max(1);
     for (number, (shard, message)) in questions.into_iter().enumerate() {
         let request = ForwardedRequest::encoded(
-            ReplyTo::Poll(token, number),
+            ReplyTo::Part(token, number),
             db,
             ReplyFormat::Resp2,
             0,
@@ -42,7 +39,7 @@ pub fn begin(
             Kind::Read,
             net.now(),
             ForwardedRequest {
-                client: token,
+                client,
                 shard,
                 ..request
             },
@@ -54,13 +51,7 @@ pub fn begin(
 /// The token of the present unit's poll about a topic.
 pub fn find(ctx: &Context<'_, '_, '_>, topic: &Topic) -> Option<u64> {
     let mut tokens = ctx.progress.iter().flat_map(|it| &it.polls).copied();
-    tokens.find(|token| {
-        ctx.node
-            .loans
-            .polls
-            .get(token)
-            .is_some_and(|it| it.topic == *topic)
-    })
+    tokens.find(|&token| ctx.node.poll(token).and_then(Gathering::topic) == Some(topic))
 }
 
 /// The token of the present unit's poll about a topic, once it has all replies. The first call begins it.
@@ -78,15 +69,8 @@ pub fn complete(
     );
     let token = known.unwrap_or_else(|| begin(ctx.node, ctx.net, (topic, ctx.db), questions()));
     progress.polls.extend(known.is_none().then_some(token));
-    match ctx.node.loans.polls[&token].missing {
-        0 => Ok(token),
-        _ => Err(Awaited::Poll(token)),
-    }
-}
-
-/// Receives a reply.
-pub fn on_reply(node: &mut Node, (token, number): (u64, usize), reply: &[u8]) {
-    if let Some(poll) = node.loans.polls.get_mut(&token) {
-        (poll.replies[number], poll.missing) = (reply.to_vec(), poll.missing - 1);
+    match ctx.node.poll(token).is_some_and(Gathering::is_complete) {
+        true => Ok(token),
+        false => Err(Awaited::Poll(token)),
     }
 }

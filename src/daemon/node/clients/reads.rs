@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::ticket::Ticket;
-use crate::node::peers::gathering::Combined;
+use crate::node::peers::merge::Merge;
 use crate::order::outcome::Outcome;
 use crate::wire::request::OwnedArgs;
 
@@ -30,8 +30,8 @@ pub struct Member {
     pub read: Read,
     /// The shard of each of its parts.
     pub shards: Vec<u16>,
-    /// How their replies are combined; `None` if it is a command on one key.
-    pub combined: Option<Combined>,
+    /// How their replies are merged; `None` if it is a command on one key.
+    pub merge: Option<Merge>,
 }
 
 /// The requests of a batch to one shard.

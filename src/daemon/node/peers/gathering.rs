@@ -1,140 +1,130 @@
-//! Replies to the parts of a command that was split over several shards, and their combination.
+//! Gatherings: requests to several shards whose replies are needed together.
+//!
+//! ```text
+//!   request ─┬─▶ part 0 ─▶ reply ─┬─▶ split command: merged, and sent to its client
+//!            └─▶ part 1 ─▶ reply ─┘   poll: kept, until the unit that waits has ended
+//! ```
+//!
+//! A part that fails has its error as its reply, so every gathering becomes complete.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::merge::{self, Merge};
 use crate::command::session::RequestId;
-use crate::order::outcome::{Outcome, Refusal};
-use crate::testing::failpoint::{self, Point};
-use crate::wire::decode::{Decoder, Limits, Value};
-use crate::wire::reply::Reply;
-
 use crate::node::clients::ticket::Ticket;
+use crate::order::outcome::{Outcome, Refusal};
+use crate::reactor::id::ConnId;
+use crate::wire::decode::Value;
+use crate::wire::reply;
 
-/// Longest value in the reply to a part, in bytes.
-const TEXT_BYTES_MAX: usize = 2 << 30;
 /// The reply if the outcome of a part is unknown.
 const UNKNOWN: &str = "UNKNOWN a node that leads one of the shards was lost: in any shard the write was either applied or never will be";
-/// The reply if that of a part cannot be decoded.
-pub const MALFORMED: &str = "ERR malformed reply from another node";
 /// Appended to the error of a part that writes.
 const IN_ONE_SHARD: &[u8] = b" in that shard; other shards may have executed their part";
 
-/// A split command whose parts are pending.
-pub struct Gathering {
-    /// The client that waits.
-    pub reply: Ticket,
-    /// The database of the command.
-    pub db: u8,
-    /// Flags of the requests.
-    pub flags: u8,
-    /// The id that its client has chosen, which all parts share.
-    pub id: Option<RequestId>,
-    /// Whether the command writes.
-    pub is_write: bool,
-    /// Number of unanswered parts.
-    pub parts_left: usize,
-    /// The most severe error so far, with its outcome.
-    pub error: Option<(Outcome, Vec<u8>)>,
-    /// The combination of the replies so far.
-    pub combined: Combined,
+/// What a poll is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Topic {
+    /// All keys after so many steps. The next step waits for it.
+    Keys(u64),
+    /// Earlier attempts of a request in these shards.
+    Request(RequestId, BTreeSet<u16>),
+    /// The sizes of so many shards.
+    Sizes(u16),
 }
 
-/// The combined replies of the parts.
-pub enum Combined {
-    /// Their sum.
-    Sum(i64),
-    /// Values in the order of the keys.
-    Values {
-        /// By key: the part that holds it.
-        part_of_key: Vec<u16>,
-        /// By part.
-        values: Vec<std::vec::IntoIter<Value>>,
+/// What the replies of a gathering are for.
+pub enum Purpose {
+    /// A client's command that was split.
+    Split {
+        /// The client that waits.
+        ticket: Ticket,
+        /// Whether the command writes.
+        is_write: bool,
+        /// Makes the reply to the command.
+        merge: Merge,
     },
-    /// The least number of WAIT, or the two of WAITAOF.
-    Least(Vec<i64>),
-    /// All keys.
-    Keys(Vec<Value>),
-    /// `OK`.
-    Ok,
-    /// For MIGRATE: no part has found a key.
-    NoKey,
-    /// For RANDOMKEY: the number of keys of each shard.
-    Sizes(Vec<u64>),
-    /// The sizes of shards that were not asked, and a random key of one that was.
-    Key(Vec<u64>, Option<Vec<u8>>),
+    /// A poll of the leader of a shard.
+    Poll(Topic),
 }
 
-impl AsRef<Ticket> for Gathering {
-    fn as_ref(&self) -> &Ticket {
-        &self.reply
-    }
+/// The replies to some parts.
+pub struct Gathering {
+    purpose: Purpose,
+    /// By part; empty until it has arrived.
+    pub replies: Vec<Vec<u8>>,
+    outcomes: Vec<Outcome>,
+    missing: usize,
 }
 
 impl Gathering {
-    /// Adds the reply to a part. Returns true if it was the last one.
-    pub fn add(&mut self, part: usize, (outcome, reply): (Outcome, &[u8])) -> bool {
-        failpoint::reach(Point::PartReceived);
-        match decode(reply) {
-            Value::Error(text) => {
-                let is_worse = |(known, before): &(Outcome, Vec<u8>)| {
-                    severity(outcome, &text) > severity(*known, before)
-                };
-                if self.error.as_ref().is_none_or(is_worse) {
-                    self.error = Some((outcome, text));
-                }
-            }
-            value => self.combined.add(part, value),
-        }
-        self.parts_left -= 1;
-        self.parts_left == 0
+    /// Whether all parts have their replies.
+    pub fn is_complete(&self) -> bool {
+        self.missing == 0
     }
 
-    /// The shard that is asked next for a random key, if one has to be.
-    pub fn next_shard(&mut self, random: u64) -> Option<u16> {
-        match self.error {
-            Some(_) => None,
-            None => self.combined.next_shard(random),
+    /// The topic, if it is a poll.
+    pub fn topic(&self) -> Option<&Topic> {
+        match &self.purpose {
+            Purpose::Poll(topic) => Some(topic),
+            Purpose::Split { .. } => None,
         }
     }
 
-    /// The outcome and the reply to the client.
-    pub fn finish(self) -> (Ticket, Outcome, Vec<u8>) {
-        let mut out = Vec::new();
-        let mut reply = Reply::new(&mut out, self.reply.format);
-        let outcome = match self.error {
-            None => {
-                self.combined.write(&mut reply);
-                Outcome::Executed
-            }
-            Some((outcome, text)) if !self.is_write => {
-                reply.error_bytes(&text);
-                outcome
-            }
-            Some((Outcome::Unknown, _)) => {
-                reply.error(UNKNOWN);
-                Outcome::Unknown
-            }
-            Some((outcome, text)) => {
-                reply.error_bytes(&[&text, IN_ONE_SHARD].concat());
-                match outcome {
-                    // The other shards keep the replies of their parts.
-                    Outcome::Refused(Refusal::Unavailable) => Outcome::Undecided,
-                    _ => Outcome::Executed,
-                }
-            }
+    /// The decoded replies.
+    ///
+    /// # Errors
+    /// The most severe error among them, with its outcome.
+    pub fn values(&self) -> Result<Vec<Value>, (Outcome, Vec<u8>)> {
+        debug_assert!(self.is_complete());
+        let values: Vec<Value> = self.replies.iter().map(|it| merge::decode(it)).collect();
+        let errors =
+            values
+                .iter()
+                .zip(&self.outcomes)
+                .filter_map(|(value, &outcome)| match value {
+                    Value::Error(text) => Some((outcome, text)),
+                    _ => None,
+                });
+        match errors
+            .rev()
+            .max_by_key(|&(outcome, text)| severity(outcome, text))
+        {
+            Some((outcome, text)) => Err((outcome, text.clone())),
+            None => Ok(values),
+        }
+    }
+
+    /// The client of a split command, with the outcome and the reply.
+    fn finish(self) -> Option<(Ticket, Outcome, Vec<u8>)> {
+        let values = self.values();
+        drop(self.replies);
+        let Purpose::Split {
+            ticket,
+            is_write,
+            merge,
+        } = self.purpose
+        else {
+            return None;
         };
-        (self.reply, outcome, out)
-    }
-}
-
-/// Decodes the reply of another node.
-pub fn decode(reply: &[u8]) -> Value {
-    let mut decoder = Decoder::new(Limits {
-        text_bytes_max: TEXT_BYTES_MAX,
-        ..Limits::default()
-    });
-    decoder.feed(reply);
-    match decoder.next_value() {
-        Ok(Some(value)) => value,
-        _ => Value::Error(MALFORMED.into()),
+        let (outcome, error) = match values {
+            Ok(values) => {
+                let merged = reply::encoded(ticket.format, |it| merge(values, it));
+                return Some((ticket, Outcome::Executed, merged));
+            }
+            Err(error) if !is_write => error,
+            Err((Outcome::Unknown, _)) => (Outcome::Unknown, UNKNOWN.into()),
+            // The other shards keep the replies of their parts.
+            Err((Outcome::Refused(Refusal::Unavailable), text)) => {
+                (Outcome::Undecided, [&text, IN_ONE_SHARD].concat())
+            }
+            Err((_, text)) => (Outcome::Executed, [&text, IN_ONE_SHARD].concat()),
+        };
+        Some((
+            ticket,
+            outcome,
+            reply::encoded(ticket.format, |it| it.error_bytes(&error)),
+        ))
     }
 }
 
@@ -149,121 +139,70 @@ fn severity(outcome: Outcome, text: &[u8]) -> u8 {
     }
 }
 
-impl Combined {
-    /// Adds the reply to a part.
-    pub fn add(&mut self, part: usize, value: Value) {
-        match (self, value) {
-            (Combined::Sum(sum), Value::Int(count)) => *sum += count,
-            (Combined::Values { values, .. }, Value::Array(all)) => values[part] = all.into_iter(),
-            (Combined::Least(least), value) => {
-                let values = match value {
-                    Value::Array(values) => values,
-                    value => vec![value],
-                };
-                least.resize(values.len(), i64::MAX);
-                for (least, value) in least.iter_mut().zip(values) {
-                    *least = if let Value::Int(count) = value {
-                        count.min(*least)
-                    } else {
-                        0
-                    };
-                }
-            }
-            (all @ Combined::NoKey, Value::Simple(text)) if text == b"OK" => *all = Combined::Ok,
-            (Combined::Keys(keys), Value::Array(mut all)) => keys.append(&mut all),
-            (Combined::Sizes(sizes), Value::Int(count)) => sizes[part] = count.unsigned_abs(),
-            (Combined::Key(_, key), Value::Bulk(found)) => *key = Some(found),
-            _ => {}
-        }
-    }
-
-    fn next_shard(&mut self, random: u64) -> Option<u16> {
-        let mut sizes = match self {
-            Combined::Sizes(sizes) | Combined::Key(sizes, None) => std::mem::take(sizes),
-            _ => return None,
-        };
-        let total: u64 = sizes.iter().sum();
-        let mut nth = random.checked_rem(total).unwrap_or(0);
-        let shard = sizes.iter().position(|&size| {
-            let is_here = nth < size;
-            nth = nth.saturating_sub(size);
-            is_here
-        });
-        if let Some(shard) = shard {
-            // A shard whose keys have all expired is not asked again.
-            sizes[shard] = 0;
-        }
-        *self = Combined::Key(sizes, None);
-        shard.map(|shard| shard as u16)
-    }
-
-    /// Writes the reply to the whole command.
-    pub fn write(self, reply: &mut Reply<'_>) {
-        match self {
-            Combined::Sum(sum) => reply.int(sum),
-            Combined::Least(least) => {
-                if least.len() > 1 {
-                    reply.array(least.len());
-                }
-                least.into_iter().for_each(|count| reply.int(count));
-            }
-            Combined::Ok => reply.ok(),
-            Combined::NoKey => reply.simple("NOKEY"),
-            Combined::Keys(keys) => {
-                reply.array(keys.len());
-                keys.iter().for_each(|key| write_bulk(key, reply));
-            }
-            Combined::Values {
-                part_of_key,
-                mut values,
-            } => {
-                reply.array(part_of_key.len());
-                for part in part_of_key {
-                    let value = values[usize::from(part)].next();
-                    write_bulk(&value.unwrap_or(Value::Nil), reply);
-                }
-            }
-            Combined::Sizes(_) => reply.nil(),
-            Combined::Key(_, key) => reply.bulk_or_nil(key.as_deref()),
-        }
-    }
+/// The gatherings of a node. A token is never used again, so a late reply to a poll that has ended finds none.
+#[derive(Default)]
+pub struct Gatherings {
+    by_token: BTreeMap<u64, Gathering>,
+    last_token: u64,
 }
 
-fn write_bulk(value: &Value, reply: &mut Reply<'_>) {
-    match value {
-        Value::Bulk(text) => reply.bulk(text),
-        _ => reply.nil(),
+impl Gatherings {
+    /// Adds one with so many parts, and returns its token.
+    pub fn begin(&mut self, purpose: Purpose, parts: usize) -> u64 {
+        let gathering = Gathering {
+            purpose,
+            replies: vec![Vec::new(); parts],
+            outcomes: vec![Outcome::Executed; parts],
+            missing: parts,
+        };
+        self.last_token += 1;
+        self.by_token.insert(self.last_token, gathering);
+        self.last_token
+    }
+
+    /// Adds the reply to a part. If that completes a split command, returns its client, its outcome and its reply.
+    pub fn add(
+        &mut self,
+        (token, part): (u64, usize),
+        (outcome, reply): (Outcome, &[u8]),
+    ) -> Option<(Ticket, Outcome, Vec<u8>)> {
+        let gathering = self.by_token.get_mut(&token)?;
+        assert!(gathering.replies[part].is_empty(), "a part has one reply");
+        (gathering.replies[part], gathering.outcomes[part]) = (reply.to_vec(), outcome);
+        gathering.missing -= 1;
+        match gathering.is_complete() && gathering.topic().is_none() {
+            true => self.remove(token)?.finish(),
+            false => None,
+        }
+    }
+
+    /// The gathering with a token, unless it has ended.
+    pub fn get(&self, token: u64) -> Option<&Gathering> {
+        self.by_token.get(&token)
+    }
+
+    /// Ends a gathering.
+    pub fn remove(&mut self, token: u64) -> Option<Gathering> {
+        self.by_token.remove(&token)
+    }
+
+    /// The client that waits for a split command.
+    pub fn client(&self, token: u64) -> Option<ConnId> {
+        match self.get(token)?.purpose {
+            Purpose::Split { ticket, .. } => Some(ticket.conn),
+            Purpose::Poll(_) => None,
+        }
+    }
+
+    /// All that have not ended.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Gathering> {
+        self.by_token.values()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::reply::ReplyFormat;
-
-    #[test]
-    fn values_are_returned_in_the_order_of_their_keys() {
-        let bulk = |text: &str| Value::Bulk(text.as_bytes().to_vec());
-        let mut combined = Combined::Values {
-            part_of_key: vec![0, 1, 0, 1],
-            values: vec![Vec::new().into_iter(), Vec::new().into_iter()],
-        };
-        combined.add(1, Value::Array(vec![bulk("b"), Value::Nil]));
-        combined.add(0, Value::Array(vec![bulk("a"), bulk("c")]));
-        let mut out = Vec::new();
-        combined.write(&mut Reply::new(&mut out, ReplyFormat::Resp3));
-        assert_eq!(out, b"*4\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n_\r\n");
-    }
-
-    #[test]
-    fn a_random_key_is_requested_from_each_shard_with_keys_at_most_once() {
-        let mut combined = Combined::Sizes(vec![0, 3, 0, 2]);
-        assert_eq!(combined.next_shard(4), Some(3));
-        assert_eq!(combined.next_shard(4), Some(1));
-        assert_eq!(combined.next_shard(4), None);
-        let mut combined = Combined::Key(vec![1], Some(b"k".to_vec()));
-        assert_eq!(combined.next_shard(0), None);
-    }
 
     #[test]
     fn an_unknown_outcome_is_the_most_severe_error() {
@@ -271,6 +210,22 @@ mod tests {
         assert!(texts.is_sorted_by_key(|text| severity(Outcome::Executed, text.as_bytes())));
         assert!(
             severity(Outcome::Unknown, b"UNKNOWN x") > severity(Outcome::Executed, b"UNKNOWN x")
+        );
+    }
+
+    #[test]
+    fn a_late_reply_to_a_poll_that_has_ended_reaches_no_other_gathering() {
+        let mut all = Gatherings::default();
+        let ended = all.begin(Purpose::Poll(Topic::Sizes(1)), 1);
+        all.remove(ended);
+        let token = all.begin(Purpose::Poll(Topic::Sizes(2)), 2);
+        all.add((ended, 0), (Outcome::Executed, b":7\r\n"));
+        all.add((token, 1), (Outcome::Executed, b":2\r\n"));
+        assert!(!all.get(token).unwrap().is_complete());
+        all.add((token, 0), (Outcome::Executed, b":1\r\n"));
+        assert_eq!(
+            all.get(token).unwrap().values(),
+            Ok(vec![Value::Int(1), Value::Int(2)])
         );
     }
 }

@@ -9,7 +9,7 @@
 //! - [`readiness`]: whether this node should get requests.
 //! - [`notices`]: what clients in cluster mode have to learn.
 //! - [`routes`]: the order of requests for each shard.
-//! - [`request`]: requests of this node's clients; [`gathering`]: the replies to their parts.
+//! - [`request`]: requests of this node's clients; [`gathering`]: requests to several shards; [`merge`]: their replies.
 //! - [`forwarded`]: commands of other nodes' clients.
 //! - [`broadcast`]: published messages and keyspace notifications.
 //! - [`survey`]: commands about the clients of all nodes.
@@ -25,6 +25,7 @@ pub mod handshake;
 pub mod identity;
 pub mod link;
 pub mod links;
+pub mod merge;
 pub mod messages;
 pub mod notices;
 pub mod reach;
@@ -37,8 +38,6 @@ pub mod snapshot_transfer;
 pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
-
-use slab::Slab;
 
 use crate::command::feature::Feature;
 use crate::command::spec::CommandSpec;
@@ -54,7 +53,7 @@ use broadcast::Broadcast;
 use clocks::MemberClocks;
 use condition::Conditions;
 use forwarded::Forwarded;
-use gathering::Gathering;
+use gathering::Gatherings;
 use identity::SelfIdentity;
 use link::Link;
 use links::Links;
@@ -373,8 +372,8 @@ pub struct Peers {
     pub requests: Routes<ForwardedRequest>,
     /// Their numbers.
     pub session: OwnSession,
-    /// Commands that were split over several shards.
-    pub gatherings: Slab<Gathering>,
+    /// Split commands and polls that have not ended.
+    pub gatherings: Gatherings,
     /// What concerns every node.
     pub broadcast: Broadcast,
     /// Commands of other nodes.
@@ -412,7 +411,7 @@ impl Peers {
             links: Links::default(),
             requests: Routes::default(),
             session: OwnSession::default(),
-            gatherings: Slab::new(),
+            gatherings: Gatherings::default(),
             broadcast: Broadcast::default(),
             forwarded: Forwarded::default(),
             membership: Membership::default(),

@@ -2,8 +2,6 @@
 
 use std::rc::Rc;
 
-use slab::Slab;
-
 use crate::command::session::RequestId;
 use crate::node::clients::ticket::Ticket;
 use crate::reactor::id::ConnId;
@@ -11,36 +9,30 @@ use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
 use super::frames;
+use super::gathering::Gatherings;
 
 /// Where the response to a request goes.
 pub enum ReplyTo {
     /// To a client, unchanged.
     Client(Ticket),
-    /// To a gathering, as the reply to one of its parts.
-    Part {
-        /// Key of the gathering.
-        gathering: usize,
-        /// Number of the part.
-        part: usize,
-    },
+    /// To the [gathering](super::gathering) with this token, as the reply to the part with this number.
+    Part(u64, usize),
     /// To the running batch of this client's [atomic reads](crate::node::clients::reads).
     Reads(ConnId),
     /// To the [referral](crate::node::loans::Referral) with this token.
     Referral(u64),
-    /// To the [poll](crate::node::loans::Poll) with this token, as the reply with this number.
-    Poll(u64, usize),
     /// Nowhere.
     None,
 }
 
 impl ReplyTo {
     /// The client that waits for the response. `gatherings` has the client of each gathering.
-    pub fn client<G: AsRef<Ticket>>(&self, gatherings: &Slab<G>) -> Option<ConnId> {
+    pub fn client(&self, gatherings: &Gatherings) -> Option<ConnId> {
         match self {
             ReplyTo::Client(reply) => Some(reply.conn),
-            ReplyTo::Part { gathering, .. } => Some(gatherings.get(*gathering)?.as_ref().conn),
+            ReplyTo::Part(token, _) => gatherings.client(*token),
             ReplyTo::Reads(conn) => Some(*conn),
-            ReplyTo::Referral(_) | ReplyTo::Poll(..) | ReplyTo::None => None,
+            ReplyTo::Referral(_) | ReplyTo::None => None,
         }
     }
 }

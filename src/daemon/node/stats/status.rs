@@ -72,15 +72,15 @@ impl Node {
                 .map(|it| it.store().ledger().latest());
             all.extend([
                 ("requests", peers.requests.len()),
-                ("gatherings", peers.gatherings.len()),
+                (
+                    "gatherings",
+                    peers.gatherings.iter().len()
+                        - usize::from(self.moves.mover.weighing.is_some()),
+                ),
                 ("atomic reads", self.waiting.reads.len()),
                 ("publishes", peers.broadcast.publishes.len()),
                 ("forwarded", peers.forwarded.len()),
                 ("units that wait for keys", self.loans.aside.len()),
-                (
-                    "polls",
-                    self.loans.polls.len() - usize::from(self.moves.mover.weighing.is_some()),
-                ),
                 ("units that borrow", self.loans.borrower.units()),
                 (
                     "locks and returns",
