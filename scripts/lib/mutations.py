@@ -116,7 +116,9 @@ def mutated_sources(names: list[str]) -> dict[str, str]:
             errors.append(str(error))
     if errors:
         raise MutationError("\n".join(errors))
-    sources = {str(lib.relative_to(ROOT)): "#![allow(warnings)]\n" + lib.read_text() for lib in ROOT.glob("src/*/lib.rs")}
+    sources = {
+        str(lib.relative_to(ROOT)): "#![allow(warnings)]\n" + lib.read_text() for lib in ROOT.glob("src/*/lib.rs")
+    }
     sources["src/base/lib.rs"] += SWITCH % (json.dumps(names), VARIABLE)
     sources["tests/rust/main.rs"] = SCENARIOS_MAIN
     for path, by_offset in branches.items():

@@ -23,11 +23,12 @@ struct Value {
 pub struct Shared(Arc<Value>);
 
 impl Shared {
-    /// A value that is a part of `buffer`, whose allocation has `allocated` bytes. `None` if it is short, or if it
-    /// would keep much memory besides its own.
+    /// A value that is a part of `buffer`, whose allocation has `allocated` bytes. `None` if it is short, is no
+    /// such part, or would keep much memory besides its own.
     pub fn part_of(buffer: &Bytes, allocated: usize, value: &[u8]) -> Option<Shared> {
         let is_most = value.len() >= allocated - allocated / 8;
-        (value.len() >= SHARED_BYTES_MIN && is_most).then(|| {
+        let is_part = buffer.as_ptr_range().contains(&value.as_ptr());
+        (value.len() >= SHARED_BYTES_MIN && is_most && is_part).then(|| {
             let bytes = buffer.slice_ref(value);
             Shared(Arc::new(Value { bytes, allocated }))
         })
@@ -134,5 +135,12 @@ mod tests {
         let part = |len| Shared::part_of(&buffer, buffer.len(), &buffer[100..100 + len]);
         assert!(part(SHARED_BYTES_MIN).is_none());
         assert_eq!(part(1_000_000).unwrap().as_ptr(), buffer[100..].as_ptr());
+    }
+
+    #[test]
+    fn a_value_outside_of_the_buffer_is_not_shared() {
+        let buffer = Bytes::from(vec![1; SHARED_BYTES_MIN]);
+        assert!(Shared::part_of(&buffer, buffer.len(), &buffer).is_some());
+        assert!(Shared::part_of(&buffer, buffer.len(), &vec![1; SHARED_BYTES_MIN]).is_none());
     }
 }

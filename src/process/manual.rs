@@ -100,7 +100,7 @@ fn page() -> String {
         .flat_map(|spec| [spec].into_iter().chain(subcommands(spec)))
         .filter(|spec| !spec.is_container())
         .collect();
-    for group in Group::ALL {
+    for group in Group::all() {
         let members: Vec<_> = all.iter().filter(|spec| spec.group == group).collect();
         if !members.is_empty() {
             let _ = writeln!(groups, ".SS {}", group.name());

@@ -209,7 +209,7 @@ pub fn length_error(node: &Node, bytes: usize) -> Option<&'static str> {
     }
 }
 
-/// The error of a short command that would create a string for which the process lacks the memory.
+/// The error of a short command that would create a long value for which the process lacks the memory.
 #[inline]
 pub fn growth_error(node: &Node, command: &Command<'_>) -> Option<&'static str> {
     let Command::One(op) = command else {
@@ -220,6 +220,7 @@ pub fn growth_error(node: &Node, command: &Command<'_>) -> Option<&'static str> 
         Action::SetRange { offset, value } => (Some(*offset), value.len()),
         Action::BitField { ops } => (Some(ops.iter().map(|op| op.offset / 8).max()?), 1),
         Action::Append { value } => (None, value.len()),
+        Action::ModuleWrite { call } => (Some(call.bytes_after()?), 0),
         _ => return None,
     };
     let (engine, spare) = (&node.engine, node.memory.account.spare_bytes());

@@ -3,6 +3,7 @@
 use crate::command::glob::Glob;
 use crate::command::id::CommandId;
 use crate::command::key_access;
+use crate::command::modules::MODULE_TYPES;
 use crate::command::rows::ROWS;
 use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::command::{parse, resolve, sort, table};
@@ -11,8 +12,8 @@ use crate::wire::request::Args;
 use super::patterns::{KeyPatterns, READ, WRITE};
 use super::rule::RuleError;
 
-/// Redis's categories of commands, in the order of `ACL CAT`.
-pub const CATEGORIES: [&str; 21] = [
+/// Redis's categories of commands, without those of module types.
+const CATEGORIES: [&str; 21] = [
     "keyspace",
     "read",
     "write",
@@ -40,10 +41,17 @@ pub const CATEGORIES: [&str; 21] = [
 const ABSENT_CATEGORIES: &str =
     "array vectorset json search timeseries bloom cuckoo cms topk tdigest";
 
+/// All categories, in the order of `ACL CAT`.
+pub fn categories() -> impl Iterator<Item = &'static str> {
+    let of_modules = MODULE_TYPES
+        .iter()
+        .map(|it| it.category.trim_start_matches('@'));
+    CATEGORIES.into_iter().chain(of_modules)
+}
+
 /// The commands and subcommands of a category; `None` if there is no such category.
 pub fn commands_in(category: &str) -> Option<impl Iterator<Item = &'static CommandSpec>> {
-    let is_known = |known: &&&str| known.eq_ignore_ascii_case(category);
-    let category = *CATEGORIES.iter().find(is_known)?;
+    let category = categories().find(|known| known.eq_ignore_ascii_case(category))?;
     let is_in = |spec: &&CommandSpec| {
         let mut names = spec.categories().into_iter();
         names.any(|name| name.strip_prefix('@') == Some(category))

@@ -51,6 +51,7 @@
 use super::binary::{Coded, Malformed, Reader, put_fixed, put_number, put_string};
 use super::field::{Field, Line};
 use super::loan::{self, Record};
+use super::modules::MODULE_TYPES;
 use super::op::{
     Action, DATABASE, Encoding, Event, ExpireCondition, FINISHED, FLUSH, FLUSH_DATABASE,
     GetExExpiry, LOAN, Op, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition, SetExpiry,
@@ -376,6 +377,15 @@ pub fn describe(change: &Change<'_>) -> String {
         }) if encoding.value_type() != ValueType::String => {
             describe_collection(key, *encoding, value, &mut line);
         }
+        Change::One(Op {
+            key,
+            action: Action::ModuleWrite { call },
+            ..
+        }) => {
+            line.word(call.name().expect("a call has an operation of its type"));
+            line.argument(key);
+            call.describe(&mut line);
+        }
         Change::One(op) => {
             stream_log::describe(op.key, &op.action, StreamOptions::default(), &mut line);
         }
@@ -423,13 +433,19 @@ impl Encoding {
     /// The value is malformed.
     pub fn check(self, value: &[u8]) -> Result<(), Malformed> {
         let (kind, mut reader) = (self.value_type(), Reader::new(value));
-        while kind != ValueType::String && reader.left() > 0 {
+        if kind == ValueType::Module && MODULE_TYPES.is_empty() {
+            return Err(Malformed::Code {
+                field: "an encoding",
+                code: self.code(),
+            });
+        }
+        while !self.is_bytes() && reader.left() > 0 {
             let mut element = checked_expiry(self, reader.string()?)?;
             match kind {
                 ValueType::Hash => drop(element.string()?),
                 ValueType::SortedSet => drop(score_from(&mut element)?),
                 ValueType::Stream => check_stream_record(element)?,
-                _ => {}
+                ValueType::String | ValueType::List | ValueType::Set | ValueType::Module => {}
             }
         }
         Ok(())
@@ -453,10 +469,13 @@ fn describe_collection(key: &[u8], encoding: Encoding, value: &[u8], line: &mut 
         ValueType::Hash => "HSET",
         ValueType::Set => "SADD",
         ValueType::SortedSet => "ZADD",
-        ValueType::Stream => "RESTORE",
+        ValueType::Stream | ValueType::Module => "RESTORE",
         ValueType::List | ValueType::String => "RPUSH",
     });
     line.argument(key);
+    if encoding.is_bytes() {
+        return line.argument(value);
+    }
     let mut elements = Reader::new(value);
     while let Ok(element) = elements.string() {
         match encoding.value_type() {

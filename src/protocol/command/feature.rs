@@ -25,4 +25,6 @@ pub enum Feature {
     Redis8,
     /// Leaders that an operator has chosen.
     Failover,
+    /// The [module type](super::modules) of the command.
+    Module,
 }

@@ -208,6 +208,8 @@ macro_rules! generic_operations {
             Any MemoryUsage,
             /// Redis's DEBUG OBJECT line as a status; an error without the key. Does not update the access time.
             Any DebugObject,
+            /// What a [module type](super::modules) replies.
+            Module ModuleRead { call: ModuleCall<'a> },
         ]
         [$($writes)*
             /// 1 or 0; deletes the key.
@@ -222,6 +224,8 @@ macro_rules! generic_operations {
             0x0e "SET" Any Put { event: Event, encoding: Encoding, value: &'a [u8], expire_at_ms: Option<u64> },
             /// No reply; removes the key. Part of RENAME; `event` as in `Put`.
             0x0f "DEL" Any Remove { event: Event },
+            /// What a [module type](super::modules) replies.
+            0x7b "" Module ModuleWrite { call: ModuleCall<'a> },
         ]
         $($rest)*
     } };

@@ -7,6 +7,7 @@
 //! - `string`, `bitmap`, `list`, `set`, `sorted_set`, `geo`, `hash`, `stream`, `hyperloglog`, `generic`: the data
 //!   commands. Each file has the rows of its commands, its operations and the parsers. A new data command is a row, a
 //!   parser and possibly an operation in one of them, and its effect in the store.
+//! - [`modules`]: the data types that Redis has as modules. A new type is one of these.
 //! - `connection`, `server`, `scripting`, `cluster`: the rows of all other commands.
 //! - [`id`], [`spec`], [`rows`], [`table`]: the command table made of these rows, the single source of truth.
 //! - [`effect`], [`feature`], [`key_access`], [`tip`]: the facts that each row states.
@@ -22,7 +23,7 @@
 //! - [`glob`]: the patterns of KEYS, SCAN, PSUBSCRIBE and CONFIG GET.
 //!
 //! Tables are macros that pass their rows on to the next one, and the last one generates code from all of them. So a
-//! data type has its tables in its own file, and is added to the lists below.
+//! data type has its tables in its own file.
 //!
 //! *Parse, don't validate*: an [`op::Op`] is well formed, its times are absolute, its numbers are in range. Whatever
 //! depends on stored data (overflow, existence) is checked by the store.
@@ -33,7 +34,7 @@ macro_rules! all_commands {
         string_commands! {
             [] bitmap_commands list_commands set_commands sorted_set_commands geo_commands hash_commands
             stream_commands hyperloglog_commands generic_commands
-            connection_commands server_commands scripting_commands cluster_commands $generate
+            connection_commands server_commands scripting_commands cluster_commands module_commands $generate
         }
     };
 }
@@ -79,6 +80,8 @@ mod server;
 mod scripting;
 #[macro_use]
 mod cluster;
+#[macro_use]
+pub mod modules;
 
 pub mod binary;
 mod bitfield_log;

@@ -17,6 +17,7 @@
 
 use super::binary::{Coded, Malformed, Reader};
 use super::field::{Field, Line};
+use super::modules::{MODULE_TYPES, ModuleCall};
 use super::operands::{
     AddOptions, ElementScan, FieldCondition, GeoDetails, GeoSearch, HashPart, ListSearch, Page,
     PopCount, Random, RandomChoice, ScoreBound, ScoredMembers, Side, SortedRange,
@@ -63,6 +64,8 @@ pub(super) const REPLIES: u8 = 0x78;
 pub(super) const FINISHED: u8 = 0x79;
 /// The tag of the record of a loan.
 pub(super) const LOAN: u8 = 0x7a;
+/// Tag of the writes of all module types.
+const MODULE: u8 = 0x7b;
 
 /// The type that the value must have for an operation.
 macro_rules! value_type {
@@ -129,6 +132,7 @@ macro_rules! define_actions {
                 match tag {
                     FLUSH | DATABASE | FLUSH_DATABASE | SWAP_DATABASES | REPLY | TRANSACTION | TRANSFER => false,
                     REPLIES | FINISHED => false,
+                    MODULE if MODULE_TYPES.is_empty() => false,
                     SET $(| $tag)+ => true,
                     _ => false,
                 }
@@ -434,6 +438,12 @@ coded! {
     HashTreeExpiring = 0x23 "hashtable",
     /// A stream.
     Stream = 0x2a "stream",
+    /// Of a module type: its number, and bytes.
+    ModuleBytes = 0x30 "raw",
+    /// Of a module type: few records, of which the first is its number.
+    ModuleFlat = 0x31 "raw",
+    /// The same with many records.
+    ModuleTree = 0x32 "raw",
 }
 
 /// The type of a value.
@@ -446,20 +456,23 @@ pub enum ValueType {
     SortedSet,
     Hash,
     Stream,
+    /// Any [module type](super::modules).
+    Module,
 }
 
 impl ValueType {
     /// All types, in the order of their numbers in [`Encoding`].
-    pub const ALL: [ValueType; 6] = [
+    pub const ALL: [ValueType; 7] = [
         ValueType::String,
         ValueType::List,
         ValueType::Set,
         ValueType::SortedSet,
         ValueType::Hash,
         ValueType::Stream,
+        ValueType::Module,
     ];
 
-    /// The name that TYPE returns.
+    /// The name that TYPE returns, unless a module type has its own.
     pub fn name(self) -> &'static str {
         match self {
             ValueType::String => "string",
@@ -468,12 +481,8 @@ impl ValueType {
             ValueType::SortedSet => "zset",
             ValueType::Hash => "hash",
             ValueType::Stream => "stream",
+            ValueType::Module => "module",
         }
-    }
-
-    /// Whether TYPE of SCAN means this type.
-    pub fn is_named(self, name: &[u8]) -> bool {
-        self.name().as_bytes().eq_ignore_ascii_case(name)
     }
 
     /// The encoding of an empty collection of this type.
@@ -485,6 +494,7 @@ impl ValueType {
             ValueType::SortedSet => Encoding::SortedSetFlat,
             ValueType::Hash => Encoding::HashFlat,
             ValueType::Stream => Encoding::Stream,
+            ValueType::Module => Encoding::ModuleFlat,
         }
     }
 }
@@ -494,6 +504,12 @@ impl Encoding {
     #[inline]
     pub fn value_type(self) -> ValueType {
         ValueType::ALL[usize::from(self.code() >> 3)]
+    }
+
+    /// Whether the value consists of bytes instead of records.
+    #[inline]
+    pub fn is_bytes(self) -> bool {
+        self.value_type() == ValueType::String || self == Encoding::ModuleBytes
     }
 
     /// Whether the value is a large collection.
@@ -507,6 +523,7 @@ impl Encoding {
                 | Encoding::HashTree
                 | Encoding::HashTreeExpiring
                 | Encoding::Stream
+                | Encoding::ModuleTree
         )
     }
 
@@ -536,7 +553,8 @@ impl Encoding {
             ValueType::SortedSet => Encoding::SortedSetTree,
             ValueType::Hash if self.has_expiring_fields() => Encoding::HashTreeExpiring,
             ValueType::Hash => Encoding::HashTree,
-            ValueType::String | ValueType::Stream => self,
+            ValueType::Module if !self.is_bytes() => Encoding::ModuleTree,
+            ValueType::String | ValueType::Stream | ValueType::Module => self,
         }
     }
 }
@@ -681,34 +699,3 @@ coded! {
 /// event, at the position after its code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Effect(pub(super) u128);
-
-#[inline]
-fn bit(event: Event) -> u128 {
-    2 << event.code()
-}
-
-impl Effect {
-    /// Records that the value or the expiry changed, or that the key was removed, also by expiry.
-    #[inline]
-    pub fn set_modified(&mut self) {
-        self.0 |= 1;
-    }
-
-    /// Whether the key was modified: transactions that watch it fail.
-    #[inline]
-    pub fn is_modified(self) -> bool {
-        self.0 & 1 != 0
-    }
-
-    /// Adds an event.
-    #[inline]
-    pub fn add(&mut self, event: Event) {
-        self.0 |= bit(event);
-    }
-
-    /// Whether the event happened.
-    #[inline]
-    pub fn has(self, event: Event) -> bool {
-        self.0 & bit(event) != 0
-    }
-}

@@ -7,6 +7,7 @@ use super::effect::{Affinity, Effect, RunsOn};
 use super::feature::Feature;
 use super::id::CommandId;
 use super::key_access::{self, KeyAccess};
+use super::modules::MODULE_TYPES;
 use super::tip::Tip;
 use super::{migrate, sort};
 use crate::slot;
@@ -292,6 +293,7 @@ pub enum Group {
     Geo,
     Hash,
     Stream,
+    Module,
     Keyspace,
     Transaction,
     Pubsub,
@@ -304,24 +306,28 @@ pub enum Group {
 
 impl Group {
     /// The groups that `HELP @group` accepts, the most common first.
-    pub const ALL: [Group; 16] = [
-        Group::String,
-        Group::Hash,
-        Group::List,
-        Group::Set,
-        Group::SortedSet,
-        Group::Stream,
-        Group::Geo,
-        Group::Keyspace,
-        Group::Bitmap,
-        Group::HyperLogLog,
-        Group::Transaction,
-        Group::Pubsub,
-        Group::Connection,
-        Group::Server,
-        Group::Scripting,
-        Group::Cluster,
-    ];
+    pub fn all() -> impl Iterator<Item = Group> {
+        [
+            Group::String,
+            Group::Hash,
+            Group::List,
+            Group::Set,
+            Group::SortedSet,
+            Group::Stream,
+            Group::Geo,
+            Group::Keyspace,
+            Group::Bitmap,
+            Group::HyperLogLog,
+            Group::Transaction,
+            Group::Pubsub,
+            Group::Connection,
+            Group::Server,
+            Group::Scripting,
+            Group::Cluster,
+        ]
+        .into_iter()
+        .chain((!MODULE_TYPES.is_empty()).then_some(Group::Module))
+    }
 
     /// The name in `HELP`.
     pub fn name(self) -> &'static str {
@@ -335,6 +341,7 @@ impl Group {
             Group::Geo => "geo",
             Group::Hash => "hash",
             Group::Stream => "stream",
+            Group::Module => "module",
             Group::Keyspace => "generic",
             Group::Transaction => "transactions",
             Group::Pubsub => "pubsub",
@@ -370,7 +377,7 @@ impl Group {
             Group::Pubsub => Some("@pubsub"),
             Group::Connection => Some("@connection"),
             Group::Scripting => Some("@scripting"),
-            Group::Server | Group::Cluster | Group::None => None,
+            Group::Module | Group::Server | Group::Cluster | Group::None => None,
         }
     }
 }

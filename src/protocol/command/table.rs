@@ -6,6 +6,7 @@
 use std::sync::LazyLock;
 
 use super::id::CommandId;
+use super::modules::ModuleType;
 use super::rows::ROWS;
 use super::spec::{CommandSpec, Group, flag};
 use crate::config::spelling;
@@ -205,7 +206,8 @@ impl CommandSpec {
             self.group,
             Group::Connection | Group::Transaction | Group::Scripting
         );
-        let group = self.group.category();
+        let of_module = || ModuleType::of_command(self.name.as_bytes()).map(|it| it.category);
+        let group = self.group.category().or_else(of_module);
         let admin = self.is(flag::ADMIN | flag::ADMIN_ONLY_IN_ACL);
         let own = [
             group.filter(|_| keyspace),

@@ -11,8 +11,8 @@
 //!   string   length bytes | 11000000 i8 | 11000001 i16 | 11000010 i32 | 11000011 packed-length length LZF
 //! ```
 //!
-//! Versions up to 14 (Redis 8.8) are supported, and 80 and 81 (Valkey 9), in which type 22 has another format. Arrays,
-//! vector sets and the values of other modules are skipped and reported. Sources: `src/rdb.c` and `src/rdb.h` of Redis
+//! Versions up to 14 (Redis 8.8) are supported, and 80 and 81 (Valkey 9), in which type 22 has another format. Arrays
+//! and the values of unwanted modules are skipped and reported. Sources: `src/rdb.c` and `src/rdb.h` of Redis
 //! (7.0 and 7.4, as described in their comments) and of Valkey, dumps of Redis 8.8, and the LZF format (liblzf by Marc
 //! Lehmann).
 //!
@@ -20,7 +20,7 @@
 //! by up to the factor 88 of LZF. The checksum is at the end, so a program that must not act on a damaged file reads
 //! it twice.
 //!
-//! Deliberately absent: the contents of modules; module values from before Redis 4.0 GA and functions from before 7.0
+//! Deliberately absent: the state of modules; module values from before Redis 4.0 GA and functions from before 7.0
 //! GA, whose length cannot be determined.
 
 pub mod error;
@@ -135,6 +135,12 @@ impl<R: Read> Rdb<R> {
             is_aof_base: false,
             is_ended: false,
         })
+    }
+
+    /// Reads the values of a module instead of skipping them, if the name of their type `is_wanted`.
+    pub fn with_modules(mut self, is_wanted: fn(&str) -> bool) -> Rdb<R> {
+        self.input.is_module_wanted = is_wanted;
+        self
     }
 
     /// The version of the format.

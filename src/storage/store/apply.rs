@@ -7,7 +7,7 @@ use super::memory::usage::{Tracking, idle_seconds};
 use super::serialized::value_of;
 use super::types::{bitfield, bits, geo, hash, hyperloglog_ops, list, set, sorted_set, stream_ops};
 use super::visit::Visit;
-use super::{Entry, NOT_FINITE, TOO_LONG, WOULD_OVERFLOW, WRONG_TYPE, working};
+use super::{Entry, NOT_FINITE, TOO_LONG, WOULD_OVERFLOW, WRONG_TYPE, modules, working};
 use crate::command::conditional::digest;
 use crate::command::float;
 use crate::command::op::{
@@ -51,7 +51,8 @@ pub(super) fn apply(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut 
             stream_ops::apply(visit, action, reply);
         }
         Some(ValueType::Stream) => set::count(visit, reply),
-        _ => apply_to_any(visit, action, reply),
+        Some(ValueType::Module) => modules::apply(visit, action, reply),
+        Some(ValueType::String) | None => apply_to_any(visit, action, reply),
     }
 }
 
@@ -221,7 +222,7 @@ fn apply_to_any(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Repl
         Action::Exists => reply.int(i64::from(visit.inspect().is_some())),
         Action::Type => {
             let entry = visit.inspect();
-            reply.simple(entry.map_or("none", |entry| entry.encoding.value_type().name()));
+            reply.simple(entry.map_or("none", |entry| entry.type_name()));
         }
         Action::Ttl { form } => {
             let at_ms = visit.at_ms;

@@ -219,7 +219,7 @@ impl ColumnReader {
                     ValueType::String => Text(entry.value),
                     _ => Null,
                 };
-                let kind = Text(kind.name().as_bytes());
+                let kind = Text(entry.type_name().as_bytes());
                 add([Text(key), kind, value, self.ttl(entry.expire_at_ms)]);
             }
             Table::Hashes => {

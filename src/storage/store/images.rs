@@ -42,6 +42,10 @@ pub(super) fn placeholder(entry: Entry<'_>) -> Entry<'_> {
         ValueType::SortedSet => (Encoding::SortedSetFlat, &[1, 0]),
         ValueType::Hash => (Encoding::HashFlat, &[1, 0]),
         ValueType::Stream => (Encoding::Stream, &[]),
+        ValueType::Module => (
+            Encoding::ModuleBytes,
+            entry.module_head().unwrap_or_default(),
+        ),
     };
     Entry {
         value,

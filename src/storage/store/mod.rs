@@ -18,7 +18,8 @@
 //!   (`Store::set_settled`), because reads are not in the log.
 //! - A write that is not committed yet leaves records in the [`undo`] log. Its key is *pending*: reads and sweeps do
 //!   not remove it, even if it has expired.
-//! - A value is a string or a collection: a list, a set, a sorted set or a hash.
+//! - A value is a string or a collection: a list, a set, a sorted set, a hash or a stream. [`modules`] has
+//!   further types.
 //!
 //! Not here: operations on several keys (split above the store), the choice of keys to evict, files.
 
@@ -34,6 +35,7 @@ pub mod ledger;
 mod load;
 mod marking;
 pub mod memory;
+pub mod modules;
 pub mod moving;
 mod sending;
 pub mod serialized;

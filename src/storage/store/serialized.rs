@@ -1,17 +1,18 @@
 //! Entries of the store as values of a Redis dump, for DUMP, RESTORE and imports.
 
-use super::Entry;
 use super::memory::entry::write_varint;
 use super::structures::collection::{Collection, INTEGERS_MAX, View, push_scored};
 use super::structures::large::{Large, stored_len};
 use super::structures::records;
 use super::types::stream::{Header, Stream, StreamMut};
 use super::types::stream_groups::{Group, Pending};
+use super::{Entry, modules};
+use crate::command::modules::ModuleType;
 use crate::command::op::{Encoding, ValueType};
 use crate::command::operands::score_of;
 use crate::command::stream_id::StreamId;
 use crate::wire::rdb::value::{self, Id, Value};
-use crate::wire::rdb::write::{PayloadError, read_payload};
+use crate::wire::rdb::write::{PayloadError, read_payload_with};
 use crate::wire::request::OwnedArgs;
 
 /// The value of an entry, without fields that had expired at this time. `ahead_ms`: how far the times of the store are
@@ -21,11 +22,12 @@ pub fn value_of(entry: Entry<'_>, at_ms: u64, ahead_ms: u64) -> Value {
         None => Large::from_flat(entry.encoding, entry.value),
         Some(_) => None,
     };
-    let view = View::of(Entry {
+    let entry = Entry {
         large: entry.large.or(large.as_ref()),
         ..entry
-    });
-    let flat_len = if entry.string().is_some() {
+    };
+    let view = View::of(entry);
+    let flat_len = if entry.encoding.is_bytes() {
         0
     } else {
         entry.value.len()
@@ -57,14 +59,15 @@ pub fn value_of(entry: Entry<'_>, at_ms: u64, ahead_ms: u64) -> Value {
             Some(stream) => read_stream(stream, at_ms),
             None => value::Stream::default(),
         })),
-        kind => {
-            view.all().for_each(|(name, _)| names.push(name));
-            match kind {
-                ValueType::Set => Value::Set(names),
-                _ => Value::List(names),
-            }
-        }
+        ValueType::Set => Value::Set(with_names(names, view)),
+        ValueType::List => Value::List(with_names(names, view)),
+        ValueType::Module => modules::saved(entry),
     }
+}
+
+fn with_names(mut names: OwnedArgs, view: View<'_>) -> OwnedArgs {
+    view.all().for_each(|(name, _)| names.push(name));
+    names
 }
 
 fn pair(id: StreamId) -> Id {
@@ -134,10 +137,11 @@ pub fn restored(
 ) -> Result<Option<(Encoding, Vec<u8>)>, &'static str> {
     const FOOTER: &str = "ERR DUMP payload version or checksum are wrong";
     const VALUE: &str = "ERR Bad data format";
-    let mut value = read_payload(payload).map_err(|error| match error {
-        PayloadError::Footer => FOOTER,
-        PayloadError::Value => VALUE,
-    })?;
+    let mut value =
+        read_payload_with(payload, ModuleType::exists).map_err(|error| match error {
+            PayloadError::Footer => FOOTER,
+            PayloadError::Value => VALUE,
+        })?;
     if let (Value::Stream(stream), true) = (&mut value, has_earlier_replicas) {
         stream.downgrade();
     }
@@ -146,6 +150,7 @@ pub fn restored(
     }
     let all = match value {
         Value::String(text) => return Ok(Some((Encoding::Plain, text))),
+        Value::Module(module) => return modules::loaded(&module).map(Some).ok_or(VALUE),
         Value::Other(_) => return Err(VALUE),
         value => collection_of(&value, at_ms, ahead_ms),
     };
@@ -237,7 +242,9 @@ fn collection_of(value: &Value, at_ms: u64, ahead_ms: u64) -> Collection {
             }
             hash
         }
-        Value::String(_) | Value::Other(_) => new(ValueType::Set),
+        Value::String(_) | Value::Module(_) | Value::Other(_) => {
+            unreachable!("it is no collection")
+        }
     }
 }
 

@@ -537,15 +537,27 @@ impl<'d, 'k> Visit<'d, 'k> {
         encoding: Encoding,
         event: Event,
     ) {
+        if replaces_value(event) {
+            self.note_overwriting(encoding);
+        }
+        self.put_silently(value, expire_at_ms, encoding);
+        self.changed(event);
+    }
+
+    /// As [`put`](Self::put). The caller reports the event.
+    #[inline]
+    pub(super) fn put_silently(
+        &mut self,
+        value: &[u8],
+        expire_at_ms: Option<u64>,
+        encoding: Encoding,
+    ) {
         let source = self.source.filter(|_| value.len() >= SHARED_BYTES_MIN);
         let shared = source.and_then(|it| Shared::part_of(it.buffer, it.allocated, value));
         let large = match encoding.is_tree() {
             true => Large::from_flat(encoding, value),
             false => None,
         };
-        if replaces_value(event) {
-            self.note_overwriting(encoding);
-        }
         self.store(&Item {
             key: self.key,
             value,
@@ -556,7 +568,6 @@ impl<'d, 'k> Visit<'d, 'k> {
             large: large.as_ref(),
         });
         self.at = None;
-        self.changed(event);
     }
 
     /// Records the events of replacing the value, if there is one, by a value with this encoding.
@@ -589,7 +600,7 @@ impl<'d, 'k> Visit<'d, 'k> {
     }
 
     /// Changes the bytes of the value in place, zero-padded to at least `len`, creating the key if it does not exist.
-    /// `change` also receives whether the value has grown. The encoding becomes raw. It may overwrite
+    /// `change` also receives whether the value has grown. The encoding of a string becomes raw. It may overwrite
     /// `ranges`, and the bytes that were added.
     pub(super) fn edit<R>(
         &mut self,

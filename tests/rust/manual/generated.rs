@@ -105,8 +105,13 @@ fn field(declaration: &str) -> String {
     text.replace(':', ": ")
 }
 
+fn is_tag(tag: u8) -> bool {
+    !matches!(encode::decode(&[tag]), Err(Malformed::Tag(_)))
+}
+
 fn log_operations() -> Vec<String> {
     let mut operations = LOG_OPERATIONS.to_vec();
+    operations.retain(|it| is_tag(it.0));
     operations.sort_unstable();
     let rows = operations.into_iter().map(|(tag, name, fields)| {
         let fields = code_list(fields.iter().copied().map(field));
@@ -116,10 +121,13 @@ fn log_operations() -> Vec<String> {
 }
 
 fn encodings() -> Vec<String> {
-    let rows = Encoding::ALL.into_iter().map(|it| {
-        let code = format!("`{:02x}`", it as u8);
-        [code, it.value_type().name().to_owned(), format!("{it:?}")]
-    });
+    let rows = Encoding::ALL
+        .into_iter()
+        .filter(|it| it.check(&[]).is_ok())
+        .map(|it| {
+            let code = format!("`{:02x}`", it as u8);
+            [code, it.value_type().name().to_owned(), format!("{it:?}")]
+        });
     markdown_table(["code", "type", "encoding"], rows)
 }
 
@@ -214,10 +222,10 @@ fn every_log_tag_and_field_type_is_described() {
         first_cells.any(|cell| cell.contains(&format!("`{name}`")))
     };
     for tag in 0..=u8::MAX {
-        let exists = !matches!(encode::decode(&[tag]), Err(Malformed::Tag(_)));
-        assert_eq!(has_row(&format!("{tag:02x}")), exists, "tag {tag:02x}");
+        assert_eq!(has_row(&format!("{tag:02x}")), is_tag(tag), "tag {tag:02x}");
     }
-    for declaration in LOG_OPERATIONS.iter().flat_map(|(_, _, fields)| *fields) {
+    let operations = LOG_OPERATIONS.iter().filter(|it| is_tag(it.0));
+    for declaration in operations.flat_map(|(_, _, fields)| *fields) {
         let field = field(declaration);
         let (_, name) = field.split_once(": ").unwrap();
         assert!(

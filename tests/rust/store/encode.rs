@@ -618,7 +618,9 @@ fn codes_do_not_change() {
     let encodings = Encoding::ALL.map(Coded::code);
     assert_eq!(
         encodings,
-        [0, 1, 2, 8, 10, 16, 17, 18, 24, 26, 32, 33, 34, 35, 42]
+        [
+            0, 1, 2, 8, 10, 16, 17, 18, 24, 26, 32, 33, 34, 35, 42, 48, 49, 50
+        ]
     );
     let answers = [
         SetAnswer::Ok,

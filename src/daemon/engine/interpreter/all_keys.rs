@@ -85,10 +85,10 @@ impl Interpreter<'_> {
         let mut found = Vec::new();
         let glob = pattern.map(Glob::new);
         let is_wanted = |store: &Store, key: &[u8]| {
-            let has_type = |name| {
+            let has_type = |name: &[u8]| {
                 store
                     .lookup(key, at_ms)
-                    .is_some_and(|it| it.encoding.value_type().is_named(name))
+                    .is_some_and(|it| it.type_name().as_bytes().eq_ignore_ascii_case(name))
             };
             glob.as_ref().is_none_or(|glob| glob.matches(key))
                 && slot.is_none_or(|slot| slot == slot::of_key(key))

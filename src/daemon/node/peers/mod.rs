@@ -40,6 +40,7 @@ pub mod survey;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::feature::Feature;
+use crate::command::modules::ModuleType;
 use crate::command::spec::CommandSpec;
 use crate::config::address::Address;
 use crate::reactor::id::ConnId;
@@ -146,6 +147,9 @@ pub fn missing_feature(
 fn requirement(feature: Feature, args: Args<'_>) -> Option<(u32, &'static str)> {
     const NO_COMMAND: &str =
         "ERR a node of the cluster has a version without this command: upgrade all nodes first";
+    const NO_TYPE: &str =
+        "ERR a node of the cluster has a version without this type: upgrade all nodes first";
+    let module_of_payload = || ModuleType::named(&write::module_name(args.get(3)?)?);
     let has_field_expiry = || args.get(3).is_some_and(write::has_field_expiry);
     Some(match feature {
         Feature::Base => return None,
@@ -155,6 +159,11 @@ fn requirement(feature: Feature, args: Args<'_>) -> Option<(u32, &'static str)> 
             "ERR a node of the cluster has a version with one database: upgrade all nodes first",
         ),
         Feature::Payload if has_field_expiry() => return requirement(Feature::FieldExpiry, args),
+        Feature::Payload if let Some(kind) = module_of_payload() => (kind.since_protocol, NO_TYPE),
+        Feature::Module => (
+            ModuleType::of_command(args.get(0)?)?.since_protocol,
+            NO_TYPE,
+        ),
         Feature::Types | Feature::Payload => (
             TYPES_VERSION,
             "ERR a node of the cluster has a version with strings only: upgrade all nodes first",

@@ -9,7 +9,7 @@ pub struct EventClasses {
     pub(super) bits: u32,
 }
 
-/// Letters in the order in which Redis writes them. Marline has no events of `d` (modules) and `a` (arrays).
+/// Letters in the order in which Redis writes them. Marline has no events of `a` (arrays).
 const LETTERS: [(u8, u32); 21] = [
     (b'g', 1 << 2),
     (b'$', 1 << 3),
@@ -20,7 +20,7 @@ const LETTERS: [(u8, u32); 21] = [
     (b'x', 1 << 8),
     (b'e', 1 << 9),
     (b't', 1 << 10),
-    (b'd', 1 << 11),
+    (b'd', MODULE),
     (b'a', 1 << 16),
     (b'n', NEW),
     (b'o', OVERWRITTEN),
@@ -36,6 +36,7 @@ const LETTERS: [(u8, u32); 21] = [
 pub(super) const KEYSPACE: u32 = 1;
 pub(super) const KEYEVENT: u32 = 1 << 1;
 const HASH: u32 = 1 << 6;
+const MODULE: u32 = 1 << 11;
 const NEW: u32 = 1 << 13;
 const OVERWRITTEN: u32 = 1 << 14;
 const TYPE_CHANGED: u32 = 1 << 15;
@@ -89,6 +90,7 @@ impl EventClasses {
     pub fn includes(self, notification: Notification) -> bool {
         let class = match notification {
             Notification::Event(event) => Self::class_of(event),
+            Notification::Module(_) => MODULE,
             Notification::Overwritten => OVERWRITTEN,
             Notification::TypeChanged => TYPE_CHANGED,
         };

@@ -41,9 +41,10 @@ pub fn collect(node: &mut Node, writer: Writer) {
         node.waiting.blocked.queues.on_change(&key);
         // An expired key did not exist any more when it was found: EXEC checks for that itself.
         let has_existed = || {
-            !effect
-                .events()
-                .all(|event| matches!(event, Event::Expired | Event::KeyMiss))
+            effect.module_event().is_some()
+                || !effect
+                    .events()
+                    .all(|event| matches!(event, Event::Expired | Event::KeyMiss))
         };
         if effect.is_modified() && !listeners.watches.is_empty() && has_existed() {
             listeners

@@ -1,7 +1,7 @@
 //! ACL: users and their rights.
 
 use crate::access::revoked;
-use crate::access::selector::{self, CATEGORIES, Denial, Selector};
+use crate::access::selector::{self, Denial, Selector};
 use crate::access::user::{self, DEFAULT, User};
 use crate::access::users;
 use crate::command::id::CommandId;
@@ -87,7 +87,7 @@ pub fn get_user(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
 /// ACL CAT [category].
 pub fn categories(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     let names: Vec<&str> = match args.get(2) {
-        None => CATEGORIES.to_vec(),
+        None => selector::categories().collect(),
         Some(category) => match selector::commands_in(&String::from_utf8_lossy(category)) {
             Some(commands) => commands.map(|spec| spec.name).collect(),
             None => {

@@ -13,7 +13,7 @@ pub fn help(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     };
     if let Some(group) = topic.strip_prefix(b"@") {
         let group = String::from_utf8_lossy(group).to_ascii_lowercase();
-        let known = Group::ALL.into_iter().find(|known| known.name() == group);
+        let known = Group::all().find(|known| known.name() == group);
         return match known {
             Some(group) => reply.lines(&group_lines(group)),
             None => reply.error(&format!(
@@ -39,7 +39,7 @@ pub fn subcommands(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 fn overview() -> Vec<String> {
-    let commands = Group::ALL.map(|group| {
+    let commands = Group::all().map(|group| {
         let in_group = table::commands().filter(|spec| table::group_of(spec) == group);
         let names: Vec<String> = in_group.map(CommandSpec::typed_name).collect();
         format!("  @{}: {}", group.name(), names.join(" "))

@@ -18,6 +18,7 @@ use super::follow::{Control, End, Follower, interrupted};
 use super::marker::{self, Marker};
 use super::masters::{self, SLOTS_MOVE};
 use super::replication::{self, BUFFER_HINT, Replication, Snapshot, Status};
+use crate::command::modules::ModuleType;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Migration, Options};
@@ -308,6 +309,7 @@ impl<'o> Migrator<'_, 'o> {
         // The target is changed only when the source has begun to send its data.
         let snapshot = replication.snapshot(self.control.interrupt)?;
         let rdb = Rdb::new(snapshot).map_err(|error| self.unreadable(&error))?;
+        let rdb = rdb.with_modules(ModuleType::exists);
         if self.copying.replace {
             self.clear(applier)?;
         }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use crate::catalog::Catalog;
+use crate::command::modules::ModuleType;
 use crate::directory::backup::{self, Backup, OnKey};
 use crate::directory::settlement::Settlement;
 use crate::directory::{catalog_file, files, identity, loading, opening};
@@ -235,7 +236,9 @@ fn read_dump(input: &Input, bar: &ProgressBar, handle: Handler<'_>) -> Result<()
         .rewound()
         .map_err(|error| Failure::error(format!("cannot open {shown}: {error}")))?;
     bar.set_length(input.bytes());
-    let mut rdb = Rdb::new(file).map_err(invalid)?;
+    let mut rdb = Rdb::new(file)
+        .map_err(invalid)?
+        .with_modules(ModuleType::exists);
     let mut drawn = Instant::now();
     while let Some(event) = rdb.next_event().map_err(invalid)? {
         handle(event)?;

@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 
 use super::link::Link;
+use crate::command::modules::ModuleType;
 use crate::tools::failure::Failure;
 use crate::tools::output::print_warning;
 use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Times, Value};
-use crate::wire::rdb::write::read_payload;
+use crate::wire::rdb::write::{read_payload, read_payload_with};
 use crate::wire::request::OwnedArgs;
 
 const PAGE_ELEMENTS: usize = 500;
@@ -137,6 +138,10 @@ impl Pages<'_, '_> {
                 Some(value) => value,
                 None => Value::Stream(Box::new(self.stream()?)),
             },
+            // No command that all module types have reads a part of a value.
+            name if ModuleType::exists(name) => self.call("DUMP", &[], |reply| {
+                read_payload_with(&string(reply)?, ModuleType::exists).ok()
+            })?,
             _ => Value::Other(kind.into()),
         })
     }

@@ -117,7 +117,9 @@ impl Parts<'_, '_> {
                 self.add_all(b"ZADD", 2, words)?;
             }
             Value::Stream(stream) => self.add_stream(stream)?,
-            Value::String(_) | Value::Other(_) => {}
+            Value::String(_) | Value::Module(_) | Value::Other(_) => {
+                unreachable!("such a value has no parts")
+            }
         }
         if let Some(time) = expires_ms {
             self.add(b"PEXPIREAT", [time])?;

@@ -2,12 +2,13 @@
 
 use super::link::{Batch, Link};
 use super::pages;
+use crate::command::modules::ModuleType;
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
 use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::Value;
-use crate::wire::rdb::write::{read_libraries, read_payload};
+use crate::wire::rdb::write::{read_libraries, read_payload_with};
 
 /// Keys that are listed or read together.
 pub(in crate::tools) const BATCH_KEYS: usize = 1000;
@@ -176,7 +177,8 @@ pub(in crate::tools) fn dumped(reply: Reply) -> Option<Value> {
     let Reply::Bulk(payload) = reply else {
         return None;
     };
-    Some(read_payload(&payload).unwrap_or(Value::Other("value of an unknown format".into())))
+    let value = read_payload_with(&payload, ModuleType::exists);
+    Some(value.unwrap_or(Value::Other("value of an unknown format".into())))
 }
 
 /// A value with the reply to `PEXPIRETIME`; `None` if the key was absent for one of them.

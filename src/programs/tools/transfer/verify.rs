@@ -17,6 +17,7 @@ use crate::tools::failure::Failure;
 use crate::tools::output::{ErrorReplies, counted, print};
 use crate::tools::unix_ms;
 use crate::wire::quote::double_quoted;
+use crate::wire::rdb::value::Module;
 use crate::wire::rdb::value::{Id, Stream, Value};
 use crate::wire::request::OwnedArgs;
 
@@ -177,6 +178,7 @@ enum Content<'v> {
     SortedSet(Vec<(&'v [u8], f64)>),
     Hash(Vec<(&'v [u8], &'v [u8], Option<u64>)>),
     Stream(&'v [(Id, OwnedArgs)], [Id; 2], u64, Vec<GroupContent<'v>>),
+    Module(&'v Module),
     Unreadable,
 }
 
@@ -197,6 +199,7 @@ fn content(value: &Value, now_ms: u64) -> Option<Content<'_>> {
         Value::Hash(all) => hash_content(all, &[], now_ms)?,
         Value::ExpiringHash(all, times) => hash_content(all, times, now_ms)?,
         Value::Stream(stream) => stream_content(stream),
+        Value::Module(module) => Content::Module(module),
         Value::Other(_) => Content::Unreadable,
     })
 }

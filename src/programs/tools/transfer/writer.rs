@@ -180,8 +180,9 @@ impl<'o> Writer<'o> {
             _ if self.keep_existing => Existing::Keep,
             _ => Existing::Replace,
         };
+        let has_parts = !matches!(value, Value::Module(_));
         if existing == Existing::KeepUsed
-            || bytes > SMALL_BYTES && bytes > self.whole_bytes_max()?
+            || has_parts && bytes > SMALL_BYTES && bytes > self.whole_bytes_max()?
         {
             let reply = parts::write(&mut self.link, (db, key), (value, dialect), time, existing)?;
             self.count(key, &reply);

@@ -38,6 +38,8 @@ pub(super) struct Input<R> {
     digest: Digest<'static, u64, Table<16>>,
     /// Offset of the buffer in the dump.
     begin: u64,
+    /// Whether the values of the module type with a name are read instead of skipped.
+    pub(super) is_module_wanted: fn(&str) -> bool,
 }
 
 impl<R: Read> Input<R> {
@@ -49,6 +51,7 @@ impl<R: Read> Input<R> {
             summed: 0,
             digest: CRC64.digest(),
             begin: 0,
+            is_module_wanted: |_| false,
         }
     }
 

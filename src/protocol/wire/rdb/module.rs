@@ -1,17 +1,29 @@
-//! Skips the values of modules, which consist of parts with their types.
+//! The values of modules: a type id, then parts with their codes.
 
 use std::io::Read;
 
 use super::error::RdbError;
 use super::input::Input;
+use super::output::{length, string};
+use super::value::{Module, Part, Value};
 
+/// The codes of parts.
+const END: u64 = 0;
+const SIGNED: u64 = 1;
+const UNSIGNED: u64 = 2;
+const FLOAT: u64 = 3;
+const DOUBLE: u64 = 4;
+const STRING: u64 = 5;
+/// Bits of a type id for the version.
+const VERSION_BITS: u32 = 10;
 /// Alphabet of module names, with six bits for each letter.
 const MODULE_LETTERS: &[u8; 64] =
     b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// Decodes the name of a module from its type id: nine letters, and ten bits for the version.
 pub(super) fn name(id: u64) -> String {
-    let letter = |at: u32| char::from(MODULE_LETTERS[(id >> (10 + 6 * at)) as usize & 0x3f]);
+    let letter =
+        |at: u32| char::from(MODULE_LETTERS[(id >> (VERSION_BITS + 6 * at)) as usize & 0x3f]);
     (0..9).rev().map(letter).collect()
 }
 
@@ -19,14 +31,75 @@ pub(super) fn name(id: u64) -> String {
 pub(super) fn skip<R: Read>(input: &mut Input<R>) -> Result<(), RdbError> {
     loop {
         match input.length()? {
-            0 => return Ok(()),
-            1 | 2 => {
+            END => return Ok(()),
+            SIGNED | UNSIGNED => {
                 input.length()?;
             }
-            3 => input.skip(4)?,
-            4 => input.skip(8)?,
-            5 => input.skip_string()?,
-            other => return Err(input.error(format!("unknown type {other} of a module value"))),
+            FLOAT => input.skip(4)?,
+            DOUBLE => input.skip(8)?,
+            STRING => input.skip_string()?,
+            other => return Err(unknown(input, other)),
         }
     }
+}
+
+fn unknown<R: Read>(input: &Input<R>, code: u64) -> RdbError {
+    input.error(format!("unknown type {code} of a module value"))
+}
+
+/// Reads the value of a module, or skips it if its type is not wanted.
+pub(super) fn read<R: Read>(input: &mut Input<R>) -> Result<Value, RdbError> {
+    let id = input.length()?;
+    let (name, version, mut parts) = (name(id), (id % (1 << VERSION_BITS)) as u16, Vec::new());
+    if !(input.is_module_wanted)(&name) {
+        skip(input)?;
+        return Ok(Value::Other(format!("module {name}").into()));
+    }
+    loop {
+        parts.push(match input.length()? {
+            END => {
+                return Ok(Value::Module(Box::new(Module {
+                    name,
+                    version,
+                    parts,
+                })));
+            }
+            SIGNED | UNSIGNED => Part::Integer(input.length()?),
+            FLOAT => Part::Float(f32::from_le_bytes(input.array()?)),
+            DOUBLE => Part::Double(f64::from_le_bytes(input.array()?)),
+            STRING => Part::String(input.string()?),
+            other => return Err(unknown(input, other)),
+        });
+    }
+}
+
+/// Appends the value of a module. Redis saves signed integers with the code of unsigned ones, too.
+pub(super) fn write(module: &Module, out: &mut Vec<u8>) {
+    let position = |letter| MODULE_LETTERS.iter().position(|it| *it == letter);
+    let letters = module
+        .name
+        .bytes()
+        .map(|it| position(it).expect("the name of a type has no other letters"));
+    let name = letters.fold(0, |id, letter| id << 6 | letter as u64);
+    length(name << VERSION_BITS | u64::from(module.version), out);
+    for part in &module.parts {
+        match part {
+            Part::Integer(number) => [UNSIGNED, *number]
+                .into_iter()
+                .for_each(|it| length(it, out)),
+            Part::Float(number) => {
+                length(FLOAT, out);
+                out.extend(number.to_le_bytes());
+            }
+            Part::Double(number) => {
+                length(DOUBLE, out);
+                out.extend(number.to_le_bytes());
+            }
+            Part::String(text) => {
+                length(STRING, out);
+                string(text, out);
+            }
+        }
+    }
+    length(END, out);
 }

@@ -16,7 +16,7 @@ pub(super) const SET: u8 = 2;
 pub(super) const HASH: u8 = 4;
 pub(super) const SORTED_SET: u8 = 5;
 const MODULE_BEFORE_GA: u8 = 6;
-const MODULE: u8 = 7;
+pub(super) const MODULE: u8 = 7;
 /// Type 22 of Valkey 9; Redis uses the number for another format.
 pub(super) const VALKEY_HASH: u8 = 22;
 pub(super) const EXPIRING_HASH: u8 = 24;
@@ -54,11 +54,7 @@ pub(super) fn read<R: Read>(
         SET => Value::Set(strings(input, 1)?),
         HASH => Value::Hash(strings(input, 2)?),
         3 | SORTED_SET => sorted_set(input, kind == SORTED_SET)?,
-        MODULE => {
-            let name = module::name(input.length()?);
-            module::skip(input)?;
-            Value::Other(format!("module {name}").into())
-        }
+        MODULE => module::read(input)?,
         9 => pairs(input, packed::zipmap)?,
         10 => Value::List(unpacked(input, packed::ziplist)?),
         11 => Value::Set(unpacked(input, packed::intset)?),

@@ -574,3 +574,31 @@ fn invalid_input_does_not_panic_or_exhaust_memory() {
         assert!(read(&dump(&body)).is_err(), "{body:?}");
     }
 }
+
+#[test]
+fn the_value_of_a_module_is_read_only_if_its_type_is_wanted() {
+    use super::value::{Module, Part};
+    use super::write::{module_name, read_payload_with};
+    let value = Value::Module(Box::new(Module {
+        name: "ReJSON-RL".to_owned(),
+        version: 3,
+        parts: vec![
+            Part::Integer(u64::MAX),
+            Part::Float(0.5),
+            Part::Double(-2.0),
+            Part::String(b"{}".to_vec()),
+        ],
+    }));
+    let payload = payload(&value);
+    // The type, and the id that RedisJSON has in a dump.
+    assert_eq!(payload[..10], *b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03");
+    assert_eq!(module_name(&payload).as_deref(), Some("ReJSON-RL"));
+    assert_eq!(
+        read_payload_with(&payload, |it| it == "ReJSON-RL"),
+        Ok(value)
+    );
+    assert_eq!(
+        read_payload(&payload),
+        Ok(Value::Other("module ReJSON-RL".into()))
+    );
+}

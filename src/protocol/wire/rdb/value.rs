@@ -24,6 +24,8 @@ pub enum Value {
     ExpiringHash(OwnedArgs, Vec<Option<u64>>),
     /// A stream.
     Stream(Box<Stream>),
+    /// The value of a module.
+    Module(Box<Module>),
     /// A value that was skipped: what it is.
     Other(Cow<'static, str>),
 }
@@ -42,7 +44,7 @@ impl Value {
         match self {
             Value::List(all) | Value::Set(all) | Value::Hash(all) => Some(all),
             Value::SortedSet(all, _) | Value::ExpiringHash(all, _) => Some(all),
-            Value::String(_) | Value::Stream(_) | Value::Other(_) => None,
+            Value::String(_) | Value::Stream(_) | Value::Module(_) | Value::Other(_) => None,
         }
     }
 
@@ -63,7 +65,41 @@ impl Value {
         match self {
             Value::String(text) => text.len(),
             Value::Stream(stream) => stream.entries.iter().map(|(_, fields)| bytes(fields)).sum(),
+            Value::Module(module) => module.parts.iter().map(Part::bytes).sum(),
             value => value.words().map_or(0, bytes),
+        }
+    }
+}
+
+/// The value of a module.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Module {
+    /// The name of its type: nine letters, digits, `-` or `_`.
+    pub name: String,
+    /// The version of its format, below 1,024.
+    pub version: u16,
+    /// What the module has saved.
+    pub parts: Vec<Part>,
+}
+
+/// One of the numbers and strings that a module has saved.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Part {
+    /// An integer. A negative one is in two's complement.
+    Integer(u64),
+    /// A number with single precision.
+    Float(f32),
+    /// A number with double precision.
+    Double(f64),
+    /// A string.
+    String(Vec<u8>),
+}
+
+impl Part {
+    fn bytes(&self) -> usize {
+        match self {
+            Part::String(text) => ELEMENT_BYTES + text.len(),
+            Part::Integer(_) | Part::Float(_) | Part::Double(_) => ELEMENT_BYTES,
         }
     }
 }

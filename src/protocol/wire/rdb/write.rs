@@ -5,7 +5,7 @@ use super::error::RdbError;
 use super::input::{Input, crc64};
 use super::output::{length, string};
 use super::value::Value;
-use super::{LIBRARY, VALKEY_VERSIONS, VERSION_MAX, read, stream};
+use super::{LIBRARY, VALKEY_VERSIONS, VERSION_MAX, module, read, stream};
 use crate::wire::request::Args;
 
 /// The version of Redis 7.0.
@@ -54,8 +54,20 @@ impl From<RdbError> for PayloadError {
 /// # Errors
 /// It is damaged, or from an unknown version.
 pub fn read_payload(payload: &[u8]) -> Result<Value, PayloadError> {
+    read_payload_with(payload, |_| false)
+}
+
+/// As [`read_payload`], but reads the value of a module instead of skipping it, if the name of its type `is_wanted`.
+///
+/// # Errors
+/// It is damaged, or from an unknown version.
+pub fn read_payload_with(
+    payload: &[u8],
+    is_wanted: fn(&str) -> bool,
+) -> Result<Value, PayloadError> {
     let (bytes, is_valkey) = without_footer(payload)?;
     let mut input = Input::new(bytes);
+    input.is_module_wanted = is_wanted;
     let kind = input.byte()?;
     read::require_known(kind, is_valkey, &input)?;
     let value = read::read(kind, is_valkey, &mut input)?;
@@ -109,6 +121,12 @@ pub fn libraries_payload<'c>(libraries: impl Iterator<Item = &'c [u8]>) -> Vec<u
     }
     push_footer(VERSION, &mut out);
     out
+}
+
+/// The name of the type, if a payload is the value of a module.
+pub fn module_name(payload: &[u8]) -> Option<String> {
+    let id = Input::new(payload.strip_prefix(&[read::MODULE])?).length();
+    id.ok().map(module::name)
 }
 
 /// Whether a payload is a hash in a format with the expiry of its fields.
@@ -192,6 +210,10 @@ pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
         Value::String(text) => {
             out.push(read::STRING);
             string(text, &mut out);
+        }
+        Value::Module(value) => {
+            out.push(read::MODULE);
+            module::write(value, &mut out);
         }
         Value::Other(_) => {}
     }

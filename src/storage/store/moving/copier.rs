@@ -226,7 +226,7 @@ impl Copier {
         let store = &mut stores[usize::from(db)];
         let entry = store.lookup(key, 0);
         let is_long = |it: &Entry<'_>| {
-            it.large.is_some() || it.string().is_some_and(|it| it.len() > piece_bytes_max())
+            it.large.is_some() || it.encoding.is_bytes() && it.value.len() > piece_bytes_max()
         };
         let Some(entry) = entry.filter(is_long) else {
             let action = entry.map_or(Action::Del, |it| {

@@ -7,7 +7,7 @@
 
 use crate::command::binary::{Malformed, Reader, put_fixed};
 use crate::command::encode::{self, Change};
-use crate::command::op::{Action, Op, ValueType};
+use crate::command::op::{Action, Op};
 use crate::store::Stamp;
 use crate::store::database::Store;
 use crate::store::undo::undo_log::Mark;
@@ -72,7 +72,7 @@ impl Store {
                     return;
                 };
                 let len = first.value.len();
-                if kind == ValueType::String {
+                if encoding.is_bytes() {
                     visit.edit(len + value.len(), None, |all, _| {
                         all[len..].copy_from_slice(value);
                     });

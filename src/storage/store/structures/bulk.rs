@@ -52,7 +52,9 @@ impl Large {
         let kind = encoding.value_type();
         let (mut items, mut names) = (TreeBuilder::default(), TreeBuilder::default());
         match kind {
-            ValueType::List => Records(flat).for_each(|record| items.push(&[record])),
+            ValueType::List | ValueType::Module => {
+                Records(flat).for_each(|record| items.push(&[record]));
+            }
             ValueType::Set | ValueType::Hash if !encoding.has_expiring_fields() => {
                 for (hash, record) in by_hash(kind, flat) {
                     items.push(&[&hash.to_be_bytes(), record]);

@@ -49,7 +49,7 @@ pub(in crate::store) const INTEGERS_MAX: usize = 512;
 /// Bits of a cursor of HSCAN and the like. Some clients keep it in a double.
 const CURSOR_BITS: u32 = 52;
 /// A flat list becomes a tree when it gets longer.
-const LIST_BYTES_MAX: usize = 2048;
+pub(in crate::store) const LIST_BYTES_MAX: usize = 2048;
 pub(in crate::store) const HASH_BYTES: usize = 8;
 
 impl<'a> Entry<'a> {
@@ -434,7 +434,8 @@ impl Collection {
                 ValueType::Stream => self.add_stream_record(record),
                 ValueType::Hash => drop(self.set_until(name, value, split_expiry(record).0)),
                 ValueType::Set => drop(self.set(name, value)),
-                _ => self.insert(usize::MAX, name),
+                ValueType::List | ValueType::Module => self.insert(usize::MAX, name),
+                ValueType::String => unreachable!("a string has no elements"),
             }
         }
     }

@@ -340,7 +340,9 @@ impl Table {
     ) -> &'h mut [u8] {
         let bytes = heap.get_mut(at);
         let head = Head::read(bytes);
-        head.write_encoding(bytes, Encoding::Raw);
+        if head.encoding() != Encoding::ModuleBytes {
+            head.write_encoding(bytes, Encoding::Raw);
+        }
         if let Some(place) = head.outside() {
             return heap.change_outside(place, |value| grow_zeroed(value, len));
         }

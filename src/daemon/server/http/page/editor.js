@@ -189,6 +189,8 @@ async function show(view) {
     parts.push(element("p", facts.filter(Boolean).join(" · "), "faint"), keyActions(view, ttl));
     parts.push(...name === "string" ? await stringParts(view, length) : await collectionParts(view, type));
     if (name === "stream") parts.push(...await groupParts(view));
+  } else if (name !== "none") {
+    parts.push(element("p", name, "faint"), keyActions(view, ttl));
   } else {
     parts.push(element("p", "The key does not exist.", "faint"));
   }

@@ -1,0 +1,167 @@
+//! Module types: data types that Redis has as modules. All of them share one tag in the log, and one type code.
+//!
+//! A type is a file in `modules/` and its name in the list below. The file has:
+//!
+//! - `TYPE`, its [`ModuleType`];
+//! - a macro with the name of the file, which has the [rows](super::rows) of its commands, with the group and the
+//!   feature `Module`;
+//! - their parsers, which return `Action::ModuleRead` or `Action::ModuleWrite`.
+//!
+//! Its effects are in the storage crate, in `store/modules/`. `tests/toy` has an example.
+//!
+//! ```text
+//! a call in the log: the number of the type, the code of the operation, the arguments after the key as strings
+//! ```
+
+use super::binary::{Malformed, Reader};
+use super::field::{Field, Line};
+use super::strings::Strings;
+
+macro_rules! next_table {
+    ($rows:tt $next:ident $($rest:ident)*) => { $next! { $rows $($rest)* } };
+}
+
+macro_rules! module_types {
+    ($($name:ident)*) => {
+        $(#[macro_use] pub mod $name;)*
+
+        /// All module types.
+        pub const MODULE_TYPES: &[&ModuleType] = &[$(&$name::TYPE),*];
+
+        macro_rules! module_commands {
+            ($rows:tt $generate:ident) => { next_table! { $rows $($name)* $generate } };
+        }
+    };
+}
+
+module_types! {}
+
+/// The facts of a module type that need no store.
+#[derive(Debug)]
+pub struct ModuleType {
+    /// Its number in stored values and in the log. It never changes.
+    pub number: u8,
+    /// Its name in the reply of TYPE and in dumps: nine letters, digits, `-` or `_`.
+    pub name: &'static str,
+    /// What the names of its commands begin with, such as `json.`.
+    pub prefix: &'static str,
+    /// The ACL category of its commands, such as `@json`.
+    pub category: &'static str,
+    /// The command name of each operation. A position is a code in the log, and never changes.
+    pub operations: &'static [&'static str],
+    /// The names of its keyspace notifications, which have the class `d`. Nodes send each other their positions.
+    pub events: &'static [&'static str],
+    /// The length in bytes to which a call pads a value, if its arguments name one. A node that lacks so much memory
+    /// rejects the call.
+    pub bytes_after: fn(ModuleCall<'_>) -> Option<u64>,
+    /// The first version of the protocol between nodes that has the type.
+    pub since_protocol: u32,
+}
+
+const _: () = {
+    let mut rest = MODULE_TYPES;
+    let mut last = 0;
+    while let [first, others @ ..] = rest {
+        assert!(
+            first.number > last,
+            "the numbers of module types ascend from 1"
+        );
+        assert!(
+            first.name.len() == 9,
+            "a dump has nine letters for the name of a type"
+        );
+        (last, rest) = (first.number, others);
+    }
+};
+
+impl ModuleType {
+    fn find(is_it: impl Fn(&ModuleType) -> bool) -> Option<&'static ModuleType> {
+        MODULE_TYPES.iter().copied().find(|it| is_it(it))
+    }
+
+    /// The type with a number.
+    pub fn of(number: u8) -> Option<&'static ModuleType> {
+        ModuleType::find(|it| it.number == number)
+    }
+
+    /// The type with a name.
+    pub fn named(name: &str) -> Option<&'static ModuleType> {
+        ModuleType::find(|it| it.name == name)
+    }
+
+    /// Whether a type has this name.
+    pub fn exists(name: &str) -> bool {
+        ModuleType::named(name).is_some()
+    }
+
+    /// The type that has a command, whose name may be in upper or lower case.
+    pub fn of_command(name: &[u8]) -> Option<&'static ModuleType> {
+        ModuleType::find(|it| {
+            name.get(..it.prefix.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(it.prefix.as_bytes()))
+        })
+    }
+
+    /// A call of one of its operations. `args`: the arguments after the key.
+    pub fn call<'a>(&self, operation: u8, args: impl Into<Strings<'a>>) -> ModuleCall<'a> {
+        assert!(usize::from(operation) < self.operations.len());
+        ModuleCall {
+            number: self.number,
+            operation,
+            args: args.into(),
+        }
+    }
+}
+
+/// An operation of a module type, with its arguments.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct ModuleCall<'a> {
+    /// The number of the type.
+    pub number: u8,
+    /// The position of the operation in [`ModuleType::operations`].
+    pub operation: u8,
+    /// The arguments after the key.
+    pub args: Strings<'a>,
+}
+
+impl ModuleCall<'_> {
+    /// The length to which it [pads](ModuleType::bytes_after) a value.
+    pub fn bytes_after(self) -> Option<u64> {
+        (ModuleType::of(self.number)?.bytes_after)(self)
+    }
+
+    /// The command name of the operation, if there is one.
+    pub(super) fn name(&self) -> Option<&'static str> {
+        ModuleType::of(self.number)?
+            .operations
+            .get(usize::from(self.operation))
+            .copied()
+    }
+}
+
+impl<'a> Field<'a> for ModuleCall<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend([self.number, self.operation]);
+        self.args.encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (number, operation) = (reader.byte()?, reader.byte()?);
+        let call = ModuleCall {
+            number,
+            operation,
+            args: Strings::decode(reader)?,
+        };
+        let (field, code) = match ModuleType::of(number) {
+            None => ("a module type", number),
+            Some(_) => ("an operation of a module type", operation),
+        };
+        call.name()
+            .map(|_| call)
+            .ok_or(Malformed::Code { field, code })
+    }
+
+    fn describe(&self, line: &mut Line) {
+        self.args.describe(line);
+    }
+}
