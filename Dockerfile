@@ -4,6 +4,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY Cargo.toml Cargo.lock ./
+COPY .cargo .cargo
 COPY tests/rust/Cargo.toml tests/rust/
 COPY tests/sim/devices tests/sim/devices
 COPY scripts/lib/build.rs scripts/lib/

@@ -1,5 +1,5 @@
 //! The tests of the reactor, the disk and the store, which build without the daemon. They share a process, like those
-//! of `main.rs`. `cargo test -p lower --test lower store::` runs one module.
+//! of `main.rs`. `cargo test --workspace --test lower store::` runs one module.
 
 mod disk;
 mod reactor;

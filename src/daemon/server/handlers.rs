@@ -285,26 +285,3 @@ pub fn handler(id: ServerCommandId) -> Handler {
         | Id::Repl | Id::ReplHelp | Id::Slowlog | Id::SlowlogHelp => Report(help::subcommands),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::command::effect::Effect;
-    use crate::command::rows::ROWS;
-
-    #[test]
-    fn the_effect_in_a_row_is_one_that_its_handler_can_have() {
-        for spec in &ROWS {
-            let is_possible = match spec.id.server_command().map(handler) {
-                Some(Report(_)) => spec.effect.is_read(),
-                Some(Connection(_)) => matches!(
-                    spec.effect,
-                    Effect::Read | Effect::Setting(_) | Effect::Transaction(_) | Effect::Protocol
-                ),
-                Some(Peer(_)) => matches!(spec.effect, Effect::Admin),
-                Some(Survey | Transaction(_) | Admin(_)) | None => continue,
-            };
-            assert!(is_possible, "{}", spec.name);
-        }
-    }
-}

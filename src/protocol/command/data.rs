@@ -217,6 +217,7 @@ pub enum LcsAnswer {
 
 impl Command<'_> {
     /// Whether the command may change the store.
+    #[inline]
     pub fn is_write(&self) -> bool {
         match self {
             Command::One(op) => op.action.is_write(),
@@ -239,6 +240,7 @@ impl Command<'_> {
 
 impl Many<'_> {
     /// Whether the command may change the store.
+    #[inline]
     pub fn is_write(&self) -> bool {
         match self {
             Many::Set { .. }

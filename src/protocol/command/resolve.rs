@@ -14,6 +14,7 @@ const ECHO_BYTES_MAX: usize = 128;
 
 /// Whether the second argument is the name of a subcommand: always for a container; for COMMAND, which also works
 /// alone, if there is one.
+#[inline]
 pub fn has_subcommand(spec: &CommandSpec, args: Args<'_>) -> bool {
     spec.is_container() || spec.id == CommandId::Command && args.len() > 1
 }

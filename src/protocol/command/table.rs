@@ -88,6 +88,7 @@ pub fn find_sub(container: &CommandSpec, name: &[u8]) -> Option<&'static Command
 }
 
 /// The spec of a command.
+#[inline]
 pub fn spec(id: CommandId) -> &'static CommandSpec {
     &ROWS[id as usize]
 }
@@ -129,6 +130,7 @@ impl CommandSpec {
     }
 
     /// Whether the command is a subcommand, `container|name`.
+    #[inline]
     pub fn is_subcommand(&self) -> bool {
         self.is(flag::SUBCOMMAND)
     }
@@ -150,6 +152,7 @@ impl CommandSpec {
     }
 
     /// Whether the command accepts `count` arguments, the name included.
+    #[inline]
     pub fn takes(&self, count: usize) -> bool {
         let arity = usize::from(self.arity.unsigned_abs());
         if self.arity < 0 {

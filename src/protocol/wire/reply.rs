@@ -96,6 +96,7 @@ pub struct Reply<'o> {
 
 impl<'o> Reply<'o> {
     /// A writer that appends to `out`.
+    #[inline]
     pub fn new(out: &'o mut Vec<u8>, format: ReplyFormat) -> Self {
         Reply {
             out,
@@ -119,6 +120,7 @@ impl<'o> Reply<'o> {
 
     /// Lets long values be shared instead of copied. The caller inserts [`take_shared`](Self::take_shared) into the
     /// bytes of the buffer when it sends them.
+    #[inline]
     pub fn sharing(self) -> Self {
         Reply {
             shares_values: true,
@@ -223,11 +225,13 @@ impl<'o> Reply<'o> {
     }
 
     /// Returns true if the buffer is empty.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.out.is_empty()
     }
 
     /// The content after the first `len` bytes.
+    #[inline]
     pub fn written_from(&self, len: usize) -> &[u8] {
         self.out.get(len..).unwrap_or_default()
     }
@@ -239,6 +243,7 @@ impl<'o> Reply<'o> {
     }
 
     /// Removes everything after the first `len` bytes, e.g. a reply suppressed by `CLIENT REPLY`.
+    #[inline]
     pub fn truncate(&mut self, len: usize) {
         debug_assert!(self.is_complete());
         self.out.truncate(len);

@@ -38,6 +38,7 @@ const ARGUMENTS_MIN: usize = 1 << 20;
 
 impl Limits {
     /// Limits of an authenticated connection; `argument_bytes_max` comes from the configuration.
+    #[inline]
     pub const fn trusted(argument_bytes_max: usize) -> Limits {
         Limits {
             line_bytes_max: 65_536,
@@ -178,6 +179,7 @@ impl<'a> Args<'a> {
     }
 
     /// Argument `index`. Panics if out of bounds.
+    #[inline]
     pub fn at(self, index: usize) -> &'a [u8] {
         &self.text[self.ranges[index].clone()]
     }
@@ -259,6 +261,7 @@ impl OwnedArgs {
     }
 
     /// Borrows the arguments.
+    #[inline]
     pub fn args(&self) -> Args<'_> {
         Args {
             text: &self.text,
@@ -303,6 +306,7 @@ pub struct Parser {
 
 impl Parser {
     /// Returns true between two requests.
+    #[inline]
     pub fn is_at_start(&self) -> bool {
         self.state == State::Start
     }
@@ -342,6 +346,7 @@ impl Parser {
     }
 
     /// The arguments of the request that [`Parser::next`] has just returned; `bytes` is the same input.
+    #[inline]
     pub fn args<'a>(&'a self, bytes: &'a [u8]) -> Args<'a> {
         Args {
             text: if self.is_unquoted {

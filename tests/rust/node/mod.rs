@@ -3,5 +3,6 @@
 mod cluster;
 mod confinement;
 mod durable;
+mod handlers;
 mod process;
 mod session;

@@ -1,6 +1,6 @@
 //! The store against a real Redis 7: random commands, equal replies and equal keyspace events.
 //!
-//! `MARLINE_REDIS=127.0.0.1:6379 cargo test -p lower --test lower store::redis:: -- --ignored --nocapture`
+//! `MARLINE_REDIS=127.0.0.1:6379 cargo test --workspace --test lower store::redis:: -- --ignored --nocapture`
 //!
 //! All keys of that server are deleted. `MARLINE_SEED` repeats a run.
 

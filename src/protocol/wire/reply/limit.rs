@@ -5,12 +5,14 @@ use super::{REPLY_TOO_LONG, Reply};
 impl Reply<'_> {
     /// Omits strings that would make the buffer longer than `bytes_max`: a short command can request a long value many
     /// times. See [`is_over_limit`](Self::is_over_limit).
+    #[inline]
     pub fn with_bytes_max(self, bytes_max: usize) -> Self {
         Reply { bytes_max, ..self }
     }
 
     /// Lowers that limit for all but shared values.
     #[doc(hidden)]
+    #[inline]
     pub fn with_copied_max(mut self, copied_max: usize) -> Self {
         self.shared_extra = self.bytes_max.saturating_sub(copied_max);
         self.bytes_max -= self.shared_extra;
