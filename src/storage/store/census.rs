@@ -1,5 +1,6 @@
 //! A sample of the keys of a shard, from which the sizes of ranges and prefixes are estimated.
 
+use super::Sample;
 use super::databases::Databases;
 use crate::command::binary::{Malformed, Reader};
 use crate::command::codec::{Encoded, Key, encoded};
@@ -82,20 +83,21 @@ impl Databases {
                 }
             }
             let count = samples.len() as u64;
-            // A sampled large key must not stand for more memory than there is.
-            let sampled: u64 = samples
-                .iter()
-                .map(|it| (it.bytes + INDEX_BYTES) as u64)
-                .sum();
-            let factor = (all as f64 / count as f64).min(all_bytes as f64 / sampled as f64);
+            // The unsampled bytes go to the smallest samples first. So a rare large key stands only for what the others
+            // leave, and not for more memory than there is.
+            samples.sort_by_key(|it| it.bytes);
+            let bytes_of = |it: &Sample<'_>| (it.bytes + INDEX_BYTES) as u64;
+            let mut left = all_bytes.saturating_sub(samples.iter().map(bytes_of).sum());
             census.bytes += all_bytes;
-            census
-                .shares
-                .extend((0..).zip(samples).map(|(nth, it)| Share {
+            for (nth, it) in (0..).zip(&samples) {
+                let of_others = left.min(bytes_of(it) * all.saturating_sub(count) / count);
+                left -= of_others;
+                census.shares.push(Share {
                     name: Name::of(it.key),
                     keys: (nth + 1) * all / count - nth * all / count,
-                    bytes: ((it.bytes + INDEX_BYTES) as f64 * factor) as u64,
-                }));
+                    bytes: bytes_of(it) + of_others,
+                });
+            }
         }
         census
     }
