@@ -428,13 +428,25 @@ fn mget_of_spread_keys_is_atomic_and_takes_no_lock_unless_they_change() {
             .map(|it| format!("MSET {x} {it} {y} {it}\n"))
             .collect::<String>(),
     );
-    for _ in 0..10 {
-        let values = world.request(reader, &format!("MGET {x} {y}"));
+    let check = |values: String| {
         assert!(
             matches!(values.split(' ').collect::<Vec<_>>()[..], ["*2", one, other] if one == other),
             "{values}"
         );
+    };
+    for _ in 0..10 {
+        check(world.request(reader, &format!("MGET {x} {y}")));
     }
+    // A pipeline is committed at once. These writes go on while the read is between its two shards.
+    let (writer, client) = (
+        world.connect(near),
+        send(&mut world, reader, &format!("MGET {x} {y}")),
+    );
+    for number in 200..240 {
+        world.send(writer, &format!("MSET {x} {number} {y} {number}"));
+        world.run_for(SECOND / 50);
+    }
+    check(reply(&mut world, client));
 }
 
 #[test]
