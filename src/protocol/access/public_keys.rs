@@ -7,11 +7,12 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use der::Decode;
-use der::asn1::{AnyRef, BitStringRef};
 use jsonwebtoken::{Algorithm, DecodingKey};
 use serde_json::Value;
 
+const INTEGER: u8 = 0x02;
+const BIT_STRING: u8 = 0x03;
+const SEQUENCE: u8 = 0x30;
 /// The algorithm identifiers of RSA (RFC 3279) and of P-256 (RFC 5480).
 const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
 const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
@@ -28,8 +29,8 @@ pub(super) type PublicKey = (Algorithm, DecodingKey);
 /// Parses the base64 of a public RSA key.
 pub(super) fn rsa(text: &str) -> Option<PublicKey> {
     let key = subject_key(text, RSA)?;
-    let [modulus, exponent] = pair(&key)?;
-    rsa_of(modulus.value(), exponent.value())
+    let (modulus, rest) = element(INTEGER, element(SEQUENCE, &key)?.0)?;
+    rsa_of(modulus, element(INTEGER, rest)?.0)
 }
 
 /// Parses the base64 of a public key on P-256.
@@ -40,14 +41,25 @@ pub(super) fn p256(text: &str) -> Option<PublicKey> {
 /// The key in a `SubjectPublicKeyInfo` (RFC 5280) of this algorithm.
 fn subject_key(text: &str, algorithm: &[u8]) -> Option<Vec<u8>> {
     let bytes = STANDARD.decode(text).ok()?;
-    let [found, key] = pair(&bytes)?;
-    let key = key.decode_as::<BitStringRef<'_>>().ok()?.as_bytes()?;
-    (found.value() == algorithm).then(|| key.to_vec())
+    let (found, rest) = element(SEQUENCE, element(SEQUENCE, &bytes)?.0)?;
+    let key = element(BIT_STRING, rest)?.0.strip_prefix(&[0])?;
+    (found == algorithm).then(|| key.to_vec())
 }
 
-/// The two elements of a sequence in DER.
-fn pair(bytes: &[u8]) -> Option<[AnyRef<'_>; 2]> {
-    Vec::from_der(bytes).ok()?.try_into().ok()
+/// The content of the first element and what follows it, if the element has this tag.
+///
+/// Files of token keys may have lengths with needless digits, which the crate `der` rejects.
+fn element(tag: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (&first, rest) = bytes.strip_prefix(&[tag])?.split_first()?;
+    match first {
+        0..=0x7f => rest.split_at_checked(usize::from(first)),
+        0x81..=0x84 => {
+            let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
+            let digits = digits.iter().map(|&it| usize::from(it));
+            rest.split_at_checked(digits.fold(0, |all, it| all << 8 | it))
+        }
+        _ => None,
+    }
 }
 
 fn rsa_of(modulus: &[u8], exponent: &[u8]) -> Option<PublicKey> {
@@ -119,4 +131,22 @@ fn web_key(key: &Value) -> Option<PublicKey> {
     let operations = key["key_ops"].as_array();
     let verifies = operations.is_none_or(|all| all.iter().any(|it| it == "verify"));
     (verifies && allows("use", "sig") && allows("alg", name)).then_some(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_may_have_trailing_bytes_and_a_padded_length() {
+        let is_read = |length: &[u8], end: &[u8]| {
+            let point = [&[BIT_STRING, 66, 0, UNCOMPRESSED][..], &[7; 63]].concat();
+            let key = [&[SEQUENCE], length, &[SEQUENCE, 19], P256, &point, end].concat();
+            p256(&STANDARD.encode(key)).is_some()
+        };
+        assert!(is_read(&[89], &[7]));
+        assert!(is_read(&[89], b"\x07\n"));
+        assert!(is_read(&[0x81, 89], &[7]));
+        assert!(!is_read(&[89], &[]));
+    }
 }
