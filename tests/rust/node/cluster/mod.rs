@@ -104,6 +104,13 @@ fn commands_over_shards(cluster: &mut Cluster) {
 
 fn keyspace_commands(cluster: &mut Cluster) {
     cluster.play("2> DBSIZE\n0\n3> RANDOMKEY\n(nil)\n1> KEYS *\n*0");
+    // RANDOMKEY keeps its place between the writes of its pipeline.
+    for key in (0..20).map(|number| format!("only:{number}")) {
+        let client = cluster.client("1");
+        client.send(&format!("SET {key} 1\r\nRANDOMKEY\r\nDEL {key}"));
+        let replies = [(); 3].map(|()| client.read_line());
+        assert_eq!(replies, ["OK", &key, "1"]);
+    }
     let keys: Vec<String> = (0..100).map(|number| format!("key:{number}")).collect();
     for (number, key) in keys.iter().enumerate() {
         let node = format!("{}", number % 3 + 1);
