@@ -82,23 +82,40 @@ impl Databases {
                     break;
                 }
             }
-            let count = samples.len() as u64;
-            // The unsampled bytes go to the smallest samples first. So a rare large key stands only for what the others
-            // leave, and not for more memory than there is.
-            samples.sort_by_key(|it| it.bytes);
-            let bytes_of = |it: &Sample<'_>| (it.bytes + INDEX_BYTES) as u64;
-            let mut left = all_bytes.saturating_sub(samples.iter().map(bytes_of).sum());
             census.bytes += all_bytes;
-            for (nth, it) in (0..).zip(&samples) {
-                let of_others = left.min(bytes_of(it) * all.saturating_sub(count) / count);
-                left -= of_others;
-                census.shares.push(Share {
-                    name: Name::of(it.key),
-                    keys: (nth + 1) * all / count - nth * all / count,
-                    bytes: bytes_of(it) + of_others,
-                });
-            }
+            census.shares.extend(shares(samples, all, all_bytes));
         }
         census
     }
+}
+
+/// Divides the keys and the bytes of a database among its samples.
+///
+/// The unsampled bytes go to the smallest samples first. So a rare large key stands only for what the others leave, and
+/// for correspondingly few keys.
+fn shares(mut samples: Vec<Sample<'_>>, all: u64, all_bytes: u64) -> Vec<Share> {
+    samples.sort_by_key(|it| it.bytes);
+    let bytes_of = |it: &Sample<'_>| (it.bytes + INDEX_BYTES) as u64;
+    let mut left = all_bytes.saturating_sub(samples.iter().map(bytes_of).sum());
+    let (count, mut shares) = (samples.len() as u64, Vec::<Share>::new());
+    let (mut common, mut common_keys) = (0, all);
+    for it in &samples {
+        let due = bytes_of(it) * all.saturating_sub(count) / count;
+        let of_others = left.min(due);
+        left -= of_others;
+        let keys = 1 + of_others / bytes_of(it);
+        match of_others == due || common == 0 {
+            true => common += 1,
+            false => common_keys = common_keys.saturating_sub(keys),
+        }
+        shares.push(Share {
+            name: Name::of(it.key),
+            keys,
+            bytes: bytes_of(it) + of_others,
+        });
+    }
+    for (nth, share) in (0..common).zip(&mut shares) {
+        share.keys = (nth + 1) * common_keys / common - nth * common_keys / common;
+    }
+    shares
 }

@@ -69,6 +69,10 @@ fn a_large_key_in_a_sample_does_not_shrink_the_estimates_of_the_others() {
         assert!((4_000_000..4_500_000).contains(&tag), "{seed}: {tag}");
         assert!(large == 0 || large >= 8_000_000, "{seed}: {large}");
         assert!(tag + large <= census.bytes, "{seed}");
+        let keys = census.shares.iter().map(|it| it.keys);
+        assert_eq!(keys.sum::<u64>(), 4_001, "{seed}");
+        let greatest = census.shares.iter().map(|it| it.bytes / it.keys).max();
+        assert_eq!(greatest >= Some(8_000_000), large > 0, "{seed}");
         with_large_key += usize::from(large > 0);
     }
     assert!(with_large_key > 0);
