@@ -5,15 +5,23 @@ use std::ops::RangeInclusive;
 use crate::sim::campaign::{self, Seeds, Settings};
 use crate::sim::run::RunOptions;
 
-fn check(seeds: RangeInclusive<u64>) {
-    let (seeds, options) = (Seeds::Range(seeds), RunOptions::new(0));
-    let code = campaign::run_many(&seeds, &options, Settings::default());
+fn check(seeds: RangeInclusive<u64>, options: &RunOptions) {
+    let code = campaign::run_many(&Seeds::Range(seeds), options, Settings::default());
     assert_eq!(code, 0, "a seed failed");
 }
 
 #[test]
 fn the_first_seeds_pass() {
-    check(1..=12);
+    check(1..=12, &RunOptions::new(0));
+}
+
+#[test]
+fn seeds_with_moves_pass() {
+    let options = RunOptions {
+        needs_moves: true,
+        ..RunOptions::new(0)
+    };
+    check(7..=8, &options);
 }
 
 #[test]

@@ -270,11 +270,11 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let now = cx.net.now();
     transaction::unwatch(cx.app, now, conn);
     cx.app.access.admission.candidates.remove(&conn);
+    cx.app.end_units_of(conn);
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
     peers.forwarded.remove_link(conn);
-    cx.app.loans.remove_link(conn);
     let client = cx.app.clients.get(conn);
     let is_node = client.is_some_and(|client| client.peer.is_some());
     peers.broadcast.listeners.remove(&conn);

@@ -248,30 +248,12 @@ impl Loans {
             .is_some_and(|it| it.lender.is_overdue(attempt))
     }
 
-    /// A unit has ended: it borrows nothing any more, and gets no further lock.
-    pub(super) fn end(&mut self, progress: &Progress) {
-        if let Some(unit) = progress.unit {
-            self.borrower.remove(unit);
-        }
-        if let Some(token) = progress.referral {
-            self.referrals.remove(&token);
-        }
-    }
-
     /// Drops the loans of a unit if keys have moved since it requested them: their lenders may be wrong.
     pub fn renew(&mut self, progress: &mut Progress, steps: u64) {
         if std::mem::replace(&mut progress.steps, steps) != steps
             && let Some(unit) = progress.unit.take()
         {
             self.borrower.remove(unit);
-        }
-    }
-
-    /// Ends the units of a closed link.
-    pub fn remove_link(&mut self, link: ConnId) {
-        let ended = self.aside.extract_if(.., |((conn, _), _), _| *conn == link);
-        for (_, aside) in ended.collect::<Vec<_>>() {
-            self.end(&aside.progress);
         }
     }
 }

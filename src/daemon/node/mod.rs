@@ -33,6 +33,7 @@ pub mod pubsub;
 pub mod sharing;
 pub mod sql;
 pub mod stats;
+mod waiting_units;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -78,7 +79,6 @@ use clients::transaction::Watcher;
 use clients::transaction::Watches;
 use long_script::state::LongScript;
 use peers::Peers;
-use peers::gathering::Gathering;
 use peers::secrets::ClusterSecrets;
 use pubsub::barrier::Barrier;
 use pubsub::event_classes::EventClasses;
@@ -380,24 +380,6 @@ impl Node {
         }
         node.apply_config(values, options);
         node
-    }
-
-    /// A unit that has waited has ended, and so have its loans and its polls.
-    pub fn end_unit(&mut self, progress: &loans::Progress) {
-        self.loans.end(progress);
-        for &token in &progress.polls {
-            self.end_poll(token);
-        }
-    }
-
-    /// The poll with a token, unless it has ended.
-    pub fn poll(&self, token: u64) -> Option<&Gathering> {
-        self.peers.as_ref()?.gatherings.get(token)
-    }
-
-    /// Ends a poll.
-    pub fn end_poll(&mut self, token: u64) -> Option<Gathering> {
-        self.peers.as_mut()?.gatherings.remove(token)
     }
 
     /// Uses this version of the protocol between nodes, to test upgrades.

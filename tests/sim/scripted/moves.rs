@@ -222,6 +222,24 @@ fn a_random_key_is_found_at_once_between_the_steps_of_a_move() {
 }
 
 #[test]
+fn keys_move_after_a_link_was_closed_during_a_read_of_all_keys() {
+    let mut world = cluster("always");
+    run_move(&mut world, 1, "SPREAD c:");
+    world.set_round_trips(Duration::from_millis(40));
+    let main = world.leader(0).unwrap();
+    let other = main % 4 + 1;
+    let client = send(&mut world, other, "DBSIZE");
+    world.run_until("main asks the other shards", |it| {
+        let pending = it.node(main).unwrap().pending_work();
+        pending.contains(&("units that wait for keys", 1))
+    });
+    world.reset_connections(main, other);
+    assert_eq!(reply(&mut world, client), KEYS.to_string());
+    run_move(&mut world, 1, "GATHER c:");
+    check_keys(&mut world);
+}
+
+#[test]
 fn the_reverse_command_cancels_a_move() {
     let mut world = cluster("always");
     world.set_round_trips(Duration::from_millis(40));
