@@ -5,10 +5,11 @@ ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"
 cd "$ROOT" || exit
 PYTHON="$ROOT/.venv/bin/python"
 TARGET="${CARGO_TARGET_DIR:-$ROOT/target}"
+CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/marline"
 # The SQL engine is built once per machine, outside of the checkout.
-SQL_TARGET="${XDG_CACHE_HOME:-$HOME/.cache}/marline/sql"
+SQL_TARGET="$CACHE/sql"
 # Recent versions of Redis and Valkey for benchmarks, each in a directory of its own.
-export MARLINE_PEERS="${MARLINE_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/marline/peers}"
+export MARLINE_PEERS="${MARLINE_PEERS:-$CACHE/peers}"
 # The Rust tests that start real clusters, and the longest simulations. They belong to scripts/verify.
 SLOW_RUST_TESTS=(
     loan_model::unit_that_gives_up_a_shared_loan
