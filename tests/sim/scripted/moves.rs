@@ -240,6 +240,29 @@ fn keys_move_after_a_link_was_closed_during_a_read_of_all_keys() {
 }
 
 #[test]
+fn pipelined_reads_do_not_go_back_if_a_key_of_the_first_has_just_left_main() {
+    let mut world = cluster("always");
+    buggify::set(Size::StepKeys, None);
+    let main = world.leader(0).unwrap();
+    let (reader, writer) = (world.connect(main % 4 + 1), world.connect(main));
+    world.run_for(SECOND);
+    world.clog(main % 4 + 1, main, Duration::from_millis(700));
+    world.send(reader, "MGET c:0 count\nGET count");
+    run_move(&mut world, main, "SPREAD c:");
+    assert_eq!(world.line(reader), None);
+    for node in world.members() {
+        world.steady_disk(node, Duration::from_millis(20));
+    }
+    for _ in 0..400 {
+        world.send(writer, "INCR count");
+        world.run_for(Duration::from_millis(3));
+    }
+    let count = |reply: String| reply.rsplit(' ').next().unwrap().parse::<u32>().unwrap();
+    let [first, second] = [(); 2].map(|()| count(reply(&mut world, reader)));
+    assert!(first < 400 && first <= second, "{first}, then {second}");
+}
+
+#[test]
 fn the_reverse_command_cancels_a_move() {
     let mut world = cluster("always");
     world.set_round_trips(Duration::from_millis(40));

@@ -100,13 +100,13 @@ fn step(
     node.metrics.stats.loans.waits += u64::from(!has_waited && is_lock(&progress.awaited));
     if has_ended {
         node.end_unit(progress);
-    } else if !is_in_main {
+    } else if progress.referral.is_some() {
         refer(node, net, &request, progress);
     }
     has_ended
 }
 
-/// Sends a unit to `main` if its last run has met a key of another shard.
+/// Sends a unit to `main` if its last run has referred it.
 fn refer(node: &mut Node, net: &Net<'_, Node>, request: &Request<'_>, progress: &mut Progress) {
     let (Some(crossing), Some(token), Some(peers)) =
         (progress.crossing.take(), progress.referral, &mut node.peers)

@@ -4,6 +4,8 @@
 //! executes it, and always borrows from that shard. The lock has the id of the request, and the return its reply. So
 //! one shard decides on every attempt of a request, whichever keys that attempt would use. The same happens to any
 //! unit whose keys have moved since its sender has chosen the shard.
+//!
+//! `main` refers a read to itself if it [borrows unexpectedly](is_unexpected_read).
 
 use super::borrow::{self, Verdict};
 use super::{all_keys, inquiry};
@@ -143,6 +145,7 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
                 await_unlock(ctx, shard, claim)
             }
             None if is_paused => Verdict::Waits(Awaited::Pause),
+            None if is_unexpected_read(ctx, unit) => refer(ctx, unit, MAIN, Crossing::default()),
             None => borrow::run(ctx, unit, handle),
         };
     }
@@ -167,6 +170,17 @@ fn crosses(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
             }
             _ => !reach.is_within(MAIN),
         }
+}
+
+/// Whether the sender of a read that has to borrow takes it for one within `main`.
+///
+/// It sees uncommitted writes, but the later reads of its client do not. They must wait until its reply is committed.
+fn is_unexpected_read(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
+    !unit.needs.may_write
+        && !ctx.request.follows_write
+        && (ctx.progress.as_ref()).is_some_and(|it| it.crossing.is_none())
+        && matches!(unit.work, Work::Command(_, Step::Data(Ok(it))) if blocking::timeout_ms(it).is_none())
+        && unit.claim(Claim::of_command).keys.len() > 1
 }
 
 /// Handles reads of all keys in a cluster whose keys can move, and units whose keys have left a lender.
@@ -320,20 +334,36 @@ fn on_foreign(
     handle: Handle,
 ) -> Verdict {
     ctx.node.metrics.stats.loans.reruns += 1;
-    let watched = watched(ctx, unit, shard);
+    let crossing = Crossing {
+        referral: None,
+        claim,
+        watched: watched(ctx, unit, shard),
+    };
+    match &mut ctx.progress {
+        Some(progress) if shard == MAIN => {
+            progress.crossing = Some(crossing);
+            borrow::run(ctx, unit, handle)
+        }
+        _ => refer(ctx, unit, shard, crossing),
+    }
+}
+
+/// Lets a unit wait in its place, while `main` executes it as a request of its own.
+fn refer(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+    crossing: Crossing,
+) -> Verdict {
     let Some(progress) = &mut ctx.progress else {
         return Verdict::Waits(Awaited::Tick);
     };
-    progress.referral = (shard != MAIN).then(|| ctx.net.random().max(1));
-    let referral = progress.referral.map(|token| (shard, token));
+    let token = ctx.net.random().max(1);
+    progress.referral = Some(token);
     progress.crossing = Some(Crossing {
-        referral,
-        claim,
-        watched,
+        referral: (shard != MAIN).then_some((shard, token)),
+        ..crossing
     });
-    let Some(token) = progress.referral else {
-        return borrow::run(ctx, unit, handle);
-    };
     if let Work::Command(args, _) = unit.work
         && unit.needs.is_due
     {
