@@ -114,7 +114,7 @@ fn failure<'p>(peers: &'p Peers, address: &Address) -> &'p str {
     }
 }
 
-/// Reports how many shards lack a majority, if that has changed.
+/// Reports how many shards lack a majority, if that or the advice has changed.
 fn check_shards(node: &mut Node) {
     let (doctor, values) = (node.command_line("doctor"), &node.config.values);
     let Some(peers) = &mut node.peers else { return };
@@ -128,14 +128,15 @@ fn check_shards(node: &mut Node) {
     };
     let count = (0..map.shards).filter(lacks_majority).count();
     let before = std::mem::replace(&mut health.shards_without_majority, count);
-    if count == before {
+    let is_alone = missing.len() + 1 >= map.nodes.len();
+    let was_alone = std::mem::replace(&mut health.is_alone, is_alone);
+    if count == before && (count == 0 || is_alone == was_alone) {
         return;
     }
     let shards = map.shards;
     if count == 0 {
         return log::info!("every shard has a majority of its replicas again");
     }
-    let is_alone = missing.len() + 1 >= map.nodes.len();
     let missing: Vec<String> = missing.iter().map(|&it| map.describe(it)).collect();
     log::error!(
         "{count} of {shards} shards have no majority and accept no writes: unreachable: {}",

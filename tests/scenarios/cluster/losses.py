@@ -144,8 +144,12 @@ def with_a_deposed_leader(cluster):
     for node in others:
         node.kill()
     best = others[0]
-    best.start()
+    # While it is alone, it recommends its own directory.
+    advice = f"run: marline recover {deposed.data}"
+    earlier = deposed.log_text().count(advice)
     deposed.start()
+    eventually(lambda: deposed.log_text().count(advice) > earlier, "the lone node gives no advice", 30)
+    best.start()
     return deposed, best
 
 

@@ -209,6 +209,8 @@ pub struct Health {
     pub is_isolated: bool,
     /// Number of shards that lack a majority of their replicas.
     pub shards_without_majority: usize,
+    /// Whether this node reached no other member when it last checked that.
+    pub is_alone: bool,
     /// Why this node waits for a cluster.
     pub waiting: String,
     /// By name: the latest [load](super::stats::overview::Sample) of the other members.
