@@ -14,7 +14,7 @@
 //! | a disconnect by the balancer | also after a failover, with `HELLO LINE` or if it blocks after a half-close |
 //! | the same, after `CLUSTERDOWN` | a transaction was open, or its `EXEC` has got that error |
 //! | no reply for [`PROGRESS_NS`] | more than a minority, or its own node, had trouble meanwhile |
-//! | the same | it waits in a queue that moves: a command that was sent earlier has just got its result |
+//! | the same | it waits in a queue that moves: a command that was queued earlier has just got its result |
 //! | no reply for [`SILENCE_NS`] | its own node stood still, or a disk had trouble |
 
 use std::collections::{BTreeSet, VecDeque};
@@ -334,6 +334,13 @@ impl Contract {
         } else {
             first.sent_at
         };
+        // A trouble may have kept it from reaching the queue.
+        let delays = troubles.since(since).map(|it| it.until);
+        let delays = delays.filter(|&until| {
+            until < now - PROGRESS_NS
+                && !is_healthy(troubles, self.machine, world.survives_loss, until)
+        });
+        let queued_at = delays.fold(queued_at, |at, until| at.max(until + AFTERMATH_NS));
         assert!(
             !is_healthy(
                 troubles,
