@@ -269,7 +269,7 @@ def the_dashboard_is_true_for_a_spread_cluster(tmp_path):
     evaluate(tmp_path / "cases.json", samples, cases)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, alone=True)
 def the_messages_of_nodes_and_balancers_are_no_commands():
     def counted():
         """All commands, without the scrapes and the health checks of the balancer."""

@@ -23,13 +23,18 @@ const create = {
 // In Sentinel mode, the libraries report each sentinel that has gone.
 const client = create[library][mode]().on("error", (error) => mode === "sentinel" || console.log(error));
 if (library === "node-redis") await client.connect();
+// It sends commands again when the master changes: docs/reference/sentinel.md.
+const mayRepeat = library === "node-redis" && mode === "sentinel" && !isReading;
+const counts = new Map();
 
 for (let number = 0; ; number++) {
   while (existsSync(`${file}.idle`)) await sleep(50);
   const key = `c:${file}:${number % 20}`;
-  const expected = isReading ? null : Math.floor(number / 20) + 1;
+  const expected = isReading ? null : (counts.get(key) ?? 0) + 1;
   const reply = await (isReading ? client.get(key) : client.incr(key)).catch((error) => error);
-  if (reply !== expected) console.log(key, reply, "instead of", expected);
+  const isRepeated = mayRepeat && reply > expected;
+  if (reply !== expected && !isRepeated) console.log(key, reply, "instead of", expected);
+  counts.set(key, isRepeated ? reply : expected);
   appendFileSync(file, "done\n");
   await sleep(Number(pause));
 }
