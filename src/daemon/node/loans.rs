@@ -54,7 +54,7 @@ pub struct Progress {
     pub missed: (Option<Key>, u32),
     /// The state of its runs on remote keys.
     pub remote: RemoteProgress,
-    /// In another shard: the token of its latest [`Referral`].
+    /// The token of its latest [`Referral`].
     pub referral: Option<u64>,
     /// The message that is referred in place of its own: the command that puts back its element.
     pub referred: Option<Box<[u8]>>,
@@ -125,7 +125,7 @@ pub struct Aside {
     pub arrival: u64,
 }
 
-/// A unit that has met a key of another shard, and that its own shard has sent to `main`.
+/// A unit that has met a key of another shard, and waits while `main` executes it as a request of its own.
 pub struct Referral {
     /// The term of its shard at that time. Only that leader has executed the earlier units of its client.
     pub term: u64,

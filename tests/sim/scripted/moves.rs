@@ -263,6 +263,29 @@ fn pipelined_reads_do_not_go_back_if_a_key_of_the_first_has_just_left_main() {
 }
 
 #[test]
+fn outdated_reads_fail_together_if_the_new_shard_of_their_key_is_silent() {
+    let mut world = cluster("always");
+    buggify::set(Size::StepKeys, None);
+    let main = world.leader(0).unwrap();
+    let mut lenders = (1..3).map(|it| world.leader(it).unwrap());
+    let lender = lenders.find(|&it| it != main).unwrap();
+    let other = (1..).find(|it| ![main, lender].contains(it)).unwrap();
+    let reader = world.connect(other);
+    world.run_for(SECOND);
+    world.clog(other, main, Duration::from_millis(700));
+    let all = keys().collect::<Vec<_>>().join(" ");
+    world.send(reader, &vec![format!("EXISTS {all}"); 5].join("\n"));
+    run_move(&mut world, main, "SPREAD c:");
+    assert_eq!(world.line(reader), None);
+    assert_eq!(world.request(lender, "CLIENT PAUSE 60000 WRITE"), "OK");
+    assert!(reply(&mut world, reader).starts_with("-CLUSTERDOWN"));
+    for _ in 1..5 {
+        let error = world.wait_for_line(reader, SECOND);
+        assert!(error.is_some_and(|it| it.starts_with("-CLUSTERDOWN")));
+    }
+}
+
+#[test]
 fn the_reverse_command_cancels_a_move() {
     let mut world = cluster("always");
     world.set_round_trips(Duration::from_millis(40));

@@ -103,10 +103,7 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
                 unit,
                 progress.crossing.as_ref().unwrap_or(&Crossing::default()),
             );
-            // It has waited behind a unit that has failed for the same reason.
-            if progress.sharing.as_ref().is_some_and(|it| it.overdue > 0)
-                && (demands.keys()).any(|&it| ctx.node.loans.borrower.is_silent(it))
-            {
+            if follows_timeout(ctx, demands.keys().copied()) {
                 return Verdict::Fails(UNAVAILABLE);
             }
             let number = ctx.node.loans.borrower.add(demands);
@@ -118,6 +115,16 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
         }
     }
     Verdict::Waits(Awaited::Loan)
+}
+
+/// Whether a unit has waited behind one that has failed, and needs a lender that is still silent.
+pub(super) fn follows_timeout(
+    ctx: &Context<'_, '_, '_>,
+    mut lenders: impl Iterator<Item = u16>,
+) -> bool {
+    let sharing = ctx.progress.as_ref().and_then(|it| it.sharing.as_ref());
+    sharing.is_some_and(|it| it.overdue > 0)
+        && lenders.any(|it| ctx.node.loans.borrower.is_silent(it))
 }
 
 /// Notes whether the keys of a unit are in one lender.

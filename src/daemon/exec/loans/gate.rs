@@ -145,7 +145,7 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
                 await_unlock(ctx, shard, claim)
             }
             None if is_paused => Verdict::Waits(Awaited::Pause),
-            None if is_unexpected_read(ctx, unit) => refer(ctx, unit, MAIN, Crossing::default()),
+            None if is_unexpected_read(ctx, unit) => refer_read(ctx, unit),
             None => borrow::run(ctx, unit, handle),
         };
     }
@@ -181,6 +181,15 @@ fn is_unexpected_read(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
         && (ctx.progress.as_ref()).is_some_and(|it| it.crossing.is_none())
         && matches!(unit.work, Work::Command(_, Step::Data(Ok(it))) if blocking::timeout_ms(it).is_none())
         && unit.claim(Claim::of_command).keys.len() > 1
+}
+
+/// Refers an unexpected read, unless it would only wait for the same timeout as the unit before it.
+fn refer_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Verdict {
+    let lenders = ctx.node.owners().lenders(unit.claim(Claim::of_command));
+    match borrow::follows_timeout(ctx, lenders.into_keys()) {
+        true => Verdict::Fails(borrow::UNAVAILABLE),
+        false => refer(ctx, unit, MAIN, Crossing::default()),
+    }
 }
 
 /// Handles reads of all keys in a cluster whose keys can move, and units whose keys have left a lender.
@@ -421,6 +430,10 @@ fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -
         // This shard keeps the error, so no other attempt changes it.
         _ => Some(Outcome::Failed),
     };
+    if shard == MAIN && outcome == Some(Outcome::Failed) {
+        let sharing = &mut ctx.progress.as_mut()?.sharing;
+        sharing.get_or_insert_default().has_timed_out = true;
+    }
     Some(match outcome.filter(|_| !unit.needs.is_due) {
         Some(outcome) => Verdict::Ran(answer(ctx, unit, shard, (outcome, &reply))),
         None => Verdict::Waits(Awaited::Tick),
