@@ -269,16 +269,16 @@ def the_dashboard_is_true_for_a_spread_cluster(tmp_path):
     evaluate(tmp_path / "cases.json", samples, cases)
 
 
-@scenario(only_marline=True, alone=True)
+@scenario(only_marline=True)
 def the_messages_of_nodes_and_balancers_are_no_commands():
     def counted():
-        """All commands, without the scrapes and the health checks of the balancer."""
+        """All commands, without the scrapes and the balancer's checks of health and of the cluster id."""
         samples = {
             name: value
             for node in cluster.nodes
             for name, value in labelled(scrape(node, None), "", node.number).items()
         }
-        checks = selected(samples, r'redis_commands_total{cmd="(info|ping|hello|cluster\|slots)"')
+        checks = selected(samples, r'redis_commands_total{cmd="(info|ping|hello|cluster\|(slots|id))"')
         return sum(selected(samples, "redis_commands_processed_total").values()) - sum(checks.values())
 
     with balanced_cluster() as (cluster, balancer), balancer.connect() as client:
