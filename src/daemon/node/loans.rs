@@ -12,6 +12,7 @@ use crate::loan::lender::Lender;
 use crate::loan::message::{Crossing, Message, RemoteWaiter};
 use crate::node::clients::spread::Rank;
 use crate::node::clients::ticket::Ticket;
+use crate::node::context::Tally;
 use crate::node::peers::request::ForwardedRequest;
 use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
@@ -135,6 +136,8 @@ pub struct Referral {
     pub guard: Option<RequestId>,
     /// Where its own response goes.
     pub ticket: Option<Ticket>,
+    /// What its execution adds to the statistics, if this node leads `main` too.
+    pub tally: Tally,
     /// The outcome and the reply in `main`, and the time of their arrival.
     pub response: Option<(Outcome, Vec<u8>, Nanos)>,
 }

@@ -113,6 +113,22 @@ fn a_unit_has_one_effect_whichever_leader_is_lost_at_whichever_step() {
 }
 
 #[test]
+fn the_leader_of_both_shards_monitors_a_referred_script_once() {
+    let (mut world, [main, x, _]) = cluster("always");
+    assert_eq!(world.request(main, "CLUSTER FAILOVER"), "OK");
+    world.run_until("one node leads both", |it| it.leader(1) == Some(main));
+    let monitor = send(&mut world, main, "MONITOR");
+    assert_eq!(reply(&mut world, monitor), "OK");
+    for entrance in [x, main] {
+        assert_eq!(world.request(entrance, &increment("1 c b")), "1");
+        world.run_for(SECOND);
+        let lines: Vec<String> = std::iter::from_fn(|| world.line(monitor)).collect();
+        let count = |name| lines.iter().filter(|it| it.contains(name)).count();
+        assert_eq!((count("EVAL"), count("lua]")), (1, 2), "{lines:?}");
+    }
+}
+
+#[test]
 fn a_repeated_return_does_not_overwrite_later_writes() {
     let (mut world, [main, x, _]) = cluster("always");
     assert_eq!(world.request(main, "MSET b 1 c 1"), "OK");

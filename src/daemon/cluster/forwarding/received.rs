@@ -175,12 +175,18 @@ fn state_facts(
         acks_on_leader: head.flags & ACK_ON_LEADER != 0,
         attempt,
         tally: match () {
-            () if is_own => Tally::Looped,
+            () if is_own => own_tally(ctx.node, head.client),
             () if is_again => Tally::Again,
             () => Tally::First { is_own: false },
         },
         ..context::Request::with_id(id)
     };
+}
+
+/// The tally of a request that this node has sent to itself. It has not counted one that it has only referred.
+fn own_tally(node: &Node, client: u64) -> Tally {
+    let referral = node.loans.referrals.get(&client);
+    referral.map_or(Tally::Looped, |it| it.tally)
 }
 
 /// A request that this node executes as the leader of its shard.

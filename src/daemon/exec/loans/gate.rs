@@ -386,6 +386,7 @@ fn refer(
             id,
             guard: ctx.request.guard,
             ticket: ctx.request.ticket,
+            tally: ctx.request.tally,
             response: None,
         },
     );
