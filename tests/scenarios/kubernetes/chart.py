@@ -235,8 +235,11 @@ def data_return_after_an_uninstall_a_lost_majority_and_a_lost_cluster():
         equal((cluster.api.get("secrets/marline-auth")["data"], cluster.api.secret("marline-tls", "ca.crt")), secrets)
         equal(read_after_rollout(cluster, "k"), b"v")
 
+        # Running nodes could get later entries, and the recovery would refuse to drop them.
+        stop_pod(cluster, "marline-1")
+        stop_pod(cluster, "marline-2")
         cluster.shell(*blocks("A lost majority"))
-        wait_for_pods(cluster, 3)
+        start_pods(cluster, 3)
         cluster.shell(*blocks("Accepting a new cluster"))
         equal(read_after_rollout(cluster, "k"), b"v")
         with connect(cluster) as client:
