@@ -16,10 +16,12 @@
 //! | no reply for [`PROGRESS_NS`] | more than a minority, or its own node, had trouble meanwhile |
 //! | the same | it waits in a queue that moves: a command that was queued earlier has just got its result |
 //! | no reply for [`SILENCE_NS`] | its own node stood still, or a disk had trouble |
+//! | the same | it waits in a queue that moves, and the seed has lowered the limit of uncommitted writes |
 
 use std::collections::{BTreeSet, VecDeque};
 
 use marline::reactor::timer::Nanos;
+use marline::testing::buggify::{self, Size};
 
 use super::super::order::imitations;
 use super::connection::Format;
@@ -341,15 +343,14 @@ impl Contract {
                 && !is_healthy(troubles, self.machine, world.survives_loss, until)
         });
         let queued_at = delays.fold(queued_at, |at, until| at.max(until + AFTERMATH_NS));
+        let is_moving = (world.late_results).has_moved(queued_at, now - PROGRESS_NS / 2);
         assert!(
             !is_healthy(
                 troubles,
                 self.machine,
                 world.survives_loss,
                 now - PROGRESS_NS
-            ) || world
-                .late_results
-                .has_moved(queued_at, now - PROGRESS_NS / 2),
+            ) || is_moving,
             "{name}: no reply to {at}, although a majority is healthy"
         );
         let delays = |trouble| match trouble {
@@ -357,9 +358,12 @@ impl Contract {
             _ => matches!(trouble, Trouble::Disk(_) | Trouble::Space(_)),
         };
         let longest = SILENCE_NS + NO_LEADER_NS * u64::from(self.machine == BALANCER);
+        // At that limit, writes wait without a timeout. Each new leader queues them again.
+        let has_low_limit = buggify::size(Size::Uncommitted, usize::MAX) < usize::MAX;
         assert!(
             first.is_blocking()
                 || now - since < longest
+                || has_low_limit && is_moving
                 || troubles.any_since(now - longest, delays),
             "{name}: neither a reply nor an error for {at}"
         );
