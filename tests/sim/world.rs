@@ -17,6 +17,7 @@ pub mod plan;
 mod secrets;
 mod status;
 pub mod troubles;
+mod waiting;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

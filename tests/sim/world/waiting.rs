@@ -1,0 +1,53 @@
+//! The requests that wait in a node, and the locks that they may wait for, as lines of the log.
+
+use marline::node::Node;
+
+use super::World;
+
+/// Bytes of a request that are shown.
+const SHOWN_BYTES_MAX: usize = 100;
+
+fn shown(bytes: &[u8]) -> String {
+    let readable = |&it: &u8| match it.is_ascii_graphic() {
+        true => char::from(it),
+        false => ' ',
+    };
+    bytes.iter().take(SHOWN_BYTES_MAX).map(readable).collect()
+}
+
+/// A line for each forwarded request without a response, each waiting unit, and each lock of a leader.
+fn lines(node: &Node) -> Vec<String> {
+    let (keyspace, mut lines) = (&node.engine.keyspace, Vec::new());
+    for shard in 0..keyspace.count() {
+        for request in node.peers.iter().flat_map(|it| it.requests.of_shard(shard)) {
+            let (client, text) = (request.client, shown(&request.args));
+            lines.push(format!("for shard {shard}, of client {client}: {text}"));
+        }
+    }
+    for (((_, shard), client), aside) in &node.loans.aside {
+        let words: Vec<&[u8]> = aside.commands[0].request().args.iter().collect();
+        let (text, awaited) = (shown(&words.join(&b' ')), &aside.progress.awaited);
+        lines.push(format!(
+            "in shard {shard}, of client {client}: {text} awaits {awaited:?}"
+        ));
+    }
+    for shard in keyspace.replicas().filter(|it| it.is_leader()) {
+        let locks = shard.store().ledger().latest().locks().values();
+        lines.extend(locks.map(|lock| format!("in shard {}: {lock:?}", shard.number())));
+    }
+    lines
+}
+
+impl World {
+    /// Logs what waits in each node, at the level `trace`.
+    pub fn trace_waiting(&self) {
+        if !log::log_enabled!(log::Level::Trace) {
+            return;
+        }
+        for node in self.nodes() {
+            for line in self.node(node).map(lines).unwrap_or_default() {
+                log::trace!("node {node}, {line}");
+            }
+        }
+    }
+}
