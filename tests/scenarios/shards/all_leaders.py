@@ -9,7 +9,7 @@ import time
 from support import moves
 from support.balancer import Balancer
 from support.cluster import Cluster
-from support.deployment import expect, info
+from support.deployment import expect, has_reply, info
 from support.harness import check, contains, equal, scenario
 from support.server import eventually, marline_binary, wait_while
 from support.steady import LIBRARIES, Steady, make_progress, running
@@ -85,6 +85,36 @@ def running_cluster_clients_reach_each_leader_directly_after_the_setting(tmp_pat
         equal(len(masters(first)), 1, "masters without spread keys")
 
 
+def senders_of_first_notices(listeners, master):
+    """The nodes that name a master in a notice, within a second of the first one."""
+    senders, end = set(), time.monotonic() + 60
+    while time.monotonic() < end:
+        notices = [it.read_reply() for it in listeners if has_reply(it, 0.01)]
+        assignments = itertools.chain.from_iterable(it[2] for it in notices)
+        senders.update(source.decode() for source, target, _ in assignments if target.decode() == master.address)
+        if senders:
+            end = min(end, time.monotonic() + 1)
+    return senders
+
+
+@scenario(only_marline=True, seconds=120, alone=True, loopback="the notices contain addresses")
+def one_node_announces_a_further_master_before_the_others(_server):
+    with Cluster() as cluster:
+        first, second, third = cluster.nodes
+        moves.move(first, "SPREAD", "", "FORCE")
+        settle(cluster)
+        equal(cluster.leader_of("0"), first)
+        listeners = [it.connect() for it in cluster.nodes]
+        for client in listeners:
+            client.call("HELLO", 3)
+            expect(client, ("CLIENT MAINT_NOTIFICATIONS ON", "OK"))
+        equal(first.call("CONFIG", "SET", "cluster-masters", "all"), "OK")
+        equal(senders_of_first_notices(listeners, third), {first.address}, "after the setting")
+        equal(senders_of_first_notices(listeners, third), {second.address}, "the delayed notice")
+        grow(cluster, 1)
+        equal(senders_of_first_notices(listeners, cluster.nodes[3]), {first.address}, "after a join")
+
+
 def nodes_by_name(cluster):
     """{name of a client: its node}. CLIENT LIST has the clients of all nodes."""
     lines = cluster.nodes[0].call("CLIENT", "LIST").decode().splitlines()
@@ -120,7 +150,10 @@ def open_connections_of_the_balancer_are_divided_after_a_spread_and_a_join(_serv
             return None if is_placed else f"nodes of the clients: { ({name: it.number for name, it in nodes.items()}) }"
 
         with moves.repeating(*actions, counter(balancer, "worker", "queue:")):
-            equal(set(nodes_by_name(cluster).values()), {cluster.leader_of("0")})
+            # A client that has connected before the balancer knew the leader moves with its next command.
+            eventually(
+                lambda: set(nodes_by_name(cluster).values()) == {cluster.leader_of("0")}, "a client stays on a follower"
+            )
             moves.move(first, "RESHARD", 9)
             moves.move(first, "SPREAD", "c:", "FORCE")
             wait_while(problem, 60, 0.5)

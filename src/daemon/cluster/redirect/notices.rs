@@ -14,6 +14,9 @@
 //! ioredis at the same address has read the slots or asked for Sentinel's master. It may have asked any member, so the
 //! members send each other these addresses: `HOSTS address …`. By default it is closed only if the node departs or
 //! ioredis lacks a member. With `cluster-notices all`, a change of masters suffices.
+//!
+//! node-redis reports an error if a message names a master to which it is still connecting. So one node
+//! [introduces](introducer) new masters, and the others delay their messages.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -41,6 +44,8 @@ use super::masters::{self, NOTICES_VERSION};
 
 /// Least time between two changes, unless the node departs. Leaders often change in quick succession.
 const INTERVAL: Nanos = 1_000_000_000;
+/// The delay of messages while another node introduces a master: its [`INTERVAL`], and the time to connect.
+const INTRODUCTION: Nanos = INTERVAL + 2_000_000_000;
 /// Least age of a connection that is closed, unless the node departs.
 const CLOSED_AGE_MIN: Nanos = 2_000_000_000;
 /// A read of this length may have ended in the middle of what the client has written at once.
@@ -108,12 +113,15 @@ pub fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     Flow::Continue
 }
 
+fn is_up(peers: &Peers, member: NodeId) -> bool {
+    member == peers.own.node || peers.is_reachable(member)
+}
+
 /// The current table; `None` while a shard has no reachable replica.
 fn table(node: &Node) -> Option<Table> {
     let (peers, slots) = (node.peers.as_ref()?, masters::slots(node));
-    let is_up = |it: &NodeId| *it == peers.own.node || peers.is_reachable(*it);
     let master = |(_, shard)| {
-        let master = masters::master(node, shard).filter(is_up);
+        let master = masters::master(node, shard).filter(|&it| is_up(peers, it));
         Some((shard, master.or_else(|| masters::substitute(peers, shard))?))
     };
     let masters: BTreeMap<u16, NodeId> = slots.runs().map(master).collect::<Option<_>>()?;
@@ -124,6 +132,24 @@ fn table(node: &Node) -> Option<Table> {
         slots,
         masters,
     })
+}
+
+/// The master in `old` that sends its message first, if running nodes have passed slots to a further master.
+///
+/// A node that leaves or has no slots any more goes first: only its own message removes it from node-redis.
+fn introducer(peers: &Peers, old: &Table, new: &Table) -> Option<NodeId> {
+    let map = peers.map.as_ref()?;
+    let is_passed = |(shard, &master): (&u16, &NodeId)| {
+        // Any other replica is a guess, or the successor of a node that stops and sends its own message at once.
+        let is_preferred = map.voters(*shard).first().map(|it| it.node()) == Some(master);
+        !old.has_master(master)
+            && (old.masters.get(shard)).is_none_or(|&it| is_preferred && is_up(peers, it))
+    };
+    if old == new || new.masters.len() == 1 || !new.masters.iter().any(is_passed) {
+        return None;
+    }
+    let former = old.masters.values().copied().filter(|&it| is_up(peers, it));
+    former.min_by_key(|&it| (masters::stays(peers, it) && new.has_master(it), it))
 }
 
 /// Compares the masters and members with those of the last comparison.
@@ -143,6 +169,7 @@ fn compare(cx: &mut Cx<'_, Node>) {
         .map(|it| it.node())
         .filter(|&it| masters::stays(peers, it));
     let (staying, own): (Vec<NodeId>, _) = (staying.collect(), peers.own.node);
+    let introducer = (peers.notices.table.as_ref()).and_then(|old| introducer(peers, old, &new));
     let notices = &mut peers.notices;
     notices.members.retain(|it, _| map.nodes.contains_key(it));
     let count = notices.members.len();
@@ -157,8 +184,15 @@ fn compare(cx: &mut Cx<'_, Node>) {
     let is_lost =
         |(shard, &master): (&u16, &NodeId)| master == own && new.masters.get(shard) != Some(&own);
     let has_lost = old.masters.iter().any(is_lost);
+    let introduces = introducer == Some(own);
+    if introduces || new.is_departing {
+        notices.delayed_until = 0;
+    } else if introducer.is_some() {
+        notices.delayed_until = now + INTRODUCTION;
+    }
     // With `useReplicas`, node-redis reports an error if slots go to a node that it knows as a replica.
-    let has_moved = departs || old.slots != new.slots || has_lost && new.masters.len() > 1;
+    let has_moved =
+        departs || introduces || old.slots != new.slots || has_lost && new.masters.len() > 1;
     let has_changed = has_moved || has_lost || notices.members.len() > count;
     if has_changed && cx.app.config.values.get("cluster-notices") != "no" {
         notices.version += 1;
@@ -242,7 +276,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     };
     send_hosts(peers);
     let notices = &mut peers.notices;
-    if !notices.has_unsent {
+    if !notices.has_unsent || cx.net.now() < notices.delayed_until {
         return;
     }
     let listeners = notices.listeners.iter();

@@ -22,6 +22,13 @@ pub struct Table {
     pub is_departing: bool,
 }
 
+impl Table {
+    /// Whether a member is the master of a shard.
+    pub fn has_master(&self, member: NodeId) -> bool {
+        self.masters.values().any(|&it| it == member)
+    }
+}
+
 /// The addresses at which ioredis runs in cluster or Sentinel mode. If there are too many, the oldest is dropped.
 #[derive(Debug, Default)]
 pub struct Hosts {
@@ -78,6 +85,8 @@ pub struct Notices {
     pub listeners: BTreeMap<ConnId, u64>,
     /// Whether one of them may be due for a message that does not wait for its next request.
     pub has_unsent: bool,
+    /// Until when no tick sends `SMIGRATED`, because another node introduces a master.
+    pub delayed_until: Nanos,
     /// Where ioredis reads the slots or asks for the master.
     pub hosts: Hosts,
 }
