@@ -8,7 +8,7 @@
 //! ```
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{Decode, Tagged};
+use der::{Decode, Tag, Tagged};
 
 const DAY_MS: i64 = 86_400_000;
 /// The time before the expiry at which a warning and a danger begin: so many days, but at most the lifetime divided by
@@ -117,7 +117,7 @@ fn fields(certificate: &[u8]) -> Option<[AnyRef<'_>; 3]> {
 fn validity(certificate: &[u8]) -> Option<Validity> {
     let [_, period, _] = fields(certificate)?;
     let times: Vec<AnyRef<'_>> = period.decode_as().ok()?;
-    let [not_before, not_after] = times.try_into().ok()?;
+    let [not_before, not_after] = *times.first_chunk()?;
     Some(Validity {
         // A time before 1970 has no Unix time.
         begin_ms: time_ms(not_before).unwrap_or(0),
@@ -126,7 +126,12 @@ fn validity(certificate: &[u8]) -> Option<Validity> {
 }
 
 /// A time of either form, in Unix milliseconds.
+///
+/// The TLS library accepts an authority whatever its times are. So a fraction or an offset is ignored, not rejected.
 fn time_ms(time: AnyRef<'_>) -> Option<u64> {
+    let digits = if time.tag() == Tag::UtcTime { 12 } else { 14 };
+    let strict = [time.value().get(..digits)?, b"Z"].concat();
+    let time = AnyRef::new(time.tag(), &strict).ok()?;
     let since_epoch = match time.decode_as::<UtcTime>() {
         Ok(short) => short.to_unix_duration(),
         Err(_) => time.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),
@@ -196,6 +201,18 @@ mod tests {
             let renewal = Expiry(hours.iter().map(period).collect()).renewal(now_ms);
             let left_s = left_h * 3600;
             assert_eq!(renewal, Some(Renewal { level, left_s }), "{hours:?}");
+        }
+    }
+
+    #[test]
+    fn a_time_with_an_offset_or_a_fraction_is_read() {
+        for (tag, text) in [
+            (Tag::UtcTime, "310203040506+0000"),
+            (Tag::UtcTime, "310203040506"),
+            (Tag::GeneralizedTime, "20310203040506.5Z"),
+        ] {
+            let time = AnyRef::new(tag, text.as_bytes()).unwrap();
+            assert_eq!(time_ms(time), Some(1_927_857_906_000), "{text}");
         }
     }
 
