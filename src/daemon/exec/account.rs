@@ -2,10 +2,11 @@
 
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
-use crate::node::context::{Context, Flow, Tally};
+use crate::node::context::{Context, Flow};
 use crate::node::pubsub::monitor;
 use crate::node::stats::recording;
 use crate::node::stats::slowlog::LogType;
+use crate::node::stats::tally::Tally;
 use crate::order::outcome::Outcome;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply;

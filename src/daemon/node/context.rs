@@ -10,6 +10,7 @@ use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
 use crate::engine::interpreter::{Interpreter, Scope};
+use crate::node::stats::tally::Tally;
 use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -102,34 +103,6 @@ pub enum DelayedReply {
     Zero,
     /// None: CLIENT REPLY OFF or SKIP.
     Nothing,
-}
-
-/// What a run of a request adds to MONITOR and the statistics.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tally {
-    /// Everything.
-    First {
-        /// Whether it counts in `total_commands_processed`, which only the node of its client does.
-        is_own: bool,
-    },
-    /// Its duration and its error: its call was counted at an earlier run.
-    Again,
-    /// Only the commands of its script: this node has forwarded it to itself, and counts it as the sender.
-    Looped,
-}
-
-impl Default for Tally {
-    fn default() -> Tally {
-        Tally::First { is_own: true }
-    }
-}
-
-impl Tally {
-    /// Whether its call is counted and shown by MONITOR.
-    #[inline]
-    pub fn counts(self) -> bool {
-        matches!(self, Tally::First { .. })
-    }
 }
 
 /// The present request. Its entrance states these facts, so that the executor need not know its origin.

@@ -18,13 +18,14 @@ use crate::exec::unit::{self, Exec, Part, Unit};
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::clients::transaction::Watcher;
-use crate::node::context::{self, Context, Flow, Tally};
+use crate::node::context::{self, Context, Flow};
 use crate::node::loans::Progress;
 use crate::node::peers::forwarded::Turn;
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED, Request,
 };
 use crate::node::peers::messages::{self, Attempt, Message};
+use crate::node::stats::tally::Tally;
 use crate::node::{Node, Scratch, catalog};
 use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
@@ -183,7 +184,7 @@ fn state_facts(
     };
 }
 
-/// The tally of a request that this node has sent to itself. It has not counted one that it has only referred.
+/// The tally of a request that this node has sent to itself. A referral has that of the original request.
 fn own_tally(node: &Node, client: u64) -> Tally {
     let referral = node.loans.referrals.get(&client);
     referral.map_or(Tally::Looped, |it| it.tally)

@@ -16,4 +16,5 @@ pub mod slots;
 pub mod slowlog;
 pub mod status;
 pub mod stopwatch;
+pub mod tally;
 mod view;

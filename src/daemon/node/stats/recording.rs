@@ -4,7 +4,8 @@ use crate::command::id::CommandId;
 use crate::command::redaction::redact;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::Node;
-use crate::node::context::{Context, Tally};
+use crate::node::context::Context;
+use crate::node::stats::tally::Tally;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::latency::Spike;
