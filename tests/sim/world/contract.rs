@@ -16,7 +16,7 @@
 //! | no reply for [`PROGRESS_NS`] | more than a minority, or its own node, had trouble meanwhile |
 //! | the same | it waits in a queue that moves: a command that was queued earlier has just got its result |
 //! | no reply for [`SILENCE_NS`] | its own node stood still, or a disk had trouble |
-//! | the same | it waits in a queue that moves, and the seed has lowered the limit of uncommitted writes |
+//! | the same | it waits in a queue that moves, its links work, and a node is at the limit of uncommitted bytes |
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -358,12 +358,17 @@ impl Contract {
             _ => matches!(trouble, Trouble::Disk(_) | Trouble::Space(_)),
         };
         let longest = SILENCE_NS + NO_LEADER_NS * u64::from(self.machine == BALANCER);
-        // At that limit, writes wait without a timeout. Each new leader queues them again.
-        let has_low_limit = buggify::size(Size::Uncommitted, usize::MAX) < usize::MAX;
+        // At the limit of uncommitted bytes, writes wait without a timeout, and so do the commands after them.
+        let is_overloaded = || {
+            let limit = buggify::size(Size::Uncommitted, usize::MAX);
+            let mut nodes = world.nodes().filter_map(|it| world.node(it));
+            nodes.any(|it| it.engine.uncommitted_bytes() > limit)
+        };
+        let cuts_off = |trouble| matches!(trouble, Trouble::Link(one, other) if [one, other].contains(&self.machine));
         assert!(
             first.is_blocking()
                 || now - since < longest
-                || has_low_limit && is_moving
+                || is_moving && is_overloaded() && !troubles.any_since(now, cuts_off)
                 || troubles.any_since(now - longest, delays),
             "{name}: neither a reply nor an error for {at}"
         );
