@@ -542,7 +542,7 @@ def a_join_that_exceeds_the_memory_uses_the_disk(tmp_path):
         equal(rows(ask(cluster.nodes[0], query)), [[2_000_003, 240 * 2_000_003]])
 
 
-@scenario(only_marline=True, seconds=120)
+@scenario(only_marline=True, seconds=120, alone=True)
 def a_query_that_takes_too_much_memory_ends_alone(tmp_path):
     """Functions allocate without a limit, so the engine exits."""
     with sql_cluster(tmp_path, nodes=1, shards=1, options=("--sql-memory", "128mb")) as cluster:
