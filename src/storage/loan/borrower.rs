@@ -165,6 +165,8 @@ pub struct Borrower {
     /// The last number of a unit or an attempt.
     last: u64,
     units: BTreeMap<u64, Unit>,
+    /// The place in the queue that is kept for the next step of a move.
+    reserved: Option<u64>,
     /// The unit of each running attempt.
     attempts: BTreeMap<u64, u64>,
     /// Whether a queued unit may be able to start.
@@ -230,15 +232,42 @@ impl Borrower {
 
     /// Adds a unit with these demands, by lender. Returns its number.
     pub fn add(&mut self, demands: BTreeMap<u16, Demand>) -> u64 {
-        let loans = Loan::all(demands);
-        (self.last, self.may_start) = (self.last + 1, true);
-        self.units.insert(
-            self.last,
-            Unit {
-                loans,
-                ..Unit::default()
-            },
-        );
+        self.insert(None, demands)
+    }
+
+    /// Reserves the last place of the queue, unless one is reserved. Returns true if all units before it have started.
+    /// Later units pass that place while it is empty.
+    pub fn reserve(&mut self) -> bool {
+        let place = self.reserved.unwrap_or_else(|| self.next_number());
+        self.reserved = Some(place);
+        let mut earlier = self.units.range(..place);
+        earlier.all(|(_, it)| it.attempt.is_some() || it.refusal.is_some())
+    }
+
+    /// As [`add`](Self::add), but at the [reserved](Self::reserve) place, which stays reserved.
+    pub fn add_reserved(&mut self, demands: BTreeMap<u16, Demand>) -> u64 {
+        self.insert(self.reserved, demands)
+    }
+
+    /// Gives the reserved place up.
+    pub fn end_reservation(&mut self) {
+        self.reserved = None;
+    }
+
+    fn insert(&mut self, place: Option<u64>, demands: BTreeMap<u16, Demand>) -> u64 {
+        let number = place.unwrap_or_else(|| self.next_number());
+        let unit = Unit {
+            loans: Loan::all(demands),
+            ..Unit::default()
+        };
+        let other = self.units.insert(number, unit);
+        debug_assert!(other.is_none(), "a place has one unit");
+        self.may_start = true;
+        number
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.last += 1;
         self.last
     }
 
@@ -266,7 +295,7 @@ impl Borrower {
         self.silent.contains(&lender)
     }
 
-    /// No unit has a higher number than this, and all later ones will.
+    /// No unit has a higher number than this, and all later ones will, except one at the reserved place.
     pub fn last_unit(&self) -> u64 {
         self.last
     }

@@ -222,6 +222,40 @@ fn a_random_key_is_found_at_once_between_the_steps_of_a_move() {
 }
 
 #[test]
+fn a_step_that_waits_for_a_long_queue_of_loans_delays_no_other_client() {
+    let mut world = cluster("always");
+    run_move(&mut world, 1, "SPREAD c: FORCE");
+    let lent: Vec<String> = keys().filter(|it| world.shard_of(it) != 0).collect();
+    world.set_round_trips(Duration::from_millis(30));
+    let busy = format!("MSET in-main 1 {} 1", lent[0]);
+    let queue: Vec<Client> = (0..80).map(|_| send(&mut world, 1, &busy)).collect();
+    assert_eq!(world.request(1, "CLUSTER SPREAD d: FORCE"), "OK");
+    let others = [
+        (format!("MSET in-main 1 {} 1", lent[1]), "OK".to_owned()),
+        ("DBSIZE".to_owned(), (KEYS + 1).to_string()),
+    ];
+    let (start, mut served) = (world.net.now(), 0);
+    while !world.layout().unwrap().moves.is_empty() {
+        let elapsed = Duration::from_nanos(world.net.now() - start);
+        assert!(elapsed < 300 * SECOND, "the queue starves the move");
+        for (request, expected) in &others {
+            let client = send(&mut world, 2, request);
+            let reply = world.wait_for_line(client, SECOND);
+            assert_eq!(reply.as_ref(), Some(expected), "{request}, {elapsed:?}");
+            world.close(client);
+        }
+        for &client in &queue {
+            if let Some(reply) = world.line(client) {
+                assert_eq!(reply, "OK");
+                world.send(client, &busy);
+                served += 1;
+            }
+        }
+    }
+    assert!(served > 2 * queue.len(), "steps pass the queue: {served}");
+}
+
+#[test]
 fn keys_move_after_a_link_was_closed_during_a_read_of_all_keys() {
     let mut world = cluster("always");
     run_move(&mut world, 1, "SPREAD c:");

@@ -5,7 +5,8 @@
 //!                                                                     └─▶ no room: paused for a second
 //! ```
 //!
-//! A step queues among the other loans, and none runs beside it.
+//! A step queues among the other loans, and none runs beside it. It begins only when all earlier ones have started:
+//! otherwise a long queue for one key would stop the loans of all keys, and the reads of all keys.
 
 use bytes::Bytes;
 use std::ops::Range;
@@ -90,7 +91,9 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
     {
         loans.borrower.remove(unit);
     }
-    if mover.step.is_none() && is_due {
+    if layout.moves.is_empty() {
+        loans.borrower.end_reservation();
+    } else if mover.step.is_none() && loans.borrower.reserve() && is_due {
         let positions = layout.next_positions(width(mover, &layout));
         (mover.step, mover.last) = (
             Some(NextStep {
@@ -123,7 +126,7 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
             claim,
             ..Demand::default()
         };
-        loans.borrower.add(
+        loans.borrower.add_reserved(
             (MAIN + 1..layout.shards_in_step())
                 .map(|it| (it, demand.clone()))
                 .collect(),
@@ -149,7 +152,8 @@ fn width(mover: &Mover, layout: &Layout) -> u64 {
     }
 }
 
-/// Gives a step up if one shard is slow, as during an election: the clients of the others wait for their locks.
+/// Gives a step up if one shard is slow, as during an election: the clients of the others wait for their locks. It
+/// keeps its place in the queue.
 fn release_if_late(node: &mut Node, now: Nanos, unit: u64) {
     let mover = &mut node.moves.mover;
     if (1..PAUSE_NANOS).contains(&mover.patience) && now > mover.last.0 + mover.patience {
@@ -166,6 +170,7 @@ fn end_step(
     (layout, unit): (&Layout, u64),
     result: Result<(), String>,
 ) {
+    node.loans.borrower.end_reservation();
     let mover = &mut node.moves.mover;
     if let Err(reason) = &result {
         node.loans.borrower.remove(unit);
