@@ -111,7 +111,6 @@ impl Invariants {
             return;
         }
         self.next_at = now + CHECK_NS;
-        world.trace_waiting();
         world.check_silences();
         for node in world.nodes() {
             check_resources(world, node, UNDERWAY_MAX + self.pipelined_max);

@@ -14,6 +14,7 @@ mod contract;
 mod failpoints;
 mod faults;
 pub mod plan;
+mod running;
 mod secrets;
 mod status;
 pub mod troubles;
@@ -235,6 +236,8 @@ pub struct World {
     steps_without_time: (Nanos, u32),
     pub troubles: Troubles,
     late_results: contract::LateResults,
+    /// When the waiting requests are logged next.
+    next_trace_at: Nanos,
     /// Whether every shard keeps a majority if any one node fails, at all times.
     pub survives_loss: bool,
     /// Replies that clients have received, except those to the first commands of a connection.
@@ -316,6 +319,7 @@ impl World {
             steps_without_time: (0, 0),
             troubles,
             late_results: contract::LateResults::default(),
+            next_trace_at: 0,
             survives_loss: false,
             replies: 0,
             turns: 0,
@@ -688,32 +692,5 @@ impl World {
             *steps < STEPS_MAX,
             "the simulated time does not advance: a node never becomes idle"
         );
-    }
-
-    /// Runs until `condition` returns true. Returns false if it does not within this time.
-    pub fn run_within(
-        &mut self,
-        time: Duration,
-        mut condition: impl FnMut(&mut World) -> bool,
-    ) -> bool {
-        let end = self.net.now() + time.as_nanos() as u64;
-        while !condition(self) {
-            if self.net.now() >= end {
-                return false;
-            }
-            self.step(end);
-            self.continue_load();
-        }
-        true
-    }
-
-    /// Runs until `condition` returns true. Fails if that takes too long.
-    pub fn run_until(&mut self, what: &str, condition: impl FnMut(&mut World) -> bool) {
-        assert!(self.run_within(TIMEOUT, condition), "timeout: {what}");
-    }
-
-    /// Runs for this long.
-    pub fn run_for(&mut self, time: Duration) {
-        self.run_within(time, |_| false);
     }
 }

@@ -1,11 +1,13 @@
 //! The requests that wait in a node, and the locks that they may wait for, as lines of the log.
 
 use marline::node::Node;
+use marline::reactor::timer::Nanos;
 
 use super::World;
 
 /// Bytes of a request that are shown.
 const SHOWN_BYTES_MAX: usize = 100;
+const TRACE_INTERVAL_NS: Nanos = 250_000_000;
 
 fn shown(bytes: &[u8]) -> String {
     let readable = |&it: &u8| match it.is_ascii_graphic() {
@@ -39,11 +41,12 @@ fn lines(node: &Node) -> Vec<String> {
 }
 
 impl World {
-    /// Logs what waits in each node, at the level `trace`.
-    pub fn trace_waiting(&self) {
-        if !log::log_enabled!(log::Level::Trace) {
+    /// Logs what waits in each node, four times a second and at the level `trace`.
+    pub(super) fn trace_waiting(&mut self) {
+        if !log::log_enabled!(log::Level::Trace) || self.net.now() < self.next_trace_at {
             return;
         }
+        self.next_trace_at = self.net.now() + TRACE_INTERVAL_NS;
         for node in self.nodes() {
             for line in self.node(node).map(lines).unwrap_or_default() {
                 log::trace!("node {node}, {line}");
