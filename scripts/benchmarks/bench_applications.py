@@ -79,15 +79,18 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(rounds=3, seconds=0.5)
 
 
+def peer_programs(options: argparse.Namespace) -> dict[str, str]:
+    """The programs of --peers, by the names of their servers."""
+    for it in options.peers:
+        check(shutil.which(it), f"{it} is missing: run scripts/install peers-redis, or name others with --peers")
+    return {next((name for name, path in PEERS.items() if it.endswith(path)), it): it for it in options.peers}
+
+
 def peers(benchmark: Benchmark, sync: str | None = None, prefix: Sequence[str] = ()) -> dict[str, Server]:
     """Servers that are not started; without `sync`, in memory."""
-    servers = {}
-    for program in benchmark.options.peers:
-        check(shutil.which(program), f"{program} is missing: run scripts/install peers, or name others with --peers")
-        name = next((name for name, path in PEERS.items() if program.endswith(path)), program)
-        options, data = (["--sync", sync], "data") if sync else ([], None)
-        servers[name] = Server(REDIS, options, data, prefix, environment={"REDIS_SERVER": program})
-    return servers
+    options, data = (["--sync", sync], "data") if sync else ([], None)
+    programs = peer_programs(benchmark.options).items()
+    return {name: Server(REDIS, options, data, prefix, environment={"REDIS_SERVER": it}) for name, it in programs}
 
 
 @functools.cache
@@ -98,17 +101,29 @@ def sleeping_sync(milliseconds: float) -> str:
     return str(compile_c(source, "-O2", "-shared", "-fPIC", f"-DNANOS={round(milliseconds * 1e6)}L"))
 
 
+def sync_prefix(sync_ms: float | None) -> list[str]:
+    """The start of the command of a server whose syncs take this long."""
+    return ["env", f"LD_PRELOAD={sleeping_sync(sync_ms)}"] if sync_ms else []
+
+
 @contextlib.contextmanager
 def all_servers(benchmark: Benchmark, sync_ms: float | None) -> Iterator[dict[str, Server]]:
     """Starts the peers, one node and three nodes; without `sync_ms`, they do not sync."""
-    options = ["--sync", "always" if sync_ms else "never"]
-    prefix = ["env", f"LD_PRELOAD={sleeping_sync(sync_ms)}"] if sync_ms else []
+    options, prefix = ["--sync", "always" if sync_ms else "never"], sync_prefix(sync_ms)
     singles = peers(benchmark, "always" if sync_ms else None, prefix)
     singles[ONE_NODE] = Server(options=options, data="data" if sync_ms else None, prefix=prefix)
-    with running(singles), Cluster(options, places=[("127.0.0.1", prefix)] * 3) as cluster:
+    with running(singles), with_three_nodes(singles, sync_ms) as servers:
+        yield servers
+
+
+@contextlib.contextmanager
+def with_three_nodes(others: Mapping[str, Server], sync_ms: float | None) -> Iterator[dict[str, Server]]:
+    """Starts three nodes beside running servers, and checks that all wait for their syncs."""
+    options = ["--sync", "always" if sync_ms else "never"]
+    with Cluster(options, places=[("127.0.0.1", sync_prefix(sync_ms))] * 3) as cluster:
         leader = cluster.busiest_leader()
         follower = next(node for node in cluster.nodes if node is not leader)
-        servers = {**singles, THREE_NODES: leader, FOLLOWER: follower}
+        servers = {**others, THREE_NODES: leader, FOLLOWER: follower}
         for name, server in servers.items():
             start = time.monotonic()
             equal(server.call("SET", "probe", 1), "OK")
@@ -247,19 +262,27 @@ LIBRARIES = {
 }
 
 
-def queues(benchmark: Benchmark) -> None:
+def add_queues(
+    benchmark: Benchmark,
+    title: str,
+    servers: Mapping[str, Server],
+    measure: Callable[[Library, Server, float], tuple[float, float]] = Library.measure,
+) -> None:
     """The programs need a second to start, so there are fewer and longer rounds."""
     seconds, rounds = QUEUE_LENGTH * benchmark.options.seconds, max(1, benchmark.options.rounds // QUEUE_LENGTH)
+    for name, library in LIBRARIES.items():
+        functions = {it: functools.partial(measure, library, server, seconds) for it, server in servers.items()}
+        medians = benchmark.alternate(functions, rounds)
+        for column, phase in enumerate(("added", "run")):
+            rates = {it: [figures[column]] for it, figures in medians.items()}
+            add_row(benchmark, title, f"{name}: {phase}", rates, "{:,.0f}".format)
+
+
+def queues(benchmark: Benchmark) -> None:
     for sync_ms in benchmark.options.sync_ms:
-        title = f"Jobs per second, syncs of {sync_ms:g} ms"
         with all_servers(benchmark, sync_ms) as servers:
             del servers[FOLLOWER]
-            for name, library in LIBRARIES.items():
-                functions = {it: functools.partial(library.measure, server, seconds) for it, server in servers.items()}
-                medians = benchmark.alternate(functions, rounds)
-                for column, phase in enumerate(("added", "run")):
-                    rates = {it: [figures[column]] for it, figures in medians.items()}
-                    add_row(benchmark, title, f"{name}: {phase}", rates, "{:,.0f}".format)
+            add_queues(benchmark, f"Jobs per second, syncs of {sync_ms:g} ms", servers)
 
 
 def get_latencies(server: Server, hot: Load, seconds: float) -> list[float]:

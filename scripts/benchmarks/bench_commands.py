@@ -188,12 +188,14 @@ def commands_without_case(server: Server) -> list[str]:
     return sorted(name for name in names if name not in known and not is_exempt[name])
 
 
-def table(benchmark: Benchmark) -> None:
-    def selected(texts: Mapping[str, str]) -> list[tuple[str, str]]:
-        cases = [(group, case) for group, text in texts.items() for case in lines(text)]
-        return [(group, case) for group, case in cases if is_selected(benchmark, f"{case} {group}")]
+def selected(benchmark: Benchmark, texts: Mapping[str, str]) -> list[tuple[str, str]]:
+    """(group, case) for each case that --only matches."""
+    cases = [(group, case) for group, text in texts.items() for case in lines(text)]
+    return [(group, case) for group, case in cases if is_selected(benchmark, f"{case} {group}")]
 
-    sized, plain = selected(SIZED), selected(PLAIN)
+
+def table(benchmark: Benchmark) -> None:
+    sized, plain = selected(benchmark, SIZED), selected(benchmark, PLAIN)
     large, before = max(benchmark.options.keys // 10, SMALL), dict[str, Result]()
     with all_servers(benchmark) as servers:
         MISSING.extend(commands_without_case(servers[ONE_NODE]))

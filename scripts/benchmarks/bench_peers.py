@@ -72,9 +72,9 @@ class MarlineCluster(Cluster):
 
 
 @contextlib.contextmanager
-def redis_with_replicas():
-    """The primary of two replicas, all with an append-only file that is synced every second."""
-    with running({number: Server(REDIS, ["--sync", "1s"], data="data") for number in range(3)}) as servers:
+def redis_with_replicas(sync="1s", **server):
+    """The primary of two replicas, all with an append-only file. `server`: further arguments of each Server."""
+    with running({number: Server(REDIS, ["--sync", sync], data="data", **server) for number in range(3)}) as servers:
         primary, *replicas = servers.values()
         for replica in replicas:
             replica.call("REPLICAOF", "127.0.0.1", primary.port)

@@ -19,6 +19,7 @@ with DEBUG PAUSE-CRON. This favours the peers slightly; their logs are still syn
 
 The counts cover all threads in user space. They exclude the kernel, and so the cost of system calls.
 A ratio is the count of the better peer divided by Marline's: above 1, Marline is better.
+--keep saves the profiles of the second replay:
 
     scripts/bench traces bullmq --no-peers --keep profiles
     callgrind_annotate profiles/bullmq-Marline.callgrind
@@ -29,31 +30,27 @@ import collections
 import contextlib
 import dataclasses
 import math
-import os
 import pathlib
 import pickle
 import random
 import re
-import shlex
-import shutil
 import signal
-import socket
 import statistics
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 
-from bench_applications import LIBRARIES, PEERS, Library, add_peers_option, send
-from benchmark import ROOT, environment, interrupt, print_table, running
+from bench_applications import LIBRARIES, Library, send
+from benchmark import environment, interrupt, print_table
+from callgrind import Callgrind, add_options, all_programs, cells, save, single_server, under_callgrind
 from trace_recorder import Request, Trace, Words, record, sha1, verb
 
 # isort: split
-from support.harness import check, clip, compile_c, equal
+from support.harness import check, clip, equal
 from support.resp import ErrorReply
 from support.server import PEERS as PEERS_DIRECTORY
-from support.server import REDIS, Connection, Server, eventually, marline_binary
+from support.server import Connection, Server
 
-MARLINE = "Marline"
 TRACED = (sys.executable, "traced.py")
 RQ_WORKER = ("sh", "-c", 'exec "$0" -m rq.cli worker --url "$REDIS_URL"', sys.executable)
 APPLICATIONS = {
@@ -69,74 +66,7 @@ TRANSACTION = {b"MULTI", b"EXEC", b"WATCH", b"UNWATCH"}
 # HINCRBYFLOAT is among them because valgrind rounds `long double` to 64 bits.
 VOLATILE = {b"HELLO", b"CLIENT", b"INFO", b"TIME", b"TTL", b"PTTL", b"XADD", b"HINCRBYFLOAT"}
 SAMPLES, CALLS_PER_JOB_MIN = 51, 0.1
-SYNC_SECONDS, IDLE_SECONDS, TIMEOUT_SECONDS = 1.2, 3, 300
-
-
-@dataclasses.dataclass
-class Callgrind:
-    """A server under callgrind, and the connection to its thread of callgrind_control.c."""
-
-    server: Server
-    control: socket.socket
-
-    def is_asleep(self) -> bool:
-        assert self.server.process
-        threads = pathlib.Path(f"/proc/{self.server.process.pid}/task").glob("*/stat")
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            return all(thread.read_text().rpartition(") ")[2][0] == "S" for thread in threads)
-        return False
-
-    def execute(self, action: bytes) -> None:
-        """Waits until all threads sleep, and then executes the action."""
-        # A single pass can miss a thread that another one wakes meanwhile.
-        eventually(lambda: self.is_asleep() and self.is_asleep(), "the server stays busy", TIMEOUT_SECONDS, 0.0002)
-        self.control.sendall(action)
-        check(self.control.recv(1), "the server has exited")
-
-    def instructions(self) -> int:
-        """The sum of the counters of all threads. Reading them is much faster than a dump."""
-        with open(self.server.home / "log", "rb") as log:
-            log.seek(0, os.SEEK_END)
-            self.execute(b"s")
-            counters = re.findall(rb"^events-\d+: (\d+)", log.read(), re.MULTILINE)
-        check(counters, "callgrind has not printed its counters")
-        return sum(map(int, counters))
-
-    def dump(self) -> bytes:
-        """The profile since the previous dump."""
-        self.execute(b"d")
-        (path,) = self.server.home.glob("callgrind.*")
-        # A call that began before the previous dump has the count 0, which callgrind_annotate misreads as self cost.
-        profile: bytes = path.read_bytes().replace(b"\ncalls=0 ", b"\ncalls=1 ")
-        path.unlink()
-        return profile
-
-
-@contextlib.contextmanager
-def under_callgrind(program: str) -> Iterator[Callgrind]:
-    library = compile_c(ROOT / "scripts/benchmarks/callgrind_control.c", "-O2", "-shared", "-fPIC", "-pthread")
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        listener.settimeout(TIMEOUT_SECONDS)
-        server = Server(program if program == marline_binary() else REDIS, ["--sync", "1s"], "data")
-        server.start_seconds = server.reply_seconds = TIMEOUT_SECONDS
-        prefix = ["env", f"LD_PRELOAD={library}", f"CONTROL_PORT={listener.getsockname()[1]}", "valgrind"]
-        prefix += ["--vgdb=no", "--tool=callgrind", f"--callgrind-out-file={server.home}/callgrind"]
-        if server.binary == REDIS:
-            # As the server's prefix, valgrind would measure the shell of redis-wrapper.
-            launcher = server.home / "launcher"
-            launcher.write_text(f'#!/bin/sh\nexec {shlex.join([*prefix, program])} "$@"\n')
-            launcher.chmod(0o755)
-            server.environment = {"REDIS_SERVER": str(launcher)}
-            server.options += ["--enable-debug-command", "local"]
-        else:
-            server.prefix = prefix
-        with running({program: server}), listener.accept()[0] as control:
-            control.settimeout(TIMEOUT_SECONDS)
-            # Under valgrind, ordinary commands would enter the slow log.
-            send(server, [("CONFIG", "SET", "slowlog-log-slower-than", 10_000_000)])
-            if server.binary == REDIS:
-                send(server, [("DEBUG", "PAUSE-CRON", 1)])
-            yield Callgrind(server, control)
+SYNC_SECONDS, IDLE_SECONDS = 1.2, 3
 
 
 def results(commands: Sequence[Words], replies: Sequence[object]) -> Iterator[tuple[Words, object]]:
@@ -269,18 +199,12 @@ def count_all(callgrind: Callgrind, trace: Trace) -> tuple[int, float, bytes]:
         return callgrind.instructions() - before, seconds * statistics.median(idle), callgrind.dump()
 
 
-def cells(counts: Mapping[str, float]) -> list[str]:
-    """The count of each server, and the ratio."""
-    best = min((count for server, count in counts.items() if server != MARLINE), default=None)
-    return [*(f"{count:,.0f}" for count in counts.values()), f"{best / counts[MARLINE]:.2f}" if best else "-"]
-
-
 def measure(name: str, trace: Trace, programs: Mapping[str, str], keep: pathlib.Path | None) -> list[list[str]]:
     """The row of the trace, followed by the rows of its commands."""
     per_job, per_command = {}, collections.defaultdict[tuple[str, int], dict[str, float]](dict)
     for server, program in programs.items():
         print(f"  {server}: ", end="", flush=True)
-        with under_callgrind(program) as callgrind:
+        with under_callgrind([single_server(program, "1s")]) as (callgrind,):
             commands = count_commands(callgrind, trace)
             total, idle, profile = count_all(callgrind, trace)
         print(f"{total:,} instructions, including {idle / total:.1%} idle work", flush=True)
@@ -288,10 +212,11 @@ def measure(name: str, trace: Trace, programs: Mapping[str, str], keep: pathlib.
         for command, (calls, instructions) in commands.items():
             per_command[command, calls][server] = instructions
         if keep:
-            keep.mkdir(parents=True, exist_ok=True)
-            (keep / re.sub(r"[ /]", "-", f"{name}-{server}.callgrind")).write_bytes(profile)
-    rows = [[name, it, f"{calls / trace.jobs:.1f}", *cells(counts)] for (it, calls), counts in per_command.items()]
-    return [[name, str(trace.jobs), *cells(per_job)], *sorted(rows)]
+            save(profile, keep, f"{name}-{server}")
+    rows = [
+        [name, it, f"{calls / trace.jobs:.1f}", *cells(counts, programs)] for (it, calls), counts in per_command.items()
+    ]
+    return [[name, str(trace.jobs), *cells(per_job, programs)], *sorted(rows)]
 
 
 def load_trace(name: str, options: argparse.Namespace) -> Trace:
@@ -311,23 +236,15 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("traces", nargs="*", choices=[*APPLICATIONS, []], metavar="TRACE", help="without one, all run")
     parser.add_argument("--jobs", type=int, default=200, help="jobs in a trace (%(default)s)")
     parser.add_argument("--record", action="store_true", help="replace the cached traces, as after a library's update")
-    add_peers_option(parser)
-    parser.add_argument("--no-peers", dest="peers", action="store_const", const=[], help="measure only Marline")
-    parser.add_argument("--keep", type=pathlib.Path, metavar="DIRECTORY", help="save the profiles of the second replay")
+    add_options(parser)
     options = parser.parse_args()
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
-    if not shutil.which("valgrind"):
-        parser.error("valgrind is missing: install the package valgrind")
-    for program in options.peers:
-        if not shutil.which(program):
-            parser.error(f"{program} is missing: run scripts/install peers-redis, or name others with --peers")
     return options
 
 
 def main(options: argparse.Namespace) -> None:
-    programs = {next((name for name in PEERS if it.endswith(PEERS[name])), it): it for it in options.peers}
-    programs[MARLINE] = marline_binary()
+    programs = all_programs(options)
     print(" ".join(["scripts/bench traces", *sys.argv[1:]]), *environment([*options.peers, "valgrind"]), sep="\n")
     tables = []
     for name in options.traces or APPLICATIONS:

@@ -1,5 +1,6 @@
-// Preloaded into a server under callgrind, for bench_traces.py. A thread connects to the loopback port CONTROL_PORT.
-// It echoes each byte after executing it: `d` dumps and resets the counters, `s` prints them to the standard error.
+// Preloaded into a server under callgrind, for callgrind.py. A thread connects to the loopback port CONTROL_PORT.
+// It echoes each byte after executing it: `d` dumps and resets the counters, `s` prints them to the standard error,
+// `0` stops the counting and `1` starts it.
 // Valgrind's vgdb can do the same, but takes so long that the server's timers would fire in every measurement.
 #include <arpa/inet.h>
 #include <pthread.h>
@@ -16,6 +17,8 @@ static void *serve(void *unused) {
     while (read(fd, &byte, 1) == 1) {
         if (byte == 'd') CALLGRIND_DUMP_STATS;
         if (byte == 's') VALGRIND_MONITOR_COMMAND("status internal");
+        if (byte == '0') CALLGRIND_STOP_INSTRUMENTATION;
+        if (byte == '1') CALLGRIND_START_INSTRUMENTATION;
         if (write(fd, &byte, 1) != 1) break;
     }
     return NULL;

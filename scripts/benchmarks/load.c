@@ -1,7 +1,7 @@
 /* Loads servers with GET and SET from many connections in one thread, for scripts/bench. Unlike redis-benchmark it
  * mixes commands, keeps a rate, reports the 99.9th percentile, and spreads its connections over several nodes.
  *
- *   load [-e] [-i] [-w REPLICAS] PORTS CONNECTIONS PIPELINE GET_PERCENT KEYS VALUE_BYTES SECONDS RATE
+ *   load [-e] [-i] [-n COMMANDS] [-r FILE] [-w REPLICAS] PORTS CONNECTIONS PIPELINE GET_PERCENT KEYS VALUE_BYTES SECONDS RATE
  *
  * PORTS is PORT[@FILE],...: connections are distributed evenly. Keys are key:%012d with a random number below KEYS, or
  * one of the numbers in FILE, one per line. With RATE 0, every connection sends its next batch of PIPELINE commands
@@ -10,6 +10,8 @@
  *
  *   -e   count errors and lost connections and continue; without it, the first one ends the load with exit code 1
  *   -i   send inline commands instead of RESP
+ *   -n   end after so many commands
+ *   -r   send FILE, which has PIPELINE commands, as each batch, in place of GET and SET
  *   -w   send WAIT REPLICAS 0 after each batch; it does not count as a command
  *
  * Ends after SECONDS or on SIGTERM, and prints one line:
@@ -34,6 +36,7 @@
 
 #define CONNECTIONS_MAX 1000
 #define TARGETS_MAX 16
+#define REQUEST_BYTES_MAX (1 << 16)
 #define REPLY_BYTES_MAX (1 << 16)
 /* Buckets per power of two in the histogram of latencies: an error below 2 %. */
 #define BUCKETS 64
@@ -57,7 +60,9 @@ static int idle[CONNECTIONS_MAX], idle_count;
 static uint64_t histogram[64 * BUCKETS], commands, errors, keys, state = 88172645463325252ULL;
 static int64_t longest_ns;
 static int pipeline, get_percent, value_bytes, wait_replicas, continues, is_inline, poller;
-static char *out, *value;
+static char *out, *value, request[REQUEST_BYTES_MAX];
+static size_t request_bytes;
+static uint64_t commands_max = UINT64_MAX;
 static volatile sig_atomic_t stopped;
 
 static void stop(int signal) { (void)signal; stopped = 1; }
@@ -141,8 +146,9 @@ static size_t write_command(char *to, int is_get, unsigned long long key) {
 static void send_batch(int number, int64_t due_ns) {
     struct connection *one = &connections[number];
     struct target *target = &targets[one->target];
-    size_t length = 0;
-    for (int n = 0; n < pipeline; n++) {
+    size_t length = request_bytes;
+    memcpy(out, request, length);
+    for (int n = 0; n < pipeline && !request_bytes; n++) {
         uint64_t key = target->keys ? target->keys[random_number() % target->count] : random_number() % keys;
         length += write_command(out + length, (int)(random_number() % 100) < get_percent, key);
     }
@@ -156,7 +162,7 @@ static void send_batch(int number, int64_t due_ns) {
     }
 }
 
-/* Counts the replies in received data. Their types are +, -, : and $. */
+/* Counts the replies in received data. Their types are +, -, :, $ and *. */
 static void parse(struct connection *one, const char *data, ssize_t length) {
     for (ssize_t at = 0; at < length;) {
         if (one->skip > 0) {
@@ -178,6 +184,7 @@ static void parse(struct connection *one, const char *data, ssize_t length) {
             if (!continues) exit(1);
         }
         if (one->line[0] == '$' && one->line[1] != '-') one->skip = atoll(one->line + 1) + 2;
+        else if (one->line[0] == '*' && one->line[1] != '-') one->pending += atoi(one->line + 1) - 1;
         else one->pending--;
     }
 }
@@ -200,7 +207,7 @@ static void receive(int number) {
 static void run(double seconds, double rate) {
     int64_t start = now_ns(), end = start + seconds * 1e9, interval = rate > 0 ? pipeline * 1e9 / rate : 0, due = start;
     struct epoll_event events[256];
-    for (int64_t now = start; now < end && !stopped; now = now_ns()) {
+    for (int64_t now = start; now < end && !stopped && commands < commands_max; now = now_ns()) {
         while (idle_count && (!interval || due <= now)) {
             send_batch(idle[--idle_count], interval ? due : now_ns());
             due += interval;
@@ -233,6 +240,15 @@ static void read_keys(struct target *target, const char *path) {
     if (target->count == 0) die(path);
 }
 
+static void read_request(const char *path) {
+    FILE *file = fopen(path, "r");
+    if (!file) die(path);
+    request_bytes = fread(request, 1, sizeof request, file);
+    errno = EMSGSIZE;
+    if (request_bytes == 0 || !feof(file)) die(path);
+    fclose(file);
+}
+
 static void read_targets(char *ports) {
     for (char *word = strtok(ports, ","); word && target_count < TARGETS_MAX; word = strtok(NULL, ",")) {
         struct target *target = &targets[target_count++];
@@ -243,15 +259,17 @@ static void read_targets(char *ports) {
 }
 
 static int usage(void) {
-    fprintf(stderr, "load [-e] [-i] [-w REPLICAS] "
+    fprintf(stderr, "load [-e] [-i] [-n COMMANDS] [-r FILE] [-w REPLICAS] "
                     "PORTS CONNECTIONS PIPELINE GET_PERCENT KEYS VALUE_BYTES SECONDS RATE\n");
     return 2;
 }
 
 int main(int count, char **words) {
-    for (int option; (option = getopt(count, words, "eiw:")) != -1;) {
+    for (int option; (option = getopt(count, words, "ein:r:w:")) != -1;) {
         if (option == 'e') continues = 1;
         else if (option == 'i') is_inline = 1;
+        else if (option == 'n') commands_max = atoll(optarg);
+        else if (option == 'r') read_request(optarg);
         else if (option == 'w') wait_replicas = atoi(optarg);
         else return usage();
     }
@@ -262,7 +280,7 @@ int main(int count, char **words) {
     pipeline = atoi(words[2]), get_percent = atoi(words[3]), keys = atoll(words[4]), value_bytes = atoi(words[5]);
     if (connection_count < 1 || connection_count > CONNECTIONS_MAX || target_count < 1 || pipeline < 1 || keys < 1)
         return usage();
-    value = malloc(value_bytes + 1), out = malloc((size_t)(pipeline + 1) * (value_bytes + 128));
+    value = malloc(value_bytes + 1), out = malloc(request_bytes + (size_t)(pipeline + 1) * (value_bytes + 128));
     memset(value, 'v', value_bytes);
     value[value_bytes] = 0;
     signal(SIGTERM, stop);
