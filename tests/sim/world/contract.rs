@@ -344,13 +344,23 @@ impl Contract {
         });
         let queued_at = delays.fold(queued_at, |at, until| at.max(until + AFTERMATH_NS));
         let is_moving = (world.late_results).has_moved(queued_at, now - PROGRESS_NS / 2);
+        // At the limit of uncommitted bytes, writes wait without a timeout, and so do the commands after them.
+        let is_overloaded = || {
+            let limit = buggify::size(Size::Uncommitted, usize::MAX);
+            let mut nodes = world.nodes().filter_map(|it| world.node(it));
+            nodes.any(|it| it.engine.uncommitted_bytes() > limit)
+        };
+        // Their order is random then, so later ones show the progress too.
+        let is_passed =
+            is_overloaded() && (world.late_results).has_moved(now, now - PROGRESS_NS / 2);
         assert!(
             !is_healthy(
                 troubles,
                 self.machine,
                 world.survives_loss,
                 now - PROGRESS_NS
-            ) || is_moving,
+            ) || is_moving
+                || is_passed,
             "{name}: no reply to {at}, although a majority is healthy"
         );
         let delays = |trouble| match trouble {
@@ -358,12 +368,6 @@ impl Contract {
             _ => matches!(trouble, Trouble::Disk(_) | Trouble::Space(_)),
         };
         let longest = SILENCE_NS + NO_LEADER_NS * u64::from(self.machine == BALANCER);
-        // At the limit of uncommitted bytes, writes wait without a timeout, and so do the commands after them.
-        let is_overloaded = || {
-            let limit = buggify::size(Size::Uncommitted, usize::MAX);
-            let mut nodes = world.nodes().filter_map(|it| world.node(it));
-            nodes.any(|it| it.engine.uncommitted_bytes() > limit)
-        };
         let cuts_off = |trouble| matches!(trouble, Trouble::Link(one, other) if [one, other].contains(&self.machine));
         assert!(
             first.is_blocking()

@@ -2,6 +2,7 @@
 
 use marline::node::Node;
 use marline::reactor::timer::Nanos;
+use marline::testing::buggify::{self, Size};
 
 use super::World;
 
@@ -17,7 +18,7 @@ fn shown(bytes: &[u8]) -> String {
     bytes.iter().take(SHOWN_BYTES_MAX).map(readable).collect()
 }
 
-/// A line for each forwarded request without a response, each waiting unit, and each lock of a leader.
+/// A line for each forwarded request without a response, each waiting unit, each lock of a leader, and an overload.
 fn lines(node: &Node) -> Vec<String> {
     let (keyspace, mut lines) = (&node.engine.keyspace, Vec::new());
     for shard in 0..keyspace.count() {
@@ -37,6 +38,9 @@ fn lines(node: &Node) -> Vec<String> {
         let locks = shard.store().ledger().latest().locks().values();
         lines.extend(locks.map(|lock| format!("in shard {}: {lock:?}", shard.number())));
     }
+    let limit = buggify::size(Size::Uncommitted, usize::MAX);
+    let bytes = node.engine.uncommitted_bytes();
+    lines.extend((bytes > limit).then(|| format!("overloaded: {bytes} of {limit} bytes")));
     lines
 }
 
