@@ -9,6 +9,9 @@
 //! Units with common keys start in the order in which they were added. An attempt that needs further keys keeps those
 //! that it has, so that the names which it computes stay the same. If another attempt has one of them, it returns
 //! everything and queues again at its old place.
+//!
+//! A unit that needs a whole shard lets later ones pass until it is the first in the queue. Otherwise a long queue for
+//! one key would stop the loans of all keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,6 +88,10 @@ struct Unit {
 }
 
 impl Unit {
+    fn needs_whole_shard(&self) -> bool {
+        self.loans.values().any(|it| it.demand.claim.is_whole())
+    }
+
     /// The ticks for which its longest request may be on its way.
     fn transfer_ticks(&self) -> u32 {
         let queries = self
@@ -514,6 +521,7 @@ impl Borrower {
             return;
         }
         let (mut taken, mut decided) = (Taken::default(), Vec::new());
+        let mut has_queue = false;
         self.attempts
             .values()
             .for_each(|it| taken.add(&self.units[it]));
@@ -521,10 +529,13 @@ impl Borrower {
             let is_able = unit.refusal.is_none()
                 && unit.backoff == 0
                 && unit.loans.keys().all(|&it| has_leader(it));
-            decided.push((number, is_able, is_able && taken.conflicts(unit)));
-            if is_able {
+            let is_queued = is_able && taken.conflicts(unit);
+            decided.push((number, is_able, is_queued));
+            let gives_way = is_queued && has_queue && unit.needs_whole_shard();
+            if is_able && !gives_way {
                 taken.add(unit);
             }
+            has_queue |= is_queued;
         }
         for (number, is_able, is_queued) in decided {
             let unit = self.units.get_mut(&number).expect("it was just listed");

@@ -221,36 +221,65 @@ fn a_random_key_is_found_at_once_between_the_steps_of_a_move() {
     }
 }
 
-#[test]
-fn a_step_that_waits_for_a_long_queue_of_loans_delays_no_other_client() {
+/// Spread keys, 80 clients that have all sent the first request, and a second request that borrows another key.
+fn long_queue_of_loans() -> (World, Vec<Client>, [String; 2]) {
     let mut world = cluster("always");
     run_move(&mut world, 1, "SPREAD c: FORCE");
     let lent: Vec<String> = keys().filter(|it| world.shard_of(it) != 0).collect();
     world.set_round_trips(Duration::from_millis(30));
-    let busy = format!("MSET in-main 1 {} 1", lent[0]);
-    let queue: Vec<Client> = (0..80).map(|_| send(&mut world, 1, &busy)).collect();
+    let requests = [0, 1].map(|it| format!("MSET in-main 1 {} 1", lent[it]));
+    let queue = (0..80).map(|_| send(&mut world, 1, &requests[0])).collect();
+    (world, queue, requests)
+}
+
+/// Lets each client that has its reply send the request again. Returns their number.
+fn requeue(world: &mut World, queue: &[Client], request: &str) -> usize {
+    let mut served = 0;
+    for &client in queue {
+        if let Some(reply) = world.line(client) {
+            assert_eq!(reply, "OK");
+            world.send(client, request);
+            served += 1;
+        }
+    }
+    served
+}
+
+fn check_prompt_reply(world: &mut World, request: &str, expected: &str) {
+    let client = send(world, 2, request);
+    let reply = world.wait_for_line(client, SECOND);
+    assert_eq!(reply.as_deref(), Some(expected), "{request}");
+    world.close(client);
+}
+
+#[test]
+fn a_unit_on_all_keys_that_waits_for_a_long_queue_of_loans_delays_no_other_client() {
+    let (mut world, queue, [busy, other]) = long_queue_of_loans();
+    world.run_for(SECOND / 2);
+    let counting = send(
+        &mut world,
+        3,
+        "EVAL \"return redis.call('DBSIZE')\" 1 in-main",
+    );
+    let count = (0..100).find_map(|_| {
+        check_prompt_reply(&mut world, &other, "OK");
+        requeue(&mut world, &queue, &busy);
+        world.line(counting)
+    });
+    assert_eq!(count, Some((KEYS + 1).to_string()));
+}
+
+#[test]
+fn a_step_that_waits_for_a_long_queue_of_loans_delays_no_other_client() {
+    let (mut world, queue, [busy, other]) = long_queue_of_loans();
     assert_eq!(world.request(1, "CLUSTER SPREAD d: FORCE"), "OK");
-    let others = [
-        (format!("MSET in-main 1 {} 1", lent[1]), "OK".to_owned()),
-        ("DBSIZE".to_owned(), (KEYS + 1).to_string()),
-    ];
     let (start, mut served) = (world.net.now(), 0);
     while !world.layout().unwrap().moves.is_empty() {
         let elapsed = Duration::from_nanos(world.net.now() - start);
         assert!(elapsed < 300 * SECOND, "the queue starves the move");
-        for (request, expected) in &others {
-            let client = send(&mut world, 2, request);
-            let reply = world.wait_for_line(client, SECOND);
-            assert_eq!(reply.as_ref(), Some(expected), "{request}, {elapsed:?}");
-            world.close(client);
-        }
-        for &client in &queue {
-            if let Some(reply) = world.line(client) {
-                assert_eq!(reply, "OK");
-                world.send(client, &busy);
-                served += 1;
-            }
-        }
+        check_prompt_reply(&mut world, &other, "OK");
+        check_prompt_reply(&mut world, "DBSIZE", &(KEYS + 1).to_string());
+        served += requeue(&mut world, &queue, &busy);
     }
     assert!(served > 2 * queue.len(), "steps pass the queue: {served}");
 }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A step queues among the other loans, and none runs beside it. It begins only when all earlier ones have started:
-//! otherwise a long queue for one key would stop the loans of all keys, and the reads of all keys.
+//! otherwise a long queue for one key would stop the reads of all keys, and use up the patience of the step.
 
 use bytes::Bytes;
 use std::ops::Range;
