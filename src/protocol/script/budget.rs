@@ -59,7 +59,7 @@ pub(super) fn decoding<R>(
 #[derive(Default)]
 pub(super) struct Budget {
     pub(super) stop: Cell<Option<Stop>>,
-    instructions: Cell<u64>,
+    pub(super) instructions: Cell<u64>,
     /// The count at which the script is stopped.
     limit: Cell<u64>,
 }

@@ -57,9 +57,13 @@ pub(super) fn dry_run(
     // A NUL byte ends a pattern.
     let pattern = &whole[..memchr::memchr(0, &whole).unwrap_or(whole.len())];
     let cost = third.as_string().map_or(0, |it| it.as_bytes().len());
+    let split = match &name[..] {
+        b"gmatch" => (false, pattern),
+        _ => split_caret(pattern),
+    };
     // The loading of a library is limited by its count alone, not by time.
     if COMMANDS.is_set()
-        && let Some(steps) = steps_max(text.len(), pattern, whole.len() + cost)
+        && let Some(steps) = steps_max(text.len(), split, whole.len() + cost)
     {
         return budget.count(steps.min(INSTRUCTIONS_CHECKED as usize));
     }
@@ -68,7 +72,7 @@ pub(super) fn dry_run(
         b"gmatch" => search.all(pattern, false, i32::MAX, 0),
         b"gsub" => {
             let limit = integer(lua, fourth)?.map_or(i32::MAX, |limit| limit as i32);
-            let (is_anchored, pattern) = split_caret(pattern);
+            let (is_anchored, pattern) = split;
             search.all(pattern, is_anchored, limit, cost)
         }
         name => {
@@ -94,19 +98,55 @@ pub(super) fn dry_run(
 
 /// An upper bound of the steps of a search in a text of `len` bytes, if it is so low that no dry run is necessary.
 /// `cost`: that of one attempt which reads no part of the text twice.
-fn steps_max(len: usize, pattern: &[u8], cost: usize) -> Option<usize> {
-    // Each quantifier, and the start of the match, has at most one choice for each position. `%b` and `%1` read the
-    // text again.
-    let repeats = |&(at, byte): &(usize, &u8)| match byte {
-        b'*' | b'+' | b'-' | b'?' => true,
-        b'%' => matches!(pattern.get(at + 1), Some(b'b' | b'0'..=b'9')),
-        _ => false,
-    };
-    let choices = 1 + pattern.iter().enumerate().filter(repeats).count();
-    let steps = (len + 1)
-        .checked_pow(u32::try_from(choices).ok()?)?
-        .checked_mul(cost + 1)?;
-    (steps <= UNCHECKED_STEPS_MAX && pattern.len() < DEPTH_MAX).then_some(steps)
+fn steps_max(len: usize, (is_anchored, mut pattern): (bool, &[u8]), cost: usize) -> Option<usize> {
+    if pattern.len() >= DEPTH_MAX {
+        return None;
+    }
+    // How often the next item may be reached, and how often any item may be compared.
+    let (mut arrivals, mut most) = (if is_anchored { 1 } else { len + 1 }, len + 1);
+    while let item @ [_, ..] = without_parentheses(pattern) {
+        let scans = arrivals.checked_mul(len + 1)?;
+        let comparisons;
+        (pattern, comparisons, arrivals) = match item {
+            [b'%', b'b', _, _, rest @ ..] | [b'%', b'0'..=b'9', rest @ ..] => {
+                (rest, scans, arrivals)
+            }
+            [b'%', b'f', set @ ..] => (split_class(set).ok()?.1, arrivals, arrivals),
+            _ => match split_class(item).ok()? {
+                (_, [b'?', rest @ ..]) => (rest, arrivals, arrivals.checked_mul(2)?),
+                (class, [b'*' | b'+' | b'-', rest @ ..]) => match without_parentheses(rest) {
+                    // The match is complete, and the next one begins after it.
+                    [] => (rest, arrivals.checked_add(len)?, arrivals),
+                    // Only the longest repetition can pass that byte.
+                    next if required_byte(next).is_some_and(|it| !contains(class, it)) => {
+                        (rest, scans, arrivals)
+                    }
+                    _ => (rest, scans, scans),
+                },
+                (_, rest) => (rest, arrivals, arrivals),
+            },
+        };
+        most = most.max(comparisons);
+    }
+    most.checked_mul(cost + 1)
+        .filter(|&steps| steps <= UNCHECKED_STEPS_MAX)
+}
+
+fn without_parentheses(mut pattern: &[u8]) -> &[u8] {
+    while let [b'(' | b')', rest @ ..] = pattern {
+        pattern = rest;
+    }
+    pattern
+}
+
+/// The byte with which each match of a pattern begins, if its first item names one.
+fn required_byte(pattern: &[u8]) -> Option<u8> {
+    match split_class(pattern).ok()? {
+        (_, [b'*' | b'-' | b'?', ..]) | ([b'.' | b'$'], _) => None,
+        (&[b'%', byte], _) if !byte.is_ascii_alphanumeric() => Some(byte),
+        (&[byte], _) => Some(byte),
+        _ => None,
+    }
 }
 
 /// An integer argument, converted as in C. That conversion depends on the processor if the number is out of range.
@@ -360,6 +400,45 @@ fn is_in_named_class(letter: u8, byte: u8) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ordinary_patterns_need_no_dry_run() {
+        for pattern in [
+            "^(%w+):(%d+)$",
+            "[^,]+",
+            "^(%d+)%-(%d+)%-(%d+)",
+            "^job:([a-z-]+)",
+        ] {
+            let steps = steps_max(10_000, split_caret(pattern.as_bytes()), pattern.len());
+            assert!(steps.is_some(), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn no_search_takes_more_steps_than_its_bound() {
+        let items = "a b : . a* a* a+ a- a? .* .- b* b? b+ [ab]* [^:]+ %a* %: %1 %bab %f[a] ( ) (a*) () * - $";
+        let items: Vec<&str> = items.split(' ').collect();
+        let mut random = fastrand::Rng::with_seed(2);
+        for _ in 0..20_000 {
+            let pattern: String = (0..random.usize(..8))
+                .flat_map(|_| random.choice(&items).copied())
+                .collect();
+            let text = ["a", "ab", "aaaaaaa:", "aaab"][random.usize(..4)].repeat(40);
+            let (text, is_anchored) = (&text.as_bytes()[..40], random.bool());
+            let Some(bound) = steps_max(40, (is_anchored, pattern.as_bytes()), pattern.len())
+            else {
+                continue;
+            };
+            let budget = Budget::default();
+            budget.reset();
+            let _ = Search::new(text, &budget).all(pattern.as_bytes(), is_anchored, i32::MAX, 0);
+            // A dry run counts an item and its comparison separately.
+            assert!(
+                budget.instructions.get() <= 2 * bound as u64,
+                "{pattern:?} in {text:?}"
+            );
+        }
+    }
 
     #[test]
     fn a_dry_run_ends_where_the_match_of_lua_ends() {
