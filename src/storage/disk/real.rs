@@ -15,6 +15,7 @@ use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{Mode, OFlags};
@@ -42,15 +43,15 @@ pub struct RealDisk {
     /// The owner of new files; `None`: this process.
     owner: Option<Owner>,
     /// Not locked during system calls, so that a slow call for one file does not block the others.
-    open: Mutex<BTreeMap<String, Open>>,
+    open: Mutex<BTreeMap<String, Arc<Open>>>,
 }
 
 /// An open file.
 struct Open {
-    file: Arc<File>,
+    file: File,
     is_writable: bool,
     /// True if it has unsynced writes.
-    is_dirty: bool,
+    is_dirty: AtomicBool,
 }
 
 /// The lock of a directory, released when dropped.
@@ -164,7 +165,7 @@ impl RealDisk {
         Ok(Lock { _file: file })
     }
 
-    fn files(&self) -> MutexGuard<'_, BTreeMap<String, Open>> {
+    fn files(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Open>>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -187,35 +188,32 @@ impl RealDisk {
     }
 
     /// The descriptor of a file. Opens the file if necessary, and creates it `to_write`.
-    fn file(&self, name: &str, to_write: bool) -> io::Result<Arc<File>> {
-        if let Some(open) = self.files().get_mut(name)
+    fn file(&self, name: &str, to_write: bool) -> io::Result<Arc<Open>> {
+        if let Some(open) = self.files().get(name)
             && (open.is_writable || !to_write)
         {
-            open.is_dirty |= to_write;
-            return Ok(Arc::clone(&open.file));
+            open.is_dirty.fetch_or(to_write, SeqCst);
+            return Ok(Arc::clone(open));
         }
         let file = self.open_file(&self.path_of(name), to_write)?;
         let mut files = self.files();
         if files.len() >= OPEN_FILES_MAX {
-            files.retain(|_, open| open.is_dirty);
+            files.retain(|_, open| open.is_dirty.load(SeqCst));
         }
-        let open = Open {
-            file: Arc::new(file),
+        let open = Arc::new(Open {
+            file,
             is_writable: to_write,
-            is_dirty: to_write,
-        };
-        let file = Arc::clone(&open.file);
-        files.insert(name.to_owned(), open);
-        Ok(file)
+            is_dirty: to_write.into(),
+        });
+        files.insert(name.to_owned(), Arc::clone(&open));
+        Ok(open)
     }
 
     fn sync_file(&self, name: &str) -> io::Result<()> {
-        let file = self.file(name, false)?;
-        // Cleared before the sync, so that a concurrent write sets it again. `file` keeps the descriptor open.
-        if let Some(open) = self.files().get_mut(name) {
-            open.is_dirty = false;
-        }
-        file.sync_data()
+        let open = self.file(name, false)?;
+        // Cleared before the sync, so that a concurrent write sets it again. `open` keeps the descriptor.
+        open.is_dirty.store(false, SeqCst);
+        open.file.sync_data()
     }
 }
 
@@ -308,20 +306,17 @@ impl Disk for RealDisk {
 
     fn read(&self, name: &str, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         if self.is_shared && self.path_of(name).exists() {
-            self.files().retain(|_, open| open.is_dirty);
+            self.files().retain(|_, open| open.is_dirty.load(SeqCst));
         }
-        let file = self.file(name, false).map_err(named(name))?;
-        read_at(&file, offset, into).map_err(named(name))
+        let open = self.file(name, false).map_err(named(name))?;
+        read_at(&open.file, offset, into).map_err(named(name))
     }
 
     fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file(name, true)
-            .and_then(|file| file.write_all_at(bytes, offset))
-            .map_err(named(name))?;
+        let open = self.file(name, true).map_err(named(name))?;
+        open.file.write_all_at(bytes, offset).map_err(named(name))?;
         // Set again, because a concurrent sync may have cleared it.
-        if let Some(open) = self.files().get_mut(name) {
-            open.is_dirty = true;
-        }
+        open.is_dirty.store(true, SeqCst);
         Ok(())
     }
 
