@@ -241,6 +241,29 @@ fn write_dense(value: &mut Vec<u8>, registers: &Registers) {
     }
 }
 
+/// As [`histogram`], for a dense value. It counts pairs of registers as they are packed, in half as many steps.
+fn dense_histogram(value: &[u8]) -> [u32; 1 << DENSE_BITS] {
+    const PAIRS: usize = 1 << (2 * DENSE_BITS);
+    let mut pairs = [0_u16; PAIRS];
+    for &[a, b, c, d, e, f] in value[HEADER_BYTES..].as_chunks().0 {
+        match u64::from_le_bytes([a, b, c, d, e, f, 0, 0]) {
+            0 => pairs[0] += 4,
+            bits => {
+                (0..4).for_each(|at| pairs[(bits >> (2 * DENSE_BITS * at)) as usize % PAIRS] += 1);
+            }
+        }
+    }
+    let (rows, _) = pairs.as_chunks::<{ 1 << DENSE_BITS }>();
+    let mut counts = std::array::from_fn(|at| rows[at].iter().sum::<u16>());
+    for row in rows {
+        counts
+            .iter_mut()
+            .zip(row)
+            .for_each(|(count, more)| *count += more);
+    }
+    counts.map(u32::from)
+}
+
 /// How many registers have each value. Separate counts let the processor count equal neighbours at the same time.
 fn histogram(registers: impl Iterator<Item = [u8; 8]>) -> [u32; 1 << DENSE_BITS] {
     let mut lanes = [[0; 1 << DENSE_BITS]; 8];
@@ -421,7 +444,7 @@ pub(in crate::store) fn count(value: &[u8]) -> Result<u64, &'static str> {
         return Ok(stored);
     }
     if is_dense(value) {
-        return Ok(estimate_from(&histogram(dense_registers(value))));
+        return Ok(estimate_from(&dense_histogram(value)));
     }
     let mut counts = [0; 1 << DENSE_BITS];
     let (mut registers, mut end) = (0, HEADER_BYTES);
