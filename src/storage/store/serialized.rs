@@ -15,6 +15,9 @@ use crate::wire::rdb::value::{self, Id, Value};
 use crate::wire::rdb::write::{PayloadError, read_payload_with};
 use crate::wire::request::OwnedArgs;
 
+/// Largest initial capacity of a restored collection, in bytes.
+const FLAT_BYTES: usize = 4 << 10;
+
 /// The value of an entry, without fields that had expired at this time. `ahead_ms`: how far the times of the store are
 /// ahead. The value of a large collection may be flat, as in a snapshot.
 pub fn value_of(entry: Entry<'_>, at_ms: u64, ahead_ms: u64) -> Value {
@@ -35,6 +38,13 @@ pub fn value_of(entry: Entry<'_>, at_ms: u64, ahead_ms: u64) -> Value {
     let mut names = OwnedArgs::with_capacity(flat_len / 8, flat_len);
     match entry.encoding.value_type() {
         ValueType::String => Value::String(entry.value.to_vec()),
+        ValueType::Hash if !entry.encoding.has_expiring_fields() => {
+            for (field, value) in view.elements(0..view.len()) {
+                names.push(field);
+                names.push(value);
+            }
+            Value::Hash(names)
+        }
         ValueType::Hash => {
             let mut times = Vec::new();
             for ((field, value), expire_at_ms) in view.at(at_ms).fields() {
@@ -148,11 +158,11 @@ pub fn restored(
     if let Some(large) = large_flat(&value) {
         return Ok(Some(large));
     }
-    let all = match value {
+    let mut all = match value {
         Value::String(text) => return Ok(Some((Encoding::Plain, text))),
         Value::Module(module) => return modules::loaded(&module).map(Some).ok_or(VALUE),
         Value::Other(_) => return Err(VALUE),
-        value => collection_of(&value, at_ms, ahead_ms),
+        value => collection_of(&value, payload.len().min(FLAT_BYTES), at_ms, ahead_ms),
     };
     if all.encoding.has_expiring_fields() && all.is_empty() {
         return Ok(None);
@@ -160,6 +170,9 @@ pub fn restored(
     let view = all.view();
     if all.is_empty() && view.encoding != Encoding::Stream {
         return Err(VALUE);
+    }
+    if !all.encoding.is_tree() {
+        return Ok(Some((all.encoding, all.take_flat())));
     }
     let mut flat = Vec::with_capacity(payload.len());
     let state = view.names.filter(|_| view.encoding == Encoding::Stream);
@@ -197,8 +210,8 @@ fn large_flat(value: &Value) -> Option<(Encoding, Vec<u8>)> {
     Some((kind.empty().large(), flat))
 }
 
-fn collection_of(value: &Value, at_ms: u64, ahead_ms: u64) -> Collection {
-    let new = |kind| Collection::empty(kind, Vec::new());
+fn collection_of(value: &Value, capacity: usize, at_ms: u64, ahead_ms: u64) -> Collection {
+    let new = |kind| Collection::empty(kind, Vec::with_capacity(capacity));
     match value {
         Value::List(elements) => {
             let mut list = new(ValueType::List);
@@ -223,8 +236,8 @@ fn collection_of(value: &Value, at_ms: u64, ahead_ms: u64) -> Collection {
         }
         Value::Stream(stream) => stream_of(stream, at_ms),
         Value::Hash(fields) => {
-            let (mut hash, fields) = (new(ValueType::Hash), fields.args());
-            for (field, value) in fields.iter().zip(fields.skip(1).iter()).step_by(2) {
+            let (mut hash, mut words) = (new(ValueType::Hash), fields.args().iter());
+            while let (Some(field), Some(value)) = (words.next(), words.next()) {
                 hash.set(field, value);
             }
             hash

@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Read};
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
 use super::error::{RdbError, UNREADABLE};
+use crate::wire::request::OwnedArgs;
 
 /// The buffer grows with what was read: most payloads of RESTORE are short.
 const BUFFER_BYTES_MIN: u64 = 512;
@@ -176,6 +177,19 @@ impl<R: Read> Input<R> {
             }
             Length::Encoded(_) => Err(self.error("unknown string encoding")),
         }
+    }
+
+    /// Appends the next string. Most are short and within the buffer, and need no copy of their own.
+    #[inline]
+    pub(super) fn push_string(&mut self, all: &mut OwnedArgs) -> Result<(), RdbError> {
+        if let [len @ ..0x40, rest @ ..] = &self.buffer[self.at..]
+            && let Some(text) = rest.get(..usize::from(*len))
+        {
+            all.push(text);
+            self.at += 1 + text.len();
+            return Ok(());
+        }
+        self.string().map(|text| all.push(&text))
     }
 
     pub(super) fn skip_string(&mut self) -> Result<(), RdbError> {

@@ -100,10 +100,13 @@ fn skip_array<R: Read>(input: &mut Input<R>) -> Result<(), RdbError> {
 
 /// A number of elements of `width` strings each.
 fn strings<R: Read>(input: &mut Input<R>, width: u64) -> Result<OwnedArgs, RdbError> {
-    let mut all = OwnedArgs::default();
-    for _ in 0..input.length()? {
+    let count = input.length()?;
+    // The count may be wrong.
+    let expected = (count.min(128) * width) as usize;
+    let mut all = OwnedArgs::with_capacity(expected, 16 * expected);
+    for _ in 0..count {
         for _ in 0..width {
-            all.push(&input.string()?);
+            input.push_string(&mut all)?;
         }
     }
     Ok(all)

@@ -71,7 +71,7 @@ pub fn read_payload_with(
     let kind = input.byte()?;
     read::require_known(kind, is_valkey, &input)?;
     let value = read::read(kind, is_valkey, &mut input)?;
-    match input.is_at_end()? {
+    match input.offset() == bytes.len() as u64 {
         true => Ok(value),
         false => Err(PayloadError::Value),
     }
@@ -156,7 +156,7 @@ pub fn payload_in(value: &Value, dialect: Dialect) -> Vec<u8> {
 
 /// The type of a value and its bytes; nothing for one that was skipped.
 pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(256);
     let mut strings = |kind, width, all: Args<'_>| {
         out.push(kind);
         length(all.len() as u64 / width, &mut out);
