@@ -207,7 +207,8 @@ impl Interpreter<'_> {
     fn operate_in(&mut self, db: u8, key: &[u8], action: Action<'_>) -> Effect {
         self.operate(
             &Op { db, key, action },
-            &mut Reply::discarded(&mut Vec::new()),
+            // An empty buffer would be reallocated.
+            &mut Reply::discarded(&mut Vec::with_capacity(32)),
         )
     }
 

@@ -81,7 +81,7 @@ pub fn serialized_bytes(entry: Entry<'_>) -> usize {
     4 * large.items.allocated() + each * large.items.len()
 }
 
-/// Bytes that the undo log takes for a removal of this entry, or of many of its elements.
+/// Bytes that the undo log takes at most for a removal of this entry, or of many of its elements.
 pub fn undo_bytes(entry: Entry<'_>, action: &Action<'_>) -> usize {
     let Some(large) = entry.large else {
         let copied = Some(entry.value.len()).filter(|&len| len <= COPIED_BYTES_MAX);
@@ -90,6 +90,15 @@ pub fn undo_bytes(entry: Entry<'_>, action: &Action<'_>) -> usize {
     let (view, len) = (View::of(entry), large.items.len());
     if action.value_type() != Some(entry.encoding.value_type()) {
         return 0;
+    }
+    // Elements that are removed one by one are noted, in a buffer that doubles. The leaves of the names are copied.
+    let bytes_of = |count: usize| {
+        let noted = 3 * count * (RECORD_BYTES + large.items.allocated() / len.max(1));
+        noted + large.names.allocated().min(count * LEAF_BYTES_MAX)
+    };
+    // An upper bound that is always granted saves the search for the range.
+    if bytes_of(len) <= UNCHECKED_BYTES_MAX {
+        return bytes_of(len);
     }
     let within = |range| sorted_set::positions(view, range).len();
     let count = match *action {
@@ -102,10 +111,5 @@ pub fn undo_bytes(entry: Entry<'_>, action: &Action<'_>) -> usize {
         _ => 0,
     };
     // The trees move to the undo log as they are.
-    if count == len {
-        return 0;
-    }
-    // Elements that are removed one by one are noted, in a buffer that doubles. The leaves of the names are copied.
-    let noted = 3 * count * (RECORD_BYTES + large.items.allocated() / len);
-    noted + large.names.allocated().min(count * LEAF_BYTES_MAX)
+    if count == len { 0 } else { bytes_of(count) }
 }

@@ -28,6 +28,7 @@ use std::ops::Range;
 
 use siphasher::sip::SipHasher13;
 
+use super::cursor::Cursor;
 use super::large::{Large, stored_len};
 use super::records::{self, Records, split_expiry};
 use super::sequence::{Items, Sequence};
@@ -76,11 +77,18 @@ pub(in crate::store) struct View<'a> {
     pub(in crate::store) at_ms: u64,
 }
 
+/// Where a name is, or would be inserted. Of a large sorted set, that is in the second tree.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Spot {
+    cursor: Cursor,
+    /// The hash of the name, in a tree.
+    hash: [u8; HASH_BYTES],
+}
+
 /// An element that was found.
 #[derive(Clone, Copy)]
 pub(in crate::store) struct Found<'a> {
-    /// Its position. Of a large sorted set, that in the second tree.
-    pub(in crate::store) at: usize,
+    pub(in crate::store) at: Spot,
     pub(in crate::store) value: &'a [u8],
     /// When it expires: only fields of a hash do.
     pub(in crate::store) expire_at_ms: Option<u64>,
@@ -128,7 +136,7 @@ fn without_zeros(score: &[u8]) -> &[u8] {
 }
 
 /// Splits a record of a large collection, without its hash.
-#[inline]
+#[inline(always)]
 fn split(kind: ValueType, record: &[u8]) -> Element<'_> {
     match kind {
         ValueType::Hash => {
@@ -144,24 +152,20 @@ fn split(kind: ValueType, record: &[u8]) -> Element<'_> {
     }
 }
 
-/// The position of a name in a tree that is sorted by hashes and its record without the hash, or the position at which
-/// it would be inserted.
-fn find_hashed<'a>(
-    tree: &'a Tree,
-    kind: ValueType,
-    name: &[u8],
-) -> Result<(usize, &'a [u8]), usize> {
+/// Searches a tree that is sorted by hashes for a name. Its record is returned without the hash.
+fn find_hashed<'a>(tree: &'a Tree, kind: ValueType, name: &[u8]) -> (Spot, Option<&'a [u8]>) {
     let hash = hash_of(name);
     let before = |record: &[u8]| {
         let (other, rest) = record.split_first_chunk().unwrap_or((&hash, &[]));
         u64::from_be_bytes(*other) < u64::from_be_bytes(hash)
             || *other == hash && split(kind, rest).0 < name
     };
-    let (at, record) = tree.seek(Some(u64::from_be_bytes(hash)), &before);
-    match record.and_then(|record| record.strip_prefix(&hash)) {
-        Some(rest) if split(kind, rest).0 == name => Ok((at, rest)),
-        _ => Err(at),
-    }
+    let (cursor, record) = tree.seek(Some(u64::from_be_bytes(hash)), &before);
+    let rest = record.and_then(|record| record.strip_prefix(&hash));
+    (
+        Spot { cursor, hash },
+        rest.filter(|rest| split(kind, rest).0 == name),
+    )
 }
 
 impl<'a> View<'a> {
@@ -235,39 +239,38 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The value of a name, with its position, or the position at which it would be inserted; see [`Found`].
-    pub(in crate::store) fn find(self, name: &[u8]) -> Result<(usize, &'a [u8]), usize> {
-        self.locate(name).map(|found| (found.at, found.value))
-    }
-
-    /// As [`find`](Self::find), also if the field has expired.
+    /// The element with a name, also if it has expired, or where it would be inserted.
     #[inline]
-    pub(in crate::store) fn locate(self, name: &[u8]) -> Result<Found<'a>, usize> {
+    pub(in crate::store) fn locate(self, name: &[u8]) -> Result<Found<'a>, Spot> {
         let kind = self.encoding.value_type();
-        let found = |at, value, record| Found {
+        let (at, found) = match self.by_name() {
+            Items::Flat(bytes) => {
+                let (cursor, record) = records::find(bytes, (0, 0), |record| {
+                    let other = split_flat(kind, record).0;
+                    // Names often differ only at their end.
+                    other.last() == name.last() && other == name
+                });
+                let hash = [0; HASH_BYTES];
+                (
+                    Spot { cursor, hash },
+                    record.map(|it| (it, split_flat(kind, it).1)),
+                )
+            }
+            Items::Tree(tree) => {
+                let (at, record) = find_hashed(tree, kind, name);
+                (at, record.map(|it| (it, split(kind, it).1)))
+            }
+        };
+        let (record, value) = found.ok_or(at)?;
+        let expire_at_ms = match kind {
+            ValueType::Hash => split_expiry(record).0,
+            _ => None,
+        };
+        Ok(Found {
             at,
             value,
-            expire_at_ms: match kind {
-                ValueType::Hash => split_expiry(record).0,
-                _ => None,
-            },
-        };
-        match self.by_name() {
-            Items::Flat(bytes) => {
-                let mut count = 0;
-                for record in Records(bytes) {
-                    let (other, value) = split_flat(kind, record);
-                    // Names often differ only at their end.
-                    if other.last() == name.last() && other == name {
-                        return Ok(found(count, value, record));
-                    }
-                    count += 1;
-                }
-                Err(count)
-            }
-            Items::Tree(tree) => find_hashed(tree, kind, name)
-                .map(|(at, record)| found(at, split(kind, record).1, record)),
-        }
+            expire_at_ms,
+        })
     }
 
     /// The value of a name.
@@ -283,14 +286,23 @@ impl<'a> View<'a> {
         found.filter(|found| !is_expired(found.expire_at_ms, self.at_ms))
     }
 
-    /// The number of members before one with this score.
-    pub(in crate::store) fn rank(self, score: &[u8], member: &[u8]) -> usize {
+    /// Where a member with this score is, or would be inserted, in the order of scores.
+    pub(in crate::store) fn rank(self, score: &[u8], member: &[u8]) -> Cursor {
         let score = score_order(score);
-        let before = |record: &[u8]| {
-            let (other, its_score) = self.element(record);
-            (score_order(its_score), other) < (score, member)
-        };
-        self.items.seek(Some(score), &before).0
+        let before =
+            |(other, its_score): Element<'_>| (score_order(its_score), other) < (score, member);
+        match self.items {
+            Items::Tree(tree) => {
+                tree.seek(Some(score), &|it| before(split(ValueType::SortedSet, it)))
+                    .0
+            }
+            Items::Flat(bytes) => {
+                records::find(bytes, (0, 0), |it| {
+                    !before(split_flat(ValueType::SortedSet, it))
+                })
+                .0
+            }
+        }
     }
 
     /// Elements for HSCAN and the like, and the next cursor. Those of a small collection are returned at once. In a
@@ -311,7 +323,7 @@ impl<'a> View<'a> {
         };
         let (begin, _) = tree.seek(Some(first), &|record| record < &first.to_be_bytes()[..]);
         let (mut found, mut seen, mut last) = (Vec::new(), 0, None);
-        for record in Items::Tree(tree).iter(begin..tree.len()) {
+        for record in Items::Tree(tree).iter(begin.index..tree.len()) {
             let (hash, rest) = record.split_at(HASH_BYTES);
             let hash = hash
                 .first_chunk()
@@ -500,20 +512,21 @@ impl Collection {
     }
 
     /// `found`: the position and the expiry of the name, or where it is inserted.
-    fn set_at(
+    pub(in crate::store) fn set_at(
         &mut self,
-        found: Result<(usize, Option<u64>), usize>,
+        found: Result<(Spot, Option<u64>), Spot>,
         (name, value): Element<'_>,
         expire_at_ms: Option<u64>,
     ) -> bool {
         let old_ms = found.ok().and_then(|(_, old_ms)| old_ms);
-        let found = found.map(|(at, _)| at);
+        let (Ok((Spot { cursor, hash }, _)) | Err(Spot { cursor, hash })) = found;
+        let found = found.and(Ok(cursor)).or(Err(cursor));
         let is_set = self.encoding.value_type() == ValueType::Set;
         if is_set && found.is_ok() {
             return false;
         }
         self.is_changed = true;
-        let count = found.map_or_else(|count| count, |_| 0) + 1;
+        let count = found.map_or(cursor.index, |_| 0) + 1;
         if !self.encoding.is_tree() && !self.may_stay_flat(count, name, value) {
             self.make_large();
             return self.set_until(name, value, expire_at_ms);
@@ -521,7 +534,7 @@ impl Collection {
         if expire_at_ms.is_some() {
             self.encoding = self.encoding.with_expiring_fields();
         }
-        let hash = self.encoding.is_tree().then(|| hash_of(name));
+        let hash = self.encoding.is_tree().then_some(hash);
         if let Some(hash) = hash.filter(|_| old_ms != expire_at_ms) {
             self.move_time(hash, old_ms, expire_at_ms);
         }
@@ -537,12 +550,7 @@ impl Collection {
             len = write_varint(&mut head, len, name.len());
         }
         let hash = hash.as_ref().map_or(&[][..], |hash| hash);
-        let record = [hash, &head[..len], name, value];
-        match found {
-            Ok(at) => self.items.replace(at, &record),
-            Err(_) if hash.is_empty() => self.items.insert(usize::MAX, &record),
-            Err(at) => self.items.insert(at, &record),
-        }
+        self.items.put_at(found, &[hash, &head[..len], name, value]);
         found.is_err() || is_expired(old_ms, self.at_ms)
     }
 
@@ -580,28 +588,28 @@ impl Collection {
         };
         if self.encoding == Encoding::SortedSetTree {
             let rank = self.view().rank(value, name);
-            self.items.remove(rank..rank + 1);
-            self.names.remove(at..at + 1);
-            self.is_changed = true;
-            return true;
+            self.items.remove_at(&rank);
+            self.names.remove_at(&at.cursor);
+        } else {
+            self.items.remove_at(&at.cursor);
         }
         if self.encoding == Encoding::HashTreeExpiring {
-            self.move_time(hash_of(name), expire_at_ms, None);
+            self.move_time(at.hash, expire_at_ms, None);
         }
-        self.remove(at..at + 1);
+        self.is_changed = true;
         true
     }
 
     /// The position of a member in the records by name and its score, or the position at which it would be inserted.
-    pub(in crate::store) fn find_score(&self, member: &[u8]) -> Result<(usize, f64), usize> {
-        let found = self.view().find(member);
-        found.map(|(at, score)| (at, score_of(score)))
+    pub(in crate::store) fn find_score(&self, member: &[u8]) -> Result<(Spot, f64), Spot> {
+        let found = self.view().locate(member);
+        found.map(|it| (it.at, score_of(it.value)))
     }
 
     /// Sets the score of a member. `found`: what [`find_score`](Self::find_score) returns for it.
     pub(in crate::store) fn set_score(
         &mut self,
-        found: Result<(usize, f64), usize>,
+        found: Result<(Spot, f64), Spot>,
         member: &[u8],
         score: f64,
     ) {
@@ -610,31 +618,29 @@ impl Collection {
         if old == Some(score) {
             return;
         }
-        let count = found.map_or_else(|count| count, |_| 0) + 1;
+        let (Ok((Spot { cursor, hash }, _)) | Err(Spot { cursor, hash })) = found;
+        let count = found.map_or(cursor.index, |_| 0) + 1;
         if !self.encoding.is_tree() && !self.may_stay_flat(count, member, &[]) {
             self.make_large();
             return self.set_score(self.find_score(member), member, score);
         }
         self.is_changed = true;
         if let Some(old) = old {
-            let at = match found {
-                Ok((at, _)) if !self.encoding.is_tree() => at,
-                _ => self.view().rank(&score_bytes(old), member),
+            let at = match self.encoding.is_tree() {
+                true => self.view().rank(&score_bytes(old), member),
+                false => cursor,
             };
-            self.items.remove(at..at + 1);
+            self.items.remove_at(&at);
         }
         let at = self.view().rank(&new, member);
         if !self.encoding.is_tree() {
             let new = without_zeros(&new);
-            self.items.insert(at, &[&[new.len() as u8], new, member]);
+            self.items
+                .put_at(Err(at), &[&[new.len() as u8], new, member]);
         } else {
-            self.items.insert(at, &[&new, member]);
-            let (hash, new) = (hash_of(member), &new[..]);
-            let record = [&hash, new, member];
-            match found {
-                Ok((at, _)) => self.names.replace(at, &record),
-                Err(at) => self.names.insert(at, &record),
-            }
+            self.items.put_at(Err(at), &[&new, member]);
+            self.names
+                .put_at(old.map(|_| cursor).ok_or(cursor), &[&hash, &new, member]);
         }
     }
 
@@ -649,8 +655,8 @@ impl Collection {
         } else if self.encoding == Encoding::SortedSetTree {
             for record in self.items.items().iter(range.clone()) {
                 let member = &record[SCORE_BYTES..];
-                if let Ok((at, _)) = find_hashed(&self.names, ValueType::SortedSet, member) {
-                    self.names.remove(at..at + 1);
+                if let (at, Some(_)) = find_hashed(&self.names, ValueType::SortedSet, member) {
+                    self.names.remove_at(&at.cursor);
                 }
             }
         }

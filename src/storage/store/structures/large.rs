@@ -11,7 +11,10 @@ pub(in crate::store) const STREAM_INDEXES: u8 = 0xf0;
 
 /// Number of records in the second tree of a stream, without the indexes.
 pub(in crate::store) fn stored_len(state: &Tree) -> usize {
-    state.seek(None, &|record| record < &[STREAM_INDEXES][..]).0
+    state
+        .seek(None, &|record| record < &[STREAM_INDEXES][..])
+        .0
+        .index
 }
 
 /// The elements of a large collection.

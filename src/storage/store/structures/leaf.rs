@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use prefetch_index::prefetch_index;
 
+use super::cursor::Cursor;
 use super::records::{self, LEAF_BYTES_MAX, Parts, Records};
 
 const SHORTCUTS: usize = 8;
@@ -60,9 +61,9 @@ impl Leaf {
         (first, Records(&self.bytes[offset..]))
     }
 
-    /// Number of sorted records before the first one for which `is_before` is false, and that one.
+    /// The first of the sorted records for which `is_before` is false.
     #[inline]
-    pub(super) fn seek(&self, is_before: impl Fn(&[u8]) -> bool) -> (usize, Option<&[u8]>) {
+    pub(super) fn seek(&self, is_before: impl Fn(&[u8]) -> bool) -> (Cursor, Option<&[u8]>) {
         let from = |at: usize| Records(&self.bytes[usize::from(self.offsets[at])..]);
         // The cache misses of the search overlap, and then those of the walk.
         let prefetch = |offset: usize| prefetch_index(&self.bytes, offset);
@@ -70,29 +71,27 @@ impl Leaf {
         let at = self.last_shortcut(|at| from(at).next().is_some_and(&is_before));
         (1..=LEAF_BYTES_MAX / SHORTCUTS / LINE_BYTES)
             .for_each(|line| prefetch(usize::from(self.offsets[at]) + line * LINE_BYTES));
-        let mut count = usize::from(self.indices[at]);
-        for record in from(at) {
-            if !is_before(record) {
-                return (count, Some(record));
-            }
-            count += 1;
-        }
-        (count, None)
+        let start = (self.indices[at].into(), self.offsets[at].into());
+        records::find(&self.bytes, start, |record| !is_before(record))
     }
 
     /// The bytes of these records, of `len` in all.
     #[inline]
-    pub(super) fn locate(&mut self, range: Range<usize>, len: usize) -> Range<usize> {
+    pub(super) fn locate(&self, range: Range<usize>, len: usize) -> Range<usize> {
         if range.start == len {
             return self.bytes.len()..self.bytes.len();
         }
-        let (mut first, mut offset) = self.shortcut(range.start);
-        if range.start - first > 2 * (len / SHORTCUTS) + SHORTCUTS {
-            self.spread(len);
-            (first, offset) = self.shortcut(range.start);
-        }
+        let (first, offset) = self.shortcut(range.start);
         let begin = offset + records::offset(&self.bytes[offset..], range.start - first);
         begin..begin + records::offset(&self.bytes[begin..], range.len())
+    }
+
+    /// Spreads the shortcuts if none is near record number `index` of `len`.
+    #[inline]
+    pub(super) fn spread_if_far(&mut self, index: usize, len: usize) {
+        if index - self.shortcut(index).0 > 2 * (len / SHORTCUTS) + SHORTCUTS {
+            self.spread(len);
+        }
     }
 
     /// Spreads the shortcuts evenly over the records, of which there are `len`.
@@ -119,31 +118,30 @@ impl Leaf {
         }
         let (begin, end) = (old.start as u16, old.end as u16);
         let more = (added as u16).wrapping_sub(end - begin);
-        for (its_index, offset) in self.indices.iter_mut().zip(&mut self.offsets) {
-            let is_after = *offset >= end && *offset > begin;
-            (*its_index, *offset) = match is_after {
-                true => (its_index.wrapping_add(growth), offset.wrapping_add(more)),
-                false => ((*its_index).min(index as u16), (*offset).min(begin)),
-            };
-        }
+        // Without branches, all shortcuts fit into one vector instruction.
+        let (indices, offsets) = (self.indices, self.offsets);
+        let masks = offsets.map(|it| u16::from((it >= end) & (it > begin)).wrapping_neg());
+        let moved = |old: [u16; SHORTCUTS], more: u16, most: u16| {
+            std::array::from_fn(|at| {
+                old[at].wrapping_add(more) & masks[at] | old[at].min(most) & !masks[at]
+            })
+        };
+        self.indices = moved(indices, growth, index as u16);
+        self.offsets = moved(offsets, more, begin);
     }
 
-    /// Writes a record in place of one or none, which [`locate`](Self::locate) has found at `bytes`. Returns the new
-    /// leaf to the right if this one was split; then the shortcuts of both have to be [spread](Self::spread).
+    /// Writes record number `index` in place of the `old` bytes, which are one record or none. Returns whether the leaf
+    /// has to be [split](Self::split).
     #[inline]
-    pub(super) fn put(
-        &mut self,
-        old: Range<usize>,
-        bytes: Range<usize>,
-        record: Parts<'_>,
-    ) -> Option<Leaf> {
-        let added = records::replace(&mut self.bytes, bytes.start, bytes.len(), record);
-        self.shift(old.start, &bytes, added, 1 - old.len() as u16);
-        let is_full = self.bytes.len() > LEAF_BYTES_MAX && added < self.bytes.len();
-        is_full.then(|| self.split())
+    pub(super) fn put(&mut self, index: usize, old: Range<usize>, record: Parts<'_>) -> bool {
+        let added = records::replace(&mut self.bytes, old.start, old.len(), record);
+        if added != old.len() {
+            self.shift(index, &old, added, old.is_empty().into());
+        }
+        self.bytes.len() > LEAF_BYTES_MAX && added < self.bytes.len()
     }
 
-    /// Removes records, which [`locate`](Self::locate) has found at `bytes`.
+    /// Removes the records in `range`, which take these `bytes`.
     #[inline]
     pub(super) fn remove(&mut self, range: Range<usize>, bytes: Range<usize>) {
         self.bytes.drain(bytes.clone());
@@ -159,17 +157,21 @@ impl Leaf {
         self.spread(len);
     }
 
-    /// Splits a leaf of several records in the middle, or before its last record.
+    /// Splits a leaf of `len` records in the middle, or before its last record. Returns the right part and its length.
     #[cold]
-    fn split(&mut self) -> Leaf {
-        let bytes = &mut self.bytes;
-        let (mut rest, mut cut) = (Records(bytes), 0);
-        while cut < bytes.len() / 2 && rest.next().is_some() && !rest.0.is_empty() {
-            cut = bytes.len() - rest.0.len();
+    pub(super) fn split(&mut self, len: usize) -> (Leaf, usize) {
+        let half = self.bytes.len() / 2;
+        let at = self.last_shortcut(|at| usize::from(self.offsets[at]) <= half);
+        let (mut left, mut cut) = (usize::from(self.indices[at]), usize::from(self.offsets[at]));
+        while cut < half && left + 1 < len {
+            cut += records::offset(&self.bytes[cut..], 1);
+            left += 1;
         }
-        let right = bytes[cut..].to_vec();
-        bytes.truncate(cut);
-        bytes.shrink_to_fit();
-        Leaf::new(right)
+        let mut right = Leaf::new(self.bytes[cut..].to_vec());
+        self.bytes.truncate(cut);
+        self.bytes.shrink_to_fit();
+        self.spread(left);
+        right.spread(len - left);
+        (right, len - left)
     }
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod bulk;
 pub mod collection;
+pub(super) mod cursor;
 pub(super) mod dict;
 pub mod large;
 pub(super) mod leaf;

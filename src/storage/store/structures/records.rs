@@ -1,5 +1,6 @@
 //! Records one after the other, each as its length and its bytes: a small collection, or a leaf of a large one.
 
+use super::cursor::Cursor;
 use crate::command::operands::FIELD_EXPIRY_MARK;
 use crate::store::memory::entry::{varint, varint_len, write_varint};
 
@@ -56,6 +57,24 @@ pub(in crate::store) fn offset(bytes: &[u8], index: usize) -> usize {
     at
 }
 
+/// The first record that `is_wanted`, or the end. The search begins with record number `index`, at the position `at`.
+#[inline]
+pub(super) fn find<'a>(
+    bytes: &'a [u8],
+    (mut index, mut at): (usize, usize),
+    is_wanted: impl Fn(&'a [u8]) -> bool,
+) -> (Cursor, Option<&'a [u8]>) {
+    while at < bytes.len() {
+        let (len, begin) = varint(bytes, at);
+        let record = &bytes[begin..begin + len];
+        if is_wanted(record) {
+            return (Cursor::new(bytes, index, at..begin + len), Some(record));
+        }
+        (index, at) = (index + 1, begin + len);
+    }
+    (Cursor::new(bytes, index, at..at), None)
+}
+
 /// Number of records.
 pub(in crate::store) fn count(bytes: &[u8]) -> usize {
     let (mut at, mut count) = (0, 0);
@@ -89,12 +108,17 @@ pub(in crate::store) fn len(record: Parts<'_>) -> usize {
 }
 
 /// Appends a record.
+#[inline]
 pub(in crate::store) fn push(bytes: &mut Vec<u8>, record: Parts<'_>) {
     let payload = record.iter().map(|part| part.len()).sum();
     let (at, head) = (bytes.len(), varint_len(payload));
     bytes.reserve(head + payload);
-    bytes.resize(at + head, 0);
-    write_varint(bytes, at, payload);
+    if head == 1 {
+        bytes.push(payload as u8);
+    } else {
+        bytes.resize(at + head, 0);
+        write_varint(bytes, at, payload);
+    }
     record.iter().for_each(|part| bytes.extend_from_slice(part));
 }
 

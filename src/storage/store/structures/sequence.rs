@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::cursor::Cursor;
 use super::records::{self, Parts, Records};
 use super::tree::Tree;
 
@@ -63,18 +64,10 @@ impl<'a> Items<'a> {
         self,
         first: Option<u64>,
         before: &impl Fn(&[u8]) -> bool,
-    ) -> (usize, Option<&'a [u8]>) {
+    ) -> (Cursor, Option<&'a [u8]>) {
         match self {
             Items::Tree(tree) => tree.seek(first, before),
-            Items::Flat(bytes) => {
-                let mut all = Records(bytes).enumerate();
-                let mut count = 0;
-                let found = all.find(|(index, record)| {
-                    count = index + 1;
-                    !before(record)
-                });
-                found.map_or((count, None), |(at, record)| (at, Some(record)))
-            }
+            Items::Flat(bytes) => records::find(bytes, (0, 0), |record| !before(record)),
         }
     }
 }
@@ -182,6 +175,26 @@ impl Sequence {
                 let len = records::offset(&bytes[begin..], range.len());
                 bytes.drain(begin..begin + len);
             }
+        }
+    }
+
+    /// See [`Tree::put_at`].
+    #[inline]
+    pub(in crate::store) fn put_at(&mut self, found: Result<Cursor, Cursor>, record: Parts<'_>) {
+        match (self, found) {
+            (Sequence::Tree(tree), _) => tree.put_at(found, record),
+            (Sequence::Flat(bytes), Ok(at)) => {
+                _ = records::replace(bytes, at.begin, at.bytes().len(), record);
+            }
+            (Sequence::Flat(bytes), Err(at)) => _ = records::replace(bytes, at.begin, 0, record),
+        }
+    }
+
+    /// Removes a record that a search has found.
+    pub(in crate::store) fn remove_at(&mut self, at: &Cursor) {
+        match self {
+            Sequence::Tree(tree) => tree.remove_at(at),
+            Sequence::Flat(bytes) => drop(bytes.drain(at.bytes())),
         }
     }
 

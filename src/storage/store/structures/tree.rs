@@ -12,14 +12,15 @@
 //! Nodes are shared: a clone takes constant time, and the next change of either tree copies the nodes on its path only.
 //! So a snapshot, COPY, or another thread can have all of a collection while it changes.
 //!
-//! Invariants: no node is empty; two neighbouring nodes that a removal has shrunk are
-//! joined if they fill half a node together.
+//! Invariants: no node is empty; a node that a removal has shrunk to a quarter is joined with a neighbour if they fill
+//! half a node together.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use prefetch_index::prefetch_index;
 
+use super::cursor::{Cursor, LEVEL_BITS};
 use super::leaf::Leaf;
 use super::records::{self, LEAF_BYTES_MAX, Parts, Records};
 use crate::machine::account;
@@ -29,7 +30,8 @@ use crate::pulse;
 const LEAF_UNITS: usize = 4;
 /// Capacity of a new leaf at an end of the tree, where more records will follow.
 const END_LEAF_BYTES: usize = LEAF_BYTES_MAX / 8;
-const CHILDREN_MAX: usize = 64;
+/// Each level takes 32 times as many splits as the one below, so no tree outgrows the ten levels of a cursor.
+const CHILDREN_MAX: usize = 1 << LEVEL_BITS;
 /// Bytes that each record takes besides its own, estimated: free capacity, and its share of the nodes.
 const OVERHEAD_DIVISOR: usize = 6;
 
@@ -185,22 +187,22 @@ impl Tree {
         }
     }
 
-    /// Number of sorted records before the first one that is not `before` what is searched, and that one. `first`: its
-    /// first eight bytes, if they decide the order of records in which they differ.
+    /// The first of the sorted records that is not `before` the goal. `first`: the first eight bytes of the goal, if
+    /// they decide the order of records in which they differ.
     pub(in crate::store) fn seek(
         &self,
         first: Option<u64>,
         before: &impl Fn(&[u8]) -> bool,
-    ) -> (usize, Option<&[u8]>) {
+    ) -> (Cursor, Option<&[u8]>) {
         pulse::tick(1);
         let is_before = |child: &Child| match first {
             Some(first) if child.first != first => child.first < first,
             _ => before(child.first_record()),
         };
         let Some(mut child) = self.root.as_ref() else {
-            return (0, None);
+            return (Cursor::default(), None);
         };
-        let (mut count, mut next) = (0, None);
+        let (mut count, mut next, mut path, mut shift) = (0, None, 0, 0);
         loop {
             match &*child.node {
                 Node::Leaf(leaf) => {
@@ -208,7 +210,10 @@ impl Tree {
                         (Some(first), Some(own)) if own != first => own < first,
                         _ => before(record),
                     });
-                    return (count + at, record.or_else(|| next.map(Child::first_record)));
+                    return (
+                        at.below(path, count),
+                        record.or_else(|| next.map(Child::first_record)),
+                    );
                 }
                 Node::Inner(children) => {
                     // Two children are shorter than a line of the cache.
@@ -221,35 +226,9 @@ impl Tree {
                         false => child.len - len(&children[at..]),
                     };
                     (child, next) = (&children[at], children.get(at + 1).or(next));
+                    (path, shift) = (path | (at as u64) << shift, shift + LEVEL_BITS);
                 }
             }
-        }
-    }
-
-    /// Inserts a record that will have this number.
-    pub(in crate::store) fn insert(&mut self, index: usize, record: Parts<'_>) {
-        self.put(index..index, record);
-    }
-
-    /// Replaces a record.
-    pub(in crate::store) fn replace(&mut self, index: usize, record: Parts<'_>) {
-        self.put(index..index + 1, record);
-    }
-
-    /// Replaces one record or none.
-    fn put(&mut self, old: Range<usize>, record: Parts<'_>) {
-        let added = records::len(record);
-        pulse::tick_bytes(added);
-        let root = self
-            .root
-            .get_or_insert_with(|| Child::new(Node::Leaf(Leaf::default())));
-        let (start, mut noted) = (old.start, noted(&mut self.edits));
-        let is_at_end = old.is_empty() && (start == 0 || start == root.len);
-        let (right, removed) = root.put((old, is_at_end), record, &mut noted);
-        end_edit(noted, [removed, start, 1]);
-        self.bytes = self.bytes + added - removed;
-        if let Some(right) = right {
-            *root = Child::new(Node::Inner(vec![root.clone(), right]));
         }
     }
 
@@ -398,6 +377,10 @@ impl Child {
             }
             Node::Inner(children) => children.iter().map(|child| child.len).sum(),
         };
+        Child::with_len(node, len)
+    }
+
+    fn with_len(node: Node, len: usize) -> Child {
         Child {
             first: node.first(),
             node: Arc::new(node),
@@ -412,68 +395,6 @@ impl Child {
         }
     }
 
-    /// Replaces one record or none. Returns a new node to the right if this one was split, and the number of bytes that
-    /// were replaced. `is_at_end`: whether the record is added at one end of the tree.
-    fn put(
-        &mut self,
-        (old, is_at_end): (Range<usize>, bool),
-        record: Parts<'_>,
-        noted: &mut Noted<'_>,
-    ) -> (Option<Child>, usize) {
-        let (len, is_first) = (self.len, old.start == 0);
-        // At the ends of the tree, a full leaf stays as it is: records that arrive in order fill the leaves, and in a
-        // queue the next removal may take the new leaf away again.
-        if let Node::Leaf(leaf) = &*self.node
-            && is_at_end
-            && len > 0
-            && leaf.bytes().len() + records::len(record) > LEAF_BYTES_MAX
-        {
-            let mut bytes = Vec::with_capacity(END_LEAF_BYTES.max(records::len(record)));
-            records::push(&mut bytes, record);
-            let mut right = Child::new(Node::Leaf(Leaf::new(bytes)));
-            if is_first {
-                std::mem::swap(self, &mut right);
-            }
-            return (Some(right), 0);
-        }
-        self.len = len + 1 - old.len();
-        let node = Arc::make_mut(&mut self.node);
-        let (right, removed) = match node {
-            Node::Leaf(leaf) => {
-                let bytes = leaf.locate(old.clone(), len);
-                let removed = bytes.len();
-                note(noted, &leaf.bytes()[bytes.clone()]);
-                (leaf.put(old, bytes, record).map(Node::Leaf), removed)
-            }
-            Node::Inner(children) => {
-                // A new record follows the one before it in the same leaf.
-                let (at, begin) = child_with(children, len, old.end.saturating_sub(1));
-                let old = old.start - begin..old.end - begin;
-                let (right, removed) = children[at].put((old, is_at_end), record, noted);
-                if let Some(right) = right {
-                    children.insert(at + 1, right);
-                }
-                let right = (children.len() > CHILDREN_MAX).then(|| {
-                    let right = children.split_off(children.len() / 2);
-                    children.shrink_to_fit();
-                    Node::Inner(right)
-                });
-                (right, removed)
-            }
-        };
-        if is_first {
-            self.first = node.first();
-        }
-        let Some(right) = right.map(Child::new) else {
-            return (None, removed);
-        };
-        self.len -= right.len;
-        if let Node::Leaf(leaf) = node {
-            leaf.spread(self.len);
-        }
-        (Some(right), removed)
-    }
-
     /// Removes records, but not all. Returns the number of their bytes.
     fn remove(&mut self, range: Range<usize>, noted: &mut Noted<'_>) -> usize {
         let (len, is_first) = (self.len, range.start == 0);
@@ -481,6 +402,7 @@ impl Child {
         let node = Arc::make_mut(&mut self.node);
         let removed = match node {
             Node::Leaf(leaf) => {
+                leaf.spread_if_far(range.start, len);
                 let bytes = leaf.locate(range.clone(), len);
                 note(noted, &leaf.bytes()[bytes.clone()]);
                 leaf.remove(range, bytes.clone());
@@ -525,6 +447,13 @@ impl Node {
         }
     }
 
+    fn is_quarter(&self) -> bool {
+        match self {
+            Node::Leaf(leaf) => leaf.bytes().len() <= LEAF_BYTES_MAX / 4,
+            Node::Inner(children) => children.len() <= CHILDREN_MAX / 4,
+        }
+    }
+
     /// Whether two nodes together fill at most half of one.
     fn is_half_with(&self, other: &Node) -> bool {
         match (self, other) {
@@ -559,6 +488,10 @@ fn remove_from(
         }
         (skipped, left) = (0, left - count);
     }
+    // Reading the neighbours would miss the cache.
+    if at > first && !children[first..at].iter().any(|it| it.node.is_quarter()) {
+        return bytes;
+    }
     for left in [first, first.saturating_sub(1)] {
         if let Some([one, other]) = children.get(left..left + 2)
             && one.node.is_half_with(&other.node)
@@ -584,3 +517,4 @@ impl Child {
 
 #[cfg(test)]
 mod tests;
+mod write;

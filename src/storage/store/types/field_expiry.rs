@@ -53,7 +53,12 @@ impl<'a> View<'a> {
         let before = self.at_ms.to_be_bytes();
         match (self.items, self.names) {
             _ if !self.encoding.has_expiring_fields() => 0,
-            (_, Some(times)) => times.seek(Some(self.at_ms), &|time| time < &before[..]).0,
+            (_, Some(times)) => {
+                times
+                    .seek(Some(self.at_ms), &|time| time < &before[..])
+                    .0
+                    .index
+            }
             _ => {
                 let all = self.items.all();
                 all.filter(|record| self.has_expired(record)).count()
@@ -86,7 +91,7 @@ impl<'a> View<'a> {
     fn positions_of(self, time: &[u8]) -> impl Iterator<Item = usize> {
         let hash = &time[TIME_BYTES..];
         let first = hash.first_chunk().map(|hash| u64::from_be_bytes(*hash));
-        let (begin, _) = self.items.seek(first, &|record| record < hash);
+        let begin = self.items.seek(first, &|record| record < hash).0.index;
         let same = (begin..).zip(self.items.iter(begin..self.items.len()));
         let same = same.take_while(move |(_, record)| record.starts_with(hash));
         same.filter(move |(_, record)| {
@@ -179,11 +184,11 @@ impl Collection {
         };
         if let Some(old_ms) = old_ms {
             let (at, _) = seek(&self.names, old_ms);
-            self.names.remove(at..at + 1);
+            self.names.remove_at(&at);
         }
         if let Some(new_ms) = new_ms {
             let (at, record) = seek(&self.names, new_ms);
-            self.names.insert(at, &[record.as_flattened()]);
+            self.names.put_at(Err(at), &[record.as_flattened()]);
         }
     }
 

@@ -221,7 +221,11 @@ impl Done {
             // A command may name a long field many times: each change would be copied to the undo log.
             if found.expire_at_ms != expire_at_ms {
                 let value = found.value.to_vec();
-                hash.set_until(field, &value, expire_at_ms);
+                hash.set_at(
+                    Ok((found.at, found.expire_at_ms)),
+                    (field, &value),
+                    expire_at_ms,
+                );
             }
             self.add(
                 expire_at_ms.map_or(Event::HPersist, |_| Event::HExpire),

@@ -24,12 +24,17 @@ pub(in crate::store) fn positions(all: View<'_>, range: SortedRange<'_>) -> Rang
         SortedRange::Rank { start, stop } => return list::range(all.len(), start, stop),
         SortedRange::Score { min, max } => {
             let before = |bound: ScoreBound, is_before_if_equal| {
+                match is_before_if_equal {
+                    false if bound.score == f64::NEG_INFINITY => return 0,
+                    true if bound.score == f64::INFINITY => return all.len(),
+                    _ => {}
+                }
                 let bound = score_order(&score_bytes(bound.score));
                 let is_before = |record: &[u8]| {
                     let score = score_order(all.element(record).1);
                     score < bound || score == bound && is_before_if_equal
                 };
-                all.items.seek(Some(bound), &is_before).0
+                all.items.seek(Some(bound), &is_before).0.index
             };
             (before(min, min.is_excluded), before(max, !max.is_excluded))
         }
@@ -42,7 +47,7 @@ pub(in crate::store) fn positions(all: View<'_>, range: SortedRange<'_>) -> Rang
                         let member = all.element(record).0;
                         member < name || member == name && is_before_if_equal
                     };
-                    all.items.seek(None, &is_before).0
+                    all.items.seek(None, &is_before).0.index
                 }
                 [] => 0,
             };
@@ -178,7 +183,7 @@ pub(in crate::store) fn rank(
 ) {
     let found = visit.collection().and_then(|all| {
         let score = all.get(member)?;
-        let rank = all.rank(score, member);
+        let rank = all.rank(score, member).index;
         Some((
             if is_reversed {
                 all.len() - 1 - rank

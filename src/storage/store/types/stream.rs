@@ -24,6 +24,7 @@ use std::ops::Range;
 use crate::command::op::ValueType;
 use crate::command::stream_id::{ID_BYTES, ReadFrom, StreamId};
 use crate::store::structures::collection::{Collection, View};
+use crate::store::structures::cursor::Cursor;
 use crate::store::structures::large::STREAM_INDEXES;
 use crate::store::structures::records::{self, Records};
 use crate::store::structures::sequence::Items;
@@ -52,11 +53,17 @@ pub(super) fn key(kind: u8, names: &[&[u8]]) -> Vec<u8> {
     let bytes: usize = names.iter().map(|name| 4 + name.len()).sum();
     let mut key = Vec::with_capacity(1 + bytes + 8 + ID_BYTES);
     key.push(kind);
+    push_names(&mut key, names);
+    key
+}
+
+/// Appends names to a key.
+#[inline]
+pub(super) fn push_names(key: &mut Vec<u8>, names: &[&[u8]]) {
     for name in names {
         key.extend_from_slice(&(name.len() as u32).to_be_bytes());
         key.extend_from_slice(name);
     }
-    key
 }
 
 /// The key of a record with an id after the names.
@@ -143,13 +150,13 @@ impl<'a> Stream<'a> {
     }
 
     /// The first record in the second tree that does not sort before a key, and its position.
-    fn seek(self, key: &[u8]) -> (usize, Option<&'a [u8]>) {
+    pub(super) fn seek(self, key: &[u8]) -> (Cursor, Option<&'a [u8]>) {
         let first = Some(padded(key, 0));
         self.state.seek(first, &|record| is_before(record, key))
     }
 
     /// The position and the value of a record in the second tree, or the position at which it would be inserted.
-    pub(super) fn find(self, key: &[u8]) -> Result<(usize, &'a [u8]), usize> {
+    pub(super) fn find(self, key: &[u8]) -> Result<(Cursor, &'a [u8]), Cursor> {
         let (at, found) = self.seek(key);
         match found.and_then(|record| record.strip_prefix(key)) {
             Some(value) => Ok((at, value)),
@@ -159,14 +166,14 @@ impl<'a> Stream<'a> {
 
     /// The positions of the records that begin with `prefix`, from the key `first` on.
     pub(super) fn span(self, prefix: &[u8], first: &[u8]) -> Range<usize> {
-        let (begin, found) = self.seek(first);
+        let (Cursor { index: begin, .. }, found) = self.seek(first);
         if !found.is_some_and(|record| record.starts_with(prefix)) {
             return begin..begin;
         }
         let is_before_end =
             |record: &[u8]| !is_before(prefix, record.get(..prefix.len()).unwrap_or(record));
         let last = Some(padded(prefix, u8::MAX));
-        begin..self.state.seek(last, &is_before_end).0
+        begin..self.state.seek(last, &is_before_end).0.index
     }
 
     /// The records at these positions, without their first `skipped` bytes.
@@ -212,11 +219,11 @@ impl<'a> Stream<'a> {
 
     /// Number of entries before an id.
     pub(super) fn position(self, id: StreamId) -> usize {
-        self.seek_entry(id).0
+        self.seek_entry(id).0.index
     }
 
     /// The first entry from an id on, and its position.
-    fn seek_entry(self, id: StreamId) -> (usize, Option<&'a [u8]>) {
+    fn seek_entry(self, id: StreamId) -> (Cursor, Option<&'a [u8]>) {
         self.entries
             .seek(Some(id.ms), &|record| id_at(record, 0) < id)
     }
@@ -335,26 +342,26 @@ impl StreamMut<'_> {
     }
 
     /// The same at a position that [`Stream::find`] has returned.
-    pub(super) fn put_at(&mut self, found: Result<usize, usize>, record: &[&[u8]]) {
+    pub(super) fn put_at(&mut self, found: Result<Cursor, Cursor>, record: &[&[u8]]) {
         self.0.is_changed = true;
-        match found {
-            Ok(at) => self.0.names.replace(at, record),
-            Err(at) => self.0.names.insert(at, record),
-        }
+        self.0.names.put_at(found, record);
     }
 
     /// Deletes a record of the second tree. Returns whether it existed.
     pub(super) fn delete(&mut self, key: &[u8]) -> bool {
         let found = self.view().find(key).map(|(at, _)| at);
-        found.map(|at| self.delete_at(at..at + 1)).is_ok()
+        found.map(|at| self.delete_at(&at)).is_ok()
+    }
+
+    /// Deletes a record that [`Stream::find`] has found.
+    pub(super) fn delete_at(&mut self, at: &Cursor) {
+        self.0.is_changed = true;
+        self.0.names.remove_at(at);
     }
 
     /// Deletes all records of the second tree that begin with `prefix`.
     pub(super) fn delete_all(&mut self, prefix: &[u8]) {
-        self.delete_at(self.view().span(prefix, prefix));
-    }
-
-    pub(super) fn delete_at(&mut self, positions: Range<usize>) {
+        let positions = self.view().span(prefix, prefix);
         if !positions.is_empty() {
             self.0.is_changed = true;
             self.0.names.remove(positions);
@@ -363,11 +370,17 @@ impl StreamMut<'_> {
 
     pub(in crate::store) fn set_header(&mut self, header: Header) {
         let ids = [header.last.to_bytes(), header.max_deleted.to_bytes()];
-        let record: [&[u8]; 4] = [&[HEADER], &ids[0], &ids[1], &header.added.to_be_bytes()];
+        let mut record = [HEADER; 1 + 2 * ID_BYTES + 8];
+        record[1..=2 * ID_BYTES].copy_from_slice(ids.as_flattened());
+        record[1 + 2 * ID_BYTES..].copy_from_slice(&header.added.to_be_bytes());
         // It is the first record.
         let first = Items::Tree(&self.0.names).get(0);
         let exists = first.is_some_and(|first| first.starts_with(&[HEADER]));
-        self.put_at(if exists { Ok(0) } else { Err(0) }, &record);
+        self.0.is_changed = true;
+        match exists {
+            true => self.0.names.replace(0, &[&record]),
+            false => self.0.names.insert(0, &[&record]),
+        }
     }
 
     /// Adds an entry after the last one.

@@ -384,7 +384,7 @@ impl GroupMut<'_, '_> {
             return false;
         };
         let keys = self.index_keys(Pending::read(id, value));
-        self.stream.delete_at(at..at + 1);
+        self.stream.delete_at(&at);
         for key in keys.into_iter().flatten() {
             self.stream.delete(&key);
         }

@@ -6,9 +6,10 @@ use twox_hash::XxHash3_128;
 
 use super::stream::{
     IDEMPOTENCY, MESSAGE, MESSAGE_BY_ID, MESSAGE_BY_PRODUCER, Stream, StreamMut, id_at, key,
-    key_with_id, number_at, split_name,
+    key_with_id, number_at, push_names, split_name,
 };
 use crate::command::stream_id::{ID_BYTES, StreamId};
+use crate::store::structures::cursor::Cursor;
 use crate::wire::rdb::value::{Message, Producers};
 
 /// The most expired messages that a new one removes.
@@ -48,7 +49,12 @@ fn index_keys(names: [&[u8]; 2], id: StreamId) -> [Vec<u8>; 2] {
     let indexes = [(MESSAGE_BY_PRODUCER, 1), (MESSAGE_BY_ID, 0)];
     indexes.map(|(kind, before_id)| {
         let (before, after) = names.split_at(before_id);
-        [&key_with_id(kind, before, id), &key(kind, after)[1..]].concat()
+        let mut key = Vec::with_capacity(1 + 2 * 4 + ID_BYTES + names[0].len() + names[1].len());
+        key.push(kind);
+        push_names(&mut key, before);
+        key.extend_from_slice(&id.to_bytes());
+        push_names(&mut key, after);
+        key
     })
 }
 
@@ -87,16 +93,16 @@ impl Stream<'_> {
         }
     }
 
-    /// The id of a message, also if it has expired.
-    fn stored_message(self, names: [&[u8]; 2]) -> Option<StreamId> {
-        let (_, value) = self.find(&key(MESSAGE, &names)).ok()?;
-        Some(id_at(value, 0))
+    /// The record and the id of a message, also if it has expired.
+    fn stored_message(self, names: [&[u8]; 2]) -> Option<(Cursor, StreamId)> {
+        let (at, value) = self.find(&key(MESSAGE, &names)).ok()?;
+        Some((at, id_at(value, 0)))
     }
 
     /// The id of the entry that a message of a producer has added.
     pub(super) fn message(self, names: [&[u8]; 2], now_ms: u64) -> Option<StreamId> {
-        let first = self.idempotency().first_kept(now_ms);
-        self.stored_message(names).filter(|&id| id >= first)
+        let (_, id) = self.stored_message(names)?;
+        (id >= self.idempotency().first_kept(now_ms)).then_some(id)
     }
 
     /// The numbers of producers and of messages that have not expired.
@@ -119,6 +125,10 @@ impl StreamMut<'_> {
     pub(super) fn change_idempotency(&mut self, change: impl FnOnce(&mut Idempotency)) {
         let mut it = self.view().idempotency();
         change(&mut it);
+        self.set_idempotency(it);
+    }
+
+    fn set_idempotency(&mut self, it: Idempotency) {
         let numbers = [
             it.duration_seconds,
             it.messages_max,
@@ -151,9 +161,11 @@ impl StreamMut<'_> {
     pub(super) fn add_message(&mut self, names: [&[u8]; 2], id: StreamId, now_ms: u64) {
         let settings = self.view().idempotency();
         let first = settings.first_kept(now_ms);
-        let oldest = self.view().prefixed(&[MESSAGE_BY_ID]).take(REMOVED_MAX);
-        let expired = oldest.take_while(|record| id_at(record, 0) < first);
-        for record in expired.map(<[u8]>::to_vec).collect::<Vec<_>>() {
+        for _ in 0..REMOVED_MAX {
+            let record = match self.view().seek(&[MESSAGE_BY_ID]).1 {
+                Some([MESSAGE_BY_ID, oldest @ ..]) if id_at(oldest, 0) < first => oldest.to_vec(),
+                _ => break,
+            };
             let (producer, rest) = split_name(&record[ID_BYTES..]);
             self.remove_message([producer, split_name(rest).0]);
         }
@@ -167,7 +179,8 @@ impl StreamMut<'_> {
         }
         self.put(&key(MESSAGE, &names), &id.to_bytes());
         self.index_message(names, id);
-        self.change_idempotency(|it| it.added += 1);
+        let added = settings.added + 1;
+        self.set_idempotency(Idempotency { added, ..settings });
     }
 
     fn index_message(&mut self, names: [&[u8]; 2], id: StreamId) {
@@ -184,8 +197,8 @@ impl StreamMut<'_> {
     }
 
     fn remove_message(&mut self, names: [&[u8]; 2]) {
-        if let Some(id) = self.view().stored_message(names) {
-            self.delete(&key(MESSAGE, &names));
+        if let Some((at, id)) = self.view().stored_message(names) {
+            self.delete_at(&at);
             for key in index_keys(names, id) {
                 self.delete(&key);
             }

@@ -67,8 +67,9 @@ fn sorted_records_are_found() {
         let key = random.u64(..3_000).to_be_bytes();
         let before = |record: &[u8]| record < &key[..];
         let (at, found) = tree.seek(Some(u64::from_be_bytes(key)), &before);
+        let at = at.index;
         assert_eq!(at, model.partition_point(|other| *other < key));
-        assert_eq!(tree.seek(None, &before).0, at);
+        assert_eq!(tree.seek(None, &before).0.index, at);
         assert_eq!(found, model.get(at).map(|key| &key[..]));
         if at < model.len() && random.u8(..3) == 0 {
             tree.remove(at..at + 1);
@@ -78,6 +79,63 @@ fn sorted_records_are_found() {
             model.insert(at, key);
         }
     }
+}
+
+/// Checks the lengths and first bytes that the nodes have of their children. Returns the height.
+fn check(child: &Child) -> usize {
+    let (len, height) = match &*child.node {
+        Node::Leaf(leaf) => (records::count(leaf.bytes()), 0),
+        Node::Inner(all) => (
+            all.iter().map(|it| it.len).sum(),
+            all.iter().map(check).max().unwrap(),
+        ),
+    };
+    assert!(len > 0);
+    assert_eq!(
+        (child.len, Some(child.first)),
+        (len, first_bytes(child.first_record()))
+    );
+    height + 1
+}
+
+#[test]
+fn writes_through_cursors_keep_the_order_and_can_be_reverted() {
+    let (mut random, mut height) = (fastrand::Rng::with_seed(10), 0);
+    let (mut tree, mut model) = (Tree::default(), std::collections::BTreeMap::new());
+    for round in 0..60 {
+        let (earlier, copy) = (records(&tree), tree.clone());
+        tree.note_edits(Box::default());
+        for step in 0..1_000 {
+            let number = [random.u64(..6_000), 6_000 + step, 1_000 - step][round % 3];
+            let key = number.to_be_bytes();
+            let (at, next) = tree.seek(Some(number), &|record| record < &key[..]);
+            let exists = next.is_some_and(|it| it.starts_with(&key));
+            assert_eq!(exists, model.contains_key(&number));
+            if random.usize(..60) >= round {
+                let most = if random.u8(..) == 0 { 80_000 } else { 200 };
+                let record = [&key[..], &vec![random.u8(..); random.usize(..most)]].concat();
+                let parts: [&[u8]; 2] = record.split_at(random.usize(..=8)).into();
+                tree.put_at(if exists { Ok(at) } else { Err(at) }, &parts);
+                model.insert(number, record);
+            } else if model.remove(&number).is_some() {
+                tree.remove_at(&at);
+            }
+        }
+        assert!(records(&tree).iter().eq(model.values()), "round {round}");
+        assert_eq!(tree.bytes, tree.root.as_ref().map_or(0, Child::bytes));
+        height = height.max(check(tree.root.as_ref().unwrap()));
+        let edits = tree.take_edits().unwrap();
+        assert!(records(&edits.tree_before(&tree)) == earlier && records(&copy) == earlier);
+    }
+    assert_eq!(height, 3);
+}
+
+#[test]
+fn appended_records_get_shortcuts() {
+    let mut tree = Tree::default();
+    (0..1_000).for_each(|index| tree.insert(index, &[&[7; 15]]));
+    let longest_walk = (0..1_000).map(|index| index - tree.leaf(index).0).max();
+    assert!(longest_walk.unwrap() < LEAF_BYTES_MAX / 16 / 3);
 }
 
 #[test]
