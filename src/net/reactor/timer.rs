@@ -2,7 +2,8 @@
 //!
 //! Timers fire by (deadline, order of arming), so equal deadlines are first in, first out, in production and in tests.
 //! A timer armed by a timer fires in the next turn at the earliest, even with a delay of zero. Cancelling drops the
-//! closure at once and leaves a stale heap entry. Stale entries are removed when they are the majority.
+//! closure at once. Unless the timer is the next one, it leaves a stale heap entry. Stale entries are removed when they
+//! are the majority.
 //!
 //! A connection's deadlines (idle, connect, flush, linger) need no timers of their own: the slot stores the deadline,
 //! and one heap entry per connection checks it. Restarting the idle timeout after a read is therefore a single store.
@@ -104,7 +105,11 @@ impl<A: App> Timers<A> {
             .is_some_and(|call| call.0 == id.seq);
         if pending {
             drop(self.calls.remove(id.index));
-            self.stale += 1;
+            // The next entry would wake the loop in vain.
+            match self.heap.peek().is_some_and(|next| next.seq == id.seq) {
+                true => _ = self.heap.pop(),
+                false => self.stale += 1,
+            }
         }
         pending
     }
@@ -193,7 +198,7 @@ mod tests {
         let ids: Vec<TimerId> = (0..200)
             .map(|i| timers.call(5 + i / 100, Box::new(|_| ())))
             .collect();
-        for id in &ids[..150] {
+        for id in ids[..150].iter().rev() {
             assert!(timers.cancel(*id));
             assert!(!timers.cancel(*id));
         }
@@ -203,6 +208,14 @@ mod tests {
         timers.take_due(6, timers.next_seq(), &mut due);
         let seqs: Vec<u64> = due.iter().map(|entry| entry.seq).collect();
         assert_eq!(seqs, (150..200).collect::<Vec<u64>>());
+    }
+
+    #[test]
+    fn the_next_timer_does_not_wake_the_loop_after_it_was_cancelled() {
+        let mut timers = Timers::<Nothing>::new();
+        let [_, next] = [9, 3].map(|at| timers.call(at, Box::new(|_| ())));
+        assert!(timers.cancel(next));
+        assert_eq!((timers.next_at(), timers.stale), (Some(9), 0));
     }
 
     #[test]
