@@ -43,7 +43,7 @@ use crate::engine::keyspace::Keyspace;
 use crate::node::Node;
 use crate::node::catalog::renewal;
 use crate::node::peers::Peers;
-use crate::node::peers::link::{LinkEvent, Listening};
+use crate::node::peers::link::{LinkEvent, Listening, put_bulk};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::session::OwnSession;
 use crate::node::pubsub::event_classes::EventClasses;
@@ -59,7 +59,9 @@ use members::{apply_map, bootstrap, founding, joining, membership, repair};
 use peers::identity::own_identity;
 use peers::{busy, hash_seed, identity, links, log_format, time};
 use pubsub::{broadcast, subscriptions};
-use replicas::{election, failover, leader_transfer, sentinel, snapshot_receive, snapshot_send};
+use replicas::{
+    commit_notices, election, failover, leader_transfer, sentinel, snapshot_receive, snapshot_send,
+};
 
 /// Ticks between time stamps for expired keys.
 const STAMP_TICKS: u64 = 10;
@@ -137,6 +139,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     condition::tick(cx.app);
     eviction::tick(cx.app);
     overdue::tick(cx.app);
+    commit_notices::tick(cx.app);
     leader_transfer::advance(cx.app);
     failover::tick(cx);
     let Some(peers) = &mut cx.app.peers else {
@@ -232,14 +235,10 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
         return;
     };
     let memory_bytes = cx.app.memory.account.bytes_max();
-    for (shard, messages) in engine.keyspace.take_outboxes() {
-        for message in messages {
-            let link = peers.link_to(ReplicaId(message.to).node());
-            if !link.is_some_and(|link| link.add_message(shard, &message, memory_bytes)) {
-                engine.keyspace.report_unreachable(shard, message.to);
-            }
-        }
-    }
+    engine.keyspace.send_messages(|shard, message| {
+        let link = peers.link_to(ReplicaId(message.to).node());
+        link.is_some_and(|link| link.add_message(shard, message, memory_bytes))
+    });
     failpoint::reach(Point::MessagesReady);
     let listeners = &cx.app.listeners;
     let is_listening =
@@ -252,17 +251,16 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     peers.announce_listening(Listening {
         events,
         has_caches: !listeners.tracking.is_empty(),
+        wants_commits: peers.commits.are_wanted,
     });
     peers.send_changed();
     let links = peers.links.iter_mut();
     links.for_each(|(_, link)| link.flush(&mut cx.net));
     failpoint::reach(Point::MessagesSent);
-    for (conn, frame) in peers.forwarded.take_responses() {
-        let head = format!("${}\r\n", frame.len());
-        cx.net.write_to(conn, head.as_bytes());
-        cx.net.write_to(conn, &frame);
-        cx.net.write_to(conn, b"\r\n");
+    while let Some((conn, frame)) = peers.forwarded.take_response() {
+        put_bulk(&mut cx.net, conn, &[], &frame);
     }
+    commit_notices::set_timer(cx);
 }
 
 /// Removes what a closed session has requested: a client's watches on other nodes, or everything of another node.
@@ -271,6 +269,7 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
     transaction::unwatch(cx.app, now, conn);
     cx.app.access.admission.candidates.remove(&conn);
     cx.app.end_units_of(conn);
+    commit_notices::on_listen(cx.app, conn, false);
     let Some(peers) = &mut cx.app.peers else {
         return;
     };

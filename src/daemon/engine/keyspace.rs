@@ -14,6 +14,7 @@
 //!
 //! A SCAN cursor is `position << 14 | shard`; 0 is both the beginning and the end.
 
+mod commit_notices;
 mod growth;
 mod images;
 pub mod keys;
@@ -34,6 +35,7 @@ use crate::command::op::{Effect, Event, Op};
 use crate::command::route::Owners;
 use crate::config::DATABASES;
 use crate::config::streams::StreamSettings;
+use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
@@ -184,6 +186,13 @@ struct Sweep {
     full: Option<usize>,
 }
 
+/// A commit that the followers may not have been sent.
+struct CommitNotice {
+    due: Nanos,
+    shard: u16,
+    index: u64,
+}
+
 /// All shards of this node. In a cluster some are absent: other nodes hold them.
 pub struct Keyspace {
     /// The options for streams.
@@ -202,6 +211,10 @@ pub struct Keyspace {
     record: RecordProgress,
     /// Shards with messages to other replicas.
     outboxes: Vec<usize>,
+    /// Whether commit notices wait only for entries that are open already.
+    pub announces_at_once: bool,
+    /// Commit notices that wait, the earliest first.
+    notices: VecDeque<CommitNotice>,
     /// Shards with committed entries to apply.
     committed: Vec<usize>,
     /// Shards that were replaced by a snapshot, with the index of its last entry.
@@ -249,6 +262,8 @@ impl Keyspace {
             dirty: ShardSet::all(shards.len()),
             record: RecordProgress::new(&shards),
             outboxes: Vec::new(),
+            announces_at_once: false,
+            notices: VecDeque::new(),
             committed: Vec::new(),
             installed: Vec::new(),
             was_read: vec![false; shards.len()],

@@ -699,6 +699,7 @@ impl<T: Default + 'static> Engine<T> {
             .on_committed(self.clock.now, pending - waiting, waiting);
         failpoint::reach(Point::ShardApplied);
         self.keyspace.finish_apply(index);
+        self.keyspace.schedule_notice(index, self.clock.now);
         let shard = &self.keyspace.shards()[index];
         // Keys expire no earlier than in the log.
         self.clock.keep(shard.applied().at_ms);

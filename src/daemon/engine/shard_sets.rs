@@ -84,8 +84,6 @@ pub(super) struct RecordProgress {
     pub(super) must_sync: bool,
     /// Whether each shard in it has a lock or a return.
     pub(super) is_of_lenders: bool,
-    /// Whether the messages were taken since the last record was handed to the log.
-    pub(super) has_sent: bool,
 }
 
 impl RecordProgress {
@@ -98,7 +96,6 @@ impl RecordProgress {
             written_state: states,
             must_sync: false,
             is_of_lenders: false,
-            has_sent: false,
         }
     }
 }

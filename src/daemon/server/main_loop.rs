@@ -71,8 +71,14 @@ impl App for Node {
     }
 }
 
-/// Moves everything on as far as possible: at the end of each turn, and after each job of the engine.
+/// Calls [`advance`], and sends the messages for other nodes.
 fn run(cx: &mut Cx<'_, Node>) {
+    advance(cx);
+    cluster::flush(cx);
+}
+
+/// Moves everything on as far as possible: at the end of each turn, and after each job of the disk.
+fn advance(cx: &mut Cx<'_, Node>) {
     cluster::process_link_events(cx);
     cluster::moves::announce::adopt(cx.app);
     leader_transfer::advance(cx.app);
@@ -104,7 +110,6 @@ fn run(cx: &mut Cx<'_, Node>) {
     }
     invalidation::send(cx.app, &mut cx.net);
     cluster::pubsub::barrier::advance(cx);
-    cluster::flush(cx);
 }
 
 /// The next event of the engine, which may apply or undo long entries meanwhile.
@@ -207,7 +212,7 @@ fn run_job(cx: &mut Cx<'_, Node>, Job { thread, run: work }: Job<Held>) {
         }
         Thread::Disk => cx.net.defer_to_disk(work, |cx, completion| {
             cx.app.engine.complete(completion, cx.net.clock());
-            run(cx);
+            advance(cx);
         }),
         Thread::Pool => cx.net.defer_to_thread(work, |cx, completion| {
             cx.app.engine.complete(completion, cx.net.clock());

@@ -33,7 +33,7 @@ use super::section::{self, Base, Committed, HardState, RecordBuffer, STAMP_BYTES
 use super::state::{AppliedState, Clocks, ELECTION_TICKS, Ready, Tick};
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
-use crate::topology::map::{ReplicaId, shard_name};
+use crate::topology::map::{META, ReplicaId, shard_name};
 
 /// Bytes of committed entries in one `Ready` of raft.
 const COMMITTED_BYTES_MAX: usize = 16 << 20;
@@ -74,6 +74,10 @@ pub(super) struct Group {
     /// Index of the latest change of the members, until a synced record has its commit.
     unsynced_change: Option<u64>,
     outbox: Vec<Message>,
+    /// The commit index in the last appends to all followers.
+    announced: u64,
+    /// Commits up to this index are announced at once.
+    requested: u64,
     committed: VecDeque<Committed>,
     /// Index of the last committed entry that is complete: the fragments after it have no effect yet.
     complete: u64,
@@ -111,6 +115,7 @@ impl Group {
             max_inflight_msgs: buggify::size(Size::Inflight, INFLIGHT_MAX),
             check_quorum: true,
             pre_vote: true,
+            skip_bcast_commit: true,
             max_committed_size_per_ready: buggify::size(Size::Committed, COMMITTED_BYTES_MAX)
                 as u64,
             ..Config::default()
@@ -131,8 +136,9 @@ impl Group {
             persisted_term,
             unsynced_change: None,
             outbox: Vec::new(),
+            announced: 0,
+            requested: if number == META { u64::MAX } else { 0 },
             committed: VecDeque::new(),
-
             complete: applied,
             joiner: Joiner::default(),
             lease: Lease::default(),
@@ -242,6 +248,7 @@ impl Group {
         message.from = self.replica;
         message.set_entries(fragments.into());
         self.raft.step(message).ok()?;
+        self.announced = self.raft.raft.raft_log.committed;
         for (range, data) in split {
             self.joiner.keep(range, data.clone());
         }
@@ -301,6 +308,7 @@ impl Group {
         self.reset_match_index(&message);
         let vote = self.raft.raft.vote;
         self.step_raft(message);
+        self.send_requested_notice();
         if is_vote_request && self.raft.raft.vote != vote {
             failpoint::reach(Point::VoteGranted);
         }
@@ -470,11 +478,10 @@ impl Group {
         changes_log: bool,
     ) {
         let (term, number) = (self.raft.raft.term, ready.number());
-        let (alive, messages): (Vec<_>, Vec<_>) =
-            ready.take_persisted_messages().into_iter().partition(|it| {
-                it.get_msg_type() == MessageType::MsgHeartbeatResponse
-                    && it.term == self.persisted_term
-            });
+        let mut messages = ready.take_persisted_messages();
+        let alive = messages.extract_if(.., |it| {
+            it.get_msg_type() == MessageType::MsgHeartbeatResponse && it.term == self.persisted_term
+        });
         self.outbox.extend(alive);
         self.raft.advance_append_async(ready);
         let earlier = self.unpersisted.back().map(|ready| ready.record);
@@ -569,6 +576,7 @@ impl Group {
 
     fn report_persisted(&mut self, number: u64, snapshot: Option<u64>) {
         self.raft.on_persist_ready(number);
+        self.send_requested_notice();
         if let Some(index) = snapshot {
             self.raft.advance_apply_to(index);
         }

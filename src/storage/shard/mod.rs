@@ -422,7 +422,6 @@ impl Shard {
 
     /// Reports that all records up to this one are persisted. Raft then has more output.
     pub fn on_persisted(&mut self, record: u64) {
-        self.group.expect_entries(self.has_open_entry());
         self.group.on_persisted(record);
     }
 

@@ -203,7 +203,6 @@ impl Shard {
         ) {
             self.catch_up.on_message(message.commit, self.applied.index);
         }
-        self.group.expect_entries(self.has_open_entry());
         self.group.step(message);
         self.undo_if_deposed();
         Ok(())
@@ -274,9 +273,14 @@ impl Shard {
         self.group.has_messages()
     }
 
-    /// Whether these messages only announce the commit index.
-    pub fn has_only_notices(&self) -> bool {
-        self.group.has_only_notices()
+    /// Whether this replica leads others, and has not sent them the commit of the entry `index`.
+    pub fn is_unannounced(&self, index: u64) -> bool {
+        self.group.is_unannounced(index)
+    }
+
+    /// Sends the followers each commit up to `index`, without waiting for an append or a heartbeat.
+    pub fn announce(&mut self, index: u64) {
+        self.group.announce(index);
     }
 
     /// Takes the messages for other replicas, in order.

@@ -204,6 +204,7 @@ impl World {
             one.shard.apply_entry(&mut |_, _, _| {});
         }
         one.shard.advance_expiry();
+        one.shard.announce(one.shard.applied().index);
         if one.shard.is_leader() {
             let term = one.shard.hard_state().term;
             let leader = *self.leaders.entry(term).or_insert(node);

@@ -16,6 +16,7 @@ mod catalog;
 mod catalog_lease;
 mod clients;
 mod clocks;
+mod commit_notices;
 mod confinement;
 mod disks;
 mod elections;

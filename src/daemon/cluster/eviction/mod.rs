@@ -12,6 +12,7 @@ mod usage;
 use std::time::Duration;
 
 use super::peers::inbound;
+use super::replicas::commit_notices;
 use crate::command::codec::Encoded;
 use crate::exec::eviction;
 use crate::node::Node;
@@ -50,8 +51,18 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
         usage::apply_arrivals(node);
         full::withdraw(node);
     }
+    if node.memory.evictions.lacks_keys {
+        commit_notices::want(node);
+    }
     let policy = policy_code(node.config.options.memory.eviction);
     for (to, message) in std::mem::take(&mut node.memory.evictions.outgoing) {
+        if let Message::Receipt(shard, receipt) = &message {
+            // Writes on the receiver wait until it has applied the evictions.
+            let (shard, index) = (*shard, receipt.index);
+            let announce =
+                move |cx: &mut Cx<'_, Node>| cx.app.engine.keyspace.announce(shard, index);
+            cx.net.call_later(Duration::ZERO, announce);
+        }
         let link = node.peers.as_mut().and_then(|peers| peers.link_to(to));
         if let Some(link) = link.filter(|it| it.speaks(SHARED_EVICTION_VERSION)) {
             let args = frames::command(&[REQUEST, &(policy, message).encode()]);

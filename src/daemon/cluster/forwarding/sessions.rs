@@ -91,7 +91,9 @@ pub fn on_finished(node: &mut Node, request: &ForwardedRequest, bytes: usize) {
 /// unknown outcome they are a [fence](fence).
 pub fn acknowledge(node: &mut Node, now: Nanos, is_tick: bool) {
     let version = node.common_version();
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.peers.as_mut().filter(|it| !it.session.is_settled()) else {
+        return;
+    };
     let bytes_min = if is_tick { 1 } else { UNACKNOWLEDGED_BYTES_MAX };
     let (session, doubted) = (peers.session.id, peers.session.take_doubted());
     for (shard, last) in peers.session.take_due(bytes_min) {

@@ -270,6 +270,8 @@ fn begin(ctx: &mut Context<'_, '_, '_>, shard: u16, wanted: Wanted) -> Ticket {
         since: ctx.net.now(),
         until: ctx.net.now() + limit.as_nanos() as Nanos,
     };
+    // The client may read from these replicas next.
+    ctx.node.engine.keyspace.announce(shard, wait.index);
     // Not now: the session must first enter its waiting state.
     let check = move |cx: &mut Cx<'_, Node>| check(cx, wait, PAUSE_FIRST);
     ctx.net.call_later(Duration::ZERO, check);

@@ -37,7 +37,7 @@ use crate::node::clients::answer;
 use crate::node::clients::held::Notice;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::broadcast::{CACHES, PendingPublish};
+use crate::node::peers::broadcast::{CACHES, COMMITS, PendingPublish};
 use crate::node::peers::frames::{self, Head, Request, Response};
 use crate::node::peers::link::Listening;
 use crate::node::peers::survey::{Question, write_part};
@@ -62,7 +62,7 @@ use crate::cluster::eviction;
 use crate::cluster::forwarding::forward;
 use crate::cluster::health::condition;
 use crate::cluster::peers::inbound;
-use crate::cluster::replicas::leader_transfer;
+use crate::cluster::replicas::{commit_notices, leader_transfer};
 
 /// How long the answers of other nodes are waited for.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
@@ -397,7 +397,9 @@ fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     let listening = Listening {
         events: EventClasses::parse(&classes),
         has_caches: args.get(2) == Some(CACHES),
+        wants_commits: args.iter().skip(2).any(|word| word == COMMITS),
     };
+    commit_notices::on_listen(ctx.node, ctx.conn, listening.wants_commits);
     let (sender, conn) = (inbound::sender(ctx), ctx.conn);
     let Some(peers) = &mut ctx.node.peers else {
         return;

@@ -4,6 +4,7 @@
 //! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
 
+pub mod commit_notices;
 pub mod election;
 pub mod failover;
 pub mod leader_transfer;

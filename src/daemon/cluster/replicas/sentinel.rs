@@ -56,8 +56,24 @@ pub fn reported_master(node: &Node) -> Option<&Address> {
     Some(&peers.map.as_ref()?.nodes.get(&master)?.address)
 }
 
+/// Whether the leader of the first shard is the master that was announced last.
+fn is_announced(node: &Node) -> bool {
+    node.peers.as_ref().is_none_or(|peers| {
+        let leader = node
+            .engine
+            .keyspace
+            .leader(0)
+            .map(|id| ReplicaId(id).node());
+        let member = leader.and_then(|id| peers.map.as_ref()?.nodes.get(&id));
+        member.is_some_and(|it| peers.transfers.master.as_ref() == Some(&it.address))
+    })
+}
+
 /// Announces a new master to the subscribers of this node. In every turn: a reply may have named the old one.
 pub fn announce(cx: &mut Cx<'_, Node>) {
+    if is_announced(cx.app) {
+        return;
+    }
     let keyspace = &cx.app.engine.keyspace;
     let is_elected = keyspace.is_absent(0) || keyspace.leader(0).is_some();
     let (Some(master), Some(peers)) = (master(cx.app), &mut cx.app.peers) else {

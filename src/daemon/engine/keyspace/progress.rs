@@ -104,7 +104,6 @@ impl Keyspace {
         let record = &mut self.record;
         assert!(record.writing.is_empty(), "one record is written at a time");
         std::mem::swap(&mut record.open, &mut record.writing);
-        record.has_sent = false;
         record.writing.sort_unstable();
         record.writing.dedup();
         for &index in &record.writing {

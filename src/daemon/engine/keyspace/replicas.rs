@@ -2,7 +2,6 @@
 
 use raft::eraftpb::Message;
 
-use crate::command::ranges::MAIN;
 use crate::command::session::RequestId;
 use crate::shard::Shard;
 use crate::shard::members::Change;
@@ -169,24 +168,18 @@ impl Keyspace {
         false
     }
 
-    /// Messages to other replicas since the last call, by shard. While a record is being written, the new commit
-    /// indices of spread shards wait for its end: the entries that are proposed then carry most of them.
-    pub fn take_outboxes(&mut self) -> Vec<(u16, Vec<Message>)> {
-        let is_writing =
-            std::mem::replace(&mut self.record.has_sent, true) && !self.record.writing.is_empty();
-        let mut all = Vec::new();
-        for index in std::mem::take(&mut self.outboxes) {
-            let shard = &mut self.shards[index];
-            if is_writing && ![MAIN, META].contains(&shard.number()) && shard.has_only_notices() {
-                self.outboxes.push(index);
-                continue;
-            }
-            let messages = shard.take_outbox();
-            if !messages.is_empty() {
-                all.push((shard.number(), messages));
+    /// Passes the shard and each message for other replicas to `send`, which returns false if it drops the message.
+    pub fn send_messages(&mut self, mut send: impl FnMut(u16, &Message) -> bool) {
+        let mut outboxes = std::mem::take(&mut self.outboxes);
+        for index in outboxes.drain(..) {
+            let number = self.shards[index].number();
+            for message in &self.shards[index].take_outbox() {
+                if !send(number, message) {
+                    self.report_unreachable(number, message.to);
+                }
             }
         }
-        all
+        self.outboxes = outboxes;
     }
 
     /// Replicas that need a snapshot of a shard that this node leads, since the last call: shard and replica id.

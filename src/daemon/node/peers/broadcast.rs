@@ -17,6 +17,8 @@ use crate::node::clients::ticket::Ticket;
 
 /// The second argument of LISTEN from a node whose clients cache keys.
 pub const CACHES: &[u8] = b"CACHES";
+/// The last word of LISTEN from a node that needs each commit at once.
+pub const COMMITS: &[u8] = b"COMMITS";
 /// Length of the keys that change in one turn beyond which all caches are emptied, in bytes.
 const CHANGED_BYTES_MAX: usize = 4 << 20;
 /// Requests that are reported for one key in one turn. Beyond, the writer counts as unknown.

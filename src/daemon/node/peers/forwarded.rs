@@ -161,11 +161,11 @@ impl Forwarded {
         self.respond(lane.0, id, response);
     }
 
-    /// Takes the responses of this turn, by link.
-    pub fn take_responses(&mut self) -> BTreeMap<ConnId, Vec<u8>> {
+    /// Takes the responses of this turn for the next link.
+    pub fn take_response(&mut self) -> Option<(ConnId, Vec<u8>)> {
         while let Some((link, first)) = self.first.pop_first() {
             self.responses.entry(link).or_default().splice(..0, first);
         }
-        std::mem::take(&mut self.responses)
+        self.responses.pop_first()
     }
 }

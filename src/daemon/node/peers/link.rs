@@ -30,6 +30,8 @@ use crate::node::pubsub::event_classes::EventClasses;
 pub const PIECE_BYTES_MAX: usize = 256 << 10;
 /// Unsent output of a connection at which what is long waits, in bytes.
 pub const AHEAD_BYTES_MAX: usize = 256 << 10;
+/// Room for the command before a frame, and for its length.
+const HEAD_BYTES_MAX: usize = 96;
 /// Longest append that is sent without waiting, in bytes.
 const SHORT_BYTES_MAX: usize = 16 << 10;
 /// Bytes of waiting appends beyond which further ones are dropped; Raft repeats them.
@@ -75,6 +77,8 @@ pub struct Listening {
     pub events: EventClasses,
     /// Whether it has clients that cache keys.
     pub has_caches: bool,
+    /// Whether its replicas need each commit at once.
+    pub wants_commits: bool,
 }
 
 /// What another node has been sent on the present connection.
@@ -260,7 +264,9 @@ impl Link {
             let requests = std::mem::take(&mut self.requests);
             self.requests = self.send(net, "FORWARD", requests);
         }
-        self.send_waiting(net);
+        if !self.outbox.appends.is_empty() || !self.outbox.frames.is_empty() {
+            self.send_waiting(net);
+        }
     }
 
     /// Sends what waits, until the connection has enough output.
@@ -314,9 +320,30 @@ impl Link {
 }
 
 fn put_frame(net: &mut Net<'_, impl App>, conn: ConnId, verb: &str, frame: &[u8]) {
-    let (verb_len, len) = (verb.len(), frame.len());
-    let head = format!("*3\r\n$4\r\nREPL\r\n${verb_len}\r\n{verb}\r\n${len}\r\n");
-    net.write_to(conn, head.as_bytes());
-    net.write_to(conn, frame);
+    let mut digits = itoa::Buffer::new();
+    let head = [
+        "*3\r\n$4\r\nREPL\r\n$",
+        digits.format(verb.len()),
+        "\r\n",
+        verb,
+        "\r\n",
+    ];
+    put_bulk(net, conn, &head, frame);
+}
+
+/// Sends the short texts of `before`, and then a bulk string.
+#[inline]
+pub fn put_bulk(net: &mut Net<'_, impl App>, conn: ConnId, before: &[&str], bulk: &[u8]) {
+    let (mut head, mut end) = ([0; HEAD_BYTES_MAX], 0);
+    let mut push = |text: &&str| {
+        head[end..end + text.len()].copy_from_slice(text.as_bytes());
+        end += text.len();
+    };
+    before.iter().for_each(&mut push);
+    ["$", itoa::Buffer::new().format(bulk.len()), "\r\n"]
+        .iter()
+        .for_each(push);
+    net.write_to(conn, &head[..end]);
+    net.write_to(conn, bulk);
     net.write_to(conn, b"\r\n");
 }

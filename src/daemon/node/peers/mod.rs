@@ -44,7 +44,7 @@ use crate::command::modules::ModuleType;
 use crate::command::spec::CommandSpec;
 use crate::config::address::Address;
 use crate::reactor::id::ConnId;
-use crate::reactor::timer::Nanos;
+use crate::reactor::timer::{Nanos, TimerId};
 use crate::topology::map::{LIBRARIES_VERSION, Map, Member, NodeId};
 use crate::topology::target::Absences;
 use crate::wire::rdb::write;
@@ -371,6 +371,17 @@ pub struct BusyNode {
     pub script: Option<RemoteScript>,
 }
 
+/// When commits are sent to followers.
+#[derive(Default)]
+pub struct CommitNotices {
+    /// When the next notice is due, and its timer.
+    pub timer: Option<(Nanos, TimerId)>,
+    /// Whether this node needs each commit at once.
+    pub are_wanted: bool,
+    /// The links of the other nodes that do.
+    pub listeners: Vec<ConnId>,
+}
+
 /// The other nodes of the cluster, as this one knows them.
 pub struct Peers {
     /// This node.
@@ -411,6 +422,8 @@ pub struct Peers {
     pub ticks: u64,
     /// What the next tick of the node counts for in Raft; `None`: Raft has a timer of its own.
     pub next_raft_tick: Option<Nanos>,
+    /// When commits are sent to followers.
+    pub commits: CommitNotices,
 }
 
 impl Peers {
@@ -436,6 +449,7 @@ impl Peers {
             busy: BTreeMap::new(),
             ticks: 0,
             next_raft_tick: Some(0),
+            commits: CommitNotices::default(),
         }
     }
 

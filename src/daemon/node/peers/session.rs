@@ -59,6 +59,11 @@ impl OwnSession {
         self.doubted.insert(shard);
     }
 
+    /// Whether no shard needs an acknowledgement or a fence.
+    pub fn is_settled(&self) -> bool {
+        self.unacknowledged.is_empty() && self.doubted.is_empty()
+    }
+
     /// The shards that need a fence, each with its last number.
     pub fn take_doubted(&mut self) -> Vec<(u16, u64)> {
         let doubted = std::mem::take(&mut self.doubted).into_iter();

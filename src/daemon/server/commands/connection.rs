@@ -1,5 +1,6 @@
 //! Commands about the connection itself: PING, HELLO, RESET, SELECT, AUTH, QUIT, READONLY, MONITOR.
 
+use crate::cluster::replicas::commit_notices;
 use crate::command::parse::{self, SYNTAX};
 use crate::config::REDIS_VERSION;
 use crate::node::clients::client::{Client, Modes};
@@ -217,6 +218,7 @@ fn set_read_mode(ctx: &mut Context<'_, '_, '_>, allow_stale_reads: Option<bool>)
 
 /// READONLY.
 pub fn readonly(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
+    commit_notices::want(ctx.node);
     set_read_mode(ctx, Some(true))
 }
 

@@ -183,6 +183,8 @@ fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64
     let mut index = 0;
     for &shard in &shards {
         index = engine.keyspace.begin_scan(shard, db, prefix);
+        // Followers read their shares at the same index.
+        engine.keyspace.announce(shard, index);
         if let Some((number, count)) = share {
             log::debug!("shard {shard}: SQL reads share {number} of {count} at index {index}");
         }

@@ -1,4 +1,7 @@
 //! The messages that a replica has for the others.
+//!
+//! Appends and heartbeats carry the commit index. A *commit notice* carries nothing else, and is sent only on request.
+//! The meta shard needs no request, nor does a change of the members.
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -38,13 +41,22 @@ impl Group {
         messages
     }
 
-    /// Followers serve reads too, so they are sent each new commit index at once, unless the next entries carry it.
-    pub(in crate::shard) fn expect_entries(&mut self, will_follow: bool) {
-        self.raft.skip_bcast_commit(will_follow);
+    /// Whether this replica leads others, and has not sent them the commit of the entry `index`.
+    pub(in crate::shard) fn is_unannounced(&self, index: u64) -> bool {
+        self.announced < index && self.is_leader() && !self.is_alone()
     }
 
-    /// Whether there are messages, and all are notices.
-    pub(in crate::shard) fn has_only_notices(&self) -> bool {
-        self.has_messages() && self.outbox.iter().all(is_notice)
+    /// Requests a notice for each commit up to `index`.
+    pub(in crate::shard) fn announce(&mut self, index: u64) {
+        self.requested = self.requested.max(index);
+        self.send_requested_notice();
+    }
+
+    pub(super) fn send_requested_notice(&mut self) {
+        let commit = self.raft.raft.raft_log.committed;
+        if self.is_unannounced(self.requested.min(commit)) {
+            self.raft.raft.bcast_append();
+            self.announced = commit;
+        }
     }
 }

@@ -12,7 +12,7 @@ use crate::reactor::id::ConnId;
 use crate::topology::map::NodeId;
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::CACHES;
+use super::{CACHES, COMMITS};
 
 /// The message that these keys have changed, or all if there are none. A key follows the id of each request that has
 /// changed it, if those came on the same link.
@@ -120,6 +120,9 @@ impl Peers {
                 let mut command = frames::command(&[b"LISTEN", classes.as_bytes()]);
                 if listening.has_caches {
                     command.push(CACHES);
+                }
+                if listening.wants_commits {
+                    command.push(COMMITS);
                 }
                 frames::put_request(&mut link.requests, Head::of_node(0), command.args());
             }
