@@ -17,6 +17,7 @@
 //! | the same | it waits in a queue that moves: a command that was queued earlier has just got its result |
 //! | no reply for [`SILENCE_NS`] | its own node stood still, or a disk had trouble |
 //! | the same | it waits in a queue that moves, its links work, and a node is at the limit of uncommitted bytes |
+//! | the same | a command that was sent earlier has got a late result meanwhile, and there is trouble again |
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -369,8 +370,18 @@ impl Contract {
         };
         let longest = SILENCE_NS + NO_LEADER_NS * u64::from(self.machine == BALANCER);
         let cuts_off = |trouble| matches!(trouble, Trouble::Link(one, other) if [one, other].contains(&self.machine));
+        // Each outage of less than ten seconds is a pause, however many follow each other.
+        let has_resumed = (world.late_results)
+            .has_moved(first.sent_at, now.saturating_sub(longest))
+            && !is_healthy(
+                troubles,
+                self.machine,
+                world.survives_loss,
+                now - PROGRESS_NS,
+            );
         assert!(
             first.is_blocking()
+                || has_resumed
                 || now - since < longest
                 || is_moving && is_overloaded() && !troubles.any_since(now, cuts_off)
                 || troubles.any_since(now - longest, delays),
