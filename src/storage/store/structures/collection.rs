@@ -111,7 +111,7 @@ pub(in crate::store) fn hash_of(name: &[u8]) -> [u8; HASH_BYTES] {
 }
 
 /// Splits a record of a flat collection.
-#[inline]
+#[inline(always)]
 pub(super) fn split_flat(kind: ValueType, record: &[u8]) -> Element<'_> {
     match (kind, record) {
         (ValueType::SortedSet, [len, rest @ ..]) => {
@@ -207,7 +207,7 @@ impl<'a> View<'a> {
     }
 
     /// The element of a record in `items`.
-    #[inline]
+    #[inline(always)]
     pub(in crate::store) fn element(self, record: &'a [u8]) -> Element<'a> {
         let kind = self.encoding.value_type();
         match self.items {

@@ -412,19 +412,42 @@ pub(in crate::store) fn merge(value: &[u8], registers: &mut Registers) -> Result
     is_complete.then_some(()).ok_or(CORRUPTED)
 }
 
-/// Raises each register of a dense value to that of another one. Eight registers are compared at a time, as they are
-/// packed (Warren, Hacker's Delight, 2-18).
+/// Raises each register of a dense value to that of another one. The 32 registers of three words are compared at a
+/// time, as they are packed (Warren, Hacker's Delight, 2-18).
 pub(in crate::store) fn merge_dense(value: &mut [u8], other: &[u8]) {
-    const HIGH: u64 = 0x8208_2082_0820;
-    let bits = |[a, b, c, d, e, f]: [u8; DENSE_BITS]| u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
-    let (groups, _) = value[HEADER_BYTES..].as_chunks_mut();
-    for (group, other) in groups.iter_mut().zip(other[HEADER_BYTES..].as_chunks().0) {
-        let (own, other) = (bits(*group), bits(*other));
-        let (by_low_bits, different) = ((own | HIGH) - (other & !HIGH), own ^ other);
+    use std::array::from_fn;
+    /// The highest bit of each register.
+    const HIGH: [u64; 3] = [
+        0x0820_8208_2082_0820,
+        0x2082_0820_8208_2082,
+        0x8208_2082_0820_8208,
+    ];
+    const SHIFT: usize = DENSE_BITS - 1;
+    let subtract = |one: [u64; 3], other: [u64; 3]| {
+        let (low, borrow) = one[0].overflowing_sub(other[0]);
+        let (middle, borrow) = one[1].borrowing_sub(other[1], borrow);
+        [low, middle, one[2].borrowing_sub(other[2], borrow).0]
+    };
+    let groups = value[HEADER_BYTES..]
+        .as_chunks_mut()
+        .0
+        .as_chunks_mut::<3>()
+        .0;
+    let others = other[HEADER_BYTES..].as_chunks().0.as_chunks::<3>().0;
+    for (group, other) in groups.iter_mut().zip(others) {
+        let (own, other) = (group.map(u64::from_le_bytes), other.map(u64::from_le_bytes));
+        let different: [u64; 3] = from_fn(|at| own[at] ^ other[at]);
+        let by_low_bits = subtract(
+            from_fn(|at| own[at] | HIGH[at]),
+            from_fn(|at| other[at] & !HIGH[at]),
+        );
         // The highest bit of each register is set if the own one is not lower.
-        let is_kept = (own & different | by_low_bits & !different) & HIGH;
-        let mask = (is_kept << 1) - (is_kept >> (DENSE_BITS - 1));
-        group.copy_from_slice(&(other ^ different & mask).to_le_bytes()[..DENSE_BITS]);
+        let kept: [u64; 3] =
+            from_fn(|at| (own[at] & different[at] | by_low_bits[at] & !different[at]) & HIGH[at]);
+        let lowest =
+            from_fn(|at| kept[at] >> SHIFT | kept.get(at + 1).map_or(0, |it| it << (64 - SHIFT)));
+        let mask = subtract(kept, lowest);
+        *group = from_fn(|at| (other[at] ^ different[at] & (mask[at] | kept[at])).to_le_bytes());
     }
 }
 
