@@ -50,6 +50,11 @@ release_binary() {
     export MARLINE_BIN="$TARGET/release/marline"
 }
 
+# Prints the major version of rustc's LLVM. The format of a recorded profile depends on it.
+llvm_version() {
+    rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p'
+}
+
 # Builds the Rust tests, and with them $TARGET/debug/marline with the test profile.
 build_tests() {
     cargo test --locked --workspace --no-run --quiet

@@ -1,0 +1,42 @@
+"""The load on which scripts/optimise trains the compiler."""
+
+import subprocess
+import sys
+
+from support.harness import contains, equal, run, scenario
+from support.server import ROOT, marline_binary
+
+TRAINING = ROOT / "scripts/lib/training.py"
+
+
+def failure(directory, *variables):
+    """Returns the error of a training that must fail on its first node, and keep that node's log."""
+    command = ["env", f"TMPDIR={directory}", *variables, sys.executable, TRAINING, "20"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    equal(done.returncode, 1, "exit code")
+    equal(len(list(directory.glob("marline-training-*/node-0/log"))), 1, "logs")
+    return done.stderr
+
+
+@scenario(only_marline=True, alone=True)
+def training_runs_in_every_deployment_and_leaves_no_files(tmp_path):
+    variables = f"MARLINE_BIN={marline_binary()}", f"TMPDIR={tmp_path}"
+    output = run("env", *variables, sys.executable, TRAINING, 200, timeout=120)
+    equal(output.count("training: "), 6, "deployments")
+    equal(list(tmp_path.iterdir()), [], "files that are left")
+
+
+@scenario(only_marline=True)
+def error_reply_ends_the_training_and_its_node(tmp_path):
+    """A profile of rejected commands would optimise the wrong branches."""
+    full = tmp_path / "full"
+    full.write_text(f'#!/bin/sh\necho $$ > "{tmp_path}/pid"\nexec "{marline_binary()}" "$@" --maxmemory 1\n')
+    full.chmod(0o755)
+    contains(failure(tmp_path, f"MARLINE_BIN={full}"), "OOM")
+    run("pgrep", "--pidfile", tmp_path / "pid", "--full", "maxmemory", fails=True)
+
+
+@scenario(only_marline=True)
+def node_that_writes_no_profile_ends_the_training(tmp_path):
+    error = failure(tmp_path, f"MARLINE_BIN={marline_binary()}", f"LLVM_PROFILE_FILE={tmp_path}/%p")
+    contains(error, "the node has written no profile")
