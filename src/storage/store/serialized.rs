@@ -1,5 +1,7 @@
 //! Entries of the store as values of a Redis dump, for DUMP, RESTORE and imports.
 
+use twox_hash::XxHash3_64;
+
 use super::memory::entry::write_varint;
 use super::structures::collection::{Collection, INTEGERS_MAX, View, push_scored};
 use super::structures::large::{Large, stored_len};
@@ -13,7 +15,7 @@ use crate::command::operands::score_of;
 use crate::command::stream_id::StreamId;
 use crate::wire::rdb::value::{self, Id, Value};
 use crate::wire::rdb::write::{PayloadError, read_payload_with};
-use crate::wire::request::OwnedArgs;
+use crate::wire::request::{Args, OwnedArgs};
 
 /// Largest initial capacity of a restored collection, in bytes.
 const FLAT_BYTES: usize = 4 << 10;
@@ -155,8 +157,8 @@ pub fn restored(
     if let (Value::Stream(stream), true) = (&mut value, has_earlier_replicas) {
         stream.downgrade();
     }
-    if let Some(large) = large_flat(&value) {
-        return Ok(Some(large));
+    if let Some(flat) = large_flat(&value).or_else(|| small_hash(&value, payload.len())) {
+        return Ok(Some(flat));
     }
     let mut all = match value {
         Value::String(text) => return Ok(Some((Encoding::Plain, text))),
@@ -193,11 +195,7 @@ fn large_flat(value: &Value) -> Option<(Encoding, Vec<u8>)> {
             ValueType::Set
         }
         Value::Hash(words) if words.args().len() > INTEGERS_MAX => {
-            let (words, mut len) = (words.args(), [0; 10]);
-            for (field, value) in words.iter().zip(words.skip(1).iter()).step_by(2) {
-                let end = write_varint(&mut len, 0, field.len());
-                records::push(&mut flat, &[&len[..end], field, value]);
-            }
+            push_fields(&mut flat, words.args());
             ValueType::Hash
         }
         Value::SortedSet(members, scores) if scores.len() > INTEGERS_MAX => {
@@ -208,6 +206,34 @@ fn large_flat(value: &Value) -> Option<(Encoding, Vec<u8>)> {
         _ => return None,
     };
     Some((kind.empty().large(), flat))
+}
+
+/// The same for a hash that stays flat and repeats no field. That takes one sort, instead of a search for each field.
+fn small_hash(value: &Value, capacity: usize) -> Option<(Encoding, Vec<u8>)> {
+    let Value::Hash(words) = value else {
+        return None;
+    };
+    let (words, mut hash) = (words.args(), Collection::empty(ValueType::Hash, Vec::new()));
+    hash.adjust_encoding(words.len() / 2, words.iter());
+    if words.is_empty() || hash.encoding.is_tree() {
+        return None;
+    }
+    let mut digests: Vec<u64> = words.iter().step_by(2).map(XxHash3_64::oneshot).collect();
+    digests.sort_unstable();
+    digests.is_sorted_by(|one, next| one < next).then(|| {
+        let mut flat = Vec::with_capacity(capacity + words.len());
+        push_fields(&mut flat, words);
+        (hash.encoding, flat)
+    })
+}
+
+/// Appends fields and their values to a flat hash.
+fn push_fields(flat: &mut Vec<u8>, words: Args<'_>) {
+    let (mut words, mut len) = (words.iter(), [0; 10]);
+    while let (Some(field), Some(value)) = (words.next(), words.next()) {
+        let end = write_varint(&mut len, 0, field.len());
+        records::push(flat, &[&len[..end], field, value]);
+    }
 }
 
 fn collection_of(value: &Value, capacity: usize, at_ms: u64, ahead_ms: u64) -> Collection {
@@ -294,4 +320,33 @@ fn stream_of(stream: &value::Stream, at_ms: u64) -> Collection {
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::rdb::write::payload;
+
+    #[test]
+    fn a_restored_hash_equals_one_whose_fields_were_set_in_turn() {
+        for (fields, distinct, width) in [
+            (1, 1, 0),
+            (10, 9, 3),
+            (128, 128, 64),
+            (129, 129, 3),
+            (129, 128, 3),
+            (2, 2, 65),
+        ] {
+            let mut words = OwnedArgs::default();
+            for number in 0..fields {
+                words.push((number % distinct).to_string().as_bytes());
+                words.push(format!("{number:width$}").as_bytes());
+            }
+            let value = Value::Hash(words);
+            let (hash, mut flat) = (collection_of(&value, 0, 0, 0), Vec::new());
+            hash.view().flatten(0..distinct, &mut flat);
+            let found = restored(&payload(&value), 0, 0, false);
+            assert_eq!(found, Ok(Some((hash.encoding, flat))), "{fields} fields");
+        }
+    }
 }
