@@ -174,7 +174,8 @@ impl Contract {
             // Meant for the balancer: the command may have been executed.
             "-TRYAGAIN" if reply.contains("repeat the request") => false,
             "-TRYAGAIN" if reply.contains("later ones have run") => {
-                let has_moved = troubles.has_moves && troubles.any_since(sent_at, |_| true);
+                // The balancer also repeats a command that waits for the election after a failure.
+                let has_moved = troubles.has_moves && troubles.any_since(reported_at, |_| true);
                 machine == BALANCER
                     && (lacks_memory() || lacks_space() || had_loading() || has_moved)
             }
