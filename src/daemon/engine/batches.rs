@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::engine::shard_sets;
+use crate::engine::shard_sets::{self, PerShard};
 use crate::reactor::timer::Nanos;
 use crate::shard::ProposedEntries;
 
@@ -43,7 +43,7 @@ pub struct Batch<T> {
     commands: usize,
     bytes: usize,
     /// The entries that are not committed, by the index of their shard.
-    entries: Vec<(usize, ProposedEntries)>,
+    entries: PerShard<(usize, ProposedEntries)>,
     /// Whether some of its entries are committed.
     is_partial: bool,
     /// When its entries were proposed.
@@ -166,7 +166,7 @@ impl<T: Default> Batches<T> {
         &mut self,
         now: Nanos,
         shard: usize,
-        entries: Vec<(usize, ProposedEntries)>,
+        entries: PerShard<(usize, ProposedEntries)>,
     ) {
         let (lane, batch) = (self.lane(shard), self.take_open(shard));
         self.proposed += 1;
@@ -302,6 +302,8 @@ impl<T: Default> Batches<T> {
 
 #[cfg(test)]
 mod tests {
+    use smallvec::smallvec;
+
     use super::*;
 
     /// Batches 1 and 2 of term 1, with the entries 1 to 2 and 3 to 4.
@@ -314,7 +316,7 @@ mod tests {
             batches.propose(
                 0,
                 0,
-                vec![(
+                smallvec![(
                     0,
                     ProposedEntries {
                         first,
@@ -365,7 +367,7 @@ mod tests {
                 term: 1,
             };
             batches.add(0, true, 1, 10).unwrap().held = index;
-            batches.propose(0, 0, vec![(0, entries), (1, entries)]);
+            batches.propose(0, 0, smallvec![(0, entries), (1, entries)]);
         }
         for (shard, index) in [(0, 1), (0, 2), (1, 1), (1, 2)] {
             batches.on_applied(0, shard, (1, index), |held, outcome| {

@@ -128,6 +128,12 @@ impl Delay {
         }
     }
 
+    /// Whether [`advance`](Self::advance) has a wait to end.
+    #[inline]
+    pub(super) fn is_waiting(&self) -> bool {
+        self.window.is_some() || self.commit_until.is_some()
+    }
+
     /// Until when the next batch has to wait at most, if it has to.
     pub(super) fn until(&self) -> Option<Nanos> {
         let window = self

@@ -26,7 +26,7 @@
 
 pub mod segments;
 pub mod space;
-mod write;
+pub mod write;
 
 use std::collections::VecDeque;
 
@@ -41,6 +41,7 @@ use crate::reactor::timer::Nanos;
 use crate::shard::section::RecordData;
 
 use super::histogram::Histogram;
+use super::shard_sets::PerShard;
 use segments::Segments;
 
 const SECOND_NANOS: Nanos = 1_000_000_000;
@@ -69,7 +70,7 @@ struct Record {
     /// The most memory that it takes until it is written.
     memory_bytes: usize,
     /// The last log index of each shard with data in it.
-    last_indices: Vec<(u16, u64)>,
+    last_indices: PerShard<(u16, u64)>,
     /// Whether a batch waits for it.
     is_awaited: bool,
     /// Whether it is synced whatever `--sync` is.
@@ -83,7 +84,7 @@ impl Record {
             payload: RecordData::default(),
             bytes: 0,
             memory_bytes: 0,
-            last_indices: Vec::new(),
+            last_indices: PerShard::new(),
             is_awaited: false,
             must_sync: false,
         }

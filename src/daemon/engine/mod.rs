@@ -69,6 +69,7 @@ use delay::Delay;
 use keyspace::{DbKey, KeyChanges, Keyspace};
 use log_writer::LogWriter;
 use log_writer::Room;
+use log_writer::write::ShortWrite;
 use snapshots::{BackupError, Snapshots};
 use startup::{Loaded, Progress, Startup};
 
@@ -81,8 +82,6 @@ const SWEEP_TABLES_MAX: usize = 32;
 /// The thread that a job runs on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Thread {
-    /// The caller's own: the job is short.
-    Loop,
     /// The disk thread, which runs its jobs in order.
     Disk,
     /// Any thread of the pool.
@@ -118,6 +117,8 @@ pub struct AppliedEntry {
 pub enum Event<T> {
     /// Run a job.
     Run(Job<T>),
+    /// Write a record on the caller's own thread.
+    Write(ShortWrite),
     /// Poll again at this time.
     WakeAt(Nanos),
     /// Call [`Engine::continue_snapshot`] in the next turn.
@@ -440,12 +441,6 @@ impl<T: Default + 'static> Engine<T> {
         completion(self);
     }
 
-    /// Takes the result of a job that ran on the loop, within the current call, for `took`.
-    pub fn complete_inline(&mut self, completion: Completion<T>, took: Nanos) {
-        self.clock.now += took;
-        completion(self);
-    }
-
     /// Stops the node.
     fn fail(&mut self, reason: String) {
         self.events.push_back(Event::Fatal(reason));
@@ -497,6 +492,15 @@ impl<T: Default + 'static> Engine<T> {
         }
     }
 
+    /// Whether [`poll`](Self::poll) may do anything. Most turns need no call, and so no reading of the clock.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.events.is_empty()
+            || self.keyspace.has_work()
+            || !self.record.open.is_empty()
+            || self.delay.is_waiting()
+    }
+
     /// The next event, after as much progress as is possible without the caller. `now` is the present time.
     pub fn poll(&mut self, now: Nanos) -> Option<Event<T>> {
         self.clock.now = now;
@@ -504,7 +508,7 @@ impl<T: Default + 'static> Engine<T> {
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
             }
-            if self.is_loading() || !self.advance() {
+            if !self.has_work() || self.is_loading() || !self.advance() {
                 return None;
             }
         }
@@ -521,13 +525,13 @@ impl<T: Default + 'static> Engine<T> {
         let has_processed = self.process_ready();
         let has_written = self.write_record();
         // A follower applies entries while the disk syncs the next ones: the leader waits only for the sync.
-        let committed = match has_written {
-            true => Vec::new(),
-            false => self.keyspace.take_committed(),
-        };
-        committed.iter().for_each(|&shard| self.apply_shard(shard));
-        self.take_layouts(committed.iter().copied());
-        let has_progress = has_proposed || has_processed || has_written || !committed.is_empty();
+        let applies = !has_written && self.keyspace.has_committed();
+        if applies {
+            let committed = self.keyspace.take_committed();
+            committed.iter().for_each(|&shard| self.apply_shard(shard));
+            self.take_layouts(committed.into_iter());
+        }
+        let has_progress = has_proposed || has_processed || has_written || applies;
         if has_progress {
             self.keyspace.count_uncommitted();
         }

@@ -2,8 +2,13 @@
 
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
 use crate::shard::Shard;
 use crate::shard::section::HardState;
+
+/// An item for each shard of a batch or record. Most have one shard, which needs no allocation.
+pub(super) type PerShard<T> = SmallVec<[T; 1]>;
 
 /// Shards in the order in which they were added, each once.
 pub(super) struct ShardSet {
@@ -36,6 +41,11 @@ impl ShardSet {
     #[inline]
     pub(super) fn iter(&self) -> impl Iterator<Item = usize> {
         self.shards.iter().copied()
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.shards.is_empty()
     }
 
     /// Makes room for shards with these indices.

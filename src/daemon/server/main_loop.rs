@@ -84,7 +84,9 @@ fn advance(cx: &mut Cx<'_, Node>) {
     leader_transfer::advance(cx.app);
     let mut are_clients_first = false;
     loop {
-        while let Some(event) = poll(cx) {
+        while cx.app.engine.has_work()
+            && let Some(event) = poll(cx)
+        {
             // Entries of an earlier leader precede the units that an event may run.
             notifications::report_committed(cx.app, &mut cx.net);
             process(cx, event);
@@ -121,6 +123,12 @@ fn poll(cx: &mut Cx<'_, Node>) -> Option<Event<Held>> {
 fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
     match event {
         Event::Run(job) => run_job(cx, job),
+        Event::Write(write) => {
+            let started = cx.net.clock();
+            let written = cx.net.without_keepalives(|| write.run());
+            let took = cx.net.clock() - started;
+            cx.app.engine.complete_write(written, took);
+        }
         Event::WakeAt(time) => {
             let delay = Duration::from_nanos(time.saturating_sub(cx.net.now()));
             cx.net.call_later(delay, |_| {});
@@ -204,12 +212,6 @@ fn saving_result(is_done: bool) -> TaskResult {
 
 fn run_job(cx: &mut Cx<'_, Node>, Job { thread, run: work }: Job<Held>) {
     match thread {
-        Thread::Loop => {
-            let started = cx.net.clock();
-            let completion = cx.net.without_keepalives(work);
-            let took = cx.net.clock() - started;
-            cx.app.engine.complete_inline(completion, took);
-        }
         Thread::Disk => cx.net.defer_to_disk(work, |cx, completion| {
             cx.app.engine.complete(completion, cx.net.clock());
             advance(cx);

@@ -34,6 +34,7 @@ fn run(engine: &mut Engine<()>, now: u64) -> Vec<Event<()>> {
     while let Some(event) = engine.poll(now) {
         match event {
             Event::Run(job) => engine.complete((job.run)(), now),
+            Event::Write(write) => engine.complete_write(write.run(), 0),
             Event::ContinueSnapshot => engine.continue_snapshot(now),
             event => events.push(event),
         }
@@ -150,6 +151,7 @@ fn the_files_load_if_a_replica_is_removed_while_its_snapshot_is_synced() {
                 engine.complete(completion, 1);
                 stored(&engine);
             }
+            Event::Write(write) => engine.complete_write(write.run(), 0),
             Event::ContinueSnapshot => engine.continue_snapshot(1),
             _ => {}
         }

@@ -1,6 +1,7 @@
 //! Progress of the shards: from proposed changes over the log record that all shards share to committed entries.
 
 use crate::command::ranges::MAIN;
+use crate::engine::shard_sets::PerShard;
 use crate::shard::section::{self, HardState, RecordBuffer};
 use crate::shard::state::Ready;
 use crate::shard::{ProposedEntries, Shard};
@@ -26,7 +27,7 @@ impl Keyspace {
 
     /// Shards with writes since the last batch. The caller [proposes](Self::propose) or [undoes](Self::undo_open) those
     /// of each.
-    pub fn close_batch(&mut self) -> Vec<usize> {
+    pub fn close_batch(&mut self) -> PerShard<usize> {
         self.begin_unit();
         self.writes.open.take_if(|_| true).collect()
     }
@@ -44,7 +45,21 @@ impl Keyspace {
 
     /// Whether Raft may have work in a shard, such as the renewal of a lease.
     pub fn has_ready(&self) -> bool {
-        self.dirty.iter().next().is_some()
+        !self.dirty.is_empty()
+    }
+
+    /// Whether a shard may have anything to propose, to process or to apply.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.writes.open.is_empty()
+            || self.has_ready()
+            || self.has_committed()
+            || !self.installed.is_empty()
+    }
+
+    /// Whether a shard has committed entries that are not applied.
+    pub fn has_committed(&self) -> bool {
+        !self.committed.is_empty()
     }
 
     /// Notes that Raft may have work in a shard.
@@ -100,7 +115,7 @@ impl Keyspace {
     }
 
     /// The open record is handed to the log. Returns the last log index of each shard with data in it, by number.
-    pub fn begin_write(&mut self) -> Vec<(u16, u64)> {
+    pub fn begin_write(&mut self) -> PerShard<(u16, u64)> {
         let record = &mut self.record;
         assert!(record.writing.is_empty(), "one record is written at a time");
         std::mem::swap(&mut record.open, &mut record.writing);
@@ -119,7 +134,7 @@ impl Keyspace {
     /// As [`begin_write`](Self::begin_write) for the first record after a start, which holds data of every shard.
     pub fn begin_first_write(&mut self) -> Vec<(u16, u64)> {
         self.record.open = (0..self.shards.len()).collect();
-        self.begin_write()
+        self.begin_write().into_vec()
     }
 
     /// The records up to this number are durable.
@@ -188,8 +203,8 @@ impl Keyspace {
     }
 
     /// Indices of shards with committed entries that are not applied, since the last call.
-    pub fn take_committed(&mut self) -> Vec<usize> {
-        std::mem::take(&mut self.committed)
+    pub fn take_committed(&mut self) -> PerShard<usize> {
+        self.committed.drain(..).collect()
     }
 
     /// Applies the next committed entry of a shard.
@@ -232,7 +247,7 @@ mod tests {
         let mut keyspace = Keyspace::new(4, HashSeed(1, 2));
         for number in 1..100 {
             keyspace.change(0, &Change::Flush, number, &mut KeyChanges::default());
-            assert_eq!(keyspace.close_batch(), [0]);
+            assert_eq!(*keyspace.close_batch(), [0]);
             assert!(keyspace.propose(0).is_some());
             let mut record = Vec::new();
             keyspace.process_ready(Some(&mut record), number);

@@ -7,6 +7,7 @@ use crate::config::Sync;
 use crate::disk::encryption::KEY_BYTES;
 use crate::disk::wal::writer::{Synced, Wal};
 use crate::disk::wal::{ActiveKey, is_full, manifest};
+use crate::engine::shard_sets::PerShard;
 use crate::engine::{Engine, Event, Thread};
 use crate::reactor::timer::Nanos;
 use crate::shard::section::RecordData;
@@ -28,8 +29,21 @@ struct WriteJob {
     pub(super) new_key: Option<Option<ActiveKey>>,
 }
 
-/// The result of a [`WriteJob`].
-struct Written {
+/// A job that is short enough for the caller's own thread.
+pub struct ShortWrite {
+    job: WriteJob,
+    wal: Box<Wal>,
+}
+
+impl ShortWrite {
+    /// Writes its record. The result is for [`Engine::complete_write`].
+    pub fn run(self) -> Written {
+        self.job.run(self.wal)
+    }
+}
+
+/// The result of a job that writes records.
+pub struct Written {
     pub(super) wal: Box<Wal>,
     /// Records in the log, with the number of their segment.
     done: Vec<(u64, Record)>,
@@ -122,7 +136,7 @@ impl<T: Default + 'static> Engine<T> {
     pub(in crate::engine) fn append_record(
         &mut self,
         payload: RecordData,
-        last_indices: Vec<(u16, u64)>,
+        last_indices: PerShard<(u16, u64)>,
         must_sync: bool,
     ) {
         if let Some(log) = &mut self.log.log {
@@ -167,25 +181,24 @@ impl<T: Default + 'static> Engine<T> {
             new_key: log.new_key.take(),
         };
         log.is_idle = false;
-        let is_inline = !log.is_slow(now) && job.is_small_copy(&wal);
-        let thread = if is_inline {
-            Thread::Loop
-        } else {
-            Thread::Disk
-        };
+        if !log.is_slow(now) && job.is_small_copy(&wal) {
+            return self.events.push_back(Event::Write(ShortWrite { job, wal }));
+        }
         self.defer(
-            thread,
+            Thread::Disk,
             move || job.run(wal),
-            move |engine, written| {
-                if is_inline
-                    && engine.clock.now.saturating_sub(now) > INLINE_NANOS_MAX
-                    && let Some(log) = &mut engine.log.log
-                {
-                    log.offload_until = engine.clock.now + OFFLOAD_NANOS;
-                }
-                engine.on_written(written, now);
-            },
+            move |engine, written| engine.on_written(written, now),
         );
+    }
+
+    /// Takes the result of an [`Event::Write`], which has taken so long.
+    pub fn complete_write(&mut self, written: Written, took: Nanos) {
+        let started = self.clock.now;
+        self.clock.now += took;
+        if let Some(log) = self.log.log.as_mut().filter(|_| took > INLINE_NANOS_MAX) {
+            log.offload_until = self.clock.now + OFFLOAD_NANOS;
+        }
+        self.on_written(written, started);
     }
 
     /// Syncs what was written, while writing goes on.
