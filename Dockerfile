@@ -1,16 +1,24 @@
 # An image with a node, built from source, which runs without root:
 #   docker build -t marline --build-arg MARLINE_COMMIT="$(git rev-parse HEAD)" .
+# With --build-arg PGO=no, the build omits profile-guided optimisation and takes half the time.
 # It has no SQL engine; scripts/packaging/Dockerfile makes an image of the Debian package, which may have one.
 FROM rust:1.95-bookworm AS build
+RUN rustup component add llvm-tools && apt-get update && apt-get install -y --no-install-recommends python3 procps
 WORKDIR /source
 COPY Cargo.toml Cargo.lock ./
 COPY .cargo .cargo
 COPY tests/rust/Cargo.toml tests/rust/
 COPY tests/sim/devices tests/sim/devices
-COPY scripts/lib/build.rs scripts/lib/
+COPY scripts/lib scripts/lib
+COPY scripts/optimise scripts/
 COPY src src
 ARG MARLINE_COMMIT
-RUN cargo build --locked --profile dist --bin marline && install -s target/dist/marline /marline
+ARG PGO=yes
+RUN case "$PGO" in \
+        yes) scripts/optimise && install -s target/optimised/marline /marline ;; \
+        no) cargo build --locked --profile dist --bin marline && install -s target/dist/marline /marline ;; \
+        *) echo "PGO must be yes or no" >&2 && exit 2 ;; \
+    esac
 
 FROM debian:12-slim
 COPY --from=build /marline /usr/bin/

@@ -210,4 +210,5 @@ def dockerfile_copies_the_workspace_and_runs_the_node_like_the_packaged_image(tm
             (tmp_path / os.path.dirname(target)).mkdir(parents=True, exist_ok=True)
             (shutil.copytree if (ROOT / source).is_dir() else shutil.copy)(ROOT / source, tmp_path / target)
     run("cargo", "tree", "--locked", "--offline", "--depth", 0, cwd=tmp_path)
+    run("python3", "-E", "-S", "-c", "import training", cwd=tmp_path / "scripts/lib")
     equal(instructions(ROOT / "Dockerfile", -1)[1:], instructions(PACKAGING / "Dockerfile", -1)[1:], "the last stage")

@@ -40,3 +40,36 @@ def error_reply_ends_the_training_and_its_node(tmp_path):
 def node_that_writes_no_profile_ends_the_training(tmp_path):
     error = failure(tmp_path, f"MARLINE_BIN={marline_binary()}", f"LLVM_PROFILE_FILE={tmp_path}/%p")
     contains(error, "the node has written no profile")
+
+
+def first_build_of_package(directory, python):
+    """Returns the errors of scripts/package with a failing Cargo, and the arguments of each of its calls."""
+    host = run("rustc", "--print", "host-tuple").strip()
+    programs = {
+        "cargo": f'echo "$CARGO_ENCODED_RUSTFLAGS $*" >> "{directory}/calls"; exit 101',
+        "rustc": f'[ "$2" = sysroot ] && echo "{directory}" || echo {host}',
+        "python3": python,
+        f"lib/rustlib/{host}/bin/llvm-profdata": "exit 1",
+    }
+    for name, text in programs.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(f"#!/bin/sh\n{text}\n")
+        (directory / name).chmod(0o755)
+    variables = {"PATH": f"{directory}:/usr/bin:/bin", "HOME": directory, "CARGO_TARGET_DIR": directory}
+    done = subprocess.run([ROOT / "scripts/package"], env=variables, capture_output=True, text=True)
+    equal(done.returncode, 101, "exit code")
+    return done.stderr, (directory / "calls").read_text().splitlines()
+
+
+@scenario(only_marline=True)
+def package_is_trained_and_a_failed_build_is_not_replaced_by_a_slower_one(tmp_path):
+    _, (call,) = first_build_of_package(tmp_path, python="exit 0")
+    contains(call, "-Cprofile-generate")
+
+
+@scenario(only_marline=True)
+def package_is_built_with_a_warning_if_the_training_lacks_python(tmp_path):
+    errors, calls = first_build_of_package(tmp_path, python="exit 127")
+    contains(errors, "needs Python 3.11")
+    contains(errors, "link-time optimisation only")
+    equal(calls, [" build --profile dist"], "calls of Cargo")
