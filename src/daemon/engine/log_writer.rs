@@ -24,9 +24,10 @@
 //! - Any other error of a write or a sync ends the process. After a failed sync the state of the disk is unknown, and
 //!   retrying would report success without the data ("Can Applications Recover from fsync Failures?", USENIX ATC 2020).
 
+pub mod job;
 pub mod segments;
 pub mod space;
-pub mod write;
+mod write;
 
 use std::collections::VecDeque;
 

@@ -69,7 +69,7 @@ use delay::Delay;
 use keyspace::{DbKey, KeyChanges, Keyspace};
 use log_writer::LogWriter;
 use log_writer::Room;
-use log_writer::write::ShortWrite;
+use log_writer::job::ShortWrite;
 use snapshots::{BackupError, Snapshots};
 use startup::{Loaded, Progress, Startup};
 

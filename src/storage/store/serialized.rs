@@ -208,7 +208,7 @@ fn large_flat(value: &Value) -> Option<(Encoding, Vec<u8>)> {
     Some((kind.empty().large(), flat))
 }
 
-/// The same for a hash that stays flat and repeats no field. That takes one sort, instead of a search for each field.
+/// The encoding and the value of a hash that stays flat and repeats no field. One sort replaces a search per field.
 fn small_hash(value: &Value, capacity: usize) -> Option<(Encoding, Vec<u8>)> {
     let Value::Hash(words) = value else {
         return None;
