@@ -3,7 +3,8 @@
 # With --build-arg PGO=no, the build omits profile-guided optimisation and takes half the time.
 # It has no SQL engine; scripts/packaging/Dockerfile makes an image of the Debian package, which may have one.
 FROM rust:1.95-bookworm AS build
-RUN rustup component add llvm-tools && apt-get update && apt-get install -y --no-install-recommends python3 procps
+ARG PGO=yes
+RUN [ "$PGO" = no ] || { rustup component add llvm-tools && apt-get update && apt-get install -y python3; }
 WORKDIR /source
 COPY Cargo.toml Cargo.lock ./
 COPY .cargo .cargo
@@ -13,7 +14,6 @@ COPY scripts/lib scripts/lib
 COPY scripts/optimise scripts/
 COPY src src
 ARG MARLINE_COMMIT
-ARG PGO=yes
 RUN case "$PGO" in \
         yes) scripts/optimise && install -s target/optimised/marline /marline ;; \
         no) cargo build --locked --profile dist --bin marline && install -s target/dist/marline /marline ;; \

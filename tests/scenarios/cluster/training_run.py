@@ -72,4 +72,4 @@ def package_is_built_with_a_warning_if_the_training_lacks_python(tmp_path):
     errors, calls = first_build_of_package(tmp_path, python="exit 127")
     contains(errors, "needs Python 3.11")
     contains(errors, "link-time optimisation only")
-    equal(calls, [" build --profile dist"], "calls of Cargo")
+    equal(calls, [" build --locked --profile dist"], "calls of Cargo")
