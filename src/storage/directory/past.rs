@@ -264,7 +264,7 @@ impl Past {
     /// Builds these shards in memory.
     ///
     /// # Errors
-    /// A file is damaged, or the node has removed it meanwhile.
+    /// A file is damaged, or the node has meanwhile removed one that the plans need.
     pub fn load(&self, plans: &BTreeMap<u16, Plan>) -> Result<Vec<Recovery>, Damage> {
         let (reader, seed, mut shards) = (&self.reader, self.identity.seed, BTreeMap::new());
         for (&number, plan) in plans {
@@ -285,15 +285,20 @@ impl Past {
             }
             shards.insert(number, shard);
         }
-        let replayed = reader.replay(&mut |number, step| match shards.get_mut(&number) {
+        let mut on_step = |number, step: &Step<'_>| match shards.get_mut(&number) {
             Some(shard)
                 if step.after == shard.applied().index && step.index <= plans[&number].last =>
             {
                 shard.apply_step(step)
             }
             _ => Ok(()),
-        });
-        replayed.map_err(|damage| reader.view.locate(damage))?;
+        };
+        // The node shortens its history meanwhile, and the plans may not need the oldest segments.
+        while let Err(damage) = reader.replay(&mut on_step) {
+            if !reader.view.forget_removed() {
+                return Err(reader.view.locate(damage));
+            }
+        }
         match shards
             .iter()
             .all(|(number, shard)| shard.applied().index == plans[number].last)
@@ -302,7 +307,7 @@ impl Past {
             false => Err(Damage::new(
                 "the log",
                 0,
-                "it has changed while it was read",
+                "the node has removed or changed a part of it while it was read",
             )),
         }
     }

@@ -14,7 +14,7 @@ type Names = BTreeMap<String, FileInfo>;
 /// All snapshots, and the segments since the last gap.
 pub(super) struct View {
     disk: Arc<dyn Disk>,
-    listed: Vec<FileInfo>,
+    listed: Mutex<Vec<FileInfo>>,
     /// Where each file was last found: the node moves them to the history.
     names: Mutex<Names>,
     /// Name and contents of the newest segment, to which the node appends.
@@ -56,7 +56,7 @@ impl View {
         listed.reverse();
         Ok(View {
             disk: Arc::clone(disk),
-            listed,
+            listed: Mutex::new(listed),
             names: Mutex::new(names),
             newest,
         })
@@ -65,6 +65,17 @@ impl View {
     fn name_on_disk(&self, name: &str) -> String {
         let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         names.get(name).map_or(name, |file| &file.name).to_owned()
+    }
+
+    /// Leaves out the files that the node has removed. Returns false if there are none.
+    pub(super) fn forget_removed(&self) -> bool {
+        let Ok(names) = names(&*self.disk) else {
+            return false;
+        };
+        let mut listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = listed.len();
+        listed.retain(|file| file.name == self.newest.0 || names.contains_key(&file.name));
+        listed.len() < count
     }
 
     /// The same damage, with the name that its file has on the disk.
@@ -78,7 +89,8 @@ impl View {
 
 impl ReadOnly for View {
     fn files(&self) -> io::Result<Vec<FileInfo>> {
-        Ok(self.listed.clone())
+        let listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(listed.clone())
     }
 
     fn read_at(&self, name: &str, offset: u64, into: &mut [u8]) -> io::Result<usize> {

@@ -15,6 +15,7 @@ mod faults;
 mod full;
 mod groups;
 mod growth;
+mod history;
 mod keys;
 mod long;
 mod losses;
