@@ -17,8 +17,9 @@ use super::clients::message::{Message, TaskResult};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
+use crate::store::Entry;
 use crate::store::databases;
-use crate::store::gatherer::Gatherer;
+use crate::store::gatherer::{Gatherer, key_of};
 use crate::wire::rdb::file::Encoder;
 use crate::wire::rdb::write::Dialect;
 
@@ -38,18 +39,21 @@ struct Converter {
 
 impl Converter {
     fn convert(&mut self, blocks: &[Vec<u8>], is_last: bool) {
-        let mut keys = Vec::new();
+        let mut encode = |db, key: &[u8], entry: Entry<'_>| {
+            let mut key = key_of(db, key, entry);
+            key.expire_earlier(self.ahead_ms);
+            self.encoder.key(&key);
+        };
         for block in blocks {
             let read = databases::read_block(block, &mut |db, key, entry| {
-                keys.extend(self.gatherer.add(db, key, entry));
+                let added = self.gatherer.add((db, key), entry, &mut encode);
+                added.expect("a snapshot begins each collection");
                 true
             });
             read.expect("a snapshot gathers valid blocks");
         }
-        keys.extend(is_last.then(|| self.gatherer.finish()).flatten());
-        for mut key in keys {
-            key.expire_earlier(self.ahead_ms);
-            self.encoder.key(&key);
+        if is_last {
+            self.gatherer.finish(&mut encode);
         }
     }
 }

@@ -98,8 +98,8 @@ pub struct ColumnReader {
     rows: u32,
     /// What has expired at this time is left out, in Unix milliseconds.
     at_ms: u64,
-    /// The last list, and how many of its elements were read: a long one is in several blocks.
-    list: (Vec<u8>, i64),
+    /// The elements so far of the last large list. It has several parts, and small lists may be between them.
+    listed: i64,
 }
 
 impl Table {
@@ -146,7 +146,7 @@ impl ColumnReader {
             columns: columns.into_iter().map(column).collect::<Option<_>>()?,
             rows: 0,
             at_ms,
-            list: (Vec::new(), 0),
+            listed: 0,
         })
     }
 
@@ -232,12 +232,13 @@ impl ColumnReader {
                 }
             }
             Table::Lists => {
-                if !entry.continues || self.list.0 != key {
-                    self.list = (key.to_vec(), 0);
-                }
+                let mut position = if entry.continues { self.listed } else { 0 };
                 for value in Records(entry.value) {
-                    add([Text(key), Integer(self.list.1), Text(value), Null]);
-                    self.list.1 += 1;
+                    add([Text(key), Integer(position), Text(value), Null]);
+                    position += 1;
+                }
+                if entry.encoding.is_tree() {
+                    self.listed = position;
                 }
             }
             Table::Sets => {

@@ -1,5 +1,7 @@
 //! Entries of a snapshot as keys of a Redis dump. A snapshot has a large collection in several parts.
 
+use std::collections::BTreeMap;
+
 use super::Entry;
 use super::serialized::value_of;
 use crate::command::op::Encoding;
@@ -16,49 +18,74 @@ pub fn key_of(db: u8, key: &[u8], entry: Entry<'_>) -> Key {
     }
 }
 
-/// Joins the parts of each key.
+/// Receives a whole entry with its database and its key.
+pub type OnWhole<'f> = &'f mut dyn FnMut(u8, &[u8], Entry<'_>);
+
+/// Joins the parts of each key. Between two of them, a snapshot has the keys that were written meanwhile, and any of
+/// other databases. It has no other large collection of the same database there.
 #[derive(Default)]
 pub struct Gatherer {
-    last: Option<Gathered>,
+    /// The last large collection of each database.
+    last: BTreeMap<u8, Gathered>,
 }
 
 /// A key, and the parts of its value so far.
 struct Gathered {
-    db: u8,
     key: Vec<u8>,
     expire_at_ms: Option<u64>,
     encoding: Encoding,
     value: Vec<u8>,
 }
 
-impl Gatherer {
-    /// Adds the next entry. Returns the previous key if that is complete now.
-    pub fn add(&mut self, db: u8, key: &[u8], entry: Entry<'_>) -> Option<Key> {
-        if let Some(last) = self.last.as_mut().filter(|_| entry.continues) {
-            last.value.extend_from_slice(entry.value);
-            return None;
-        }
-        let complete = self.finish();
-        self.last = Some(Gathered {
-            db,
-            key: key.to_vec(),
-            expire_at_ms: entry.expire_at_ms,
-            encoding: entry.encoding,
-            value: entry.value.to_vec(),
-        });
-        complete
-    }
-
-    /// Returns the last key.
-    pub fn finish(&mut self) -> Option<Key> {
-        let last = self.last.take()?;
+impl Gathered {
+    fn pass(self, db: u8, on_whole: OnWhole<'_>) {
         let entry = Entry {
-            value: &last.value,
-            expire_at_ms: last.expire_at_ms,
-            encoding: last.encoding,
+            value: &self.value,
+            expire_at_ms: self.expire_at_ms,
+            encoding: self.encoding,
             large: None,
             continues: false,
         };
-        Some(key_of(last.db, &last.key, entry))
+        on_whole(db, &self.key, entry);
+    }
+}
+
+impl Gatherer {
+    /// Adds the next entry, and passes on at most one that is complete now.
+    ///
+    /// # Errors
+    /// It continues a collection that has not begun.
+    pub fn add(
+        &mut self,
+        (db, key): (u8, &[u8]),
+        entry: Entry<'_>,
+        on_whole: OnWhole<'_>,
+    ) -> Result<(), &'static str> {
+        if entry.continues {
+            let last = self.last.get_mut(&db).filter(|it| it.key == key);
+            let last =
+                last.ok_or("the snapshot has elements of a collection that does not exist")?;
+            last.value.extend_from_slice(entry.value);
+        } else if entry.encoding.is_tree() {
+            let begun = Gathered {
+                key: key.to_vec(),
+                expire_at_ms: entry.expire_at_ms,
+                encoding: entry.encoding,
+                value: entry.value.to_vec(),
+            };
+            if let Some(complete) = self.last.insert(db, begun) {
+                complete.pass(db, on_whole);
+            }
+        } else {
+            on_whole(db, key, entry);
+        }
+        Ok(())
+    }
+
+    /// Passes on the last entries.
+    pub fn finish(&mut self, on_whole: OnWhole<'_>) {
+        for (db, last) in std::mem::take(&mut self.last) {
+            last.pass(db, on_whole);
+        }
     }
 }

@@ -254,16 +254,20 @@ fn read_dump(input: &Input, bar: &ProgressBar, handle: Handler<'_>) -> Result<()
 fn gather<T>(handle: Handler<'_>, read: impl FnOnce(OnKey<'_>) -> T) -> Result<T, Failure> {
     let (mut result, mut gatherer) = (Ok(()), Gatherer::default());
     let read = read(&mut |db, key, entry| {
-        if let Some(key) = gatherer.add(db, key, entry) {
-            result = handle(Event::Key(key));
+        let added = gatherer.add((db, key), entry, &mut |db, key, entry| {
+            result = handle(Event::Key(key_of(db, key, entry)));
+        });
+        if let Err(reason) = added {
+            result = Err(Failure::error(reason.to_owned()));
         }
         result.is_ok()
     });
-    result?;
-    gatherer
-        .finish()
-        .map_or(Ok(()), |key| handle(Event::Key(key)))?;
-    Ok(read)
+    gatherer.finish(&mut |db, key, entry| {
+        if result.is_ok() {
+            result = handle(Event::Key(key_of(db, key, entry)));
+        }
+    });
+    result.map(|()| read)
 }
 
 impl Restored {

@@ -2,6 +2,10 @@
 
 use super::*;
 use crate::command::op::{Encoding, Event};
+use crate::store::columns::{ColumnReader, Table};
+use crate::store::gatherer::Gatherer;
+use crate::store::structures::records;
+use crate::wire::request::OwnedArgs;
 
 fn set(databases: &mut Databases, db: u8, key: &[u8]) {
     put(databases, db, key, key);
@@ -76,4 +80,61 @@ fn a_large_key_in_a_sample_does_not_shrink_the_estimates_of_the_others() {
         with_large_key += usize::from(large > 0);
     }
     assert!(with_large_key > 0);
+}
+
+/// The blocks of a snapshot of lists with these names and lengths in two databases, which change between its slices.
+fn blocks_under_writes(lists: &[(Vec<u8>, usize)]) -> Vec<Vec<u8>> {
+    let (mut databases, mut blocks) = (Databases::new(HashSeed(1, 2)), Vec::new());
+    for (db, (key, count)) in lists.iter().flat_map(|it| [(0, it), (1, it)]) {
+        let elements: OwnedArgs = std::iter::repeat_n(&[7; 500][..], *count).collect();
+        let action = Action::RPush {
+            elements: elements.args().into(),
+        };
+        databases.apply(
+            &Op { db, key, action },
+            0,
+            &mut Reply::discarded(&mut Vec::new()),
+        );
+    }
+    databases.begin_snapshot();
+    for (key, _) in lists.iter().cycle() {
+        set(&mut databases, 0, key);
+        databases.swap(0, 1);
+        let is_done = databases.advance_snapshot(1);
+        while databases.snapshot_bytes() > 0 {
+            blocks.push(databases.take_snapshot_block(1));
+        }
+        if is_done {
+            break;
+        }
+    }
+    blocks
+}
+
+#[test]
+fn readers_of_a_snapshot_join_parts_that_other_keys_separate() {
+    let lists = Vec::from_iter((0..20).map(|it| (vec![it], if it < 4 { 1_000 } else { 1 })));
+    let (mut gatherer, mut found) = (Gatherer::default(), [Vec::new(), Vec::new()]);
+    let mut on_whole = |db: u8, key: &[u8], entry: Entry<'_>| {
+        found[usize::from(db)].push((key.to_vec(), records::count(entry.value)));
+    };
+    let mut positions = ColumnReader::new(Table::Lists, vec![1], 0).unwrap();
+    for block in blocks_under_writes(&lists) {
+        read_block(&block, &mut |db, key, entry| {
+            gatherer.add((db, key), entry, &mut on_whole).is_ok()
+        })
+        .unwrap();
+        positions.read(&block, &|_| block[0] != MARK).unwrap();
+    }
+    gatherer.finish(&mut on_whole);
+    for mut of_database in found {
+        of_database.sort();
+        assert_eq!(of_database, lists);
+    }
+    let column = positions.take();
+    let cells = column.as_rchunks::<8>().1.iter().rev().take(4_016);
+    assert_eq!(
+        cells.map(|it| i64::from_le_bytes(*it)).sum::<i64>(),
+        4 * 499_500
+    );
 }
