@@ -57,6 +57,10 @@ pub fn feature_error(
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Option<&'static str> {
+    #[cfg(feature = "documents")]
+    if spec.is_search() && crate::exec::search::queue::lacks_shards(node) {
+        return Some(crate::exec::search::queue::SEVERAL_SHARDS);
+    }
     node.peers.as_ref().filter(|_| !node.has_loans())?;
     if spec.id == CommandId::Swapdb && node.engine.keyspace.count() > 1 {
         return Some(NOT_TOGETHER);

@@ -94,7 +94,15 @@ pub fn command(
     unit::advance_time(ctx);
     let step = Step::parse(ctx, spec, args);
     if !matches!(step, Step::Server) {
-        return submit(ctx, &Unit::command(spec, args, &step), to, handle);
+        // A query opens its views later, so no other request of its connection may be under way.
+        let is_alone = spec.is_search() && ctx.request.ticket.is_none();
+        if is_alone && ctx.has_earlier_replies() {
+            return Flow::Drain;
+        }
+        return match submit(ctx, &Unit::command(spec, args, &step), to, handle) {
+            Flow::Pending if is_alone => Flow::Barrier,
+            flow => flow,
+        };
     }
     if spec.is(flag::WRITE | flag::READONLY)
         && let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args)

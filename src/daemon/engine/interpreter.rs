@@ -6,14 +6,17 @@
 //! - `generic`: strings and keys of any type. `collections`, `streams`: several keys of the other types.
 //! - `conditional`: writes whose conditions are decided here, so that the log has plain operations.
 //! - `all_keys`: commands on a whole database. `stream_settings`: writes that depend on options of the node.
-//! - `lookups`: hits and misses. `remote`: borrowed keys that stay in their lenders.
+//! - `lookups`: hits and misses. `remote`: borrowed keys that stay in their lenders. `modules`: module types.
 
 mod all_keys;
 mod collections;
 mod conditional;
 mod generic;
 mod lookups;
+mod modules;
 mod remote;
+#[cfg(feature = "documents")]
+mod search;
 mod stream_settings;
 mod streams;
 
@@ -259,6 +262,8 @@ impl Interpreter<'_> {
         Many::SetEx { pairs, condition, expiry } => reply.int(self.set_all(pairs, condition, expiry).into()),
         Many::If(ref conditional) => self.run_if(conditional, reply)?,
         Many::Increment(ref increment) => self.increment(increment, reply)?,
+        Many::ModuleReads { keys, call } => self.read_modules(keys, call, reply),
+        Many::Planned(planned) => self.write_planned(planned, reply).unwrap_or_else(|text| reply.error(&text)),
         Many::Count { what, keys } => reply.count(self.count(what, keys)),
         Many::Rename { from, to, only_if_absent } => self.rename(from, to, only_if_absent, reply)?,
         Many::Copy { from, to, to_db, replace } => {
@@ -270,7 +275,7 @@ impl Interpreter<'_> {
             self.keyspace.set_usage(db, key, (idle_seconds, frequency), self.time.at_ms);
             reply.ok();
         }
-        Many::Migrate(_) => return Err("ERR Command not allowed inside a transaction"),
+        Many::Migrate(_) | Many::Search(..) => return Err("ERR Command not allowed inside a transaction"),
         Many::BitOp { operator, destination, sources } => reply.count(self.bit_op(operator, destination, sources)?),
         Many::Lcs { keys, answer } => self.lcs(keys, answer, reply),
         Many::CountElements { keys } => self.count_elements(keys, reply),

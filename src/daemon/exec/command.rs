@@ -76,7 +76,7 @@ impl<'a> Step<'a> {
             },
             Step::Data(Ok(Command::One(_)) | Err(_)) => Needs::default(),
             Step::Data(Ok(command)) => Needs {
-                sees_latest: command.runs_on_leader(),
+                sees_latest: command.runs_on_leader() || spec.is_search(),
                 reads_other_keys: spec.reads_other_keys(args),
                 ..Needs::default()
             },
@@ -152,6 +152,10 @@ fn execute_data(
     args: Args<'_>,
     command: &Command<'_>,
 ) -> Flow {
+    #[cfg(feature = "documents")]
+    if let Command::Many(Many::Search(kind, _)) = *command {
+        return super::search::execute(ctx, spec, kind, args);
+    }
     let is_borrowing = ctx.node.engine.keyspace.borrowed().is_some();
     if let Command::Many(many) = command
         && !ctx.in_transaction

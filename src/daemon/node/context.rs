@@ -401,8 +401,9 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
     }
 }
 
+/// The interpreter of data commands for a database and a unit.
 #[inline]
-fn interpreter(node: &mut Node, db: u8, scope: Scope) -> Interpreter<'_> {
+pub fn interpreter(node: &mut Node, db: u8, scope: Scope) -> Interpreter<'_> {
     let (time, engine) = (node.engine.time(), &mut node.engine);
     Interpreter {
         keyspace: &mut engine.keyspace,

@@ -30,6 +30,8 @@ pub mod moves;
 pub mod peers;
 pub mod prefetch;
 pub mod pubsub;
+#[cfg(feature = "documents")]
+pub mod searches;
 pub mod sharing;
 pub mod sql;
 pub mod stats;
@@ -231,6 +233,9 @@ pub struct Waiting {
     pub dump: Option<(ConnId, VecDeque<u16>)>,
     /// The script that is running, if it takes long.
     pub script: Option<LongScript>,
+    /// Queries of indexes.
+    #[cfg(feature = "documents")]
+    pub searches: searches::Searches,
     /// SQL queries.
     pub queries: Queries,
     /// The keys of migrations that wait for their targets.

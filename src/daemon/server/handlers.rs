@@ -21,8 +21,8 @@ use crate::wire::request::Args;
 use super::commands::sync;
 use super::commands::{
     acl, backup, client, cluster, command, config, connection, function, help, hotkeys, info, key,
-    latency, marks, pubsub, repl, script, sentinel, server, slot_stats, slowlog, sql, tracking,
-    transaction,
+    latency, marks, modules, pubsub, repl, script, sentinel, server, slot_stats, slowlog, sql,
+    tracking, transaction,
 };
 
 /// The error of REPL ONCE with other arguments.
@@ -52,13 +52,15 @@ use Handler::{Admin, Connection, Peer, Report, Survey, Transaction};
 
 /// Runs a command that is neither on keys nor a script.
 pub fn handle(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
-    let Some(command) = spec.id.server_command() else {
-        return Flow::Continue;
-    };
     if ctx.in_script && !spec.effect.is_for_scripts() {
         return ctx.error(NOT_ALLOWED);
     }
-    match handler(command) {
+    // The only commands of a module without a parser are its containers and their HELP.
+    match spec
+        .id
+        .server_command()
+        .map_or(Report(help::subcommands), handler)
+    {
         Report(report) => {
             report(
                 &Observer {
@@ -165,7 +167,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::Info => Report(info::info),
         Id::Time => Admin(server::time),
         Id::Role => Report(server::role),
-        Id::ModuleList => Report(|_, _, reply| reply.array(0)),
+        Id::ModuleList => Report(|_, _, reply| modules::list(reply)),
         Id::Save => Admin(server::save),
         Id::Bgrewriteaof => Admin(server::shorten_log),
         Id::Bgsave => Admin(server::bgsave),

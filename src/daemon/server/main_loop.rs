@@ -64,6 +64,10 @@ impl App for Node {
             advance_stop(cx);
             run(cx);
         }
+        #[cfg(feature = "documents")]
+        if !cx.app.is_loading() && crate::exec::search::queue::advance(cx) {
+            cluster::flush(cx);
+        }
         if serve::awaits_turn(cx.app) {
             cx.net.call_later(Duration::ZERO, |_| {});
         }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use super::error::{Error, Result};
 
 /// Bytes that are copied or compared in one unit.
-const UNIT_BYTES: usize = 16;
+pub const UNIT_BYTES: usize = 16;
 
 /// The units that a command has left. A unit visits one value, or copies a few bytes.
 pub struct Budget(Cell<usize>);

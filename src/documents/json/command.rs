@@ -96,7 +96,7 @@ pub(super) enum Update {
 }
 
 impl<'a> Command<'a> {
-    /// Parses the arguments after the key. `name` is in lower case and without `json.`; JSON.DEBUG MEMORY is `memory`.
+    /// Parses the arguments after the key. `name` is that in the command table, without `json.`.
     ///
     /// # Errors
     /// An argument is invalid, or their number is wrong.
@@ -110,7 +110,7 @@ impl<'a> Command<'a> {
             },
             ("resp", [] | [_]) => Query::Resp,
             ("type", [] | [_]) => Query::Type { is_resp3 },
-            ("memory", [] | [_]) => Query::Memory,
+            ("debug|memory", [] | [_]) => Query::Memory,
             ("strlen", [] | [_]) => Query::StringLength,
             ("arrlen", [] | [_]) => Query::ArrayLength,
             ("objlen", [] | [_]) => Query::ObjectLength,
@@ -142,7 +142,7 @@ fn write<'a>(name: &str, args: &[&'a [u8]], is_resp3: bool) -> Result<Write<'a>>
         _ => Err(Error::Rejected("bad input number")),
     };
     let update = match (name, args) {
-        ("set", [_, text, options @ ..]) => set(text, options)?,
+        ("set" | "mset", [_, text, options @ ..]) => set(text, options)?,
         ("merge", [_, text, options @ ..]) => {
             options.chunks(2).try_for_each(check_input_format)?;
             Update::Merge(parse(text, None)?)

@@ -16,6 +16,7 @@ pub mod budget;
 mod build;
 pub mod cbor;
 pub mod command;
+pub mod describe;
 pub mod error;
 pub mod flat;
 pub mod number;

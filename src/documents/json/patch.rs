@@ -111,6 +111,11 @@ impl<'a> Patch<'a> {
         }
     }
 
+    /// Whether an encoded patch replaces the whole document by a value.
+    pub fn sets_root(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&1)
+    }
+
     /// The patch in bytes from a disk or another node; `None` if they are malformed, or a value is not
     /// [valid](Flat::is_valid) at its depth. Repeated names within a value are not detected.
     pub fn decode(mut bytes: &'a [u8]) -> Option<Patch<'a>> {

@@ -22,6 +22,11 @@ pub struct Style<'a> {
     pub space: &'a [u8],
 }
 
+/// The text of a value without blanks, however long it is.
+pub fn plain(value: Value<'_>) -> Vec<u8> {
+    text(&Budget::new(usize::MAX), Style::default(), value).expect("no value spends this budget")
+}
+
 /// The text of a value.
 ///
 /// # Errors

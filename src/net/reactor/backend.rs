@@ -35,6 +35,27 @@ pub enum Lane {
     Disk,
 }
 
+/// Threads for long computations, with a lower priority than the reactor. Each kind has its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Background {
+    /// A client waits for the result.
+    Requests,
+    /// Requests may wait for the result.
+    Upkeep,
+    /// Nothing waits for the result.
+    Compaction,
+}
+
+impl Background {
+    /// The number of its threads.
+    pub const fn threads(self) -> usize {
+        match self {
+            Background::Requests => 4,
+            Background::Upkeep | Background::Compaction => 1,
+        }
+    }
+}
+
 /// Work for another thread. It delivers its result itself.
 pub type Job = Box<dyn FnOnce() + Send>;
 
@@ -183,6 +204,11 @@ pub trait Backend: 'static {
     /// Runs a job that only computes. It should not wait for jobs that a disk or a name server delays.
     fn spawn_computation(&mut self, job: Job) {
         self.spawn(Lane::Pool, job);
+    }
+
+    /// Runs a long computation. It should delay no job of another kind.
+    fn spawn_background(&mut self, _: Background, job: Job) {
+        self.spawn_computation(job);
     }
 
     /// A job that resolves `name`, in the form `host:port`.

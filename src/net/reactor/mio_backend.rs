@@ -26,7 +26,7 @@ use slab::Slab;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
 use super::backend::{
-    AcceptError, Backend, Job, Lane, Lookup, NO_ADDRESS, Offloaded, Raw, Ready, Wake,
+    AcceptError, Backend, Background, Job, Lane, Lookup, NO_ADDRESS, Offloaded, Raw, Ready, Wake,
 };
 use super::io_threads::IoThreads;
 use super::limits::ListenOptions;
@@ -77,6 +77,8 @@ pub struct MioBackend {
     disk: Pool,
     lookups: Pool,
     computations: Pool,
+    /// By [`Background`].
+    background: [Pool; 3],
     rng: fastrand::Rng,
 }
 
@@ -102,6 +104,12 @@ impl MioBackend {
             disk: Pool::new("disk", 1),
             lookups: Pool::new("lookup", LOOKUP_THREADS),
             computations: Pool::new("compute", 1),
+            background: [
+                ("request", Background::Requests),
+                ("upkeep", Background::Upkeep),
+                ("compact", Background::Compaction),
+            ]
+            .map(|(name, kind)| Pool::new(name, kind.threads()).with_low_priority()),
             rng: fastrand::Rng::with_seed(seed),
         })
     }
@@ -381,6 +389,10 @@ impl Backend for MioBackend {
 
     fn spawn_computation(&mut self, job: Job) {
         self.computations.spawn(job);
+    }
+
+    fn spawn_background(&mut self, kind: Background, job: Job) {
+        self.background[kind as usize].spawn(job);
     }
 
     fn lookup(&mut self, name: &str) -> Lookup {

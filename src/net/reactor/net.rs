@@ -18,7 +18,7 @@ use std::time::Duration;
 use rustls::ClientConfig;
 
 use super::app::{App, Cx};
-use super::backend::{Backend, Job, Lane, NO_ADDRESS, Raw};
+use super::backend::{Backend, Background, Job, Lane, NO_ADDRESS, Raw};
 use super::conn::{Congestion, End, Eof, PAUSED_BY_PROTOCOL, Phase};
 use super::connector::{Connector, Target};
 use super::core::{Core, Stopping};
@@ -440,6 +440,17 @@ impl<'a, A: App> Net<'a, A> {
     ) {
         let job = self.defer(job, then);
         self.backend.spawn_computation(job);
+    }
+
+    /// Same as [`defer_to_thread`](Self::defer_to_thread), on the threads for long computations of one kind.
+    pub fn defer_to_background<T: Send + 'static>(
+        &mut self,
+        kind: Background,
+        job: impl FnOnce() -> T + Send + 'static,
+        then: impl FnOnce(&mut Cx<'_, A>, T) + 'static,
+    ) {
+        let job = self.defer(job, then);
+        self.backend.spawn_background(kind, job);
     }
 
     /// Returns a job for another thread, whose result is passed to `then`.

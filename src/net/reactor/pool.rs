@@ -17,12 +17,16 @@ use log::error;
 
 use super::backend::Job;
 
+/// What a low priority adds to the nice value.
+const LOW_PRIORITY: i32 = 5;
+
 /// A fixed number of threads and one queue.
 pub struct Pool {
     name: &'static str,
     shared: Arc<Shared>,
     threads: usize,
     started: bool,
+    has_low_priority: bool,
 }
 
 struct Shared {
@@ -50,7 +54,14 @@ impl Pool {
             }),
             threads: threads.max(1),
             started: false,
+            has_low_priority: false,
         }
+    }
+
+    /// The same pool, whose threads yield the processor to others. Only Linux has a priority for each thread.
+    pub fn with_low_priority(mut self) -> Self {
+        self.has_low_priority = cfg!(target_os = "linux");
+        self
     }
 
     /// Queues `job`.
@@ -65,10 +76,16 @@ impl Pool {
 
     fn start(&self) {
         for number in 0..self.threads {
-            let shared = Arc::clone(&self.shared);
+            let (shared, has_low_priority) = (Arc::clone(&self.shared), self.has_low_priority);
             let started = thread::Builder::new()
                 .name(format!("{}-{number}", self.name))
-                .spawn(move || shared.work());
+                .spawn(move || {
+                    if has_low_priority {
+                        // After a failure, the thread only competes with the reactor.
+                        let _ = rustix::process::nice(LOW_PRIORITY);
+                    }
+                    shared.work();
+                });
             if let Err(error) = started {
                 error!("cannot start thread {}-{number}: {error}", self.name);
             }

@@ -46,7 +46,10 @@ pub fn categories() -> impl Iterator<Item = &'static str> {
     let of_modules = MODULE_TYPES
         .iter()
         .map(|it| it.category.trim_start_matches('@'));
-    CATEGORIES.into_iter().chain(of_modules)
+    CATEGORIES
+        .into_iter()
+        .chain(of_modules)
+        .chain(cfg!(feature = "documents").then_some("search"))
 }
 
 /// The commands and subcommands of a category; `None` if there is no such category.
@@ -346,6 +349,13 @@ impl Selector {
                 if !patterns.allow(args.at(at), needed) {
                     return Err(Denial::Key(at));
                 }
+            }
+            // An index may have any key, and FT.DROPINDEX may delete it.
+            if spec.is_search()
+                && args.len() > 1
+                && (spec.is(flag::WRITE) || !patterns.allow_reading_all())
+            {
+                return Err(Denial::Pattern(1));
             }
             let mut named = spec
                 .has_key_patterns()

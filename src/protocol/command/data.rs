@@ -8,6 +8,7 @@ use super::combine::{Combine, CombineAnswer};
 use super::conditional::Conditional;
 use super::increment::Increment;
 use super::migrate::Migrate;
+use super::modules::{ModuleCall, Planned};
 use super::op::{Action, Op, SetCondition, SetExpiry};
 use super::operands::{End, GeoSearch, Page, SortedRange};
 use super::sort::Sort;
@@ -45,6 +46,15 @@ pub enum Many<'a> {
     If(Box<Conditional<'a>>),
     /// INCREX.
     Increment(Box<Increment<'a>>),
+    /// JSON.MGET: the reply to `call` for each of `keys`, or nil if it has another type.
+    ModuleReads {
+        keys: Args<'a>,
+        call: ModuleCall<'a>,
+    },
+    /// A write of a module type.
+    Planned(Planned<'a>),
+    /// A command on indexes, with all its words.
+    Search(SearchKind, Args<'a>),
     /// DEL, UNLINK, EXISTS and TOUCH: the sum over `keys`.
     Count { what: Counted, keys: Args<'a> },
     /// RENAME, RENAMENX.
@@ -165,6 +175,19 @@ pub enum Many<'a> {
     SwapDatabases { one: u8, other: u8 },
 }
 
+/// What [`Many::Search`] does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SearchKind {
+    /// It changes a definition or an alias.
+    Define,
+    /// It reads an index.
+    Query,
+    /// FT._LIST.
+    List,
+    /// FT.CURSOR.
+    Cursor,
+}
+
 /// What [`Many::PopFirst`] removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pop {
@@ -247,6 +270,7 @@ impl Many<'_> {
             | Many::SetEx { .. }
             | Many::If(_)
             | Many::Increment(_)
+            | Many::Planned(_)
             | Many::Count {
                 what: Counted::Del, ..
             }
@@ -267,8 +291,10 @@ impl Many<'_> {
             | Many::FlushDatabase
             | Many::SwapDatabases { .. } => true,
             Many::Combine(combine) => matches!(combine.answer, CombineAnswer::Store { .. }),
+            Many::Search(kind, _) => *kind == SearchKind::Define,
             Many::Sort(sort) => sort.to.is_some(),
             Many::Get { .. }
+            | Many::ModuleReads { .. }
             | Many::Count {
                 what: Counted::Exists | Counted::Touch,
                 ..

@@ -16,7 +16,7 @@ pub enum Effect {
     Message,
     /// The cached scripts of all nodes. It has the same effect twice as once.
     ScriptCache,
-    /// The statistics of its node.
+    /// The statistics of its node, or a cursor that the node keeps.
     Statistics,
     /// The node, the cluster, the catalog or other clients. It must not be repeated.
     Admin,

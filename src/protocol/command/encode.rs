@@ -51,17 +51,18 @@
 use super::binary::{Coded, Malformed, Reader, put_fixed, put_number, put_string};
 use super::field::{Field, Line};
 use super::loan::{self, Record};
-use super::modules::MODULE_TYPES;
+use super::modules::{MODULE_TYPES, ModuleType};
 use super::op::{
     Action, DATABASE, Encoding, Event, ExpireCondition, FINISHED, FLUSH, FLUSH_DATABASE,
-    GetExExpiry, LOAN, Op, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition, SetExpiry,
-    TRANSACTION, TRANSFER, ValueType,
+    GetExExpiry, INDEX, LOAN, Op, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition,
+    SetExpiry, TRANSACTION, TRANSFER, ValueType,
 };
 use super::operands::{FIELD_EXPIRY_MARK, SCORE_BYTES, score_of};
 use super::session::{Replies, decode_numbers};
 use super::stream_id::ID_BYTES;
 use super::stream_log;
 use super::stream_options::StreamOptions;
+use super::strings::Strings;
 use crate::config::{DATABASES, KEY_BYTES_MAX};
 use crate::wire::number;
 
@@ -91,6 +92,8 @@ pub enum Change<'a> {
     Finished(u64, &'a [u8]),
     /// The encoded [`Record`] of a loan.
     Loan(&'a [u8]),
+    /// A command such as FT.CREATE changes the definitions of a database.
+    Index(u8, Strings<'a>),
 }
 
 /// RENAME, MOVE or COPY, after its conditions were checked. The destination is replaced.
@@ -181,7 +184,7 @@ impl Change<'_> {
     pub fn db(&self) -> u8 {
         match self {
             Change::One(op) => op.db,
-            Change::FlushDatabase(db) => *db,
+            Change::FlushDatabase(db) | Change::Index(db, _) => *db,
             Change::Transfer(transfer) => transfer.from.0,
             Change::Flush
             | Change::SwapDatabases(..)
@@ -235,6 +238,10 @@ pub fn encode(change: &Change<'_>, out: &mut Vec<u8>) {
             out.push(FINISHED);
             put_fixed(*session, out);
             put_string(numbers, out);
+        }
+        Change::Index(db, command) => {
+            out.extend([INDEX, *db]);
+            command.encode(out);
         }
         Change::Loan(record) => {
             out.push(LOAN);
@@ -298,6 +305,9 @@ pub fn decode(bytes: &[u8]) -> Result<(Change<'_>, usize), Malformed> {
             Change::Finished(session, numbers)
         }
         LOAN => Change::Loan(checked_loan(reader.string()?)?),
+        INDEX if cfg!(feature = "documents") => {
+            Change::Index(database(&mut reader)?, Strings::decode(&mut reader)?)
+        }
         tag => decode_op(0, tag, &mut reader)?,
     };
     Ok((change, bytes.len() - reader.left()))
@@ -382,13 +392,13 @@ pub fn describe(change: &Change<'_>) -> String {
             action: Action::ModuleWrite { call },
             ..
         }) => {
-            line.word(call.name().expect("a call has an operation of its type"));
-            line.argument(key);
-            call.describe(&mut line);
+            let of = ModuleType::of(call.number).expect("a call has a known type");
+            (of.describe)(*call, key, &mut line);
         }
         Change::One(op) => {
             stream_log::describe(op.key, &op.action, StreamOptions::default(), &mut line);
         }
+        Change::Index(_, command) => command.describe(&mut line),
         Change::Flush => line.word("FLUSHALL"),
         Change::FlushDatabase(_) => line.word("FLUSHDB"),
         Change::SwapDatabases(one, other) => line.word(&format!("SWAPDB {one} {other}")),

@@ -5,7 +5,7 @@
 //! - `TYPE`, its [`ModuleType`];
 //! - a macro with the name of the file, which has the [rows](super::rows) of its commands, with the group and the
 //!   feature `Module`;
-//! - their parsers, which return `Action::ModuleRead` or `Action::ModuleWrite`.
+//! - their parsers, which return `Action::ModuleRead`, `Action::ModuleWrite` or a [`Planned`] write.
 //!
 //! Its effects are in the storage crate, in `store/modules/`. `tests/toy` has an example.
 //!
@@ -16,25 +16,31 @@
 use super::binary::{Malformed, Reader};
 use super::field::{Field, Line};
 use super::strings::Strings;
+use crate::wire::request::Args;
 
 macro_rules! next_table {
     ($rows:tt $next:ident $($rest:ident)*) => { $next! { $rows $($rest)* } };
 }
 
+/// A name in brackets has commands, but no type.
 macro_rules! module_types {
-    ($($name:ident)*) => {
+    ($([$untyped:ident])* $($name:ident)*) => {
+        $(#[macro_use] pub mod $untyped;)*
         $(#[macro_use] pub mod $name;)*
 
         /// All module types.
         pub const MODULE_TYPES: &[&ModuleType] = &[$(&$name::TYPE),*];
 
         macro_rules! module_commands {
-            ($rows:tt $generate:ident) => { next_table! { $rows $($name)* $generate } };
+            ($rows:tt $generate:ident) => { next_table! { $rows $($name)* $($untyped)* $generate } };
         }
     };
 }
 
+#[cfg(not(feature = "documents"))]
 module_types! {}
+#[cfg(feature = "documents")]
+module_types! { [search] json }
 
 /// The facts of a module type that need no store.
 #[derive(Debug)]
@@ -43,6 +49,8 @@ pub struct ModuleType {
     pub number: u8,
     /// Its name in the reply of TYPE and in dumps: nine letters, digits, `-` or `_`.
     pub name: &'static str,
+    /// The name and the version of its module, as MODULE LIST has them.
+    pub module: (&'static str, i64),
     /// What the names of its commands begin with, such as `json.`.
     pub prefix: &'static str,
     /// The ACL category of its commands, such as `@json`.
@@ -54,6 +62,8 @@ pub struct ModuleType {
     /// The length in bytes to which a call pads a value, if its arguments name one. A node that lacks so much memory
     /// rejects the call.
     pub bytes_after: fn(ModuleCall<'_>) -> Option<u64>,
+    /// Shows a logged write to a key as a command, such as [`ModuleCall::as_command`].
+    pub describe: fn(ModuleCall<'_>, &[u8], &mut Line),
     /// The first version of the protocol between nodes that has the type.
     pub since_protocol: u32,
 }
@@ -130,12 +140,44 @@ impl ModuleCall<'_> {
         (ModuleType::of(self.number)?.bytes_after)(self)
     }
 
+    /// Shows a call that is logged with the arguments of its command.
+    pub fn as_command(call: ModuleCall<'_>, key: &[u8], line: &mut Line) {
+        line.word(call.name().expect("a call has an operation of its type"));
+        line.argument(key);
+        call.describe(line);
+    }
+
     /// The command name of the operation, if there is one.
-    pub(super) fn name(&self) -> Option<&'static str> {
+    fn name(&self) -> Option<&'static str> {
         ModuleType::of(self.number)?
             .operations
             .get(usize::from(self.operation))
             .copied()
+    }
+}
+
+/// A write whose effects the leader computes. The log has a call of the same operation for each changed key, with that
+/// *plan* as its only argument.
+#[derive(Debug, Clone, Copy)]
+pub struct Planned<'a> {
+    /// The type.
+    pub of: &'static ModuleType,
+    /// The position of the operation in [`ModuleType::operations`].
+    pub operation: u8,
+    /// The arguments after the name.
+    pub args: Args<'a>,
+    /// If the command may have several keys: the arguments of each, with the key. The reply then is `OK`.
+    pub width: Option<usize>,
+}
+
+impl<'a> Planned<'a> {
+    /// Each key, with its call.
+    pub fn calls(self) -> impl Iterator<Item = (&'a [u8], ModuleCall<'a>)> {
+        let width = self.width.unwrap_or(self.args.len());
+        (0..self.args.len()).step_by(width).map(move |at| {
+            let args = self.args.skip(at + 1).take(width - 1);
+            (self.args.at(at), self.of.call(self.operation, args))
+        })
     }
 }
 

@@ -66,6 +66,8 @@ pub(super) const FINISHED: u8 = 0x79;
 pub(super) const LOAN: u8 = 0x7a;
 /// Tag of the writes of all module types.
 const MODULE: u8 = 0x7b;
+/// Tag of the definition of an index.
+pub(super) const INDEX: u8 = 0x7c;
 
 /// The type that the value must have for an operation.
 macro_rules! value_type {
@@ -131,7 +133,7 @@ macro_rules! define_actions {
             pub(super) fn has_tag(tag: u8) -> bool {
                 match tag {
                     FLUSH | DATABASE | FLUSH_DATABASE | SWAP_DATABASES | REPLY | TRANSACTION | TRANSFER => false,
-                    REPLIES | FINISHED => false,
+                    REPLIES | FINISHED | INDEX => false,
                     MODULE if MODULE_TYPES.is_empty() => false,
                     SET $(| $tag)+ => true,
                     _ => false,

@@ -231,6 +231,7 @@ pub fn sole_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
         Command::One(op) => Some(op.key),
         Command::Many(Many::If(it)) => Some(it.key),
         Command::Many(Many::Increment(it)) => Some(it.key),
+        Command::Many(Many::Planned(it)) if it.calls().count() == 1 => Some(it.args.at(0)),
         Command::Many(Many::PopFirst { keys, .. }) if keys.len() == 1 => Some(keys.at(0)),
         Command::Many(Many::Sort(sort)) if sort.to.is_none() => {
             let mut patterns = sort.get.iter().chain([&sort.by]);

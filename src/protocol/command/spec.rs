@@ -60,6 +60,12 @@ impl CommandSpec {
         self.runs_on == RunsOn::AllShards
     }
 
+    /// Whether it is a command on indexes.
+    #[inline]
+    pub fn is_search(&self) -> bool {
+        cfg!(feature = "documents") && self.group == Group::Module && self.is_on_all_keys()
+    }
+
     /// The arguments by which a client of a cluster chooses the node: the keys, or the shard channels.
     pub fn routing_arguments(&self) -> Keys {
         match self.key_access.has(key_access::NOT_KEY) {
@@ -128,6 +134,8 @@ impl Keys {
     pub const ALL: Keys = Keys::new(1, -1, 1);
     /// Every other argument.
     pub const PAIRS: Keys = Keys::new(1, -1, 2);
+    /// Every third argument.
+    pub const TRIPLES: Keys = Keys::new(1, -1, 3);
     /// The second argument.
     pub const SECOND: Keys = Keys::new(2, 2, 1);
     /// All arguments from the second on.

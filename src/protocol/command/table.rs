@@ -210,7 +210,11 @@ impl CommandSpec {
             Group::Connection | Group::Transaction | Group::Scripting
         );
         let of_module = || ModuleType::of_command(self.name.as_bytes()).map(|it| it.category);
-        let group = self.group.category().or_else(of_module);
+        let group = self
+            .group
+            .category()
+            .or_else(of_module)
+            .or(self.is_search().then_some("@search"));
         let admin = self.is(flag::ADMIN | flag::ADMIN_ONLY_IN_ACL);
         let own = [
             group.filter(|_| keyspace),

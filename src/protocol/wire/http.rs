@@ -65,6 +65,8 @@ pub enum Method {
     Put,
     /// Creates something, or runs commands.
     Post,
+    /// Changes a part of a resource.
+    Patch,
     /// Removes a resource.
     Delete,
     /// Asks for the methods of a resource.
@@ -513,6 +515,7 @@ fn method(name: &str) -> Method {
         "HEAD" => Method::Head,
         "PUT" => Method::Put,
         "POST" => Method::Post,
+        "PATCH" => Method::Patch,
         "DELETE" => Method::Delete,
         "OPTIONS" => Method::Options,
         _ => Method::Other,

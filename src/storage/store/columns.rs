@@ -2,7 +2,7 @@
 //!
 //! | table | columns |
 //! |---|---|
-//! | keys | key, type, value (of a string), ttl |
+//! | keys | key, type, value (of a string or a document), ttl |
 //! | hashes | key, field, value, ttl |
 //! | lists | key, position, value |
 //! | sets | key, member |
@@ -22,9 +22,10 @@
 use serde_json::{Map, Value as Json};
 
 use super::databases::read_block;
+use super::gatherer::Gatherer;
 use super::structures::collection::View;
 use super::structures::records::{Records, split_expiry};
-use super::{Entry, is_expired};
+use super::{Entry, is_expired, modules};
 use crate::command::op::ValueType;
 use crate::command::operands::score_of;
 use crate::command::stream_id::{ID_BYTES, StreamId};
@@ -100,6 +101,8 @@ pub struct ColumnReader {
     at_ms: u64,
     /// The elements so far of the last large list. It has several parts, and small lists may be between them.
     listed: i64,
+    /// If the values of keys are requested: the parts so far of a large document.
+    documents: Option<Gatherer>,
 }
 
 impl Table {
@@ -143,6 +146,7 @@ impl ColumnReader {
         };
         Some(ColumnReader {
             table,
+            documents: (table == Table::Keys && columns.contains(&2)).then(Gatherer::default),
             columns: columns.into_iter().map(column).collect::<Option<_>>()?,
             rows: 0,
             at_ms,
@@ -156,7 +160,7 @@ impl ColumnReader {
     /// The block is malformed.
     pub fn read(
         &mut self,
-        block: &[u8],
+        (block, is_last): (&[u8], bool),
         is_selected: &dyn Fn(&[u8]) -> bool,
     ) -> Result<(), String> {
         let (mut columns, mut rows) = (std::mem::take(&mut self.columns), self.rows);
@@ -166,16 +170,27 @@ impl ColumnReader {
                 column.push(cells[*number]);
             }
         };
+        let (mut documents, mut added) = (self.documents.take(), Ok(()));
         let result = read_block(block, &mut |_, key, entry| {
             let kind = entry.encoding.value_type();
             let is_in = self.table.value_type().is_none_or(|wanted| wanted == kind);
             if is_in && !is_expired(entry.expire_at_ms, self.at_ms) && is_selected(key) {
-                self.add_rows(key, entry, &mut add);
+                match documents.as_mut().filter(|_| kind == ValueType::Module) {
+                    Some(parts) => {
+                        added = parts.add((0, key), entry, &mut |_, key, whole| {
+                            self.add_document(key, whole, &mut add)
+                        });
+                    }
+                    None => self.add_rows(key, entry, &mut add),
+                }
             }
-            true
+            added.is_ok()
         });
-        (self.columns, self.rows) = (columns, rows);
-        result.map(drop)
+        if let Some(parts) = documents.as_mut().filter(|_| is_last) {
+            parts.finish(&mut |_, key, whole| self.add_document(key, whole, &mut add));
+        }
+        (self.columns, self.rows, self.documents) = (columns, rows, documents);
+        result.and(added.map_err(String::from))
     }
 
     /// Bytes of the rows that are not taken yet; at least one for each row.
@@ -201,6 +216,21 @@ impl ColumnReader {
         expire_at_ms.map_or(Null, |at_ms| {
             Integer(((at_ms.saturating_sub(self.at_ms) + 500) / 1_000).cast_signed())
         })
+    }
+
+    fn add_document(
+        &self,
+        key: &[u8],
+        entry: Entry<'_>,
+        add: &mut dyn FnMut([Cell<'_>; COLUMNS_MAX]),
+    ) {
+        let (kind, text) = (Text(entry.type_name().as_bytes()), modules::text(entry));
+        add([
+            Text(key),
+            kind,
+            text.as_deref().map_or(Null, Text),
+            self.ttl(entry.expire_at_ms),
+        ]);
     }
 
     fn add_rows(

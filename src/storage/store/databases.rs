@@ -7,18 +7,18 @@
 //! 80 05 | entries          database 5
 //! 81 | sessions            client sessions
 //! 82 | change              a record of the ledger
+//! 83 | change              the definition of an index
 //! ```
 //!
 //! SWAPDB exchanges the stores, and with them what a snapshot in progress still has to gather: `labels` are the numbers
 //! that they had when it began.
 
+mod changes;
+
 use std::collections::VecDeque;
 
 use super::ledger::{self, Ledger};
-use crate::command::codec::Encoded;
-use crate::command::encode::{Change, Transfer};
 use crate::command::layout::bundle::Bundle;
-use crate::command::loan::Record;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Op};
 use crate::config::DATABASES;
@@ -37,6 +37,9 @@ use super::{Entry, HashSeed, KeyHash, Source, Stamp};
 
 /// First byte of a block that is not from database 0. No entry begins with it.
 const MARK: u8 = 0x80;
+/// That of a block with the definition of an index.
+#[cfg(feature = "documents")]
+pub(super) const INDEX_MARK: u8 = 0x83;
 
 /// See the module.
 pub struct Databases {
@@ -58,7 +61,7 @@ pub struct Databases {
     /// The sessions of the snapshot in progress, until they are taken.
     session_blocks: Vec<Vec<u8>>,
     /// Uncommitted exchanges of databases, the oldest first.
-    swaps: VecDeque<(Mark, u8, u8)>,
+    pub(super) swaps: VecDeque<(Mark, u8, u8)>,
     /// Whether keys are rewound.
     is_rewound: bool,
 }
@@ -95,6 +98,10 @@ pub fn read_block(
             .load(rest)
             .map(|()| 0)
             .map_err(|error| error.to_string());
+    }
+    #[cfg(feature = "documents")]
+    if block.first() == Some(&INDEX_MARK) {
+        return Ok(0);
     }
     let (db, entries) = split_block(block)?;
     read_entries(entries, &mut |key, entry| f(db, key, entry))
@@ -242,73 +249,6 @@ impl Databases {
             self.follow_op(op, effect, at);
         }
         (effect, has_changed)
-    }
-
-    /// Applies a change whose reply is not needed, and passes each key and its effect to `touched`. Memory of removed
-    /// keys follows from [`take_deferred_free`](Self::take_deferred_free).
-    pub fn change(
-        &mut self,
-        change: &Change<'_>,
-        at: Stamp,
-        touched: &mut dyn FnMut(u8, &[u8], Effect),
-    ) {
-        let is_committed = at.mark == COMMITTED;
-        match *change {
-            Change::One(ref op) => {
-                let mut unread = Vec::new();
-                let mut reply = Reply::discarded(&mut unread);
-                let effect = match self.keeps_next_reply() {
-                    true => self.apply_kept(op, at.at_ms, &mut reply),
-                    false => self.run(self.hash(op.key), op, None, at, &mut reply).0,
-                };
-                touched(op.db, op.key, effect);
-            }
-            Change::Transfer(ref transfer) => self.transfer(transfer, at, touched),
-            Change::Flush => self
-                .stores
-                .iter_mut()
-                .for_each(|store| store.flush(at.mark)),
-            Change::FlushDatabase(db) => self.get_mut(db).flush(at.mark),
-            Change::SwapDatabases(one, other) => {
-                self.swap(one, other);
-                self.swaps
-                    .extend((!is_committed).then_some((at.mark, one, other)));
-            }
-            Change::Reply(id, reply) => self.sessions.add_single(id, reply, at.mark, at.at_ms),
-            Change::Transaction(transaction) => self.transaction.begin(transaction),
-            Change::Replies(ref replies) => self.sessions.add(replies, at.mark, at.at_ms),
-            Change::Finished(id, numbers) => self.sessions.finish(id, numbers, at.at_ms),
-            Change::Loan(record) => {
-                let record = Record::decode(record).expect("a decoded change is valid");
-                self.apply_record(record, at);
-            }
-        }
-        if self.sender.is_some() && !matches!(change, Change::One(_)) && !change.is_bookkeeping() {
-            self.follow(change, at);
-        }
-    }
-
-    /// Gives a key the value of another one, in constant time.
-    fn transfer(
-        &mut self,
-        transfer: &Transfer<'_>,
-        at: Stamp,
-        touched: &mut dyn FnMut(u8, &[u8], Effect),
-    ) {
-        let ((from_db, from), (to_db, to)) = (transfer.from, transfer.to);
-        let (removed, added) = transfer.kind.events();
-        let mut source = self.get_mut(from_db).visit(from, at);
-        let content = source.content();
-        match removed {
-            Some(event) => source.remove(event),
-            None => source.pin(),
-        }
-        touched(from_db, from, source.effect);
-        if let Some(content) = content {
-            let mut destination = self.get_mut(to_db).visit(to, at);
-            destination.put_content(&content, added);
-            touched(to_db, to, destination.effect);
-        }
     }
 
     /// Whether an uncommitted write has changed this key.
@@ -572,6 +512,10 @@ impl Databases {
     pub fn begin_snapshot(&mut self) {
         self.omitted = self.committed_hidden();
         self.session_blocks = self.ledger.layout_block().into_iter().collect();
+        #[cfg(feature = "documents")]
+        for block in self.index_blocks() {
+            self.session_blocks.push(block);
+        }
         self.with_committed(|all| {
             all.labels = (0..all.stores.len() as u8).collect();
             all.stores.iter_mut().for_each(Store::begin_snapshot);
@@ -679,6 +623,10 @@ impl Databases {
             self.ledger.load(rest).map_err(|error| error.to_string())?;
             self.update_marking();
             return Ok(0);
+        }
+        #[cfg(feature = "documents")]
+        if let [INDEX_MARK, rest @ ..] = block {
+            return self.load_index(rest).map(|()| 0);
         }
         let (db, entries) = split_block(block)?;
         let store = self.get_mut(db);

@@ -5,6 +5,9 @@
 
 pub mod key;
 
+use std::borrow::Cow;
+
+use super::structures::large::Large;
 use super::visit::Visit;
 use super::{Entry, WRONG_TYPE};
 use crate::command::modules::{MODULE_TYPES, ModuleCall, ModuleType};
@@ -15,17 +18,27 @@ use key::{Content, ModuleKey, Stored};
 
 macro_rules! module_effects {
     ($($name:ident)*) => {
-        $(mod $name;)*
+        $(pub mod $name;)*
 
         const ALL: &[&Effects] = &[$(&$name::EFFECTS),*];
     };
 }
 
+#[cfg(not(feature = "documents"))]
 module_effects! {}
+#[cfg(feature = "documents")]
+module_effects! { json }
+
+/// The error reply of a call.
+pub type Rejection = Cow<'static, str>;
 
 /// Executes an operation, and writes its reply. After an error, it has neither replied nor changed the key.
-pub type Apply =
-    fn(ModuleKey<'_, '_, '_>, ModuleCall<'_>, &mut Reply<'_>) -> Result<(), &'static str>;
+pub type Apply = fn(ModuleKey<'_, '_, '_>, ModuleCall<'_>, &mut Reply<'_>) -> Result<(), Rejection>;
+
+/// Replies to a [planned](crate::command::modules::Planned) write, and returns its plan if it changes the key. After an
+/// error, it has not replied.
+pub type Plan =
+    fn(Option<Stored<'_>>, ModuleCall<'_>, &mut Reply<'_>) -> Result<Option<Vec<u8>>, Rejection>;
 
 /// What a module type does with its values.
 pub struct Effects {
@@ -34,6 +47,10 @@ pub struct Effects {
     /// Every replica repeats a write, so it may depend only on the key and the call. Its arguments may come from a
     /// disk or another node: invalid ones are an error.
     pub apply: Apply,
+    /// If the type has planned writes.
+    pub plan: Option<Plan>,
+    /// The value as SQL has it, if it has a text.
+    pub text: Option<fn(Stored<'_>) -> Vec<u8>>,
     /// The version of the format of a value in a dump, and its parts.
     pub save: fn(Stored<'_>) -> (u16, Vec<Part>),
     /// The value with these parts in a dump, in a version of its format; `None` if they are invalid.
@@ -49,21 +66,57 @@ fn effects(number: u8) -> Option<&'static Effects> {
     ALL.iter().copied().find(|it| it.of.number == number)
 }
 
+/// Whether a key is missing, or has the type of a call.
+pub fn fits(entry: Option<Entry<'_>>, call: ModuleCall<'_>) -> bool {
+    entry.is_none_or(|it| it.module_head() == Some(&[call.number]))
+}
+
+/// See [`Plan`].
+///
+/// # Errors
+/// The reply of a write that fails.
+pub fn plan(
+    entry: Option<Entry<'_>>,
+    call: ModuleCall<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Option<Vec<u8>>, Rejection> {
+    let plan = effects(call.number).and_then(|it| it.plan);
+    match fits(entry, call) {
+        true => plan.expect("the type has planned writes")(entry.map(Stored::of), call, reply),
+        false => Err(WRONG_TYPE.into()),
+    }
+}
+
+/// The text of a whole value, if it has a module type with one.
+pub(super) fn text(entry: Entry<'_>) -> Option<Vec<u8>> {
+    Some(with_tree(
+        entry,
+        effects(entry.module_type()?.number)?.text?,
+    ))
+}
+
+/// Reads a value. The joined parts of a snapshot first become a tree: a search in flat records takes linear time.
+fn with_tree<R>(entry: Entry<'_>, read: fn(Stored<'_>) -> R) -> R {
+    let tree = match entry.large {
+        None => Large::from_flat(entry.encoding, entry.value),
+        Some(_) => None,
+    };
+    let large = entry.large.or(tree.as_ref());
+    read(Stored::of(Entry { large, ..entry }))
+}
+
 /// Applies an operation of a module type to a key that is missing, or has some module type.
 pub(super) fn apply(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Reply<'_>) {
     let (Action::ModuleRead { call } | Action::ModuleWrite { call }) = *action else {
         unreachable!("the table of operations names another type");
     };
     let effects = effects(call.number).expect("a call has a known type");
-    if visit
-        .entry()
-        .is_some_and(|it| it.module_head() != Some(&[call.number]))
-    {
+    if !fits(visit.entry(), call) {
         return reply.error(WRONG_TYPE);
     }
     let key = ModuleKey::new(visit, effects.of, action.is_write());
     if let Err(text) = (effects.apply)(key, call, reply) {
-        reply.error(text);
+        reply.error(&text);
     }
 }
 
@@ -72,10 +125,7 @@ pub(super) fn saved(entry: Entry<'_>) -> Value {
     let Some(effects) = entry.module_type().and_then(|it| effects(it.number)) else {
         return Value::Other("value of an unknown module type".into());
     };
-    let (name, (version, parts)) = (
-        effects.of.name.to_owned(),
-        (effects.save)(Stored::of(entry)),
-    );
+    let (name, (version, parts)) = (effects.of.name.to_owned(), with_tree(entry, effects.save));
     Value::Module(Box::new(Module {
         name,
         version,

@@ -38,11 +38,11 @@ fn replaces_value(event: Event) -> bool {
     )
 }
 
-/// What RENAME, COPY and MOVE give another key.
+/// What RENAME, COPY and MOVE give another key, and what an index keeps.
 pub(super) struct Content {
-    value: Long,
-    expire_at_ms: Option<u64>,
-    encoding: Encoding,
+    pub(super) value: Long,
+    pub(super) expire_at_ms: Option<u64>,
+    pub(super) encoding: Encoding,
 }
 
 /// The key of one operation, and what the operation has done to it.
@@ -100,7 +100,13 @@ impl<'d, 'k> Visit<'d, 'k> {
     }
 
     #[inline]
-    fn write(&self) -> Option<Write<'k>> {
+    fn write(&mut self) -> Option<Write<'k>> {
+        #[cfg(feature = "documents")]
+        if self.mark == COMMITTED
+            && let Some(indexing) = &mut self.dict.indexing
+        {
+            indexing.mark(self.key);
+        }
         (self.mark != COMMITTED).then_some(Write {
             key: self.key,
             hash: self.place.hash,
@@ -662,15 +668,24 @@ impl<'d, 'k> Visit<'d, 'k> {
 
     /// Removes the key, if it exists.
     pub(super) fn remove(&mut self, event: Event) {
-        if let Some(at) = self.at.take() {
-            self.save_replaced(Some(at));
-            let hash = self.place.hash;
-            if let Some(marked) = &mut self.dict.marked {
-                marked.count(hash, self.key, -1);
-            }
-            self.dict
-                .change(self.place, |table, heap| table.remove(hash, at, heap));
+        if self.remove_silently() {
             self.changed(event);
         }
+    }
+
+    /// As [`remove`](Self::remove), and returns whether it has existed. The caller reports the event.
+    #[inline]
+    pub(super) fn remove_silently(&mut self) -> bool {
+        let Some(at) = self.at.take() else {
+            return false;
+        };
+        self.save_replaced(Some(at));
+        let hash = self.place.hash;
+        if let Some(marked) = &mut self.dict.marked {
+            marked.count(hash, self.key, -1);
+        }
+        self.dict
+            .change(self.place, |table, heap| table.remove(hash, at, heap));
+        true
     }
 }

@@ -63,7 +63,7 @@ fuzz_target!(|data: &[u8]| {
             if replies.contains(&Err(Error::Budget)) {
                 break;
             }
-            assert!(replies[0] == replies[1] || name == "memory", "{replies:?}");
+            assert!(replies[0] == replies[1] || name == "debug|memory", "{replies:?}");
         }
     }
 });

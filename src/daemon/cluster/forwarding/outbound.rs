@@ -71,6 +71,7 @@ fn timeout_ms(unit: &Unit<'_>) -> Option<u64> {
 pub fn is_write(unit: &Unit<'_>) -> bool {
     match unit.work {
         Work::Transaction(exec) => !only_reads(exec),
+        _ if unit.spec.is_search() => !unit.spec.effect.is_read(),
         _ => unit.needs.may_write || unit.spec.is(flag::WRITE) || timeout_ms(unit).is_some(),
     }
 }

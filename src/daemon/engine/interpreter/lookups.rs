@@ -71,6 +71,9 @@ impl Interpreter<'_> {
             | Many::SetEx { .. }
             | Many::If(_)
             | Many::Increment(_)
+            | Many::ModuleReads { .. }
+            | Many::Planned(_)
+            | Many::Search(..)
             | Many::Count { .. }
             | Many::Rename { .. }
             | Many::Move { .. }

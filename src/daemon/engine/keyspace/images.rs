@@ -91,7 +91,9 @@ impl Keyspace {
                     keys = keys.iter().map(|&(db, key)| (swapped(db), key)).collect();
                     encode::encode(&change, &mut of_all);
                 }
-                Change::Flush | Change::FlushDatabase(_) => encode::encode(&change, &mut of_all),
+                Change::Flush | Change::FlushDatabase(_) | Change::Index(..) => {
+                    encode::encode(&change, &mut of_all)
+                }
                 Change::Reply(..)
                 | Change::Transaction(_)
                 | Change::Replies(_)

@@ -126,7 +126,7 @@ fn write_server_facts(ctx: &mut Context<'_, '_, '_>) {
     reply.bulk(b"role");
     reply.bulk(b"master");
     reply.bulk(b"modules");
-    reply.array(0);
+    super::modules::list(reply);
     if !zone.is_empty() {
         reply.bulk(b"availability_zone");
         reply.bulk(zone.as_bytes());

@@ -51,7 +51,7 @@ const SECTIONS: [(&str, Shown, Section); 22] = [
     ("Stats", Always, stats),
     ("Replication", Always, replication),
     ("CPU", Always, cpu),
-    ("Modules", Always, |_, _| {}),
+    ("Modules", Always, modules),
     ("Commandstats", InAll, command_stats),
     ("Latencystats", InAll, latency_stats),
     ("Latency", InAll, latency),
@@ -125,6 +125,13 @@ pub fn info(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
         }
     }
     reply.verbatim(&writer.text);
+}
+
+fn modules(_: &Observer<'_, '_>, out: &mut InfoWriter) {
+    for (name, version) in super::modules::all() {
+        let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
+        out.add("module", format_args!("name={name},ver={version},{rest}"));
+    }
 }
 
 fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {

@@ -17,6 +17,7 @@ pub mod key;
 mod key_specifications;
 pub mod latency;
 pub mod marks;
+pub mod modules;
 pub mod pubsub;
 pub mod repl;
 pub mod requirepass;

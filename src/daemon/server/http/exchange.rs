@@ -60,6 +60,8 @@ pub struct KeyAction {
     pub if_none_match: Option<String>,
     /// Whether the response contains the value in JSON.
     pub is_json: bool,
+    /// Whether the key has turned out to hold no string, and is read as a JSON document.
+    pub is_document: bool,
     /// Attempts so far.
     pub attempts: u32,
     /// The version of the value that is being set.
@@ -77,6 +79,14 @@ pub enum Change {
         value: Vec<u8>,
         /// Seconds after which it expires; `None`: never.
         ttl: Option<u64>,
+    },
+    /// Store a JSON document, or merge one into it.
+    #[cfg(feature = "documents")]
+    Document {
+        /// The commands, which run as one unit.
+        commands: Vec<Command>,
+        /// The version afterwards, if it is known.
+        version: Option<String>,
     },
     /// Delete it.
     Delete,
@@ -219,7 +229,13 @@ impl Exchange {
                 self.stage = Stage::Compare;
                 Step::Run(action.read())
             }
-            Action::Key(action) => Step::Run(vec![action.command()]),
+            Action::Key(action) => match action.commands() {
+                single if single.len() == 1 => Step::Run(single),
+                several => {
+                    self.stage = Stage::Change;
+                    Step::Run(transaction(several))
+                }
+            },
         }
     }
 
@@ -240,6 +256,12 @@ impl Exchange {
                 Some(text) => Step::Respond(json::error(text)),
                 None => self.start(),
             },
+            (Stage::Run | Stage::Compare, Action::Key(action))
+                if failed.is_some_and(|text| action.may_be_document(text)) =>
+            {
+                action.is_document = true;
+                self.run()
+            }
             (_, _) if let Some(text) = failed => Step::Respond(json::error(text)),
             (Stage::Select, _) => self.run(),
             (Stage::Compare, Action::Key(action)) => {
@@ -252,19 +274,18 @@ impl Exchange {
                     return Step::Respond(problem(412, "the key has another version"));
                 }
                 self.stage = Stage::Change;
-                Step::Run(vec![
-                    command(&["MULTI"]),
-                    action.command(),
-                    command(&["EXEC"]),
-                ])
+                Step::Run(transaction(action.commands()))
             }
             (Stage::Change, Action::Key(action)) => match replies.last() {
-                Some(Value::Array(results)) => Step::Respond(action.response(results.last())),
+                Some(Value::Array(results)) => {
+                    let failed = results.iter().find(|it| matches!(it, Value::Error(_)));
+                    Step::Respond(action.response(failed.or(results.last())))
+                }
                 _ if action.attempts == ATTEMPTS_MAX => {
                     Step::Respond(problem(503, "others change the key all the time"))
                 }
                 _ => {
-                    action.attempts += 1;
+                    (action.attempts, action.is_document) = (action.attempts + 1, false);
                     self.stage = Stage::Compare;
                     Step::Run(action.read())
                 }
@@ -273,6 +294,12 @@ impl Exchange {
             (_, _) => Step::Respond(problem(500, "the request has no response")),
         }
     }
+}
+
+fn transaction(mut commands: Vec<Command>) -> Vec<Command> {
+    commands.insert(0, command(&["MULTI"]));
+    commands.push(command(&["EXEC"]));
+    commands
 }
 
 /// The AUTH command for the header `Authorization`; `None`: it is malformed.
@@ -301,7 +328,7 @@ fn bytes_of(value: &Value) -> Option<&[u8]> {
 }
 
 /// The version of a value, in quotes; `None` if it is too long to have one.
-fn version(value: &[u8]) -> Option<String> {
+pub fn version(value: &[u8]) -> Option<String> {
     let mut hasher = SipHasher13::new();
     std::hash::Hasher::write(&mut hasher, value);
     (value.len() <= VERSIONED_BYTES_MAX)
@@ -326,8 +353,22 @@ impl KeyAction {
         has_condition && !matches!(self.change, Change::None)
     }
 
+    /// Whether this error of GET is a reason to try JSON.GET.
+    fn may_be_document(&self, error: &[u8]) -> bool {
+        let has_read = self.must_compare() || matches!(self.change, Change::None);
+        cfg!(feature = "documents")
+            && has_read
+            && !self.is_json
+            && !self.is_document
+            && error.starts_with(b"WRONGTYPE")
+    }
+
+    fn getter(&self) -> &'static str {
+        if self.is_document { "JSON.GET" } else { "GET" }
+    }
+
     fn read(&self) -> Vec<Command> {
-        ["WATCH", "GET"]
+        ["WATCH", self.getter()]
             .map(|word| command(&[word.as_bytes(), &self.key]))
             .into()
     }
@@ -344,12 +385,14 @@ impl KeyAction {
         list.is_some_and(|list| matches(list, present, "W/"))
     }
 
-    /// The command. It takes the value, unless that may be needed for another attempt.
-    fn command(&mut self) -> Command {
+    /// The commands. SET takes the value, unless that may be needed for another attempt.
+    fn commands(&mut self) -> Vec<Command> {
         let may_repeat = self.must_compare();
         match &mut self.change {
-            Change::None => command(&[b"GET", &self.key[..]]),
-            Change::Delete => command(&[b"DEL", &self.key[..]]),
+            Change::None => vec![command(&[self.getter().as_bytes(), &self.key])],
+            #[cfg(feature = "documents")]
+            Change::Document { commands, .. } => commands.clone(),
+            Change::Delete => vec![command(&[b"DEL", &self.key[..]])],
             Change::Set { value, ttl } => {
                 self.version = version(value);
                 let mut words = command(&[b"SET", &self.key[..]]);
@@ -361,7 +404,7 @@ impl KeyAction {
                     ttl.iter()
                         .flat_map(|ttl| command(&["EX", &ttl.to_string()])),
                 );
-                words
+                vec![words]
             }
         }
     }
@@ -379,6 +422,8 @@ impl KeyAction {
             }
             Change::None => self.value(reply.and_then(bytes_of).unwrap_or_default()),
             Change::Set { .. } => self.done(self.version.clone()),
+            #[cfg(feature = "documents")]
+            Change::Document { version, .. } => self.done(version.clone()),
             Change::Delete => self.done(None),
         }
     }
@@ -412,6 +457,7 @@ impl KeyAction {
                 reply.bulk(b"value");
                 reply.bulk(value);
             }),
+            false if self.is_document => Response::new(200, json::JSON, value),
             // Never text/html: a stored page must not run in a browser.
             false => Response::new(200, "application/octet-stream", value),
         };

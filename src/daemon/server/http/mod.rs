@@ -19,6 +19,8 @@
 //! - [`metrics`]: INFO for Prometheus.
 //! - [`page`]: the page for browsers.
 
+#[cfg(feature = "documents")]
+mod documents;
 pub mod exchange;
 pub mod json;
 pub mod metrics;

@@ -40,6 +40,7 @@ const NO_DATE: &str =
 pub(super) fn check_headers(request: &Request) -> Result<(), Response> {
     let (is_set, methods): (_, &[&str]) = match request.method {
         Method::Put | Method::Post => (true, &["PUT", "POST"]),
+        Method::Patch => (true, &["PATCH"]),
         Method::Delete => (false, &["DELETE"]),
         _ => return Ok(()),
     };

@@ -70,7 +70,7 @@ pub fn route(
     node: &Node,
     is_on_main_port: bool,
 ) -> Result<Action, Response> {
-    use Method::{Delete, Get, Head, Post, Put};
+    use Method::{Delete, Get, Head, Patch, Post, Put};
     let method = request.method;
     let allow = |methods: &[(Method, &str)]| allow(method, methods);
     let get = [(Get, "GET"), (Head, "HEAD")];
@@ -121,7 +121,14 @@ pub fn route(
                 return Ok(Action::Respond(file));
             }
             if let Some(rest) = path.strip_prefix("/v1/kv/").filter(|rest| !rest.is_empty()) {
-                allow(&[get[0], get[1], (Put, "PUT"), (Delete, "DELETE")])?;
+                let methods = [
+                    get[0],
+                    get[1],
+                    (Put, "PUT"),
+                    (Delete, "DELETE"),
+                    (Patch, "PATCH"),
+                ];
+                allow(&methods[..4 + usize::from(cfg!(feature = "documents"))])?;
                 return raw_key(request, key(rest)?);
             }
             if let Some(rest) = path.strip_prefix("/v1/").filter(|rest| !rest.is_empty()) {
@@ -207,6 +214,7 @@ fn key_action(request: &Request, key: Vec<u8>, change: Change, is_json: bool) ->
         if_match: request.headers.if_match.clone(),
         if_none_match: request.headers.if_none_match.clone(),
         is_json,
+        is_document: false,
         attempts: 0,
         version: None,
     })
@@ -215,6 +223,8 @@ fn key_action(request: &Request, key: Vec<u8>, change: Change, is_json: bool) ->
 fn raw_key(request: &mut Request, key: Vec<u8>) -> Result<Action, Response> {
     parameters::check_headers(request)?;
     let change = match request.method {
+        #[cfg(feature = "documents")]
+        _ if let Some(change) = super::documents::change(request, &key)? => change,
         Method::Put => Change::Set {
             value: std::mem::take(&mut request.body),
             ttl: parameters::ttl(request, std::iter::empty())?,

@@ -72,6 +72,7 @@ impl Command {
             | Change::Transfer(_)
             | Change::Replies(_)
             | Change::Finished(..)
+            | Change::Index(..)
             | Change::Loan(_) => None,
         }
     }

@@ -124,7 +124,9 @@ fn readers_of_a_snapshot_join_parts_that_other_keys_separate() {
             gatherer.add((db, key), entry, &mut on_whole).is_ok()
         })
         .unwrap();
-        positions.read(&block, &|_| block[0] != MARK).unwrap();
+        positions
+            .read((&block, false), &|_| block[0] != MARK)
+            .unwrap();
     }
     gatherer.finish(&mut on_whole);
     for mut of_database in found {

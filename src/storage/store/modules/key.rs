@@ -54,6 +54,14 @@ pub enum Stored<'a> {
 }
 
 impl<'a> Stored<'a> {
+    /// The bytes of memory that it takes.
+    pub fn bytes(self) -> usize {
+        match self {
+            Stored::Bytes(bytes) | Stored::Records(Records(Items::Flat(bytes))) => bytes.len(),
+            Stored::Records(Records(Items::Tree(tree))) => tree.allocated(),
+        }
+    }
+
     /// The value of an entry that has a module type.
     pub(super) fn of(entry: Entry<'a>) -> Stored<'a> {
         match entry.encoding.is_bytes() {
@@ -93,7 +101,7 @@ impl Content {
 
 /// The records of a value. In a tree, finding one takes logarithmic time.
 #[derive(Clone, Copy)]
-pub struct Records<'a>(Items<'a>);
+pub struct Records<'a>(pub(in crate::store) Items<'a>);
 
 impl<'a> Records<'a> {
     /// Their number.
@@ -114,15 +122,14 @@ impl<'a> Records<'a> {
 
     /// In sorted records: the position of the first one for which `is_before` is false.
     pub fn partition_point(self, is_before: impl Fn(&[u8]) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.count());
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.get(middle).is_some_and(&is_before) {
-                true => low = middle + 1,
-                false => high = middle,
-            }
-        }
-        low
+        let is_head = |record: &[u8]| {
+            record.len() == 1 && self.0.get(0).is_some_and(|it| std::ptr::eq(it, record))
+        };
+        self.0
+            .seek(None, &|record| is_head(record) || is_before(record))
+            .0
+            .index
+            - 1
     }
 }
 
@@ -223,6 +230,13 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
         }
         self.changed(event);
         Ok(())
+    }
+
+    /// Deletes the key, without the event `del`.
+    pub fn delete(self, event: u8) {
+        if self.visit.remove_silently() {
+            self.changed(event);
+        }
     }
 
     /// Overwrites bytes: each patch is a position and the new bytes. Missing bytes before them are added as zeros.

@@ -61,6 +61,9 @@ pub(in crate::store) struct Dict {
     snapshot: Option<Box<Snapshot>>,
     /// The large bundle of a move.
     pub(in crate::store) marked: Option<Box<MarkedKeys>>,
+    /// From the first definition of an index on.
+    #[cfg(feature = "documents")]
+    pub(in crate::store) indexing: Option<Box<crate::store::indexing::state::Indexing>>,
 }
 
 impl Dict {
@@ -79,6 +82,8 @@ impl Dict {
             snapshots: 0,
             snapshot: None,
             marked: None,
+            #[cfg(feature = "documents")]
+            indexing: None,
         };
         dict.add_table(Table::new(0, 0));
         dict
@@ -109,6 +114,10 @@ impl Dict {
         (self.heap, self.totals, self.snapshots) = (old.heap, old.totals, old.snapshots + 2);
         (self.undo_log, self.marked) = (old.undo_log, old.marked);
         self.marked.iter_mut().for_each(|it| it.on_rehash());
+        #[cfg(feature = "documents")]
+        if let Some(indexing) = old.indexing {
+            self.indexing.insert(indexing).on_rehash();
+        }
         self.undo_log.rehash(|key| seed.hash(key));
         for table in old.groups.into_iter().flatten() {
             for at in table.addresses() {
@@ -121,6 +130,10 @@ impl Dict {
 
     /// Drops the undo records up to `mark`.
     pub(in crate::store) fn commit(&mut self, mark: Mark) {
+        #[cfg(feature = "documents")]
+        if let Some(indexing) = &mut self.indexing {
+            indexing.commit(mark, &self.undo_log);
+        }
         self.undo_log
             .commit(mark, |value| self.heap.free_value(value));
     }

@@ -149,6 +149,15 @@ impl UndoLog {
         (record.hash, self.key_of(record))
     }
 
+    /// The keys of the records up to a mark.
+    #[cfg(feature = "documents")]
+    pub(in crate::store) fn keys_until(&self, mark: Mark) -> impl Iterator<Item = &[u8]> {
+        self.records
+            .iter()
+            .take_while(move |it| it.mark <= mark)
+            .map(|it| self.key_of(it))
+    }
+
     #[inline]
     fn bucket(&self, hash: u64) -> usize {
         hash as usize & self.buckets.len().wrapping_sub(1)

@@ -33,7 +33,7 @@ impl Converter {
     pub(super) fn convert(&mut self, block: &[u8], is_last: bool) -> Vec<Vec<u8>> {
         let mut batches = Vec::new();
         for (index, (reader, selection)) in (0u32..).zip(&mut self.parts) {
-            let read = reader.read(block, &|key| selection.contains(key));
+            let read = reader.read((block, is_last), &|key| selection.contains(key));
             read.expect("a snapshot gathers valid blocks");
             if is_last || reader.bytes() >= BATCH_BYTES {
                 batches.push(match self.is_numbered {

@@ -9,11 +9,13 @@ use crate::wire::number::parse_u64;
 pub const TYPE: ModuleType = ModuleType {
     number: 255,
     name: "toy-value",
+    module: ("toy", 1),
     prefix: "toy.",
     category: "@toy",
     operations: &["TOY.GET", "TOY.PUT", "TOY.ADD", "TOY.REM"],
     events: &["toy.put", "toy.add", "toy.rem"],
     bytes_after,
+    describe: ModuleCall::as_command,
     since_protocol: 20,
 };
 

@@ -1,7 +1,7 @@
 //! The effects of the [toy](crate::command::modules::toy). In a dump, an integer precedes bytes, and none words.
 
-use super::Effects;
 use super::key::{Content, ModuleKey, RecordsMut, Stored};
+use super::{Effects, Rejection};
 use crate::command::modules::{ModuleCall, toy};
 use crate::wire::number::parse_u64;
 use crate::wire::rdb::value::Part;
@@ -10,6 +10,8 @@ use crate::wire::reply::Reply;
 pub(super) const EFFECTS: Effects = Effects {
     of: &toy::TYPE,
     apply,
+    plan: None,
+    text: None,
     save,
     load,
 };
@@ -24,7 +26,7 @@ fn apply(
     key: ModuleKey<'_, '_, '_>,
     call: ModuleCall<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), &'static str> {
+) -> Result<(), Rejection> {
     let mut args = call.args.iter();
     match (call.operation, key.value()) {
         (toy::PUT, _) => {

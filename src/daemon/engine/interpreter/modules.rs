@@ -1,0 +1,59 @@
+//! The commands of [module types](crate::command::modules) that are not one operation.
+
+use crate::command::modules::{ModuleCall, Planned};
+use crate::command::op::{Action, Op};
+use crate::store::modules::{self, Rejection};
+use crate::wire::reply::Reply;
+use crate::wire::request::Args;
+
+use super::Interpreter;
+
+impl Interpreter<'_> {
+    /// JSON.MGET.
+    pub(super) fn read_modules(
+        &mut self,
+        keys: Args<'_>,
+        call: ModuleCall<'_>,
+        reply: &mut Reply<'_>,
+    ) {
+        reply.array(keys.len());
+        for key in keys.iter() {
+            self.prepare([key]);
+            let (db, action) = (self.db, Action::ModuleRead { call });
+            match modules::fits(self.outline(key), call) {
+                true => drop(self.operate(&Op { db, key, action }, reply)),
+                false => reply.nil(),
+            }
+        }
+    }
+
+    /// Plans the writes to all keys, and then applies them.
+    pub(super) fn write_planned(
+        &mut self,
+        planned: Planned<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        let (mut plans, mut unread) = (Vec::new(), Vec::new());
+        for (key, call) in planned.calls() {
+            let plan = match planned.width {
+                None => modules::plan(self.lookup(key), call, reply)?,
+                Some(_) => {
+                    modules::plan(self.lookup(key), call, &mut Reply::discarded(&mut unread))?
+                }
+            };
+            plans.extend(plan.map(|it| (key, it)));
+        }
+        for (key, plan) in plans {
+            let whole = 0..plan.len();
+            let call = planned.of.call(
+                planned.operation,
+                Args::new(&plan, std::slice::from_ref(&whole)),
+            );
+            self.change(key, Action::ModuleWrite { call });
+        }
+        if planned.width.is_some() {
+            reply.ok();
+        }
+        Ok(())
+    }
+}

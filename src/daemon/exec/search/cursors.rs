@@ -1,0 +1,106 @@
+//! The cursors of aggregations. The node that has run one keeps its rows, so a change of the leader ends it.
+
+use marline_documents::json::answer::Answer;
+use marline_indexes::search::error::{Error, Result};
+use marline_indexes::search::results::{Cursor, Outcome};
+
+use crate::command::parse::is;
+use crate::node::Node;
+use crate::node::context::Context;
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
+use crate::store::modules::json::write_answer;
+use crate::wire::number::parse_u64;
+use crate::wire::reply::ReplyFormat;
+use crate::wire::request::Args;
+
+const CURSORS_MAX: usize = 1_024;
+/// The bits of an id: Lua prints so many exactly.
+const ID_BITS: u32 = 46;
+
+/// The reply to a query in a database, in RESP3 or not, that has arrived at some time.
+pub(super) fn conclude(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    (db, is_resp3, since): (u8, bool, Nanos),
+    outcome: Outcome,
+) -> Result<Answer> {
+    let cursors = &node.waiting.searches.cursors;
+    match outcome {
+        Outcome::Complete(answer) => Ok(answer),
+        Outcome::Timed(mut entries) => {
+            entries.push(Answer::Double((net.clock() - since) as f64 / 1e6));
+            Ok(Answer::Map(entries))
+        }
+        Outcome::Cursor(_) if cursors.len() >= CURSORS_MAX => Err(Error(
+            format!("SEARCH_LIMIT_OVER The node has {CURSORS_MAX} cursors: read or delete some")
+                .into(),
+        )),
+        Outcome::Cursor(cursor) => {
+            let mut id = 0;
+            while id == 0 || cursors.contains_key(&(db, id)) {
+                id = net.random() >> (u64::BITS - ID_BITS);
+            }
+            Ok(read(node, (db, id), (cursor, net.now()), is_resp3))
+        }
+    }
+}
+
+/// The next rows, and the id or 0. A cursor with further rows is kept.
+fn read(
+    node: &mut Node,
+    (db, id): (u8, u64),
+    (mut cursor, now): (Cursor, Nanos),
+    is_resp3: bool,
+) -> Answer {
+    let (rows, id) = (
+        cursor.read(is_resp3),
+        if cursor.is_empty() { 0 } else { id },
+    );
+    node.waiting
+        .searches
+        .cursors
+        .extend((id > 0).then_some(((db, id), (cursor, now))));
+    Answer::Array(vec![rows, Answer::Integer(id.cast_signed())])
+}
+
+/// FT.CURSOR.
+pub(super) fn command(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()> {
+    let (is_read, count) = (is(args.at(1), "READ"), args.get(5).and_then(parse_u64));
+    match args.len() {
+        4 if is_read || is(args.at(1), "DEL") => {}
+        6 if is_read && is(args.at(4), "COUNT") && count > Some(0) => {}
+        _ => return Err(Error("ERR syntax error".into())),
+    }
+    let id = parse_u64(args.at(3)).ok_or(Error("Bad cursor ID".into()))?;
+    let lost = || Error(format!("Cursor not found, id: {id}").into());
+    let Some((mut cursor, _)) = ctx.node.waiting.searches.cursors.remove(&(ctx.db, id)) else {
+        return Err(if is_read {
+            lost()
+        } else {
+            Error("Cursor does not exist".into())
+        });
+    };
+    // An earlier attempt may have taken rows that the client has not received.
+    if !is_read || ctx.request.is_repeated {
+        ctx.net.defer_to_thread(move || drop(cursor), |_, ()| {});
+        return (!is_read).then(|| ctx.reply.ok()).ok_or_else(lost);
+    }
+    cursor.count = count.map_or(cursor.count, |it| it as usize);
+    let is_resp3 = ctx.reply.format() != ReplyFormat::Resp2;
+    write_answer(
+        &read(ctx.node, (ctx.db, id), (cursor, ctx.net.now()), is_resp3),
+        &mut ctx.reply,
+    );
+    Ok(())
+}
+
+/// Removes the cursors that were idle for too long.
+pub(super) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
+    let (cursors, now) = (&mut node.waiting.searches.cursors, net.now());
+    for idle in cursors.extract_if(.., |_, (cursor, read_at)| {
+        (now - *read_at) / 1_000_000 > cursor.idle_ms
+    }) {
+        net.defer_to_thread(move || drop(idle), |_, ()| {});
+    }
+}

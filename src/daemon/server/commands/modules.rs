@@ -1,0 +1,28 @@
+//! The modules of Redis whose commands Marline has. Libraries look for them in MODULE LIST, HELLO and INFO.
+
+use crate::command::modules::MODULE_TYPES;
+use crate::wire::reply::Reply;
+
+/// The name and the version of each.
+pub fn all() -> impl Iterator<Item = (&'static str, i64)> {
+    MODULE_TYPES
+        .iter()
+        .map(|it| it.module)
+        .chain(cfg!(feature = "documents").then_some(("search", 80800)))
+}
+
+/// MODULE LIST.
+pub fn list(reply: &mut Reply<'_>) {
+    reply.array(all().count());
+    for (name, version) in all() {
+        reply.map(4);
+        ["name", name, "ver"]
+            .iter()
+            .for_each(|it| reply.bulk(it.as_bytes()));
+        reply.int(version);
+        ["path", "", "args"]
+            .iter()
+            .for_each(|it| reply.bulk(it.as_bytes()));
+        reply.array(0);
+    }
+}

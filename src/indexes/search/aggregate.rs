@@ -1,0 +1,85 @@
+//! FT.AGGREGATE. Its rows begin in the order of their keys, or after KNN in that of their distances.
+
+use super::error::Result;
+use super::grammar;
+use super::loading::{self, Loader};
+use super::options::Options;
+use super::pipeline::{Pipeline, Row};
+use super::ranking::{Order, Search};
+use super::results::{Cursor, Outcome};
+use super::steps::Steps;
+use super::words::{Words, keyword};
+
+const CURSOR_ROWS: usize = 1_000;
+const IDLE_MS_MAX: u64 = 300_000;
+
+/// Its arguments, besides the [`Options`].
+#[derive(Default)]
+pub(super) struct Aggregation<'a> {
+    query: &'a [u8],
+    steps: Steps<'a>,
+    has_scores: bool,
+    /// COUNT and MAXIDLE.
+    cursor: Option<(usize, u64)>,
+}
+
+impl<'a> Aggregation<'a> {
+    pub(super) fn parse(
+        options: &mut Options<'a>,
+        mut words: Words<'a>,
+    ) -> Result<Aggregation<'a>> {
+        let mut own = Aggregation {
+            query: words.word("FT.AGGREGATE")?,
+            ..Aggregation::default()
+        };
+        while let Some(word) = words.take() {
+            let option = &keyword(word)[..];
+            match (option, &mut own.cursor) {
+                ("ADDSCORES", _) => own.has_scores = true,
+                ("WITHCURSOR", cursor) => *cursor = Some((CURSOR_ROWS, IDLE_MS_MAX)),
+                ("COUNT", Some(cursor)) => cursor.0 = words.within(option, 1..)?,
+                ("MAXIDLE", Some(cursor)) => cursor.1 = IDLE_MS_MAX.min(words.within(option, 1..)?),
+                _ if own.steps.parse(option, &mut words)? => {}
+                _ => options.parse(word, &mut words)?,
+            }
+        }
+        Ok(own)
+    }
+
+    pub(super) fn run(&self, search: Search<'a>) -> Result<Outcome> {
+        let options = search.options;
+        let query = grammar::parse(self.query, options)?;
+        let order = Order::of(
+            query
+                .nearest
+                .as_ref()
+                .map_or(Loader::Key, |it| Loader::Distance(&it.1)),
+        );
+        let (_, found) = search.find(&query, &order, usize::MAX, self.has_scores)?;
+        let rows = found.into_iter().map(|it| Row {
+            origin: Some(it.0),
+            cells: Vec::new(),
+        });
+        let mut pipeline = Pipeline::new(search, Vec::new(), rows.collect());
+        for (name, probe) in loading::distances(options.definition, &query)? {
+            pipeline.load(name, Loader::Distance(probe))?;
+        }
+        if self.has_scores {
+            pipeline.load(b"__score", Loader::Score)?;
+        }
+        self.steps.0.iter().try_for_each(|it| pipeline.add(it))?;
+        let ((total, rows), (count, idle_ms)) =
+            (pipeline.finish()?, self.cursor.unwrap_or((usize::MAX, 0)));
+        let mut cursor = Cursor {
+            total,
+            rows: rows.into(),
+            is_expanded: options.is_expanded,
+            count,
+            idle_ms,
+        };
+        Ok(match self.cursor {
+            Some(_) => Outcome::Cursor(cursor),
+            None => Outcome::Complete(cursor.read(options.is_resp3)),
+        })
+    }
+}

@@ -1,0 +1,210 @@
+//! The definition of an index: which keys are its documents, and their fields.
+
+use std::collections::BTreeSet;
+
+use frostem::Algorithm;
+
+use super::error::{Error, Result, at_most, shown};
+use super::expression::Expression;
+use super::limits::{FIELDS_MAX, TEXT_FIELDS_MAX};
+use super::schema::{Field, Mask};
+use super::text::{self, STOP_WORDS};
+use super::words::{Words, keyword};
+use crate::json::path::Path;
+use crate::wire::request::OwnedArgs;
+
+/// The options without an argument that FT.INFO reports, in its order.
+pub(super) const OPTIONS: [&str; 5] = ["NOFREQS", "NOFIELDS", "NOOFFSETS", "NOHL", "MAXTEXTFIELDS"];
+
+/// The condition that a key must meet.
+#[derive(Clone)]
+pub(super) struct Filter {
+    pub(super) text: Vec<u8>,
+    pub(super) expression: Expression,
+    /// The names of its columns.
+    pub(super) names: Vec<Vec<u8>>,
+}
+
+/// What FT.CREATE and FT.ALTER have defined.
+#[derive(Clone)]
+pub struct Definition {
+    /// The name of the index.
+    pub name: Vec<u8>,
+    /// Whether it has JSON documents, and not hashes.
+    pub is_json: bool,
+    /// What its keys begin with: at least one, which may be empty.
+    pub prefixes: Vec<Vec<u8>>,
+    /// Those commands.
+    pub(super) commands: Vec<OwnedArgs>,
+    pub(super) fields: Vec<Field>,
+    pub(super) filter: Option<Filter>,
+    pub(super) language: Algorithm,
+    pub(super) score: f64,
+    pub(super) language_field: Option<Vec<u8>>,
+    pub(super) score_field: Option<Vec<u8>>,
+    pub(super) payload_field: Option<Vec<u8>>,
+    pub(super) stop_words: BTreeSet<Vec<u8>>,
+    /// The keywords of its options.
+    options: BTreeSet<String>,
+}
+
+impl Filter {
+    fn parse(text: &[u8]) -> Result<Filter> {
+        let mut names: Vec<Vec<u8>> = Vec::new();
+        let expression = Expression::parse(text, &mut |name| {
+            let at = names
+                .iter()
+                .position(|it| it == name)
+                .unwrap_or(names.len());
+            names.resize(names.len().max(at + 1), name.to_vec());
+            at_most("The number of columns", at, FIELDS_MAX)
+        })?;
+        Ok(Filter {
+            text: text.to_vec(),
+            expression,
+            names,
+        })
+    }
+}
+
+impl Definition {
+    /// Parses the words of FT.CREATE after the name.
+    pub(super) fn parse(name: &[u8], mut words: Words<'_>) -> Result<Definition> {
+        let mut definition = Definition {
+            name: name.to_vec(),
+            is_json: false,
+            prefixes: Vec::new(),
+            commands: Vec::new(),
+            fields: Vec::new(),
+            filter: None,
+            language: Algorithm::English,
+            score: 1.0,
+            language_field: None,
+            score_field: None,
+            payload_field: None,
+            stop_words: STOP_WORDS.split(' ').map(Vec::from).collect(),
+            options: BTreeSet::new(),
+        };
+        while !words.has("SCHEMA") {
+            definition.parse_option(&mut words)?;
+        }
+        if at_most(
+            "The number of prefixes",
+            definition.prefixes.len(),
+            FIELDS_MAX,
+        )? == 0
+        {
+            definition.prefixes.push(Vec::new());
+        }
+        definition.add_fields(words)?;
+        Ok(definition)
+    }
+
+    fn parse_option(&mut self, words: &mut Words<'_>) -> Result<()> {
+        let word = words
+            .take()
+            .ok_or_else(|| Error::arguments("No schema found"))?;
+        let option = &keyword(word)[..];
+        match option {
+            "ON" => self.is_json = words.one_of(option, &["HASH", "JSON"])? == "JSON",
+            "PREFIX" => {
+                self.prefixes = words
+                    .counted(option)?
+                    .0
+                    .iter()
+                    .map(|it| it.to_vec())
+                    .collect()
+            }
+            "FILTER" => self.filter = Some(Filter::parse(words.word(option)?)?),
+            "LANGUAGE" => self.language = text::language(words.word(option)?)?,
+            "SCORE" => self.score = words.within(option, 0.0..=1.0)?,
+            "LANGUAGE_FIELD" => self.language_field = Some(words.word(option)?.to_vec()),
+            "SCORE_FIELD" => self.score_field = Some(words.word(option)?.to_vec()),
+            "PAYLOAD_FIELD" => self.payload_field = Some(words.word(option)?.to_vec()),
+            "STOPWORDS" => {
+                self.stop_words = words
+                    .counted(option)?
+                    .0
+                    .iter()
+                    .map(|it| text::lower(it))
+                    .collect()
+            }
+            // Each segment lists its documents anyway.
+            "INDEXALL" => {
+                _ = self
+                    .options
+                    .insert(words.one_of(option, &["ENABLE", "DISABLE"])?.to_owned())
+            }
+            "NOOFFSETS" => _ = self.options.insert("NOHL".to_owned()),
+            // A replica that starts cannot tell the earlier keys from the later ones.
+            "SKIPINITIALSCAN" => {}
+            "TEMPORARY" => return Err(Error::unsupported(option)),
+            _ if OPTIONS.contains(&option) => {}
+            _ => return Err(Error::unknown(word)),
+        }
+        self.options.insert(option.to_owned());
+        Ok(())
+    }
+
+    /// Parses fields until the end of the words.
+    pub(super) fn add_fields(&mut self, mut words: Words<'_>) -> Result<()> {
+        loop {
+            let texts = self.mask(|_| true).count_ones() as usize;
+            let field = Field::parse(&mut words, self.is_json, texts as u8)?;
+            at_most(
+                "The number of TEXT fields",
+                texts + usize::from(field.kind.name() == "TEXT"),
+                TEXT_FIELDS_MAX,
+            )?;
+            at_most("The number of fields", self.fields.len() + 1, FIELDS_MAX)?;
+            let name = shown(&field.name);
+            if self.field(&field.name).is_some() {
+                return Err(Error::new(
+                    "QUERY_BAD",
+                    format_args!("Duplicate field in schema - {name}"),
+                ));
+            }
+            if self.is_json
+                && let Err(error) = Path::parse(&field.identifier)
+            {
+                return Err(Error::new(
+                    "PATH_BAD",
+                    format_args!("Invalid JSONPath in attribute '{name}': {error}"),
+                ));
+            }
+            self.fields.push(field);
+            if words.0.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Whether a key has one of its prefixes.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|it| key.starts_with(it))
+    }
+
+    pub(super) fn has(&self, option: &str) -> bool {
+        self.options.contains(option)
+    }
+
+    /// The field with a name, and its position.
+    pub(super) fn field(&self, name: &[u8]) -> Option<(usize, &Field)> {
+        self.fields.iter().enumerate().find(|it| it.1.name == name)
+    }
+
+    /// The text fields that pass a test.
+    pub(super) fn mask(&self, test: impl Fn(&Field) -> bool) -> Mask {
+        self.fields
+            .iter()
+            .filter(|it| test(it))
+            .fold(0, |mask, it| mask | it.mask())
+    }
+
+    /// Whether replies leave out this field of a hash.
+    pub(super) fn hides(&self, field: &[u8]) -> bool {
+        [&self.language_field, &self.score_field, &self.payload_field]
+            .iter()
+            .any(|it| it.as_deref() == Some(field))
+    }
+}

@@ -1,0 +1,73 @@
+//! The errors of search commands. They begin with the codes of Redis 8.8, except those that libraries compare whole.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+
+use crate::json;
+
+/// The bytes of a user's word that an error repeats.
+const SHOWN_BYTES_MAX: usize = 128;
+
+/// The result of a function that may reject a command.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// An error reply.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error(pub Cow<'static, str>);
+
+/// The error of a name that is neither an index nor an alias.
+pub const NO_INDEX: Error = Error(Cow::Borrowed("Unknown index name"));
+/// The error of a query that was stopped.
+pub const TIMEOUT: Error = Error(Cow::Borrowed("SEARCH_TIMEOUT Timeout limit was reached"));
+
+impl Error {
+    pub(super) fn new(code: &str, text: impl Display) -> Error {
+        Error(format!("SEARCH_{code} {text}").into())
+    }
+
+    pub(super) fn arguments(text: impl Display) -> Error {
+        Error::new("PARSE_ARGS", text)
+    }
+
+    pub(super) fn syntax(text: impl Display) -> Error {
+        Error::new("SYNTAX", text)
+    }
+
+    pub(super) fn limit(what: &str, most: usize) -> Error {
+        Error::new(
+            "LIMIT_OVER",
+            format_args!("{what} exceeds maximum of {most}"),
+        )
+    }
+
+    pub(super) fn unknown(word: &[u8]) -> Error {
+        Error::new(
+            "ARG_UNRECOGNIZED",
+            format_args!("Unknown argument `{}`", shown(word)),
+        )
+    }
+
+    /// The error of something that Redis has, and Marline has not.
+    pub(super) fn unsupported(name: &str) -> Error {
+        Error(format!("ERR {name} is not supported").into())
+    }
+}
+
+impl From<json::error::Error> for Error {
+    fn from(error: json::error::Error) -> Error {
+        Error(error.to_string().into())
+    }
+}
+
+/// A user's word within an error.
+pub(super) fn shown(word: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&word[..word.len().min(SHOWN_BYTES_MAX)])
+}
+
+/// Checks a count against its limit.
+pub(super) fn at_most(what: &str, count: usize, most: usize) -> Result<usize> {
+    match count <= most {
+        true => Ok(count),
+        false => Err(Error::limit(what, most)),
+    }
+}

@@ -1,0 +1,211 @@
+//! The values of a document's fields. As in Redis, one value of a wrong type keeps the whole key out of the index.
+
+use frostem::Algorithm;
+
+use super::cell::{Cell, position};
+use super::definition::{Definition, Filter};
+use super::document::{Document, Source};
+use super::error::{Error, Result, at_most, shown};
+use super::schema::{Field, Type};
+use super::text;
+use super::vector::Space;
+use super::words::number;
+use crate::json::flat::Kind;
+use crate::json::value::Value;
+
+/// The bytes of the values that an index takes from one document.
+const VALUE_BYTES_MAX: usize = 64 << 20;
+
+/// The values of one field. Its type decides which list has them.
+#[derive(Default)]
+pub(super) struct Values<'d> {
+    pub(super) is_missing: bool,
+    pub(super) texts: Vec<&'d [u8]>,
+    /// Numbers, or the geohashes of places.
+    pub(super) numbers: Vec<f64>,
+    pub(super) vectors: Vec<u8>,
+}
+
+/// What an index takes from a document.
+pub(super) struct Extract<'d> {
+    pub(super) fields: Vec<Values<'d>>,
+    pub(super) language: Algorithm,
+    pub(super) score: f32,
+}
+
+/// Why a key is not indexed: the position of a field with its error, or `None` for the filter.
+pub(super) type Exclusion = Option<(usize, Error)>;
+
+/// Reads the documents of one definition.
+pub(super) struct Extractor<'a> {
+    definition: &'a Definition,
+    sources: Vec<Source<'a>>,
+}
+
+fn invalid(text: impl std::fmt::Display) -> Error {
+    Error::new("VALUE_BAD", text)
+}
+
+impl<'d> Values<'d> {
+    fn add_text(&mut self, kind: &Type, text: &'d [u8]) -> Result<()> {
+        let error = |what: &str| invalid(format_args!("Invalid {what}: '{}'", shown(text)));
+        match kind {
+            Type::Text { .. } | Type::Tag { .. } => self.texts.push(text),
+            Type::Numeric => self
+                .numbers
+                .push(number(text).ok_or_else(|| error("numeric value"))?),
+            Type::Geo => self
+                .numbers
+                .push(position(text).ok_or_else(|| error("geo string"))?.hash() as f64),
+            Type::Vector(space) if text.len() == space.bytes() => {
+                self.vectors.extend_from_slice(text)
+            }
+            Type::Vector(space) => {
+                let (found, expected) = (text.len(), space.bytes());
+                return Err(invalid(format_args!(
+                    "Could not add vector with blob size {found} (expected size {expected})"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a match. If it `is_alone`, it may be an array of values.
+    fn add_json(&mut self, kind: &Type, value: Value<'d>, is_alone: bool) -> Result<()> {
+        let is_nested = || {
+            value
+                .children()
+                .next()
+                .is_some_and(|it| it.1.kind() == Kind::Array)
+        };
+        match (kind, value.kind()) {
+            (_, Kind::Null) => {}
+            (Type::Vector(space), Kind::Array) if !is_nested() => self.add_vector(space, value)?,
+            (_, Kind::Array) if is_alone => value
+                .children()
+                .try_for_each(|it| self.add_json(kind, it.1, false))?,
+            (Type::Text { .. } | Type::Tag { .. } | Type::Geo, Kind::String(text)) => {
+                self.add_text(kind, text)?
+            }
+            (Type::Tag { .. }, Kind::Boolean(truth)) => {
+                self.texts.push(if truth { b"true" } else { b"false" })
+            }
+            (Type::Numeric, Kind::Number(number)) => self.numbers.push(number.to_f64()),
+            _ => {
+                return Err(invalid(format_args!(
+                    "Invalid JSON type for a {} field",
+                    kind.name()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_vector(&mut self, space: &Space, array: Value<'_>) -> Result<()> {
+        let (found, expected) = (array.count(), space.dimensions);
+        if found != expected {
+            return Err(invalid(format_args!(
+                "Invalid vector length. Expected {expected}, got {found}"
+            )));
+        }
+        at_most(
+            "The length of the indexed values",
+            self.vectors.len(),
+            VALUE_BYTES_MAX,
+        )?;
+        for (at, (_, element)) in array.children().enumerate() {
+            match element.kind() {
+                Kind::Number(number)
+                    if space.push(number.to_f64(), &mut self.vectors).is_some() => {}
+                _ => {
+                    return Err(invalid(format_args!(
+                        "Invalid vector element at index {at}"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn of(field: &Field, source: &'d Source<'_>, document: &'d dyn Document) -> Result<Values<'d>> {
+        let (text, matches) = (document.field(&field.identifier), source.matches(document)?);
+        let mut values = Values {
+            is_missing: text.is_none() && matches.is_empty(),
+            ..Values::default()
+        };
+        text.map_or(Ok(()), |it| values.add_text(&field.kind, it))?;
+        matches
+            .iter()
+            .try_for_each(|&it| values.add_json(&field.kind, it, matches.len() == 1))?;
+        Ok(values)
+    }
+
+    fn bytes(&self) -> usize {
+        self.texts.iter().map(|it| it.len() + 1).sum::<usize>()
+            + size_of_val(&self.numbers[..])
+            + self.vectors.len()
+    }
+}
+
+impl<'a> Extractor<'a> {
+    pub(super) fn new(definition: &'a Definition) -> Extractor<'a> {
+        let source = |field: &'a Field| {
+            Source::new(definition, &field.identifier).expect("a definition has valid paths")
+        };
+        Extractor {
+            definition,
+            sources: definition.fields.iter().map(source).collect(),
+        }
+    }
+
+    fn passes(&self, filter: &Filter, key: &[u8], document: &dyn Document) -> Result<bool> {
+        let row = filter.names.iter().map(|name| match &name[..] {
+            b"__key" => Ok(Some(Cell::Text(key.to_vec()))),
+            _ => Source::named(self.definition, name)?.leading(document),
+        });
+        Ok(filter
+            .expression
+            .value(&row.collect::<Result<Vec<_>>>()?)?
+            .is_true())
+    }
+
+    pub(super) fn extract<'d>(
+        &'d self,
+        key: &[u8],
+        document: &'d dyn Document,
+    ) -> std::result::Result<Extract<'d>, Exclusion> {
+        let (definition, mut fields, mut bytes) =
+            (self.definition, Vec::with_capacity(self.sources.len()), 0);
+        if definition
+            .filter
+            .as_ref()
+            .is_some_and(|it| self.passes(it, key, document) != Ok(true))
+        {
+            return Err(None);
+        }
+        for (at, (field, source)) in definition.fields.iter().zip(&self.sources).enumerate() {
+            let values = Values::of(field, source, document).map_err(|error| Some((at, error)))?;
+            let total = at_most(
+                "The length of the indexed values",
+                bytes + values.bytes(),
+                VALUE_BYTES_MAX,
+            );
+            bytes = total.map_err(|error| Some((at, error)))?;
+            fields.push(values);
+        }
+        let setting = |name: &Option<Vec<u8>>| {
+            Source::new(definition, name.as_ref()?)
+                .ok()?
+                .leading(document)
+                .ok()?
+        };
+        let language =
+            setting(&definition.language_field).and_then(|it| text::language(&it.to_text()).ok());
+        let score = setting(&definition.score_field).and_then(|it| it.to_number());
+        Ok(Extract {
+            fields,
+            language: language.unwrap_or(definition.language),
+            score: score.unwrap_or(definition.score) as f32,
+        })
+    }
+}

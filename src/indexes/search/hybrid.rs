@@ -1,0 +1,288 @@
+//! FT.HYBRID: fuses the best matches of a text query with the nearest vectors, and continues like an aggregation.
+
+use std::collections::BTreeMap;
+
+use super::cell::Cell;
+use super::clauses::check_hint;
+use super::error::{Error, Result, shown};
+use super::grammar;
+use super::limits::ROWS_MAX;
+use super::loading::{Loader, Match};
+use super::options::Options;
+use super::pipeline::{Pipeline, Row};
+use super::query::{Probe, Query};
+use super::ranking::{Order, Search};
+use super::results::Outcome;
+use super::schema::Type;
+use super::steps::{Step, Steps};
+use super::words::{Words, keyword, number};
+use crate::json::answer::Answer;
+
+const YIELD: &str = "YIELD_SCORE_AS";
+
+#[derive(Clone, Copy)]
+enum Fusion {
+    /// Each list adds 1 / (this constant + the rank).
+    Ranks(f64),
+    /// The factors of the score and of the similarity.
+    Linear([f64; 2]),
+}
+
+/// Its arguments, besides the [`Options`].
+pub(super) struct Hybrid<'a> {
+    query: &'a [u8],
+    field: &'a [u8],
+    parameter: &'a [u8],
+    filter: &'a [u8],
+    /// The most vectors, and their greatest distance.
+    reach: (usize, f64),
+    fusion: Fusion,
+    /// The most rows of each list.
+    window: usize,
+    /// The columns with the score of the text, the similarity, and the fused score.
+    names: [Option<&'a [u8]>; 3],
+    steps: Steps<'a>,
+}
+
+fn prefixed<'a>(word: &'a [u8], sign: &[u8], reason: &str) -> Result<&'a [u8]> {
+    word.strip_prefix(sign).ok_or_else(|| Error::syntax(reason))
+}
+
+fn without_vectors<'a>(text: &'a [u8], options: &Options<'a>) -> Result<Query> {
+    let query = Some(grammar::parse(text, options)?).filter(|it| it.probes().next().is_none());
+    query.ok_or_else(|| {
+        Error::new(
+            "VECTOR_NOT_ALLOWED",
+            "Vector expressions are not allowed in the queries of FT.HYBRID",
+        )
+    })
+}
+
+impl<'a> Hybrid<'a> {
+    pub(super) fn parse(options: &mut Options<'a>, mut words: Words<'a>) -> Result<Hybrid<'a>> {
+        (options.dialect, options.scoring.counts_tags) = (2, false);
+        words.has("2");
+        let (query, mut name) = (
+            words
+                .after("SEARCH")?
+                .ok_or_else(|| Error::syntax("SEARCH keyword is required"))?,
+            None,
+        );
+        while !words.has("VSIM") {
+            match words.one_of("SEARCH, which VSIM must follow", &["SCORER", YIELD])? {
+                YIELD => name = Some(words.word(YIELD)?),
+                option => options.parse(option.as_bytes(), &mut words)?,
+            }
+        }
+        let mut own = Hybrid {
+            query,
+            field: prefixed(
+                words.word("VSIM")?,
+                b"@",
+                "Missing @ prefix for vector field name",
+            )?,
+            parameter: prefixed(
+                words.word("VSIM")?,
+                b"$",
+                "Invalid vector argument, expected a parameter name starting with $",
+            )?,
+            filter: b"*",
+            reach: (10, f64::INFINITY),
+            fusion: Fusion::Ranks(60.0),
+            window: 20,
+            names: [name, None, None],
+            steps: Steps::default(),
+        };
+        own.parse_vector(&mut words)?;
+        let mut is_limited = true;
+        while let Some(word) = words.take() {
+            match keyword(word).as_str() {
+                "COMBINE" => own.parse_fusion(&mut words)?,
+                "NOSORT" => is_limited = false,
+                "WITHCURSOR" => return Err(Error::unsupported("FT.HYBRID WITHCURSOR")),
+                "PARAMS" | "TIMEOUT" | "FORMAT" | "EXPLAINSCORE" => {
+                    options.parse(word, &mut words)?
+                }
+                option if own.steps.parse(option, &mut words)? => {}
+                _ => return Err(Error::unknown(word)),
+            }
+        }
+        if is_limited {
+            own.steps.arrangement();
+        }
+        own.steps
+            .0
+            .sort_by_key(|it| !matches!(it, Step::Load(_) | Step::LoadAll));
+        Ok(own)
+    }
+
+    fn parse_vector(&mut self, words: &mut Words<'a>) -> Result<()> {
+        if let Some((method, needed)) = [("KNN", "K"), ("RANGE", "RADIUS")]
+            .into_iter()
+            .find(|it| words.has(it.0))
+        {
+            let (mut own, mut reach) = (words.counted(method)?, None);
+            while let Some(word) = own.take() {
+                match (method, keyword(word).as_str()) {
+                    ("KNN", "K") => reach = Some((own.within(needed, 1..)?, f64::INFINITY)),
+                    ("RANGE", "RADIUS") => reach = Some((usize::MAX, own.within(needed, 0.0..)?)),
+                    (_, YIELD) => self.names[1] = Some(own.word(YIELD)?),
+                    _ => check_hint(word, own.word(method)?)?,
+                }
+            }
+            self.reach = reach.ok_or_else(|| {
+                Error::arguments(format_args!("Missing required argument {needed}"))
+            })?;
+        }
+        if words.has("FILTER") {
+            let is_counted = words
+                .0
+                .first()
+                .is_some_and(|it| number::<usize>(it).is_some());
+            let mut own = if is_counted {
+                words.counted("FILTER")?
+            } else {
+                Words(words.0.split_off(..1).unwrap_or_default())
+            };
+            self.filter = own.word("FILTER")?;
+            while let Some(word) = own.take() {
+                check_hint(word, own.word("FILTER")?)?;
+            }
+        }
+        self.names[1] = words.after(YIELD)?.or(self.names[1]);
+        Ok(())
+    }
+
+    fn parse_fusion(&mut self, words: &mut Words<'a>) -> Result<()> {
+        let method = words.one_of("COMBINE", &["RRF", "LINEAR"])?;
+        let (mut own, mut factors) = (words.counted(method)?, [None; 2]);
+        while let Some(word) = own.take() {
+            let option = &keyword(word)[..];
+            match (method, option) {
+                (_, "WINDOW") => self.window = own.within(option, 1..=ROWS_MAX)?,
+                (_, YIELD) => self.names[2] = Some(own.word(option)?),
+                ("RRF", "CONSTANT") => self.fusion = Fusion::Ranks(own.within(option, 0.0..)?),
+                ("LINEAR", "ALPHA" | "BETA") => {
+                    factors[usize::from(option == "BETA")] = Some(own.number(option)?)
+                }
+                _ => return Err(Error::unknown(word)),
+            }
+        }
+        self.names[2] = words.after(YIELD)?.or(self.names[2]);
+        self.fusion = match (method, factors) {
+            ("RRF", _) => self.fusion,
+            (_, [None, None]) => Fusion::Linear([0.3, 0.7]),
+            (_, [Some(alpha), Some(beta)]) => Fusion::Linear([alpha, beta]),
+            _ => return Err(Error::syntax("Missing value for ALPHA or BETA")),
+        };
+        Ok(())
+    }
+
+    /// The nearest documents, each with its similarity as the score.
+    fn nearest(&self, search: Search<'a>) -> Result<Vec<Match<'a>>> {
+        let (options, definition) = (search.options, search.options.definition);
+        let (at, field) = definition
+            .field(self.field)
+            .ok_or_else(|| Error::syntax(format_args!("Unknown field `{}`", shown(self.field))))?;
+        let mut probe = Probe::new(definition, at, options.parameter(self.parameter)?)?;
+        probe.radius = self.reach.1;
+        let query = Query {
+            nearest: Some((self.reach.0.min(self.window), probe.clone())),
+            ..without_vectors(self.filter, options)?
+        };
+        let is_euclidean = matches!(&field.kind, Type::Vector(it) if it.metric == "L2");
+        let similarity = |distance: f64| {
+            if is_euclidean {
+                1.0 / (1.0 + distance)
+            } else {
+                (2.0 - distance) / 2.0
+            }
+        };
+        let (_, found) = search.find(
+            &query,
+            &Order::of(Loader::Distance(&probe)),
+            self.window,
+            false,
+        )?;
+        let scored = found.into_iter().map(|(found, distance)| {
+            let score = distance
+                .and_then(|it| it.to_number())
+                .filter(|it| !it.is_nan())
+                .map_or(0.0, similarity);
+            Match { score, ..found }
+        });
+        Ok(scored.collect())
+    }
+
+    /// Both lists in one, the best row first. The cells are the named scores.
+    fn fused(&self, lists: [Vec<Match<'a>>; 2]) -> Vec<Row<'a>> {
+        let mut all = BTreeMap::new();
+        for (side, list) in lists.into_iter().enumerate() {
+            for (rank, found) in (1u32..).zip(list) {
+                let (fused, scores) = all.entry(found.key()).or_insert((
+                    Match {
+                        score: 0.0,
+                        ..found
+                    },
+                    [None; 3],
+                ));
+                fused.score += match self.fusion {
+                    Fusion::Ranks(constant) => 1.0 / (constant + f64::from(rank)),
+                    Fusion::Linear(factors) => factors[side] * found.score,
+                };
+                (scores[side], scores[2]) = (Some(found.score), Some(fused.score));
+            }
+        }
+        let mut all = Vec::from_iter(all.into_values());
+        all.sort_by(|one, other| other.0.score.total_cmp(&one.0.score));
+        let cells = |scores: [Option<f64>; 3]| {
+            self.names
+                .iter()
+                .zip(scores)
+                .filter(|it| it.0.is_some())
+                .map(|it| it.1.map(Cell::Number))
+        };
+        all.into_iter()
+            .map(|it| Row {
+                origin: Some(it.0),
+                cells: cells(it.1).collect(),
+            })
+            .collect()
+    }
+
+    pub(super) fn run(&self, search: Search<'a>) -> Result<Outcome> {
+        let query = without_vectors(self.query, search.options)?;
+        let (_, best) = search.find(&query, &Order::of(Loader::Score), self.window, true)?;
+        let rows = self.fused([
+            best.into_iter().map(|it| it.0).collect(),
+            self.nearest(search)?,
+        ]);
+        let mut pipeline = Pipeline::new(
+            search,
+            self.names.iter().flatten().map(|it| it.to_vec()).collect(),
+            rows,
+        );
+        if !matches!(self.steps.0.first(), Some(Step::Load(_) | Step::LoadAll)) {
+            pipeline.load(b"__key", Loader::Key)?;
+            pipeline.load(self.names[2].unwrap_or(b"__score"), Loader::Score)?;
+        }
+        for step in &self.steps.0 {
+            if let Step::Load(wanted) = step
+                && let Some((_, name)) = wanted.iter().find(|it| it.0 == b"__score")
+            {
+                pipeline.load(name, Loader::Score)?;
+            }
+            pipeline.add(step)?;
+        }
+        let (total, rows) = pipeline.finish()?;
+        Ok(Outcome::Timed(vec![
+            Answer::Simple("total_results"),
+            Answer::Integer(total as i64),
+            Answer::Simple("results"),
+            Answer::Array(rows),
+            Answer::Simple("warnings"),
+            Answer::Array(Vec::new()),
+            Answer::Simple("execution_time"),
+        ]))
+    }
+}

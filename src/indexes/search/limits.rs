@@ -1,0 +1,64 @@
+//! The limits of definitions and queries. Beyond them, a command fails: no reply is cut short.
+
+use std::cell::Cell;
+
+use super::error::{Error, Result, TIMEOUT};
+
+/// The indexes of a database, and its aliases.
+pub const INDEXES_MAX: usize = 10_000;
+/// The fields of an index, its prefixes, and the columns of a reply.
+pub const FIELDS_MAX: usize = 1_024;
+/// Its fields with text.
+pub const TEXT_FIELDS_MAX: usize = 128;
+/// The elements of a vector.
+pub const DIMENSIONS_MAX: usize = 32_768;
+/// The bytes of a definition, or of an expression.
+pub const DEFINITION_BYTES_MAX: usize = 1 << 20;
+/// The bytes of the arguments of a query.
+pub const REQUEST_BYTES_MAX: usize = 16 << 20;
+/// The words and signs of a query.
+pub const TOKENS_MAX: usize = 100_000;
+/// How deep a query or an expression nests, and the steps of an aggregation.
+pub const DEPTH_MAX: usize = 256;
+/// The bytes of a fuzzy term or of a pattern with wildcards.
+pub const PATTERN_BYTES_MAX: usize = 256;
+/// The terms of a query with scores, with all that its prefixes and patterns match.
+pub const EXPANSIONS_MAX: usize = 100_000;
+/// The rows of a reply or of a cursor.
+pub const ROWS_MAX: usize = 1_000_000;
+/// The bytes of a text that an expression computes.
+pub const COMPUTED_BYTES_MAX: usize = 16 << 20;
+
+/// The time and the memory that a query has left.
+pub struct Allowance<'a> {
+    is_stopped: &'a dyn Fn() -> bool,
+    bytes: Cell<usize>,
+}
+
+impl<'a> Allowance<'a> {
+    /// So many bytes, until a cheap function returns true.
+    pub fn new(bytes: usize, is_stopped: &'a dyn Fn() -> bool) -> Allowance<'a> {
+        Allowance {
+            is_stopped,
+            bytes: Cell::new(bytes),
+        }
+    }
+
+    /// Checks that the query may continue, with so many bytes that it frees soon.
+    pub(super) fn check(&self, bytes: usize) -> Result<()> {
+        match (self.is_stopped)() {
+            true => Err(TIMEOUT),
+            false if bytes <= self.bytes.get() => Ok(()),
+            false => Err(Error(
+                "OOM the query needs more memory than the node can spare".into(),
+            )),
+        }
+    }
+
+    /// The same for bytes that it keeps.
+    pub(super) fn keep(&self, bytes: usize) -> Result<()> {
+        self.check(bytes)?;
+        self.bytes.update(|left| left - bytes);
+        Ok(())
+    }
+}

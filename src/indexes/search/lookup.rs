@@ -1,0 +1,222 @@
+//! FT.SEARCH.
+
+use super::cell::{Cell, answer_bytes, general};
+use super::clauses::bound;
+use super::error::{Error, Result, at_most, shown};
+use super::grammar;
+use super::limits::ROWS_MAX;
+use super::loading::{self, Loader, Wanted};
+use super::options::Options;
+use super::query::{Kind, Node, Probe};
+use super::ranking::{Order, Ranked, Search};
+use super::results::{COLUMNS, Entry, bulk, table};
+use super::schema::Flag;
+use super::words::{Words, keyword};
+use crate::json::answer::Answer;
+
+/// Its arguments, besides the [`Options`].
+#[derive(Default)]
+pub(super) struct Lookup<'a> {
+    query: &'a [u8],
+    /// `None`: the whole document.
+    returned: Option<Vec<Wanted<'a>>>,
+    /// The name, and whether it descends.
+    sort: Option<(&'a [u8], bool)>,
+    offset: usize,
+    count: usize,
+    has_content: bool,
+    has_scores: bool,
+    has_payloads: bool,
+    has_sort_keys: bool,
+}
+
+/// The arguments of FILTER or GEOFILTER.
+fn filter(options: &Options<'_>, option: &str, words: &mut Words<'_>) -> Result<Node> {
+    let name = words.word(option)?;
+    match options
+        .definition
+        .field(name)
+        .filter(|it| !it.1.is(Flag::NoIndex))
+        .map(|(at, it)| (at, option, it.kind.name()))
+    {
+        Some((at, "FILTER", "NUMERIC")) => Ok(Kind::Range(
+            at,
+            (bound(words.word(option)?)?, bound(words.word(option)?)?),
+        )
+        .into()),
+        Some((at, "GEOFILTER", "GEO")) => Node::near(
+            at,
+            [
+                words.number(option)?,
+                words.number(option)?,
+                words.number(option)?,
+            ],
+            words.word(option)?,
+        ),
+        _ => Err(Error::new(
+            "QUERY_BAD",
+            format_args!("Unknown Field '{}' for {option}", shown(name)),
+        )),
+    }
+}
+
+impl<'a> Lookup<'a> {
+    pub(super) fn parse(options: &mut Options<'a>, mut words: Words<'a>) -> Result<Lookup<'a>> {
+        let mut own = Lookup {
+            query: words.word("FT.SEARCH")?,
+            count: 10,
+            has_content: true,
+            ..Lookup::default()
+        };
+        while let Some(word) = words.take() {
+            let option = &keyword(word)[..];
+            match option {
+                "NOCONTENT" => own.has_content = false,
+                "WITHSCORES" => own.has_scores = true,
+                "WITHPAYLOADS" => own.has_payloads = true,
+                "WITHSORTKEYS" => own.has_sort_keys = true,
+                "RETURN" => own.returned = Some(loading::wanted(words.counted(option)?, |it| it)?),
+                "SORTBY" if own.sort.is_some() => {
+                    return Err(Error::arguments("Multiple SORTBY steps are not allowed"));
+                }
+                "SORTBY" => {
+                    own.sort = Some((
+                        loading::bare(words.word(option)?),
+                        !words.has("ASC") && words.has("DESC"),
+                    ))
+                }
+                "LIMIT" => {
+                    own.offset = at_most("OFFSET", words.number(option)?, ROWS_MAX)?;
+                    own.count = at_most(option, words.number(option)?, ROWS_MAX)?;
+                }
+                "FILTER" | "GEOFILTER" => {
+                    options.filters.push(filter(options, option, &mut words)?)
+                }
+                _ => options.parse(word, &mut words)?,
+            }
+        }
+        own.has_content &= own.returned.as_ref().is_none_or(|it| !it.is_empty());
+        Ok(own)
+    }
+
+    pub(super) fn run(&self, search: Search<'a>) -> Result<Answer> {
+        let options = search.options;
+        let query = grammar::parse(self.query, options)?;
+        let distances = loading::distances(options.definition, &query)?;
+        let order = match self.sort {
+            Some((name, is_descending)) => match distances.iter().find(|it| it.0 == name) {
+                Some(it) => Order {
+                    by: Loader::Distance(it.1),
+                    is_descending,
+                },
+                None => Order {
+                    by: Loader::sort_key(options.definition, name)?,
+                    is_descending,
+                },
+            },
+            None => Order::of(Loader::Score),
+        };
+        let columns = self.columns(options, &distances)?;
+        let (total, found) =
+            search.find(&query, &order, self.offset + self.count, self.has_scores)?;
+        let rows = found
+            .into_iter()
+            .skip(self.offset)
+            .map(|it| self.row(search, &columns, it));
+        Ok(table(
+            total,
+            rows.collect::<Result<Vec<_>>>()?.into_iter(),
+            options.is_resp3,
+            options.is_expanded,
+        ))
+    }
+
+    /// The distances, the sorted field, and then the others.
+    fn columns<'c>(
+        &'c self,
+        options: &'c Options<'_>,
+        distances: &[(&'c [u8], &'c Probe)],
+    ) -> Result<Vec<(&'c [u8], Loader<'c>)>> {
+        let (definition, sorted) = (options.definition, self.sort.map(|it| it.0));
+        let first = || distances.iter().map(|it| it.0).chain(sorted);
+        let whole = || {
+            first()
+                .chain(definition.is_json.then_some(&b"$"[..]))
+                .map(|it| (it, it))
+                .collect()
+        };
+        let (mut wanted, mut all) = (
+            self.returned.clone().unwrap_or_else(whole),
+            Vec::<(&[u8], Loader<'_>)>::new(),
+        );
+        wanted.sort_by_cached_key(|(_, name)| first().take_while(|it| it != name).count());
+        for (source, name) in wanted {
+            let mut loader = match distances.iter().find(|it| it.0 == source) {
+                _ if all.iter().any(|it| it.0 == name) => continue,
+                Some(it) => Loader::Distance(it.1),
+                None => Loader::stored(definition, source, options.form())?,
+            };
+            if let Loader::Stored(source, _) = &mut loader {
+                source.is_numeric &= self.returned.is_some();
+            }
+            all.push((name, loader));
+        }
+        Ok(all)
+    }
+
+    fn row(
+        &self,
+        search: Search<'_>,
+        columns: &[(&[u8], Loader<'_>)],
+        (found, key): Ranked<'_>,
+    ) -> Result<Entry> {
+        let (options, mut row) = (search.options, vec![("id", bulk(found.key()))]);
+        row.extend(
+            self.has_scores
+                .then_some(("score", Answer::Double(found.score))),
+        );
+        row.extend(self.has_payloads.then(|| {
+            (
+                "payload",
+                found.payload(options.definition).map_or(Answer::Nil, bulk),
+            )
+        }));
+        row.extend(self.has_sort_keys.then(|| match self.sort.and(key) {
+            Some(Cell::Number(value)) => ("sortkey", bulk(format!("#{}", general(value, 17)))),
+            key => (
+                "sortkey",
+                key.map_or(Answer::Nil, |it| bulk([b"$", &it.to_text()[..]].concat())),
+            ),
+        }));
+        search
+            .allowance
+            .keep(row.iter().map(|it| 4 * answer_bytes(&it.1)).sum())?;
+        if !self.has_content {
+            return Ok(row);
+        }
+        let mut values = Vec::new();
+        let mut add = |name: &[u8], value: Cell| {
+            let bytes = size_of::<Answer>() + name.len() + value.bytes();
+            values.extend([bulk(name), value.into_answer(options.is_expanded)]);
+            search.allowance.keep(bytes)
+        };
+        for (name, loader) in columns {
+            loader
+                .load(found)?
+                .map_or(Ok(()), |value| add(name, value))?;
+        }
+        for (name, value) in self
+            .returned
+            .is_none()
+            .then(|| found.document().fields())
+            .into_iter()
+            .flatten()
+        {
+            if !options.definition.hides(name) && columns.iter().all(|it| it.0 != name) {
+                add(name, Cell::Text(value.to_vec()))?;
+            }
+        }
+        row.push((COLUMNS, Answer::Map(values)));
+        Ok(row)
+    }
+}

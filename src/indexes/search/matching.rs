@@ -1,0 +1,486 @@
+//! The documents of one part that match a query, with their scores.
+//!
+//! Each node gives a list of hits, ascending by document. An intersection begins with its most selective child, and
+//! asks each further one only about the hits so far. Scores are added in the order of the query.
+
+use std::cell::RefCell;
+use std::ops::Bound::Included;
+use std::ops::RangeBounds;
+
+use super::columns::{Bits, Bounds, between};
+use super::error::Result;
+use super::limits::Allowance;
+use super::part::Part;
+use super::pattern::Pattern;
+use super::postings::{Posting, leading};
+use super::proximity;
+use super::query::{Closeness, Kind, Node};
+use super::schema::Mask;
+use super::scoring::{Scorer, Scoring, Statistics};
+use crate::command::geohash::Position;
+
+/// A degree of latitude is longer.
+const DEGREE_M: f64 = 110_000.0;
+
+/// A document that matches a node.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Hit {
+    pub(super) doc: u32,
+    /// The list in [`Matcher::positions`] with the positions of its terms.
+    places: u32,
+    pub(super) score: f64,
+}
+
+impl Hit {
+    fn of(doc: u32) -> Hit {
+        Hit {
+            doc,
+            places: 0,
+            score: 0.0,
+        }
+    }
+}
+
+/// What a node is asked.
+#[derive(Clone, Copy, Default)]
+struct Question<'h> {
+    /// Only these documents matter.
+    among: Option<&'h [Hit]>,
+    needs_positions: bool,
+}
+
+/// Finds a document in hits, and drops the earlier ones.
+#[inline]
+fn advance(hits: &mut &[Hit], doc: u32) -> Option<Hit> {
+    *hits = &hits[leading(hits, |it| it.doc < doc)..];
+    hits.first().filter(|it| it.doc == doc).copied()
+}
+
+/// The latitudes of a circle.
+fn band(centre: Position, radius_m: f64) -> Bounds {
+    (
+        Included(centre.latitude - radius_m / DEGREE_M),
+        Included(centre.latitude + radius_m / DEGREE_M),
+    )
+}
+
+pub(super) struct Matcher<'m> {
+    part: &'m Part,
+    /// `None` if no score is needed.
+    scores: Option<(&'m Scoring<'m>, &'m Statistics<'m>)>,
+    allowance: &'m Allowance<'m>,
+    /// Lists of positions, each after its length. The first one is empty.
+    positions: RefCell<Vec<u32>>,
+    /// The hits that the enclosing nodes hold.
+    held: std::cell::Cell<usize>,
+}
+
+fn list(positions: &[u32], hit: Hit) -> &[u32] {
+    let at = hit.places as usize;
+    &positions[at + 1..][..positions[at] as usize]
+}
+
+impl<'m> Matcher<'m> {
+    pub(super) fn new(
+        part: &'m Part,
+        scores: Option<(&'m Scoring<'m>, &'m Statistics<'m>)>,
+        allowance: &'m Allowance<'m>,
+    ) -> Matcher<'m> {
+        Matcher {
+            part,
+            scores,
+            allowance,
+            positions: vec![0].into(),
+            held: 0.into(),
+        }
+    }
+
+    /// The living documents that match, each with the sum of its scores.
+    pub(super) fn run(&self, root: &Node) -> Result<Vec<Hit>> {
+        let mut hits = self.hits(root, Question::default())?;
+        if self.part.has_dead() {
+            hits.retain(|it| !self.part.dead.contains(it.doc));
+        }
+        if self.scores.is_some_and(|it| it.0.scorer.has_gap()) && root.children().len() > 1 {
+            let question = Question {
+                among: Some(&hits),
+                needs_positions: true,
+            };
+            let lists = root
+                .children()
+                .iter()
+                .map(|it| self.hits(it, question))
+                .collect::<Result<Vec<_>>>()?;
+            let (mut lists, positions) = (
+                Vec::from_iter(lists.iter().map(Vec::as_slice)),
+                self.positions.borrow(),
+            );
+            for hit in &mut hits {
+                let terms = lists
+                    .iter_mut()
+                    .filter_map(|it| advance(it, hit.doc))
+                    .map(|it| list(&positions, it));
+                hit.score /= proximity::gap(&Vec::from_iter(terms));
+                self.allowance.check(0)?;
+            }
+        }
+        Ok(hits)
+    }
+
+    /// Checks the allowance while the enclosing nodes and this one hold so many hits.
+    fn hold(&self, hits: usize) -> Result<()> {
+        self.held.set(hits);
+        let positions = self.positions.borrow().len();
+        // The numbers of their lists have 32 bits, and one term has fewer than 2^31 positions.
+        self.allowance.check(if positions >> 31 > 0 {
+            usize::MAX
+        } else {
+            2 * (hits * size_of::<Hit>() + 4 * positions)
+        })
+    }
+
+    /// About the number of hits of a node.
+    fn estimate(&self, node: &Node) -> usize {
+        let segment = &*self.part.segment;
+        match &node.kind {
+            Kind::Term {
+                tags,
+                pattern: Pattern::Exact(term),
+                ..
+            } => {
+                let dictionary = segment.dictionary(*tags);
+                dictionary
+                    .terms
+                    .find(term)
+                    .map_or(0, |at| dictionary.counts[at] as usize)
+            }
+            Kind::Term { .. } | Kind::Missing(_) => segment.documents.len() / 16,
+            &Kind::Range(field, bounds) => between(&segment.columns[field].sorted, bounds).len(),
+            &Kind::Near(field, centre, radius_m) => {
+                between(&segment.columns[field].sorted, band(centre, radius_m)).len()
+            }
+            Kind::Keys(keys) => keys.len(),
+            Kind::And(all, _) => all.iter().map(|it| self.estimate(it)).min().unwrap_or(0),
+            Kind::Or(all) => all.iter().map(|it| self.estimate(it)).sum(),
+            Kind::All | Kind::Not(_) => segment.documents.len(),
+            Kind::Similar(_) | Kind::Optional(_) => segment.documents.len() + 1,
+        }
+    }
+
+    fn hits(&self, node: &Node, question: Question<'_>) -> Result<Vec<Hit>> {
+        let (segment, held) = (&*self.part.segment, self.held.get());
+        let mut hits = match &node.kind {
+            Kind::All => self.with_leaf(self.test(question, |_| true)),
+            Kind::Term {
+                tags,
+                fields,
+                pattern,
+            } => self.terms((*tags, *fields), pattern, question)?,
+            &Kind::Range(field, bounds) => {
+                self.range((field, bounds), question, |it| bounds.contains(&it))
+            }
+            &Kind::Near(field, centre, radius_m) => {
+                let is_near = |hash| centre.distance_m(Position::of_score(hash)) <= radius_m;
+                self.range((field, band(centre, radius_m)), question, is_near)
+            }
+            Kind::Missing(field) => self.test(question, |doc| {
+                segment.columns[*field].missing.contains(doc)
+            }),
+            Kind::Similar(probe) => {
+                self.test(question, |doc| probe.distance(segment, doc).is_some())
+            }
+            Kind::Keys(keys) => {
+                let docs = keys
+                    .iter()
+                    .filter_map(|it| segment.keys.find(it))
+                    .map(|at| at as u32);
+                self.listed(docs.filter(|&it| !segment.excluded.contains(it)), question)
+            }
+            Kind::And(all, closeness) => self.intersection(all, *closeness, question)?,
+            Kind::Or(all) => match self.scores.map(|it| it.0.scorer) {
+                Some(Scorer::DisMax) => {
+                    self.union(all.iter().map(|it| self.hits(it, question)), f64::max)?
+                }
+                _ => self.union(all.iter().map(|it| self.hits(it, question)), |sum, next| {
+                    sum + next
+                })?,
+            },
+            Kind::Not(child) => {
+                let mut matched = &self.hits(
+                    child,
+                    Question {
+                        needs_positions: false,
+                        ..question
+                    },
+                )?[..];
+                self.test(question, |doc| advance(&mut matched, doc).is_none())
+            }
+            Kind::Optional(child) => {
+                let mut matched = &self.hits(child, question)?[..];
+                let all = self.test(question, |_| true).into_iter();
+                all.map(|it| advance(&mut matched, it.doc).unwrap_or(it))
+                    .collect()
+            }
+        };
+        if node.weight != 1.0 {
+            hits.iter_mut().for_each(|it| it.score *= node.weight);
+        }
+        self.hold(held + hits.len()).and(Ok(hits))
+    }
+
+    /// The documents in question that pass a test.
+    fn test(&self, question: Question<'_>, mut test: impl FnMut(u32) -> bool) -> Vec<Hit> {
+        match question.among {
+            Some(among) => among
+                .iter()
+                .map(|it| it.doc)
+                .filter(|&it| test(it))
+                .map(Hit::of)
+                .collect(),
+            None => self
+                .part
+                .docs()
+                .filter(|&it| test(it))
+                .map(Hit::of)
+                .collect(),
+        }
+    }
+
+    /// The documents in question among some in any order.
+    fn listed(&self, docs: impl Iterator<Item = u32>, question: Question<'_>) -> Vec<Hit> {
+        let mut docs = Vec::from_iter(docs);
+        if docs.len() * 256 < self.part.segment.documents.len() {
+            docs.sort_unstable();
+            docs.dedup();
+        } else {
+            let mut set = Bits::default();
+            docs.drain(..).for_each(|it| set.insert(it));
+            set.iter().for_each(|it| docs.push(it));
+        }
+        if let Some(mut among) = question.among {
+            docs.retain(|&doc| advance(&mut among, doc).is_some());
+        }
+        docs.into_iter().map(Hit::of).collect()
+    }
+
+    /// Scores hits as a term that is in all documents once.
+    fn with_leaf(&self, mut hits: Vec<Hit>) -> Vec<Hit> {
+        if let Some((_, statistics)) = self.scores {
+            let measures = &self.part.segment.measures;
+            hits.iter_mut().for_each(|it| {
+                it.score = statistics.leaf(1.0, 1, measures[it.doc as usize].length)
+            });
+        }
+        hits
+    }
+
+    /// The documents with a number that passes a test. All such numbers are sorted within the bounds.
+    fn range(
+        &self,
+        (field, bounds): (usize, Bounds),
+        question: Question<'_>,
+        test: impl Fn(f64) -> bool,
+    ) -> Vec<Hit> {
+        let column = &self.part.segment.columns[field];
+        let passes = |doc: u32| column.numbers.get(doc as usize).iter().any(|&it| test(it));
+        let candidates = between(&column.sorted, bounds);
+        let hits = match question
+            .among
+            .is_some_and(|it| it.len() < 4 * candidates.len())
+        {
+            true => self.test(question, passes),
+            false => self
+                .listed(candidates.iter().map(|it| it.1), question)
+                .into_iter()
+                .filter(|it| passes(it.doc))
+                .collect(),
+        };
+        if self.scores.is_some_and(|it| it.0.scorer.is_standard()) {
+            hits
+        } else {
+            self.with_leaf(hits)
+        }
+    }
+
+    /// Adds a list of positions, and returns its number.
+    fn place(&self, all: impl Iterator<Item = u32>) -> u32 {
+        let positions = &mut *self.positions.borrow_mut();
+        let at = positions.len();
+        positions.push(0);
+        positions.extend(all);
+        positions[at] = (positions.len() - at - 1) as u32;
+        at as u32
+    }
+
+    /// The number of a list with the positions of several hits.
+    #[inline]
+    fn joined(&self, hits: &[Hit]) -> u32 {
+        let mut placed = hits.iter().filter(|it| it.places > 0);
+        let (first, None) = (placed.next(), placed.next()) else {
+            let positions = self.positions.borrow();
+            let mut all = Vec::from_iter(hits.iter().flat_map(|&it| list(&positions, it)).copied());
+            drop(positions);
+            all.sort_unstable();
+            all.dedup();
+            return self.place(all.into_iter());
+        };
+        first.map_or(0, |it| it.places)
+    }
+
+    /// Of the terms that a pattern matches, the first one in a document gives its score.
+    fn terms(
+        &self,
+        (tags, fields): (Option<usize>, Mask),
+        pattern: &Pattern,
+        question: Question<'_>,
+    ) -> Result<Vec<Hit>> {
+        let (dictionary, measures) = (
+            self.part.segment.dictionary(tags),
+            &self.part.segment.measures,
+        );
+        let statistics = self
+            .scores
+            .filter(|it| tags.is_none() || it.0.counts_tags)
+            .map(|it| it.1);
+        let of_term = |term: usize| {
+            let count = (dictionary.counts[term] as usize)
+                .min(question.among.map_or(usize::MAX, <[Hit]>::len));
+            let mut hits = Vec::with_capacity(count);
+            let mut add = |posting: Posting<'_>| {
+                if posting.fields & fields != 0 {
+                    let places = if question.needs_positions {
+                        self.place(posting.positions())
+                    } else {
+                        0
+                    };
+                    hits.push(Hit {
+                        doc: posting.doc,
+                        places,
+                        score: posting.frequency.into(),
+                    });
+                }
+            };
+            match question.among {
+                Some(among) => dictionary
+                    .postings(term)
+                    .among(among, |it| it.doc, &mut add),
+                None => dictionary.postings(term).for_each(&mut add),
+            }
+            let rarity = statistics.map_or(0.0, |it| it.rarity(tags, dictionary.terms.get(term)));
+            for hit in &mut hits {
+                hit.score = statistics.map_or(0.0, |it| {
+                    it.leaf(rarity, hit.score as u32, measures[hit.doc as usize].length)
+                });
+            }
+            Ok(hits)
+        };
+        self.union(
+            pattern
+                .find(&dictionary.terms, self.allowance)?
+                .into_iter()
+                .map(of_term),
+            |first, _| first,
+        )
+    }
+
+    fn union(
+        &self,
+        lists: impl Iterator<Item = Result<Vec<Hit>>>,
+        add: impl Fn(f64, f64) -> f64,
+    ) -> Result<Vec<Hit>> {
+        let (mut all, mut merged, held) = (Vec::<Hit>::new(), 0, self.held.get());
+        let merge = |all: &mut Vec<Hit>| {
+            all.sort_by_key(|it| it.doc);
+            let of_docs = all.chunk_by(|one, next| one.doc == next.doc).map(|hits| {
+                let score = hits[1..]
+                    .iter()
+                    .fold(hits[0].score, |sum, it| add(sum, it.score));
+                Hit {
+                    doc: hits[0].doc,
+                    places: self.joined(hits),
+                    score,
+                }
+            });
+            let mut out = Vec::with_capacity(all.len());
+            out.extend(of_docs);
+            *all = out;
+            all.len()
+        };
+        for hits in lists {
+            let hits = hits?;
+            match all.is_empty() {
+                true => (merged, all) = (hits.len(), hits),
+                false => all.extend(hits),
+            }
+            if all.len() > 2 * self.part.segment.documents.len() {
+                merged = merge(&mut all);
+            }
+            self.hold(held + all.len())?;
+        }
+        if all.len() > merged {
+            merge(&mut all);
+        }
+        Ok(all)
+    }
+
+    fn intersection(
+        &self,
+        all: &[Node],
+        closeness: Closeness,
+        question: Question<'_>,
+    ) -> Result<Vec<Hit>> {
+        let is_close = closeness != Closeness::default();
+        let needs_positions = is_close || question.needs_positions;
+        let (mut order, mut lists, mut last) = (
+            Vec::from_iter(0..all.len()),
+            vec![Vec::new(); all.len()],
+            None,
+        );
+        order.sort_by_cached_key(|&at| self.estimate(&all[at]));
+        for at in order {
+            let among = last.replace(at).map(|it| &lists[it][..]).or(question.among);
+            lists[at] = self.hits(
+                &all[at],
+                Question {
+                    among,
+                    needs_positions,
+                },
+            )?;
+            if lists[at].is_empty() {
+                return Ok(Vec::new());
+            }
+        }
+        let last = last.expect("an intersection has children");
+        if self.scores.is_none() && !needs_positions {
+            return Ok(lists.swap_remove(last));
+        }
+        let (mut rests, mut own) = (Vec::from_iter(lists.iter().map(Vec::as_slice)), Vec::new());
+        let mut hits = Vec::with_capacity(lists[last].len());
+        for &Hit { doc, .. } in &lists[last] {
+            own.clear();
+            own.extend(rests.iter_mut().filter_map(|it| advance(it, doc)));
+            if is_close {
+                self.allowance.check(0)?;
+                let positions = self.positions.borrow();
+                let terms = own
+                    .iter()
+                    .map(|&it| list(&positions, it))
+                    .filter(|it| !it.is_empty());
+                if !proximity::are_close(terms.collect(), closeness) {
+                    continue;
+                }
+            }
+            let places = if question.needs_positions {
+                self.joined(&own)
+            } else {
+                0
+            };
+            hits.push(Hit {
+                doc,
+                places,
+                score: own.iter().map(|it| it.score).sum(),
+            });
+        }
+        Ok(hits)
+    }
+}

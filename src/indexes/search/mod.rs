@@ -1,0 +1,51 @@
+//! The `FT.*` commands of Redis 8.8 on hashes and JSON documents.
+//!
+//! ```text
+//!   FT.CREATE ─▶ catalog ─▶ definition
+//!   changed keys ─▶ index: tail ─ jobs ─▶ segments
+//!                     └─▶ view ─▶ request: query ─▶ matching ─▶ ranking ─▶ pipeline ─▶ reply
+//! ```
+//!
+//! A reply depends only on the documents of its views, and not on their division into shards and segments: statistics
+//! count live documents, sums have a fixed order, and ties are ordered by key.
+
+mod aggregate;
+pub mod catalog;
+mod cell;
+mod clauses;
+mod columns;
+pub mod definition;
+pub mod document;
+pub mod error;
+mod expression;
+mod extraction;
+mod functions;
+mod grammar;
+mod hybrid;
+pub mod index;
+mod info;
+mod lexer;
+pub mod limits;
+mod loading;
+mod lookup;
+mod matching;
+mod options;
+mod part;
+mod pattern;
+mod pipeline;
+mod postings;
+mod proximity;
+mod query;
+mod ranking;
+mod reducers;
+pub mod request;
+pub mod results;
+mod schema;
+mod scoring;
+mod segment;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod text;
+mod vector;
+mod words;

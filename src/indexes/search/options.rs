@@ -1,0 +1,145 @@
+//! The options that FT.SEARCH, FT.AGGREGATE and FT.HYBRID share.
+
+use std::collections::BTreeMap;
+
+use frostem::Algorithm;
+
+use super::definition::Definition;
+use super::document::Form;
+use super::error::{Error, Result, shown};
+use super::query::{Closeness, Kind, Node};
+use super::schema::Mask;
+use super::scoring::{Scorer, Scoring};
+use super::text;
+use super::words::{Words, keyword};
+
+pub(super) struct Options<'a> {
+    pub(super) definition: &'a Definition,
+    pub(super) is_resp3: bool,
+    pub(super) dialect: u8,
+    pub(super) parameters: BTreeMap<&'a [u8], &'a [u8]>,
+    /// The language of stems; `None` with VERBATIM.
+    pub(super) language: Option<Algorithm>,
+    pub(super) drops_stop_words: bool,
+    pub(super) closeness: Closeness,
+    /// INFIELDS.
+    pub(super) fields: Mask,
+    /// Further conditions: INKEYS, FILTER and GEOFILTER.
+    pub(super) filters: Vec<Node>,
+    pub(super) scoring: Scoring<'a>,
+    pub(super) is_expanded: bool,
+    pub(super) timeout_ms: Option<u64>,
+}
+
+impl<'a> Options<'a> {
+    pub(super) fn new(definition: &'a Definition, is_resp3: bool) -> Options<'a> {
+        Options {
+            definition,
+            is_resp3,
+            dialect: 1,
+            parameters: BTreeMap::new(),
+            language: Some(definition.language),
+            drops_stop_words: true,
+            closeness: Closeness::default(),
+            fields: Mask::MAX,
+            filters: Vec::new(),
+            scoring: Scoring::default(),
+            is_expanded: false,
+            timeout_ms: None,
+        }
+    }
+
+    /// Parses the arguments of the option `word`.
+    pub(super) fn parse(&mut self, word: &[u8], words: &mut Words<'a>) -> Result<()> {
+        let option = &keyword(word)[..];
+        match option {
+            "DIALECT" => self.dialect = words.within(option, 1..=4)?,
+            "PARAMS" => self.add_parameters(words.counted(option)?)?,
+            "TIMEOUT" => self.timeout_ms = Some(words.number(option)?),
+            "VERBATIM" => self.language = None,
+            "LANGUAGE" => {
+                self.language = self
+                    .language
+                    .and(Some(text::language(words.word(option)?)?))
+            }
+            "NOSTOPWORDS" => self.drops_stop_words = false,
+            "INORDER" => self.closeness.is_ordered = true,
+            "SLOP" => self.closeness.slop = words.within(option, -1i32..)?.try_into().ok(),
+            "INFIELDS" => match words.counted(option)?.0 {
+                [] => self.fields = Mask::MAX,
+                names => {
+                    self.fields = self
+                        .definition
+                        .mask(|it| it.mask() > 0 && names.contains(&&it.name[..]))
+                }
+            },
+            "INKEYS" => self.filters.push(
+                Kind::Keys(
+                    words
+                        .counted(option)?
+                        .0
+                        .iter()
+                        .map(|it| it.to_vec())
+                        .collect(),
+                )
+                .into(),
+            ),
+            "SCORER" => self.scoring.scorer = Scorer::named(words.word(option)?)?,
+            "BM25STD_TANH_FACTOR" => {
+                self.scoring.tanh_factor = words.within(option, 1.0..=10_000.0)?
+            }
+            "PAYLOAD" => self.scoring.payload = words.word(option)?,
+            "FORMAT" => self.is_expanded = words.one_of(option, &["STRING", "EXPAND"])? == "EXPAND",
+            // The total is always exact.
+            "WITHCOUNT" | "WITHOUTCOUNT" => {}
+            "HIGHLIGHT" | "SUMMARIZE" | "EXPLAINSCORE" | "EXPANDER" => {
+                return Err(Error::unsupported(option));
+            }
+            _ => return Err(Error::unknown(word)),
+        }
+        match self.is_expanded && !(self.is_resp3 && self.definition.is_json) {
+            true => Err(Error::new(
+                "VALUE_BAD",
+                "EXPAND format is only supported with RESP3 and JSON",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn add_parameters(&mut self, words: Words<'a>) -> Result<()> {
+        let (pairs, []) = words.0.as_chunks() else {
+            return Err(Error::new(
+                "ADD_ARGS",
+                "Parameters must be specified in PARAM VALUE pairs",
+            ));
+        };
+        match pairs
+            .iter()
+            .find(|[name, value]| self.parameters.insert(name, value).is_some())
+        {
+            Some([name, _]) => Err(Error::new(
+                "ADD_ARGS",
+                format_args!("Duplicate parameter `{}`", shown(name)),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn parameter(&self, name: &[u8]) -> Result<&'a [u8]> {
+        let error = || {
+            Error::new(
+                "PARAM_NOT_FOUND",
+                format_args!("Parameter not found `{}`", shown(name)),
+            )
+        };
+        self.parameters.get(name).copied().ok_or_else(error)
+    }
+
+    pub(super) fn form(&self) -> Form {
+        match self.dialect {
+            _ if self.is_expanded => Form::Expanded,
+            ..=2 => Form::First,
+            _ => Form::All,
+        }
+    }
+}

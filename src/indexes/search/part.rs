@@ -1,0 +1,143 @@
+//! The parts of an index: segments, each with the set of its documents that were replaced or deleted since.
+//!
+//! Invariant: a key is alive in at most one part.
+
+use std::sync::Arc;
+
+use super::columns::Bits;
+use super::definition::Definition;
+use super::document::{Changes, Document};
+use super::segment::Segment;
+
+/// A segment at one moment. A clone takes constant time.
+#[derive(Clone)]
+pub(super) struct Part {
+    pub(super) segment: Arc<Segment>,
+    pub(super) dead: Arc<Bits>,
+    /// The number of its living documents, with the excluded ones.
+    pub(super) alive: usize,
+    /// The number of those that are indexed, and the sum of their lengths.
+    pub(super) indexed: (u64, u64),
+    /// The bytes of the values of its living documents, and of the dead ones.
+    pub(super) value_bytes: [usize; 2],
+}
+
+impl Part {
+    pub(super) fn new(definition: &Definition, documents: &[(&[u8], &Arc<dyn Document>)]) -> Part {
+        let segment = Arc::new(Segment::new(definition, documents));
+        let length = segment.measures.iter().map(|it| u64::from(it.length)).sum();
+        Part {
+            alive: documents.len(),
+            indexed: (
+                (documents.len() - segment.excluded.iter().count()) as u64,
+                length,
+            ),
+            value_bytes: [documents.iter().map(|it| it.1.bytes()).sum(), 0],
+            dead: Arc::default(),
+            segment,
+        }
+    }
+
+    /// Ends the document of a key. Returns false if it has no living one.
+    pub(super) fn remove(&mut self, key: &[u8]) -> bool {
+        let segment = &self.segment;
+        let Some(at) = segment
+            .keys
+            .find(key)
+            .filter(|&at| !self.dead.contains(at as u32))
+        else {
+            return false;
+        };
+        Arc::make_mut(&mut self.dead).insert(at as u32);
+        self.alive -= 1;
+        self.indexed.0 -= u64::from(!segment.excluded.contains(at as u32));
+        self.indexed.1 -= u64::from(segment.measures[at].length);
+        let bytes = segment.documents[at].bytes();
+        self.value_bytes = [self.value_bytes[0] - bytes, self.value_bytes[1] + bytes];
+        true
+    }
+
+    pub(super) fn has_dead(&self) -> bool {
+        self.alive < self.segment.documents.len()
+    }
+
+    /// The documents that queries find.
+    pub(super) fn docs(&self) -> impl Iterator<Item = u32> {
+        self.segment
+            .docs()
+            .filter(|&doc| !self.dead.contains(doc) && !self.segment.excluded.contains(doc))
+    }
+}
+
+/// Gives keys their new documents.
+pub(super) fn change(definition: &Definition, parts: &mut Vec<Part>, changes: &Changes) {
+    for key in changes.keys() {
+        parts.iter_mut().rev().any(|part| part.remove(key));
+    }
+    let documents = Vec::from_iter(
+        changes
+            .iter()
+            .filter_map(|(key, it)| Some((&key[..], it.as_ref()?))),
+    );
+    parts.extend((!documents.is_empty()).then(|| Part::new(definition, &documents)));
+    parts.retain(|it| it.alive > 0);
+}
+
+/// Removes the keys and the fields that have expired at a time. Replicas sweep them at different times.
+pub(super) fn expire(definition: &Definition, parts: &mut Vec<Part>, at_ms: u64) {
+    let mut changes = Changes::new();
+    for Part { segment, dead, .. } in parts.iter() {
+        let due = segment
+            .expiring
+            .iter()
+            .take_while(|it| it.0 < at_ms)
+            .filter(|it| !dead.contains(it.1));
+        changes.extend(due.map(|&(_, doc)| {
+            (
+                segment.key(doc).into(),
+                segment.documents[doc as usize].at(at_ms),
+            )
+        }));
+    }
+    change(definition, parts, &changes);
+}
+
+/// One part with the living documents of several.
+pub(super) struct Merged {
+    sources: Vec<Part>,
+    result: Part,
+}
+
+impl Merged {
+    pub(super) fn new(definition: &Definition, sources: Vec<Part>) -> Merged {
+        let mut documents = Vec::new();
+        for Part { segment, dead, .. } in &sources {
+            let alive = segment.docs().filter(|&doc| !dead.contains(doc));
+            documents.extend(alive.map(|doc| (segment.key(doc), &segment.documents[doc as usize])));
+        }
+        documents.sort_by_key(|it| it.0);
+        Merged {
+            result: Part::new(definition, &documents),
+            sources,
+        }
+    }
+
+    /// Replaces its sources, without the documents that have died in them meanwhile.
+    pub(super) fn install(mut self, parts: &mut Vec<Part>) {
+        for Part { segment, dead, .. } in &self.sources {
+            let at = parts
+                .iter()
+                .position(|it| Arc::ptr_eq(&it.segment, segment));
+            let now = at.map(|at| parts.remove(at));
+            for doc in segment.docs().filter(|&doc| !dead.contains(doc)) {
+                if now.as_ref().is_none_or(|it| it.dead.contains(doc)) {
+                    assert!(
+                        self.result.remove(segment.key(doc)),
+                        "a merge has all living documents"
+                    );
+                }
+            }
+        }
+        parts.insert(0, self.result);
+    }
+}

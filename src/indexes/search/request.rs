@@ -1,0 +1,103 @@
+//! The commands that read an index.
+
+use super::aggregate::Aggregation;
+use super::definition::Definition;
+use super::error::{Error, Result, at_most};
+use super::hybrid::Hybrid;
+use super::index::View;
+use super::info;
+use super::limits::{Allowance, REQUEST_BYTES_MAX, TOKENS_MAX};
+use super::lookup::Lookup;
+use super::options::Options;
+use super::ranking::Search;
+use super::results::Outcome;
+use super::words::{Words, keyword};
+
+enum Work<'a> {
+    Lookup(Lookup<'a>),
+    Aggregation(Aggregation<'a>),
+    Hybrid(Hybrid<'a>),
+    Tags(&'a [u8]),
+    Info,
+}
+
+/// The documents of an index in all shards.
+pub struct Views {
+    /// One for each shard.
+    pub all: Vec<View>,
+    /// The time by which they expire.
+    pub at_ms: u64,
+    /// The share of the keys that the first scan has passed. Only FT.INFO runs before that is 1.
+    pub progress: f64,
+}
+
+/// A command whose options are parsed. Its queries and expressions are parsed when it runs.
+pub struct Request<'a> {
+    options: Options<'a>,
+    work: Work<'a>,
+}
+
+impl<'a> Request<'a> {
+    /// Parses all words of a command on an index.
+    ///
+    /// # Errors
+    /// An option is invalid, or exceeds a limit.
+    pub fn parse(
+        definition: &'a Definition,
+        words: &'a [&'a [u8]],
+        is_resp3: bool,
+    ) -> Result<Request<'a>> {
+        at_most("The number of arguments", words.len(), TOKENS_MAX)?;
+        at_most(
+            "The length of the arguments",
+            words.iter().map(|it| it.len()).sum(),
+            REQUEST_BYTES_MAX,
+        )?;
+        let (mut words, mut options) = (Words(words), Options::new(definition, is_resp3));
+        let (verb, _index) = (words.word("FT")?, words.word("FT")?);
+        let work = match (keyword(verb).as_str(), words.0) {
+            ("FT.SEARCH", _) => Work::Lookup(Lookup::parse(&mut options, words)?),
+            ("FT.AGGREGATE", _) => Work::Aggregation(Aggregation::parse(&mut options, words)?),
+            ("FT.HYBRID", _) => Work::Hybrid(Hybrid::parse(&mut options, words)?),
+            ("FT.TAGVALS", [field]) => Work::Tags(field),
+            ("FT.INFO", []) => Work::Info,
+            _ => return Err(Error::unknown(verb)),
+        };
+        Ok(Request { options, work })
+    }
+
+    /// Its option TIMEOUT; 0 is no limit.
+    pub fn timeout_ms(&self) -> Option<u64> {
+        self.options.timeout_ms
+    }
+
+    /// Runs it.
+    ///
+    /// # Errors
+    /// A query or an expression is invalid, a limit is exceeded, or the allowance is spent.
+    pub fn run(&self, views: Views, allowance: &Allowance<'_>) -> Result<Outcome> {
+        assert!(
+            views.progress == 1.0 || matches!(self.work, Work::Info),
+            "a reply is complete"
+        );
+        let options = &self.options;
+        let parts = Vec::from_iter(
+            views
+                .all
+                .into_iter()
+                .flat_map(|it| it.into_parts(options.definition, views.at_ms)),
+        );
+        let search = Search {
+            parts: &parts,
+            options,
+            allowance,
+        };
+        Ok(Outcome::Complete(match &self.work {
+            Work::Lookup(lookup) => lookup.run(search)?,
+            Work::Aggregation(aggregation) => return aggregation.run(search),
+            Work::Hybrid(hybrid) => return hybrid.run(search),
+            Work::Tags(field) => info::tags(search, field)?,
+            Work::Info => info::info(search, views.progress),
+        }))
+    }
+}

@@ -1,0 +1,92 @@
+//! The replies of queries in RESP2 and RESP3, and the rows that a cursor has left.
+
+use std::collections::VecDeque;
+
+use crate::json::answer::Answer;
+
+/// The names and the values of a row's parts, such as `id` and `score`. RESP2 has only the values.
+pub(super) type Entry = Vec<(&'static str, Answer)>;
+
+/// The part of a row with its columns.
+pub(super) const COLUMNS: &str = "extra_attributes";
+
+pub(super) fn map(entries: impl IntoIterator<Item = (&'static str, Answer)>) -> Answer {
+    Answer::Map(
+        entries
+            .into_iter()
+            .flat_map(|(name, value)| [Answer::Simple(name), value])
+            .collect(),
+    )
+}
+
+pub(super) fn bulk(text: impl AsRef<[u8]>) -> Answer {
+    Answer::Bulk(text.as_ref().to_vec())
+}
+
+/// The reply of FT.SEARCH and FT.AGGREGATE.
+pub(super) fn table(
+    total: usize,
+    rows: impl Iterator<Item = Entry>,
+    is_resp3: bool,
+    is_expanded: bool,
+) -> Answer {
+    let (total, empty) = (Answer::Integer(total as i64), || Answer::Array(Vec::new()));
+    if !is_resp3 {
+        return Answer::Array(
+            [total]
+                .into_iter()
+                .chain(rows.flatten().map(|it| it.1))
+                .collect(),
+        );
+    }
+    let rows = rows.map(|it| map(it.into_iter().chain([("values", empty())])));
+    map([
+        ("attributes", empty()),
+        (
+            "format",
+            Answer::Simple(if is_expanded { "EXPAND" } else { "STRING" }),
+        ),
+        ("results", Answer::Array(rows.collect())),
+        ("total_results", total),
+        ("warning", empty()),
+    ])
+}
+
+/// The finished rows of an aggregation.
+pub struct Cursor {
+    pub(super) total: usize,
+    pub(super) rows: VecDeque<Answer>,
+    pub(super) is_expanded: bool,
+    /// The rows of one read.
+    pub count: usize,
+    /// The time without a read after which it ends.
+    pub idle_ms: u64,
+}
+
+impl Cursor {
+    /// Whether all rows were read.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Removes the next rows, and returns their reply.
+    pub fn read(&mut self, is_resp3: bool) -> Answer {
+        let rows = self.rows.drain(..self.count.min(self.rows.len()));
+        table(
+            self.total,
+            rows.map(|it| vec![(COLUMNS, it)]),
+            is_resp3,
+            self.is_expanded,
+        )
+    }
+}
+
+/// The result of a request.
+pub enum Outcome {
+    /// Its reply.
+    Complete(Answer),
+    /// FT.HYBRID: the entries of a map, to which the caller adds the last value: the time in milliseconds.
+    Timed(Vec<Answer>),
+    /// `WITHCURSOR`: the reply has the first rows, and the id under which the caller keeps the others.
+    Cursor(Cursor),
+}

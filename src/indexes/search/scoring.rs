@@ -1,0 +1,208 @@
+//! The scorers of Redis, and the statistics of all living documents that they need.
+
+use std::collections::BTreeMap;
+
+use super::error::{Error, Result, at_most, shown};
+use super::limits::{Allowance, EXPANSIONS_MAX};
+use super::part::Part;
+use super::query::{Kind, Node};
+use super::segment::Measures;
+
+/// BM25's k1, and k1 + 1, as Redis rounds them.
+const K: f64 = 1.2f32 as f64;
+const K_PLUS_1: f64 = (1.2f32 + 1.0) as f64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scorer {
+    Standard,
+    Tanh,
+    /// Relative to the best match.
+    Normalized,
+    OldBm25,
+    TfIdf,
+    TfIdfByLength,
+    /// A union scores as its best child.
+    DisMax,
+    OfDocument,
+    Hamming,
+}
+
+use Scorer::{
+    DisMax, Hamming, Normalized, OfDocument, OldBm25, Standard, Tanh, TfIdf, TfIdfByLength,
+};
+
+impl Scorer {
+    pub(super) fn named(name: &[u8]) -> Result<Scorer> {
+        Ok(match name {
+            b"BM25STD" => Standard,
+            b"BM25STD.TANH" => Tanh,
+            b"BM25STD.NORM" => Normalized,
+            b"BM25" => OldBm25,
+            b"TFIDF" => TfIdf,
+            b"TFIDF.DOCNORM" => TfIdfByLength,
+            b"DISMAX" => DisMax,
+            b"DOCSCORE" => OfDocument,
+            b"HAMMING" => Hamming,
+            _ => {
+                return Err(Error::new(
+                    "QUERY_BAD",
+                    format_args!("No such scorer {}", shown(name)),
+                ));
+            }
+        })
+    }
+
+    pub(super) fn is_standard(self) -> bool {
+        matches!(self, Standard | Tanh | Normalized)
+    }
+
+    /// Whether it divides by the [gap](super::proximity::gap).
+    pub(super) fn has_gap(self) -> bool {
+        matches!(self, OldBm25 | TfIdf | TfIdfByLength)
+    }
+}
+
+/// A scorer with its options.
+#[derive(Clone, Copy)]
+pub(super) struct Scoring<'a> {
+    pub(super) scorer: Scorer,
+    pub(super) tanh_factor: f64,
+    pub(super) payload: &'a [u8],
+    pub(super) counts_tags: bool,
+}
+
+impl Default for Scoring<'_> {
+    fn default() -> Self {
+        Scoring {
+            scorer: Standard,
+            tanh_factor: 4.0,
+            payload: &[],
+            counts_tags: true,
+        }
+    }
+}
+
+impl Scoring<'_> {
+    /// The score of a document whose query has this sum.
+    #[inline]
+    pub(super) fn finish<'p>(
+        &self,
+        sum: f64,
+        measures: Measures,
+        payload: impl FnOnce() -> Option<&'p [u8]>,
+    ) -> f64 {
+        let weighted = f64::from(measures.score) * sum;
+        let divided = |count: u32| {
+            if count == 0 {
+                0.0
+            } else {
+                weighted / f64::from(count)
+            }
+        };
+        match self.scorer {
+            Standard | Normalized | OldBm25 => weighted,
+            Tanh => (weighted / self.tanh_factor).tanh(),
+            TfIdf => divided(measures.peak),
+            TfIdfByLength => divided(measures.length),
+            DisMax => sum,
+            OfDocument => measures.score.into(),
+            Hamming => payload()
+                .filter(|it| it.len() == self.payload.len())
+                .map_or(0.0, |own| {
+                    let bits = own
+                        .iter()
+                        .zip(self.payload)
+                        .map(|(one, other)| f64::from((one ^ other).count_ones()));
+                    1.0 / (1.0 + bits.sum::<f64>())
+                }),
+        }
+    }
+}
+
+/// What a scorer knows of all documents.
+pub(super) struct Statistics<'v> {
+    scorer: Scorer,
+    documents: f64,
+    mean_length: f64,
+    /// The number of documents with each tag of a field, or term.
+    counts: BTreeMap<(Option<usize>, &'v [u8]), u64>,
+}
+
+impl<'v> Statistics<'v> {
+    pub(super) fn of(
+        scorer: Scorer,
+        parts: &'v [Part],
+        root: &Node,
+        allowance: &Allowance<'_>,
+    ) -> Result<Statistics<'v>> {
+        let mut counts = BTreeMap::new();
+        for part in parts {
+            let (mut terms, dead) = (
+                std::collections::BTreeSet::new(),
+                Vec::from_iter(part.dead.iter()),
+            );
+            for node in root.walk() {
+                let Kind::Term { tags, pattern, .. } = &node.kind else {
+                    continue;
+                };
+                let dictionary = part.segment.dictionary(*tags);
+                for term in pattern
+                    .find(&dictionary.terms, allowance)?
+                    .into_iter()
+                    .filter(|&it| terms.insert((*tags, it)))
+                {
+                    let mut count = dictionary.counts[term];
+                    dictionary
+                        .postings(term)
+                        .among(&dead, |&doc| doc, |_| count -= 1);
+                    if count > 0 {
+                        *counts
+                            .entry((*tags, dictionary.terms.get(term)))
+                            .or_default() += u64::from(count);
+                    }
+                    at_most(
+                        "The number of terms that the query expands to",
+                        counts.len(),
+                        EXPANSIONS_MAX,
+                    )?;
+                }
+            }
+        }
+        let (documents, length) = parts.iter().fold((0, 0), |sums, it| {
+            (sums.0 + it.indexed.0, sums.1 + it.indexed.1)
+        });
+        Ok(Statistics {
+            scorer,
+            documents: documents as f64,
+            mean_length: length as f64 / documents.max(1) as f64,
+            counts,
+        })
+    }
+
+    /// The inverse document frequency of a tag or a term.
+    pub(super) fn rarity(&self, tags: Option<usize>, term: &[u8]) -> f64 {
+        let (all, count) = (
+            self.documents,
+            self.counts.get(&(tags, term)).map_or(1.0, |&it| it as f64),
+        );
+        match self.scorer {
+            Standard | Tanh | Normalized => (1.0 + (all - count + 0.5) / (count + 0.5)).ln(),
+            DisMax => 1.0,
+            _ => (1.0 + (all + 1.0) / count).log2().floor(),
+        }
+    }
+
+    /// What a term adds to the sum of a document with this length.
+    #[inline]
+    pub(super) fn leaf(&self, rarity: f64, frequency: u32, length: u32) -> f64 {
+        let (frequency, mean) = (f64::from(frequency), self.mean_length);
+        match self.scorer {
+            Standard | Tanh | Normalized if mean > 0.0 => {
+                rarity * frequency * K_PLUS_1
+                    / (frequency + K * (0.25 + 0.75 * f64::from(length) / mean))
+            }
+            OldBm25 => rarity * frequency / (frequency + K * (0.5 + 0.5 * mean)),
+            _ => rarity * frequency,
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! From a text to its terms, and from a value to its tags, by the rules of Redis.
+
+use frostem::{Algorithm, Stemmer};
+
+use super::error::{Error, Result};
+use super::words::keyword;
+
+/// The stop words of an index that names none.
+pub(super) const STOP_WORDS: &str = "a an and are as at be but by for if in into is it no not of on or such that the \
+    their then there these they this to was will with";
+/// Precedes a stem among the terms. No word has a control character.
+pub(super) const STEM: u8 = 1;
+/// The lengths of the words in documents that get a stem.
+pub(super) const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 4..=256;
+/// The positions between two values of a field.
+pub(super) const VALUE_GAP: u32 = 100;
+
+/// The language with a name.
+pub(super) fn language(name: &[u8]) -> Result<Algorithm> {
+    match keyword(name).to_ascii_lowercase().as_str() {
+        name @ ("chinese" | "tagalog") => Err(Error::unsupported(&format!("LANGUAGE {name}"))),
+        // Snowball has replaced its Dutch stemmer since.
+        "dutch" => Ok(Algorithm::DutchPorter),
+        name => Algorithm::from_name(name).map_err(|_| Error::new("ADD_ARGS", "Invalid language")),
+    }
+}
+
+/// The stem of a word, after [`STEM`].
+pub(super) fn stem(language: Algorithm, word: &[u8]) -> Vec<u8> {
+    match str::from_utf8(word) {
+        Ok(word) if word.len() <= *STEMMED_BYTES.end() => {
+            [&[STEM], Stemmer::new(language).stem(word).as_bytes()].concat()
+        }
+        _ => [&[STEM], word].concat(),
+    }
+}
+
+/// A text in lower case. Bytes that are not UTF-8 stay.
+pub(super) fn lower(text: &[u8]) -> Vec<u8> {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase();
+    }
+    let mut out = Vec::with_capacity(text.len());
+    for chunk in text.utf8_chunks() {
+        for letter in chunk.valid().chars().flat_map(char::to_lowercase) {
+            out.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+        out.extend_from_slice(chunk.invalid());
+    }
+    out
+}
+
+/// Whether a backslash before this byte is an escape in a query.
+pub(super) fn is_escapable(byte: u8) -> bool {
+    byte.is_ascii_punctuation() || byte.is_ascii_whitespace()
+}
+
+/// A word of a query without its escapes.
+pub(super) fn unescaped(mut text: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len());
+    while let Some(&byte) = text.split_off_first() {
+        let is_escape = byte == b'\\' && text.first().is_some_and(|&it| is_escapable(it));
+        out.push(if is_escape { text[0] } else { byte });
+        text = &text[usize::from(is_escape)..];
+    }
+    out
+}
+
+/// Calls `visit` for each word of a text, in lower case. Blanks and punctuation separate words, unless a backslash
+/// precedes them. Unlike in Redis, so do line ends.
+pub(super) fn each_word(text: &[u8], mut visit: impl FnMut(&[u8])) {
+    let (mut word, mut is_escaped) = (Vec::new(), false);
+    let mut end = |word: &mut Vec<u8>| {
+        match word.is_ascii() {
+            true if word.is_empty() => {}
+            true => visit(word),
+            false => visit(&lower(word)),
+        }
+        word.clear();
+    };
+    for &byte in text {
+        match (std::mem::take(&mut is_escaped), byte) {
+            (false, b'\\') => is_escaped = true,
+            (false, _) if is_escapable(byte) && byte != b'_' => end(&mut word),
+            _ if byte.is_ascii_control() => {}
+            _ => word.push(byte.to_ascii_lowercase()),
+        }
+    }
+    end(&mut word);
+}
+
+/// The tags in a value, also the empty ones.
+pub(super) fn tags(value: &[u8], separator: Option<u8>) -> impl Iterator<Item = &[u8]> {
+    let pieces = value.split(move |&byte| Some(byte) == separator);
+    pieces.map(move |it| {
+        if separator.is_some() {
+            it.trim_ascii()
+        } else {
+            it
+        }
+    })
+}

@@ -1,0 +1,179 @@
+//! Vectors as little-endian bytes, and their distances.
+//!
+//! A sum has a fixed number of lanes, which the compiler maps to SIMD registers. So all platforms round it alike.
+
+use std::iter::Sum;
+use std::ops::{AddAssign, Mul, Sub};
+
+use half::{bf16, f16};
+
+use super::error::{Error, Result, shown};
+use super::limits::DIMENSIONS_MAX;
+use super::words::{Words, keyword};
+
+const LANES: usize = 16;
+const ELEMENTS: [&str; 6] = ["FLOAT32", "FLOAT64", "FLOAT16", "BFLOAT16", "INT8", "UINT8"];
+const COMPRESSIONS: [&str; 6] = [
+    "LVQ8",
+    "LVQ4",
+    "LVQ4x4",
+    "LVQ4x8",
+    "LeanVec4x8",
+    "LeanVec8x8",
+];
+
+/// The vectors of a field. Its names are those in FT.CREATE.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Space {
+    pub(super) algorithm: &'static str,
+    pub(super) element: &'static str,
+    pub(super) dimensions: usize,
+    pub(super) metric: &'static str,
+    /// What FT.INFO reports of a graph. An exact scan meets any such demand on the recall.
+    pub(super) tuning: Vec<(&'static str, i64)>,
+}
+
+/// The distance between two vectors of one space.
+pub(super) type Distance = fn(&[u8], &[u8]) -> f64;
+
+trait Float:
+    Copy + Default + Into<f64> + Sum + AddAssign + Sub<Output = Self> + Mul<Output = Self>
+{
+}
+impl Float for f32 {}
+impl Float for f64 {}
+
+#[inline(always)]
+fn sum<const WIDTH: usize, F: Float>(
+    [one, other]: [&[u8]; 2],
+    decode: impl Fn([u8; WIDTH]) -> F,
+    term: impl Fn(F, F) -> F,
+) -> F {
+    let [one, other] = [one, other].map(|it| it.as_chunks::<WIDTH>().0.as_chunks::<LANES>());
+    let mut lanes = [F::default(); LANES];
+    let mut add = |one: &[[u8; WIDTH]], other: &[[u8; WIDTH]]| {
+        for ((lane, one), other) in lanes.iter_mut().zip(one).zip(other) {
+            *lane += term(decode(*one), decode(*other));
+        }
+    };
+    one.0
+        .iter()
+        .zip(other.0)
+        .for_each(|(one, other)| add(one, other));
+    add(one.1, other.1);
+    lanes.into_iter().sum()
+}
+
+macro_rules! distance {
+    ($metric:expr, $float:ty, $decode:expr) => {{
+        fn dot(one: &[u8], other: &[u8]) -> f64 {
+            sum([one, other], $decode, Mul::mul).into()
+        }
+        match $metric {
+            "L2" => |one, other| sum([one, other], $decode, |a, b| (a - b) * (a - b)).into(),
+            "IP" => |one, other| ((1.0 - dot(one, other)) as $float).into(),
+            _ => |one, other| {
+                ((1.0 - dot(one, other) / (dot(one, one) * dot(other, other)).sqrt())
+                    .clamp(0.0, 2.0) as $float)
+                    .into()
+            },
+        }
+    }};
+}
+
+impl Space {
+    /// Parses the words after `VECTOR`.
+    pub(super) fn parse(words: &mut Words<'_>) -> Result<Space> {
+        let algorithm = words.one_of(
+            "vector similarity algorithm",
+            &["FLAT", "HNSW", "SVS-VAMANA"],
+        )?;
+        let tuning = match algorithm {
+            "FLAT" => Vec::new(),
+            "HNSW" => vec![("M", 16), ("ef_construction", 200)],
+            _ => vec![("graph_max_degree", 32), ("construction_window_size", 200)],
+        };
+        let mut space = Space {
+            algorithm,
+            tuning,
+            ..Space::default()
+        };
+        let mut own = words.counted("vector similarity number of parameters")?;
+        while let Some(word) = own.take() {
+            let name = keyword(word);
+            let option = &format!("vector similarity {algorithm} index `{name}`");
+            let tuned = space
+                .tuning
+                .iter_mut()
+                .find(|it| it.0.eq_ignore_ascii_case(&name));
+            match (algorithm, name.as_str()) {
+                _ if let Some(tuned) = tuned => tuned.1 = own.within(option, 1..)?,
+                (_, "TYPE") => space.element = own.one_of(option, &ELEMENTS)?,
+                (_, "DIM") => space.dimensions = own.within(option, 1..=DIMENSIONS_MAX)?,
+                (_, "DISTANCE_METRIC") => {
+                    space.metric = own.one_of(option, &["L2", "IP", "COSINE"])?
+                }
+                ("FLAT", "INITIAL_CAP" | "BLOCK_SIZE")
+                | ("HNSW", "INITIAL_CAP" | "EF_RUNTIME")
+                | ("SVS-VAMANA", "SEARCH_WINDOW_SIZE" | "REDUCE" | "TRAINING_THRESHOLD") => {
+                    _ = own.number::<u64>(option)?
+                }
+                ("HNSW" | "SVS-VAMANA", "EPSILON") => _ = own.within(option, 0.0..)?,
+                ("HNSW", "RERANK") => _ = own.one_of(option, &["TRUE", "FALSE"])?,
+                ("SVS-VAMANA", "COMPRESSION") => _ = own.one_of(option, &COMPRESSIONS)?,
+                _ => {
+                    return Err(Error::arguments(format_args!(
+                        "Bad arguments for algorithm {algorithm}: {}",
+                        shown(word)
+                    )));
+                }
+            }
+        }
+        let missing = match space {
+            Space { element: "", .. } => "TYPE",
+            Space { dimensions: 0, .. } => "DIM",
+            Space { metric: "", .. } => "DISTANCE_METRIC",
+            _ => return Ok(space),
+        };
+        Err(Error::arguments(format_args!(
+            "Missing mandatory parameter: cannot create {algorithm} index without specifying {missing} argument"
+        )))
+    }
+
+    /// The bytes of one vector.
+    pub(super) fn bytes(&self) -> usize {
+        self.dimensions
+            * match self.element {
+                "FLOAT64" => 8,
+                "FLOAT32" => 4,
+                "FLOAT16" | "BFLOAT16" => 2,
+                _ => 1,
+            }
+    }
+
+    /// Appends an element; `None` if the number is no integer of that type.
+    pub(super) fn push(&self, value: f64, out: &mut Vec<u8>) -> Option<()> {
+        match self.element {
+            "FLOAT32" => out.extend((value as f32).to_le_bytes()),
+            "FLOAT64" => out.extend(value.to_le_bytes()),
+            "FLOAT16" => out.extend(f16::from_f64(value).to_le_bytes()),
+            "BFLOAT16" => out.extend(bf16::from_f64(value).to_le_bytes()),
+            "INT8" if f64::from(value as i8) == value => out.extend((value as i8).to_le_bytes()),
+            "UINT8" if f64::from(value as u8) == value => out.push(value as u8),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Its metric: the squared Euclidean distance, or 1 minus the inner product or the cosine.
+    pub(super) fn distance(&self) -> Distance {
+        match self.element {
+            "FLOAT32" => distance!(self.metric, f32, f32::from_le_bytes),
+            "FLOAT64" => distance!(self.metric, f64, f64::from_le_bytes),
+            "FLOAT16" => distance!(self.metric, f32, |it| f16::from_le_bytes(it).to_f32()),
+            "BFLOAT16" => distance!(self.metric, f32, |it| bf16::from_le_bytes(it).to_f32()),
+            "INT8" => distance!(self.metric, f32, |it| f32::from(i8::from_le_bytes(it))),
+            _ => distance!(self.metric, f32, |it| f32::from(u8::from_le_bytes(it))),
+        }
+    }
+}

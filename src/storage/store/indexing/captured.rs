@@ -1,0 +1,117 @@
+//! A value as a document of an index. A long one shares its memory with the store.
+
+use std::sync::Arc;
+
+use marline_documents::json::value::Value;
+use marline_indexes::search::definition::Definition;
+use marline_indexes::search::document::Document;
+
+use crate::command::modules::json;
+use crate::command::op::{Encoding, ValueType};
+use crate::store::Entry;
+use crate::store::memory::long::Long;
+use crate::store::memory::usage::Usage;
+use crate::store::structures::collection::View;
+use crate::store::structures::dict::Dict;
+use crate::store::visit::{Content, Visit};
+
+pub(super) struct Captured {
+    content: Content,
+    /// The fields that have expired at this time are absent.
+    at_ms: u64,
+}
+
+impl Captured {
+    /// The present value of a key, even if it has expired; `None` unless it is a hash or a JSON document.
+    pub(super) fn of(dict: &mut Dict, key: &[u8]) -> Option<Arc<Captured>> {
+        let hash = dict.seed().hash(key);
+        let mut visit = Visit::new(dict, key, hash, 0, Usage::UNRECORDED);
+        visit.entry().filter(|it| {
+            it.encoding.value_type() == ValueType::Hash
+                || it.module_head() == Some(&[json::TYPE.number])
+        })?;
+        Some(Arc::new(Captured {
+            content: visit.content()?,
+            at_ms: 0,
+        }))
+    }
+
+    /// The document for an index, if that has its type.
+    pub(super) fn for_index(
+        self: &Arc<Self>,
+        definition: &Definition,
+    ) -> Option<Arc<dyn Document>> {
+        (self.hash().is_none() == definition.is_json).then(|| Arc::clone(self) as Arc<dyn Document>)
+    }
+
+    fn entry(&self) -> Entry<'_> {
+        let Content {
+            ref value,
+            expire_at_ms,
+            encoding,
+        } = self.content;
+        Entry {
+            value: value.bytes(),
+            expire_at_ms,
+            encoding,
+            large: value.large(),
+            continues: false,
+        }
+    }
+
+    fn hash(&self) -> Option<View<'_>> {
+        (self.content.encoding.value_type() == ValueType::Hash)
+            .then(|| View::of(self.entry()).at(self.at_ms))
+    }
+}
+
+impl Document for Captured {
+    fn bytes(&self) -> usize {
+        crate::store::images::bytes(self.entry())
+    }
+
+    fn whole_until_ms(&self) -> u64 {
+        let times = [
+            self.content.expire_at_ms,
+            self.entry().next_field_expiry(self.at_ms),
+        ];
+        times.into_iter().flatten().min().unwrap_or(u64::MAX)
+    }
+
+    fn at(&self, at_ms: u64) -> Option<Arc<dyn Document>> {
+        let value = match &self.content.value {
+            _ if self.entry().has_expired(at_ms) => return None,
+            Long::Large(elements) => Long::Large(elements.clone()),
+            flat => Long::Owned(flat.bytes().to_vec()),
+        };
+        Some(Arc::new(Captured {
+            content: Content {
+                value,
+                ..self.content
+            },
+            at_ms,
+        }))
+    }
+
+    fn field(&self, name: &[u8]) -> Option<&[u8]> {
+        self.hash()?.get(name)
+    }
+
+    fn fields(&self) -> Vec<(&[u8], &[u8])> {
+        self.hash()
+            .into_iter()
+            .flat_map(View::fields)
+            .map(|it| it.0)
+            .collect()
+    }
+
+    fn root(&self) -> Option<Value<'_>> {
+        match self.content.encoding {
+            Encoding::ModuleBytes => Some(Value::of_bytes(&self.content.value.bytes()[1..])),
+            Encoding::ModuleFlat | Encoding::ModuleTree => {
+                Some(Value::of_records(&self.content.value))
+            }
+            _ => None,
+        }
+    }
+}

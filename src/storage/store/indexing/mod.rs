@@ -1,0 +1,14 @@
+//! The [indexes](marline_indexes::search) of a database. They belong to its dictionary, and so follow flushes and SWAPDB.
+//!
+//! ```text
+//!   a committed change ─▶ marked key ─ end of the turn ─▶ captured value ─▶ tail of each index with its prefix
+//! ```
+//!
+//! Only the definitions are replicated and undone. Each replica derives the indexes from its committed keys.
+//!
+//! Invariant: each key that the first scan of an index has passed is marked, or the index has its committed value.
+
+mod captured;
+mod definitions;
+pub(in crate::store) mod state;
+pub mod upkeep;

@@ -1,0 +1,240 @@
+//! JSON documents in the store. [`marline_documents::json`] has their forms and their commands.
+//!
+//! | version of a dump | written by | parts |
+//! |---|---|---|
+//! | 2 | RedisJSON 2.0 previews | the text, and a trailer without data |
+//! | 3 | Redis up to 8.6, Valkey, Marline | the text |
+//! | 4 | Redis 8.8 | CBOR |
+
+use std::ops::Range;
+
+use marline_documents::json::answer::Answer;
+use marline_documents::json::apply::{self, Document, Effect, Sizes};
+use marline_documents::json::budget::{Budget, UNIT_BYTES};
+use marline_documents::json::command::Command;
+use marline_documents::json::error::Error;
+use marline_documents::json::patch::Patch;
+use marline_documents::json::value::Value;
+use marline_documents::json::{cbor, parse, print, reads, records, writes};
+
+use super::key::{Content, ModuleKey, Records, RecordsMut, Stored};
+use super::{Effects, Rejection};
+use crate::command::modules::{ModuleCall, json};
+use crate::store::memory::long::Long;
+use crate::store::structures::sequence::Items;
+use crate::store::working;
+use crate::wire::rdb::value::Part;
+use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
+
+pub(super) const EFFECTS: Effects = Effects {
+    of: &json::TYPE,
+    apply,
+    plan: Some(plan),
+    text: Some(text),
+    save: |value| (3, vec![Part::String(text(value))]),
+    load,
+};
+
+/// The most bytes of a document, and of the arguments of a call. A text is at most six times as long as its document,
+/// so a dump fits into one argument.
+const BYTES_MAX: usize = 64 << 20;
+const TOO_LARGE: &str = "ERR a JSON document has at most 64 MiB";
+/// The budget for which a command needs not ask for memory.
+const UNITS_MIN: usize = 1 << 15;
+/// The budget of any command, and what each byte of its document and arguments adds.
+const UNITS: (usize, usize) = (1 << 22, 8);
+/// A parsed value, its patch, its entry of the log and its records take up to so many times its text.
+const COPIES: usize = 32;
+
+/// The outermost value of a document.
+fn root<'s>(stored: &'s Stored<'_>) -> Value<'s> {
+    match stored {
+        // A placeholder reads as an empty string. The unit that has read it runs again.
+        Stored::Bytes([]) => Value::of_bytes(&[0]),
+        Stored::Bytes(bytes) => Value::of_bytes(bytes),
+        Stored::Records(records) => Value::of_records(records),
+    }
+}
+
+fn text(stored: Stored<'_>) -> Vec<u8> {
+    print::plain(root(&stored))
+}
+
+/// The text that JSON.GET returns after JSON.SET has stored this one.
+///
+/// # Errors
+/// That of JSON.SET.
+pub fn normalized(text: &[u8]) -> Result<Vec<u8>, Rejection> {
+    check_arguments(text.len())?;
+    let flat = parse::parse(text, None).map_err(|error| error.to_string())?;
+    // The path, and the head of the patch.
+    check_arguments(flat.len().max(text.len()) + 2)?;
+    Ok(print::plain(Value::of_bytes(&flat)))
+}
+
+fn check_arguments(bytes: usize) -> Result<(), &'static str> {
+    match bytes {
+        ..=BYTES_MAX => working::ask(COPIES * bytes),
+        _ => Err(TOO_LARGE),
+    }
+}
+
+fn content(document: Document) -> Content {
+    match document {
+        Document::Flat(bytes) => Content::Bytes(bytes),
+        Document::Large(records) => Content::Records(records),
+    }
+}
+
+fn load(version: u16, parts: &[Part]) -> Option<Content> {
+    let flat = match (version, parts) {
+        (2, [Part::String(text), Part::Integer(_), ..]) | (3, [Part::String(text)]) => {
+            parse::parse(text, None).ok()?
+        }
+        (4, [Part::String(bytes)]) => cbor::decode(bytes)?,
+        _ => return None,
+    };
+    Some(content(Document::new(Sizes::default(), flat)))
+}
+
+/// Parses and runs a call. Returns its reply, and its patch if it changes the document.
+fn run(
+    stored: Option<Stored<'_>>,
+    call: ModuleCall<'_>,
+    format: ReplyFormat,
+) -> Result<writes::Outcome, Rejection> {
+    let name = json::TYPE.operations[usize::from(call.operation)];
+    let rejection = |error| match error {
+        Error::Arity => format!("ERR wrong number of arguments for '{name}' command"),
+        _ => error.to_string(),
+    };
+    let args: Vec<&[u8]> = call.args.iter().collect();
+    let bytes: usize = args.iter().map(|it| it.len()).sum();
+    check_arguments(bytes)?;
+    let short = &name[json::TYPE.prefix.len()..];
+    let command = Command::parse(short, &args, format != ReplyFormat::Resp2).map_err(rejection)?;
+    let attempt = |units| {
+        let (budget, root) = (Budget::new(units), stored.as_ref().map(root));
+        let answer = match &command {
+            Command::Write(write) => return writes::run(&budget, root, write),
+            Command::Read(read) => match reads::run(&budget, root, read) {
+                Err(Error::Rejected(_)) if short == "mget" => Answer::Nil,
+                answer => answer?,
+            },
+        };
+        Ok(writes::Outcome {
+            answer,
+            patch: None,
+        })
+    };
+    let mut outcome = attempt(UNITS_MIN);
+    if matches!(outcome, Err(Error::Budget)) {
+        let most = UNITS.0 + UNITS.1 * (bytes + stored.map_or(0, Stored::bytes));
+        let mut units = most;
+        // The text grows in a buffer that doubles.
+        while working::ask(2 * UNIT_BYTES * units).is_err() {
+            units /= 2;
+        }
+        outcome = attempt(units);
+        if units < most && matches!(outcome, Err(Error::Budget)) {
+            return Err(NO_MEMORY_LEFT.into());
+        }
+    }
+    Ok(outcome.map_err(rejection)?)
+}
+
+fn plan(
+    stored: Option<Stored<'_>>,
+    call: ModuleCall<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Option<Vec<u8>>, Rejection> {
+    let outcome = run(stored, call, reply.format())?;
+    if let Some(patch) = &outcome.patch {
+        let kept = stored.filter(|_| !Patch::sets_root(patch));
+        if call.operation < json::GROWING && kept.map_or(0, Stored::bytes) + patch.len() > BYTES_MAX
+        {
+            return Err(TOO_LARGE.into());
+        }
+        working::ask(COPIES * patch.len())?;
+    }
+    write_answer(&outcome.answer, reply);
+    Ok(outcome.patch)
+}
+
+fn apply(
+    key: ModuleKey<'_, '_, '_>,
+    call: ModuleCall<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), Rejection> {
+    let (stored, sizes) = (key.value(), Sizes::default());
+    if call.operation >= json::WRITES {
+        write_answer(&run(stored, call, reply.format())?.answer, reply);
+        return Ok(());
+    }
+    let patch = call.args.iter().next().and_then(Patch::decode);
+    let patch = patch.ok_or("ERR the patch of a document is malformed")?;
+    match apply::effect(sizes, stored.as_ref().map(root), &patch) {
+        Effect::Replace(Some(document)) => key.replace(&content(document), call.operation)?,
+        Effect::Replace(None) => key.delete(call.operation),
+        Effect::Edit => key.edit(call.operation, |all| apply::edit(sizes, all, &patch))?,
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// Encodes an answer.
+pub fn write_answer(answer: &Answer, reply: &mut Reply<'_>) {
+    match answer {
+        Answer::Nil => reply.nil(),
+        Answer::Simple(text) => reply.simple(text),
+        Answer::Integer(value) => reply.int(*value),
+        Answer::Double(value) => reply.double(*value),
+        Answer::Boolean(value) => reply.boolean(*value),
+        Answer::Bulk(text) => reply.bulk(text),
+        Answer::Array(all) => reply.array(all.len()),
+        Answer::Map(all) => reply.map(all.len() / 2),
+    }
+    if let Answer::Array(all) | Answer::Map(all) = answer {
+        all.iter().for_each(|it| write_answer(it, reply));
+    }
+}
+
+macro_rules! document_records {
+    ($type:ty, $this:ident => $records:expr) => {
+        impl records::Records for $type {
+            fn count(&$this) -> usize {
+                $records.count()
+            }
+
+            fn record(&$this, at: usize) -> &[u8] {
+                $records.get(at).expect("the document has the record")
+            }
+
+            fn range(&$this, range: Range<usize>) -> Box<dyn Iterator<Item = &[u8]> + '_> {
+                Box::new($records.iter(range))
+            }
+
+            fn seek(&$this, key: &[u8]) -> usize {
+                $records.partition_point(|record| record < key)
+            }
+        }
+    };
+}
+
+document_records!(Records<'_>, self => (*self));
+document_records!(Long, self => Records(self.large().map_or(Items::Flat(self.bytes()), |it| Items::Tree(&it.items))));
+document_records!(RecordsMut<'_>, self => self.records().expect("a large document keeps the head of its root"));
+
+impl records::RecordsMut for RecordsMut<'_> {
+    fn insert(&mut self, at: usize, record: &[u8]) {
+        RecordsMut::insert(self, at, record);
+    }
+
+    fn replace(&mut self, at: usize, record: &[u8]) {
+        RecordsMut::replace(self, at, record);
+    }
+
+    fn remove(&mut self, range: Range<usize>) {
+        RecordsMut::remove(self, range);
+    }
+}
