@@ -117,10 +117,7 @@ pub struct Candidates {
 
 impl Default for Candidates {
     fn default() -> Self {
-        Candidates {
-            candidates: Vec::new(),
-            random: Rng::with_seed(0),
-        }
+        Candidates::new(0)
     }
 }
 
@@ -151,6 +148,14 @@ fn sources<'k>(ranking: &Ranking<'k>, shards: &[u16]) -> Vec<Source<'k>> {
 }
 
 impl Candidates {
+    /// None yet. Each node needs its own seed: with the same draws, their errors of sampling add up.
+    pub fn new(seed: u64) -> Candidates {
+        Candidates {
+            candidates: Vec::new(),
+            random: Rng::with_seed(seed),
+        }
+    }
+
     /// Chooses keys that take `bytes` of memory, or as many as are found quickly, and returns them with their shards.
     /// `shards`: where to look, in ascending order. `pending`: keys that were chosen before. `samples`: keys that are
     /// examined for each chosen one.

@@ -162,7 +162,7 @@ impl Node {
     /// Applies the options for memory.
     pub(super) fn configure_memory(&mut self) {
         self.set_tracking();
-        (self.memory.evictions).set_policy(self.config.options.memory.eviction);
+        (self.memory.evictions).set_policy(self.config.options.memory.eviction, self.config.seed);
         (self.memory.account).set_target(self.config.options.memory.bytes_max);
         self.measure_overhead();
     }

@@ -200,10 +200,10 @@ pub struct Evictions {
 }
 
 impl Evictions {
-    /// Forgets the keys that another policy has chosen.
-    pub fn set_policy(&mut self, policy: Option<Eviction>) {
+    /// Forgets the keys that another policy has chosen. `seed`: that of the node.
+    pub fn set_policy(&mut self, policy: Option<Eviction>, seed: u64) {
         if std::mem::replace(&mut self.policy, policy) != policy {
-            self.candidates = Candidates::default();
+            self.candidates = Candidates::new(seed);
             self.pending = Pending::default();
             self.queues.clear();
             self.passes.clear();
