@@ -19,6 +19,7 @@
 
 mod cluster;
 mod leader;
+mod queries;
 mod replica;
 mod search;
 mod table;
