@@ -16,6 +16,11 @@ impl Budget {
         Budget(Cell::new(units))
     }
 
+    /// The units that are not spent.
+    pub fn left(&self) -> usize {
+        self.0.get()
+    }
+
     #[inline]
     pub(super) fn spend(&self, units: usize) -> Result<()> {
         match self.0.get().checked_sub(units) {

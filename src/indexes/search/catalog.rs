@@ -129,7 +129,7 @@ impl Catalog {
     pub fn apply(&mut self, revision: Revision) {
         match revision {
             Revision::Define(definition) => {
-                _ = self.indexes.insert(definition.name[..].into(), definition)
+                _ = self.indexes.insert(definition.name[..].into(), definition);
             }
             Revision::Drop(definition, _) => {
                 self.indexes.remove(&definition.name[..]);

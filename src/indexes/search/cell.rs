@@ -13,7 +13,7 @@ pub(super) enum Cell {
     Number(f64),
     Text(Vec<u8>),
     List(Vec<Cell>),
-    /// All matches of a path: the first one, with which steps compute, and the reply.
+    /// A value with which steps compute, and another one for the reply, such as all matches of a path.
     Matches(Box<(Cell, Answer)>),
 }
 

@@ -178,7 +178,10 @@ impl<'a> Parser<'a, '_> {
 
     /// A word, the words with its stem, and that stem.
     fn stemmed(&self, fields: Mask, word: Vec<u8>) -> Node {
-        let stemmed = fields & self.options.definition.mask(|it| !it.is(Flag::NoStem));
+        let stemmed = match fields {
+            Mask::MAX => fields,
+            _ => fields & self.options.definition.mask(|it| !it.is(Flag::NoStem)),
+        };
         let Some(language) = self.options.language.filter(|_| stemmed != 0) else {
             return term(fields, Pattern::Exact(word));
         };

@@ -113,7 +113,7 @@ impl Definition {
                     .0
                     .iter()
                     .map(|it| it.to_vec())
-                    .collect()
+                    .collect();
             }
             "FILTER" => self.filter = Some(Filter::parse(words.word(option)?)?),
             "LANGUAGE" => self.language = text::language(words.word(option)?)?,
@@ -127,13 +127,13 @@ impl Definition {
                     .0
                     .iter()
                     .map(|it| text::lower(it))
-                    .collect()
+                    .collect();
             }
             // Each segment lists its documents anyway.
             "INDEXALL" => {
                 _ = self
                     .options
-                    .insert(words.one_of(option, &["ENABLE", "DISABLE"])?.to_owned())
+                    .insert(words.one_of(option, &["ENABLE", "DISABLE"])?.to_owned());
             }
             "NOOFFSETS" => _ = self.options.insert("NOHL".to_owned()),
             // A replica that starts cannot tell the earlier keys from the later ones.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::cell::Cell;
 use super::definition::Definition;
 use super::error::Result;
-use super::schema::Type;
+use super::schema::{Flag, Type};
 use super::words::number;
 use crate::json::answer::Answer;
 use crate::json::budget::Budget;
@@ -57,6 +57,8 @@ pub(super) struct Source<'a> {
     path: Option<Path<'a>>,
     /// Whether the text in a hash is read as a number.
     pub(super) is_numeric: bool,
+    /// Whether [`Form::All`] shows a single scalar without brackets, as Redis does for a SORTABLE field.
+    is_sortable: bool,
 }
 
 /// What a path may spend on a document.
@@ -106,6 +108,7 @@ impl<'a> Source<'a> {
             field: identifier.into(),
             path,
             is_numeric: false,
+            is_sortable: false,
         })
     }
 
@@ -116,11 +119,13 @@ impl<'a> Source<'a> {
                 field: name.to_vec().into(),
                 path: None,
                 is_numeric: false,
+                is_sortable: false,
             });
         };
         let is_numeric = matches!(field.kind, Type::Numeric);
         Ok(Source {
             is_numeric,
+            is_sortable: field.is(Flag::Sortable),
             ..Source::new(definition, &field.identifier)?
         })
     }
@@ -155,13 +160,27 @@ impl<'a> Source<'a> {
         })
     }
 
+    /// The same in a hash, with its text for a reply.
+    pub(super) fn verbatim(&self, document: &dyn Document) -> Result<Option<Cell>> {
+        let text = document
+            .field(&self.field)
+            .map(|it| Answer::Bulk(it.to_vec()));
+        Ok(self
+            .leading(document)?
+            .zip(text)
+            .map(|both| Cell::Matches(Box::new(both))))
+    }
+
     /// Its value in a document, for a reply.
     pub(super) fn load(&self, document: &dyn Document, form: Form) -> Result<Option<Cell>> {
         if self.path.is_none() {
             return self.leading(document);
         }
         let (all, budget) = (self.matches(document)?, budget(document));
-        let Some(&first) = all.first().filter(|_| form != Form::First) else {
+        let is_scalar =
+            matches!(all[..], [one] if !matches!(one.kind(), Kind::Array | Kind::Object));
+        let is_bare = form == Form::First || form == Form::All && self.is_sortable && is_scalar;
+        let Some(&first) = all.first().filter(|_| !is_bare) else {
             return Ok(all.first().map(|&it| cell(it)));
         };
         // The budget also bounds the expanded form.

@@ -9,7 +9,7 @@ use super::cell::Cell;
 use super::error::{Error, Result, at_most, shown};
 use super::functions::{self, Function};
 use super::lexer::{number_len, quoted_len, word_len};
-use super::limits::{COMPUTED_BYTES_MAX, DEFINITION_BYTES_MAX, DEPTH_MAX};
+use super::limits::{Allowance, DEFINITION_BYTES_MAX, DEPTH_MAX};
 use super::text::unescaped;
 use super::words::{keyword, number};
 
@@ -193,41 +193,64 @@ impl Expression {
         matches!(self, Expression::Column(at, _) if row.get(*at).is_none_or(Option::is_none))
     }
 
-    /// Its value for a row.
-    pub(super) fn value(&self, row: &[Option<Cell>]) -> Result<Cell> {
+    /// Its value for a row. `held`: the bytes of the values that the enclosing expressions hold.
+    pub(super) fn value(
+        &self,
+        row: &[Option<Cell>],
+        allowance: &Allowance<'_>,
+        mut held: usize,
+    ) -> Result<Cell> {
+        allowance.check(held)?;
+        let value_of = |inner: &Expression, held| inner.value(row, allowance, held);
         match self {
             Expression::Constant(value) => Ok(value.clone()),
-            Expression::Column(at, name) => row.get(*at).cloned().flatten().ok_or_else(|| {
-                let reason = "Could not find the value for a parameter name, consider using EXISTS if applicable";
-                Error::new("VALUE_NOT_FOUND", format_args!("{reason} for {}", shown(name)))
-            }),
+            Expression::Column(at, name) => {
+                row.get(*at).cloned().flatten().ok_or_else(|| missing(name))
+            }
             Expression::Exists(inner) => Ok(Cell::truth(!inner.is_missing(row))),
-            Expression::Not(inner) => Ok(Cell::truth(!inner.value(row)?.is_true())),
-            Expression::Case(args) => args[2 - usize::from(args[0].value(row)?.is_true())].value(row),
+            Expression::Not(inner) => Ok(Cell::truth(!value_of(inner, held)?.is_true())),
+            Expression::Case(args) => {
+                let is_true = value_of(&args[0], held)?.is_true();
+                value_of(&args[2 - usize::from(is_true)], held)
+            }
             Expression::Call(function, args) => {
-                let (mut values, mut bytes) = (Vec::new(), 0);
-                for argument in args {
-                    let value = argument.value(row)?;
-                    bytes = at_most("The length of the arguments of a function", bytes + value.bytes(), COMPUTED_BYTES_MAX)?;
-                    values.push(value);
-                }
-                function(&values)
+                let values = args
+                    .iter()
+                    .map(|it| value_of(it, held).inspect(|it| held += it.bytes()));
+                function(&values.collect::<Result<Vec<_>>>()?)
             }
             Expression::Chain(first, others) => {
                 let (mut value, others) = match &others[..] {
-                    [(Compare(_), _), rest @ ..] if first.is_missing(row) => (Cell::truth(false), rest),
-                    all => (first.value(row)?, all),
+                    [(Compare(_), _), rest @ ..] if first.is_missing(row) => {
+                        (Cell::truth(false), rest)
+                    }
+                    all => (value_of(first, held)?, all),
                 };
                 for (operator, operand) in others {
+                    let other = || value_of(operand, held + value.bytes());
                     value = match *operator {
                         Logic(truth) if value.is_true() == truth => Cell::truth(truth),
-                        Logic(_) => Cell::truth(operand.value(row)?.is_true()),
-                        Compare(test) => Cell::truth(!operand.is_missing(row) && test(compare(&value, &operand.value(row)?))),
-                        Compute(result) => Cell::Number(result(functions::number(&value)?, functions::number(&operand.value(row)?)?)),
+                        Logic(_) => Cell::truth(other()?.is_true()),
+                        Compare(test) => Cell::truth(
+                            !operand.is_missing(row) && test(compare(&value, &other()?)),
+                        ),
+                        Compute(result) => Cell::Number(result(
+                            functions::number(&value)?,
+                            functions::number(&other()?)?,
+                        )),
                     };
                 }
                 Ok(value)
             }
         }
     }
+}
+
+fn missing(name: &[u8]) -> Error {
+    let reason =
+        "Could not find the value for a parameter name, consider using EXISTS if applicable";
+    Error::new(
+        "VALUE_NOT_FOUND",
+        format_args!("{reason} for {}", shown(name)),
+    )
 }

@@ -6,6 +6,7 @@ use super::cell::{Cell, position};
 use super::definition::{Definition, Filter};
 use super::document::{Document, Source};
 use super::error::{Error, Result, at_most, shown};
+use super::limits::Allowance;
 use super::schema::{Field, Type};
 use super::text;
 use super::vector::Space;
@@ -58,7 +59,7 @@ impl<'d> Values<'d> {
                 .numbers
                 .push(position(text).ok_or_else(|| error("geo string"))?.hash() as f64),
             Type::Vector(space) if text.len() == space.bytes() => {
-                self.vectors.extend_from_slice(text)
+                self.vectors.extend_from_slice(text);
             }
             Type::Vector(space) => {
                 let (found, expected) = (text.len(), space.bytes());
@@ -85,10 +86,10 @@ impl<'d> Values<'d> {
                 .children()
                 .try_for_each(|it| self.add_json(kind, it.1, false))?,
             (Type::Text { .. } | Type::Tag { .. } | Type::Geo, Kind::String(text)) => {
-                self.add_text(kind, text)?
+                self.add_text(kind, text)?;
             }
             (Type::Tag { .. }, Kind::Boolean(truth)) => {
-                self.texts.push(if truth { b"true" } else { b"false" })
+                self.texts.push(if truth { b"true" } else { b"false" });
             }
             (Type::Numeric, Kind::Number(number)) => self.numbers.push(number.to_f64()),
             _ => {
@@ -165,7 +166,11 @@ impl<'a> Extractor<'a> {
         });
         Ok(filter
             .expression
-            .value(&row.collect::<Result<Vec<_>>>()?)?
+            .value(
+                &row.collect::<Result<Vec<_>>>()?,
+                &Allowance::new(VALUE_BYTES_MAX, &|| false),
+                0,
+            )?
             .is_true())
     }
 

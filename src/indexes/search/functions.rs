@@ -191,7 +191,12 @@ fn of_time(args: &[Cell], function: fn(i64, DateTime) -> i64) -> Cell {
 
 fn format_time(args: &[Cell]) -> Result<Cell> {
     let format = setting(args.get(1), b"%FT%TZ")?;
-    let text = time(&args[0]).and_then(|it| strtime::format(format, &it).ok());
+    let posix = strtime::Config::new().custom(strtime::PosixCustom::new());
+    let text = time(&args[0]).and_then(|it| {
+        strtime::BrokenDownTime::from(&it)
+            .to_string_with_config(&posix, format)
+            .ok()
+    });
     Ok(text
         .filter(|it| !it.is_empty())
         .map_or(Cell::Null, |it| Cell::Text(it.into())))

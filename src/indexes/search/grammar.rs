@@ -109,14 +109,14 @@ fn set(node: &mut Node, name: &[u8], value: &[u8]) -> Result<()> {
         "WEIGHT" => {
             node.weight = number(value)
                 .filter(|it| (0.0..f64::INFINITY).contains(it))
-                .ok_or_else(invalid)?
+                .ok_or_else(invalid)?;
         }
         "SLOP" => {
             closeness.slop = number::<i32>(value)
                 .filter(|&it| it >= -1)
                 .ok_or_else(invalid)?
                 .try_into()
-                .ok()
+                .ok();
         }
         "INORDER" => closeness.is_ordered = truth()?,
         "PHONETIC" if truth()? => return Err(Error::unsupported("$phonetic")),

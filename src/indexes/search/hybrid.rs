@@ -101,7 +101,7 @@ impl<'a> Hybrid<'a> {
                 "NOSORT" => is_limited = false,
                 "WITHCURSOR" => return Err(Error::unsupported("FT.HYBRID WITHCURSOR")),
                 "PARAMS" | "TIMEOUT" | "FORMAT" | "EXPLAINSCORE" => {
-                    options.parse(word, &mut words)?
+                    options.parse(word, &mut words)?;
                 }
                 option if own.steps.parse(option, &mut words)? => {}
                 _ => return Err(Error::unknown(word)),
@@ -163,7 +163,7 @@ impl<'a> Hybrid<'a> {
                 (_, YIELD) => self.names[2] = Some(own.word(option)?),
                 ("RRF", "CONSTANT") => self.fusion = Fusion::Ranks(own.within(option, 0.0..)?),
                 ("LINEAR", "ALPHA" | "BETA") => {
-                    factors[usize::from(option == "BETA")] = Some(own.number(option)?)
+                    factors[usize::from(option == "BETA")] = Some(own.number(option)?);
                 }
                 _ => return Err(Error::unknown(word)),
             }

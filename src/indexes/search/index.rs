@@ -71,6 +71,14 @@ impl View {
         self.parts
     }
 
+    /// The same documents at a time, all of them in segments.
+    pub fn indexed(self, definition: &Definition, at_ms: u64) -> View {
+        View {
+            parts: self.into_parts(definition, at_ms),
+            changes: Vec::new(),
+        }
+    }
+
     /// The keys that queries find at a time.
     pub fn keys(self, definition: &Definition, at_ms: u64) -> Vec<Box<[u8]>> {
         let parts = self.into_parts(definition, at_ms);

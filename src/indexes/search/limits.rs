@@ -29,6 +29,9 @@ pub const ROWS_MAX: usize = 1_000_000;
 /// The bytes of a text that an expression computes.
 pub const COMPUTED_BYTES_MAX: usize = 16 << 20;
 
+/// The time of a query. A leader does not notice if the client of another node leaves.
+pub const TIMEOUT_MS_MAX: u64 = 300_000;
+
 /// The time and the memory that a query has left.
 pub struct Allowance<'a> {
     is_stopped: &'a dyn Fn() -> bool,

@@ -43,6 +43,8 @@ pub(super) enum Loader<'a> {
     /// The value by which a field is sorted, and whether that is in lower case.
     Leading(Source<'a>, bool),
     Stored(Source<'a>, Form),
+    /// A field of a hash, whose reply has its text even if steps compute with its number.
+    Verbatim(Source<'a>),
 }
 
 /// What RETURN or LOAD asks for, and the name of its column.
@@ -149,7 +151,7 @@ impl<'a> Loader<'a> {
                 .get(doc as usize)
                 .first()
                 .copied(),
-            Loader::Key | Loader::Leading(..) | Loader::Stored(..) => None,
+            Loader::Key | Loader::Leading(..) | Loader::Stored(..) | Loader::Verbatim(_) => None,
         }
     }
 
@@ -157,6 +159,7 @@ impl<'a> Loader<'a> {
         Ok(match self {
             Loader::Key => Some(Cell::Text(found.key().to_vec())),
             Loader::Stored(source, form) => source.load(found.document(), *form)?,
+            Loader::Verbatim(source) => source.verbatim(found.document())?,
             Loader::Leading(source, is_lower) => match source.leading(found.document())? {
                 Some(Cell::Text(text)) if *is_lower => Some(Cell::Text(lower(&text))),
                 value => value,

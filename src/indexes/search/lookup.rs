@@ -83,14 +83,14 @@ impl<'a> Lookup<'a> {
                     own.sort = Some((
                         loading::bare(words.word(option)?),
                         !words.has("ASC") && words.has("DESC"),
-                    ))
+                    ));
                 }
                 "LIMIT" => {
                     own.offset = at_most("OFFSET", words.number(option)?, ROWS_MAX)?;
                     own.count = at_most(option, words.number(option)?, ROWS_MAX)?;
                 }
                 "FILTER" | "GEOFILTER" => {
-                    options.filters.push(filter(options, option, &mut words)?)
+                    options.filters.push(filter(options, option, &mut words)?);
                 }
                 _ => options.parse(word, &mut words)?,
             }

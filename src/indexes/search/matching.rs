@@ -268,7 +268,7 @@ impl<'m> Matcher<'m> {
         if let Some((_, statistics)) = self.scores {
             let measures = &self.part.segment.measures;
             hits.iter_mut().for_each(|it| {
-                it.score = statistics.leaf(1.0, 1, measures[it.doc as usize].length)
+                it.score = statistics.leaf(1.0, 1, measures[it.doc as usize].length);
             });
         }
         hits

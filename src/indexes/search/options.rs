@@ -60,7 +60,7 @@ impl<'a> Options<'a> {
             "LANGUAGE" => {
                 self.language = self
                     .language
-                    .and(Some(text::language(words.word(option)?)?))
+                    .and(Some(text::language(words.word(option)?)?));
             }
             "NOSTOPWORDS" => self.drops_stop_words = false,
             "INORDER" => self.closeness.is_ordered = true,
@@ -70,7 +70,7 @@ impl<'a> Options<'a> {
                 names => {
                     self.fields = self
                         .definition
-                        .mask(|it| it.mask() > 0 && names.contains(&&it.name[..]))
+                        .mask(|it| it.mask() > 0 && names.contains(&&it.name[..]));
                 }
             },
             "INKEYS" => self.filters.push(
@@ -86,7 +86,7 @@ impl<'a> Options<'a> {
             ),
             "SCORER" => self.scoring.scorer = Scorer::named(words.word(option)?)?,
             "BM25STD_TANH_FACTOR" => {
-                self.scoring.tanh_factor = words.within(option, 1.0..=10_000.0)?
+                self.scoring.tanh_factor = words.within(option, 1.0..=10_000.0)?;
             }
             "PAYLOAD" => self.scoring.payload = words.word(option)?,
             "FORMAT" => self.is_expanded = words.one_of(option, &["STRING", "EXPAND"])? == "EXPAND",

@@ -101,7 +101,8 @@ impl<'a> Pipeline<'a> {
             (Some(at), _) => return Ok(at),
             _ if self.is_grouped => return Err(no_property(name)),
             (_, None) if name == b"__key" => Loader::Key,
-            (_, field) if !self.has_all && field.is_none_or(|it| it.1.is(Flag::Sortable)) => {
+            _ if self.has_all => Loader::Verbatim(Source::named(options.definition, name)?),
+            (_, field) if field.is_none_or(|it| it.1.is(Flag::Sortable)) => {
                 Loader::sort_key(options.definition, name)?
             }
             _ => Loader::Stored(Source::named(options.definition, name)?, options.form()),
@@ -141,7 +142,7 @@ impl<'a> Pipeline<'a> {
 
     /// Passes all rows through the stages, and then to `receive`.
     fn drain(&mut self, mut receive: impl FnMut(Row<'a>) -> Result<()>) -> Result<()> {
-        let stages = std::mem::take(&mut self.stages);
+        let (stages, allowance) = (std::mem::take(&mut self.stages), self.search.allowance);
         'rows: for mut row in std::mem::take(&mut self.rows) {
             let mut bytes = 0;
             for stage in &stages {
@@ -149,18 +150,22 @@ impl<'a> Pipeline<'a> {
                     Stage::Load(at, loader) => {
                         (at, row.origin.map_or(Ok(None), |it| loader.load(it))?)
                     }
-                    Stage::Apply(at, expression) => (at, Some(expression.value(&row.cells)?)),
-                    Stage::Filter(expression) if expression.value(&row.cells)?.is_true() => {
+                    Stage::Apply(at, expression) => {
+                        (at, Some(expression.value(&row.cells, allowance, bytes)?))
+                    }
+                    Stage::Filter(expression)
+                        if expression.value(&row.cells, allowance, bytes)?.is_true() =>
+                    {
                         continue;
                     }
                     Stage::Filter(_) => {
                         self.total -= 1;
-                        self.search.allowance.check(0)?;
+
                         continue 'rows;
                     }
                 };
                 bytes += value.as_ref().map_or(0, Cell::bytes);
-                self.search.allowance.check(bytes)?;
+                allowance.check(bytes)?;
                 row.set(*at, value);
             }
             receive(row)?;
@@ -195,6 +200,7 @@ impl<'a> Pipeline<'a> {
     }
 
     fn group(&mut self, keys: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<()> {
+        let names = names_of_groups(keys, reductions)?;
         let columns = keys
             .iter()
             .map(|it| self.resolve(it))
@@ -245,21 +251,8 @@ impl<'a> Pipeline<'a> {
         });
         *self = Pipeline {
             is_grouped: true,
-            ..Pipeline::new(self.search, Vec::new(), rows.collect())
+            ..Pipeline::new(self.search, names, rows.collect())
         };
-        for name in keys
-            .iter()
-            .copied()
-            .chain(reductions.iter().map(|it| &it.name[..]))
-        {
-            if self.find(name).is_some() {
-                return Err(Error::new(
-                    "FIELD_DUP",
-                    format_args!("Property `{}` specified more than once", shown(name)),
-                ));
-            }
-            self.add_column(name)?;
-        }
         Ok(())
     }
 
@@ -295,5 +288,21 @@ impl<'a> Pipeline<'a> {
             at_most("The number of rows", answers.len(), ROWS_MAX).map(drop)
         })?;
         Ok((self.total, answers))
+    }
+}
+
+/// The columns after a grouping.
+fn names_of_groups(keys: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<Vec<Vec<u8>>> {
+    let names = Vec::from_iter(
+        keys.iter()
+            .map(|it| it.to_vec())
+            .chain(reductions.iter().map(|it| it.name.clone())),
+    );
+    match (0..names.len()).find(|&at| names[..at].contains(&names[at])) {
+        Some(at) => Err(Error::new(
+            "FIELD_DUP",
+            format_args!("Property `{}` specified more than once", shown(&names[at])),
+        )),
+        None => Ok(names),
     }
 }

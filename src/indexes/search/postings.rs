@@ -196,7 +196,7 @@ impl Builder {
         match term.count {
             1.. if term.doc == doc => return,
             1.. if term.count.is_multiple_of(SKIP_POSTINGS) => {
-                term.skips.push((term.doc, term.bytes.len()))
+                term.skips.push((term.doc, term.bytes.len()));
             }
             _ => {}
         }

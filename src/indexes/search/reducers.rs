@@ -110,7 +110,7 @@ impl Reducer {
             (_, None) => return 0,
             (State::Distinct(all), Some(value)) => bytes = insert(all, value),
             (State::List(all), Some(value)) => {
-                bytes = value.elements().iter().map(|it| insert(all, it)).sum()
+                bytes = value.elements().iter().map(|it| insert(all, it)).sum();
             }
             (State::Sample(most, all), Some(value)) => {
                 // Each replica draws the same sample.

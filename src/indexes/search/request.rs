@@ -6,7 +6,7 @@ use super::error::{Error, Result, at_most};
 use super::hybrid::Hybrid;
 use super::index::View;
 use super::info;
-use super::limits::{Allowance, REQUEST_BYTES_MAX, TOKENS_MAX};
+use super::limits::{Allowance, REQUEST_BYTES_MAX, TIMEOUT_MS_MAX, TOKENS_MAX};
 use super::lookup::Lookup;
 use super::options::Options;
 use super::ranking::Search;
@@ -66,9 +66,12 @@ impl<'a> Request<'a> {
         Ok(Request { options, work })
     }
 
-    /// Its option TIMEOUT; 0 is no limit.
-    pub fn timeout_ms(&self) -> Option<u64> {
-        self.options.timeout_ms
+    /// The time after which the caller stops it. `TIMEOUT 0` asks for the longest one.
+    pub fn timeout_ms(&self, default_ms: u64) -> u64 {
+        match self.options.timeout_ms.unwrap_or(default_ms) {
+            0 => TIMEOUT_MS_MAX,
+            ms => ms.min(TIMEOUT_MS_MAX),
+        }
     }
 
     /// Runs it.

@@ -135,7 +135,7 @@ impl Field {
         let is_field = ["AS", "TEXT", "TAG", "NUMERIC", "GEO", "VECTOR"].contains(&second.as_str());
         match &mut self.kind {
             Type::Text { weight, .. } if !is_field && words.has("WEIGHT") => {
-                *weight = words.within("weight", 0.0..=f32::MAX.into())?
+                *weight = words.within("weight", 0.0..=f32::MAX.into())?;
             }
             Type::Text { .. } if !is_field && words.has("PHONETIC") => {
                 return Err(Error::unsupported("PHONETIC"));

@@ -111,12 +111,12 @@ impl Space {
                 (_, "TYPE") => space.element = own.one_of(option, &ELEMENTS)?,
                 (_, "DIM") => space.dimensions = own.within(option, 1..=DIMENSIONS_MAX)?,
                 (_, "DISTANCE_METRIC") => {
-                    space.metric = own.one_of(option, &["L2", "IP", "COSINE"])?
+                    space.metric = own.one_of(option, &["L2", "IP", "COSINE"])?;
                 }
                 ("FLAT", "INITIAL_CAP" | "BLOCK_SIZE")
                 | ("HNSW", "INITIAL_CAP" | "EF_RUNTIME")
                 | ("SVS-VAMANA", "SEARCH_WINDOW_SIZE" | "REDUCE" | "TRAINING_THRESHOLD") => {
-                    _ = own.number::<u64>(option)?
+                    _ = own.number::<u64>(option)?;
                 }
                 ("HNSW" | "SVS-VAMANA", "EPSILON") => _ = own.within(option, 0.0..)?,
                 ("HNSW", "RERANK") => _ = own.one_of(option, &["TRUE", "FALSE"])?,

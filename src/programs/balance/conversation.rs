@@ -444,7 +444,7 @@ impl Conversation {
             let needs_number = request.number > 0
                 || is_unwatched
                 || kind.is_write()
-                || kind.is_read() && self.unsent_writes > 0;
+                || kind.is_read() && kind != Kind::Query && self.unsent_writes > 0;
             let must_wait = request
                 .order_kind(needs_number)
                 .is_some_and(|it| !sent.order.may_send(it));

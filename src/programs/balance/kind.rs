@@ -12,6 +12,8 @@ use super::state::Topic;
 pub enum Kind {
     /// It reads keys. It needs a number if a write follows before its reply.
     Read,
+    /// It reads an index. No node keeps its reply, so it gets no number, and a later write waits for it.
+    Query,
     /// It may change keys, and needs a number.
     Write,
     /// The same, and it may wait.
@@ -65,7 +67,7 @@ impl Kind {
 
     /// Whether it needs a number only if a write follows before its reply.
     pub fn is_read(self) -> bool {
-        matches!(self, Kind::Read | Kind::ReadingExec)
+        matches!(self, Kind::Read | Kind::Query | Kind::ReadingExec)
     }
 
     /// Whether it executes a transaction.
@@ -127,6 +129,7 @@ pub fn kind_of(spec: Option<&CommandSpec>, args: Args<'_>) -> Option<Kind> {
 fn kind_of_unit(spec: &CommandSpec) -> Kind {
     match () {
         () if spec.is(flag::BLOCKING) => Kind::Blocking,
+        () if spec.is(flag::READONLY) && spec.is_search() => Kind::Query,
         () if spec.is(flag::READONLY) => Kind::Read,
         () => Kind::Write,
     }

@@ -355,7 +355,7 @@ impl Selector {
                 && args.len() > 1
                 && (spec.is(flag::WRITE) || !patterns.allow_reading_all())
             {
-                return Err(Denial::Pattern(1));
+                return Err(Denial::Key(1));
             }
             let mut named = spec
                 .has_key_patterns()

@@ -178,7 +178,7 @@ impl ColumnReader {
                 match documents.as_mut().filter(|_| kind == ValueType::Module) {
                     Some(parts) => {
                         added = parts.add((0, key), entry, &mut |_, key, whole| {
-                            self.add_document(key, whole, &mut add)
+                            self.add_document(key, whole, &mut add);
                         });
                     }
                     None => self.add_rows(key, entry, &mut add),

@@ -36,9 +36,12 @@ pub type Rejection = Cow<'static, str>;
 pub type Apply = fn(ModuleKey<'_, '_, '_>, ModuleCall<'_>, &mut Reply<'_>) -> Result<(), Rejection>;
 
 /// Replies to a [planned](crate::command::modules::Planned) write, and returns its plan if it changes the key. After an
-/// error, it has not replied.
-pub type Plan =
-    fn(Option<Stored<'_>>, ModuleCall<'_>, &mut Reply<'_>) -> Result<Option<Vec<u8>>, Rejection>;
+/// error, it has not replied. Beside the value, it gets the bytes of the command's earlier plans for the same key.
+pub type Plan = fn(
+    (Option<Stored<'_>>, usize),
+    ModuleCall<'_>,
+    &mut Reply<'_>,
+) -> Result<Option<Vec<u8>>, Rejection>;
 
 /// What a module type does with its values.
 pub struct Effects {
@@ -76,13 +79,17 @@ pub fn fits(entry: Option<Entry<'_>>, call: ModuleCall<'_>) -> bool {
 /// # Errors
 /// The reply of a write that fails.
 pub fn plan(
-    entry: Option<Entry<'_>>,
+    (entry, planned_bytes): (Option<Entry<'_>>, usize),
     call: ModuleCall<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Option<Vec<u8>>, Rejection> {
     let plan = effects(call.number).and_then(|it| it.plan);
     match fits(entry, call) {
-        true => plan.expect("the type has planned writes")(entry.map(Stored::of), call, reply),
+        true => plan.expect("the type has planned writes")(
+            (entry.map(Stored::of), planned_bytes),
+            call,
+            reply,
+        ),
         false => Err(WRONG_TYPE.into()),
     }
 }

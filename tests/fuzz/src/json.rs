@@ -63,7 +63,10 @@ fuzz_target!(|data: &[u8]| {
             if replies.contains(&Err(Error::Budget)) {
                 break;
             }
-            assert!(replies[0] == replies[1] || name == "debug|memory", "{replies:?}");
+            assert!(
+                replies[0] == replies[1] || name == "debug|memory",
+                "{replies:?}"
+            );
         }
     }
 });

@@ -1,5 +1,7 @@
 //! The commands of [module types](crate::command::modules) that are not one operation.
 
+use std::collections::BTreeMap;
+
 use crate::command::modules::{ModuleCall, Planned};
 use crate::command::op::{Action, Op};
 use crate::store::modules::{self, Rejection};
@@ -33,12 +35,17 @@ impl Interpreter<'_> {
         planned: Planned<'_>,
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
-        let (mut plans, mut unread) = (Vec::new(), Vec::new());
+        let (mut plans, mut unread, mut bytes) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (key, call) in planned.calls() {
             let plan = match planned.width {
-                None => modules::plan(self.lookup(key), call, reply)?,
+                None => modules::plan((self.lookup(key), 0), call, reply)?,
                 Some(_) => {
-                    modules::plan(self.lookup(key), call, &mut Reply::discarded(&mut unread))?
+                    let (bytes, reply) = (
+                        bytes.entry(key).or_default(),
+                        &mut Reply::discarded(&mut unread),
+                    );
+                    modules::plan((self.lookup(key), *bytes), call, reply)?
+                        .inspect(|it| *bytes += it.len())
                 }
             };
             plans.extend(plan.map(|it| (key, it)));

@@ -70,6 +70,7 @@ impl Interpreter<'_> {
                 .store_mut()
                 .latest_view(self.db, name)
         });
+        let all = all.map(|view| Some(view?.indexed(&definition, self.time.at_ms)));
         let all = all.collect::<Option<_>>().ok_or(NO_INDEX)?;
         Ok((
             definition,

@@ -92,7 +92,7 @@ impl Keyspace {
                     encode::encode(&change, &mut of_all);
                 }
                 Change::Flush | Change::FlushDatabase(_) | Change::Index(..) => {
-                    encode::encode(&change, &mut of_all)
+                    encode::encode(&change, &mut of_all);
                 }
                 Change::Reply(..)
                 | Change::Transaction(_)

@@ -7,6 +7,8 @@
 mod cursors;
 pub mod queue;
 
+use std::cell::RefCell;
+
 use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::limits::Allowance;
 use marline_indexes::search::request::Request;
@@ -18,6 +20,9 @@ use crate::pulse;
 use crate::store::modules::json::write_answer;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
+
+/// The default time of a query in a transaction or a script, for which all other clients wait.
+const TIMEOUT_MS: u64 = 5_000;
 
 /// Executes a command, or begins it.
 pub fn execute(
@@ -50,29 +55,26 @@ pub fn execute(
 }
 
 fn run_at_once(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()> {
-    let (since, bytes, is_resp3) = (
-        ctx.net.clock(),
-        queue::spare_bytes(ctx.node),
-        ctx.reply.format() != ReplyFormat::Resp2,
-    );
+    let (since, is_resp3) = (ctx.net.clock(), ctx.reply.format() != ReplyFormat::Resp2);
     let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);
-    let outcome = ctx.net.keep_alive_during(|| {
-        let ((definition, views), words) = (
-            interpreter.latest_views(args.at(1))?,
-            Vec::from_iter(args.iter()),
-        );
-        let request = Request::parse(&definition, &words, is_resp3)?;
-        if request.timeout_ms().is_some_and(|it| it > 0) {
-            return Err(Error(
-                "ERR TIMEOUT is not supported in a transaction or a script".into(),
-            ));
-        }
-        let never = || {
-            pulse::tick(1);
-            false
-        };
-        request.run(views, &Allowance::new(bytes, &never))
-    })?;
+    let (definition, views) = ctx
+        .net
+        .keep_alive_during(|| interpreter.latest_views(args.at(1)))?;
+    let words = Vec::from_iter(args.iter());
+    let request = Request::parse(&definition, &words, is_resp3)?;
+    let (deadline, net) = (
+        since + request.timeout_ms(TIMEOUT_MS) * 1_000_000,
+        RefCell::new(&mut *ctx.net),
+    );
+    let is_over = || {
+        let mut net = net.borrow_mut();
+        net.keep_alive_during(|| pulse::tick(pulse::INTERVAL));
+        net.clock() >= deadline
+    };
+    let outcome = request.run(
+        views,
+        &Allowance::new(queue::spare_bytes(ctx.node), &is_over),
+    )?;
     write_answer(
         &cursors::conclude(ctx.node, ctx.net, (ctx.db, is_resp3, since), outcome)?,
         &mut ctx.reply,

@@ -64,12 +64,10 @@ pub(super) fn add(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<
         Vec::from_iter(args.iter()),
         ctx.reply.format() != ReplyFormat::Resp2,
     );
-    let timeout_ms = Request::parse(catalog.find(args.at(1))?, &words, is_resp3)?.timeout_ms();
+    let timeout_ms =
+        Request::parse(catalog.find(args.at(1))?, &words, is_resp3)?.timeout_ms(TIMEOUT_MS);
     let since = ctx.net.clock();
-    let deadline = match timeout_ms.unwrap_or(TIMEOUT_MS) {
-        0 => Nanos::MAX,
-        ms => since.saturating_add(ms.saturating_mul(1_000_000)),
-    };
+    let deadline = since + timeout_ms * 1_000_000;
     // The ticks of the node are exact enough for longer times.
     if deadline - since < TIDY_NANOS {
         ctx.net

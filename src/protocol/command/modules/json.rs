@@ -89,7 +89,7 @@ macro_rules! json {
         JsonMset(super::modules::json::set_all) "json.mset" -4 [WRITE DENYOOM] TRIPLES Module "8.0.0"
             {Write Leader Movable Module [RW UPDATE] []} "O(N) where N is the size of the visited values"
             "key path value [key path value ...]"
-            "Sets values in several documents, all or none.",
+            "Sets values in several documents. An error changes none, and a path without a parent is skipped.",
         JsonNumincrby(super::modules::json::write) "json.numincrby" 4 [WRITE] ONE Module "8.0.0"
             {Write Leader Movable Module [RW ACCESS UPDATE] []} "O(N) where N is the size of the visited values"
             "key path number"

@@ -5,11 +5,11 @@ use crate::command::data::{Call, Command, Many, Parsed, SearchKind};
 macro_rules! search {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         FtCreate(super::modules::search::define) "ft.create" -5 [WRITE DENYOOM] NONE Module "8.0.0"
-            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes, or of deleted documents"
+            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             "index [ON HASH|JSON] [PREFIX count prefix ...] [option ...] SCHEMA field [AS name] type [option ...] ..."
             "Creates an index of the hashes or JSON documents with some prefixes.",
         FtAlter(super::modules::search::define) "ft.alter" -5 [WRITE DENYOOM] NONE Module "8.0.0"
-            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes, or of deleted documents"
+            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             "index SCHEMA ADD field [AS name] type [option ...] ..."
             "Adds fields to an index.",
         FtDropindex(super::modules::search::define) "ft.dropindex" -2 [WRITE DANGEROUS] NONE Module "8.0.0"
@@ -21,15 +21,15 @@ macro_rules! search {
             "index [KEEPDOCS]"
             "Deletes an index, and without KEEPDOCS its documents.",
         FtAliasadd(super::modules::search::define) "ft.aliasadd" 3 [WRITE DENYOOM] NONE Module "8.0.0"
-            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes, or of deleted documents"
+            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             "alias index"
             "Gives an index a further name.",
         FtAliasupdate(super::modules::search::define) "ft.aliasupdate" 3 [WRITE DENYOOM] NONE Module "8.0.0"
-            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes, or of deleted documents"
+            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             "alias index"
             "Adds an alias, or moves it to another index.",
         FtAliasdel(super::modules::search::define) "ft.aliasdel" 2 [WRITE] NONE Module "8.0.0"
-            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes, or of deleted documents"
+            {Write AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             "alias"
             "Deletes an alias.",
         FtSearch(super::modules::search::query) "ft.search" -3 [READONLY] NONE Module "8.0.0"

@@ -1,4 +1,5 @@
-//! The [indexes](marline_indexes::search) of a database. They belong to its dictionary, and so follow flushes and SWAPDB.
+//! The [indexes](marline_indexes::search) of a database. They belong to its dictionary, and so follow flushes and
+//! SWAPDB.
 //!
 //! ```text
 //!   a committed change ─▶ marked key ─ end of the turn ─▶ captured value ─▶ tail of each index with its prefix

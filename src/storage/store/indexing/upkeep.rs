@@ -49,7 +49,7 @@ fn scan(
     keys: &mut Vec<Box<[u8]>>,
 ) -> Option<u64> {
     let next = dict.scan(cursor, SLICE_KEYS, 0, &mut |key| {
-        keys.extend(definition.covers(key).then(|| key.into()))
+        keys.extend(definition.covers(key).then(|| key.into()));
     });
     (next > 0).then_some(next)
 }

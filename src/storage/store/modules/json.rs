@@ -115,17 +115,19 @@ fn run(
     let command = Command::parse(short, &args, format != ReplyFormat::Resp2).map_err(rejection)?;
     let attempt = |units| {
         let (budget, root) = (Budget::new(units), stored.as_ref().map(root));
-        let answer = match &command {
-            Command::Write(write) => return writes::run(&budget, root, write),
-            Command::Read(read) => match reads::run(&budget, root, read) {
-                Err(Error::Rejected(_)) if short == "mget" => Answer::Nil,
-                answer => answer?,
-            },
-        };
-        Ok(writes::Outcome {
+        let unchanged = |answer| writes::Outcome {
             answer,
             patch: None,
-        })
+        };
+        let outcome = match &command {
+            Command::Write(write) => writes::run(&budget, root, write),
+            Command::Read(read) => match reads::run(&budget, root, read) {
+                Err(Error::Rejected(_)) if short == "mget" => Ok(unchanged(Answer::Nil)),
+                answer => answer.map(unchanged),
+            },
+        };
+        crate::pulse::tick(units - budget.left());
+        outcome
     };
     let mut outcome = attempt(UNITS_MIN);
     if matches!(outcome, Err(Error::Budget)) {
@@ -144,14 +146,15 @@ fn run(
 }
 
 fn plan(
-    stored: Option<Stored<'_>>,
+    (stored, planned_bytes): (Option<Stored<'_>>, usize),
     call: ModuleCall<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Option<Vec<u8>>, Rejection> {
     let outcome = run(stored, call, reply.format())?;
     if let Some(patch) = &outcome.patch {
         let kept = stored.filter(|_| !Patch::sets_root(patch));
-        if call.operation < json::GROWING && kept.map_or(0, Stored::bytes) + patch.len() > BYTES_MAX
+        if call.operation < json::GROWING
+            && kept.map_or(0, Stored::bytes) + planned_bytes + patch.len() > BYTES_MAX
         {
             return Err(TOO_LARGE.into());
         }
