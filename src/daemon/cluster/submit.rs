@@ -94,7 +94,7 @@ pub fn command(
     unit::advance_time(ctx);
     let step = Step::parse(ctx, spec, args);
     if !matches!(step, Step::Server) {
-        // A query opens its views later, so no other request of its connection may be under way.
+        // A query opens its views later, so no other request of its connection may be pending.
         let is_alone = spec.is_search() && ctx.request.ticket.is_none();
         if is_alone && ctx.has_earlier_replies() {
             return Flow::Drain;

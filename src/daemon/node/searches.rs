@@ -30,7 +30,7 @@ pub struct Running {
     pub ticket: Ticket,
     /// When it times out.
     pub deadline: Nanos,
-    /// Tells that thread to give up.
+    /// Whether that thread has to stop it.
     pub is_stopped: Arc<AtomicBool>,
 }
 
