@@ -57,7 +57,6 @@ pub fn feature_error(
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Option<&'static str> {
-    #[cfg(feature = "documents")]
     if spec.is_search() && crate::exec::search::queue::lacks_shards(node) {
         return Some(crate::exec::search::queue::SEVERAL_SHARDS);
     }

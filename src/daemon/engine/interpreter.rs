@@ -15,7 +15,6 @@ mod generic;
 mod lookups;
 mod modules;
 mod remote;
-#[cfg(feature = "documents")]
 mod search;
 mod stream_settings;
 mod streams;

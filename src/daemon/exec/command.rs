@@ -152,7 +152,6 @@ fn execute_data(
     args: Args<'_>,
     command: &Command<'_>,
 ) -> Flow {
-    #[cfg(feature = "documents")]
     if let Command::Many(Many::Search(kind, _)) = *command {
         return super::search::execute(ctx, spec, kind, args);
     }

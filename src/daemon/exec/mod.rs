@@ -36,7 +36,6 @@ pub mod reads;
 pub mod release;
 pub mod run;
 pub mod script;
-#[cfg(feature = "documents")]
 pub mod search;
 pub mod unit;
 pub mod wake;

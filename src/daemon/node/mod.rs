@@ -30,7 +30,6 @@ pub mod moves;
 pub mod peers;
 pub mod prefetch;
 pub mod pubsub;
-#[cfg(feature = "documents")]
 pub mod searches;
 pub mod sharing;
 pub mod sql;
@@ -234,7 +233,6 @@ pub struct Waiting {
     /// The script that is running, if it takes long.
     pub script: Option<LongScript>,
     /// Queries of indexes.
-    #[cfg(feature = "documents")]
     pub searches: searches::Searches,
     /// SQL queries.
     pub queries: Queries,

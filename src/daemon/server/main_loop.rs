@@ -64,7 +64,6 @@ impl App for Node {
             advance_stop(cx);
             run(cx);
         }
-        #[cfg(feature = "documents")]
         if !cx.app.is_loading() && crate::exec::search::queue::advance(cx) {
             cluster::flush(cx);
         }

@@ -46,10 +46,7 @@ pub fn categories() -> impl Iterator<Item = &'static str> {
     let of_modules = MODULE_TYPES
         .iter()
         .map(|it| it.category.trim_start_matches('@'));
-    CATEGORIES
-        .into_iter()
-        .chain(of_modules)
-        .chain(cfg!(feature = "documents").then_some("search"))
+    CATEGORIES.into_iter().chain(of_modules).chain(["search"])
 }
 
 /// The commands and subcommands of a category; `None` if there is no such category.

@@ -305,9 +305,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Change<'_>, usize), Malformed> {
             Change::Finished(session, numbers)
         }
         LOAN => Change::Loan(checked_loan(reader.string()?)?),
-        INDEX if cfg!(feature = "documents") => {
-            Change::Index(database(&mut reader)?, Strings::decode(&mut reader)?)
-        }
+        INDEX => Change::Index(database(&mut reader)?, Strings::decode(&mut reader)?),
         tag => decode_op(0, tag, &mut reader)?,
     };
     Ok((change, bytes.len() - reader.left()))

@@ -37,9 +37,6 @@ macro_rules! module_types {
     };
 }
 
-#[cfg(not(feature = "documents"))]
-module_types! {}
-#[cfg(feature = "documents")]
 module_types! { [search] json }
 
 /// The facts of a module type that need no store.

@@ -219,13 +219,10 @@ fn absence(name: &[u8]) -> Option<&'static str> {
 /// Commands of Redis that Marline does not have, and what to know instead. A name that ends with a dot stands for all
 /// that begin with it.
 const ABSENT: &[(&str, &str)] = &[
-    #[cfg(feature = "documents")]
     (
         "json. ft.",
         "Marline lacks this command; HELP @module lists the others",
     ),
-    ("json.", "Marline has no JSON type"),
-    ("ft.", "Marline has no search indexes; SQL queries hashes"),
     ("ts.", "Marline has no time series"),
     (
         "bf. cf. cms. topk. tdigest.",

@@ -63,7 +63,7 @@ impl CommandSpec {
     /// Whether it is a command on indexes.
     #[inline]
     pub fn is_search(&self) -> bool {
-        cfg!(feature = "documents") && self.group == Group::Module && self.is_on_all_keys()
+        self.group == Group::Module && self.is_on_all_keys()
     }
 
     /// The arguments by which a client of a cluster chooses the node: the keys, or the shard channels.

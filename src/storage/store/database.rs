@@ -389,17 +389,14 @@ impl Store {
         expired.set_modified();
         expired.add(Event::Expired);
         let (next, mut due) = (self.sweep_next, Vec::new());
-        #[cfg(feature = "documents")]
         let mut indexing = self.dict.indexing.take();
         let removed_key = &mut |key: &[u8]| {
-            #[cfg(feature = "documents")]
             indexing.iter_mut().for_each(|it| it.mark(key));
             removed(key, expired);
         };
         let sweep = self
             .dict
             .sweep(next, at_ms, tables_max, is_spared, removed_key, &mut due);
-        #[cfg(feature = "documents")]
         std::mem::swap(&mut self.dict.indexing, &mut indexing);
         self.sweep_next = sweep.1;
         let usage = self.usage(false);

@@ -38,7 +38,6 @@ use super::{Entry, HashSeed, KeyHash, Source, Stamp};
 /// First byte of a block that is not from database 0. No entry begins with it.
 const MARK: u8 = 0x80;
 /// That of a block with the definition of an index.
-#[cfg(feature = "documents")]
 pub(super) const INDEX_MARK: u8 = 0x83;
 
 /// See the module.
@@ -99,7 +98,6 @@ pub fn read_block(
             .map(|()| 0)
             .map_err(|error| error.to_string());
     }
-    #[cfg(feature = "documents")]
     if block.first() == Some(&INDEX_MARK) {
         return Ok(0);
     }
@@ -512,7 +510,6 @@ impl Databases {
     pub fn begin_snapshot(&mut self) {
         self.omitted = self.committed_hidden();
         self.session_blocks = self.ledger.layout_block().into_iter().collect();
-        #[cfg(feature = "documents")]
         for block in self.index_blocks() {
             self.session_blocks.push(block);
         }
@@ -624,7 +621,6 @@ impl Databases {
             self.update_marking();
             return Ok(0);
         }
-        #[cfg(feature = "documents")]
         if let [INDEX_MARK, rest @ ..] = block {
             return self.load_index(rest).map(|()| 0);
         }

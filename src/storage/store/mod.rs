@@ -31,7 +31,6 @@ pub mod databases;
 pub mod departure;
 pub mod gatherer;
 pub mod images;
-#[cfg(feature = "documents")]
 pub mod indexing;
 pub mod ledger;
 mod load;

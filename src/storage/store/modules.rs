@@ -24,9 +24,6 @@ macro_rules! module_effects {
     };
 }
 
-#[cfg(not(feature = "documents"))]
-module_effects! {}
-#[cfg(feature = "documents")]
 module_effects! { json }
 
 /// The error reply of a call.

@@ -101,7 +101,6 @@ impl<'d, 'k> Visit<'d, 'k> {
 
     #[inline]
     fn write(&mut self) -> Option<Write<'k>> {
-        #[cfg(feature = "documents")]
         if self.mark == COMMITTED
             && let Some(indexing) = &mut self.dict.indexing
         {

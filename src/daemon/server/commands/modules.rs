@@ -8,7 +8,7 @@ pub fn all() -> impl Iterator<Item = (&'static str, i64)> {
     MODULE_TYPES
         .iter()
         .map(|it| it.module)
-        .chain(cfg!(feature = "documents").then_some(("search", 80800)))
+        .chain([("search", 80800)])
 }
 
 /// MODULE LIST.

@@ -81,7 +81,6 @@ pub enum Change {
         ttl: Option<u64>,
     },
     /// Store a JSON document, or merge one into it.
-    #[cfg(feature = "documents")]
     Document {
         /// The commands, which run as one unit.
         commands: Vec<Command>,
@@ -356,11 +355,7 @@ impl KeyAction {
     /// Whether this error of GET is a reason to try JSON.GET.
     fn may_be_document(&self, error: &[u8]) -> bool {
         let has_read = self.must_compare() || matches!(self.change, Change::None);
-        cfg!(feature = "documents")
-            && has_read
-            && !self.is_json
-            && !self.is_document
-            && error.starts_with(b"WRONGTYPE")
+        has_read && !self.is_json && !self.is_document && error.starts_with(b"WRONGTYPE")
     }
 
     fn getter(&self) -> &'static str {
@@ -390,7 +385,6 @@ impl KeyAction {
         let may_repeat = self.must_compare();
         match &mut self.change {
             Change::None => vec![command(&[self.getter().as_bytes(), &self.key])],
-            #[cfg(feature = "documents")]
             Change::Document { commands, .. } => commands.clone(),
             Change::Delete => vec![command(&[b"DEL", &self.key[..]])],
             Change::Set { value, ttl } => {
@@ -422,7 +416,6 @@ impl KeyAction {
             }
             Change::None => self.value(reply.and_then(bytes_of).unwrap_or_default()),
             Change::Set { .. } => self.done(self.version.clone()),
-            #[cfg(feature = "documents")]
             Change::Document { version, .. } => self.done(version.clone()),
             Change::Delete => self.done(None),
         }

@@ -19,7 +19,6 @@
 //! - [`metrics`]: INFO for Prometheus.
 //! - [`page`]: the page for browsers.
 
-#[cfg(feature = "documents")]
 mod documents;
 pub mod exchange;
 pub mod json;

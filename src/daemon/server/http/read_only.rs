@@ -25,7 +25,6 @@ pub(super) fn check(request: &Request, action: Action) -> Result<Action, Respons
         Action::Key(key) => match key.change {
             Change::None => None,
             Change::Set { .. } => Some("SET".to_owned()),
-            #[cfg(feature = "documents")]
             Change::Document { .. } => Some("a write of a document".to_owned()),
             Change::Delete => Some("DEL".to_owned()),
         },

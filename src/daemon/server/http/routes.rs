@@ -128,7 +128,7 @@ pub fn route(
                     (Delete, "DELETE"),
                     (Patch, "PATCH"),
                 ];
-                allow(&methods[..4 + usize::from(cfg!(feature = "documents"))])?;
+                allow(&methods)?;
                 return raw_key(request, key(rest)?);
             }
             if let Some(rest) = path.strip_prefix("/v1/").filter(|rest| !rest.is_empty()) {
@@ -223,7 +223,6 @@ fn key_action(request: &Request, key: Vec<u8>, change: Change, is_json: bool) ->
 fn raw_key(request: &mut Request, key: Vec<u8>) -> Result<Action, Response> {
     parameters::check_headers(request)?;
     let change = match request.method {
-        #[cfg(feature = "documents")]
         _ if let Some(change) = super::documents::change(request, &key)? => change,
         Method::Put => Change::Set {
             value: std::mem::take(&mut request.body),

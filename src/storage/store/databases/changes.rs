@@ -44,12 +44,9 @@ impl Databases {
             Change::Transaction(transaction) => self.transaction.begin(transaction),
             Change::Replies(ref replies) => self.sessions.add(replies, at.mark, at.at_ms),
             Change::Finished(id, numbers) => self.sessions.finish(id, numbers, at.at_ms),
-            #[cfg(feature = "documents")]
             Change::Index(db, command) => self
                 .define(db, command, at.mark)
                 .unwrap_or_else(|reason| log::error!("{reason}")),
-            #[cfg(not(feature = "documents"))]
-            Change::Index(..) => unreachable!("this build decodes no definition"),
             Change::Loan(record) => {
                 let record = Record::decode(record).expect("a decoded change is valid");
                 self.apply_record(record, at);

@@ -62,7 +62,6 @@ pub(in crate::store) struct Dict {
     /// The large bundle of a move.
     pub(in crate::store) marked: Option<Box<MarkedKeys>>,
     /// From the first definition of an index on.
-    #[cfg(feature = "documents")]
     pub(in crate::store) indexing: Option<Box<crate::store::indexing::state::Indexing>>,
 }
 
@@ -82,7 +81,6 @@ impl Dict {
             snapshots: 0,
             snapshot: None,
             marked: None,
-            #[cfg(feature = "documents")]
             indexing: None,
         };
         dict.add_table(Table::new(0, 0));
@@ -114,7 +112,6 @@ impl Dict {
         (self.heap, self.totals, self.snapshots) = (old.heap, old.totals, old.snapshots + 2);
         (self.undo_log, self.marked) = (old.undo_log, old.marked);
         self.marked.iter_mut().for_each(|it| it.on_rehash());
-        #[cfg(feature = "documents")]
         if let Some(indexing) = old.indexing {
             self.indexing.insert(indexing).on_rehash();
         }
@@ -130,7 +127,6 @@ impl Dict {
 
     /// Drops the undo records up to `mark`.
     pub(in crate::store) fn commit(&mut self, mark: Mark) {
-        #[cfg(feature = "documents")]
         if let Some(indexing) = &mut self.indexing {
             indexing.commit(mark, &self.undo_log);
         }

@@ -71,13 +71,11 @@ impl Dict {
             self.undo_log.histories.clear();
         }
         // The committed state stays the same, so no key is marked.
-        #[cfg(feature = "documents")]
         let indexing = self.indexing.take();
         while let Some(saved) = self.undo_log.pop(mark) {
             pulse::tick(1);
             self.restore(&saved, COMMITTED);
         }
-        #[cfg(feature = "documents")]
         if let Some(indexing) = indexing {
             self.indexing.insert(indexing).undo(mark);
         }

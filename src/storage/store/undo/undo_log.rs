@@ -150,7 +150,6 @@ impl UndoLog {
     }
 
     /// The keys of the records up to a mark.
-    #[cfg(feature = "documents")]
     pub(in crate::store) fn keys_until(&self, mark: Mark) -> impl Iterator<Item = &[u8]> {
         self.records
             .iter()
