@@ -5,7 +5,8 @@ use super::grammar;
 use super::loading::{self, Loader};
 use super::options::Options;
 use super::pipeline::{Pipeline, Row};
-use super::ranking::{Order, Search};
+use super::plan::Plan;
+use super::ranking::{Demand, Search};
 use super::results::{Cursor, Outcome};
 use super::steps::Steps;
 use super::words::{Words, keyword};
@@ -49,27 +50,27 @@ impl<'a> Aggregation<'a> {
     pub(super) fn run(&self, search: Search<'a>) -> Result<Outcome> {
         let options = search.options;
         let query = grammar::parse(self.query, options)?;
-        let order = Order::of(
-            query
-                .nearest
-                .as_ref()
-                .map_or(Loader::Key, |it| Loader::Distance(&it.1)),
-        );
-        let (_, found) = search.find(&query, &order, usize::MAX, self.has_scores)?;
-        let rows = found.into_iter().map(|it| Row {
+        let mut plan = Plan::new(options, Vec::new());
+        for (name, probe) in loading::distances(options.definition, &query)? {
+            plan.load(name, Loader::Distance(probe))?;
+        }
+        if self.has_scores {
+            plan.load(b"__score", Loader::Score)?;
+        }
+        self.steps.0.iter().try_for_each(|it| plan.add(it))?;
+        let [found] = match &query.nearest {
+            Some(nearest) => search.find(
+                &[Demand::nearest(&query.root, nearest, self.has_scores)],
+                &plan.projection,
+            )?,
+            None => [search.own(&query.root, self.has_scores)?],
+        };
+        let rows = found.first.into_iter().map(|it| Row {
             origin: Some(it.0),
             cells: Vec::new(),
         });
-        let mut pipeline = Pipeline::new(search, Vec::new(), rows.collect());
-        for (name, probe) in loading::distances(options.definition, &query)? {
-            pipeline.load(name, Loader::Distance(probe))?;
-        }
-        if self.has_scores {
-            pipeline.load(b"__score", Loader::Score)?;
-        }
-        self.steps.0.iter().try_for_each(|it| pipeline.add(it))?;
-        let ((total, rows), (count, idle_ms)) =
-            (pipeline.finish()?, self.cursor.unwrap_or((usize::MAX, 0)));
+        let (total, rows) = Pipeline::run(search, &plan, rows.collect(), query.nearest.is_none())?;
+        let (count, idle_ms) = self.cursor.unwrap_or((usize::MAX, 0));
         let mut cursor = Cursor {
             total,
             rows: rows.into(),

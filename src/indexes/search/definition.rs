@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use frostem::Algorithm;
+use twox_hash::XxHash3_64;
 
 use super::error::{Error, Result, at_most, shown};
 use super::expression::Expression;
@@ -10,6 +11,7 @@ use super::limits::{FIELDS_MAX, TEXT_FIELDS_MAX};
 use super::schema::{Field, Mask};
 use super::text::{self, STOP_WORDS};
 use super::words::{Words, keyword};
+use crate::command::binary::{put_number, put_string};
 use crate::json::path::Path;
 use crate::wire::request::OwnedArgs;
 
@@ -177,6 +179,16 @@ impl Definition {
                 return Ok(());
             }
         }
+    }
+
+    /// A hash of the commands that have defined it. It is the same on all replicas, and in all releases.
+    pub fn fingerprint(&self) -> u64 {
+        let mut bytes = Vec::new();
+        for command in self.commands.iter().map(OwnedArgs::args) {
+            put_number(command.len() as u64, &mut bytes);
+            command.iter().for_each(|it| put_string(it, &mut bytes));
+        }
+        XxHash3_64::oneshot(&bytes)
     }
 
     /// Whether a key has one of its prefixes.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
+use crate::command::binary::Malformed;
 use crate::json;
 
 /// The bytes of a user's word that an error repeats.
@@ -19,6 +20,10 @@ pub struct Error(pub Cow<'static, str>);
 pub const NO_INDEX: Error = Error(Cow::Borrowed("Unknown index name"));
 /// The error of a query that was stopped.
 pub const TIMEOUT: Error = Error(Cow::Borrowed("SEARCH_TIMEOUT Timeout limit was reached"));
+/// The error of a question or an answer that cannot be decoded.
+pub(super) const MALFORMED: Error = Error(Cow::Borrowed(
+    "ERR another node has sent a malformed part of the query",
+));
 
 impl Error {
     pub(super) fn new(code: &str, text: impl Display) -> Error {
@@ -50,6 +55,12 @@ impl Error {
     /// The error of something that Redis has, and Marline has not.
     pub(super) fn unsupported(name: &str) -> Error {
         Error(format!("ERR {name} is not supported").into())
+    }
+}
+
+impl From<Malformed> for Error {
+    fn from(_: Malformed) -> Error {
+        MALFORMED
     }
 }
 

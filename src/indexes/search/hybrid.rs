@@ -7,11 +7,12 @@ use super::clauses::check_hint;
 use super::error::{Error, Result, shown};
 use super::grammar;
 use super::limits::ROWS_MAX;
-use super::loading::{Loader, Match};
+use super::loading::Loader;
 use super::options::Options;
 use super::pipeline::{Pipeline, Row};
+use super::plan::Plan;
 use super::query::{Probe, Query};
-use super::ranking::{Order, Search};
+use super::ranking::{Demand, Order, Ranking, Search};
 use super::results::Outcome;
 use super::schema::Type;
 use super::steps::{Step, Steps};
@@ -178,63 +179,47 @@ impl<'a> Hybrid<'a> {
         Ok(())
     }
 
-    /// The nearest documents, each with its similarity as the score.
-    fn nearest(&self, search: Search<'a>) -> Result<Vec<Match<'a>>> {
-        let (options, definition) = (search.options, search.options.definition);
+    /// The vector to compare with, and whether its distance is Euclidean.
+    fn probe(&self, options: &Options<'a>) -> Result<(Probe, bool)> {
+        let definition = options.definition;
         let (at, field) = definition
             .field(self.field)
             .ok_or_else(|| Error::syntax(format_args!("Unknown field `{}`", shown(self.field))))?;
         let mut probe = Probe::new(definition, at, options.parameter(self.parameter)?)?;
         probe.radius = self.reach.1;
-        let query = Query {
-            nearest: Some((self.reach.0.min(self.window), probe.clone())),
-            ..without_vectors(self.filter, options)?
-        };
-        let is_euclidean = matches!(&field.kind, Type::Vector(it) if it.metric == "L2");
-        let similarity = |distance: f64| {
-            if is_euclidean {
-                1.0 / (1.0 + distance)
-            } else {
-                (2.0 - distance) / 2.0
-            }
-        };
-        let (_, found) = search.find(
-            &query,
-            &Order::of(Loader::Distance(&probe)),
-            self.window,
-            false,
-        )?;
-        let scored = found.into_iter().map(|(found, distance)| {
-            let score = distance
-                .and_then(|it| it.to_number())
-                .filter(|it| !it.is_nan())
-                .map_or(0.0, similarity);
-            Match { score, ..found }
-        });
-        Ok(scored.collect())
+        Ok((
+            probe,
+            matches!(&field.kind, Type::Vector(it) if it.metric == "L2"),
+        ))
     }
 
-    /// Both lists in one, the best row first. The cells are the named scores.
-    fn fused(&self, lists: [Vec<Match<'a>>; 2]) -> Vec<Row<'a>> {
+    /// The best and the nearest matches in one list, the best row first. The cells are the named scores.
+    fn fused(&self, lists: [Ranking<'a>; 2], is_euclidean: bool) -> Vec<Row<'a>> {
         let mut all = BTreeMap::new();
         for (side, list) in lists.into_iter().enumerate() {
-            for (rank, found) in (1u32..).zip(list) {
-                let (fused, scores) = all.entry(found.key()).or_insert((
-                    Match {
-                        score: 0.0,
-                        ..found
-                    },
-                    [None; 3],
-                ));
-                fused.score += match self.fusion {
-                    Fusion::Ranks(constant) => 1.0 / (constant + f64::from(rank)),
-                    Fusion::Linear(factors) => factors[side] * found.score,
+            for (rank, (found, distance)) in (1u32..).zip(list.first) {
+                let score = match distance
+                    .and_then(|it| it.to_number())
+                    .filter(|it| !it.is_nan())
+                {
+                    _ if side == 0 => found.score(),
+                    Some(distance) if is_euclidean => 1.0 / (1.0 + distance),
+                    Some(distance) => (2.0 - distance) / 2.0,
+                    None => 0.0,
                 };
-                (scores[side], scores[2]) = (Some(found.score), Some(fused.score));
+                let (origin, scores) = all
+                    .entry(found.key().to_vec())
+                    .or_insert((found, [None; 3]));
+                let share = match self.fusion {
+                    Fusion::Ranks(constant) => 1.0 / (constant + f64::from(rank)),
+                    Fusion::Linear(factors) => factors[side] * score,
+                };
+                origin.set_score(scores[2].unwrap_or(0.0) + share);
+                (scores[side], scores[2]) = (Some(score), Some(origin.score()));
             }
         }
         let mut all = Vec::from_iter(all.into_values());
-        all.sort_by(|one, other| other.0.score.total_cmp(&one.0.score));
+        all.sort_by(|one, other| other.0.score().total_cmp(&one.0.score()));
         let cells = |scores: [Option<f64>; 3]| {
             self.names
                 .iter()
@@ -252,29 +237,29 @@ impl<'a> Hybrid<'a> {
 
     pub(super) fn run(&self, search: Search<'a>) -> Result<Outcome> {
         let query = without_vectors(self.query, search.options)?;
-        let (_, best) = search.find(&query, &Order::of(Loader::Score), self.window, true)?;
-        let rows = self.fused([
-            best.into_iter().map(|it| it.0).collect(),
-            self.nearest(search)?,
-        ]);
-        let mut pipeline = Pipeline::new(
-            search,
-            self.names.iter().flatten().map(|it| it.to_vec()).collect(),
-            rows,
-        );
+        let (probe, is_euclidean) = self.probe(search.options)?;
+        let filter = without_vectors(self.filter, search.options)?;
+        let names = self.names.iter().flatten().map(|it| it.to_vec());
+        let mut plan = Plan::new(search.options, names.collect());
         if !matches!(self.steps.0.first(), Some(Step::Load(_) | Step::LoadAll)) {
-            pipeline.load(b"__key", Loader::Key)?;
-            pipeline.load(self.names[2].unwrap_or(b"__score"), Loader::Score)?;
+            plan.load(b"__key", Loader::Key)?;
+            plan.load(self.names[2].unwrap_or(b"__score"), Loader::Score)?;
         }
         for step in &self.steps.0 {
             if let Step::Load(wanted) = step
                 && let Some((_, name)) = wanted.iter().find(|it| it.0 == b"__score")
             {
-                pipeline.load(name, Loader::Score)?;
+                plan.load(name, Loader::Score)?;
             }
-            pipeline.add(step)?;
+            plan.add(step)?;
         }
-        let (total, rows) = pipeline.finish()?;
+        let nearest = (self.reach.0.min(self.window), probe);
+        let demands = [
+            Demand::first(&query.root, Order::of(Loader::Score), self.window, true),
+            Demand::nearest(&filter.root, &nearest, false),
+        ];
+        let rows = self.fused(search.find(&demands, &plan.projection)?, is_euclidean);
+        let (total, rows) = Pipeline::run(search, &plan, rows, false)?;
         Ok(Outcome::Timed(vec![
             Answer::Simple("total_results"),
             Answer::Integer(total as i64),

@@ -49,23 +49,42 @@ struct Build {
     installs_merge: bool,
 }
 
+/// Tests whether a view leaves out a key.
+pub type Hidden = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+
+/// A change of a view that its parts lack.
+#[derive(Clone)]
+enum Layer {
+    With(Arc<Changes>),
+    Without(Hidden),
+}
+
 /// The documents of a shard at one moment.
 #[derive(Clone, Default)]
 pub struct View {
     parts: Vec<Part>,
-    changes: Vec<Arc<Changes>>,
+    layers: Vec<Layer>,
 }
 
 impl View {
     /// The same after further changes.
     pub fn with(mut self, changes: Changes) -> View {
-        self.changes.push(Arc::new(changes));
+        self.layers.push(Layer::With(Arc::new(changes)));
+        self
+    }
+
+    /// Leaves out some of the keys that it has so far. The query tests each key.
+    pub fn without(mut self, hidden: Hidden) -> View {
+        self.layers.push(Layer::Without(hidden));
         self
     }
 
     pub(super) fn into_parts(mut self, definition: &Definition, at_ms: u64) -> Vec<Part> {
-        for changes in &self.changes {
-            part::change(definition, &mut self.parts, changes);
+        for layer in &self.layers {
+            match layer {
+                Layer::With(changes) => part::change(definition, &mut self.parts, changes),
+                Layer::Without(hidden) => self.parts.iter_mut().for_each(|it| it.hide(&**hidden)),
+            }
         }
         part::expire(definition, &mut self.parts, at_ms);
         self.parts
@@ -75,7 +94,7 @@ impl View {
     pub fn indexed(self, definition: &Definition, at_ms: u64) -> View {
         View {
             parts: self.into_parts(definition, at_ms),
-            changes: Vec::new(),
+            layers: Vec::new(),
         }
     }
 
@@ -145,7 +164,7 @@ impl Index {
             .filter(|it| is_whole && !it.is_empty());
         View {
             parts: self.parts.clone(),
-            changes: changes.cloned().collect(),
+            layers: changes.cloned().map(Layer::With).collect(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! FT.INFO and FT.TAGVALS. FT.INFO has those of Redis's fields that have a meaning here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use frostem::Algorithm;
 
@@ -11,7 +11,8 @@ use super::part::Part;
 use super::ranking::Search;
 use super::results::{Entry, bulk, map};
 use super::schema::{FLAGS, Field, Type};
-use super::segment::Segment;
+use crate::command::binary::{Malformed, Reader};
+use crate::command::codec::{Encoded, Key, encoded};
 use crate::json::answer::Answer::{self, Array, Double, Integer, Simple};
 
 /// The tags of a field that living documents have.
@@ -33,13 +34,17 @@ pub(super) fn tags(search: Search<'_>, name: &[u8]) -> Result<Answer> {
         for term in (0..tags.terms.count())
             .filter(|&term| tags.postings(term).any(|it| !part.dead.contains(it.doc)))
         {
-            all.insert(tags.terms.get(term));
+            all.insert(Key::from(tags.terms.get(term)));
             at_most("The number of tags", all.len(), ROWS_MAX)?;
             search
                 .allowance
                 .keep(2 * size_of::<Answer>() + tags.terms.get(term).len())?;
         }
     }
+    let all = search.exchange.collect(all, |all, other| {
+        all.extend(other);
+        at_most("The number of tags", all.len(), ROWS_MAX).map(drop)
+    })?;
     Ok(Array(all.into_iter().map(bulk).collect()))
 }
 
@@ -126,67 +131,180 @@ fn attribute(field: &Field, is_resp3: bool) -> Answer {
     }
 }
 
-/// The keys that an invalid value keeps out now, in one field or in any.
-fn failures(parts: &[Part], field: Option<usize>) -> impl Iterator<Item = (&[u8], &Error)> {
-    parts.iter().flat_map(move |part| {
-        let own = part
-            .segment
+/// What FT.INFO adds up. All but `Indexed` include the documents that await a merge. New ones go to the end.
+#[derive(Clone, Copy)]
+enum Size {
+    Indexed,
+    Documents,
+    Terms,
+    Records,
+    Positions,
+    Bytes,
+    PostingBytes,
+    PositionBytes,
+    VectorBytes,
+    DocumentBytes,
+    KeyBytes,
+    NumberBytes,
+}
+
+/// The number of keys that an invalid value keeps out now, and the last one with its error.
+type Failures = (usize, (Key, Error));
+
+/// The state of some shards.
+#[derive(Default)]
+struct Summary {
+    shards: usize,
+    /// The sum of the shares of their keys that the first scan has not passed.
+    unscanned: f64,
+    /// By [`Size`].
+    sizes: BTreeMap<u8, usize>,
+    /// In one field, or in any.
+    failures: BTreeMap<Option<usize>, Failures>,
+}
+encoded!(struct Summary { shards, unscanned, sizes, failures });
+
+impl Summary {
+    fn add_size(&mut self, size: u8, more: usize) {
+        let sum = self.sizes.entry(size).or_default();
+        *sum = sum.saturating_add(more);
+    }
+
+    fn add_failures(&mut self, field: Option<usize>, more: usize, key: &[u8], error: &Error) {
+        let (count, last) = self
+            .failures
+            .entry(field)
+            .or_insert_with(|| (0, (key.into(), error.clone())));
+        *count = count.saturating_add(more);
+        if *key > *last.0 {
+            *last = (key.into(), error.clone());
+        }
+    }
+
+    fn add_part(&mut self, part: &Part) {
+        let segment = &part.segment;
+        let mut add = |size: Size, more| self.add_size(size as u8, more);
+        add(Size::Indexed, part.indexed.0 as usize);
+        add(Size::Documents, segment.documents.len());
+        add(Size::Terms, segment.text.counts.len());
+        add(Size::Bytes, segment.bytes);
+        add(
+            Size::DocumentBytes,
+            size_of_val(&segment.documents[..]) + size_of_val(&segment.measures[..]),
+        );
+        add(Size::KeyBytes, segment.keys.bytes());
+        for column in &segment.columns {
+            add(Size::VectorBytes, column.vectors.bytes());
+            add(Size::NumberBytes, column.numbers.bytes());
+            add(Size::Records, column.sorted.len());
+            add(Size::PostingBytes, size_of_val(&column.sorted[..]));
+        }
+        for dictionary in segment
+            .columns
+            .iter()
+            .map(|it| &it.tags)
+            .chain([&segment.text])
+        {
+            add(
+                Size::Records,
+                dictionary.counts.iter().map(|&it| it as usize).sum(),
+            );
+            add(Size::PostingBytes, dictionary.bytes);
+            add(Size::Positions, dictionary.positions.0);
+            add(Size::PositionBytes, dictionary.positions.1);
+        }
+        for (doc, field, error) in segment
             .failures
             .iter()
-            .filter(move |it| !part.dead.contains(it.0) && field.is_none_or(|at| at == it.1));
-        own.map(|it| (part.segment.key(it.0), &it.2))
-    })
+            .rev()
+            .filter(|it| !part.dead.contains(it.0))
+        {
+            self.add_failures(None, 1, segment.key(*doc), error);
+            self.add_failures(Some(*field), 1, segment.key(*doc), error);
+        }
+    }
+
+    fn merge(&mut self, other: Summary) -> Result<()> {
+        self.shards = self.shards.saturating_add(other.shards);
+        self.unscanned += other.unscanned;
+        other
+            .sizes
+            .into_iter()
+            .for_each(|it| self.add_size(it.0, it.1));
+        for (field, (count, (key, error))) in other.failures {
+            self.add_failures(field, count, &key, &error);
+        }
+        Ok(())
+    }
+
+    fn failed(&self, field: Option<usize>) -> Answer {
+        Integer(self.failures.get(&field).map_or(0, |it| it.0 as i64))
+    }
+
+    fn errors(&self, field: Option<usize>) -> (&'static str, Answer) {
+        let last = self.failures.get(&field).map(|it| &it.1);
+        let (key, error) = last.map_or((&b"N/A"[..], "N/A"), |it| (&it.0, &it.1.0));
+        let all = [
+            ("indexing failures", self.failed(field)),
+            ("last indexing error", bulk(error)),
+            ("last indexing error key", bulk(key)),
+        ];
+        ("Index Errors", map(all))
+    }
+
+    fn figures(&self) -> Entry {
+        let sum = |size: Size| self.sizes.get(&(size as u8)).map_or(0.0, |&it| it as f64);
+        let count = |size| Integer(sum(size) as i64);
+        let megabytes = |size| Double(sum(size) / f64::from(1 << 20));
+        let mean = |all: f64, size| Double(all / sum(size).max(1.0));
+        let progress = 1.0 - self.unscanned / self.shards.max(1) as f64;
+        vec![
+            ("num_docs", count(Size::Indexed)),
+            ("max_doc_id", count(Size::Documents)),
+            ("num_terms", count(Size::Terms)),
+            ("num_records", count(Size::Records)),
+            ("inverted_sz_mb", megabytes(Size::PostingBytes)),
+            ("vector_index_sz_mb", megabytes(Size::VectorBytes)),
+            ("offset_vectors_sz_mb", megabytes(Size::PositionBytes)),
+            ("doc_table_size_mb", megabytes(Size::DocumentBytes)),
+            ("sortable_values_size_mb", megabytes(Size::NumberBytes)),
+            ("key_table_size_mb", megabytes(Size::KeyBytes)),
+            ("total_index_memory_sz_mb", megabytes(Size::Bytes)),
+            (
+                "records_per_doc_avg",
+                mean(sum(Size::Records), Size::Documents),
+            ),
+            (
+                "bytes_per_record_avg",
+                mean(sum(Size::PostingBytes), Size::Records),
+            ),
+            (
+                "offsets_per_term_avg",
+                mean(sum(Size::Positions), Size::Records),
+            ),
+            (
+                "offset_bits_per_record_avg",
+                mean(8.0 * sum(Size::PositionBytes), Size::Positions),
+            ),
+            ("hash_indexing_failures", self.failed(None)),
+            ("indexing", Integer((self.unscanned > 0.0).into())),
+            ("percent_indexed", Double(progress)),
+        ]
+    }
 }
 
-fn errors(parts: &[Part], field: Option<usize>) -> (&'static str, Answer) {
-    let last = failures(parts, field).max_by_key(|it| it.0);
-    let all = [
-        (
-            "indexing failures",
-            Integer(failures(parts, field).count() as i64),
-        ),
-        (
-            "last indexing error",
-            bulk(last.map_or("N/A", |it| &it.1.0)),
-        ),
-        (
-            "last indexing error key",
-            bulk(last.map_or(&b"N/A"[..], |it| it.0)),
-        ),
-    ];
-    ("Index Errors", map(all))
-}
-
-/// The sizes of the segments, with the documents that await a merge.
-fn sizes(parts: &[Part]) -> [(&'static str, Answer); 6] {
-    let sum =
-        |size: &dyn Fn(&Segment) -> usize| parts.iter().map(|it| size(&it.segment)).sum::<usize>();
-    let megabytes =
-        |size: &dyn Fn(&Segment) -> usize| Double(sum(size) as f64 / f64::from(1 << 20));
-    [
-        ("max_doc_id", Integer(sum(&|it| it.documents.len()) as i64)),
-        ("num_terms", Integer(sum(&|it| it.text.counts.len()) as i64)),
-        (
-            "num_records",
-            Integer(sum(&|it| it.text.counts.iter().map(|&count| count as usize).sum()) as i64),
-        ),
-        (
-            "inverted_sz_mb",
-            megabytes(&|it| {
-                it.text.bytes + it.columns.iter().map(|it| it.tags.bytes).sum::<usize>()
-            }),
-        ),
-        (
-            "vector_index_sz_mb",
-            megabytes(&|it| it.columns.iter().map(|it| it.vectors.bytes()).sum()),
-        ),
-        ("total_index_memory_sz_mb", megabytes(&|it| it.bytes)),
-    ]
-}
-
-/// `progress`: the share of the keys that the first scan has passed.
-pub(super) fn info(Search { parts, options, .. }: Search<'_>, progress: f64) -> Answer {
-    let definition = options.definition;
+/// `progress`: the share of the keys that the first scan has passed, in so many shards.
+pub(super) fn info(search: Search<'_>, shards: usize, progress: f64) -> Result<Answer> {
+    let (options, definition) = (search.options, search.options.definition);
+    // A shard may have no view before its scan begins.
+    let shards = shards.max((progress < 1.0).into());
+    let mut own = Summary {
+        shards,
+        unscanned: (1.0 - progress) * shards as f64,
+        ..Summary::default()
+    };
+    search.parts.iter().for_each(|it| own.add_part(it));
+    let summary = search.exchange.collect(own, Summary::merge)?;
     let mut all = vec![
         ("index_name", bulk(&definition.name)),
         (
@@ -210,20 +328,8 @@ pub(super) fn info(Search { parts, options, .. }: Search<'_>, progress: f64) -> 
                     .collect(),
             ),
         ),
-        (
-            "num_docs",
-            Integer(parts.iter().map(|it| it.indexed.0.cast_signed()).sum()),
-        ),
     ];
-    all.extend(sizes(parts));
-    all.push((
-        "hash_indexing_failures",
-        Integer(failures(parts, None).count() as i64),
-    ));
-    all.extend([
-        ("indexing", Integer((progress < 1.0).into())),
-        ("percent_indexed", Double(progress)),
-    ]);
+    all.extend(summary.figures());
     if definition.has("STOPWORDS") {
         all.push((
             "stopwords_list",
@@ -234,10 +340,10 @@ pub(super) fn info(Search { parts, options, .. }: Search<'_>, progress: f64) -> 
         .fields
         .iter()
         .enumerate()
-        .map(|(at, it)| map(names(it).into_iter().chain([errors(parts, Some(at))])));
+        .map(|(at, it)| map(names(it).into_iter().chain([summary.errors(Some(at))])));
     all.extend([
-        errors(parts, None),
+        summary.errors(None),
         ("field statistics", Array(of_fields.collect())),
     ]);
-    map(all)
+    Ok(map(all))
 }

@@ -37,6 +37,7 @@ impl<'v> Match<'v> {
 pub(super) enum Loader<'a> {
     Key,
     Score,
+    Payload(&'a Definition),
     Distance(&'a Probe),
     /// The first number of a field, from the segment.
     Number(usize),
@@ -151,13 +152,16 @@ impl<'a> Loader<'a> {
                 .get(doc as usize)
                 .first()
                 .copied(),
-            Loader::Key | Loader::Leading(..) | Loader::Stored(..) | Loader::Verbatim(_) => None,
+            _ => None,
         }
     }
 
     pub(super) fn load(&self, found: Match<'_>) -> Result<Option<Cell>> {
         Ok(match self {
             Loader::Key => Some(Cell::Text(found.key().to_vec())),
+            Loader::Payload(definition) => {
+                found.payload(definition).map(|it| Cell::Text(it.to_vec()))
+            }
             Loader::Stored(source, form) => source.load(found.document(), *form)?,
             Loader::Verbatim(source) => source.verbatim(found.document())?,
             Loader::Leading(source, is_lower) => match source.leading(found.document())? {

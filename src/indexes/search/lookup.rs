@@ -1,14 +1,15 @@
 //! FT.SEARCH.
 
-use super::cell::{Cell, answer_bytes, general};
+use super::cell::{self, Cell, answer_bytes, general};
 use super::clauses::bound;
 use super::error::{Error, Result, at_most, shown};
 use super::grammar;
 use super::limits::ROWS_MAX;
 use super::loading::{self, Loader, Wanted};
 use super::options::Options;
-use super::query::{Kind, Node, Probe};
-use super::ranking::{Order, Ranked, Search};
+use super::origin::Projection;
+use super::query::{Kind, Node, Probe, Query};
+use super::ranking::{Demand, Order, Ranked, Ranking, Search};
 use super::results::{COLUMNS, Entry, bulk, table};
 use super::schema::Flag;
 use super::words::{Words, keyword};
@@ -28,6 +29,14 @@ pub(super) struct Lookup<'a> {
     has_scores: bool,
     has_payloads: bool,
     has_sort_keys: bool,
+}
+
+/// The loaders of a row.
+struct Columns<'c> {
+    projection: Projection<'c>,
+    /// The names of its content, with their positions in the projection.
+    content: Vec<(&'c [u8], usize)>,
+    payload: Option<usize>,
 }
 
 /// The arguments of FILTER or GEOFILTER.
@@ -116,10 +125,10 @@ impl<'a> Lookup<'a> {
             },
             None => Order::of(Loader::Score),
         };
-        let columns = self.columns(options, &distances)?;
-        let (total, found) =
-            search.find(&query, &order, self.offset + self.count, self.has_scores)?;
-        let rows = found
+        let mut columns = self.columns(options, &distances)?;
+        let Ranking { total, first, .. } =
+            self.find(search, &query, order, &mut columns.projection)?;
+        let rows = first
             .into_iter()
             .skip(self.offset)
             .map(|it| self.row(search, &columns, it));
@@ -131,12 +140,43 @@ impl<'a> Lookup<'a> {
         ))
     }
 
+    /// The matches up to the last row.
+    fn find<'c>(
+        &self,
+        search: Search<'a>,
+        query: &Query,
+        order: Order<'c>,
+        projection: &mut Projection<'c>,
+    ) -> Result<Ranking<'a>> {
+        let count = self.offset + self.count;
+        let needs_scores = count > 0 && (self.has_scores || matches!(order.by, Loader::Score));
+        let Some(nearest) = &query.nearest else {
+            let demand = Demand::first(&query.root, order, count, needs_scores);
+            return search.find(&[demand], projection).map(|[it]| it);
+        };
+        let by = projection.add(order.by);
+        let [mut all] = search.find(
+            &[Demand::nearest(&query.root, nearest, needs_scores)],
+            projection,
+        )?;
+        for (origin, key) in &mut all.first {
+            *key = projection.load(by, origin)?;
+            search.allowance.keep(key.as_ref().map_or(0, Cell::bytes))?;
+        }
+        // Ties keep the order of their distances.
+        all.first.sort_by(|one, other| {
+            cell::order(one.1.as_ref(), other.1.as_ref(), order.is_descending)
+        });
+        all.first.truncate(count);
+        Ok(all)
+    }
+
     /// The distances, the sorted field, and then the others.
     fn columns<'c>(
         &'c self,
         options: &'c Options<'_>,
         distances: &[(&'c [u8], &'c Probe)],
-    ) -> Result<Vec<(&'c [u8], Loader<'c>)>> {
+    ) -> Result<Columns<'c>> {
         let (definition, sorted) = (options.definition, self.sort.map(|it| it.0));
         let first = || distances.iter().map(|it| it.0).chain(sorted);
         let whole = || {
@@ -161,26 +201,36 @@ impl<'a> Lookup<'a> {
             }
             all.push((name, loader));
         }
-        Ok(all)
+        let mut projection = Projection::default();
+        projection.has_fields = self.has_content && self.returned.is_none();
+        all.retain(|_| self.has_content);
+        Ok(Columns {
+            content: all
+                .into_iter()
+                .map(|it| (it.0, projection.add(it.1)))
+                .collect(),
+            payload: self
+                .has_payloads
+                .then(|| projection.add(Loader::Payload(definition))),
+            projection,
+        })
     }
 
     fn row(
         &self,
         search: Search<'_>,
-        columns: &[(&[u8], Loader<'_>)],
+        columns: &Columns<'_>,
         (found, key): Ranked<'_>,
     ) -> Result<Entry> {
         let (options, mut row) = (search.options, vec![("id", bulk(found.key()))]);
         row.extend(
             self.has_scores
-                .then_some(("score", Answer::Double(found.score))),
+                .then_some(("score", Answer::Double(found.score()))),
         );
-        row.extend(self.has_payloads.then(|| {
-            (
-                "payload",
-                found.payload(options.definition).map_or(Answer::Nil, bulk),
-            )
-        }));
+        if let Some(at) = columns.payload {
+            let payload = columns.projection.load(at, &found)?;
+            row.push(("payload", payload.unwrap_or(Cell::Null).into_answer(false)));
+        }
         row.extend(self.has_sort_keys.then(|| match self.sort.and(key) {
             Some(Cell::Number(value)) => ("sortkey", bulk(format!("#{}", general(value, 17)))),
             key => (
@@ -200,19 +250,14 @@ impl<'a> Lookup<'a> {
             values.extend([bulk(name), value.into_answer(options.is_expanded)]);
             search.allowance.keep(bytes)
         };
-        for (name, loader) in columns {
-            loader
-                .load(found)?
+        for &(name, at) in &columns.content {
+            columns
+                .projection
+                .load(at, &found)?
                 .map_or(Ok(()), |value| add(name, value))?;
         }
-        for (name, value) in self
-            .returned
-            .is_none()
-            .then(|| found.document().fields())
-            .into_iter()
-            .flatten()
-        {
-            if !options.definition.hides(name) && columns.iter().all(|it| it.0 != name) {
+        for (name, value) in columns.projection.fields(&found) {
+            if !options.definition.hides(name) && columns.content.iter().all(|it| it.0 != name) {
                 add(name, Cell::Text(value.to_vec()))?;
             }
         }

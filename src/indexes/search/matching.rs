@@ -67,7 +67,7 @@ fn band(centre: Position, radius_m: f64) -> Bounds {
 pub(super) struct Matcher<'m> {
     part: &'m Part,
     /// `None` if no score is needed.
-    scores: Option<(&'m Scoring<'m>, &'m Statistics<'m>)>,
+    scores: Option<(&'m Scoring<'m>, &'m Statistics)>,
     allowance: &'m Allowance<'m>,
     /// Lists of positions, each after its length. The first one is empty.
     positions: RefCell<Vec<u32>>,
@@ -83,7 +83,7 @@ fn list(positions: &[u32], hit: Hit) -> &[u32] {
 impl<'m> Matcher<'m> {
     pub(super) fn new(
         part: &'m Part,
-        scores: Option<(&'m Scoring<'m>, &'m Statistics<'m>)>,
+        scores: Option<(&'m Scoring<'m>, &'m Statistics)>,
         allowance: &'m Allowance<'m>,
     ) -> Matcher<'m> {
         Matcher {

@@ -40,21 +40,31 @@ impl Part {
 
     /// Ends the document of a key. Returns false if it has no living one.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
-        let segment = &self.segment;
-        let Some(at) = segment
+        let found = self
+            .segment
             .keys
             .find(key)
-            .filter(|&at| !self.dead.contains(at as u32))
-        else {
-            return false;
-        };
+            .filter(|&at| !self.dead.contains(at as u32));
+        found.inspect(|&at| self.end(at)).is_some()
+    }
+
+    /// Ends the documents whose keys pass a test.
+    pub(super) fn hide(&mut self, is_hidden: &dyn Fn(&[u8]) -> bool) {
+        for doc in self.segment.docs() {
+            if !self.dead.contains(doc) && is_hidden(self.segment.key(doc)) {
+                self.end(doc as usize);
+            }
+        }
+    }
+
+    fn end(&mut self, at: usize) {
+        let segment = &self.segment;
         Arc::make_mut(&mut self.dead).insert(at as u32);
         self.alive -= 1;
         self.indexed.0 -= u64::from(!segment.excluded.contains(at as u32));
         self.indexed.1 -= u64::from(segment.measures[at].length);
         let bytes = segment.documents[at].bytes();
         self.value_bytes = [self.value_bytes[0] - bytes, self.value_bytes[1] + bytes];
-        true
     }
 
     pub(super) fn has_dead(&self) -> bool {

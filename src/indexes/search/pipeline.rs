@@ -1,29 +1,35 @@
-//! Runs [steps](super::steps) on matches. Rows pass one by one, until a step groups or sorts them.
+//! Runs a [plan](super::plan) on matches. Rows pass one by one, until a barrier groups or sorts them.
+//!
+//! Across shards, each party runs it up to the first barrier, and the coordinator runs the rest.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::cell::{self, Cell};
-use super::document::Source;
-use super::error::{Error, Result, at_most, shown};
-use super::expression::Expression;
-use super::limits::{FIELDS_MAX, ROWS_MAX};
-use super::loading::{Loader, Match, no_property};
+use super::error::{Result, at_most};
+use super::limits::ROWS_MAX;
+use super::origin::Origin;
+use super::plan::{Barrier, Plan, Stage};
 use super::ranking::{Search, Selection};
-use super::reducers::Reducer;
+use super::reducers::{Groups, Reducer};
 use super::results::bulk;
-use super::schema::Flag;
-use super::steps::{Arrangement, Reduction, Step};
+use crate::command::binary::{Malformed, Reader};
+use crate::command::codec::{Encoded, encoded};
 use crate::json::answer::Answer;
 
 pub(super) struct Row<'a> {
     /// `None` for a group.
-    pub(super) origin: Option<Match<'a>>,
+    pub(super) origin: Option<Origin<'a>>,
     /// By column. The last ones may be left out.
     pub(super) cells: Vec<Option<Cell>>,
 }
+encoded!(struct Row<'_> { origin, cells });
 
 impl Row<'_> {
+    fn key(&self) -> &[u8] {
+        self.origin.as_ref().map_or(&[], Origin::key)
+    }
+
     fn get(&self, at: usize) -> Option<&Cell> {
         self.cells.get(at)?.as_ref()
     }
@@ -41,175 +47,132 @@ impl Row<'_> {
     }
 }
 
-enum Stage<'a> {
-    Load(usize, Loader<'a>),
-    Apply(usize, Expression),
-    Filter(Expression),
-}
-
 pub(super) struct Pipeline<'a> {
     search: Search<'a>,
-    /// The names of the columns.
-    names: Vec<Vec<u8>>,
+    plan: &'a Plan<'a>,
     rows: Vec<Row<'a>>,
-    /// What each row still has to pass.
-    stages: Vec<Stage<'a>>,
+    /// The stages that each row has to pass before the next barrier.
+    pending: Range<usize>,
     /// The matches or the groups, without those that a filter has removed.
     total: usize,
-    is_grouped: bool,
-    /// Whether the reply has all fields of the hashes.
-    has_all: bool,
+    /// Whether it lacks the rows of other parties. Then its rows are in the order of their keys.
+    is_partial: bool,
 }
 
 impl<'a> Pipeline<'a> {
-    pub(super) fn new(search: Search<'a>, names: Vec<Vec<u8>>, rows: Vec<Row<'a>>) -> Pipeline<'a> {
-        Pipeline {
+    /// Returns the total, and each row as a map. If `are_own`, the rows are only those of this party.
+    pub(super) fn run(
+        search: Search<'a>,
+        plan: &'a Plan<'a>,
+        rows: Vec<Row<'a>>,
+        are_own: bool,
+    ) -> Result<(usize, Vec<Answer>)> {
+        let mut own = Pipeline {
             search,
-            names,
+            plan,
             total: rows.len(),
             rows,
-            stages: Vec::new(),
-            is_grouped: false,
-            has_all: false,
-        }
-    }
-
-    fn find(&self, name: &[u8]) -> Option<usize> {
-        self.names.iter().position(|it| it == name)
-    }
-
-    fn add_column(&mut self, name: &[u8]) -> Result<usize> {
-        self.names.push(name.to_vec());
-        Ok(at_most("The number of columns", self.names.len(), FIELDS_MAX)? - 1)
-    }
-
-    /// Adds a column, unless one has that name.
-    pub(super) fn load(&mut self, name: &[u8], loader: Loader<'a>) -> Result<usize> {
-        self.find(name).map_or_else(
-            || {
-                self.add_column(name)
-                    .inspect(|&at| self.stages.push(Stage::Load(at, loader)))
-            },
-            Ok,
-        )
-    }
-
-    /// The column with a name. A field of the schema is loaded for that.
-    fn resolve(&mut self, name: &[u8]) -> Result<usize> {
-        let options = self.search.options;
-        let loader = match (self.find(name), options.definition.field(name)) {
-            (Some(at), _) => return Ok(at),
-            _ if self.is_grouped => return Err(no_property(name)),
-            (_, None) if name == b"__key" => Loader::Key,
-            _ if self.has_all => Loader::Verbatim(Source::named(options.definition, name)?),
-            (_, field) if field.is_none_or(|it| it.1.is(Flag::Sortable)) => {
-                Loader::sort_key(options.definition, name)?
-            }
-            _ => Loader::Stored(Source::named(options.definition, name)?, options.form()),
+            pending: 0..0,
+            is_partial: are_own && !search.exchange.is_alone(),
         };
-        self.load(name, loader)
-    }
-
-    pub(super) fn add(&mut self, step: &Step<'a>) -> Result<()> {
-        let options = self.search.options;
-        let stored = |source| Loader::stored(options.definition, source, options.form());
-        match step {
-            Step::Load(_) | Step::LoadAll if self.is_grouped => {
-                return Err(Error::new(
-                    "QUERY_BAD",
-                    "LOAD cannot be applied after projectors or reducers",
-                ));
+        for (stages, barrier) in &plan.barriers {
+            own.pending.end = *stages;
+            match barrier {
+                Barrier::Arrange(keys, rows) => own.arrange(keys, rows)?,
+                Barrier::Group(columns, reducers) => own.group(columns, reducers)?,
             }
-            Step::Load(wanted) => wanted
-                .iter()
-                .try_for_each(|it| self.load(it.1, stored(it.0)?).map(drop))?,
-            Step::LoadAll if options.definition.is_json => _ = self.load(b"$", stored(b"$")?)?,
-            Step::LoadAll => self.has_all = true,
-            Step::Apply(text, name) => {
-                let expression = Expression::parse(text, &mut |it| self.resolve(it))?;
-                let at = self.find(name).map_or_else(|| self.add_column(name), Ok)?;
-                self.stages.push(Stage::Apply(at, expression));
-            }
-            Step::Filter(text) => {
-                let expression = Expression::parse(text, &mut |it| self.resolve(it))?;
-                self.stages.push(Stage::Filter(expression));
-            }
-            Step::Group(keys, reductions) => self.group(keys, reductions)?,
-            Step::Arrange(arrangement) => self.arrange(arrangement)?,
         }
-        Ok(())
+        own.pending.end = plan.stages.len();
+        if own.is_partial {
+            own.arrange(&[], &(0..ROWS_MAX + 1))?;
+        }
+        own.finish()
     }
 
-    /// Passes all rows through the stages, and then to `receive`.
+    /// Passes a row through the pending stages. Returns false if a filter removes it.
+    fn pass(&self, row: &mut Row<'a>) -> Result<bool> {
+        let (mut bytes, allowance) = (0, self.search.allowance);
+        for stage in &self.plan.stages[self.pending.clone()] {
+            let (at, value) = match stage {
+                Stage::Load(at, loader) => {
+                    let load = |it| self.plan.projection.load(*loader, it);
+                    (at, row.origin.as_ref().map_or(Ok(None), load)?)
+                }
+                Stage::Apply(at, expression) => {
+                    (at, Some(expression.value(&row.cells, allowance, bytes)?))
+                }
+                Stage::Filter(test) if test.value(&row.cells, allowance, bytes)?.is_true() => {
+                    continue;
+                }
+                Stage::Filter(_) => return Ok(false),
+            };
+            bytes += value.as_ref().map_or(0, Cell::bytes);
+            allowance.check(bytes)?;
+            row.set(*at, value);
+        }
+        Ok(true)
+    }
+
+    /// Passes all rows through the pending stages, and then to `receive`.
     fn drain(&mut self, mut receive: impl FnMut(Row<'a>) -> Result<()>) -> Result<()> {
-        let (stages, allowance) = (std::mem::take(&mut self.stages), self.search.allowance);
-        'rows: for mut row in std::mem::take(&mut self.rows) {
-            let mut bytes = 0;
-            for stage in &stages {
-                let (at, value) = match stage {
-                    Stage::Load(at, loader) => {
-                        (at, row.origin.map_or(Ok(None), |it| loader.load(it))?)
-                    }
-                    Stage::Apply(at, expression) => {
-                        (at, Some(expression.value(&row.cells, allowance, bytes)?))
-                    }
-                    Stage::Filter(expression)
-                        if expression.value(&row.cells, allowance, bytes)?.is_true() =>
-                    {
-                        continue;
-                    }
-                    Stage::Filter(_) => {
-                        self.total -= 1;
-
-                        continue 'rows;
-                    }
-                };
-                bytes += value.as_ref().map_or(0, Cell::bytes);
-                allowance.check(bytes)?;
-                row.set(*at, value);
+        for mut row in std::mem::take(&mut self.rows) {
+            match self.pass(&mut row) {
+                Ok(true) => receive(row)?,
+                Ok(false) => self.total = self.total.saturating_sub(1),
+                Err(error) => return Err(self.search.exchange.fail(row.key(), error)),
             }
-            receive(row)?;
         }
+        self.pending.start = self.pending.end;
         Ok(())
     }
 
-    fn arrange(&mut self, arrangement: &Arrangement<'_>) -> Result<()> {
-        let keys = arrangement
-            .keys
-            .iter()
-            .map(|it| Ok((self.resolve(it.0)?, it.1)))
-            .collect::<Result<Vec<_>>>()?;
-        let (end, allowance) = (
-            arrangement.offset.saturating_add(arrangement.count),
+    fn arrange(&mut self, keys: &[(usize, bool)], kept: &Range<usize>) -> Result<()> {
+        let compare = |one: &Row<'a>, other: &Row<'a>| {
+            let mut orders = keys
+                .iter()
+                .map(|&(at, is_descending)| cell::order(one.get(at), other.get(at), is_descending));
+            orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
+        };
+        let (pending, allowance) = (
+            &self.plan.stages[self.pending.clone()],
             self.search.allowance,
         );
-        if !keys.is_empty() || self.stages.iter().any(|it| matches!(it, Stage::Filter(_))) {
-            let compare = |one: &Row<'a>, other: &Row<'a>| {
-                let mut orders = keys.iter().map(|&(at, is_descending)| {
-                    cell::order(one.get(at), other.get(at), is_descending)
-                });
-                orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
-            };
-            let mut selection = Selection::new(end, &compare);
+        if !keys.is_empty() || pending.iter().any(|it| matches!(it, Stage::Filter(_))) {
+            let mut selection = Selection::new(kept.end, &compare);
             self.drain(|row| selection.add(row.bytes(), row, allowance))?;
             self.rows = selection.finish(allowance)?;
         }
-        self.rows.truncate(end);
-        self.rows.drain(..arrangement.offset.min(self.rows.len()));
+        self.rows.truncate(kept.end);
+        if std::mem::take(&mut self.is_partial) {
+            self.collect_rows()?;
+            self.rows
+                .sort_by(|one, other| compare(one, other).then_with(|| one.key().cmp(other.key())));
+            self.rows.truncate(kept.end);
+        }
+        self.rows.drain(..kept.start.min(self.rows.len()));
         Ok(())
     }
 
-    fn group(&mut self, keys: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<()> {
-        let names = names_of_groups(keys, reductions)?;
-        let columns = keys
-            .iter()
-            .map(|it| self.resolve(it))
-            .collect::<Result<Vec<_>>>()?;
-        let fresh = reductions
-            .iter()
-            .map(|it| Reducer::parse(it.function, it.arguments, &mut |name| self.resolve(name)));
-        let (fresh, allowance) = (fresh.collect::<Result<Vec<_>>>()?, self.search.allowance);
-        let mut groups = BTreeMap::<Vec<Cell>, Vec<Reducer>>::new();
+    /// Gives the coordinator the rows of all parties, with the values that later stages load.
+    fn collect_rows(&mut self) -> Result<()> {
+        let passed = self.plan.stages[..self.pending.start].iter();
+        let used = passed.filter(|it| matches!(it, Stage::Load(..))).count();
+        for origin in self.rows.iter_mut().flat_map(|it| &mut it.origin) {
+            self.plan
+                .projection
+                .pack(origin, used, self.search.allowance)?;
+        }
+        let own = (self.total, std::mem::take(&mut self.rows));
+        (self.total, self.rows) = self.search.exchange.collect(own, |all, (total, rows)| {
+            all.0 = all.0.saturating_add(total);
+            all.1.extend(rows);
+            Ok(())
+        })?;
+        Ok(())
+    }
+
+    fn group(&mut self, columns: &[usize], reducers: &[Reducer]) -> Result<()> {
+        let (mut groups, allowance) = (Groups::default(), self.search.allowance);
         self.drain(|row| {
             // A list puts the row into a group for each element.
             let choice = |&at: &usize| {
@@ -222,59 +185,47 @@ impl<'a> Pipeline<'a> {
                 .iter()
                 .fold(1usize, |count, at| count.saturating_mul(choice(at).len()));
             for mut number in 0..at_most("The number of groups of one row", count, ROWS_MAX)? {
-                let key = columns.iter().map(choice).map(|all| {
+                let values = columns.iter().map(choice).map(|all| {
                     let chosen = all[number % all.len()].clone();
                     number /= all.len();
                     chosen
                 });
-                let mut bytes = 0;
-                let reducers = groups.entry(key.collect()).or_insert_with_key(|key| {
-                    bytes = 3 * size_of::<Row<'_>>()
-                        + size_of_val(&fresh[..])
-                        + key.iter().map(Cell::bytes).sum::<usize>();
-                    fresh.clone()
-                });
-                allowance.keep(bytes)?;
-                reducers
-                    .iter_mut()
-                    .try_for_each(|it| allowance.keep(it.add(&row.cells)))?;
+                groups.add(
+                    reducers,
+                    values.collect(),
+                    (row.key(), &row.cells),
+                    allowance,
+                )?;
             }
             Ok(())
         })?;
-        let rows = groups.into_iter().map(|(key, reducers)| Row {
-            origin: None,
-            cells: key
-                .into_iter()
-                .chain(reducers.into_iter().map(Reducer::finish))
-                .map(Some)
-                .collect(),
-        });
-        *self = Pipeline {
-            is_grouped: true,
-            ..Pipeline::new(self.search, names, rows.collect())
-        };
+        if std::mem::take(&mut self.is_partial) {
+            groups = self
+                .search
+                .exchange
+                .collect(groups, |all, other| all.merge(reducers, other))?;
+        }
+        self.rows = groups
+            .finish(reducers)
+            .map(|cells| Row {
+                origin: None,
+                cells,
+            })
+            .collect();
+        self.total = self.rows.len();
         Ok(())
     }
 
-    /// The total, and each row as a map.
-    pub(super) fn finish(mut self) -> Result<(usize, Vec<Answer>)> {
-        let (
-            Search {
-                options, allowance, ..
-            },
-            has_all,
-        ) = (self.search, self.has_all);
-        let (names, mut answers) = (std::mem::take(&mut self.names), Vec::new());
+    fn finish(mut self) -> Result<(usize, Vec<Answer>)> {
+        let (options, allowance) = (self.search.options, self.search.allowance);
+        let (names, projection, mut answers) =
+            (&self.plan.names, &self.plan.projection, Vec::new());
         self.drain(|row| {
             let own = names
                 .iter()
                 .zip(row.cells)
                 .filter_map(|(name, value)| Some((&name[..], value?)));
-            let others = row
-                .origin
-                .filter(|_| has_all)
-                .into_iter()
-                .flat_map(|it| it.document().fields());
+            let others = row.origin.iter().flat_map(|it| projection.fields(it));
             let others = others.filter(|(name, _)| {
                 !options.definition.hides(name) && names.iter().all(|it| it != name)
             });
@@ -288,21 +239,5 @@ impl<'a> Pipeline<'a> {
             at_most("The number of rows", answers.len(), ROWS_MAX).map(drop)
         })?;
         Ok((self.total, answers))
-    }
-}
-
-/// The columns after a grouping.
-fn names_of_groups(keys: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<Vec<Vec<u8>>> {
-    let names = Vec::from_iter(
-        keys.iter()
-            .map(|it| it.to_vec())
-            .chain(reductions.iter().map(|it| it.name.clone())),
-    );
-    match (0..names.len()).find(|&at| names[..at].contains(&names[at])) {
-        Some(at) => Err(Error::new(
-            "FIELD_DUP",
-            format_args!("Property `{}` specified more than once", shown(&names[at])),
-        )),
-        None => Ok(names),
     }
 }

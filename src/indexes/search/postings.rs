@@ -140,6 +140,8 @@ pub(super) struct Dictionary {
     postings: Lists<u8>,
     skips: Lists<Skip>,
     pub(super) bytes: usize,
+    /// The number of all positions, and their bytes.
+    pub(super) positions: (usize, usize),
 }
 
 impl Dictionary {
@@ -172,6 +174,8 @@ pub(super) struct Builder {
     numbers: std::collections::HashMap<Box<[u8]>, u32>,
     terms: Vec<Growing>,
     positions: Vec<u8>,
+    /// As [`Dictionary::positions`].
+    sums: (usize, usize),
 }
 
 impl Builder {
@@ -201,6 +205,7 @@ impl Builder {
             _ => {}
         }
         for position in positions {
+            self.sums.0 += 1;
             put(
                 &mut self.positions,
                 (position - std::mem::replace(&mut last, position)).into(),
@@ -214,6 +219,7 @@ impl Builder {
         ] {
             put(&mut term.bytes, value);
         }
+        self.sums.1 += self.positions.len();
         term.bytes.append(&mut self.positions);
         (term.doc, term.count) = (doc, term.count + 1);
     }
@@ -230,6 +236,7 @@ impl Builder {
             all.postings.push(&term.bytes);
             all.skips.push(&term.skips);
         }
+        all.positions = self.sums;
         all.bytes = all.terms.seal()
             + all.postings.seal()
             + all.skips.seal()

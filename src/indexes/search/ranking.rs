@@ -4,14 +4,18 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use super::cell::{self, Cell};
-use super::error::Result;
+use super::error::{MALFORMED, Result};
+use super::exchange::Exchange;
 use super::limits::Allowance;
 use super::loading::{Loader, Match};
 use super::matching::{Hit, Matcher};
 use super::options::Options;
+use super::origin::{Origin, Projection};
 use super::part::Part;
-use super::query::Query;
-use super::scoring::{Scorer, Statistics};
+use super::query::{Node, Probe};
+use super::scoring::{Counts, Scorer, Statistics};
+use crate::command::binary::{Malformed, Reader};
+use crate::command::codec::{Encoded, encoded};
 
 /// An order of matches. Ties are in the order of their keys, which only a descending field reverses.
 pub(super) struct Order<'a> {
@@ -20,10 +24,70 @@ pub(super) struct Order<'a> {
 }
 
 /// A match with its sort key.
-pub(super) type Ranked<'v> = (Match<'v>, Option<Cell>);
+pub(super) type Ranked<'v> = (Origin<'v>, Option<Cell>);
 
-/// The number of all matches, and the first ones.
-pub(super) type Found<'v> = (usize, Vec<Ranked<'v>>);
+/// The first matches of a query.
+#[derive(Default)]
+pub(super) struct Ranking<'v> {
+    /// The number of all matches.
+    pub(super) total: usize,
+    /// Their greatest score.
+    best: f64,
+    pub(super) first: Vec<Ranked<'v>>,
+}
+encoded!(struct Ranking<'_> { total, best, first });
+
+impl Ranking<'_> {
+    fn normalize(&mut self) {
+        for (origin, _) in self.first.iter_mut().take_while(|_| self.best > 0.0) {
+            origin.set_score(origin.score() / self.best);
+        }
+    }
+}
+
+/// The matches that a [`Ranking`] is to have.
+pub(super) struct Demand<'q> {
+    root: &'q Node,
+    order: Order<'q>,
+    count: usize,
+    /// If not, the scores are arbitrary.
+    needs_scores: bool,
+    is_nearest: bool,
+}
+
+impl<'q> Demand<'q> {
+    pub(super) fn first(
+        root: &'q Node,
+        order: Order<'q>,
+        count: usize,
+        needs_scores: bool,
+    ) -> Demand<'q> {
+        Demand {
+            root,
+            order,
+            count,
+            needs_scores,
+            is_nearest: false,
+        }
+    }
+
+    /// `KNN`: the total includes no other matches.
+    pub(super) fn nearest(
+        root: &'q Node,
+        (count, probe): &'q (usize, Probe),
+        needs_scores: bool,
+    ) -> Demand<'q> {
+        Demand {
+            is_nearest: true,
+            ..Demand::first(
+                root,
+                Order::of(Loader::Distance(probe)),
+                *count,
+                needs_scores,
+            )
+        }
+    }
+}
 
 impl<'a> Order<'a> {
     /// The best scores first, or else the least values.
@@ -148,69 +212,95 @@ pub(super) struct Search<'v> {
     pub(super) parts: &'v [Part],
     pub(super) options: &'v Options<'v>,
     pub(super) allowance: &'v Allowance<'v>,
+    pub(super) exchange: &'v Exchange<'v>,
 }
 
 impl<'v> Search<'v> {
-    /// The first `count` matches. Unless the caller `needs_scores`, they are arbitrary.
-    pub(super) fn find(
+    /// The first matches in all parties, for each demand. Only the coordinator continues.
+    pub(super) fn find<const N: usize>(
         self,
-        query: &Query,
-        order: &Order<'_>,
-        count: usize,
-        needs_scores: bool,
-    ) -> Result<Found<'v>> {
-        let needs_scores = count > 0 && (needs_scores || matches!(order.by, Loader::Score));
-        let Some((most, probe)) = &query.nearest else {
-            return self.first(query, order, count, needs_scores);
-        };
-        let (_, mut all) = self.first(
-            query,
-            &Order::of(Loader::Distance(probe)),
-            *most,
-            needs_scores,
-        )?;
-        all.retain(|it| it.1.is_some());
-        let total = all.len();
-        // Equal scores keep the order of their distances.
-        for (found, key) in &mut all {
-            *key = order.by.load(*found)?;
-            self.allowance.keep(key.as_ref().map_or(0, Cell::bytes))?;
+        demands: &[Demand<'_>; N],
+        projection: &Projection<'_>,
+    ) -> Result<[Ranking<'v>; N]> {
+        let mut own = Vec::new();
+        for demand in demands {
+            own.push(self.rank(demand, self.statistics(demand)?.as_ref())?);
         }
-        all.sort_by(|one, other| {
-            cell::order(one.1.as_ref(), other.1.as_ref(), order.is_descending)
-        });
-        all.truncate(count);
-        Ok((total, all))
+        if self.exchange.is_party() {
+            for (origin, _) in own.iter_mut().flat_map(|it| &mut it.first) {
+                projection.pack(origin, 0, self.allowance)?;
+            }
+        }
+        let mut all = self.exchange.collect(own, |all, other| {
+            let other = <[_; N]>::try_from(other).or(Err(MALFORMED))?;
+            for ((all, other), demand) in all.iter_mut().zip(other).zip(demands) {
+                all.total = all.total.saturating_add(other.total);
+                all.best = all.best.max(other.best);
+                all.first.extend(other.first);
+                all.first
+                    .sort_by(|one, other| demand.order.compare(one, other));
+                all.first.truncate(demand.count);
+            }
+            Ok(())
+        })?;
+        Ok(std::array::from_fn(|at| {
+            let mut ranking = std::mem::take(&mut all[at]);
+            if demands[at].is_nearest {
+                ranking.first.retain(|it| it.1.is_some());
+                ranking.total = ranking.first.len();
+            }
+            if self.options.scoring.scorer == Scorer::Normalized {
+                ranking.normalize();
+            }
+            ranking
+        }))
     }
 
-    fn first(
-        self,
-        query: &Query,
-        order: &Order<'_>,
-        count: usize,
-        needs_scores: bool,
-    ) -> Result<Found<'v>> {
-        let Search {
-            parts,
-            options:
-                Options {
-                    scoring,
-                    definition,
-                    ..
-                },
-            allowance,
-        } = self;
-        let statistics = needs_scores
-            .then(|| Statistics::of(scoring.scorer, parts, &query.root, allowance))
-            .transpose()?;
+    /// All matches of this party, in the order of their keys.
+    pub(super) fn own(self, root: &Node, needs_scores: bool) -> Result<Ranking<'v>> {
+        let demand = |count| Demand::first(root, Order::of(Loader::Key), count, needs_scores);
+        let statistics = self.statistics(&demand(0))?;
+        let rank = |count| self.rank(&demand(count), statistics.as_ref());
+        if !needs_scores || self.options.scoring.scorer != Scorer::Normalized {
+            return rank(usize::MAX);
+        }
+        let best = self.exchange.agree(
+            || Ok(rank(0)?.best),
+            |best, other| {
+                *best = best.max(other);
+                Ok(())
+            },
+        )?;
+        let mut ranking = Ranking {
+            best,
+            ..rank(usize::MAX)?
+        };
+        ranking.normalize();
+        Ok(ranking)
+    }
+
+    /// The statistics of all parties, if the demand needs scores.
+    fn statistics(self, demand: &Demand<'_>) -> Result<Option<Statistics>> {
+        let own = || Counts::of(self.parts, demand.root, self.allowance);
+        let counts = demand
+            .needs_scores
+            .then(|| self.exchange.agree(own, Counts::merge));
+        Ok(counts
+            .transpose()?
+            .map(|it| Statistics::new(self.options.scoring.scorer, it)))
+    }
+
+    /// The first matches of this party.
+    fn rank(self, demand: &Demand<'_>, statistics: Option<&Statistics>) -> Result<Ranking<'v>> {
+        let (order, count, allowance) = (&demand.order, demand.count, self.allowance);
+        let (scoring, definition) = (&self.options.scoring, self.options.definition);
         let compare = |one: &Ranked<'v>, other: &Ranked<'v>| order.compare(one, other);
         let (mut selection, mut total, mut best) = (Selection::new(count, &compare), 0, 0f64);
-        for part in parts {
-            let mut hits =
-                Matcher::new(part, statistics.as_ref().map(|it| (scoring, it)), allowance)
-                    .run(&query.root)?;
+        for part in self.parts {
+            let mut hits = Matcher::new(part, statistics.map(|it| (scoring, it)), allowance)
+                .run(demand.root)?;
             total += hits.len();
-            for hit in hits.iter_mut().take_while(|_| needs_scores) {
+            for hit in hits.iter_mut().take_while(|_| demand.needs_scores) {
                 let measures = part.segment.measures[hit.doc as usize];
                 hit.score = scoring.finish(hit.score, measures, || {
                     found(part, *hit).payload(definition)
@@ -228,13 +318,14 @@ impl<'v> Search<'v> {
                 } else {
                     order.by.load(found)?
                 };
-                selection.add(key.as_ref().map_or(0, Cell::bytes), (found, key), allowance)?;
+                selection.add(
+                    key.as_ref().map_or(0, Cell::bytes),
+                    (Origin::Own(found), key),
+                    allowance,
+                )?;
             }
         }
-        let mut all = selection.finish(allowance)?;
-        if scoring.scorer == Scorer::Normalized && best > 0.0 {
-            all.iter_mut().for_each(|it| it.0.score /= best);
-        }
-        Ok((total, all))
+        let first = selection.finish(allowance)?;
+        Ok(Ranking { total, best, first })
     }
 }

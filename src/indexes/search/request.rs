@@ -3,6 +3,7 @@
 use super::aggregate::Aggregation;
 use super::definition::Definition;
 use super::error::{Error, Result, at_most};
+use super::exchange::{Exchange, Role};
 use super::hybrid::Hybrid;
 use super::index::View;
 use super::info;
@@ -21,7 +22,8 @@ enum Work<'a> {
     Info,
 }
 
-/// The documents of an index in all shards.
+/// The documents of an index in all shards, or in those of one party.
+#[derive(Clone)]
 pub struct Views {
     /// One for each shard.
     pub all: Vec<View>,
@@ -29,6 +31,28 @@ pub struct Views {
     pub at_ms: u64,
     /// The share of the keys that the first scan has passed. Only FT.INFO runs before that is 1.
     pub progress: f64,
+}
+
+impl Views {
+    /// Puts all documents into segments, so that several rounds do not repeat that.
+    pub fn indexed(self, definition: &Definition) -> Views {
+        let all = self
+            .all
+            .into_iter()
+            .map(|it| it.indexed(definition, self.at_ms));
+        Views {
+            all: all.collect(),
+            ..self
+        }
+    }
+}
+
+/// What follows a round of a query across shards.
+pub enum Next {
+    /// All parties get this question.
+    Ask(Vec<u8>),
+    /// The query has ended.
+    Done(Outcome),
 }
 
 /// A command whose options are parsed. Its queries and expressions are parsed when it runs.
@@ -74,16 +98,58 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Runs it.
+    /// Runs it on all documents.
     ///
     /// # Errors
     /// A query or an expression is invalid, a limit is exceeded, or the allowance is spent.
     pub fn run(&self, views: Views, allowance: &Allowance<'_>) -> Result<Outcome> {
+        self.run_with(views, &Exchange::new(Role::Alone, allowance), allowance)
+    }
+
+    /// Answers a question as one of several parties, whose keys are disjoint. The first question is empty. All rounds
+    /// need the same views.
+    ///
+    /// # Errors
+    /// As [`Request::run`], or the question is malformed. That is the reply of the query.
+    pub fn answer(
+        &self,
+        views: Views,
+        question: &[u8],
+        allowance: &Allowance<'_>,
+    ) -> Result<Vec<u8>> {
+        let exchange = Exchange::new(Role::Party(question), allowance);
+        let end = self.run_with(views, &exchange, allowance).err();
+        exchange.into_message(end.expect("each command collects its result"))
+    }
+
+    /// Combines the answers of all parties to each question so far. A query takes at most three rounds.
+    ///
+    /// # Errors
+    /// As [`Request::run`], or an answer is malformed.
+    pub fn combine(&self, rounds: &[Vec<Vec<u8>>], allowance: &Allowance<'_>) -> Result<Next> {
+        let exchange = Exchange::new(Role::Coordinator(rounds), allowance);
+        let none = Views {
+            all: Vec::new(),
+            at_ms: 0,
+            progress: 1.0,
+        };
+        match self.run_with(none, &exchange, allowance) {
+            Ok(outcome) => Ok(Next::Done(outcome)),
+            Err(error) => exchange.into_message(error).map(Next::Ask),
+        }
+    }
+
+    fn run_with(
+        &self,
+        views: Views,
+        exchange: &Exchange<'_>,
+        allowance: &Allowance<'_>,
+    ) -> Result<Outcome> {
         assert!(
             views.progress == 1.0 || matches!(self.work, Work::Info),
             "a reply is complete"
         );
-        let options = &self.options;
+        let (options, shards) = (&self.options, views.all.len());
         let parts = Vec::from_iter(
             views
                 .all
@@ -94,13 +160,14 @@ impl<'a> Request<'a> {
             parts: &parts,
             options,
             allowance,
+            exchange,
         };
         Ok(Outcome::Complete(match &self.work {
             Work::Lookup(lookup) => lookup.run(search)?,
             Work::Aggregation(aggregation) => return aggregation.run(search),
             Work::Hybrid(hybrid) => return hybrid.run(search),
             Work::Tags(field) => info::tags(search, field)?,
-            Work::Info => info::info(search, views.progress),
+            Work::Info => info::info(search, shards, views.progress)?,
         }))
     }
 }

@@ -1,12 +1,14 @@
 //! The scorers of Redis, and the statistics of all living documents that they need.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::error::{Error, Result, at_most, shown};
 use super::limits::{Allowance, EXPANSIONS_MAX};
 use super::part::Part;
 use super::query::{Kind, Node};
 use super::segment::Measures;
+use crate::command::binary::{Malformed, Reader};
+use crate::command::codec::{Encoded, Key, encoded};
 
 /// BM25's k1, and k1 + 1, as Redis rounds them.
 const K: f64 = 1.2f32 as f64;
@@ -119,71 +121,88 @@ impl Scoring<'_> {
     }
 }
 
-/// What a scorer knows of all documents.
-pub(super) struct Statistics<'v> {
-    scorer: Scorer,
-    documents: f64,
-    mean_length: f64,
+/// The sums over some living documents.
+#[derive(Default)]
+pub(super) struct Counts {
+    documents: u64,
+    length: u64,
     /// The number of documents with each tag of a field, or term.
-    counts: BTreeMap<(Option<usize>, &'v [u8]), u64>,
+    terms: BTreeMap<(Option<usize>, Key), usize>,
 }
+encoded!(struct Counts { documents, length, terms });
 
-impl<'v> Statistics<'v> {
-    pub(super) fn of(
-        scorer: Scorer,
-        parts: &'v [Part],
-        root: &Node,
-        allowance: &Allowance<'_>,
-    ) -> Result<Statistics<'v>> {
-        let mut counts = BTreeMap::new();
+impl Counts {
+    pub(super) fn of(parts: &[Part], root: &Node, allowance: &Allowance<'_>) -> Result<Counts> {
+        let mut all = Counts::default();
         for part in parts {
-            let (mut terms, dead) = (
-                std::collections::BTreeSet::new(),
-                Vec::from_iter(part.dead.iter()),
-            );
+            all.documents += part.indexed.0;
+            all.length += part.indexed.1;
+            let (mut seen, dead) = (BTreeSet::new(), Vec::from_iter(part.dead.iter()));
             for node in root.walk() {
                 let Kind::Term { tags, pattern, .. } = &node.kind else {
                     continue;
                 };
                 let dictionary = part.segment.dictionary(*tags);
-                for term in pattern
-                    .find(&dictionary.terms, allowance)?
-                    .into_iter()
-                    .filter(|&it| terms.insert((*tags, it)))
-                {
-                    let mut count = dictionary.counts[term];
+                let terms = pattern.find(&dictionary.terms, allowance)?;
+                for term in terms.into_iter().filter(|&it| seen.insert((*tags, it))) {
+                    let mut count = dictionary.counts[term] as usize;
                     dictionary
                         .postings(term)
                         .among(&dead, |&doc| doc, |_| count -= 1);
                     if count > 0 {
-                        *counts
-                            .entry((*tags, dictionary.terms.get(term)))
-                            .or_default() += u64::from(count);
+                        all.add((*tags, dictionary.terms.get(term).into()), count)?;
                     }
-                    at_most(
-                        "The number of terms that the query expands to",
-                        counts.len(),
-                        EXPANSIONS_MAX,
-                    )?;
                 }
             }
         }
-        let (documents, length) = parts.iter().fold((0, 0), |sums, it| {
-            (sums.0 + it.indexed.0, sums.1 + it.indexed.1)
-        });
-        Ok(Statistics {
+        Ok(all)
+    }
+
+    fn add(&mut self, term: (Option<usize>, Key), count: usize) -> Result<()> {
+        let sum = self.terms.entry(term).or_default();
+        *sum = sum.saturating_add(count);
+        at_most(
+            "The number of terms that the query expands to",
+            self.terms.len(),
+            EXPANSIONS_MAX,
+        )
+        .map(drop)
+    }
+
+    pub(super) fn merge(&mut self, other: Counts) -> Result<()> {
+        self.documents = self.documents.saturating_add(other.documents);
+        self.length = self.length.saturating_add(other.length);
+        other
+            .terms
+            .into_iter()
+            .try_for_each(|it| self.add(it.0, it.1))
+    }
+}
+
+/// What a scorer knows of all documents.
+pub(super) struct Statistics {
+    scorer: Scorer,
+    mean_length: f64,
+    counts: Counts,
+}
+
+impl Statistics {
+    pub(super) fn new(scorer: Scorer, counts: Counts) -> Statistics {
+        Statistics {
             scorer,
-            documents: documents as f64,
-            mean_length: length as f64 / documents.max(1) as f64,
+            mean_length: counts.length as f64 / counts.documents.max(1) as f64,
             counts,
-        })
+        }
     }
 
     /// The inverse document frequency of a tag or a term.
     pub(super) fn rarity(&self, tags: Option<usize>, term: &[u8]) -> f64 {
         let (all, count) = (
-            self.documents,
-            self.counts.get(&(tags, term)).map_or(1.0, |&it| it as f64),
+            self.counts.documents as f64,
+            self.counts
+                .terms
+                .get(&(tags, term.into()))
+                .map_or(1.0, |&it| it as f64),
         );
         match self.scorer {
             Standard | Tanh | Normalized => (1.0 + (all - count + 0.5) / (count + 0.5)).ln(),

@@ -2,6 +2,7 @@
 
 mod limits;
 mod model;
+mod parties;
 mod replies;
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The encoding of the values within records and messages of loans and moves.
+//! The encoding of the values within records and messages of loans, moves and queries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,13 +51,13 @@ pub fn unknown(field: &'static str, code: u8) -> Malformed {
 /// Encodes a struct as its fields in this order, or an enum as a code and the fields of its variant.
 #[macro_export]
 macro_rules! encoded {
-    (struct $type:ident { $($field:ident),+ } $(if $is_valid:path)?) => {
-        impl Encoded for $type {
+    (struct $type:ident $(<$life:lifetime>)? { $($field:ident),+ } $(if $is_valid:path)?) => {
+        impl Encoded for $type $(<$life>)? {
             fn put(&self, out: &mut Vec<u8>) {
                 $(Encoded::put(&self.$field, out);)+
             }
 
-            fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+            fn take(reader: &mut Reader<'_>) -> ::std::result::Result<Self, Malformed> {
                 Some($type { $($field: Encoded::take(reader)?),+ })$(.filter($is_valid))?.ok_or(Malformed::Number)
             }
         }
@@ -73,7 +73,7 @@ macro_rules! encoded {
                 }
             }
 
-            fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+            fn take(reader: &mut Reader<'_>) -> ::std::result::Result<Self, Malformed> {
                 match reader.byte()? {
                     $($code => {
                         $($(let $field = Encoded::take(reader)?;)+)?
@@ -109,6 +109,26 @@ impl Encoded for u64 {
 
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         reader.fixed()
+    }
+}
+
+impl Encoded for usize {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_number(*self as u64, out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        reader.number()?.try_into().map_err(|_| Malformed::Number)
+    }
+}
+
+impl Encoded for f64 {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_fixed(self.to_bits(), out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        reader.fixed().map(f64::from_bits)
     }
 }
 

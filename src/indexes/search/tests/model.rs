@@ -7,7 +7,7 @@ use fastrand::Rng;
 
 use super::*;
 
-const SCHEMA: &str = "SCHEMA t TEXT u TEXT WEIGHT 2 g TAG INDEXMISSING n NUMERIC p GEO \
+pub(super) const SCHEMA: &str = "SCHEMA t TEXT u TEXT WEIGHT 2 g TAG INDEXMISSING n NUMERIC p GEO \
     v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";
 const WORDS: [&str; 6] = ["red", "red", "rod", "sky", "ski", "fox"];
 const ENDINGS: [&str; 7] = [
@@ -20,7 +20,7 @@ const ENDINGS: [&str; 7] = [
     "FT.AGGREGATE i `Q` LOAD 1 @__key SORTBY 2 @n ASC MAX 5",
 ];
 
-type Test = Box<dyn Fn(&dyn Document) -> bool>;
+pub(super) type Test = Box<dyn Fn(&dyn Document) -> bool>;
 
 fn text<'d>(document: &'d dyn Document, field: &str) -> &'d str {
     str::from_utf8(document.field(field.as_bytes()).unwrap_or_default()).unwrap()
@@ -33,7 +33,7 @@ fn terms(document: &dyn Document) -> Vec<&str> {
         .collect()
 }
 
-fn sample(rng: &mut Rng, now: u64) -> Sample {
+pub(super) fn sample(rng: &mut Rng, now: u64) -> Sample {
     let mut some = |separator| {
         Vec::from_iter((0..rng.u8(1..4)).map(|_| WORDS[rng.usize(..6)])).join(separator)
     };
@@ -111,7 +111,7 @@ fn leaf(rng: &mut Rng) -> (String, Test) {
     }
 }
 
-fn query(rng: &mut Rng, depth: u8) -> (String, Test) {
+pub(super) fn query(rng: &mut Rng, depth: u8) -> (String, Test) {
     if depth == 0 || rng.u8(..4) == 0 {
         return leaf(rng);
     }

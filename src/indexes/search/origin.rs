@@ -1,0 +1,142 @@
+//! The document of a row: a match in an own segment, or the values of it that a [party](super::exchange) has sent.
+
+use super::cell::Cell;
+use super::error::{Error, MALFORMED, Result};
+use super::limits::Allowance;
+use super::loading::{Loader, Match};
+use crate::command::binary::{Malformed, Reader};
+use crate::command::codec::{Encoded, Key, encoded, unknown};
+
+/// The result of a loader. An error counts only if the reply needs that value.
+enum Loaded {
+    Missing,
+    Value(Cell),
+    Failed(Error),
+}
+encoded!(enum Loaded, "a loaded value" { 0 => Missing, 1 => Value(value), 2 => Failed(error) });
+
+/// The values of a match for a [`Projection`].
+pub(super) struct Record {
+    key: Key,
+    score: f64,
+    /// By loader.
+    values: Vec<Loaded>,
+    fields: Vec<(Key, Key)>,
+}
+encoded!(struct Record { key, score, values, fields });
+
+pub(super) enum Origin<'v> {
+    Own(Match<'v>),
+    Packed(Box<Record>),
+}
+
+impl Origin<'_> {
+    pub(super) fn key(&self) -> &[u8] {
+        match self {
+            Origin::Own(found) => found.key(),
+            Origin::Packed(record) => &record.key,
+        }
+    }
+
+    pub(super) fn score(&self) -> f64 {
+        match self {
+            Origin::Own(found) => found.score,
+            Origin::Packed(record) => record.score,
+        }
+    }
+
+    pub(super) fn set_score(&mut self, score: f64) {
+        match self {
+            Origin::Own(found) => found.score = score,
+            Origin::Packed(record) => record.score = score,
+        }
+    }
+}
+
+impl Encoded for Origin<'_> {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Origin::Own(_) => unreachable!("a party packs its rows"),
+            Origin::Packed(record) => record.put(out),
+        }
+    }
+
+    fn take(reader: &mut Reader<'_>) -> std::result::Result<Self, Malformed> {
+        Record::take(reader).map(Box::new).map(Origin::Packed)
+    }
+}
+
+/// All that a request may load from a match.
+#[derive(Default)]
+pub(super) struct Projection<'a> {
+    loaders: Vec<Loader<'a>>,
+    /// Whether the reply has all fields of the hashes.
+    pub(super) has_fields: bool,
+}
+
+impl<'a> Projection<'a> {
+    /// Adds a loader, and returns its position.
+    pub(super) fn add(&mut self, loader: Loader<'a>) -> usize {
+        self.loaders.push(loader);
+        self.loaders.len() - 1
+    }
+
+    pub(super) fn load(&self, at: usize, origin: &Origin<'_>) -> Result<Option<Cell>> {
+        match (&self.loaders[at], origin) {
+            (loader, Origin::Own(found)) => loader.load(*found),
+            // The coordinator may have changed it.
+            (Loader::Score, _) => Ok(Some(Cell::Number(origin.score()))),
+            (_, Origin::Packed(record)) => match record.values.get(at).ok_or(MALFORMED)? {
+                Loaded::Missing => Ok(None),
+                Loaded::Value(value) => Ok(Some(value.clone())),
+                Loaded::Failed(error) => Err(error.clone()),
+            },
+        }
+    }
+
+    /// The fields of a hash, if the reply has all of them.
+    pub(super) fn fields<'o>(&self, origin: &'o Origin<'_>) -> Vec<(&'o [u8], &'o [u8])> {
+        match origin {
+            _ if !self.has_fields => Vec::new(),
+            Origin::Own(found) => found.document().fields(),
+            Origin::Packed(record) => record.fields.iter().map(|it| (&*it.0, &*it.1)).collect(),
+        }
+    }
+
+    /// Replaces a match with its values, except for those of the first loaders, which have been `used`.
+    pub(super) fn pack(
+        &self,
+        origin: &mut Origin<'_>,
+        used: usize,
+        allowance: &Allowance<'_>,
+    ) -> Result<()> {
+        let values = (0..self.loaders.len()).map(|at| {
+            let value = if at < used {
+                Ok(None)
+            } else {
+                self.load(at, origin)
+            };
+            allowance.keep(
+                value
+                    .iter()
+                    .flatten()
+                    .next()
+                    .map_or(size_of::<Loaded>(), Cell::bytes),
+            )?;
+            Ok(value.map_or_else(Loaded::Failed, |it| {
+                it.map_or(Loaded::Missing, Loaded::Value)
+            }))
+        });
+        let fields = self.fields(origin).into_iter().map(|(name, value)| {
+            allowance.keep(2 * size_of::<Key>() + name.len() + value.len())?;
+            Ok((name.into(), value.into()))
+        });
+        *origin = Origin::Packed(Box::new(Record {
+            key: origin.key().into(),
+            score: origin.score(),
+            values: values.collect::<Result<_>>()?,
+            fields: fields.collect::<Result<_>>()?,
+        }));
+        allowance.keep(size_of::<Record>() + origin.key().len())
+    }
+}
