@@ -1,12 +1,13 @@
 """The page of a node in Chromium. With SCREENSHOTS=FOLDER, pictures of it are stored there."""
 
+import json
 import os
 import subprocess
 
 from support import moves
 from support.balancer import Balancer
 from support.cluster import Cluster
-from support.harness import PROGRAMS, equal, run, scenario
+from support.harness import PROGRAMS, check, equal, run, scenario
 from support.jobs import Worker, start
 from support.monitoring import MONITOR, add_monitor
 from support.server import Server, eventually
@@ -190,3 +191,24 @@ def page_has_the_true_figures_events_and_backups_of_a_spread_cluster():
 def page_suits_fifty_nodes(server):
     """The browser multiplies the report of one node."""
     run(*browser(server, "fifty"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=240)
+def page_edits_documents_and_queries_indexes(deployment):
+    exact = f'{{"9":18446744073709551615,"1":2.0,"text":"{MARKUP}, Zoë","state":"new"}}'
+    large = {'a "\\ b': [{"n": number, "pad": "x" * 2000} for number in range(150)], "long": "y" * 300_000}
+    client, key = deployment.connect(), b"a/../?%\xff"
+    schema = ["$.name", "AS", "name", "TEXT", "$.price", "AS", "price", "NUMERIC"]
+    for command in [
+        ["SELECT", 2],
+        ["JSON.MSET", key, "$", exact, "large", "$", json.dumps(large), "..", "$", "7"],
+        ["FT.CREATE", MARKUP, "ON", "JSON", "PREFIX", 1, "item:", "SCHEMA", *schema],
+        *(["JSON.SET", f"item:{it}", "$", json.dumps({"name": f"tea {MARKUP}", "price": it})] for it in range(10, 25)),
+        ["JSON.SET", "item:bad", "$", '{"price":"low"}'],
+    ]:
+        equal(client.call(*command), "OK")
+    equal(client.call("EXPIRE", key, 5000), 1)
+    run(*browser(deployment.front, "documents"), timeout=220)
+    equal(client.call("JSON.GET", key), exact.replace("new", "paid").encode())
+    check(4000 < client.call("TTL", key) <= 5000, "saving has changed the TTL")
+    equal([client.call("JSON.GET", "made"), client.call("TTL", "made")], [b"[1,2]", -1])

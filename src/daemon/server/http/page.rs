@@ -19,13 +19,15 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 const INDEX: &str = include_str!("page/index.html");
 /// Path, media type and content.
 #[rustfmt::skip]
-const FILES: [(&str, &str, &str); 14] = [
+const FILES: [(&str, &str, &str); 16] = [
     ("/page/census.js", SCRIPT, include_str!("page/census.js")),
     ("/page/charts.js", SCRIPT, include_str!("page/charts.js")),
     ("/page/common.js", SCRIPT, include_str!("page/common.js")),
     ("/page/console.js", SCRIPT, include_str!("page/console.js")),
+    ("/page/documents.js", SCRIPT, include_str!("page/documents.js")),
     ("/page/editor.js", SCRIPT, include_str!("page/editor.js")),
     ("/page/events.js", SCRIPT, include_str!("page/events.js")),
+    ("/page/indexes.js", SCRIPT, include_str!("page/indexes.js")),
     ("/page/jobs.js", SCRIPT, include_str!("page/jobs.js")),
     ("/page/keys.js", SCRIPT, include_str!("page/keys.js")),
     ("/page/nodes.js", SCRIPT, include_str!("page/nodes.js")),

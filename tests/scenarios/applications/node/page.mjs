@@ -246,7 +246,7 @@ async function login() {
   assert.equal((await stranger.goto(url)).status(), 401);
   const monitor = await open(as("monitor", "monitor-password"));
   await monitor.locator("#totals").getByText(/ · 1 key · /).waitFor();
-  for (const id of ["#slow", "#clients", "#log", "#jobs", "#list-error"]) await monitor.locator(id).getByText("NOPERM").waitFor();
+  for (const id of ["#slow", "#clients", "#log", "#jobs", "#indexes", "#list-error"]) await monitor.locator(id).getByText("NOPERM").waitFor();
   // The page goes on without these parts.
   assert.equal(await replyTo(page, "BACKUP STORED AGE 0"), "OK");
   await monitor.locator("#events").getByText("a backup was stored").waitFor();
@@ -347,8 +347,87 @@ async function fifty() {
   await shoot(phone, "fifty-phone");
 }
 
+async function editDocuments(page) {
+  const editor = page.locator("#editor"), text = editor.getByLabel("document"), error = page.locator("#key-error");
+  const change = async name => {
+    const heading = await editor.locator("h3").elementHandle();
+    await click(editor, name);
+    await heading.waitForElementState("hidden");
+  };
+  await openKey(page, "a/../?%\\xff");
+  const old = await text.inputValue();
+  assert.ok(old.startsWith('{\n  "9": 18446744073709551615,\n  "1": 2.0,'), old);
+  assert.ok(await editor.getByRole("button", { name: "Save" }).isDisabled());
+  await page.getByLabel("allow changes").check();
+  await text.fill(old.replace("2.0", "two"));
+  await click(editor, "Save");
+  await error.getByText("line 3").waitFor();
+  await text.fill(old.replace("new", "paid"));
+  await change("Save");
+  await click(page, "New key");
+  await editor.getByLabel("type of the new key").selectOption("json");
+  await editor.getByLabel("key", { exact: true }).fill("made");
+  await text.fill("[1]");
+  await change("Create");
+  assert.equal(await replyTo(page, "JSON.ARRAPPEND made . 2"), "2");
+  await text.fill("[3]");
+  await click(editor, "Save");
+  await error.getByText("The document has changed").waitFor();
+  assert.equal(await text.inputValue(), "[3]");
+  await change("Reload");
+  await change("Save");
+  await openKey(page, "..");
+  assert.equal(await editor.locator("pre").textContent(), "7");
+  await openKey(page, "large");
+  await change('$["long"]');
+  await editor.getByText("too much to show").waitFor();
+  const array = String.raw`$["a \"\\ b"]`;
+  for (const name of ["Back", array, "Next page"]) await change(name);
+  await shoot(page, "large-document");
+  await change(`${array}[149]`);
+  await editor.getByText('"n": 149').waitFor();
+  await editor.getByLabel("path").fill("$.*[1,2].n");
+  await change("Show");
+  assert.deepEqual(JSON.parse(await editor.locator("pre").textContent()), [1, 2]);
+}
+
+async function documents() {
+  const page = await open(DESKTOP), indexes = page.locator("#indexes"), matches = page.locator("#matches");
+  const query = async text => {
+    await page.getByLabel("query").fill(text);
+    await click(page, "Search");
+  };
+  await indexes.getByText("none").waitFor();
+  await page.locator("#database").selectOption("2");
+  await page.locator("#count").getByText("19 keys").waitFor();
+  await page.locator("#type").selectOption({ label: "json" });
+  await editDocuments(page);
+  await page.getByRole("link", { name: "Indexes" }).click();
+  await indexes.getByText("1, such as item:bad").waitFor();
+  assert.deepEqual((await indexes.locator("td").allTextContents()).slice(0, 5), [MARKUP, "JSON item:*", "name TEXT, price NUMERIC", "15", "ready"]);
+  await query("@price:[1");
+  await page.locator("#query-error").getByText("offset").waitFor();
+  await query("tea @price:[13 +inf]");
+  await click(matches, "Next page");
+  await matches.getByText("11 to 12 of 12 documents").waitFor();
+  assert.deepEqual(await matches.locator("tr:last-child td").allTextContents(), ["item:24", `tea ${MARKUP}`, "24"]);
+  await click(matches, "item:24");
+  assert.match(await page.getByLabel("document").inputValue(), /"price": 24/);
+  // A real build ends too soon for the page.
+  await page.route("**/v1/commands*", async route => {
+    const response = await route.fetch();
+    await route.fulfill({ response, body: (await response.text()).replace(/"indexing":0,"percent_indexed":[\d.]+/, '"indexing":1,"percent_indexed":0.42') });
+  });
+  await indexes.getByText("42 %").waitFor();
+  await shoot(page, "documents");
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+  assert.equal(await page.locator("img").count(), 0, "a text has become markup");
+  await page.setViewportSize(PHONE.viewport);
+  await eventually(async () => assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "the page is wider than a phone"));
+}
+
 try {
-  await { keys, search, cluster, move, sql, login, counts, spread, fifty }[part]();
+  await { keys, search, cluster, move, sql, login, counts, spread, fifty, documents }[part]();
 } finally {
   await browser.close();
 }

@@ -1,6 +1,7 @@
 // Requests, formats and elements for all parts of the page. Text of users only ever becomes text nodes.
 
 export const SECOND = 1000;
+const CELL_CHARS = 300;
 export const $ = id => document.getElementById(id);
 
 export function element(name, content, className) {
@@ -82,9 +83,12 @@ const binary = value => value.base64 === undefined
 // Whether a text field returns the value unchanged, and shows all of it.
 export const isPlain = value => typeof value === "string" && !/[^\P{Cc}\n\t]/u.test(value);
 
+const hex = byte => byte.charCodeAt(0).toString(16).padStart(2, "0");
+export const percentEncoded = value => binary(value).replace(/[^\w:-]/g, byte => `%${hex(byte)}`);
+
 // The value with \xHH for unusual bytes, and \\ for a backslash.
 export const escaped = value => binary(value).replace(/[^ -[\]-~]/g, byte =>
-  byte === "\\" ? "\\\\" : `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`);
+  byte === "\\" ? "\\\\" : `\\x${hex(byte)}`);
 
 export function unescaped(text) {
   const bytes = binary(text).replace(/\\(\\|x[0-9a-fA-F]{2})?/g, (_, code) => {
@@ -100,6 +104,10 @@ export function unescaped(text) {
 
 // A value or number for reading.
 export const label = value => isPlain(value) || !(typeof value === "string" || value?.base64) ? String(value) : escaped(value);
+export const shortened = value => label(value).length > CELL_CHARS ? `${label(value).slice(0, CELL_CHARS)}…` : label(value);
+
+// The name of a type, from the reply to TYPE.
+export const typeName = name => name === "ReJSON-RL" ? "json" : name;
 
 // Formats
 

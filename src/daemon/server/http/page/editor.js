@@ -1,7 +1,8 @@
 // One key: its elements page by page, forms that change them, its TTL, and the consumer groups of a stream.
-import { $, bytes, duration, element, escaped, handler, isPlain, label, number, run, send, table, unescaped } from "./common.js";
+import { $, bytes, duration, element, escaped, handler, isPlain, label, number, run, send, shortened, table, typeName, unescaped } from "./common.js";
+import { DOCUMENT_BYTES, loadDocument, loadPart, saveDocument } from "./documents.js";
 
-const PAGE = 100, CELL_CHARS = 300, STRING_BYTES = 256 << 10;
+const PAGE = 100, STRING_BYTES = 256 << 10;
 // Sets or removes an element of a list, unless another one has taken its place. ARGV: index, old value, new value.
 const CHANGE_ELEMENT = `if redis.call('LINDEX', KEYS[1], ARGV[1]) ~= ARGV[2] then return {err = 'The list has changed: reload it.'} end
 redis.call('LSET', KEYS[1], ARGV[1], ARGV[3])
@@ -53,9 +54,11 @@ const TYPES = {
     add: (key, row) => ["XADD", key, "*", ...row],
     remove: (key, [id]) => ["XDEL", key, id],
   },
+  json: { inputs: ["document"], add: (key, [text]) => ["JSON.SET", key, "$", text, "NX"] },
 };
 
 // The key that is shown: {key, database, onChange, positions}. The positions are those of the pages up to this one.
+// A part of a document also has `paths`: those that have led to it.
 let current = null;
 
 function button(text, action, className) {
@@ -131,6 +134,35 @@ async function stringParts(view, length) {
   return [element("p", note, "faint"), element("pre", label(part)), pager(view, to < length ? to : null)];
 }
 
+function documentForm(view, { text, version }) {
+  const value = indented(text) ?? text, rows = Math.min(value.split("\n").length + 1, 18);
+  const input = Object.assign(element("textarea"), { value, rows, ariaLabel: "document", spellcheck: false });
+  const made = element("form", [input, element("button", "Save", "change")]);
+  made.onsubmit = handler("key-error", async () => {
+    await saveDocument(view, version, input.value);
+    await change(view);
+  });
+  return made;
+}
+
+// `memory`: that of the key, if the user may see it.
+async function documentParts(view, memory) {
+  const { paths = [] } = view, path = paths.at(-1) ?? "$", from = view.positions.at(-1) ?? 0;
+  const part = await loadPart(view, path, [from, from + PAGE], path === "$" && memory > DOCUMENT_BYTES && memory);
+  const whole = path === "$" && part.text && await loadDocument(view);
+  if (whole) return [documentForm(view, whole)];
+  const go = to => show({ ...view, paths: to, positions: [] });
+  const input = Object.assign(element("input"), { value: path, ariaLabel: "path", pattern: "\\$.*", title: "a path that begins with $", required: true });
+  const choice = element("form", [input, element("button", "Show"), ...paths.length ? [button("Back", () => go(paths.slice(0, -1)))] : []]);
+  choice.onsubmit = handler("key-error", () => go([...paths, input.value]));
+  const parts = [element("p", "This document is read-only here. JSON.SET in the console changes the value at a path.", "faint"), choice];
+  if (!part.paths) return [...parts, element("pre", indented(part.text) ?? part.text, "json")];
+  parts.push(element("p", `${bytes(part.size)} are too much to show at once.`, "faint"));
+  if (!part.count) return parts;
+  const rows = part.paths.map(it => [button(shortened(it), () => go([...paths, it]), "path")]);
+  return [...parts, element("div", table([`parts: ${number(part.count)}`], rows), "rows"), pager(view, from + PAGE < part.count ? from + PAGE : null)];
+}
+
 async function collectionParts(view, type) {
   const { key } = view, from = view.positions.at(-1) ?? type.first;
   const { rows, next } = type.page((await run([type.read(key, from)], view.database))[0], from);
@@ -145,12 +177,11 @@ async function collectionParts(view, type) {
     showLock();
     place.querySelector("textarea").focus();
   };
-  const cell = value => label(value).length > CELL_CHARS ? `${label(value).slice(0, CELL_CHARS)}…` : label(value);
   const actions = row => element("span", [
     ...type.isAppendOnly ? [] : [button("Edit", () => edit(row))],
     button("Remove", () => change(view, type.remove(key, row)), "change"),
   ], "actions");
-  return [element("div", table([...type.columns, ""], rows.map(row => [...row.map(cell), actions(row)])), "rows"), pager(view, next), place];
+  return [element("div", table([...type.columns, ""], rows.map(row => [...row.map(shortened), actions(row)])), "rows"), pager(view, next), place];
 }
 
 async function groupParts({ key, database }) {
@@ -181,13 +212,14 @@ function keyActions(view, ttl) {
 async function show(view) {
   current = view;
   const { key, database } = view, parts = [element("h3", label(key))];
-  const [name, ttl] = await run([["TYPE", key], ["TTL", key]], database), type = TYPES[name];
+  const [reply, ttl] = await run([["TYPE", key], ["TTL", key]], database), name = typeName(reply), type = TYPES[name];
   if (type) {
-    const [length, size] = await send([[type.length, key], ["MEMORY", "USAGE", key, "SAMPLES", 0]], database);
-    if (length.error) throw new Error(length.error);
-    const facts = [name, `length ${number(length)}`, size > 0 && `${bytes(size)} in memory`, ttl > 0 ? `expires in ${duration(ttl)}` : "no expiry"];
+    const [size, length] = await send([["MEMORY", "USAGE", key, "SAMPLES", 0], ...type.length ? [[type.length, key]] : []], database);
+    if (length?.error) throw new Error(length.error);
+    const facts = [name, type.length && `length ${number(length)}`, size > 0 && `${bytes(size)} in memory`, ttl > 0 ? `expires in ${duration(ttl)}` : "no expiry"];
     parts.push(element("p", facts.filter(Boolean).join(" · "), "faint"), keyActions(view, ttl));
-    parts.push(...name === "string" ? await stringParts(view, length) : await collectionParts(view, type));
+    if (name === "json") parts.push(...await documentParts(view, size));
+    else parts.push(...name === "string" ? await stringParts(view, length) : await collectionParts(view, type));
     if (name === "stream") parts.push(...await groupParts(view));
   } else if (name !== "none") {
     parts.push(element("p", name, "faint"), keyActions(view, ttl));

@@ -1,5 +1,5 @@
 // The list of keys: a database, a tree by prefix, pages, and the largest keys.
-import { $, SECOND, bytes, counted, duration, element, handler, isDenied, isPlain, label, number, run, scan, send, sleep } from "./common.js";
+import { $, SECOND, bytes, counted, duration, element, handler, isDenied, isPlain, label, number, run, scan, send, sleep, typeName } from "./common.js";
 import { Census, SEPARATOR } from "./census.js";
 import { closeKey, newKey, openKey } from "./editor.js";
 
@@ -26,6 +26,13 @@ export async function selectDatabase(index) {
   await handler("list-error", search)();
 }
 
+// Opens a key that another part of the page names.
+export async function showKey(key, index) {
+  if (index !== database) await selectDatabase(index);
+  await openKey(key, index, update);
+  $("editor").scrollIntoView();
+}
+
 // Adds the type, size and TTL of keys. Keys that the user may not read have none.
 async function describe(keys) {
   const replies = await send(keys.flatMap(key => [["TYPE", key], ["MEMORY", "USAGE", key, "SAMPLES", 0], ["TTL", key]]), database);
@@ -38,7 +45,7 @@ async function describe(keys) {
 
 function keyItem({ key, name, type, size, ttl }, from = 0) {
   const facts = [ttl > 0 && `TTL ${duration(ttl)}`, size && bytes(size)].filter(Boolean).join(", ");
-  const button = element("button", [element("span", type ?? "?", "type"), element("span", name.slice(from) || name || '""', "name"), element("span", facts, "faint")]);
+  const button = element("button", [element("span", typeName(type) ?? "?", "type"), element("span", name.slice(from) || name || '""', "name"), element("span", facts, "faint")]);
   button.title = name;
   button.onclick = handler("list-error", () => openKey(key, database, update));
   return element("li", button);

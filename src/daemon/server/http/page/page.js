@@ -4,6 +4,7 @@ import { $, SECOND, bytes, counted, element, fields, isDenied, label, numbered, 
 import { startConsole } from "./console.js";
 import { closeKey, showLock } from "./editor.js";
 import { showBackups, showEvents } from "./events.js";
+import { startIndexes } from "./indexes.js";
 import { startJobs } from "./jobs.js";
 import { startKeys } from "./keys.js";
 import { showNodes } from "./nodes.js";
@@ -125,6 +126,7 @@ $("unlock").onchange = showLock;
 showLock();
 closeKey();
 startKeys();
+startIndexes();
 startConsole();
 startJobs();
 // Without a history, the charts begin now.
