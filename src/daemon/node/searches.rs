@@ -45,4 +45,10 @@ pub struct Searches {
     pub cursors: BTreeMap<(u8, u64), (Cursor, Nanos)>,
     /// When short tails are indexed next, and idle cursors removed.
     pub tidy_at: Nanos,
+    /// The queries since the start or CONFIG RESETSTAT.
+    pub queries: u64,
+    /// Those that have timed out.
+    pub timeouts: u64,
+    /// Queries across shards that ran again.
+    pub repeated: u64,
 }

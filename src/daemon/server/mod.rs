@@ -156,6 +156,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
     let sweeps = ticks.is_multiple_of(buggify::size(Size::SweepRounds, 1) as u64);
     let policy = node.snapshot_policy();
     node.engine.tick(now, &policy, sweeps);
+    node.sample_indexes(ticks, TICKS_PER_SECOND);
     if ticks.is_multiple_of(TICKS_PER_SECOND) {
         log_loading(node);
         node.engine.record_time();

@@ -151,6 +151,12 @@ impl Index {
         self.tail.len() + self.build.as_ref().map_or(0, |it| it.frozen.len())
     }
 
+    /// The numbers of its documents and of its keys with an invalid value, without the backlog.
+    pub fn counts(&self) -> (u64, u64) {
+        let add = |sum: (u64, u64), it: &Part| (sum.0 + it.indexed.0, sum.1 + it.failed);
+        self.parts.iter().fold((0, 0), add)
+    }
+
     /// The number of builds that have ended. The second next one has all changes so far.
     pub fn builds(&self) -> u64 {
         self.builds

@@ -18,6 +18,8 @@ pub(super) struct Part {
     pub(super) alive: usize,
     /// The number of those that are indexed, and the sum of their lengths.
     pub(super) indexed: (u64, u64),
+    /// The number of those that have an invalid value.
+    pub(super) failed: u64,
     /// The bytes of the values of its living documents, and of the dead ones.
     pub(super) value_bytes: [usize; 2],
 }
@@ -33,6 +35,7 @@ impl Part {
                 length,
             ),
             value_bytes: [documents.iter().map(|it| it.1.bytes()).sum(), 0],
+            failed: segment.failures.len() as u64,
             dead: Arc::default(),
             segment,
         }
@@ -63,6 +66,10 @@ impl Part {
         self.alive -= 1;
         self.indexed.0 -= u64::from(!segment.excluded.contains(at as u32));
         self.indexed.1 -= u64::from(segment.measures[at].length);
+        let failure = segment
+            .failures
+            .binary_search_by_key(&(at as u32), |it| it.0);
+        self.failed -= u64::from(failure.is_ok());
         let bytes = segment.documents[at].bytes();
         self.value_bytes = [self.value_bytes[0] - bytes, self.value_bytes[1] + bytes];
     }

@@ -3,7 +3,7 @@
 use crate::topology::map::NodeId;
 
 /// The subjects of findings, as `INFO` and the metrics name them.
-pub const KINDS: [&str; 13] = [
+pub const KINDS: [&str; 15] = [
     "majority",
     "unreachable",
     "memory",
@@ -17,6 +17,8 @@ pub const KINDS: [&str; 13] = [
     "backup",
     "move",
     "history",
+    "indexing",
+    "unindexed",
 ];
 
 /// How urgent a finding is. The numbers are the exit codes of `marline doctor`.

@@ -61,7 +61,9 @@ impl Node {
                 }
             }
             None => {
-                health.examine_resources(self, 0, &self.state());
+                let state = self.state();
+                health.examine_resources(self, 0, &state);
+                health.examine_indexes(self, &[(0, state)]);
                 let reason = self.unready_reason();
                 (
                     reason.is_some(),
@@ -231,6 +233,34 @@ impl Health {
         }
     }
 
+    /// Only notices: a build ends by itself, and invalid values are a matter of the application.
+    fn examine_indexes(&mut self, node: &Node, states: &[(NodeId, String)]) {
+        let all = |field| {
+            states
+                .iter()
+                .filter_map(move |(id, it)| Some((number_in(it, field)?, *id)))
+        };
+        if let Some((left, id)) = all("unscanned").max() {
+            let (name, percent) = (node.describe(id), 100_u64.saturating_sub(left));
+            let text =
+                format!("an index is being built: {name} has scanned {percent} % of the keys");
+            self.add(
+                (Notice, "indexing", 0),
+                text,
+                "its queries wait until the leaders have finished",
+            );
+        }
+        if let Some(count) = all("unindexed").map(|it| it.0).reduce(u64::saturating_add) {
+            let text =
+                format!("keys that queries do not find because of an invalid value: {count}");
+            let fix = format!(
+                "correct them; for a key and the reason: {} ft.info INDEX",
+                node.command_line("cli")
+            );
+            self.add((Notice, "unindexed", 0), text, &fix);
+        }
+    }
+
     fn examine_backup(&mut self, node: &Node) {
         let max_s = node.config.values.number("backup-max-age");
         let text = match node.backup_age_s() {
@@ -251,6 +281,7 @@ impl Health {
             .flat_map(Placement::all);
         let with_keys: BTreeSet<NodeId> = voters.map(ReplicaId::node).collect();
         let (health, mut versions) = (&peers.membership.health, BTreeSet::new());
+        let mut states = Vec::new();
         for (&id, member) in &map.nodes {
             if let Some(outage) = health.outages.get(&id).filter(|outage| outage.is_reported) {
                 let seconds = now.saturating_sub(outage.since) / 1_000_000_000;
@@ -274,7 +305,9 @@ impl Health {
             if member.is_active() && !with_keys.contains(&id) {
                 self.add_idle(node, map, id);
             }
+            states.push((id, state));
         }
+        self.examine_indexes(node, &states);
         if versions.len() > 1 {
             let text = format!(
                 "the nodes have the versions {}",

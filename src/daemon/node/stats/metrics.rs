@@ -10,6 +10,7 @@ use crate::command::rows::ROWS;
 use crate::engine::histogram::{BUCKETS, Histogram, bucket};
 use crate::reactor::stats::Stats as ReactorStats;
 use crate::reactor::timer::Nanos;
+use crate::store::indexing::report::IndexReport;
 
 use super::events::Events;
 use super::history::History;
@@ -166,6 +167,8 @@ pub struct Metrics {
     pub events: Events,
     /// The findings about the health that the log has.
     pub logged_findings: Vec<super::finding::Finding>,
+    /// By shard: the latest sample of its indexes.
+    pub(super) indexes: Vec<IndexReport>,
     /// The reactor's counters at the last CONFIG RESETSTAT.
     pub reactor_base: ReactorStats,
     /// Slow and large commands.

@@ -6,6 +6,7 @@ pub mod finding;
 pub mod health;
 pub mod history;
 pub mod hot_keys;
+mod indexes;
 pub mod latency;
 pub mod leaders;
 pub mod log_lines;

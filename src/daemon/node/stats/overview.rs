@@ -107,11 +107,8 @@ impl Node {
                 Some(engine.history.shortfall_s.cast_signed()).filter(|&it| it > 0),
             ),
         ];
-        state.extend(
-            optional
-                .iter()
-                .filter_map(|(name, value)| Some(format!(",{name}={}", (*value)?))),
-        );
+        let optional = optional.into_iter().chain(self.index_fields());
+        state.extend(optional.filter_map(|(name, value)| Some(format!(",{name}={}", value?))));
         state
     }
 

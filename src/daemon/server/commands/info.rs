@@ -43,7 +43,7 @@ enum Shown {
 use Shown::{Always, ByName, InAll};
 
 /// Sections by name.
-const SECTIONS: [(&str, Shown, Section); 22] = [
+const SECTIONS: [(&str, Shown, Section); 23] = [
     ("Server", Always, server),
     ("Clients", Always, clients),
     ("Memory", Always, memory),
@@ -52,6 +52,7 @@ const SECTIONS: [(&str, Shown, Section); 22] = [
     ("Replication", Always, replication),
     ("CPU", Always, cpu),
     ("Modules", Always, modules),
+    ("Search", InAll, search),
     ("Commandstats", InAll, command_stats),
     ("Latencystats", InAll, latency_stats),
     ("Latency", InAll, latency),
@@ -104,6 +105,7 @@ pub fn info(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
         let is_all = |word: &[u8]| parse::is(word, "ALL") || parse::is(word, "EVERYTHING");
         let includes = |word: &[u8]| {
             parse::is(word, name)
+                || name == "Search" && parse::is(word, "MODULES")
                 || is_all(word) && shown != ByName
                 || parse::is(word, "DEFAULT") && shown == Always
         };
@@ -132,6 +134,23 @@ fn modules(_: &Observer<'_, '_>, out: &mut InfoWriter) {
         let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
         out.add("module", format_args!("name={name},ver={version},{rest}"));
     }
+}
+
+fn search(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    let (report, searches) = (it.node.index_report(), &it.node.waiting.searches);
+    // Each shard has all definitions.
+    let replicas = it.node.engine.keyspace.replicas();
+    let count = replicas.map(|shard| shard.store().index_count()).max();
+    out.add("search_number_of_indexes", count.unwrap_or(0));
+    out.add("search_total_num_docs_in_indexes", report.documents);
+    out.add("search_errors_indexing_failures", report.failures);
+    out.add("search_total_queries_processed", searches.queries);
+    out.add("search_global_total_user", searches.cursors.len());
+    out.add("marline_search_backlog", report.backlog);
+    out.add("marline_search_scans", report.scans);
+    out.add("marline_search_scanned_percent", 100 - report.percent_left);
+    out.add("marline_search_timeouts", searches.timeouts);
+    out.add("marline_search_reruns", searches.repeated);
 }
 
 fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {

@@ -30,7 +30,7 @@ use MetricType::{Counter, Gauge};
 type Field = (&'static str, &'static str, MetricType, f64, &'static str);
 
 #[rustfmt::skip]
-const FIELDS: [Field; 51] = [
+const FIELDS: [Field; 61] = [
     ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0, "Seconds since the start."),
     ("connected_clients", "redis_connected_clients", Gauge, 1.0, "Open connections."),
     ("maxclients", "redis_config_maxclients", Gauge, 1.0, "Limit of open connections."),
@@ -82,6 +82,16 @@ const FIELDS: [Field; 51] = [
     ("marline_ready", "marline_ready", Gauge, 1.0, "Whether the node is ready for requests, as /readyz reports it."),
     ("marline_memory_left", "marline_memory_left_bytes", Gauge, 1.0, "Memory of the process that data can still take."),
     ("marline_clients_overflowed", "marline_clients_overflowed", Counter, 1.0, "Clients that were closed because they did not read."),
+    ("search_number_of_indexes", "marline_search_indexes", Gauge, 1.0, "Indexes of all databases."),
+    ("search_total_num_docs_in_indexes", "marline_search_documents", Gauge, 1.0, "Indexed documents of the replicas on this node."),
+    ("search_errors_indexing_failures", "marline_search_invalid_keys", Gauge, 1.0, "Keys that an invalid value keeps out of an index."),
+    ("marline_search_backlog", "marline_search_backlog", Gauge, 1.0, "Changed keys that wait to be indexed."),
+    ("marline_search_scans", "marline_search_scans", Gauge, 1.0, "Indexes that are being built, counted for each shard."),
+    ("marline_search_scanned_percent", "marline_search_scanned_ratio", Gauge, 0.01, "Progress of the slowest build; complete if there is none."),
+    ("search_total_queries_processed", "marline_search_queries", Counter, 1.0, "Queries of indexes."),
+    ("marline_search_timeouts", "marline_search_timeouts", Counter, 1.0, "Queries that have timed out."),
+    ("marline_search_reruns", "marline_search_reruns", Counter, 1.0, "Queries across shards that ran again because of a transaction or a move."),
+    ("search_global_total_user", "marline_search_cursors", Gauge, 1.0, "Open cursors of aggregations."),
 ];
 
 /// The upper bounds of the buckets for the execution of commands, in microseconds: every second one of these powers of

@@ -11,5 +11,6 @@
 
 mod captured;
 mod definitions;
+pub mod report;
 pub(in crate::store) mod state;
 pub mod upkeep;

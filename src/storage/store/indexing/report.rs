@@ -1,0 +1,57 @@
+//! The state of the indexes in figures, for `INFO` and the health. It visits each segment, but no document.
+
+use std::iter::Sum;
+
+use crate::command::layout::POSITIONS;
+use crate::store::databases::Databases;
+
+/// The totals of some indexes. A key counts once for each index that covers it.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct IndexReport {
+    /// The documents in segments.
+    pub documents: u64,
+    /// The keys that an invalid value keeps out.
+    pub failures: u64,
+    /// The changes that are not in a segment yet.
+    pub backlog: u64,
+    /// The first scans that are incomplete.
+    pub scans: u64,
+    /// The percentage of the keys that the slowest of them has not passed yet.
+    pub percent_left: u64,
+}
+
+impl Sum for IndexReport {
+    fn sum<I: Iterator<Item = Self>>(reports: I) -> Self {
+        reports.fold(IndexReport::default(), |sum, it| IndexReport {
+            documents: sum.documents + it.documents,
+            failures: sum.failures + it.failures,
+            backlog: sum.backlog + it.backlog,
+            scans: sum.scans + it.scans,
+            percent_left: sum.percent_left.max(it.percent_left),
+        })
+    }
+}
+
+impl Databases {
+    /// The number of indexes in all databases.
+    pub fn index_count(&self) -> usize {
+        let catalogs = self.iter().map(|(db, _)| self.catalog(db));
+        catalogs.map(|it| it.definitions().len()).sum()
+    }
+
+    /// The totals of these indexes.
+    pub fn index_report(&self) -> IndexReport {
+        let all = self.iter().filter_map(|(_, it)| it.dict.indexing.as_ref());
+        let reports = all.flat_map(|it| it.live.values()).map(|live| {
+            let (documents, failures) = live.index.counts();
+            IndexReport {
+                documents,
+                failures,
+                backlog: live.index.backlog() as u64,
+                scans: live.scan.is_some().into(),
+                percent_left: live.scan.map_or(0, |it| 100 - it * 100 / POSITIONS),
+            }
+        });
+        reports.sum()
+    }
+}
