@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::command::spec::{CommandSpec, Group};
-use crate::command::table::{commands, subcommands};
+use crate::command::table::{commands, subcommands, topic_of};
 use crate::config::table::{Mutability, SETTINGS};
 use crate::tools::output::print_error_line;
 
@@ -98,12 +98,12 @@ fn page() -> String {
     let mut groups = String::new();
     let all: Vec<&CommandSpec> = commands()
         .flat_map(|spec| [spec].into_iter().chain(subcommands(spec)))
-        .filter(|spec| !spec.is_container())
+        .filter(|spec| !spec.is_container() && spec.group != Group::None)
         .collect();
-    for group in Group::all() {
-        let members: Vec<_> = all.iter().filter(|spec| spec.group == group).collect();
+    for group in Group::topics() {
+        let members: Vec<_> = all.iter().filter(|spec| topic_of(spec) == group).collect();
         if !members.is_empty() {
-            let _ = writeln!(groups, ".SS {}", group.name());
+            let _ = writeln!(groups, ".SS {group}");
         }
         for spec in members {
             let syntax = format!("{} {}", spec.typed_name(), spec.syntax);

@@ -230,7 +230,7 @@ def the_commands_of_a_toy_have_their_acl_category(deployment):
     client = deployment.connect()
     check(b"toy" in client.call("ACL", "CAT"), "ACL CAT lacks the category")
     equal(client.call("ACL", "CAT", "toy"), [b"toy.get", b"toy.put", b"toy.add", b"toy.rem"])
-    contains(str(client.call("HELP", "@module")), "TOY.ADD")
+    contains(str(client.call("HELP", "@toy")), "TOY.ADD")
     expect(
         client,
         ("TOY.ADD k a", 1),

@@ -43,7 +43,7 @@ const TEXTS: &str = "appendfsync save dbfilename appendfilename appenddirname rd
 const REFUSED: [(&str, Option<&str>, &str); 7] = [
     ("replicaof", Some("no one"), "a node cannot be a replica of Redis: use join for a cluster, or marline import --follow"),
     ("rename-command", None, "commands cannot be renamed or removed: deny them with ACL rules, such as -flushall"),
-    ("loadmodule", None, "there are no modules"),
+    ("loadmodule", None, "no modules can be loaded; JSON and search are built in"),
     ("sentinel", None, "this is the configuration of a Sentinel: the nodes of a cluster elect their leader themselves"),
     ("tls-key-file-pass", Some(""), "encrypted keys are not supported: decrypt the key with openssl pkey"),
     ("tls-ca-cert-dir", Some(""), "put the certificates of the authorities into one file, and name it in tls-ca"),

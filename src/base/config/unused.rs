@@ -60,7 +60,7 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 23] = [
      "tls-dh-params-file=, tls-session-caching=yes, tls-session-cache-size=20480, tls-session-cache-timeout=300, \
       tls-replication=no, tls-client-cert-file=, tls-client-key-file=, tls-client-key-file-pass=, \
       tls-key-file-pass=, tls-ca-cert-dir=, tls-auth-clients-user=off"),
-    ("there are no modules, and CONFIG SET changes no path to which a node writes", Info,
+    ("no modules can be loaded, and CONFIG SET changes no path to which a node writes", Info,
      "enable-module-command=no, enable-protected-configs=no"),
     ("certificates are loaded whenever their files change", Info,
      "tls-auto-reload-interval=0"),

@@ -336,7 +336,7 @@ macro_rules! connection_commands {
             "Returns arity, flags and key positions of commands.",
         CommandList "command|list" -2 [LOADING] NONE Connection "7.0.0"
             {Read AnyNode Movable Base [] [AnyOrder]} "O(N) where N is the number of commands"
-            "[FILTERBY <ACLCAT category|PATTERN pattern>]"
+            "[FILTERBY <MODULE name|ACLCAT category|PATTERN pattern>]"
             "Returns the names of the commands.",
         Help "help" -1 [LOADING FAST NO_AUTH] NONE Connection "7.0.0"
             {Read OwnNode Movable Base [] []} "O(N) where N is the number of commands"

@@ -221,7 +221,7 @@ fn absence(name: &[u8]) -> Option<&'static str> {
 const ABSENT: &[(&str, &str)] = &[
     (
         "json. ft.",
-        "Marline lacks this command; HELP @module lists the others",
+        "Marline lacks this command; HELP @json and HELP @search list the others",
     ),
     ("ts.", "Marline has no time series"),
     (

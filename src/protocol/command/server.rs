@@ -41,7 +41,7 @@ macro_rules! server_commands {
         Module "module" -2 [] NONE None "4.0.0"
             {Read OwnNode Movable Base [] []} "Depends on subcommand."
             ""
-            "Modules, which are not supported.",
+            "The built-in modules. No others can be loaded.",
         ModuleHelp "module|help" 2 [LOADING] NONE Server "5.0.0"
             {Read OwnNode Movable Base [] []} "O(1)"
             ""
@@ -49,7 +49,7 @@ macro_rules! server_commands {
         ModuleList "module|list" 2 [ADMIN NOSCRIPT] NONE Server "4.0.0"
             {Read OwnNode Movable Base [] [AnyOrder]} "O(1)"
             ""
-            "Returns the modules; there are none.",
+            "Returns the built-in modules, with their versions.",
         Save "save" 1 [ADMIN NOSCRIPT NO_MULTI] NONE Server "1.0.0"
             {Admin OwnNode Movable Base [] []} "O(N) where N is the number of keys"
             ""

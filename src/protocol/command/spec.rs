@@ -313,8 +313,8 @@ pub enum Group {
 }
 
 impl Group {
-    /// The groups that `HELP @group` accepts, the most common first.
-    pub fn all() -> impl Iterator<Item = Group> {
+    /// The names that `HELP @group` accepts, the most common first. Each module has its own.
+    pub fn topics() -> impl Iterator<Item = &'static str> {
         [
             Group::String,
             Group::Hash,
@@ -334,7 +334,9 @@ impl Group {
             Group::Cluster,
         ]
         .into_iter()
-        .chain((!MODULE_TYPES.is_empty()).then_some(Group::Module))
+        .map(Group::name)
+        .chain(MODULE_TYPES.iter().map(|it| &it.category[1..]))
+        .chain(["search"])
     }
 
     /// The name in `HELP`.

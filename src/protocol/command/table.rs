@@ -117,6 +117,12 @@ pub fn group_of(spec: &CommandSpec) -> Group {
     group.unwrap_or(Group::Server)
 }
 
+/// The one of [`Group::topics`] that lists a command.
+pub fn topic_of(spec: &CommandSpec) -> &'static str {
+    spec.module_category()
+        .map_or_else(|| group_of(spec).name(), |it| &it[1..])
+}
+
 /// The command whose name is [most similar](spelling::nearest) to `typed`.
 pub fn nearest(typed: &[u8]) -> Option<&'static CommandSpec> {
     find(spelling::nearest(typed, commands().map(|spec| spec.name))?.as_bytes())
@@ -201,6 +207,11 @@ impl CommandSpec {
             .chain(allow_busy)
     }
 
+    fn module_category(&self) -> Option<&'static str> {
+        let of_type = ModuleType::of_command(self.name.as_bytes()).map(|it| it.category);
+        of_type.or(self.is_search().then_some("@search"))
+    }
+
     /// The ACL categories, as in Redis.
     pub fn categories(&self) -> Vec<&'static str> {
         let sorts = self.has_key_patterns();
@@ -209,12 +220,7 @@ impl CommandSpec {
             self.group,
             Group::Connection | Group::Transaction | Group::Scripting
         );
-        let of_module = || ModuleType::of_command(self.name.as_bytes()).map(|it| it.category);
-        let group = self
-            .group
-            .category()
-            .or_else(of_module)
-            .or(self.is_search().then_some("@search"));
+        let group = self.group.category().or_else(|| self.module_category());
         let admin = self.is(flag::ADMIN | flag::ADMIN_ONLY_IN_ACL);
         let own = [
             group.filter(|_| keyspace),

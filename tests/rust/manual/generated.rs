@@ -13,7 +13,7 @@ use marline::command::binary::Malformed;
 use marline::command::notification::Notification;
 use marline::command::op::{Encoding, Event, LOG_OPERATIONS};
 use marline::command::rows::ROWS;
-use marline::command::spec::{CommandSpec, Group};
+use marline::command::spec::CommandSpec;
 use marline::command::{encode, table};
 use marline::config::table::{Mutability, SETTINGS, Setting, ValueType};
 use marline::node::pubsub::event_classes::EventClasses;
@@ -34,12 +34,7 @@ fn topic(row: &CommandSpec) -> &'static str {
         "acl" => "acl",
         "sql" | "table" => "sql",
         "function" | "fcall" | "fcall_ro" => "functions",
-        name => {
-            let command = table::find(name.as_bytes()).unwrap();
-            let family = [command].into_iter().chain(table::subcommands(command));
-            let group = family.map(|it| it.group).find(|it| *it != Group::None);
-            group.unwrap_or(Group::Server).name()
-        }
+        name => table::topic_of(table::find(name.as_bytes()).unwrap()),
     }
 }
 
@@ -143,7 +138,7 @@ fn event_codes() -> Vec<String> {
 }
 
 fn event_classes() -> Vec<String> {
-    let rows = "g$lshztxemnoc".chars().map(|letter| {
+    let rows = "g$lshztdxemnoc".chars().map(|letter| {
         let class = EventClasses::parse(&letter.to_string());
         let events = Notification::all().filter(|it| class.includes(*it));
         [

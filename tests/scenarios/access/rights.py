@@ -18,7 +18,8 @@ USERS = {
     "admin": ["on", "~*", "&*", "+@all"],
 }
 ALL_USERS = [None, *USERS]
-# Commands that redis-server 7.0 does not have, and the one of Redis that needs the same rights.
+# Commands that redis-server 7.0 does not have, and the one of Redis that needs the same rights. A number stands
+# for the argument at that position.
 SIMILAR = {
     "backup": ["SAVE"], "cas": ["GETSET", "KEY", "1"], "client|ack": ["CLIENT", "ID"], "client|no-touch": ["CLIENT", "ID"],
     "client|setinfo": ["CLIENT", "ID"], "cluster|leave": ["CLUSTER", "FORGET", "1"], "cluster|map": ["CLUSTER", "NODES"],
@@ -43,6 +44,16 @@ SIMILAR = {
     **dict.fromkeys(("hexpire", "hpexpire", "hexpireat", "hpexpireat", "hpersist", "hsetex"), ["HDEL", "KEY", "f"]),
     **dict.fromkeys(("httl", "hpttl", "hexpiretime", "hpexpiretime"), ["HGET", "KEY", "f"]),
     **dict.fromkeys(("hgetex", "hgetdel"), ["HINCRBY", "KEY", "f", "1"]),
+    **{f"json.{name}": ["LINDEX", "KEY", "1"] for name in (
+        "arrindex", "arrlen", "get", "objkeys", "objlen", "resp", "strlen", "type")},
+    **{f"json.{name}": ["LSET", "KEY", "1", "1"] for name in (
+        "arrappend", "arrinsert", "arrtrim", "clear", "del", "forget", "merge", "set", "strappend")},
+    **{f"json.{name}": ["BLPOP", "KEY", "1"] for name in ("arrpop", "numincrby", "nummultby", "numpowby", "toggle")},
+    "json.mget": ["SUNION", 1, 2], "json.mset": ["DEL", 1, 4],
+    "json.debug|memory": ["LINDEX", 2, "1"], "json.debug|help": ["MEMORY", "HELP"],
+    **{f"ft.{name}": ["SCAN", "0"] for name in ("_list", "aggregate", "cursor", "hybrid", "info", "search")},
+    **{f"ft.{name}": ["FUNCTION", "FLUSH"] for name in ("aliasadd", "aliasdel", "aliasupdate", "alter", "create")},
+    "ft.drop": ["FLUSHDB"], "ft.dropindex": ["FLUSHDB"], "ft.tagvals": ["KEYS", "1"],
 }
 # Arguments for commands that would otherwise change the test's own conditions.
 HARMLESS = {
@@ -125,7 +136,7 @@ def expect(judge, known, user, name, args):
         return "allowed"
     check(name in known or name in SIMILAR, f"{name} is not in Redis: add it to SIMILAR")
     if name not in known:
-        args = [args[1] if word == "KEY" else word for word in SIMILAR[name]]
+        args = [args[1] if word == "KEY" else args[word] if isinstance(word, int) else word for word in SIMILAR[name]]
     return decision(judge.call("ACL", "DRYRUN", user, *args))
 
 

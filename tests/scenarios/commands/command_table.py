@@ -8,7 +8,7 @@ from support.server import REDIS, REDIS_8, Server
 CONSTANT_HERE = {
     "acl|save": "it has no effect",
     "memory|malloc-stats": "it does not walk the heap",
-    "module|list": "there are no modules",
+    "module|list": "the modules are built in",
 }
 # The commands that Marline's manual has in another group than Redis's.
 REGROUPED = {

@@ -157,8 +157,7 @@ def scripts_may_pass_other_values_than_strings(server):
 @scenario(only_marline=True, quick=True)
 def commands_of_absent_families_say_so(server):
     for command, family in (
-        ("JSON.GET", "JSON"),
-        ("ft.search", "search"),
+        ("ts.add", "time series"),
         ("BF.ADD", "probabilistic"),
         ("VADD", "vector"),
     ):

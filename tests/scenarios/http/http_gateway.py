@@ -71,8 +71,9 @@ def large_values_over_http(server):
 
 @scenario(only_marline=True, quick=True)
 def documented_http_requests(server):
-    """The commands of docs/http.md and their output."""
-    page = (ROOT / "docs/http.md").read_text().replace(":8101", f":{server.port + 100}")
+    """The commands of the guides and their output."""
+    page = "".join((ROOT / "docs" / name).read_text() for name in ("http.md", "documents.md"))
+    page = page.replace(":8101", f":{server.port + 100}")
     commands = "".join(re.findall(r"```console\n(.*?)```", page, re.DOTALL)).split("$ ")[1:]
     check(len(commands) > 8, f"{len(commands)} commands")
     for command in commands:
@@ -91,7 +92,8 @@ def malformed_http_requests_get_a_status(server):
         (b"GET / HTTP/1.1\r\n" + host + b"a: " + b"x" * 300_000 + b"\r\n\r\n", 431),
         (b"GET /v1/kv/%zz HTTP/1.1\r\n" + host + b"\r\n", 400),
         (b"GET /nothing HTTP/1.1\r\n" + host + b"\r\n", 404),
-        (b"PATCH /v1/kv/a HTTP/1.1\r\n" + host + b"\r\n", 405),
+        (b"PATCH /v1/a HTTP/1.1\r\n" + host + b"\r\n", 405),
+        (b"PATCH /v1/kv/a HTTP/1.1\r\n" + host + b"\r\n", 415),
         (b"GET / HTTP/1.1\r\nHost: other.example\r\n\r\n", 421),
         (b"POST /v1/a HTTP/1.1\r\nOrigin: http://other.example\r\n" + host + b"Content-Length: 0\r\n\r\n", 403),
         (b"POST /v1/commands HTTP/1.1\r\n" + host + b"Content-Length: 2\r\n\r\n[1", 400),

@@ -9,7 +9,7 @@ use crate::node::context::Observer;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
-use super::key_specifications;
+use super::{key_specifications, modules};
 
 /// COMMAND.
 pub fn all(reply: &mut Reply<'_>) {
@@ -165,12 +165,15 @@ pub fn list(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
                 let mut categories = spec.categories().into_iter();
                 categories.any(|category| parse::is(value, &category[1..]))
             };
+            let is_in_module = |spec: &CommandSpec| {
+                modules::name_of(spec).is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(value))
+            };
             let glob = Glob::ignoring_case(value);
             let matches = |spec: &CommandSpec| glob.matches(spec.name.as_bytes());
             let is_wanted: &dyn Fn(&CommandSpec) -> bool = match () {
                 () if parse::is(kind, "ACLCAT") => &is_in_category,
                 () if parse::is(kind, "PATTERN") => &matches,
-                () if parse::is(kind, "MODULE") => &|_| false,
+                () if parse::is(kind, "MODULE") => &is_in_module,
                 () => return reply.error_bytes(&SYNTAX.text),
             };
             ROWS.iter()

@@ -13,7 +13,7 @@ pub fn help(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     };
     if let Some(group) = topic.strip_prefix(b"@") {
         let group = String::from_utf8_lossy(group).to_ascii_lowercase();
-        let known = Group::all().find(|known| known.name() == group);
+        let known = Group::topics().find(|known| *known == group);
         return match known {
             Some(group) => reply.lines(&group_lines(group)),
             None => reply.error(&format!(
@@ -39,10 +39,10 @@ pub fn subcommands(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 fn overview() -> Vec<String> {
-    let commands = Group::all().map(|group| {
-        let in_group = table::commands().filter(|spec| table::group_of(spec) == group);
+    let commands = Group::topics().map(|group| {
+        let in_group = table::commands().filter(|spec| table::topic_of(spec) == group);
         let names: Vec<String> = in_group.map(CommandSpec::typed_name).collect();
-        format!("  @{}: {}", group.name(), names.join(" "))
+        format!("  @{group}: {}", names.join(" "))
     });
     let mut lines = vec![
         "Marline: type a command and its arguments, separated by blanks; quote arguments that contain blanks.".to_owned(),
@@ -56,8 +56,8 @@ fn overview() -> Vec<String> {
     lines
 }
 
-fn group_lines(group: Group) -> Vec<String> {
-    let commands = table::commands().filter(|spec| table::group_of(spec) == group);
+fn group_lines(group: &str) -> Vec<String> {
+    let commands = table::commands().filter(|spec| table::topic_of(spec) == group);
     let lines = commands.flat_map(|spec| match spec.is_container() {
         true => table::subcommands(spec).map(summary_line).collect(),
         false => vec![summary_line(spec)],
@@ -78,7 +78,7 @@ fn command_lines(spec: &'static CommandSpec) -> Vec<String> {
     let subcommands = table::subcommands(spec);
     lines.extend(subcommands.map(|sub| format!("  {}", summary_line(sub))));
     if lines.len() == 1 {
-        let (group, since) = (table::group_of(spec).name(), spec.since);
+        let (group, since) = (table::topic_of(spec), spec.since);
         lines.push(format!("  group @{group}, since {since}"));
     }
     lines

@@ -1,6 +1,7 @@
 //! The modules of Redis whose commands Marline has. Libraries look for them in MODULE LIST, HELLO and INFO.
 
-use crate::command::modules::MODULE_TYPES;
+use crate::command::modules::{MODULE_TYPES, ModuleType};
+use crate::command::spec::CommandSpec;
 use crate::wire::reply::Reply;
 
 /// The name and the version of each.
@@ -9,6 +10,12 @@ pub fn all() -> impl Iterator<Item = (&'static str, i64)> {
         .iter()
         .map(|it| it.module)
         .chain([("search", 80800)])
+}
+
+/// The name of the module that has a command.
+pub fn name_of(spec: &CommandSpec) -> Option<&'static str> {
+    let of_type = ModuleType::of_command(spec.name.as_bytes()).map(|it| it.module.0);
+    of_type.or(spec.is_search().then_some("search"))
 }
 
 /// MODULE LIST.

@@ -211,7 +211,10 @@ fn introspection_answers_also_without_the_feature() {
     let mut client = world.client();
     world.request(&mut client, "HELLO JSON\r\n");
     for (request, expected) in [
-        ("MODULE LIST", "[]"),
+        (
+            "MODULE LIST",
+            r#"[{"name":"ReJSON","ver":80800,"path":"","args":[]},{"name":"search","ver":80800,"path":"","args":[]}]"#,
+        ),
         ("SCRIPT EXISTS a b", "[0,0]"),
         ("SCRIPT FLUSH ASYNC", r#""OK""#),
         ("CLIENT TRACKING off", r#""OK""#),
