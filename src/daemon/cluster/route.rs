@@ -60,7 +60,11 @@ pub fn feature_error(
     if spec.is_search() && crate::exec::search::queue::lacks_shards(node) {
         return Some(crate::exec::search::queue::SEVERAL_SHARDS);
     }
-    node.peers.as_ref().filter(|_| !node.has_loans())?;
+    node.peers.as_ref()?;
+    let missing = peers::missing_feature(node.common_version(), db, spec, args);
+    if node.has_loans() {
+        return missing;
+    }
     if spec.id == CommandId::Swapdb && node.engine.keyspace.count() > 1 {
         return Some(NOT_TOGETHER);
     }
@@ -72,7 +76,7 @@ pub fn feature_error(
     if spec.has_key_patterns() && has_distant_patterns() {
         return Some(PATTERNS);
     }
-    peers::missing_feature(node.common_version(), db, spec, args)
+    missing
 }
 
 /// What is known about the shard of a unit.

@@ -43,6 +43,8 @@ pub struct Scope {
     pub logs_transfers: bool,
     /// Whether a replica does not know [`Action::XRevised`].
     pub has_earlier_replicas: bool,
+    /// Whether a replica does not know module types.
+    pub lacks_modules: bool,
     /// Whether the unit is a single operation.
     pub is_single: bool,
 }

@@ -577,6 +577,7 @@ impl<T: Default + 'static> Engine<T> {
                 self.discard_open(of_lane[0], Outcome::NoSpace);
                 continue;
             }
+            self.raise_format(of_lane);
             let propose = |&shard: &usize| Some((shard, self.keyspace.propose(shard)?));
             match of_lane.iter().map(propose).collect() {
                 Some(entries) => {

@@ -400,7 +400,7 @@ impl<T: Default + 'static> Engine<T> {
         // A member of a cluster keeps its format until all members read a later one.
         let is_alone = |shard: &Recovery| shard.replica() == SOLE_REPLICA;
         let version = match loading.options.is_standalone && recovered.iter().all(is_alone) {
-            true => header::SESSIONS_FORMAT,
+            true => header::SESSIONS_FORMAT.max(replayed.end.version),
             false => replayed.end.version,
         };
         let mut payload = Vec::new();

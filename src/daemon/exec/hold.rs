@@ -1,5 +1,6 @@
 //! The start and the end of a unit: whether its reply and its notices are sent now, or held with a batch.
 
+use crate::command::feature::MODULES_VERSION;
 use crate::command::id::CommandId;
 use crate::engine::interpreter::Scope;
 use crate::engine::keyspace::View;
@@ -40,8 +41,7 @@ pub(super) fn begin<'a>(
     view: View,
     is_single: bool,
 ) -> Running<'a> {
-    let logs_transfers = ctx.node.common_version() >= TRANSFERS_VERSION;
-    let has_earlier_replicas = ctx.node.common_version() < REDIS_8_VERSION;
+    let version = ctx.node.common_version();
     let engine = &mut ctx.node.engine;
     let only = shard.filter(|_| engine.batches.is_split());
     if !is_single {
@@ -51,8 +51,9 @@ pub(super) fn begin<'a>(
     ctx.scope = Scope {
         only,
         view,
-        logs_transfers,
-        has_earlier_replicas,
+        logs_transfers: version >= TRANSFERS_VERSION,
+        has_earlier_replicas: version < REDIS_8_VERSION,
+        lacks_modules: version < MODULES_VERSION,
         // A reply that is kept must be in the entry of its write.
         is_single: is_single && ctx.request.id.is_none(),
     };

@@ -22,7 +22,7 @@ use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
 use crate::node::clients::marks::Marks;
 use crate::node::context::{Context, DelayedReply, Flow, Request, Wait};
 use crate::node::peers::messages::Attempt;
-use crate::node::peers::{ORDER_VERSION, OWN_IDS_VERSION};
+use crate::node::peers::{ORDER_VERSION, OWN_IDS_VERSION, missing_feature};
 use crate::node::pubsub::invalidation;
 use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::wire::number;
@@ -37,6 +37,9 @@ use super::{access, audit, catalog};
 const LOADING: &str = "LOADING Marline is loading the dataset in memory";
 /// The error of DEBUG where it is disabled.
 const NO_DEBUG: &str = "ERR DEBUG command not allowed: see the option enable-debug-command";
+/// The error of a command that the client's balancer does not know.
+const EARLIER_BALANCER: &str =
+    "ERR the balancer has a version without this command: upgrade the balancer first";
 /// The error of a numbered request before the node knows that all members have sessions.
 const NO_SESSIONS: Failure<'_> = Failure::unavailable(
     "TRYAGAIN this node accepts no numbered requests yet: the command was not executed",
@@ -222,9 +225,18 @@ fn find(ctx: &Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpe
         Some(spec) if parse::exceeds_databases(spec, args, ctx.node.config.options.databases) => {
             Err((Some(spec), parse::NO_SUCH_DATABASE.into()))
         }
+        Some(spec) if spec.group == Group::Module && has_earlier_balancer(ctx, spec, args) => {
+            Err((Some(spec), EARLIER_BALANCER.into()))
+        }
         Some(spec) => Ok(spec),
         None => Err((None, resolve::unknown(args))),
     }
+}
+
+/// Whether the client's balancer does not know a command. After a failure, it would repeat that without a number.
+fn has_earlier_balancer(ctx: &Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> bool {
+    let client = ctx.node.clients.get(ctx.conn).filter(|it| it.is_guarded());
+    client.is_some_and(|it| missing_feature(it.connection.known_commands, 0, spec, args).is_some())
 }
 
 /// Whether `enable-debug-command` allows DEBUG to the present client.

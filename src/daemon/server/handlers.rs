@@ -252,6 +252,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         // The dispatcher runs the command that it contains.
         Id::ReplOnce => Admin(|ctx, _| ctx.error(NOT_ONCE)),
         Id::ReplScript => Admin(|ctx, _| ctx.error("ERR REPL SCRIPT needs LOAD or EVAL, a script, and its call")),
+        Id::ReplCommands => Connection(marks::note_commands),
         Id::ReplMarks => Connection(marks::begin),
         Id::ReplRaw => Admin(|ctx, _| ctx.error("ERR REPL RAW needs an earlier REPL MARKS")),
         Id::ReplAck => Admin(sessions::receive),

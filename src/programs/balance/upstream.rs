@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::client::identity::{self, Answer};
+use crate::command::feature::COMMANDS_VERSION;
 use crate::order::mark::Mark;
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::app::Cx;
@@ -60,10 +61,11 @@ struct UpstreamProtocol {
     has_received: bool,
 }
 
-/// A request with which a connection begins. A node of an earlier release may not know the first two.
+/// A request with which a connection begins. A node of an earlier release may not know the first three.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Setting {
     Marks,
+    Commands,
     Guard,
     OfClient,
 }
@@ -183,8 +185,9 @@ impl UpstreamProtocol {
                 if is_accepted {
                     marks.begin();
                 }
-                self.next = Setting::Guard;
+                self.next = Setting::Commands;
             }
+            Setting::Commands => self.next = Setting::Guard,
             Setting::Guard => {
                 if is_accepted {
                     app.limits.learn(reply);
@@ -349,13 +352,15 @@ impl Protocol<Balancer> for UpstreamProtocol {
             }
         } else {
             let (requests, count) = client.conversation.settings().requests();
-            self.settings = count + 2;
+            self.settings = count + 3;
             // After an empty line, no request of a client can turn the connection into one for HTTP.
             cx.net.write(b"\r\n");
             if self.id.is_some() {
                 cx.net.write(identity::QUESTION);
             }
             cx.net.write(b"REPL MARKS\r\n");
+            let commands = format!("REPL COMMANDS {COMMANDS_VERSION}\r\n");
+            cx.net.write(commands.as_bytes());
             let pipeline = client.conversation.pipeline();
             cx.net.write(&app.fence.announcement(guard, &pipeline));
             cx.net.write(&requests);

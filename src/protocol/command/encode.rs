@@ -51,7 +51,7 @@
 use super::binary::{Coded, Malformed, Reader, put_fixed, put_number, put_string};
 use super::field::{Field, Line};
 use super::loan::{self, Record};
-use super::modules::{MODULE_TYPES, ModuleType};
+use super::modules::ModuleType;
 use super::op::{
     Action, DATABASE, Encoding, Event, ExpireCondition, FINISHED, FLUSH, FLUSH_DATABASE,
     GetExExpiry, INDEX, LOAN, Op, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition,
@@ -206,6 +206,25 @@ impl Change<'_> {
                 | Change::Finished(..)
                 | Change::Loan(_)
         )
+    }
+
+    /// Whether it defines an index, or writes a value of a module type.
+    pub fn is_of_module(&self) -> bool {
+        match self {
+            Change::One(op) => op.action.is_of_module(),
+            other => matches!(other, Change::Index(..)),
+        }
+    }
+}
+
+impl Action<'_> {
+    /// Whether it writes a value of a module type.
+    #[inline]
+    pub fn is_of_module(&self) -> bool {
+        match self {
+            Action::Put { encoding, .. } => encoding.value_type() == ValueType::Module,
+            other => matches!(other, Action::ModuleWrite { .. }),
+        }
     }
 }
 
@@ -441,12 +460,6 @@ impl Encoding {
     /// The value is malformed.
     pub fn check(self, value: &[u8]) -> Result<(), Malformed> {
         let (kind, mut reader) = (self.value_type(), Reader::new(value));
-        if kind == ValueType::Module && MODULE_TYPES.is_empty() {
-            return Err(Malformed::Code {
-                field: "an encoding",
-                code: self.code(),
-            });
-        }
         while !self.is_bytes() && reader.left() > 0 {
             let mut element = checked_expiry(self, reader.string()?)?;
             match kind {

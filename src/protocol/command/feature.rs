@@ -1,6 +1,14 @@
 //! What all members of a cluster must support before a command may run. `node::peers` has the protocol version of each
 //! feature.
 
+/// The first version of the protocol between nodes with module types and indexes.
+pub const MODULES_VERSION: u32 = 21;
+/// The latest version that has added commands on keys. A balancer announces it with `REPL COMMANDS`.
+pub const COMMANDS_VERSION: u32 = MODULES_VERSION;
+/// The error of a value whose type a member of the cluster does not know.
+pub const NO_TYPE: &str =
+    "ERR a node of the cluster has a version without this type: upgrade all nodes first";
+
 /// A feature that came with a version of the protocol between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
@@ -25,6 +33,6 @@ pub enum Feature {
     Redis8,
     /// Leaders that an operator has chosen.
     Failover,
-    /// The [module type](super::modules) of the command.
+    /// The [module type](super::modules) of the command, or indexes.
     Module,
 }

@@ -17,7 +17,7 @@
 
 use super::binary::{Coded, Malformed, Reader};
 use super::field::{Field, Line};
-use super::modules::{MODULE_TYPES, ModuleCall};
+use super::modules::ModuleCall;
 use super::operands::{
     AddOptions, ElementScan, FieldCondition, GeoDetails, GeoSearch, HashPart, ListSearch, Page,
     PopCount, Random, RandomChoice, ScoreBound, ScoredMembers, Side, SortedRange,
@@ -134,7 +134,6 @@ macro_rules! define_actions {
                 match tag {
                     FLUSH | DATABASE | FLUSH_DATABASE | SWAP_DATABASES | REPLY | TRANSACTION | TRANSFER => false,
                     REPLIES | FINISHED | INDEX => false,
-                    MODULE if MODULE_TYPES.is_empty() => false,
                     SET $(| $tag)+ => true,
                     _ => false,
                 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::disk::encryption::KeyLookup;
+use crate::disk::header::MODULES_FORMAT;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::wal::Record;
 use crate::disk::wal::manifest::{self, Extent, Manifest, Snapshots};
@@ -278,7 +279,11 @@ pub fn replay_synced_log(
     let index = |shard: &Recovery| (shard.number(), shard.applied().index);
     let snapshots = shards.iter().map(index).collect();
     let manifest = Manifest::read(disk, node)?;
-    let end = replay_log(disk, keys, shards, on_record)?;
+    let mut end = replay_log(disk, keys, shards, on_record)?;
+    // A restored or received snapshot may have a later format than the log.
+    if shards.iter().any(|it| it.store().has_modules()) {
+        end.version = end.version.max(MODULES_FORMAT);
+    }
     check_extent(disk, &manifest, end.extent())?;
     check_snapshots(&manifest, shards)?;
     Ok((end, snapshots))

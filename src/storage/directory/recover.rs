@@ -28,7 +28,7 @@ use crate::command::layout::Layout;
 use crate::command::ranges::MAIN;
 use crate::config::shell::word;
 use crate::disk::encryption::KeyLookup;
-use crate::disk::header::{FIRST_VERSION, MOVES_FORMAT, SESSIONS_FORMAT};
+use crate::disk::header::{MOVES_FORMAT, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::PAYLOAD_BYTES_MAX;
 use crate::disk::{DIRECTORY, Disk};
@@ -39,6 +39,7 @@ use crate::topology::map::{MAP_KEY, META, Map, NodeId, ReplicaId};
 use crate::topology::plan::continue_alone;
 
 use super::files::{self, Files, MAP, RECOVERING};
+use super::formats::keys_format;
 use super::loading::{self, Stored};
 use super::map_file::{self, put_text};
 use super::{identity, relocation, restore};
@@ -355,7 +356,7 @@ fn write_snapshot(
     store.begin_snapshot();
     let format = match format >= SESSIONS_FORMAT && store.snapshot_sessions() {
         true => format,
-        false => FIRST_VERSION,
+        false => keys_format(format),
     };
     let (disk, entropy, meta) = (
         Arc::clone(&files.disk),

@@ -14,8 +14,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
-use crate::command::layout::Layout;
-use crate::directory::formats::layout_format;
+use crate::directory::formats::{keys_format, layout_format, store_format};
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{DIRECTORY, Disk};
@@ -81,8 +80,8 @@ pub fn restore_shards(
                 term: 1,
                 ..HardState::default()
             };
-            let layout = shard.store().ledger().latest().layout();
-            let writer = create_snapshot(target, identity.shards, &part, layout)?;
+            let format = store_format(shard.store());
+            let writer = create_snapshot(target, identity.shards, &part, format)?;
             shard.store_mut().begin_snapshot();
             write_store(writer, shard.number(), shard.store_mut())?;
         }
@@ -148,6 +147,7 @@ fn copy_section(
         .ok()
         .filter(|meta| Some(&*meta.parts) == verified);
     let parts = meta.ok_or_else(changed)?.parts;
+    let of_keys = keys_format(reader.version());
     let mut next = |block: &mut Vec<u8>| reader.next(block).map_err(io::Error::other);
     let mut block = Vec::new();
     let mut tag = next(&mut block)?;
@@ -157,7 +157,8 @@ fn copy_section(
     for part in parts {
         let shard = u32::from(part.shard);
         let layout = source.backup.layouts.get(&part.shard);
-        let mut writer = create_snapshot(target, source.backup.shards, &part, layout)?;
+        let format = layout.map_or(of_keys, |it| layout_format(it).max(of_keys));
+        let mut writer = create_snapshot(target, source.backup.shards, &part, format)?;
         while let Some(of_shard) = tag.filter(|tag| tag & !CONTINUES == shard) {
             writer.block(of_shard, &block)?;
             tag = next(&mut block)?;
@@ -175,7 +176,7 @@ fn create_snapshot(
     target: &Files,
     shards: u16,
     part: &Part,
-    layout: Option<&Arc<Layout>>,
+    format: u16,
 ) -> io::Result<SnapshotWriter> {
     let name = files::snapshot_name(part.shard, part.applied.index);
     let parts = vec![Part {
@@ -186,7 +187,7 @@ fn create_snapshot(
     let (disk, entropy) = (Arc::clone(&target.disk), &mut (target.entropy)());
     let (key, meta) = (target.active_key(), Meta { shards, parts }.encode());
     // Earlier releases must reject the directory: they would start without the users of its catalog.
-    let format = layout.map_or(catalog_file::FORMAT, |it| layout_format(it));
+    let format = format.max(catalog_file::FORMAT);
     SnapshotWriter::create_with(disk, &name, key, entropy, &meta, (format, 0))
 }
 

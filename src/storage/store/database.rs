@@ -49,6 +49,8 @@ pub struct Store {
     pub(super) replaced: VecDeque<(Mark, Dict)>,
     /// While they are recorded: the fields of each effect that [has some](Effect::has_fields), in order.
     pub(super) fields: Option<VecDeque<ChangedFields>>,
+    /// Whether it has or has had an index, or a value of a module type.
+    pub(super) has_modules: bool,
 }
 
 /// The content of a cleared store, or long values that were removed. Dropping it takes long and belongs on another
@@ -115,6 +117,7 @@ impl Store {
             deferred: None,
             replaced: VecDeque::new(),
             fields: None,
+            has_modules: false,
         }
     }
 
@@ -185,6 +188,9 @@ impl Store {
         apply::apply(&mut visit, &op.action, reply);
         if is_write && !visit.has_changed && at.mark != COMMITTED {
             visit.touch();
+        }
+        if visit.has_changed && op.action.is_of_module() {
+            self.has_modules = true;
         }
         (visit.effect, visit.has_changed)
     }

@@ -416,6 +416,11 @@ impl Databases {
         self.len() == 0
     }
 
+    /// Whether it has or has had an index, or a value of a module type.
+    pub fn has_modules(&self) -> bool {
+        self.stores.iter().any(|store| store.has_modules)
+    }
+
     /// Number of keys with an expiry.
     pub fn expiring(&self) -> usize {
         self.stores.iter().map(Store::expiring).sum()

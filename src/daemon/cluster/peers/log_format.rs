@@ -2,7 +2,8 @@
 //!
 //! A node keeps its format until the cluster map shows that all members read a later one. Only then does a leader log
 //! operations of that format. A follower may receive such an entry before the map, which another shard replicates.
-//! Therefore every node announces its format with `REPL FORMAT`, before the Raft messages that may need it.
+//! Therefore every node announces its format with `REPL FORMAT`, before the messages that may need it: entries,
+//! snapshots and loans. So a format that one node raises at its first use reaches all members.
 
 use crate::disk::header::{FIRST_VERSION, LOANS_FORMAT, VERSION};
 use crate::node::Node;

@@ -10,6 +10,7 @@
 use std::io;
 use std::time::Duration;
 
+use crate::directory::formats::keys_format;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
@@ -144,8 +145,9 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
     peers.snapshots.incoming.insert(source.node, incoming);
     update_receiving(node);
     let seed = (!stays_in_file).then(|| node.engine.hash_seed());
+    let format = keys_format(node.engine.log.version());
     cx.net.defer_to_thread(
-        move || Worker::new(files.as_ref(), seed, &meta),
+        move || Worker::new(files.as_ref(), seed, &meta, format),
         move |cx, worker| on_worker(cx, source.node, serial, worker),
     );
 }

@@ -21,6 +21,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::cluster::peers::log_format;
 use crate::node::Node;
 use crate::node::peers::SNAPSHOT_SIZE_VERSION;
 use crate::node::peers::frames::Response;
@@ -74,6 +75,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 }
 
 fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
+    // The receiver needs the format for its file.
+    log_format::announce(cx);
     let now = cx.net.now();
     let node = &mut *cx.app;
     let Some(peers) = &mut node.peers else { return };

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::command::data::{BitOperator, Counted, LcsAnswer};
 use crate::command::encode::{Change, Transfer, TransferKind};
+use crate::command::feature::NO_TYPE;
 use crate::command::op::{Action, Encoding, Event, Op, Set, SetAnswer, SetCondition, SetExpiry};
 use crate::store::Source;
 use crate::store::types::{hyperloglog_ops, lcs};
@@ -170,6 +171,10 @@ impl Interpreter<'_> {
             },
             _ => Action::Del,
         };
+        // An earlier release forwards a payload whose type it does not know.
+        if self.scope.lacks_modules && action.is_of_module() {
+            return Err(NO_TYPE);
+        }
         self.change(key, action);
         Ok(())
     }

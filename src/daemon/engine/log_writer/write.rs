@@ -5,6 +5,7 @@ use std::io;
 
 use crate::config::Sync;
 use crate::disk::encryption::KEY_BYTES;
+use crate::disk::header::MODULES_FORMAT;
 use crate::disk::wal::writer::{Synced, Wal};
 use crate::disk::wal::{ActiveKey, is_full, manifest};
 use crate::engine::shard_sets::PerShard;
@@ -34,6 +35,15 @@ impl<T: Default + 'static> Engine<T> {
             log.update_wal();
         }
         self.accept_writes();
+    }
+
+    /// Raises the format of the log, if the open entries of the shards with these indices may need that.
+    #[inline]
+    pub(in crate::engine) fn raise_format(&mut self, indices: &[usize]) {
+        let shards = self.keyspace.shards();
+        if indices.iter().any(|&it| shards[it].store().has_modules()) {
+            self.log.raise_version(MODULES_FORMAT);
+        }
     }
 
     /// Hands the record of a batch to the log. `must_sync`: whatever `--sync` is.

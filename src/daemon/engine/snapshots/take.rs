@@ -8,7 +8,7 @@ use crate::command::layout::PREPARING_STEPS;
 use crate::command::ranges::MAIN;
 use crate::directory::backup;
 use crate::directory::files::{self, Files};
-use crate::directory::formats::layout_format;
+use crate::directory::formats::{keys_format, layout_format};
 use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::is_full;
@@ -243,6 +243,7 @@ impl<T: Default + 'static> Engine<T> {
             Target::Backup(..) if self.log.version() > 2 => SESSIONS_FORMAT,
             _ => FIRST_VERSION,
         };
+        let version = version.max(keys_format(self.log.version()));
         let keys = parts.iter().map(|part| part.keys).sum();
         let shard_count = self.keyspace.count();
         let mut meta = Meta {

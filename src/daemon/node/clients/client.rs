@@ -99,6 +99,8 @@ pub struct Connection {
     pub is_proxied: bool,
     /// The number by which a balancer can [fence](crate::cluster::forwarding::fence) its writes.
     pub guard: Option<RequestId>,
+    /// The version of the protocol between nodes whose commands that balancer knows; 0 if it has announced none.
+    pub known_commands: u32,
     /// The encoded numbers of the requests that the balancer repeats through it.
     pub pipeline: Option<Rc<[u8]>>,
     /// The number of the last request of the balancer that has started.
@@ -515,6 +517,7 @@ impl Clients {
             guard: None,
             pipeline: None,
             last_number: 0,
+            known_commands: 0,
             has_waited: false,
             marks: Marks::Off,
             login,

@@ -39,7 +39,7 @@ pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::feature::Feature;
+use crate::command::feature::{Feature, MODULES_VERSION, NO_TYPE};
 use crate::command::modules::ModuleType;
 use crate::command::spec::CommandSpec;
 use crate::config::address::Address;
@@ -67,7 +67,7 @@ use session::OwnSession;
 use snapshot_transfer::SnapshotTransfers;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 20;
+pub const VERSION: u32 = 21;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
@@ -147,8 +147,6 @@ pub fn missing_feature(
 fn requirement(feature: Feature, args: Args<'_>) -> Option<(u32, &'static str)> {
     const NO_COMMAND: &str =
         "ERR a node of the cluster has a version without this command: upgrade all nodes first";
-    const NO_TYPE: &str =
-        "ERR a node of the cluster has a version without this type: upgrade all nodes first";
     let module_of_payload = || ModuleType::named(&write::module_name(args.get(3)?)?);
     let has_field_expiry = || args.get(3).is_some_and(write::has_field_expiry);
     Some(match feature {
@@ -160,10 +158,10 @@ fn requirement(feature: Feature, args: Args<'_>) -> Option<(u32, &'static str)> 
         ),
         Feature::Payload if has_field_expiry() => return requirement(Feature::FieldExpiry, args),
         Feature::Payload if let Some(kind) = module_of_payload() => (kind.since_protocol, NO_TYPE),
-        Feature::Module => (
-            ModuleType::of_command(args.get(0)?)?.since_protocol,
-            NO_TYPE,
-        ),
+        Feature::Module => match ModuleType::of_command(args.get(0)?) {
+            Some(kind) => (kind.since_protocol, NO_TYPE),
+            None => (MODULES_VERSION, NO_COMMAND),
+        },
         Feature::Types | Feature::Payload => (
             TYPES_VERSION,
             "ERR a node of the cluster has a version with strings only: upgrade all nodes first",

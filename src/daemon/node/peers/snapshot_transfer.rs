@@ -135,11 +135,16 @@ pub struct Worker {
 
 impl Worker {
     /// A worker for the one shard in `meta`; without `files` it builds the shard in memory only, without the `seed`
-    /// of its hash tables in a file only.
+    /// of its hash tables in a file only. That file gets the version `format`.
     ///
     /// # Errors
     /// The file cannot be created.
-    pub fn new(files: Option<&Files>, seed: Option<HashSeed>, meta: &Meta) -> io::Result<Worker> {
+    pub fn new(
+        files: Option<&Files>,
+        seed: Option<HashSeed>,
+        meta: &Meta,
+        format: u16,
+    ) -> io::Result<Worker> {
         let part = &meta.parts[0];
         let recovery = seed.map(|seed| {
             let mut recovery = Box::new(Recovery::new(part.shard, seed));
@@ -149,7 +154,8 @@ impl Worker {
         let create = |files: &Files| {
             let name = files::snapshot_name(part.shard, part.applied.index);
             let (disk, key) = (Arc::clone(&files.disk), files.active_key());
-            SnapshotWriter::create(disk, &name, key, &mut (files.entropy)(), &meta.encode())
+            let entropy = &mut (files.entropy)();
+            SnapshotWriter::create_with(disk, &name, key, entropy, &meta.encode(), (format, 0))
         };
         Ok(Worker {
             applied: part.applied,

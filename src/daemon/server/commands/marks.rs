@@ -1,9 +1,11 @@
-//! REPL MARKS and REPL RAW: a connection begins and ceases to get [marks](crate::order::mark).
+//! REPL MARKS and REPL RAW: a connection begins and ceases to get [marks](crate::order::mark). REPL COMMANDS:
+//! the commands that its balancer knows.
 
 use crate::node::clients::client::Client;
 use crate::node::clients::marks::Marks;
 use crate::node::context::{Context, Flow};
 use crate::order::mark::Mark;
+use crate::wire::number::parse_u64;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
@@ -21,6 +23,19 @@ pub fn begin(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
         Marks::Off | Marks::Ended => {
             reply.error("ERR this connection cannot get marks: it needs RESP, and no earlier REPL GUARD or REPL RAW");
         }
+    }
+    Flow::Continue
+}
+
+/// REPL COMMANDS version. A balancer sends it before its guard, so that its client cannot.
+pub fn note_commands(client: &mut Client, args: Args<'_>, reply: &mut Reply<'_>) -> Flow {
+    let version = parse_u64(args.at(2)).and_then(|it| u32::try_from(it).ok());
+    match version.filter(|_| client.connection.guard.is_none()) {
+        Some(version) => {
+            client.connection.known_commands = version;
+            reply.ok();
+        }
+        None => reply.error("ERR REPL COMMANDS needs a version, and no earlier REPL GUARD"),
     }
     Flow::Continue
 }

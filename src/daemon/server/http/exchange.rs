@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
+use crate::command::feature::NO_TYPE;
+use crate::store::WRONG_TYPE;
 use crate::wire::decode::Value;
 use crate::wire::http::{Method, Request, Response, problem};
 
@@ -260,6 +262,12 @@ impl Exchange {
             {
                 action.is_document = true;
                 self.run()
+            }
+            // During an upgrade, a key that is no string cannot be a document either.
+            (Stage::Run | Stage::Compare, Action::Key(action))
+                if action.is_document && failed.is_some_and(|text| text == NO_TYPE.as_bytes()) =>
+            {
+                Step::Respond(json::error(WRONG_TYPE.as_bytes()))
             }
             (_, _) if let Some(text) = failed => Step::Respond(json::error(text)),
             (Stage::Select, _) => self.run(),

@@ -5,6 +5,7 @@ use marline_documents::json::path::Path;
 
 use super::{ModuleCall, ModuleType, Planned};
 use crate::command::data::{ArgumentError, Call, Command, Many, Parsed};
+use crate::command::feature::MODULES_VERSION;
 use crate::command::field::Line;
 use crate::command::op::Action;
 
@@ -19,7 +20,7 @@ pub const TYPE: ModuleType = ModuleType {
     events: OPERATIONS.split_at(WRITES as usize).0,
     bytes_after: |_| None,
     describe,
-    since_protocol: 20,
+    since_protocol: MODULES_VERSION,
 };
 
 /// The operations below this code may enlarge a document.

@@ -4,7 +4,7 @@ use std::io;
 
 use crate::directory::backup;
 use crate::directory::files::Files;
-use crate::directory::formats::layout_format;
+use crate::directory::formats::store_format;
 use crate::directory::restore::write_blocks;
 use crate::disk::encryption::Keyring;
 use crate::disk::header::MOVES_FORMAT;
@@ -33,11 +33,9 @@ pub fn write(
             .fold(count, u16::max),
         parts: shards.iter().map(|it| it.part(it.replica())).collect(),
     };
-    let layouts = shards
+    let format = shards
         .iter()
-        .filter_map(|it| it.store().ledger().latest().layout());
-    let format = layouts
-        .map(|it| layout_format(it))
+        .map(|it| store_format(it.store()))
         .fold(MOVES_FORMAT, u16::max);
     let mut writer = backup::create(files, name, &meta, None, format, keyring)?;
     for mut shard in shards {

@@ -25,6 +25,7 @@ enum Decryption {
 pub struct SnapshotReader {
     disk: Arc<dyn Disk>,
     name: String,
+    version: u16,
     key_id: u32,
     /// Number in the header.
     number: u64,
@@ -85,6 +86,11 @@ impl SnapshotReader {
         SnapshotReader::begin(disk, name, Some(offset), keys)
     }
 
+    /// Version of the file's format.
+    pub fn version(&self) -> u16 {
+        self.version
+    }
+
     /// Number in the header.
     pub fn number(&self) -> u64 {
         self.number
@@ -140,6 +146,7 @@ impl SnapshotReader {
         let mut reader = SnapshotReader {
             disk,
             name: name.to_owned(),
+            version: 0,
             key_id: 0,
             number: 0,
             may_continue: offset.is_some(),
@@ -159,6 +166,7 @@ impl SnapshotReader {
         };
         let header =
             Header::decode(reader.unread(), header::Kind::Snapshot, name).map_err(moved)?;
+        reader.version = header.version;
         (reader.key_id, reader.number) = (header.key_id, header.number);
         reader.decryption = decryption(&header, keys).ok_or_else(|| {
             let id = header.key_id;

@@ -35,6 +35,7 @@ impl Databases {
         command: Strings<'_>,
         mark: Mark,
     ) -> Result<(), String> {
+        self.get_mut(db).has_modules = true;
         let indexing = self.get_mut(db).dict.indexing.get_or_insert_default();
         let revision = indexing
             .latest

@@ -16,7 +16,7 @@ pub const TYPE: ModuleType = ModuleType {
     events: &["toy.put", "toy.add", "toy.rem"],
     bytes_after,
     describe: ModuleCall::as_command,
-    since_protocol: 20,
+    since_protocol: 21,
 };
 
 /// The code of TOY.GET.
