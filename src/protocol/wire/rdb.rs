@@ -20,11 +20,12 @@
 //! by up to the factor 88 of LZF. The checksum is at the end, so a program that must not act on a damaged file reads
 //! it twice.
 //!
-//! Deliberately absent: the state of modules; module values from before Redis 4.0 GA and functions from before 7.0
-//! GA, whose length cannot be determined.
+//! Deliberately absent: the state of modules, except [search indexes](index); module values from before Redis 4.0 GA
+//! and functions from before 7.0 GA, whose length cannot be determined.
 
 pub mod error;
 pub mod file;
+pub mod index;
 mod input;
 mod module;
 mod output;
@@ -40,6 +41,7 @@ use std::ops::RangeInclusive;
 
 use super::number::parse_u64;
 use error::RdbError;
+use index::Index;
 use input::Input;
 use value::Value;
 
@@ -63,6 +65,10 @@ const VERSION_WITH_SUM: u32 = 5;
 pub enum Event {
     /// The state of the module with this name besides its keys. A module writes it even if it was never used.
     Module(String),
+    /// The definition of a search index.
+    Index(Index),
+    /// Search indexes that cannot be converted, as a text for messages.
+    UnknownIndexes(String),
     /// A key and its value.
     Key(Key),
     /// The code of a library of functions.
@@ -103,6 +109,8 @@ pub struct Rdb<R> {
     stream_db: u64,
     is_aof_base: bool,
     is_ended: bool,
+    /// Indexes that are read, and not returned yet.
+    indexes: std::vec::IntoIter<Index>,
 }
 
 impl<R: Read> Rdb<R> {
@@ -134,6 +142,7 @@ impl<R: Read> Rdb<R> {
             stream_db: 0,
             is_aof_base: false,
             is_ended: false,
+            indexes: Default::default(),
         })
     }
 
@@ -174,6 +183,9 @@ impl<R: Read> Rdb<R> {
     pub fn next_event(&mut self) -> Result<Option<Event>, RdbError> {
         let mut expires_ms = None;
         while !self.is_ended {
+            if let Some(index) = self.indexes.next() {
+                return Ok(Some(Event::Index(index)));
+            }
             let opcode = self.input.byte()?;
             match opcode {
                 255 => self.end()?,
@@ -194,10 +206,9 @@ impl<R: Read> Rdb<R> {
                 249 => self.input.skip(1)?,
                 248 => self.lengths(1)?,
                 247 => {
-                    let name = module::name(self.input.length()?);
-                    self.lengths(2)?;
-                    module::skip(&mut self.input)?;
-                    return Ok(Some(Event::Module(name)));
+                    if let Some(event) = self.module_state()? {
+                        return Ok(Some(event));
+                    }
                 }
                 246 => {
                     let reason = "functions of a preview version of Redis 7.0 cannot be skipped";
@@ -222,6 +233,22 @@ impl<R: Read> Rdb<R> {
                 }
                 kind => return self.key(kind, expires_ms).map(Event::Key).map(Some),
             }
+        }
+        Ok(None)
+    }
+
+    /// Reads the state of a module. Returns the event for it, unless it is converted.
+    fn module_state(&mut self) -> Result<Option<Event>, RdbError> {
+        let id = self.input.length()?;
+        self.lengths(2)?;
+        let name = module::name(id);
+        if name != index::REDISEARCH {
+            module::skip(&mut self.input)?;
+            return Ok(Some(Event::Module(name)));
+        }
+        match index::convert(module::version(id), &module::parts(&mut self.input)?) {
+            Ok(all) => self.indexes = all.into_iter(),
+            Err(lost) => return Ok(Some(Event::UnknownIndexes(lost))),
         }
         Ok(None)
     }

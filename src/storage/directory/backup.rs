@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use crate::catalog::{Catalog, settings};
 use crate::command::layout::{Layout, PREPARING_STEPS};
+use crate::command::ranges::MAIN;
 use crate::disk::encryption::{KeyLookup, Keyring};
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
@@ -27,7 +28,9 @@ use crate::disk::{Damage, Disk};
 use crate::shard::meta::{Meta, Part};
 use crate::store::databases::{self, Databases};
 use crate::store::{Entry, HashSeed};
+use crate::wire::rdb::index::Index;
 use crate::wire::rdb::write::libraries_payload;
+use crate::wire::request::OwnedArgs;
 
 use super::catalog_file;
 use super::files::Files;
@@ -132,6 +135,8 @@ pub struct Backup {
     pub catalog: Catalog,
     /// The layouts of the shards that have one and could be read.
     pub layouts: BTreeMap<u16, Arc<Layout>>,
+    /// Its search indexes.
+    pub indexes: Vec<Index>,
 }
 
 /// Callback that receives keys, with their database, until it returns false.
@@ -145,14 +150,21 @@ struct KeyLoader<'l, 'k> {
     layouts: &'l mut BTreeMap<u16, Arc<Layout>>,
     /// The shard whose first block is next. That is its layout, if it has one.
     beginning: Option<u16>,
+    /// The commands that define indexes, with their databases. All shards have them, so those of `main` are taken.
+    definitions: &'l mut Vec<(u8, OwnedArgs)>,
+    is_main: bool,
 }
 
 impl Loader for KeyLoader<'_, '_> {
     fn begin(&mut self, part: &Part) {
         self.beginning = Some(part.shard);
+        self.is_main = part.shard == MAIN;
     }
 
     fn load(&mut self, entries: &[u8]) -> Result<usize, String> {
+        if let Some((db, command)) = databases::read_definition(entries)?.filter(|_| self.is_main) {
+            self.definitions.push((db, command.iter().collect()));
+        }
         let count = databases::read_block(entries, &mut |db, key, entry| {
             self.is_stopped |= !(self.on_key)(db, key, entry);
             !self.is_stopped
@@ -199,7 +211,7 @@ pub fn read(
     mut on_key: OnKey<'_>,
 ) -> Result<Backup, Damage> {
     let (mut at, mut count, mut sections, mut catalog) = (0, 0, Vec::new(), Catalog::default());
-    let (mut layouts, mut most) = (BTreeMap::new(), 0);
+    let (mut layouts, mut most, mut definitions) = (BTreeMap::new(), 0, Vec::new());
     loop {
         let (mut reader, meta) = open(disk, name, at, keyrings)?;
         let Some((shards, of_all)) = count_shards(&reader, &meta, sections.is_empty()) else {
@@ -217,6 +229,8 @@ pub fn read(
                 is_stopped: false,
                 catalog: &mut catalog,
                 layouts: &mut layouts,
+                definitions: &mut definitions,
+                is_main: false,
                 beginning: None,
             };
             loading::read_parts(&mut reader, name, &meta, on_progress, &mut loader)?;
@@ -237,6 +251,7 @@ pub fn read(
                 bytes: at,
                 shards: most,
                 layouts,
+                indexes: Index::of_commands(definitions),
                 sections,
                 catalog,
             };
@@ -249,7 +264,7 @@ pub fn read(
 }
 
 /// Passes every key of a node's snapshot file to `on_key`, also expired ones. Reports the bytes since its last call to
-/// `on_progress`. Returns the latest timestamp.
+/// `on_progress`. Returns the latest timestamp, and the search indexes if the file is that of `main`.
 ///
 /// # Errors
 /// Those of [`read`].
@@ -259,7 +274,8 @@ pub fn read_snapshot(
     keys: KeyLookup<'_>,
     on_progress: &mut dyn FnMut(u64),
     mut on_key: OnKey<'_>,
-) -> Result<u64, Damage> {
+) -> Result<(u64, Vec<Index>), Damage> {
+    let mut definitions = Vec::new();
     let (mut reader, meta) = SnapshotReader::open(Arc::clone(disk), name, keys)?;
     let meta = Meta::decode(&meta).map_err(|reason| Damage::new(name, 0, reason))?;
     let mut loader = KeyLoader {
@@ -267,6 +283,8 @@ pub fn read_snapshot(
         is_stopped: false,
         catalog: &mut Catalog::default(),
         layouts: &mut BTreeMap::new(),
+        definitions: &mut definitions,
+        is_main: false,
         beginning: None,
     };
     loading::read_parts(
@@ -276,12 +294,8 @@ pub fn read_snapshot(
         &mut |bytes, _| on_progress(bytes),
         &mut loader,
     )?;
-    Ok(meta
-        .parts
-        .iter()
-        .map(|it| it.applied.at_ms)
-        .max()
-        .unwrap_or(0))
+    let at_ms = meta.parts.iter().map(|it| it.applied.at_ms).max();
+    Ok((at_ms.unwrap_or(0), Index::of_commands(definitions)))
 }
 
 /// The numbers of shards in a section and in its cluster; both 0 if they are encrypted. `None` for other files.

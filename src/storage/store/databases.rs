@@ -18,9 +18,11 @@ mod changes;
 use std::collections::VecDeque;
 
 use super::ledger::{self, Ledger};
+use crate::command::encode::{self, Change};
 use crate::command::layout::bundle::Bundle;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Op};
+use crate::command::strings::Strings;
 use crate::config::DATABASES;
 use crate::shared::Shared;
 use crate::wire::reply::{Reply, ReplyFormat};
@@ -98,11 +100,25 @@ pub fn read_block(
             .map(|()| 0)
             .map_err(|error| error.to_string());
     }
-    if block.first() == Some(&INDEX_MARK) {
+    if read_definition(block)?.is_some() {
         return Ok(0);
     }
     let (db, entries) = split_block(block)?;
     read_entries(entries, &mut |key, entry| f(db, key, entry))
+}
+
+/// The database and the command in a block of a snapshot, if that defines an index or an alias.
+///
+/// # Errors
+/// It does, and is malformed.
+pub fn read_definition(block: &[u8]) -> Result<Option<(u8, Strings<'_>)>, String> {
+    let [INDEX_MARK, rest @ ..] = block else {
+        return Ok(None);
+    };
+    match encode::decode(rest) {
+        Ok((Change::Index(db, command), len)) if len == rest.len() => Ok(Some((db, command))),
+        _ => Err("the definition of an index is malformed".to_owned()),
+    }
 }
 
 impl Databases {
@@ -626,8 +642,8 @@ impl Databases {
             self.update_marking();
             return Ok(0);
         }
-        if let [INDEX_MARK, rest @ ..] = block {
-            return self.load_index(rest).map(|()| 0);
+        if let Some((db, command)) = read_definition(block)? {
+            return self.define(db, command, COMMITTED).map(|()| 0);
         }
         let (db, entries) = split_block(block)?;
         let store = self.get_mut(db);

@@ -43,6 +43,17 @@ impl Interpreter<'_> {
         Ok(())
     }
 
+    /// `FT._DEFINITIONS`.
+    pub fn list_definitions(&mut self, reply: &mut Reply<'_>) {
+        self.keyspace.see_all();
+        let catalog = self.keyspace.shard(MAIN).store().catalog(self.db);
+        reply.array(catalog.commands().count());
+        for command in catalog.commands() {
+            reply.array(command.args().len());
+            command.args().iter().for_each(|word| reply.bulk(word));
+        }
+    }
+
     /// FT._LIST.
     pub fn list_indexes(&mut self, reply: &mut Reply<'_>) {
         self.keyspace.see_all();

@@ -14,6 +14,7 @@ use marline_indexes::search::limits::Allowance;
 use marline_indexes::search::request::Request;
 
 use crate::command::data::SearchKind;
+use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
 use crate::node::context::{self, Context, Flow};
 use crate::pulse;
@@ -41,7 +42,10 @@ pub fn execute(
         }
         SearchKind::List => {
             let (mut interpreter, reply) = ctx.interpreter();
-            interpreter.list_indexes(reply);
+            match spec.id {
+                CommandId::FtDefinitions => interpreter.list_definitions(reply),
+                _ => interpreter.list_indexes(reply),
+            }
             Ok(())
         }
         SearchKind::Cursor => cursors::command(ctx, args),

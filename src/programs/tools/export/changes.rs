@@ -44,6 +44,8 @@ pub(super) struct Changed {
     pub(super) keys: BTreeSet<Name>,
     /// Any other key may have changed as well.
     pub(super) is_all: bool,
+    /// An index or an alias has changed.
+    pub(super) has_definitions: bool,
     bytes: usize,
 }
 
@@ -65,6 +67,13 @@ impl Changed {
         match *words {
             // The key has the same value in its next shard.
             [b"moved=1", ..] => {}
+            [name, ..]
+                if name
+                    .get(..3)
+                    .is_some_and(|it| it.eq_ignore_ascii_case(b"FT.")) =>
+            {
+                self.has_definitions = true;
+            }
             [b"RENAME", from, to] => {
                 self.add(db, from);
                 self.add(db, to);

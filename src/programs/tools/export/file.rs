@@ -2,11 +2,15 @@
 //!
 //! A running node or cluster is first fetched as a backup, so that each shard is saved as of one moment. The file is
 //! written under a temporary name, and renamed when it is durable. An existing file is never replaced.
+//!
+//! The definitions of search indexes go into a second file, as commands.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use crate::command::modules::json;
+use crate::config::shell::word;
 use crate::tools::backup::{fetch, source};
 use crate::tools::connection::Target;
 use crate::tools::failure::ConnectionError;
@@ -14,12 +18,14 @@ use crate::tools::failure::Failure;
 use crate::tools::import::source::Source;
 use crate::tools::offline::open_keyrings;
 use crate::tools::options::{Export, Options};
-use crate::tools::output::{print_error, progress_bar};
-use crate::tools::streams::{Output, print_summary};
+use crate::tools::output::{print_error, print_error_line, progress_bar};
+use crate::tools::streams::{Output, is_standard, print_summary};
+use crate::tools::transfer::indexes;
 use crate::tools::transfer::writer::{REDUCED_STREAMS, Tally};
 use crate::tools::{Tool, interrupt_flag, unix_ms};
 use crate::wire::rdb::Event;
 use crate::wire::rdb::file::Encoder;
+use crate::wire::rdb::index::Index;
 use crate::wire::rdb::value::Value;
 use crate::wire::rdb::write::Dialect;
 
@@ -28,6 +34,7 @@ const FIELD_EXPIRY: &str = "hash fields with an expiry have no common format: Re
     --format valkey writes one for Valkey 9";
 const NEW_STREAMS: &str = "streams have idempotent producers or released entries: Redis 8.8 and later load this file; \
     --format redis7 and --format valkey leave that state out";
+const DOCUMENTS: &str = "JSON documents need Redis 8, or the JSON module of Redis Stack or Valkey";
 
 /// The note about a value that not all servers load in this format, or that loses state in it.
 fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
@@ -35,6 +42,7 @@ fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
         (Value::ExpiringHash(..), Dialect::Redis | Dialect::Redis7) => Some(FIELD_EXPIRY),
         (Value::Stream(stream), Dialect::Redis) if stream.needs_redis_8_8() => Some(NEW_STREAMS),
         (Value::Stream(stream), _) if stream.needs_redis_8_8() => Some(REDUCED_STREAMS),
+        (Value::Module(it), _) if it.name == json::TYPE.name => Some(DOCUMENTS),
         _ => None,
     }
 }
@@ -65,7 +73,7 @@ pub(super) fn run(
         }
     };
     let (mut encoder, mut tally) = (Encoder::new(dialect), Tally::default());
-    let (now_ms, mut notes) = (unix_ms(), BTreeSet::new());
+    let (now_ms, mut notes, mut indexes) = (unix_ms(), BTreeSet::new(), Vec::new());
     source.read(&bar, &mut |event| {
         match event {
             Event::Key(key) if key.expires_ms.is_some_and(|at| at <= now_ms) => tally.expired += 1,
@@ -79,6 +87,8 @@ pub(super) fn run(
                     tally.written += 1;
                 }
             },
+            Event::Index(index) => indexes.push(index),
+            Event::UnknownIndexes(what) => tally.skip(what),
             Event::Library(code) => encoder.library(&code),
             Event::Skipped(what) => tally.skip(what.into_owned()),
         }
@@ -91,10 +101,44 @@ pub(super) fn run(
         }
     })?;
     output.write(&encoder.finish())?;
+    write_indexes(path, &indexes, &mut tally)?;
     output.finish()?;
     for note in notes {
         print_error(Tool::Export, note);
     }
     print_summary(path, &tally.summary("exported"));
     Ok(tally.is_complete())
+}
+
+/// Writes the commands that create these indexes beside the dump at `path`; to stderr, if that is stdout.
+fn write_indexes(path: &Path, all: &[Index], tally: &mut Tally) -> Result<(), Failure> {
+    if all.is_empty() {
+        return Ok(());
+    }
+    let (mut text, mut db) = (Vec::new(), 0);
+    for index in all {
+        if std::mem::replace(&mut db, index.db) != index.db {
+            text.extend(format!("SELECT {db}\n").bytes());
+        }
+        text.extend(indexes::script(index));
+        if index.has_synonyms {
+            tally.skip(format!("synonyms of {}", index.label()));
+        }
+    }
+    let note = "the dump has no search indexes; create them with";
+    if is_standard(path) {
+        print_error(Tool::Export, &format!("{note} these commands:"));
+        print_error_line(text.trim_ascii_end());
+        return Ok(());
+    }
+    let mut name = path.as_os_str().to_owned();
+    name.push(".indexes");
+    let output = Output::begin(Path::new(&name))?;
+    output.write(&text)?;
+    output.finish()?;
+    print_error(
+        Tool::Export,
+        &format!("{note}: redis-cli < {}", word(&name.to_string_lossy())),
+    );
+    Ok(())
 }

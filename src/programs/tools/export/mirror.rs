@@ -16,6 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::changes::Changes;
+use super::definitions::Definitions;
 use super::moment::Marks;
 use super::replica::Replica;
 use crate::tools::connection::Target;
@@ -71,12 +72,13 @@ pub(super) fn run(
         source: link,
         losses: Losses::begin(&mut target, copying.allows_loss)?,
         allows_loss: copying.allows_loss,
-        target: Replica::new(Writer::new(target, false, &bar)),
+        target: Replica::new(Writer::new(target, copying, &bar)),
         progress: Progress::new(Tool::Export, &bar),
         marks: Ok(Marks::default()),
         next_round: Instant::now(),
         pass: None,
         libraries: None,
+        definitions: Definitions::default(),
     };
     let interrupt = interrupt_flag();
     let result = thread::scope(|scope| {
@@ -132,6 +134,7 @@ struct Mirror<'s, 't> {
     pass: Option<Pass>,
     /// The function libraries that were copied last.
     libraries: Option<Vec<Vec<u8>>>,
+    definitions: Definitions,
 }
 
 impl Mirror<'_, '_> {
@@ -154,6 +157,11 @@ impl Mirror<'_, '_> {
             }
             // A pass is complete only if every shard is followed before it begins.
             has_started |= is_confirmed;
+            self.definitions.is_stale |= changed.has_definitions;
+            if has_started {
+                self.definitions
+                    .copy(&mut self.source, &mut self.target.writer)?;
+            }
             let count = changed.keys.len() as u64;
             self.updating(|it| it.copy(&Vec::from_iter(changed.keys)))?;
             let mut is_due = false;
@@ -223,6 +231,8 @@ impl Mirror<'_, '_> {
 
     fn begin_pass(&mut self, is_intact: bool) {
         (self.pass, self.libraries) = (Some(Pass::default()), None);
+        self.definitions.is_stale = true;
+        self.definitions.may_be_lost |= !is_intact;
         self.target.reset(is_intact);
     }
 

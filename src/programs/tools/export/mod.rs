@@ -2,10 +2,12 @@
 //!
 //! - `file`: writes an RDB file.
 //! - `mirror`: keeps a server equal to a running node or cluster, whose changed keys `changes` collects.
+//! - `definitions`: copies its search indexes.
 //! - `moment` and `replica`: let it copy whole transactions.
 //! - `witnesses`: detects that another client has flushed that server.
 
 mod changes;
+mod definitions;
 mod file;
 mod mirror;
 mod moment;

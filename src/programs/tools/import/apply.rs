@@ -11,7 +11,7 @@ use super::extra_keys::ExtraKeys;
 use super::marker::Marker;
 use super::masters::SLOTS_MOVE;
 use super::repair::{Repair, keys_of};
-use super::rewrite::{is_script_with_expiry, rewrite};
+use super::rewrite::{definition, is_script_with_expiry, rewrite};
 use crate::client::error::{ErrorClass, classify};
 use crate::command::resolve;
 use crate::command::spec::CommandSpec;
@@ -19,6 +19,7 @@ use crate::config::DATABASES;
 use crate::tools::Tool;
 use crate::tools::failure::Failure;
 use crate::tools::output::{print, print_error, print_error_line};
+use crate::tools::transfer::indexes;
 use crate::tools::transfer::link::{Batch, Outcome};
 use crate::tools::transfer::losses::Losses;
 use crate::tools::transfer::slots::Slots;
@@ -141,6 +142,10 @@ impl<'o> Applier<'o> {
         if is_script_with_expiry(command.args()) {
             return Err(Failure::error(WHOLE_SCRIPT).into());
         }
+        if let Some(command) = definition(command.args()) {
+            self.execute()?;
+            return self.define(db, command.args());
+        }
         self.extra_keys
             .check(&mut self.writer.link, &name, db, command.args())?;
         let mut commands = rewrite(command, &mut self.expiries).into_iter();
@@ -201,6 +206,20 @@ impl<'o> Applier<'o> {
         };
         self.marker.set(&mut self.writer.link)?;
         self.count(args, &reply)
+    }
+
+    /// Changes an index or an alias. Each master of a cluster sends the same commands, and the last one prevails.
+    fn define(&mut self, db: u8, args: Args<'_>) -> Result<(), Stop> {
+        let link = &mut self.writer.link;
+        let (reply, needs_index) = match args.at(0) {
+            b"FT.CREATE" => (indexes::replace(link, db, args)?, false),
+            _ => (indexes::add(link, db, args)?, true),
+        };
+        // An index that the target has refused is reported already.
+        match indexes::exists(&reply) || needs_index && indexes::is_missing(&reply) {
+            true => self.count(args, &Value::Nil),
+            false => self.count(args, &reply),
+        }
     }
 
     fn swap(&mut self, args: Args<'_>) -> Result<Value, Stop> {

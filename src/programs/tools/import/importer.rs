@@ -51,8 +51,7 @@ pub(in crate::tools) fn copy(
     verb: &str,
     bar: &ProgressBar,
 ) -> Result<bool, Failure> {
-    let mut writer = Writer::new(link, copying.keep_existing, bar);
-    writer.undoes_flush = copying.undoes_flush;
+    let mut writer = Writer::new(link, copying, bar);
     if copying.replace && !copying.force && !source.has_keys {
         guards::refuse_emptying(&mut writer.link, &Slots::All)?;
     }
@@ -90,7 +89,11 @@ fn verify(
                 values.push(Some(Stored { value, expires_ms }));
             }
             Event::Library(code) => libraries.push(code),
-            Event::Key(_) | Event::Skipped(_) | Event::Module(_) => {}
+            Event::Key(_)
+            | Event::Skipped(_)
+            | Event::Module(_)
+            | Event::Index(_)
+            | Event::UnknownIndexes(_) => {}
         }
         if keys.len() >= BATCH_KEYS || bytes >= BATCH_BYTES {
             bytes = 0;

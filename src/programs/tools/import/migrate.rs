@@ -23,6 +23,7 @@ use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Migration, Options};
 use crate::tools::output::{Progress, counted, print_error, progress_bar};
+use crate::tools::transfer::indexes;
 use crate::tools::transfer::link::{Link, REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::losses::{self, Losses};
 use crate::tools::transfer::slots::Slots;
@@ -34,6 +35,8 @@ use crate::wire::rdb::{Event, Rdb};
 
 const START_AGAIN: &str = "The import is incomplete. If the source is intact, start again with --replace, which \
     deletes the keys of the target.";
+/// The name of the state of valkey-search in a dump.
+const VALKEY_SEARCH: &str = "Vk-Search";
 const ONE_MASTER: &str =
     "the source is in a cluster: only its own slots are imported; --source-cluster imports all";
 
@@ -171,7 +174,7 @@ impl<'o> Migrator<'_, 'o> {
             return Err(marker::unfinished(self.source));
         }
         let losses = Losses::begin(&mut link, self.copying.allows_loss)?;
-        let writer = Writer::new(link, self.copying.keep_existing, self.bar);
+        let writer = Writer::new(link, self.copying, self.bar);
         let mut applier = Applier::new(writer, slots.clone(), marker, losses);
         if self.copying.follow && !self.copying.replace && !self.copying.force {
             applier.extra_keys = ExtraKeys::scan(&mut applier.writer.link, slots)?;
@@ -339,6 +342,22 @@ impl<'o> Migrator<'_, 'o> {
         }
     }
 
+    /// Reports the indexes of the source by name, if an event shows that they are lost. Returns whether it has any.
+    fn name_lost_indexes(&self, event: &Event, writer: &mut Writer<'o>) -> Result<bool, Failure> {
+        let is_of_valkey = matches!(event, Event::Module(name) if name == VALKEY_SEARCH);
+        if !is_of_valkey && !matches!(event, Event::UnknownIndexes(_)) {
+            return Ok(false);
+        }
+        let names = indexes::names(&mut open(self.source)?)?;
+        for name in &names {
+            writer.lose(format!(
+                "index \"{}\", in an unknown format",
+                name.escape_ascii()
+            ));
+        }
+        Ok(!names.is_empty())
+    }
+
     /// Passes the keys of the snapshot to the writer. Returns the database of the first commands after it.
     fn read_snapshot(
         &self,
@@ -356,7 +375,9 @@ impl<'o> Migrator<'_, 'o> {
                     .expiries
                     .postpone_all(&mut key.value, &mut key.expires_ms);
             }
-            applier.writer.handle(event)?;
+            if !self.name_lost_indexes(&event, &mut applier.writer)? {
+                applier.writer.handle(event)?;
+            }
             if rdb.offset() >> 20 != shown {
                 shown = rdb.offset() >> 20;
                 let keys = counted(applier.writer.tally.written, "key");

@@ -24,7 +24,7 @@ use crate::disk::encryption::Keyring;
 use crate::tools::connection::Target;
 use crate::tools::exit_code;
 use crate::tools::failure::Failure;
-use crate::tools::options::Options;
+use crate::tools::options::{Copying, Options};
 use crate::tools::output::{print_report, print_warning, progress_bar};
 use crate::tools::streams::Input;
 use crate::tools::transfer::link::{Link, info_field};
@@ -62,7 +62,11 @@ impl Restore {
             Target::new(options)?,
             progress_bar(None, "{msg} {wide_bar} {percent}%, {eta}"),
         );
-        let mut writer = Writer::new(Link::open(&target)?, false, &bar);
+        let copying = Copying {
+            replace: true,
+            ..Copying::default()
+        };
+        let mut writer = Writer::new(Link::open(&target)?, copying, &bar);
         let map = self.check_target(&mut writer.link)?;
         let can_move = |it: &Map| it.shards <= SHARDS_MAX;
         let ranges = self

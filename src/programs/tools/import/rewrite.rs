@@ -110,6 +110,29 @@ pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Vec<OwnedA
     vec![changed.unwrap_or(command)]
 }
 
+/// The command of a client with the same effect, if this one changes the definition of an index.
+pub(super) fn definition(args: Args<'_>) -> Option<OwnedArgs> {
+    let name = args.at(0).strip_prefix(b"_").unwrap_or(args.at(0));
+    let (family, verb) = name.split_at_checked(3)?;
+    let index = args
+        .get(1)
+        .filter(|_| family.eq_ignore_ascii_case(b"FT."))?;
+    let name = match verb.to_ascii_uppercase().as_slice() {
+        // The source has sent a DEL for each document that it has deleted.
+        b"_DROPINDEXIFX" | b"_DROPIFX" if is(args, 2, "_FORCEKEEPDOCS") => {
+            return Some(joined([b"FT.DROPINDEX", index]));
+        }
+        b"CREATE" | b"_CREATEIFNX" => "FT.CREATE",
+        b"ALTER" | b"_ALTERIFNX" => "FT.ALTER",
+        b"DROPINDEX" | b"_DROPINDEXIFX" => "FT.DROPINDEX",
+        b"DROP" | b"_DROPIFX" => "FT.DROP",
+        b"ALIASADD" | b"_ALIASADDIFNX" | b"ALIASUPDATE" => "FT.ALIASUPDATE",
+        b"ALIASDEL" | b"_ALIASDELIFX" => "FT.ALIASDEL",
+        _ => return None,
+    };
+    Some(with_word(args, 0, name.as_bytes()))
+}
+
 fn is(args: Args<'_>, at: usize, word: &str) -> bool {
     let found = args.get(at);
     found.is_some_and(|found| found.eq_ignore_ascii_case(word.as_bytes()))

@@ -13,6 +13,7 @@ use indicatif::ProgressBar;
 
 use crate::catalog::Catalog;
 use crate::command::modules::ModuleType;
+use crate::config::DATABASES;
 use crate::directory::backup::{self, Backup, OnKey};
 use crate::directory::settlement::Settlement;
 use crate::directory::{catalog_file, files, identity, loading, opening};
@@ -29,6 +30,7 @@ use crate::tools::output::print_error;
 use crate::tools::streams::{Input, is_standard};
 use crate::tools::{Tool, unix_time};
 use crate::wire::rdb::error::RdbError;
+use crate::wire::rdb::index::Index;
 use crate::wire::rdb::{Event, Rdb};
 
 const DRAW_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,7 +50,7 @@ pub(in crate::tools) struct Source {
     pub(super) has_keys: bool,
     /// Its catalog; that of a dump is empty.
     pub(super) catalog: Catalog,
-    /// If it is set, the keys of other databases are left out.
+    /// If it is set, the keys and indexes of other databases are left out.
     pub(in crate::tools) only_db: Option<u8>,
 }
 
@@ -152,7 +154,10 @@ impl Source {
                 }
                 key.expire_earlier(self.ahead_ms);
             }
-            handle(event)
+            match event {
+                Event::Index(index) if self.only_db.is_some_and(|db| index.db != db) => Ok(()),
+                event => handle(event),
+            }
         };
         let mut codes = self.catalog.libraries.values();
         codes.try_for_each(|code| handle(Event::Library(code.to_vec())))?;
@@ -301,15 +306,16 @@ impl Restored {
     fn read(&self, bar: &ProgressBar, handle: Handler<'_>) -> Result<(u64, Catalog), Failure> {
         let keys = |id| self.keyrings.iter().find_map(|keyring| keyring.secret(id));
         bar.set_length(self.snapshots.iter().map(|it| it.bytes).sum());
-        let mut at_ms = 0;
+        let (mut at_ms, mut indexes) = (0, Vec::new());
         for FileInfo { name, .. } in &self.snapshots {
             let read = gather(handle, |on_key| {
                 backup::read_snapshot(&self.disk, name, &keys, &mut |bytes| bar.inc(bytes), on_key)
             })?;
-            at_ms = read
-                .map_err(|damage| damaged(&self.path, damage))?
-                .max(at_ms);
+            let (of_file, defined) = read.map_err(|damage| damaged(&self.path, damage))?;
+            at_ms = at_ms.max(of_file);
+            indexes.extend(defined);
         }
+        pass_indexes(indexes, handle)?;
         let catalog = catalog_file::read_stored(&self.disk);
         Ok((
             at_ms,
@@ -343,7 +349,7 @@ fn read_backup(
     let backup = read.map_err(|damage| Failure::error(damage.to_string()))?;
     let at_ms = backup.parts().map(|part| part.applied.at_ms).max();
     match backup.encrypted() {
-        None => Ok((at_ms.unwrap_or(0), backup.catalog)),
+        None => pass_indexes(backup.indexes, handle).map(|()| (at_ms.unwrap_or(0), backup.catalog)),
         Some(id) => Err(Failure::error(format!(
             "{} is encrypted with key {id}: use --encryption-keys FILE",
             input.name
@@ -410,5 +416,17 @@ fn read_shards(shards: &[Recovery], bar: &ProgressBar, handle: Handler<'_>) -> R
             }
         });
     }
-    result
+    result?;
+    // All shards have the definitions, but a member may lack some shards.
+    let first = shards
+        .iter()
+        .find(|it| it.has_replica() && it.last_index() > 0);
+    let commands = first.into_iter().flat_map(|shard| {
+        (0..DATABASES).flat_map(|db| shard.store().catalog(db).commands().map(move |it| (db, it)))
+    });
+    pass_indexes(Index::of_commands(commands), handle)
+}
+
+fn pass_indexes(indexes: Vec<Index>, handle: Handler<'_>) -> Result<(), Failure> {
+    indexes.into_iter().map(Event::Index).try_for_each(handle)
 }

@@ -3,6 +3,7 @@
 //! - `link`: a pipelined connection that is opened again when it is lost.
 //! - `writer`: writes keys; `parts` writes those that are too large for one command.
 //! - `reader`: lists and reads keys; `pages` reads those that are too large for one reply.
+//! - `indexes`: reads and writes the definitions of search indexes.
 //! - `slots`: the hash slots of one master of a Redis Cluster.
 //! - `guards`: checks before the first write; `losses`: detects keys that the target loses afterwards.
 //! - `data_id`, `replicas`: detect that a server has started again without its data, or was replaced by a replica.
@@ -12,6 +13,7 @@
 
 pub(super) mod data_id;
 pub(super) mod guards;
+pub(super) mod indexes;
 pub(super) mod link;
 pub(super) mod losses;
 mod pages;

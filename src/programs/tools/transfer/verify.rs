@@ -12,6 +12,7 @@ use indicatif::ProgressBar;
 use super::link::Link;
 use super::reader::{self, Name, Scan, Stored};
 use super::slots::Slots;
+use crate::store::modules::json::text_of_dump;
 use crate::store::types::hyperloglog_ops;
 use crate::tools::failure::Failure;
 use crate::tools::output::{ErrorReplies, counted, print};
@@ -178,6 +179,8 @@ enum Content<'v> {
     SortedSet(Vec<(&'v [u8], f64)>),
     Hash(Vec<(&'v [u8], &'v [u8], Option<u64>)>),
     Stream(&'v [(Id, OwnedArgs)], [Id; 2], u64, Vec<GroupContent<'v>>),
+    /// The order of members does not count: Redis changes it when it deletes one.
+    Document(serde_json::Value),
     Module(&'v Module),
     Unreadable,
 }
@@ -199,7 +202,9 @@ fn content(value: &Value, now_ms: u64) -> Option<Content<'_>> {
         Value::Hash(all) => hash_content(all, &[], now_ms)?,
         Value::ExpiringHash(all, times) => hash_content(all, times, now_ms)?,
         Value::Stream(stream) => stream_content(stream),
-        Value::Module(module) => Content::Module(module),
+        Value::Module(module) => text_of_dump(module)
+            .and_then(|text| serde_json::from_slice(&text).ok())
+            .map_or(Content::Module(module), Content::Document),
         Value::Other(_) => Content::Unreadable,
     })
 }

@@ -14,15 +14,18 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
+use super::indexes;
 use super::link::{Batch, Link, info_field};
 use super::parts::{self, Existing};
 use super::reader::{self, Name, Stored};
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
-use crate::tools::output::{ErrorReplies, print, print_report, print_warning};
+use crate::tools::options::Copying;
+use crate::tools::output::{ErrorReplies, print, print_error_line, print_report, print_warning};
 use crate::tools::{EXIT_ERROR, unix_ms};
 use crate::wire::decode::Value as Reply;
 use crate::wire::quote::double_quoted;
+use crate::wire::rdb::index::Index;
 use crate::wire::rdb::value::Value;
 use crate::wire::rdb::write::{Dialect, payload_in};
 use crate::wire::rdb::{Event, Key};
@@ -44,9 +47,7 @@ pub(in crate::tools) struct Writer<'o> {
     pub(in crate::tools) link: Link<'o>,
     pub(in crate::tools) tally: Tally,
     pub(in crate::tools) bar: ProgressBar,
-    keep_existing: bool,
-    /// Existing keys are named, and streams that have never had an entry are replaced.
-    pub(in crate::tools) undoes_flush: bool,
+    copying: Copying,
     /// Commands that are not sent yet, and what their errors name.
     batch: Batch,
     labels: Vec<Vec<u8>>,
@@ -62,13 +63,12 @@ pub(in crate::tools) struct Writer<'o> {
 }
 
 impl<'o> Writer<'o> {
-    pub(in crate::tools) fn new(link: Link<'o>, keep_existing: bool, bar: &ProgressBar) -> Self {
+    pub(in crate::tools) fn new(link: Link<'o>, copying: Copying, bar: &ProgressBar) -> Self {
         Writer {
             link,
             tally: Tally::default(),
             bar: bar.clone(),
-            keep_existing,
-            undoes_flush: false,
+            copying,
             batch: Batch::default(),
             labels: Vec::new(),
             begun: None,
@@ -85,12 +85,14 @@ impl<'o> Writer<'o> {
             Event::Skipped(what) => self.tally.skip(what.into_owned()),
             Event::Module(name) => self.bar.suspend(|| {
                 print_warning(&format!(
-                    "the source has the module {name}: its own state, such as indexes, is left out"
+                    "the source has the module {name}: its state outside of keys is left out"
                 ));
             }),
+            Event::Index(index) => return self.define(&index).map(drop),
+            Event::UnknownIndexes(what) => self.lose(what),
             Event::Library(code) => {
                 let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
-                words.extend((!self.keep_existing).then_some(b"REPLACE".as_slice()));
+                words.extend((!self.copying.keep_existing).then_some(b"REPLACE".as_slice()));
                 words.push(&code);
                 return self.add(0, &words, b"library of functions");
             }
@@ -104,6 +106,79 @@ impl<'o> Writer<'o> {
             }
             Event::Key(key) => {
                 return self.write(key.db as u8, &key.name, &key.value, key.expires_ms);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports that an index or a part of one is left out. With `--allow-loss`, the copy still counts as complete.
+    pub(in crate::tools) fn lose(&mut self, what: String) {
+        match self.copying.allows_loss {
+            true => self
+                .bar
+                .suspend(|| print_warning(&format!("left out: {what}"))),
+            false => self.tally.skip(what),
+        }
+    }
+
+    /// Creates an index and its aliases. Without `--replace`, those of the target stay. Returns whether it was created.
+    pub(in crate::tools) fn define(&mut self, index: &Index) -> Result<bool, Failure> {
+        let (label, replaces, mut is_created) = (index.label(), self.copying.replace, false);
+        for command in &index.commands {
+            let reply = match replaces && !is_created {
+                true => indexes::replace(&mut self.link, index.db, command.args())?,
+                false => indexes::add(&mut self.link, index.db, command.args())?,
+            };
+            if !is_created && indexes::exists(&reply) {
+                self.bar
+                    .suspend(|| print_report(&format!("kept the target's {label}\n")));
+                break;
+            } else if let Reply::Error(text) = reply {
+                let script = indexes::script(index);
+                let lines = [
+                    label.as_bytes(),
+                    b": ",
+                    &text,
+                    b". Its definition:\n",
+                    script.trim_ascii_end(),
+                ];
+                self.bar.suspend(|| print_error_line(&lines.concat()));
+                self.lose(label);
+                return Ok(is_created);
+            }
+            is_created = true;
+        }
+        self.tally.indexes += u64::from(is_created);
+        if index.has_synonyms {
+            self.lose(format!("synonyms of {label}"));
+        }
+        let verb = if replaces {
+            "FT.ALIASUPDATE"
+        } else {
+            "FT.ALIASADD"
+        };
+        self.add_aliases(index, verb).map(|()| is_created)
+    }
+
+    /// Gives an index its aliases with `verb`: `FT.ALIASADD` or `FT.ALIASUPDATE`.
+    pub(in crate::tools) fn add_aliases(
+        &mut self,
+        index: &Index,
+        verb: &str,
+    ) -> Result<(), Failure> {
+        for command in indexes::alias_commands(index, verb) {
+            let label = format!("alias \"{}\"", command.args().at(1).escape_ascii());
+            match indexes::add(&mut self.link, index.db, command.args())? {
+                reply if indexes::exists(&reply) => {
+                    self.bar
+                        .suspend(|| print_report(&format!("kept the target's {label}\n")));
+                }
+                // The import from another master is replacing the index, and then adds the aliases.
+                reply if self.copying.replace && indexes::is_missing(&reply) => {}
+                Reply::Error(text) => {
+                    self.lose(format!("{label}: {}", String::from_utf8_lossy(&text)))
+                }
+                _ => {}
             }
         }
         Ok(())
@@ -164,7 +239,7 @@ impl<'o> Writer<'o> {
             Value::String(value) => {
                 let mut words = vec![b"SET".as_slice(), key, value];
                 words.extend(time.into_iter().flat_map(|at| [b"PXAT", at]));
-                words.extend(self.keep_existing.then_some(b"NX".as_slice()));
+                words.extend(self.copying.keep_existing.then_some(b"NX".as_slice()));
                 return self.add(db, &words, key);
             }
             Value::ExpiringHash(..) => self.dialect()?,
@@ -174,10 +249,10 @@ impl<'o> Writer<'o> {
         };
         let bytes = value.bytes();
         let existing = match value {
-            Value::Stream(_) if self.undoes_flush && self.is_unused_stream(db, key)? => {
+            Value::Stream(_) if self.copying.undoes_flush && self.is_unused_stream(db, key)? => {
                 Existing::KeepUsed
             }
-            _ if self.keep_existing => Existing::Keep,
+            _ if self.copying.keep_existing => Existing::Keep,
             _ => Existing::Replace,
         };
         let has_parts = !matches!(value, Value::Module(_));
@@ -190,7 +265,7 @@ impl<'o> Writer<'o> {
         }
         let payload = payload_in(value, dialect);
         let mut words = vec![b"RESTORE", key, time.unwrap_or(b"0"), &payload, b"ABSTTL"];
-        words.extend((!self.keep_existing).then_some(b"REPLACE".as_slice()));
+        words.extend((!self.copying.keep_existing).then_some(b"REPLACE".as_slice()));
         self.add(db, &words, key)
     }
 
@@ -313,7 +388,7 @@ impl<'o> Writer<'o> {
 
     fn count_existing(&mut self, key: &[u8]) {
         self.tally.existing += 1;
-        if self.undoes_flush && self.tally.existing <= NAMED_KEYS_MAX {
+        if self.copying.undoes_flush && self.tally.existing <= NAMED_KEYS_MAX {
             let mut label = Vec::new();
             double_quoted(key, &mut label);
             let label = String::from_utf8_lossy(&label);
@@ -329,6 +404,8 @@ pub(in crate::tools) struct Tally {
     pub(in crate::tools) expired: u64,
     /// Copies of keys that have changed; they are not part of `written`.
     pub(in crate::tools) updated: u64,
+    /// Search indexes that were created.
+    indexes: u64,
     /// Keys that the source does not have.
     deleted: u64,
     /// Keys that existed and were not overwritten.
@@ -359,6 +436,9 @@ impl Tally {
         let mut text = String::new();
         for (what, count) in &self.skipped {
             text.push_str(&format!("skipped {count}: {what}\n"));
+        }
+        if self.indexes > 0 {
+            text.push_str(&format!("indexes created: {}\n", self.indexes));
         }
         let (updated, deleted) = (self.updated, self.deleted);
         if updated + deleted > 0 {

@@ -56,6 +56,10 @@ macro_rules! search {
             {Read AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             ""
             "Returns the names of the indexes.",
+        FtDefinitions(super::modules::search::list) "ft._definitions" 1 [READONLY DANGEROUS] NONE Module "8.0.0"
+            {Read AllShards Movable Module [] []} "O(N) where N is the number of indexes"
+            ""
+            "Returns the commands that create the indexes and aliases.",
         FtCursor(super::modules::search::cursor) "ft.cursor" -4 [READONLY NOSCRIPT NO_MULTI] NONE Module "8.0.0"
             {Statistics AllShards Movable Module [] []} "O(N) where N is the number of rows"
             "READ|DEL index cursor [COUNT count]"

@@ -27,6 +27,11 @@ pub(super) fn name(id: u64) -> String {
     (0..9).rev().map(letter).collect()
 }
 
+/// The version of a module's format in its type id.
+pub(super) fn version(id: u64) -> u16 {
+    (id % (1 << VERSION_BITS)) as u16
+}
+
 /// Skips the values of a module, each of which begins with its type.
 pub(super) fn skip<R: Read>(input: &mut Input<R>) -> Result<(), RdbError> {
     loop {
@@ -50,20 +55,25 @@ fn unknown<R: Read>(input: &Input<R>, code: u64) -> RdbError {
 /// Reads the value of a module, or skips it if its type is not wanted.
 pub(super) fn read<R: Read>(input: &mut Input<R>) -> Result<Value, RdbError> {
     let id = input.length()?;
-    let (name, version, mut parts) = (name(id), (id % (1 << VERSION_BITS)) as u16, Vec::new());
+    let (name, version) = (name(id), version(id));
     if !(input.is_module_wanted)(&name) {
         skip(input)?;
         return Ok(Value::Other(format!("module {name}").into()));
     }
+    let parts = parts(input)?;
+    Ok(Value::Module(Box::new(Module {
+        name,
+        version,
+        parts,
+    })))
+}
+
+/// Reads what a module has saved.
+pub(super) fn parts<R: Read>(input: &mut Input<R>) -> Result<Vec<Part>, RdbError> {
+    let mut parts = Vec::new();
     loop {
         parts.push(match input.length()? {
-            END => {
-                return Ok(Value::Module(Box::new(Module {
-                    name,
-                    version,
-                    parts,
-                })));
-            }
+            END => return Ok(parts),
             SIGNED | UNSIGNED => Part::Integer(input.length()?),
             FLOAT => Part::Float(f32::from_le_bytes(input.array()?)),
             DOUBLE => Part::Double(f64::from_le_bytes(input.array()?)),

@@ -63,14 +63,4 @@ impl Databases {
         }
         blocks
     }
-
-    /// Adds such a block, without its mark.
-    pub(in crate::store) fn load_index(&mut self, block: &[u8]) -> Result<(), String> {
-        match encode::decode(block) {
-            Ok((Change::Index(db, command), len)) if len == block.len() => {
-                self.define(db, command, COMMITTED)
-            }
-            _ => Err("the definition of an index is malformed".to_owned()),
-        }
-    }
 }

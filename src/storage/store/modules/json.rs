@@ -23,7 +23,7 @@ use crate::command::modules::{ModuleCall, json};
 use crate::store::memory::long::Long;
 use crate::store::structures::sequence::Items;
 use crate::store::working;
-use crate::wire::rdb::value::Part;
+use crate::wire::rdb::value::{Module, Part};
 use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
 
 pub(super) const EFFECTS: Effects = Effects {
@@ -86,14 +86,25 @@ fn content(document: Document) -> Content {
     }
 }
 
-fn load(version: u16, parts: &[Part]) -> Option<Content> {
-    let flat = match (version, parts) {
+/// The text of a document in a dump of any version; `None` if it is invalid, or has another type.
+pub fn text_of_dump(value: &Module) -> Option<Vec<u8>> {
+    let flat =
+        flat_of_dump(value.version, &value.parts).filter(|_| value.name == json::TYPE.name)?;
+    Some(print::plain(Value::of_bytes(&flat)))
+}
+
+fn flat_of_dump(version: u16, parts: &[Part]) -> Option<Vec<u8>> {
+    match (version, parts) {
         (2, [Part::String(text), Part::Integer(_), ..]) | (3, [Part::String(text)]) => {
-            parse::parse(text, None).ok()?
+            parse::parse(text, None).ok()
         }
-        (4, [Part::String(bytes)]) => cbor::decode(bytes)?,
-        _ => return None,
-    };
+        (4, [Part::String(bytes)]) => cbor::decode(bytes),
+        _ => None,
+    }
+}
+
+fn load(version: u16, parts: &[Part]) -> Option<Content> {
+    let flat = flat_of_dump(version, parts)?;
     Some(content(Document::new(Sizes::default(), flat)))
 }
 

@@ -1,0 +1,80 @@
+//! Gives the target of an export the indexes and aliases of the source. Its other indexes stay.
+
+use std::collections::BTreeMap;
+
+use crate::tools::failure::Failure;
+use crate::tools::output::print_warning;
+use crate::tools::transfer::indexes;
+use crate::tools::transfer::link::Link;
+use crate::tools::transfer::writer::Writer;
+use crate::wire::rdb::index::Index;
+
+/// The indexes that were copied last.
+#[derive(Default)]
+pub(super) struct Definitions {
+    /// By database and name, each with whether the export has created it in the target.
+    copied: BTreeMap<(u8, Vec<u8>), (Index, bool)>,
+    /// Whether those of the source may have changed since.
+    pub(super) is_stale: bool,
+    /// Whether the target may have lost some since.
+    pub(super) may_be_lost: bool,
+}
+
+impl Definitions {
+    /// Copies the changes. An index with other fields is created again.
+    pub(super) fn copy(
+        &mut self,
+        source: &mut Link<'_>,
+        target: &mut Writer<'_>,
+    ) -> Result<(), Failure> {
+        let may_be_lost = std::mem::take(&mut self.may_be_lost);
+        if !std::mem::take(&mut self.is_stale) && !may_be_lost {
+            return Ok(());
+        }
+        let current: BTreeMap<_, _> = match indexes::definitions(source)? {
+            Ok(all) => all
+                .into_iter()
+                .map(|it| ((it.db, it.name.clone()), it))
+                .collect(),
+            Err(reason) => {
+                let text = format!("if the source has search indexes, they are left out: {reason}");
+                target.bar.suspend(|| print_warning(&text));
+                return Ok(());
+            }
+        };
+        let mut kept = BTreeMap::new();
+        for (name, (old, is_own)) in std::mem::take(&mut self.copied) {
+            match current
+                .get(&name)
+                .filter(|it| it.commands == old.commands && !may_be_lost)
+            {
+                Some(new) => {
+                    for alias in old
+                        .aliases
+                        .iter()
+                        .filter(|it| is_own && !new.aliases.contains(it))
+                    {
+                        indexes::remove(&mut target.link, old.db, "FT.ALIASDEL", alias)?;
+                    }
+                    kept.insert(name, (old, is_own));
+                }
+                None if is_own => {
+                    indexes::remove(&mut target.link, old.db, "FT.DROPINDEX", &old.name)?
+                }
+                None => {}
+            }
+        }
+        for (name, index) in current {
+            let is_own = match kept.get(&name) {
+                Some((old, true)) if old.aliases != index.aliases => {
+                    target.add_aliases(&index, "FT.ALIASUPDATE")?;
+                    true
+                }
+                Some((_, is_own)) => *is_own,
+                None => target.define(&index)?,
+            };
+            self.copied.insert(name, (index, is_own));
+        }
+        Ok(())
+    }
+}

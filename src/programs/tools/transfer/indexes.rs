@@ -1,0 +1,152 @@
+//! Reads and writes the definitions of search indexes. No function deletes a document.
+//!
+//! These commands cannot be repeated as they are. So after an unknown outcome, the error that shows their own effect
+//! counts as success.
+
+use std::collections::BTreeSet;
+
+use super::link::{Batch, Link, Outcome};
+use super::reader::is_unknown;
+use crate::config::DATABASES;
+use crate::tools::failure::Failure;
+use crate::wire::decode::Value;
+use crate::wire::quote::quoted;
+use crate::wire::rdb::index::Index;
+use crate::wire::request::{Args, OwnedArgs};
+
+/// Parts of the errors of Marline, Redis and Valkey about an index, a field or an alias that exists, or is missing.
+const EXISTING: [&str; 2] = ["already exists", "duplicate field"];
+const MISSING: [&str; 4] = [
+    "unknown index",
+    "no such index",
+    "not found",
+    "does not exist",
+];
+
+fn is_error_with(reply: &Value, parts: &[&str]) -> bool {
+    let Value::Error(text) = reply else {
+        return false;
+    };
+    let text = String::from_utf8_lossy(text).to_ascii_lowercase();
+    parts.iter().any(|part| text.contains(part))
+}
+
+/// Whether a command has failed because its index, field or alias exists.
+pub(in crate::tools) fn exists(reply: &Value) -> bool {
+    is_error_with(reply, &EXISTING)
+}
+
+/// Whether a command has failed because its index or alias is missing.
+pub(in crate::tools) fn is_missing(reply: &Value) -> bool {
+    is_error_with(reply, &MISSING)
+}
+
+/// Executes a command that adds an index, fields or an alias, and returns its reply.
+pub(in crate::tools) fn add(
+    link: &mut Link<'_>,
+    db: u8,
+    command: Args<'_>,
+) -> Result<Value, Failure> {
+    let (mut batch, mut may_have_run) = (Batch::default(), false);
+    batch.push(db, &command.iter().collect::<Vec<_>>());
+    loop {
+        match link.attempt(&batch, &[0])?.swap_remove(0) {
+            Outcome::Reply(reply) if may_have_run && exists(&reply) => return Ok(Value::Nil),
+            Outcome::Reply(reply) => return Ok(reply),
+            outcome => may_have_run |= outcome == Outcome::Unknown,
+        }
+        link.wait_to_retry()?;
+    }
+}
+
+/// Executes `FT.CREATE`, in place of an index with the same name, and returns its reply.
+pub(in crate::tools) fn replace(
+    link: &mut Link<'_>,
+    db: u8,
+    command: Args<'_>,
+) -> Result<Value, Failure> {
+    let reply = add(link, db, command)?;
+    if !exists(&reply) {
+        return Ok(reply);
+    }
+    remove(link, db, "FT.DROPINDEX", command.at(1))?;
+    add(link, db, command)
+}
+
+/// Executes `FT.DROPINDEX` or `FT.ALIASDEL`, unless the name is unknown.
+pub(in crate::tools) fn remove(
+    link: &mut Link<'_>,
+    db: u8,
+    command: &'static str,
+    name: &[u8],
+) -> Result<(), Failure> {
+    match link.call(db, &[command.as_bytes(), name])? {
+        reply if is_missing(&reply) => Ok(()),
+        reply => link.checked(command, reply).map(drop),
+    }
+}
+
+/// The indexes of a node or cluster, or the error with which it refuses to list them.
+pub(in crate::tools) fn definitions(
+    link: &mut Link<'_>,
+) -> Result<Result<Vec<Index>, String>, Failure> {
+    const COMMAND: &str = "FT._DEFINITIONS";
+    let mut commands = Vec::new();
+    for db in 0..DATABASES {
+        if !link.has_database(db)? {
+            break;
+        }
+        match link.call(db, &[COMMAND.as_bytes()])? {
+            reply if is_unknown(&reply) || is_error_with(&reply, &["upgrade all nodes"]) => break,
+            Value::Error(text) => return Ok(Err(String::from_utf8_lossy(&text).into_owned())),
+            Value::Array(all) => commands.extend(all.iter().map(|it| (db, strings(it).collect()))),
+            _ => return Err(link.unexpected(COMMAND)),
+        }
+    }
+    Ok(Ok(Index::of_commands(commands)))
+}
+
+/// The names of the indexes in all databases of a server, as far as the user may list them.
+pub(in crate::tools) fn names(link: &mut Link<'_>) -> Result<BTreeSet<Vec<u8>>, Failure> {
+    let mut names = BTreeSet::new();
+    for db in 0..DATABASES {
+        if link.has_database(db).unwrap_or(false) {
+            names.extend(strings(&link.call(db, &[b"FT._LIST"])?).map(Vec::from));
+        }
+    }
+    Ok(names)
+}
+
+fn strings(array: &Value) -> impl Iterator<Item = &[u8]> {
+    let items = match array {
+        Value::Array(items) => items.as_slice(),
+        _ => &[],
+    };
+    items.iter().filter_map(|item| match item {
+        Value::Bulk(text) | Value::Simple(text) => Some(text.as_slice()),
+        _ => None,
+    })
+}
+
+/// `verb`, which is `FT.ALIASADD` or `FT.ALIASUPDATE`, for each alias of an index.
+pub(in crate::tools) fn alias_commands(index: &Index, verb: &str) -> Vec<OwnedArgs> {
+    let command = |alias: &Vec<u8>| OwnedArgs::from_iter([verb.as_bytes(), alias, &index.name]);
+    index.aliases.iter().map(command).collect()
+}
+
+/// The commands that create an index and its aliases, as lines for `marline cli` and `redis-cli`.
+pub(in crate::tools) fn script(index: &Index) -> Vec<u8> {
+    let mut text = Vec::new();
+    for command in index
+        .commands
+        .iter()
+        .chain(&alias_commands(index, "FT.ALIASADD"))
+    {
+        for (at, word) in command.args().iter().enumerate() {
+            text.extend((at > 0).then_some(b' '));
+            quoted(word, &mut text);
+        }
+        text.push(b'\n');
+    }
+    text
+}
