@@ -160,7 +160,7 @@ pub(super) struct Scan {
 }
 
 /// How keys are copied into a server.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Copying {
     /// Later writes of the source are copied, too.
     pub(super) follow: bool,

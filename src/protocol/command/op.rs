@@ -64,8 +64,6 @@ pub(super) const REPLIES: u8 = 0x78;
 pub(super) const FINISHED: u8 = 0x79;
 /// The tag of the record of a loan.
 pub(super) const LOAN: u8 = 0x7a;
-/// Tag of the writes of all module types.
-const MODULE: u8 = 0x7b;
 /// Tag of the definition of an index.
 pub(super) const INDEX: u8 = 0x7c;
 

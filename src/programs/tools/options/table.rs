@@ -52,7 +52,7 @@ const OPTIONS: &[Row] = &[
     ("import",        "",  "no-overwrite",  "",        "keep the values of existing keys"),
     ("import export", "",  "incomplete",    "",        "copy what one member of a lost cluster has, or the base of an append-only file"),
     ("import export", "",  "force",         "",        "skip the checks that protect the keys of the target against a wrong address"),
-    ("import export", "",  "allow-loss",    "",        "only warn if the target evicts or loses keys, or if Redis has a failover"),
+    ("import export", "",  "allow-loss",    "",        "only warn about evicted or lost keys, lost indexes, or a failover of Redis"),
     ("import",        "",  "catalog",       "",        "import users and settings even if the target has keys"),
     ("import",        "",  "source-cluster",       "",     "import all masters of the source's Redis Cluster"),
     ("import",        "",  "source-password-file", "FILE", "file that contains the password of a running source"),

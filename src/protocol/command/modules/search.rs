@@ -56,7 +56,7 @@ macro_rules! search {
             {Read AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             ""
             "Returns the names of the indexes.",
-        FtDefinitions(super::modules::search::list) "ft._definitions" 1 [READONLY DANGEROUS] NONE Module "8.0.0"
+        FtDefinitions(super::modules::search::list) "ft._definitions" 1 [READONLY] NONE Module "8.0.0"
             {Read AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             ""
             "Returns the commands that create the indexes and aliases.",
