@@ -1,6 +1,7 @@
 """Records what a release writes and offers in tests/golden/releases/COMMIT, for the Rust tests in tests/releases.
 
 python3 tests/faults/upgrade/record.py COMMIT [BINARY]
+python3 tests/faults/upgrade/record.py format-8 BINARY    only single/ and its backup, with documents and indexes
 
 single/ encrypted/ node-1/ ...   data directories after kill -9: half of the keys in snapshots, half in the log
 *.backup, keyring                a backup of each; the keys of the encrypted one, which protect nothing else
@@ -60,6 +61,17 @@ COLLECTIONS = [
     (["XREADGROUP GROUP g c STREAMS @stream >", "XACK @stream g 1-1"], ["XPENDING @stream g"]),
     (["EVAL \"return redis.call('set', KEYS[1], 'lua')\" 1 @script"], ["GET @script", "FCALL answer 0"]),
     (["SELECT 3", "SET @db three", "SELECT 0"], ["SELECT 3", "GET @db", "DBSIZE", "SELECT 0"]),
+]
+VALUE = '{"n":-1,"f":2.0,"s":"words","b":[true,false,null],"i":[1,300],"d":[0.1,1e300],"u":18446744073709551615}'
+PATCHES = ["NUMINCRBY K $.n 3", "STRAPPEND K $.s '\" é\"'", "ARRINSERT K $.i 1 7", "ARRTRIM K $.b 1 2", "DEL K $.f"]
+LARGE = json.dumps([{"n": number, "text": "x" * 300} for number in range(120)])
+DOCUMENTS = [
+    ([f"JSON.MSET @flat $ '{VALUE}' @large $ '{VALUE}' @same $ '{VALUE}'"], ["JSON.GET @same"]),
+    ([f"JSON.SET @large $.all '{LARGE}'", "JSON.DEL @large $.all[5]"], ["JSON.GET @large $..n $.all[-1] $.s $.i $.b"]),
+    (["JSON." + it.replace("K", key) for it in PATCHES for key in ("@flat", "@large")], ["JSON.GET @flat"]),
+    *(([f"JSON.SET @{it} $ [0.1,2.5] FPHA {it}"], [f"JSON.GET @{it}"]) for it in ("FP16", "BF16", "FP32", "FP64")),
+    (["FT.CREATE @i ON JSON PREFIX 1 @ SCHEMA $.n NUMERIC", "FT.ALTER @i SCHEMA ADD $.s TEXT"], ["FT._DEFINITIONS"]),
+    (["FT.ALIASADD @a @i", "FT.CREATE @x SCHEMA t TAG", "FT.DROPINDEX @x"], ["FT.SEARCH @a é NOCONTENT"]),
 ]
 
 
@@ -189,23 +201,32 @@ class Recording:
         self.standalone("single", [])
         self.standalone("encrypted", keyring)
         self.cluster()
+        self.save()
+        (self.folder / "names.txt").write_text("".join(f"{name}\n" for name in sorted(self.names)))
+
+    def record_documents(self):
+        self.cases = DOCUMENTS
+        self.standalone("single", [])
+        self.save()
+
+    def save(self):
         replies = self.replies.pop()
         assert not self.replies, "a node and a cluster reply differently"
         assert not re.search(rb"\n-[A-Z]", replies), "a read has failed"
         (self.folder / "replies.resp").write_bytes(replies)
         (self.folder / "sizes.txt").write_text("".join(self.sizes))
-        (self.folder / "names.txt").write_text("".join(f"{name}\n" for name in sorted(self.names)))
 
 
 def main():
-    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}", sys.argv[1]):
+    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-8", sys.argv[1]):
         sys.exit(__doc__)
     commit = sys.argv[1]
     binary = str(pathlib.Path(sys.argv[2]).resolve()) if sys.argv[2:] else release.build(commit)
     folder = release.ROOT / "tests/golden/releases" / commit
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    Recording(binary, folder).record()
+    record = Recording.record_documents if commit == "format-8" else Recording.record
+    record(Recording(binary, folder))
 
 
 if __name__ == "__main__":

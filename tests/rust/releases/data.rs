@@ -4,6 +4,8 @@ use std::fs;
 
 use super::sandbox::{RELEASES, Sandbox, golden};
 
+/// The recording with JSON documents and indexes.
+const DOCUMENTS: &str = "format-8";
 const KEYRING: &str = "--encryption-keys keyring";
 pub(super) const BACKUPS: [(&str, &str); 3] = [
     ("single.backup", ""),
@@ -16,7 +18,7 @@ fn every_recording_is_tested() {
     for entry in fs::read_dir(golden("")).unwrap().flatten() {
         let name = entry.file_name().into_string().unwrap();
         assert!(
-            entry.path().is_file() || RELEASES.contains(&&*name),
+            entry.path().is_file() || RELEASES.contains(&&*name) || name == DOCUMENTS,
             "add {name} to RELEASES"
         );
     }
@@ -39,6 +41,20 @@ fn directories_are_checked_imported_and_opened() {
         }
         assert!(!sandbox.path("single/reserve").exists());
     }
+}
+
+#[test]
+fn documents_and_indexes_are_checked_imported_restored_and_opened() {
+    let sandbox = Sandbox::of(DOCUMENTS);
+    sandbox.run("check single", 0, "\nok\n");
+    sandbox.run("restore single.backup --data restored", 0, "restored");
+    for directory in ["single", "restored"] {
+        sandbox.assert_has_all_data(&sandbox.node(&format!("--data {directory}")));
+    }
+    let empty = sandbox.node("--data none");
+    let import = format!("import {} single.backup", empty.address);
+    sandbox.run(&import, 0, "indexes created: 2");
+    sandbox.assert_has_all_data(&empty);
 }
 
 #[test]

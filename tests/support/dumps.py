@@ -1,0 +1,74 @@
+"""Dumps with the values and the state of modules, and a master that sends one to its replica."""
+
+import contextlib
+import socketserver
+import string
+import struct
+import threading
+
+from support.resp import encode
+
+LETTERS = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
+STREAM_ID = "a" * 40
+
+
+def length(number):
+    return bytes([number]) if number < 64 else b"\x81" + struct.pack(">Q", number % 2**64)
+
+
+def part(value):
+    """An integer, a double, bytes, or a text with its terminator."""
+    if isinstance(value, int):
+        return b"\x02" + length(value % 2**64)
+    if isinstance(value, float):
+        return b"\x04" + struct.pack("<d", value)
+    data = value.encode() + b"\0" if isinstance(value, str) else value
+    return b"\x05" + length(len(data)) + data
+
+
+def saved(name, version, *parts):
+    type_id = sum(LETTERS.index(letter) << 10 + 6 * at for at, letter in enumerate(reversed(name)))
+    return length(type_id | version) + b"".join(map(part, parts)) + b"\0"
+
+
+def state(name, version, *parts):
+    """What a module saves before the keys."""
+    return b"\xf7" + saved(name, version, 1, *parts)
+
+
+def document(key, version, *parts):
+    return b"\x07" + length(len(key)) + key.encode() + saved("ReJSON-RL", version, *parts)
+
+
+def dump(*items):
+    """A file without a checksum."""
+    return b"REDIS0012" + b"".join(items) + b"\xff" + bytes(8)
+
+
+@contextlib.contextmanager
+def master(snapshot, commands=(), indexes=()):
+    """Yields the URL of a server that replicates this snapshot and these commands, and lists these indexes."""
+    stream = b"".join(encode(command.split()) for command in commands)
+    info = f"role:master\r\nmaster_replid:{STREAM_ID}\r\nmaster_repl_offset:{len(stream)}\r\n"
+    replies = {
+        b"PSYNC": f"+FULLRESYNC {STREAM_ID} 0\r\n${len(snapshot)}\r\n".encode() + snapshot + stream,
+        b"INFO": f"${len(info)}\r\n{info}\r\n".encode(),
+        b"FT._LIST": encode(indexes),
+        b"PING": b"+PONG\r\n",
+    }
+
+    class Handler(socketserver.StreamRequestHandler):
+        def handle(self):
+            with contextlib.suppress(OSError):
+                while line := self.rfile.readline():
+                    words = [self.rfile.read(int(self.rfile.readline()[1:]) + 2)[:-2] for _ in range(int(line[1:]))]
+                    if words[:2] != [b"REPLCONF", b"ACK"]:
+                        self.wfile.write(replies.get(words[0], b"-ERR unknown command\r\n"))
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        try:
+            yield f"redis://127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
