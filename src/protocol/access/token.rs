@@ -471,7 +471,8 @@ fn parse_scope(scopes: &[&str]) -> Option<User> {
         patterns += &format!(" {prefix}{pattern}");
     }
     // Without commands that return or change keys whatever the patterns are.
-    let exceptions = "-@dangerous -@admin -scan -randomkey -dbsize -cluster -pubsub -function";
+    let exceptions =
+        "-@dangerous -@admin -scan -randomkey -dbsize -cluster -pubsub -function -ft._list";
     let rules = format!("on{patterns}{categories} +@connection +@transaction {exceptions}");
     User::parse("token", &rules)
         .ok()
