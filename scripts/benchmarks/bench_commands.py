@@ -184,7 +184,9 @@ def commands_without_case(server: Server) -> list[str]:
     known = {name for command in words for name in (command[0], "|".join(command[:2]))}
     exempt = {name for names in UNMEASURED.values() for name in names.split()}
     names = [name.decode() for name in server.call("COMMAND", "LIST")]
-    is_exempt = {name: name in exempt or re.split("[|.]", name)[0] in exempt or name.endswith("|help") for name in names}
+    is_exempt = {
+        name: name in exempt or re.split("[|.]", name)[0] in exempt or name.endswith("|help") for name in names
+    }
     return sorted(name for name in names if name not in known and not is_exempt[name])
 
 

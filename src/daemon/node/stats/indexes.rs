@@ -1,5 +1,5 @@
-//! The figures of the indexes on this node. They are sampled, so that the cost of `INFO` and of the health does not grow
-//! with the number of indexes.
+//! The figures of the indexes on this node. They are sampled, so that the cost of `INFO` and of the health does not
+//! grow with the number of indexes.
 
 use crate::node::Node;
 use crate::store::indexing::report::IndexReport;
