@@ -77,9 +77,9 @@ def a_token_for_some_keys_allows_no_data_command_without_keys(server):
     # The permission for a command on an index follows from its prefixes. This one has all keys.
     equal(server.call("FT.CREATE", "1", "SCHEMA", "n", "NUMERIC"), "OK")
     equal([server.call("HSET", key, "n", 1) for key in "ab"], [1, 1])
-    _, cursor = server.call("FT.AGGREGATE", "1", "*", "WITHCURSOR", "COUNT", 1)
-    valid = {"ft.cursor 1 1 1": f"ft.cursor read 1 {cursor}"}
-    lines = [valid.get(line, line) for line in lines]
+    with log_in(server, "~* +@all") as app:
+        _, cursor = app.call("FT.AGGREGATE", "1", "*", "WITHCURSOR", "COUNT", 1)
+    lines = [f"ft.cursor read 1 {cursor}" if line.startswith("ft.cursor") else line for line in lines]
     for scope, allowed in (("write:app:1", []), ("readwrite:app:*", []), ("all", lines)):
         token = run(server.binary, "token", "--user", "app", "--scope", scope, "--ttl", "1h", "--key-file", secret)
         with log_in(server, "~* +@all") as app:
