@@ -57,9 +57,6 @@ pub fn feature_error(
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Option<&'static str> {
-    if spec.is_search() && crate::exec::search::queue::lacks_shards(node) {
-        return Some(crate::exec::search::queue::SEVERAL_SHARDS);
-    }
     node.peers.as_ref()?;
     let missing = peers::missing_feature(node.common_version(), db, spec, args);
     if node.has_loans() {
@@ -259,6 +256,7 @@ fn borrows(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, reach: Reach) -> bool {
     match reach {
         Reach::All => {
             unit.needs.may_write
+                || unit.spec.is_search()
                 || match unit.work {
                     // Another node may have got the layout first.
                     Work::Command(_, Step::Data(Ok(Command::Many(Many::Scan { cursor, .. }))))

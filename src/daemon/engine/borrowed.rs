@@ -1,6 +1,6 @@
 //! The keys of other shards while a unit in `main` runs on their [images](crate::store::images).
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 
 use super::remote::Remote;
 use crate::command::codec::Key;
@@ -21,12 +21,19 @@ pub struct Missed {
     pub unused: Option<Key>,
     /// Its calls on remote keys, and its selections.
     pub remote: Remote,
+    /// Whether it has lacked the lenders' parts of a query on an index.
+    pub lacks_parts: bool,
 }
 
 impl Missed {
     /// Whether the run has lacked nothing.
     pub fn is_empty(&self) -> bool {
-        self.claim.is_empty() && !self.remote.has_missed()
+        !self.lacks_keys() && !self.lacks_parts
+    }
+
+    /// Whether it needs another grant.
+    pub fn lacks_keys(&self) -> bool {
+        !self.claim.is_empty() || self.remote.has_missed()
     }
 }
 
@@ -56,6 +63,11 @@ impl Borrowed {
             let mut missed = self.missed.borrow_mut();
             missed.claim.extent = missed.claim.extent.max(extent);
         }
+    }
+
+    /// What the unit has lacked so far.
+    pub fn missed(&self) -> RefMut<'_, Missed> {
+        self.missed.borrow_mut()
     }
 
     /// Whether the unit has lacked a key or an answer.

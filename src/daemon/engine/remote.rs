@@ -149,6 +149,11 @@ impl Remote {
         !self.missed.is_empty()
     }
 
+    /// The database in the lenders; `None` after a flush.
+    pub(super) fn origin(&self, db: u8) -> Option<u8> {
+        self.origins[usize::from(db)]
+    }
+
     fn state(&mut self, db: u8, key: &[u8]) -> Option<&mut State> {
         let origin = self.origins[usize::from(db)]?;
         let state = self.keys.get_mut(&origin)?.get_mut(key);

@@ -67,6 +67,8 @@ pub struct Progress {
     pub is_detour: bool,
     /// The tokens of its polls.
     pub polls: Vec<u64>,
+    /// Those of its queries on indexes.
+    pub searching: Searching,
     /// In `main`: the loan that it shares with other units of its client. This passes on to the next unit.
     pub sharing: Option<Box<Sharing>>,
 }
@@ -77,6 +79,19 @@ impl Progress {
         let has_own = self.unit.is_some();
         self.sharing.as_mut()?.open.as_mut().filter(|_| !has_own)
     }
+}
+
+/// The queries of a unit that has locked all lenders.
+#[derive(Debug, Default)]
+pub struct Searching {
+    /// The attempt that has the locks.
+    pub attempt: Option<u64>,
+    /// The time by which documents expire.
+    pub at_ms: u64,
+    /// When its first query ran.
+    pub since: Nanos,
+    /// The tokens of the polls, by their encoded questions.
+    pub polls: BTreeMap<Vec<u8>, u64>,
 }
 
 /// The state of a unit between its runs on [remote keys](crate::command::remote).
@@ -226,6 +241,8 @@ pub struct Loans {
     pub deferred: BTreeMap<ConnId, Deferred>,
     /// Whether a blocked client was not served because one of its keys is lent.
     pub has_unserved: bool,
+    /// The queries of the unit that runs on borrowed keys.
+    pub searching: Searching,
     arrivals: u64,
 }
 

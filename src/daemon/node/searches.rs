@@ -1,54 +1,168 @@
-//! The queries that a node has not answered yet, and its cursors.
+//! The queries that a node has not answered yet, its parts of queries across shards, and its cursors.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::ops::Range;
+use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, LazyLock};
 
+use marline_indexes::search::definition::Definition;
+use marline_indexes::search::error::Error;
+use marline_indexes::search::request::Views;
 use marline_indexes::search::results::Cursor;
 
 use super::clients::ticket::Ticket;
+use super::peers::search::{Opening, Question};
+use crate::command::codec::Key;
+use crate::command::encode::{self, Change};
+use crate::command::loan::LockName;
+use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::wire::request::OwnedArgs;
 
-/// A query that waits for its index, or for a thread.
-pub struct Query {
+/// A request that has no reply yet.
+#[derive(Clone, Copy)]
+pub struct Pending {
     /// The place of its reply.
     pub ticket: Ticket,
-    /// Its words.
-    pub args: OwnedArgs,
     /// When it has arrived.
     pub since: Nanos,
     /// When it times out.
     pub deadline: Nanos,
-    /// By shard: the builds that the index had ended when the query first found it scanned.
-    pub builds: Vec<u64>,
 }
 
-/// A query on another thread.
+/// By shard: the builds that an index had ended when a request first found it scanned.
+pub type Builds = BTreeMap<u16, u64>;
+
+/// The work for a request.
+pub enum Task {
+    /// The query of a client.
+    Query(Query),
+    /// A view for the leader of `main`.
+    Open(Opening, Builds),
+    /// A question about such a view.
+    Answer(Arc<Kept>, Question),
+}
+
+/// The query of a client.
+#[derive(Default)]
+pub struct Query {
+    /// Its words.
+    pub args: OwnedArgs,
+    /// If this node has all shards: their builds.
+    pub builds: Builds,
+    /// Otherwise: their views.
+    pub moment: Option<Rc<RefCell<Moment>>>,
+    /// By round and shard: the answers so far.
+    pub rounds: Vec<Vec<Vec<u8>>>,
+    /// The token of the present round.
+    pub poll: Option<u64>,
+}
+
+/// A request on another thread.
 pub struct Running {
-    /// The place of its reply.
-    pub ticket: Ticket,
-    /// When it times out.
-    pub deadline: Nanos,
+    /// The request.
+    pub pending: Pending,
     /// Whether that thread has to stop it.
     pub is_stopped: Arc<AtomicBool>,
+    /// Whether another node answers it, or none.
+    pub is_abandoned: bool,
+}
+
+/// A view that the leader of a shard keeps for that of `main`.
+pub struct Kept {
+    /// The request that has opened it.
+    pub pending: Pending,
+    /// Its index.
+    pub definition: Arc<Definition>,
+    /// Its documents. The first question indexes their tail.
+    pub views: LazyLock<Views, Box<dyn FnOnce() -> Views + Send>>,
+}
+
+/// The progress of a [`Moment`].
+pub enum Stage {
+    /// Further queries may join it.
+    Queued,
+    /// It waits for these returns, by their lenders.
+    Returning(Vec<(u16, LockName)>),
+    /// The poll with this token opens the views.
+    Opening(u64),
+    /// All views are open, except in these shards, which lack the definition. It waits for the lease.
+    Checking(Vec<u16>),
+    /// The unit with this number at the borrower gives them the definition.
+    Repairing(u64),
+    /// Queries may use it.
+    Open,
+    /// Its queries get this error.
+    Failed(Error),
+}
+
+/// On the leader of `main`: views of an index in all shards, which have each unit and each step whole or not at all.
+pub struct Moment {
+    /// The database, the name or alias, and whether the first scan may be incomplete.
+    pub subject: (u8, Key, bool),
+    /// The index when the present attempt began.
+    pub definition: Arc<Definition>,
+    /// The term of `main` at that time.
+    pub term: u64,
+    /// Whether `main` has changed keys of the index in other shards since.
+    pub is_disturbed: bool,
+    /// Number of the attempts that were disturbed.
+    pub failures: u32,
+    /// Its progress.
+    pub stage: Stage,
+    /// When that stage began.
+    pub since: Nanos,
+    /// By shard: the id of its view.
+    pub views: BTreeMap<u16, u64>,
+}
+
+impl Moment {
+    /// Whether an attempt is running.
+    pub fn is_opening(&self) -> bool {
+        !matches!(self.stage, Stage::Queued | Stage::Open | Stage::Failed(_))
+    }
 }
 
 /// All of them.
 #[derive(Default)]
 pub struct Searches {
     /// The oldest first.
-    pub waiting: VecDeque<Query>,
+    pub waiting: VecDeque<(Pending, Task)>,
     /// At most one for each thread.
     pub running: Vec<Running>,
+    /// The oldest first. Each query has a reference to its own.
+    pub moments: Vec<Rc<RefCell<Moment>>>,
+    /// The last time during which no loan was to begin.
+    pub hold: Range<Nanos>,
+    /// By the link of the leader of `main`, and their ids.
+    pub views: BTreeMap<(ConnId, u64), Arc<Kept>>,
     /// By database and id, with the time of the last read.
     pub cursors: BTreeMap<(u8, u64), (Cursor, Nanos)>,
     /// When short tails are indexed next, and idle cursors removed.
     pub tidy_at: Nanos,
-    /// The queries since the start or CONFIG RESETSTAT.
+    /// Number of the queries of clients that this node has run.
     pub queries: u64,
-    /// Those that have timed out.
+    /// Number of those that have timed out.
     pub timeouts: u64,
-    /// Queries across shards that ran again.
+    /// How often views of all shards were opened again.
     pub repeated: u64,
+}
+
+impl Searches {
+    /// `main` has logged a return with these encoded changes.
+    pub fn on_return(&self, changes: &[u8]) {
+        // One that is in use logs a repair, and then begins again.
+        for mut moment in self.moments.iter().flat_map(|it| it.try_borrow_mut()) {
+            if moment.is_opening() && !moment.is_disturbed {
+                moment.is_disturbed = encode::changes(changes).any(|it| match it {
+                    Change::One(op) => {
+                        op.db == moment.subject.0 && moment.definition.covers(op.key)
+                    }
+                    _ => true,
+                });
+            }
+        }
+    }
 }

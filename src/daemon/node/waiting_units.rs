@@ -14,7 +14,11 @@ impl Node {
         if let Some(token) = progress.referral {
             self.loans.referrals.remove(&token);
         }
-        for &token in &progress.polls {
+        for &token in progress
+            .polls
+            .iter()
+            .chain(progress.searching.polls.values())
+        {
             self.end_poll(token);
         }
     }

@@ -37,7 +37,7 @@ pub struct Definition {
     /// What its keys begin with: at least one, which may be empty.
     pub prefixes: Vec<Vec<u8>>,
     /// Those commands.
-    pub(super) commands: Vec<OwnedArgs>,
+    pub commands: Vec<OwnedArgs>,
     pub(super) fields: Vec<Field>,
     pub(super) filter: Option<Filter>,
     pub(super) language: Algorithm,

@@ -32,7 +32,7 @@ pub enum Extent {
     /// Nothing.
     #[default]
     Keys,
-    /// All other keys, without reading them: FLUSHALL, FLUSHDB and SWAPDB.
+    /// All other keys, without reading them: FLUSHALL, FLUSHDB, SWAPDB, and the commands on indexes.
     Shard,
     /// All other keys, with their names and types: DBSIZE, KEYS, SCAN and RANDOMKEY.
     Listing,

@@ -62,7 +62,7 @@ impl Claim {
         Claim {
             keys: keys.map(|at| args.at(at).into()).collect(),
             extent: match spec.is_on_all_keys() || is_on_slot {
-                true if spec.is(flag::WRITE) => Extent::Shard,
+                true if spec.is(flag::WRITE) || spec.is_search() => Extent::Shard,
                 true => Extent::Listing,
                 false => Extent::Keys,
             },

@@ -178,6 +178,8 @@ pub struct Borrower {
     attempts: BTreeMap<u64, u64>,
     /// Whether a queued unit may be able to start.
     may_start: bool,
+    /// Whether none starts for now, because a query opens its views.
+    pub is_held: bool,
     /// The unit for which the other writes of `main` wait, and the ticks that it has left for that.
     pausing: Option<(u64, u32)>,
     /// Lenders that have granted nothing since an attempt has waited for them in vain.
@@ -233,7 +235,7 @@ impl Borrower {
         let unit = self
             .units
             .get(&number)
-            .filter(|it| it.attempt.is_some() && it.lapses < LAPSES_MAX);
+            .filter(|it| it.attempt.is_some() && (it.lapses < LAPSES_MAX || it.is_kept));
         self.pausing = self.pausing.or(unit.map(|it| (number, 1 << it.lapses)));
     }
 
@@ -333,7 +335,7 @@ impl Borrower {
     ) {
         debug_assert!(self.is_ready(number), "a unit runs with all of its keys");
         let unit = self.units.get_mut(&number).expect("the unit is ready");
-        (unit.runs, unit.waited) = (unit.runs + 1, 0);
+        (unit.runs, unit.waited, unit.is_kept) = (unit.runs + 1, 0, false);
         for (&lender, claim) in claims {
             let loan = unit.loans.entry(lender).or_insert_with(|| Loan {
                 demand: base.clone(),
@@ -393,7 +395,7 @@ impl Borrower {
         self.units.remove(&number);
     }
 
-    /// Lets a ready unit have its keys until it is removed, however long that takes.
+    /// Lets a ready unit have its keys and its pause until it needs others or is removed, however long that takes.
     pub fn keep(&mut self, number: u64) {
         debug_assert!(self.is_ready(number), "only granted keys are kept");
         self.units.entry(number).and_modify(|it| it.is_kept = true);
@@ -415,6 +417,7 @@ impl Borrower {
             debug_assert_eq!(owner, Some(number), "an attempt belongs to one unit");
         }
         self.pausing.take_if(|it| it.0 == number);
+        unit.is_kept = false;
         self.may_start = true;
         let take = |(&lender, loan): (&u16, &mut Loan)| {
             loan.round = 0;
@@ -475,6 +478,11 @@ impl Borrower {
         self.returned.insert((lender, lock));
     }
 
+    /// Whether a return of the outbox is committed in its lender, or was undone.
+    pub fn has_returned(&self, ledger: &Ledger, name: &(u16, LockName)) -> bool {
+        self.returned.contains(name) || !ledger.latest().outbox().contains_key(name)
+    }
+
     /// A lender has another leader, which gets all unanswered messages again.
     pub fn on_new_leader(&mut self, replica: &mut impl Replica, lender: u16) {
         self.may_start = true;
@@ -510,7 +518,7 @@ impl Borrower {
             self.sent.insert((it.lender, it.lock), 0);
             replica.send(it.lender, Message::Return(it));
         }
-        if std::mem::take(&mut self.may_start) {
+        if !self.is_held && std::mem::take(&mut self.may_start) {
             self.start(replica, has_leader);
         }
     }
@@ -582,6 +590,7 @@ impl Borrower {
             }
         }
         match self.pausing.take() {
+            Some(it) if self.units[&it.0].is_kept => self.pausing = Some(it),
             Some((number, 0)) => self
                 .units
                 .get_mut(&number)

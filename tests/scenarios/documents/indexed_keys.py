@@ -50,19 +50,22 @@ def change(rng):
     )
 
 
+def compare_after_writes(rng, writer, reader):
+    pipeline(writer, *[change(rng) for _ in range(rng.choice([1, 30]))])
+    *_, direct, hashes, documents = transaction(writer, change(rng), change(rng), script(DIRECT), *QUERIES)
+    equal(found([hashes, documents]), sorted(direct))
+    time.sleep(0.005)
+    equal(found(pipeline(reader, *QUERIES)), sorted(reader.call(*script(DIRECT))))
+    return len(direct)
+
+
 @scenario()
 def queries_agree_with_the_keys_after_any_write(deployment):
     rng, matches = random.Random(1), 0
     expect(deployment.front, (HASHES, "OK"), (DOCUMENTS, "OK"))
     for _ in range(3):
         writer, reader = deployment.connect(), deployment.connect(deployment.leader)
-        for _ in range(100):
-            pipeline(writer, *[change(rng) for _ in range(rng.choice([1, 30]))])
-            *_, direct, hashes, documents = transaction(writer, change(rng), change(rng), script(DIRECT), *QUERIES)
-            equal(found([hashes, documents]), sorted(direct))
-            time.sleep(0.005)
-            equal(found(pipeline(reader, *QUERIES)), sorted(reader.call(*script(DIRECT))))
-            matches += len(direct)
+        matches += sum(compare_after_writes(rng, writer, reader) for _ in range(100))
         equal(deployment.leader.call("SAVE"), "OK")
         deployment.restart()
     check(matches > 1000, f"only {matches} matches")
@@ -174,10 +177,11 @@ def a_user_finds_and_deletes_no_key_without_the_permission(deployment):
 
 
 @scenario()
-def a_spread_cluster_refuses_queries_instead_of_answering_in_part():
-    with Cluster() as cluster, cluster.nodes[0].connect() as client:
-        expect(client, (HASHES, "OK"))
-        fill(client, 99)
+def queries_agree_with_spread_keys_after_any_write():
+    rng = random.Random(1)
+    with Cluster() as cluster, cluster.nodes[0].connect() as writer, cluster.nodes[1].connect() as reader:
+        expect(writer, (HASHES, "OK"))
         moves.move(cluster.nodes[0], "SPREAD", "k:", "FORCE")
-        refused = Error("several shards")
-        expect(client, (COUNT, refused), (script("return redis.call('FT.SEARCH', 'h', '*')"), refused))
+        expect(writer, (DOCUMENTS, "OK"))
+        matches = sum(compare_after_writes(rng, writer, reader) for _ in range(100))
+        check(matches > 300, f"only {matches} matches")

@@ -14,6 +14,7 @@ use crate::exec::admit::Needs;
 use crate::exec::call;
 use crate::exec::command::{Handle, Step};
 use crate::exec::loans::inquiry;
+use crate::exec::search::parts;
 use crate::exec::unit::{self, Exec, Part, Unit};
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Ticket};
@@ -251,6 +252,7 @@ impl Received {
                 self.run_command(ctx, args, None)
             }
             Message::Ask(id, guard, numbers) => inquiry::answer(ctx, shard, (id, guard), numbers),
+            Message::Query(part) => parts::serve(ctx, shard, part),
             Message::Census(count) => moves::sizes::serve(ctx, shard, count),
             Message::Grow(shards, weight) => {
                 membership::decide(ctx, &MembershipRequest::Grow(shards, weight))

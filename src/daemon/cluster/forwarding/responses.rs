@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use crate::cluster::moves;
 use crate::command::id::CommandId;
-use crate::command::resolve;
 use crate::command::session::RequestId;
+use crate::command::{resolve, table};
 use crate::exec::once::{self, FENCED};
 use crate::node::Node;
 use crate::node::catalog::is_change;
 use crate::node::clients::answer;
 use crate::node::peers::broadcast::Broadcast;
 use crate::node::peers::frames::{self, Response, WAITS};
+use crate::node::peers::gathering::{Gathering, Topic};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::messages;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
@@ -348,6 +349,13 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         .requests
         .note_progress(now, |it| it.reply_to.client(&peers.gatherings));
     let silent = peers.requests.on_tick(&has_new_leader);
+    peers.requests.prolong(now, |it| match it.reply_to {
+        ReplyTo::Client(ticket) => table::spec(ticket.command).is_search(),
+        ReplyTo::Part(token, _) => {
+            peers.gatherings.get(token).and_then(Gathering::topic) == Some(&Topic::Search)
+        }
+        ReplyTo::Reads(_) | ReplyTo::Referral(_) | ReplyTo::None => false,
+    });
     let expired = peers.requests.expire(now);
     fail_lost(cx, silent);
     // A client that waits for an element waits for a leader as well.

@@ -68,14 +68,17 @@ pub(in crate::cluster) fn attempt(
 
 /// The client whose earlier units a request has to follow.
 fn client_of(request: &Request<'_>) -> Option<u64> {
-    use Message::{Acknowledge, Ask, Census, Fence, Part, Unblock, Unwatch};
+    use Message::{Acknowledge, Ask, Census, Fence, Part, Query, Unblock, Unwatch};
     // The error of `decode` would search for a similar command.
     if messages::has_crossing(request.args) {
         return Some(request.head.client);
     }
     match Message::decode(request.args, request.head.flags) {
         // A unit without a client may wait for the questions of its own poll.
-        Ok((_, Fence(..) | Acknowledge(..) | Unblock(_) | Part(_) | Ask(..) | Census(_))) => None,
+        Ok((
+            _,
+            Fence(..) | Acknowledge(..) | Unblock(_) | Part(_) | Ask(..) | Census(_) | Query(_),
+        )) => None,
         Ok((_, Unwatch(client))) => Some(client),
         _ => Some(request.head.client),
     }

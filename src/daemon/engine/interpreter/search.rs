@@ -1,46 +1,47 @@
 //! The commands on indexes that are part of a unit: definitions, and the queries of transactions and scripts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use marline_indexes::search::catalog::Revision;
+use marline_indexes::search::catalog::Catalog;
 use marline_indexes::search::definition::Definition;
-use marline_indexes::search::error::{NO_INDEX, Result};
+use marline_indexes::search::error::Result;
 use marline_indexes::search::request::Views;
 
 use super::Interpreter;
+use crate::command::codec::Key;
 use crate::command::encode::Change;
 use crate::command::op::Action;
 use crate::command::ranges::MAIN;
+use crate::engine::borrowed::IMAGES;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 impl Interpreter<'_> {
-    /// FT.CREATE, FT.DROPINDEX and the like.
-    ///
-    /// # Errors
-    /// The reply of a command that has changed nothing.
-    pub fn define_index(&mut self, args: Args<'_>) -> Result<()> {
+    /// The definitions, with all writes so far.
+    pub fn catalog(&self) -> &Catalog {
         self.keyspace.see_all();
-        if let Revision::Drop(definition, true) = self
-            .keyspace
-            .shard(MAIN)
-            .store()
-            .catalog(self.db)
-            .check(args)?
-        {
-            for view in self.latest_views(&definition.name)?.1.all {
-                for key in view.keys(&definition, self.time.at_ms) {
-                    self.change(&key, Action::Del);
-                }
-            }
+        self.keyspace.shard(MAIN).store().catalog(self.db)
+    }
+
+    /// Deletes keys, and applies a command that the catalog has checked.
+    pub fn define_index(&mut self, args: Args<'_>, deleted: &[Vec<u8>]) {
+        for key in deleted {
+            self.change(key, Action::Del);
+        }
+        if self.keyspace.borrowed().is_some() {
+            let catalog = self.catalog().clone();
+            self.keyspace
+                .shard_mut(IMAGES as u16)
+                .store_mut()
+                .adopt_catalog(self.db, catalog);
         }
         let change = Change::Index(self.db, args.into());
-        for shard in 0..self.keyspace.count() {
+        for shard in self.keyspace.range_of(self.scope.only) {
             self.keyspace
-                .change(shard, &change, self.time.at_ms, self.changes);
+                .change(shard as u16, &change, self.time.at_ms, self.changes);
         }
         self.changes.writes += 1;
-        Ok(())
     }
 
     /// `FT._DEFINITIONS`.
@@ -56,40 +57,54 @@ impl Interpreter<'_> {
 
     /// FT._LIST.
     pub fn list_indexes(&mut self, reply: &mut Reply<'_>) {
-        self.keyspace.see_all();
-        let catalog = self.keyspace.shard(MAIN).store().catalog(self.db);
+        let catalog = self.catalog();
         reply.set(catalog.definitions().len());
         catalog.definitions().for_each(|it| reply.bulk(&it.name));
     }
 
-    /// The definition and the documents of an index, with all writes so far.
+    /// If the unit borrows: its keys with a prefix of an index. It runs again unless it has their whole values.
+    fn borrowed_documents(&self, definition: &Definition) -> Option<BTreeSet<Key>> {
+        let keys = self
+            .keyspace
+            .borrowed()?
+            .claim
+            .keys
+            .iter()
+            .filter(|it| definition.covers(it));
+        let mut remote = self.keyspace.remote()?;
+        Some(
+            keys.inspect(|key| remote.need_image(self.db, key))
+                .cloned()
+                .collect(),
+        )
+    }
+
+    /// If lenders have further documents: their database, and the borrowed keys, which they have to leave out.
+    pub fn lent_documents(&self, definition: &Definition) -> Option<(u8, BTreeSet<Key>)> {
+        let origin = self.keyspace.remote()?.origin(self.db);
+        origin.zip(self.borrowed_documents(definition))
+    }
+
+    /// The definition of an index, and the documents that this node has at a time, with all writes so far.
     ///
     /// # Errors
     /// There is no such index.
-    pub fn latest_views(&mut self, name: &[u8]) -> Result<(Arc<Definition>, Views)> {
-        self.keyspace.see_all();
-        let definition = Arc::clone(
-            self.keyspace
-                .shard(MAIN)
-                .store()
-                .catalog(self.db)
-                .find(name)?,
-        );
-        let all = (0..self.keyspace.count()).map(|it| {
-            self.keyspace
-                .shard_mut(it)
-                .store_mut()
-                .latest_view(self.db, name)
+    pub fn latest_views(&mut self, name: &[u8], at_ms: u64) -> Result<(Arc<Definition>, Views)> {
+        let definition = Arc::clone(self.catalog().find(name)?);
+        let mut borrowed = self.borrowed_documents(&definition);
+        let all = self.keyspace.range_of(self.scope.only).map(|shard| {
+            let store = self.keyspace.shard_mut(shard as u16).store_mut();
+            match borrowed.take_if(|_| shard == IMAGES) {
+                Some(keys) => store.view_of_keys(self.db, &definition, keys),
+                None => store.view_of(self.db, &definition),
+            }
         });
-        let all = all.map(|view| Some(view?.indexed(&definition, self.time.at_ms)));
-        let all = all.collect::<Option<_>>().ok_or(NO_INDEX)?;
-        Ok((
-            definition,
-            Views {
-                all,
-                at_ms: self.time.at_ms,
-                progress: 1.0,
-            },
-        ))
+        let views = Views {
+            all: all.collect(),
+            at_ms,
+            progress: 1.0,
+        }
+        .indexed(&definition);
+        Ok((definition, views))
     }
 }

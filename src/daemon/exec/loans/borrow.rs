@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::outbox::TOO_LARGE;
 use super::sharing::{self, Next};
-use super::{pieces, replica};
+use super::{pieces, replica, searching};
 use crate::command::codec::Trailing;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
@@ -80,6 +80,9 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
         .and_then(|it| Some((it, ctx.node.loans.borrower.status(it)?)))
     {
         Some((number, Status::Ready(..))) => {
+            if let Some(verdict) = await_parts(ctx, number) {
+                return verdict;
+            }
             if is_complete(ctx, number) {
                 return execute(ctx, unit, number, handle);
             }
@@ -287,12 +290,24 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
     let progress = &ctx.progress.as_ref().expect("the unit has waited").remote;
     pieces::add_to_images(&mut engine.keyspace, progress);
     let runs = runs.saturating_sub(progress.piece_rounds);
+    searching::exchange(ctx);
     let (flow, missed) = run_on_images(ctx, unit, runs, handle);
+    searching::exchange(ctx);
     if missed.is_empty() {
         return Verdict::Ran(flow);
     }
+    if !missed.lacks_keys() {
+        searching::keep(ctx, number);
+        return await_parts(ctx, number).expect("the run has begun a poll");
+    }
     request_missed(ctx, unit, (number, runs), missed);
     Verdict::Waits(Awaited::Loan)
+}
+
+/// What becomes of a unit that lacks the lenders' parts of a query.
+fn await_parts(ctx: &mut Context<'_, '_, '_>, number: u64) -> Option<Verdict> {
+    let awaited = searching::awaited(ctx, number).transpose()?;
+    Some(awaited.map_or_else(Verdict::Fails, |it| Verdict::Waits(Awaited::Poll(it))))
 }
 
 /// Runs a unit on the images that the keyspace has, and drops them. If it has lacked something, it is undone.

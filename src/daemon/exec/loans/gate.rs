@@ -114,6 +114,10 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
     {
         return verdict;
     }
+    // A query takes no lock, and waits for none.
+    if shard == MAIN && unit.spec.is_search() && !unit.needs.may_write {
+        return Verdict::Ran(unit.run(ctx, Place::Leader(shard), handle));
+    }
     let own = ctx.progress.as_ref().and_then(|it| it.unit);
     let is_paused = shard == MAIN
         && unit.needs.may_write

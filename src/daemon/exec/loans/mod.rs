@@ -14,6 +14,7 @@
 //! - [`sharing`], `shared_grant`: several units of a pipeline on one loan.
 //! - [`step`]: a step of a move. [`inquiry`]: repeated requests whose keys have moved. `all_keys`: SCAN and the like
 //!   among keys that move. [`poll`]: their requests to other shards.
+//! - `searching`: a unit that waits for the lenders' parts of its queries.
 //! - [`confinement`]: scripts that cannot use other keys than their declared ones.
 //! - [`replica`]: a shard as the state machines see it. [`waiters`]: blocked commands across shards.
 
@@ -28,6 +29,7 @@ mod pieces;
 pub mod poll;
 pub(super) mod remote;
 pub mod replica;
+mod searching;
 mod shared_grant;
 pub mod sharing;
 pub mod step;

@@ -86,6 +86,7 @@ impl Replica for Leading<'_> {
     fn log(&mut self, record: Record) {
         if let Record::Outbox(returned) = &record {
             self.raise_format(returned);
+            self.node.waiting.searches.on_return(&returned.changes);
         }
         let engine = &mut self.node.engine;
         // Another node may have got the map first.
@@ -208,7 +209,7 @@ impl Keys for Leading<'_> {
         let (at_ms, shard, node) = (self.at_ms(), self.shard, &mut *self.node);
         for change in encode::changes(&returned.changes) {
             let engine = &mut node.engine;
-            if !matches!(change, Change::One(_)) {
+            if !matches!(change, Change::One(_) | Change::Index(..)) {
                 engine
                     .keyspace
                     .separate_unit(shard.into()..usize::from(shard) + 1, at_ms);

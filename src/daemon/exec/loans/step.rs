@@ -136,6 +136,9 @@ impl Handover {
             advance,
             next: Arc::clone(&next),
         };
+        for new in &mut all.changes[layout.shards.into()..] {
+            node.engine.keyspace.shard(0).store().put_definitions(new);
+        }
         for (from, &(departure, mut images)) in found.iter().enumerate() {
             while let Ok((Change::One(Op { db, key, .. }), len)) = encode::decode(images)
                 && (departure.end == end || layout.position(key) < end)

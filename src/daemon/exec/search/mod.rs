@@ -3,27 +3,28 @@
 //! A query reads committed keys on another thread: see [`queue`]. Its connection has no other request pending
 //! meanwhile, so it sees the earlier writes of its client, and no later one. In a transaction or a script, it runs at
 //! once on the latest keys.
+//!
+//! With several shards, the leader of `main` runs all of them: `moments` opens views, `rounds` asks these, and [`parts`]
+//! answers in each shard.
 
 mod cursors;
+mod in_unit;
+mod jobs;
+mod moments;
+pub mod parts;
 pub mod queue;
+mod rounds;
+mod views;
 
-use std::cell::RefCell;
-
-use marline_indexes::search::error::{Error, Result};
-use marline_indexes::search::limits::Allowance;
-use marline_indexes::search::request::Request;
+use marline_indexes::search::error::Result;
 
 use crate::command::data::SearchKind;
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
-use crate::node::context::{self, Context, Flow};
-use crate::pulse;
+use crate::node::context::{Context, Flow};
 use crate::store::modules::json::write_answer;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
-
-/// The default time of a query in a transaction or a script, for which all other clients wait.
-const TIMEOUT_MS: u64 = 5_000;
 
 /// Executes a command, or begins it.
 pub fn execute(
@@ -33,13 +34,7 @@ pub fn execute(
     args: Args<'_>,
 ) -> Flow {
     let result = match kind {
-        _ if queue::lacks_shards(ctx.node) => Err(Error(queue::SEVERAL_SHARDS.into())),
-        SearchKind::Define => {
-            let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);
-            ctx.net
-                .keep_alive_during(|| interpreter.define_index(args))
-                .map(|()| ctx.reply.ok())
-        }
+        SearchKind::Define => in_unit::define(ctx, args).map(|()| ctx.reply.ok()),
         SearchKind::List => {
             let (mut interpreter, reply) = ctx.interpreter();
             match spec.id {
@@ -59,28 +54,11 @@ pub fn execute(
 }
 
 fn run_at_once(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()> {
-    let (since, is_resp3) = (ctx.net.clock(), ctx.reply.format() != ReplyFormat::Resp2);
-    let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);
-    let (definition, views) = ctx
-        .net
-        .keep_alive_during(|| interpreter.latest_views(args.at(1)))?;
-    let words = Vec::from_iter(args.iter());
-    let request = Request::parse(&definition, &words, is_resp3)?;
-    let (deadline, net) = (
-        since + request.timeout_ms(TIMEOUT_MS) * 1_000_000,
-        RefCell::new(&mut *ctx.net),
-    );
-    let is_over = || {
-        let mut net = net.borrow_mut();
-        net.keep_alive_during(|| pulse::tick(pulse::INTERVAL));
-        net.clock() >= deadline
-    };
-    let outcome = request.run(
-        views,
-        &Allowance::new(queue::spare_bytes(ctx.node), &is_over),
-    )?;
+    let (since, format) = (ctx.net.clock(), ctx.reply.format());
+    let outcome = in_unit::query(ctx, args, format)?;
+    let request = (ctx.db, format != ReplyFormat::Resp2, since);
     write_answer(
-        &cursors::conclude(ctx.node, ctx.net, (ctx.db, is_resp3, since), outcome)?,
+        &cursors::conclude(ctx.node, ctx.net, request, outcome)?,
         &mut ctx.reply,
     );
     Ok(())

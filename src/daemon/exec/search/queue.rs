@@ -1,71 +1,36 @@
 //! Queries outside of transactions, and the upkeep of indexes at the end of each turn.
-//!
-//! A query waits until its index is scanned, has a short backlog or has indexed the one that the query met, and a
-//! thread is free. It then gets views of all shards at one moment. They are at least as late as the lease with which
-//! it was admitted.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use marline_documents::json::answer::Answer;
-use marline_indexes::search::definition::Definition;
-use marline_indexes::search::error::{Error, NO_INDEX, Result, TIMEOUT};
+use marline_indexes::search::error::{Error, Result, TIMEOUT};
 use marline_indexes::search::limits::Allowance;
-use marline_indexes::search::request::{Request, Views};
-use marline_indexes::search::results::Outcome;
 
-use super::cursors;
+use super::jobs::{self, Finished};
+use super::{cursors, moments, parts, rounds, views};
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
 use crate::node::Node;
 use crate::node::clients::answer;
+use crate::node::clients::ticket::Origin;
 use crate::node::context::Context;
-use crate::node::searches::{Query, Running};
+use crate::node::searches::{Pending, Query, Task};
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Background;
 use crate::reactor::timer::Nanos;
 use crate::store::indexing::upkeep::Upkeep;
-use crate::store::modules::json::write_answer;
-use crate::wire::reply::{ReplyFormat, encoded};
+use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
 const TIMEOUT_MS: u64 = 30_000;
 const TIDY_NANOS: Nanos = 500_000_000;
-/// The changes that a query indexes itself, instead of waiting for a build.
-const BACKLOG_MAX: usize = 8;
-const THREADS: usize = Background::Requests.threads();
-
-/// The error of a node that [lacks shards](lacks_shards).
-pub const SEVERAL_SHARDS: &str = "ERR search is not supported in a cluster with several shards";
-const MOVED: &str = "TRYAGAIN the replica was replaced or moved while the query waited";
-
-/// Whether other nodes may lead a part of the keys.
-pub fn lacks_shards(node: &Node) -> bool {
-    node.peers.is_some() && node.engine.keyspace.count().max(node.owners().shards()) > 1
-}
-
-/// The memory of one query. Its reply takes as much again, in a buffer that doubles.
-pub(super) fn spare_bytes(node: &Node) -> usize {
-    (node.memory.account.spare_bytes() / (3 * THREADS)).max(1 << 20)
-}
 
 /// Adds the present request.
 pub(super) fn add(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Result<()> {
-    let catalog = ctx
-        .node
-        .engine
-        .keyspace
-        .shard_mut(MAIN)
-        .store_mut()
-        .committed_catalog(ctx.db);
-    let (words, is_resp3) = (
-        Vec::from_iter(args.iter()),
-        ctx.reply.format() != ReplyFormat::Resp2,
-    );
-    let timeout_ms =
-        Request::parse(catalog.find(args.at(1))?, &words, is_resp3)?.timeout_ms(TIMEOUT_MS);
+    let definition = views::definition(ctx.node, MAIN, (ctx.db, args.at(1)))?;
+    let request = (args, ctx.reply.format() != ReplyFormat::Resp2);
+    let timeout_ms = jobs::with_request(&definition, request, |it| Ok(it.timeout_ms(TIMEOUT_MS)))?;
     let since = ctx.net.clock();
     let deadline = since + timeout_ms * 1_000_000;
     // The ticks of the node are exact enough for longer times.
@@ -73,20 +38,24 @@ pub(super) fn add(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<
         ctx.net
             .call_later(Duration::from_nanos(deadline - ctx.net.now()), |_| {});
     }
-    let (ticket, args) = (ctx.reserve_reply(spec.id, MAIN), OwnedArgs::copy(args));
-    ctx.node.waiting.searches.waiting.push_back(Query {
-        ticket,
-        args,
+    let pending = Pending {
+        ticket: ctx.reserve_reply(spec.id, MAIN),
         since,
         deadline,
-        builds: Vec::new(),
-    });
+    };
+    let query = Query {
+        args: OwnedArgs::copy(args),
+        ..Query::default()
+    };
+    let searches = &mut ctx.node.waiting.searches;
+    searches.waiting.push_back((pending, Task::Query(query)));
+    searches.queries += 1;
     Ok(())
 }
 
-/// Continues the indexes and the queries. Returns whether it has answered one.
+/// Continues the indexes and the queries. Returns whether there may be messages for other nodes.
 pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
-    let (now, mut has_answered) = (cx.net.now(), false);
+    let now = cx.net.now();
     let mut upkeep = Upkeep {
         is_thorough: cx.app.waiting.searches.tidy_at <= now,
         ..Upkeep::default()
@@ -94,29 +63,17 @@ pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
     if upkeep.is_thorough {
         cx.app.waiting.searches.tidy_at = now + TIDY_NANOS;
         cursors::expire(cx.app, &mut cx.net);
+        parts::expire(cx);
     }
     keep_indexes(cx, &mut upkeep);
-    for query in &cx.app.waiting.searches.running {
-        let is_over = query.deadline <= now || cx.app.clients.get(query.ticket.conn).is_none();
-        query.is_stopped.store(is_over, Ordering::Relaxed);
-    }
-    let count = cx.app.waiting.searches.waiting.len();
-    for _ in 0..count {
-        let query = cx.app.waiting.searches.waiting.pop_front();
-        let Some(mut query) = query.filter(|it| cx.app.clients.get(it.ticket.conn).is_some())
-        else {
-            continue;
-        };
-        match open(cx.app, &mut query, now) {
-            Ok(None) => cx.app.waiting.searches.waiting.push_back(query),
-            Ok(Some(opened)) => start(cx, query, opened),
-            Err(error) => {
-                answer::deliver_long(cx, &query.ticket, encode(query.ticket.format, &Err(error)));
-                has_answered = true;
-            }
+    let searches = &cx.app.waiting.searches;
+    let is_busy = searches.waiting.len() + searches.running.len() + searches.moments.len() > 0;
+    if is_busy {
+        stop_jobs(cx);
+        advance_waiting(cx);
+        if moments::advance(cx) {
+            advance_waiting(cx);
         }
-    }
-    if count > 0 {
         keep_indexes(cx, &mut upkeep);
     }
     for (jobs, lane) in upkeep
@@ -130,7 +87,7 @@ pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
     if upkeep.has_scanned {
         cx.net.call_later(Duration::ZERO, |_| {});
     }
-    has_answered
+    is_busy
 }
 
 fn keep_indexes(cx: &mut Cx<'_, Node>, upkeep: &mut Upkeep) {
@@ -142,106 +99,101 @@ fn keep_indexes(cx: &mut Cx<'_, Node>, upkeep: &mut Upkeep) {
     });
 }
 
-/// The definition and the views of a query; `None` if it has to wait.
-fn open(
-    node: &mut Node,
-    query: &mut Query,
-    now: Nanos,
-) -> Result<Option<(Arc<Definition>, Views)>> {
-    let main = node.engine.keyspace.shard(MAIN);
-    match () {
-        () if query.deadline <= now => return Err(TIMEOUT),
-        () if lacks_shards(node) => return Err(Error(SEVERAL_SHARDS.into())),
-        () if main.is_absent() || main.is_loading() => return Err(Error(MOVED.into())),
-        // A write whose outcome its client does not know must not arrive after the query.
-        () if node.waiting.searches.running.len() == THREADS
-            || node.waiting.fences.batches_left > 0 =>
-        {
-            return Ok(None);
-        }
-        () => {}
+/// Whether a request needs no reply. If its shard has another leader, it returns to its node: that sends nothing to
+/// the new leader until then.
+fn abandon(node: &mut Node, Pending { ticket, .. }: &Pending) -> bool {
+    if node.clients.get(ticket.conn).is_none() {
+        return true;
     }
-    let mut views = Views {
-        all: Vec::new(),
-        at_ms: node.engine.at_ms(),
-        progress: 1.0,
-    };
-    let (keyspace, mut definition, mut is_ready) = (&mut node.engine.keyspace, None, true);
-    for shard in 0..usize::from(keyspace.count()) {
-        let store = keyspace.shard_mut(shard as u16).store_mut();
-        let (index, progress) = store
-            .committed_index(query.ticket.db, query.args.args().at(1))
-            .ok_or(NO_INDEX)?;
-        views.progress = progress.min(views.progress);
-        if views.progress < 1.0 {
-            is_ready = query.ticket.command == CommandId::FtInfo;
-        } else {
-            query
-                .builds
-                .resize(query.builds.len().max(shard + 1), index.builds());
-            is_ready &=
-                index.backlog() <= BACKLOG_MAX || index.builds().abs_diff(query.builds[shard]) >= 2;
-        }
-        views
-            .all
-            .extend(is_ready.then(|| index.view(views.progress == 1.0)));
-        definition = is_ready.then(|| Arc::clone(index.definition()));
+    let is_deposed = ticket.origin == Origin::Peer && !node.engine.keyspace.is_leader(ticket.shard);
+    if is_deposed {
+        answer::reject_forwarded(node, ticket.conn, ticket.shard, ticket.number);
     }
-    Ok(definition.map(|it| (it, views)))
+    is_deposed
 }
 
-fn encode(format: ReplyFormat, result: &Result<Answer>) -> Vec<u8> {
-    encoded(format, |reply| match result {
-        Ok(answer) => write_answer(answer, reply),
-        Err(error) => reply.error(&error.0),
+fn stop_jobs(cx: &mut Cx<'_, Node>) {
+    let mut running = std::mem::take(&mut cx.app.waiting.searches.running);
+    for job in &mut running {
+        job.is_abandoned = job.is_abandoned || abandon(cx.app, &job.pending);
+        job.is_stopped.store(
+            job.is_abandoned || job.pending.deadline <= cx.net.now(),
+            Ordering::Relaxed,
+        );
+    }
+    cx.app.waiting.searches.running = running;
+}
+
+fn advance_waiting(cx: &mut Cx<'_, Node>) {
+    let poll_of = |task: &Task| match task {
+        Task::Query(query) => query.poll,
+        Task::Open(..) | Task::Answer(..) => None,
+    };
+    let waiting = &cx.app.waiting.searches.waiting;
+    let mut polls = waiting.iter().filter_map(|it| poll_of(&it.1)).count();
+    for _ in 0..waiting.len() {
+        let (pending, task) = cx
+            .app
+            .waiting
+            .searches
+            .waiting
+            .pop_front()
+            .expect("it was counted");
+        let poll = poll_of(&task);
+        let result = match () {
+            () if abandon(cx.app, &pending) => Ok(None),
+            () if pending.deadline <= cx.net.now() => Err(TIMEOUT),
+            () => advance_task(cx, pending, task, &mut polls),
+        };
+        match result.inspect_err(|error| jobs::fail(cx, &pending, error)) {
+            Ok(Some(task)) => cx.app.waiting.searches.waiting.push_back((pending, task)),
+            _ => drop(poll.and_then(|it| cx.app.end_poll(it))),
+        }
+    }
+}
+
+/// Continues a task. Returns it if it has to wait.
+fn advance_task(
+    cx: &mut Cx<'_, Node>,
+    pending: Pending,
+    task: Task,
+    polls: &mut usize,
+) -> Result<Option<Task>> {
+    Ok(match task {
+        Task::Open(opening, mut builds) => (!parts::open(cx, pending, &opening, &mut builds)?)
+            .then_some(Task::Open(opening, builds)),
+        Task::Query(query) if cx.app.peers.is_some() && cx.app.owners().shards() > 1 => {
+            if !cx.app.engine.keyspace.is_leader(MAIN) {
+                return Err(Error(views::MOVED.into()));
+            }
+            rounds::advance(cx, pending, query, polls)?.map(Task::Query)
+        }
+        _ if !jobs::has_thread(cx.app) => Some(task),
+        Task::Query(query) => start(cx, pending, query)?.map(Task::Query),
+        Task::Answer(kept, question) => {
+            parts::start(cx, pending, kept, question);
+            None
+        }
     })
 }
 
-fn start(cx: &mut Cx<'_, Node>, query: Query, (definition, views): (Arc<Definition>, Views)) {
-    let Query {
-        ticket,
-        args,
-        since,
-        deadline,
-        ..
-    } = query;
-    let (is_stopped, bytes, is_resp3) = (
-        Arc::<AtomicBool>::default(),
-        spare_bytes(cx.app),
-        ticket.format != ReplyFormat::Resp2,
+/// Starts a query on a node that has all keys. Returns it if it has to wait.
+fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Option<Query>> {
+    let (ticket, name) = (pending.ticket, query.args.args().at(1));
+    let definition = views::definition(cx.app, MAIN, (ticket.db, name))?;
+    let (shards, subject) = (
+        0..cx.app.owners().shards(),
+        (ticket.db, name, ticket.command == CommandId::FtInfo),
     );
-    let (flag, own) = (Arc::clone(&is_stopped), Arc::clone(&is_stopped));
-    cx.app.waiting.searches.running.push(Running {
-        ticket,
-        deadline,
-        is_stopped,
-    });
-    // Returns the reply, or else an outcome that needs the node.
-    let run = move || {
-        let (words, is_stopped) = (Vec::from_iter(args.args().iter()), || {
-            flag.load(Ordering::Relaxed)
-        });
-        match Request::parse(&definition, &words, is_resp3)
-            .and_then(|it| it.run(views, &Allowance::new(bytes, &is_stopped)))
-        {
-            Ok(Outcome::Complete(answer)) => Ok(encode(ticket.format, &Ok(answer))),
-            Err(error) => Ok(encode(ticket.format, &Err(error))),
-            Ok(outcome) => Err(outcome),
-        }
+    let Some(views) = views::open(cx.app, shards, subject, &mut query.builds)? else {
+        return Ok(Some(query));
     };
-    cx.net
-        .defer_to_background(Background::Requests, run, move |cx, result| {
-            cx.app
-                .waiting
-                .searches
-                .running
-                .retain(|it| !Arc::ptr_eq(&it.is_stopped, &own));
-            let reply = result.unwrap_or_else(|outcome| {
-                encode(
-                    ticket.format,
-                    &cursors::conclude(cx.app, &mut cx.net, (ticket.db, is_resp3, since), outcome),
-                )
-            });
-            answer::deliver_long(cx, &ticket, reply);
-        });
+    let args = query.args;
+    let work = move |allowance: &Allowance<'_>| {
+        let request = (args.args(), ticket.format != ReplyFormat::Resp2);
+        jobs::with_request(&definition, request, |it| it.run(views, allowance))
+            .map(|it| Finished::new(ticket.format, it))
+    };
+    jobs::start(cx, pending, work, move |cx, it| it.deliver(cx, &pending));
+    Ok(None)
 }

@@ -31,6 +31,8 @@ pub enum Topic {
     Request(RequestId, BTreeSet<u16>),
     /// The sizes of so many shards.
     Sizes(u16),
+    /// A query on an index.
+    Search,
 }
 
 /// What the replies of a gathering are for.
@@ -61,6 +63,11 @@ impl Gathering {
     /// Whether all parts have their replies.
     pub fn is_complete(&self) -> bool {
         self.missing == 0
+    }
+
+    /// Whether all replies so far are results, and none reports a failure of the cluster.
+    pub fn is_executed(&self) -> bool {
+        self.outcomes.iter().all(|&it| it == Outcome::Executed)
     }
 
     /// The topic, if it is a poll.

@@ -18,6 +18,7 @@
 //!   earlier attempts   ASK id-and-guard numbers
 //!   a sample of keys   CENSUS count
 //!   further shards     GROW number-and-weight
+//!   a part of a query  QUERY part                                 since version 21
 //! ```
 //!
 //! `client` is the id of a client on its node, 8 bytes; in EXEC it is empty without watches. `watched` has 4 bytes.
@@ -131,6 +132,8 @@ pub enum Message<'a> {
     Census(u16),
     /// For the meta shard: so many shards are in use, and `main` has this weight.
     Grow(u16, u16),
+    /// An encoded [part](super::search::Part) of a query across shards.
+    Query(&'a [u8]),
 }
 
 fn joined(head: &[&[u8]], rest: Args<'_>) -> OwnedArgs {
@@ -152,6 +155,7 @@ impl<'a> Message<'a> {
             Message::Ask(id, guard, numbers) => {
                 frames::command(&[b"ASK", &(id, guard).encode(), numbers])
             }
+            Message::Query(part) => frames::command(&[b"QUERY", part]),
             Message::Census(count) => frames::command(&[b"CENSUS", &count.encode()]),
             Message::Grow(shards, weight) => {
                 frames::command(&[b"GROW", &(shards, weight).encode()])
@@ -210,6 +214,7 @@ impl<'a> Message<'a> {
                 b"RETURN" => Some((resolve::command(rest)?, Message::Return(rest))),
                 b"REVOKE" => Some((resolve::command(rest)?, Message::Revoke(rest))),
                 b"PART" => Some((resolve::command(rest)?, Message::Part(rest))),
+                b"QUERY" => Some((table::spec(CommandId::Repl), Message::Query(rest.at(0)))),
                 name => Some((table::spec(CommandId::Repl), decode_of_move(name, rest)?)),
             });
             return found.ok_or_else(|| resolve::unknown(args));

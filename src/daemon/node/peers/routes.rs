@@ -513,6 +513,13 @@ impl<T> Routes<T> {
         }
     }
 
+    /// Restarts the timeouts of the sent requests whose receiver ends them by a time of their own.
+    pub fn prolong(&mut self, now: Nanos, has_own_time: impl Fn(&T) -> bool) {
+        let sent = self.all.iter_mut().map(|it| it.1).filter(|it| it.node != 0);
+        sent.filter(|it| it.request.as_ref().is_some_and(&has_own_time))
+            .for_each(|it| it.added = now);
+    }
+
     /// Removes requests that have waited for a leader or for an answer for too long.
     pub fn expire(&mut self, now: Nanos) -> Expired<T> {
         let is_older =

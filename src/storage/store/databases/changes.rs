@@ -46,7 +46,7 @@ impl Databases {
             Change::Finished(id, numbers) => self.sessions.finish(id, numbers, at.at_ms),
             Change::Index(db, command) => self
                 .define(db, command, at.mark)
-                .unwrap_or_else(|reason| log::error!("{reason}")),
+                .unwrap_or_else(|reason| log::warn!("{reason}")),
             Change::Loan(record) => {
                 let record = Record::decode(record).expect("a decoded change is valid");
                 self.apply_record(record, at);

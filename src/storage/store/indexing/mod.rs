@@ -12,5 +12,6 @@
 mod captured;
 mod definitions;
 pub mod report;
+mod shards;
 pub(in crate::store) mod state;
 pub mod upkeep;

@@ -184,30 +184,37 @@ impl Databases {
 
     /// The documents of an index with all uncommitted writes. If it is not ready, all keys are scanned.
     pub fn latest_view(&mut self, db: u8, name: &[u8]) -> Option<View> {
+        let definition = Arc::clone(self.catalog(db).find(name).ok()?);
+        Some(self.view_of(db, &definition))
+    }
+
+    /// The same for any definition.
+    pub fn view_of(&mut self, db: u8, definition: &Definition) -> View {
         let dict = &mut self.get_mut(db).dict;
-        let indexing = dict.indexing.as_ref()?;
-        let definition = Arc::clone(indexing.latest.find(name).ok()?);
-        let live = indexing.live.get(&definition.name);
-        let live =
-            live.filter(|it| it.scan.is_none() && Arc::ptr_eq(it.index.definition(), &definition));
+        let indexing = dict.indexing.as_ref();
+        let live = indexing.and_then(|it| it.live.get(&definition.name));
+        let live = live.filter(|it| {
+            it.scan.is_none() && it.index.definition().commands == definition.commands
+        });
         let (view, mut cursor) =
             live.map_or((View::default(), Some(0)), |it| (it.index.view(true), None));
-        let mut keys = pending(dict, &definition);
+        let mut keys = pending(dict, definition);
         keys.extend(
             indexing
-                .marked
                 .iter()
+                .flat_map(|it| &it.marked)
                 .filter(|it| definition.covers(it))
                 .cloned(),
         );
         while let Some(start) = cursor {
-            cursor = scan(dict, &definition, start, &mut keys);
+            cursor = scan(dict, definition, start, &mut keys);
         }
         let changes = keys.into_iter().map(|key| {
             pulse::tick(1);
-            let document = Captured::of(dict, &key).and_then(|it| it.for_index(&definition));
+            let document = Captured::of(dict, &key).and_then(|it| it.for_index(definition));
             (key, document)
         });
-        Some(view.with(Changes::from_iter(changes)))
+        let view = view.with(Changes::from_iter(changes));
+        self.ledger().latest().without_hidden(view)
     }
 }

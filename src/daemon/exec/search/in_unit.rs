@@ -1,0 +1,166 @@
+//! The queries of transactions and scripts, which run at once on the latest keys.
+//!
+//! With several shards, the unit has locked all lenders. `main` searches its own keys and the borrowed ones, and polls
+//! the lenders about the others. Without their answers the unit is undone, and runs again when they have arrived.
+
+use std::borrow::Cow;
+
+use marline_documents::json::answer::Answer;
+use marline_indexes::search::catalog::Revision;
+use marline_indexes::search::error::{Error, Result};
+use marline_indexes::search::limits::ROWS_MAX;
+use marline_indexes::search::request::Next;
+use marline_indexes::search::results::Outcome;
+
+use super::{jobs, parts};
+use crate::command::codec::Encoded;
+use crate::command::ranges::MAIN;
+use crate::node::context::{self, Context};
+use crate::node::peers::search::{LockedKeys, Part, Question};
+use crate::wire::reply::ReplyFormat;
+use crate::wire::request::{Args, OwnedArgs};
+
+/// The default time of such a query, for which all other clients wait.
+const TIMEOUT_MS: u64 = 5_000;
+
+/// The error in a run that is undone, and so reaches no client.
+const UNDONE: Error = Error(Cow::Borrowed("the unit runs again"));
+
+/// The result of a query.
+pub(super) fn query(
+    ctx: &mut Context<'_, '_, '_>,
+    args: Args<'_>,
+    format: ReplyFormat,
+) -> Result<Outcome> {
+    let (since, is_resp3) = (ctx.net.clock(), format != ReplyFormat::Resp2);
+    let keyspace = &ctx.node.engine.keyspace;
+    keyspace.begin_borrowing_command(ctx.in_script, false);
+    let at_ms = keyspace
+        .borrowed()
+        .map_or(ctx.node.engine.at_ms(), |_| ctx.node.loans.searching.at_ms);
+    let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);
+    let (definition, views) = ctx
+        .net
+        .keep_alive_during(|| interpreter.latest_views(args.at(1), at_ms))?;
+    let lent = interpreter.lent_documents(&definition);
+    jobs::with_request(&definition, (args, is_resp3), |request| {
+        let timeout_ms = request.timeout_ms(TIMEOUT_MS);
+        let deadline = since + timeout_ms * 1_000_000;
+        let Some((db, borrowed)) = lent else {
+            return jobs::at_once(ctx, deadline, |it| request.run(views, it));
+        };
+        let keys = LockedKeys {
+            at_ms,
+            commands: definition.commands.clone(),
+            borrowed,
+        };
+        let mut question = Question {
+            args: OwnedArgs::copy(args),
+            is_resp3,
+            text: Vec::new().into(),
+            timeout_ms: timeout_ms.min(TIMEOUT_MS),
+            bytes_max: 0,
+        };
+        let mut rounds = Vec::new();
+        loop {
+            let mut answers = poll(ctx, db, &keys, &question)?;
+            let next = jobs::at_once(ctx, deadline, |allowance| {
+                answers.push(request.answer(views.clone(), &question.text, allowance)?);
+                rounds.push(answers);
+                request.combine(&rounds, allowance)
+            });
+            match next? {
+                Next::Ask(text) => question.text = text.into(),
+                Next::Done(outcome) => return Ok(outcome),
+            }
+        }
+    })
+}
+
+/// The answers of the lenders about one of their databases. The first call requests them.
+fn poll(
+    ctx: &mut Context<'_, '_, '_>,
+    db: u8,
+    keys: &LockedKeys,
+    question: &Question,
+) -> Result<Vec<Vec<u8>>> {
+    let node = &mut *ctx.node;
+    if node
+        .engine
+        .keyspace
+        .borrowed()
+        .is_some_and(|it| it.missed().lacks_keys())
+    {
+        return Err(UNDONE);
+    }
+    let name = [db.encode(), keys.encode(), question.encode()].concat();
+    let token = node
+        .loans
+        .searching
+        .polls
+        .get(&name)
+        .copied()
+        .unwrap_or_else(|| {
+            let question = Question {
+                bytes_max: parts::answer_bytes_max(node),
+                ..question.clone()
+            };
+            let all = (MAIN + 1..node.owners().shards())
+                .map(|it| (it, Part::Locked(keys.clone(), question.clone())));
+            parts::send(node, ctx.net, db, all)
+        });
+    node.loans.searching.polls.insert(name, token);
+    if let Some(poll) = node
+        .poll(token)
+        .filter(|it| it.is_complete() && it.is_executed())
+    {
+        return parts::answers(&poll.replies)?.ok_or(Error(super::views::MOVED.into()));
+    }
+    node.engine
+        .keyspace
+        .borrowed()
+        .expect("the unit borrows")
+        .missed()
+        .lacks_parts = true;
+    Err(UNDONE)
+}
+
+/// FT.CREATE, FT.DROPINDEX and the like.
+pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()> {
+    let revision = ctx.interpreter().0.catalog().check(args)?;
+    let mut deleted = Vec::new();
+    if let Revision::Drop(definition, true) = revision {
+        let most = ROWS_MAX.to_string();
+        let words = [
+            &b"FT.SEARCH"[..],
+            &definition.name,
+            b"*",
+            b"NOCONTENT",
+            b"LIMIT",
+            b"0",
+            most.as_bytes(),
+        ];
+        let Outcome::Complete(Answer::Array(found)) =
+            query(ctx, OwnedArgs::from_iter(words).args(), ReplyFormat::Resp2)?
+        else {
+            unreachable!("FT.SEARCH replies with an array");
+        };
+        let count = found.len() as i64 - 1;
+        for item in found {
+            match item {
+                Answer::Bulk(key) => deleted.push(key),
+                Answer::Integer(total) if total == count => {}
+                _ => return Err(Error(
+                    format!(
+                        "SEARCH_LIMIT_OVER A transaction or script deletes at most {most} documents"
+                    )
+                    .into(),
+                )),
+            }
+        }
+    }
+    let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);
+    ctx.net
+        .keep_alive_during(|| interpreter.define_index(args, &deleted));
+    Ok(())
+}

@@ -1,0 +1,237 @@
+//! The [parts](Part) of queries across shards: their polls on the leader of `main`, and their answers in each shard.
+
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+
+use marline_indexes::search::catalog::Catalog;
+use marline_indexes::search::definition::Definition;
+use marline_indexes::search::error::{Error, NO_INDEX, Result};
+use marline_indexes::search::limits::{Allowance, TIMEOUT_MS_MAX};
+use marline_indexes::search::request::Views;
+
+use super::{jobs, views};
+use crate::command::codec::Encoded;
+use crate::exec::admit::{self, Needs};
+use crate::exec::loans::poll;
+use crate::node::Node;
+use crate::node::clients::answer;
+use crate::node::context::{Context, Flow};
+use crate::node::peers::gathering::Topic;
+use crate::node::peers::merge;
+use crate::node::peers::messages::Message;
+use crate::node::peers::search::{LockedKeys, NO_DEFINITION, Opening, Part, Question};
+use crate::node::searches::{Builds, Kept, Pending, Task};
+use crate::reactor::app::Cx;
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
+use crate::wire::decode::Value;
+use crate::wire::reply::{ReplyFormat, encoded};
+
+/// How long a shard lets the request for a view wait. It is repeated while a query needs that view.
+const OPENING_NANOS: Nanos = 2_000_000_000;
+/// The limit of the length of an answer, which depends on the memory of its receiver.
+const ANSWER_BYTES: Range<usize> = 1 << 20..256 << 20;
+
+const TOO_LONG: &str =
+    "OOM the part of one shard in the result is too long: request fewer rows or fields";
+
+/// Sends parts to their shards. Returns the token of the poll.
+pub(super) fn send(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    db: u8,
+    parts: impl Iterator<Item = (u16, Part)>,
+) -> u64 {
+    let questions = parts.map(|(shard, it)| {
+        (
+            shard,
+            Message::Query(&it.encode()).encode(node.common_version()),
+        )
+    });
+    let questions = questions.collect();
+    poll::begin(node, net, (Topic::Search, db), questions)
+}
+
+/// The longest answer that this node takes from each shard.
+pub(super) fn answer_bytes_max(node: &Node) -> u64 {
+    (jobs::spare_bytes(node) / usize::from(node.owners().shards()))
+        .clamp(ANSWER_BYTES.start, ANSWER_BYTES.end) as u64
+}
+
+/// An error reply of a shard.
+pub(super) fn error(text: &[u8]) -> Error {
+    Error(String::from_utf8_lossy(text).into_owned().into())
+}
+
+/// The answers of a complete poll; `None` if a shard lacks its view.
+pub(super) fn answers(replies: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>> {
+    let bytes = |reply: &Vec<u8>| match merge::decode(reply) {
+        Value::Bulk(bytes) => Ok(Some(bytes)),
+        Value::Error(text) => Err(error(&text)),
+        _ => Ok(None),
+    };
+    replies.iter().map(bytes).collect()
+}
+
+/// Executes an encoded part on the leader of a shard, or begins it.
+pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
+    let (Ok(part), Some(ticket)) = (Part::decode(part), ctx.request.ticket) else {
+        return ctx.error("ERR malformed QUERY from another node");
+    };
+    if matches!(part, Part::Open(_) | Part::Locked(..))
+        && let Some(flow) = admit::wait(ctx, shard, Needs::default())
+    {
+        return flow;
+    }
+    let (searches, since) = (&mut ctx.node.waiting.searches, ctx.net.clock());
+    let after = |ms: u64| since + ms.min(TIMEOUT_MS_MAX) * 1_000_000;
+    let (deadline, task) = match part {
+        Part::Open(opening) => (after(TIMEOUT_MS_MAX), Task::Open(opening, Builds::new())),
+        Part::Ask(id, question) if let Some(kept) = searches.views.get(&(ticket.conn, id)) => (
+            after(question.timeout_ms),
+            Task::Answer(Arc::clone(kept), question),
+        ),
+        Part::Ask(id, _) | Part::Close(id) => {
+            if let Some(kept) = searches.views.remove(&(ticket.conn, id)) {
+                ctx.net.defer_to_thread(move || drop(kept), |_, ()| {});
+            }
+            ctx.reply.nil();
+            return Flow::Continue;
+        }
+        Part::Locked(keys, question) => {
+            match answer_locked(ctx, (shard, after(question.timeout_ms)), keys, &question) {
+                Ok(bytes) => ctx.reply.bulk(&bytes),
+                Err(error) => ctx.reply.error(&error.0),
+            }
+            return Flow::Continue;
+        }
+    };
+    searches.waiting.push_back((
+        Pending {
+            ticket,
+            since,
+            deadline,
+        },
+        task,
+    ));
+    Flow::Pending
+}
+
+/// Opens a view, and replies. Returns false if that has to wait.
+pub(super) fn open(
+    cx: &mut Cx<'_, Node>,
+    pending: Pending,
+    opening: &Opening,
+    builds: &mut Builds,
+) -> Result<bool> {
+    let (ticket, name) = (pending.ticket, &opening.name[..]);
+    let id = match views::definition(cx.app, ticket.shard, (ticket.db, name)) {
+        Ok(definition) if definition.fingerprint() == opening.fingerprint => match views::open(
+            cx.app,
+            ticket.shard..ticket.shard + 1,
+            (ticket.db, name, opening.may_be_partial),
+            builds,
+        )? {
+            Some(views) => {
+                let (id, own) = (cx.net.random() >> 1 | 1, Arc::clone(&definition));
+                let kept = Kept {
+                    pending,
+                    definition,
+                    views: LazyLock::new(Box::new(move || views.indexed(&own))),
+                };
+                cx.app
+                    .waiting
+                    .searches
+                    .views
+                    .insert((ticket.conn, id), Arc::new(kept));
+                Some(id.cast_signed())
+            }
+            None if cx.net.now() < pending.since + OPENING_NANOS => return Ok(false),
+            None => None,
+        },
+        _ => Some(NO_DEFINITION),
+    };
+    let reply = encoded(ticket.format, |reply| match id {
+        Some(id) => reply.int(id),
+        None => reply.nil(),
+    });
+    answer::deliver_long(cx, &ticket, reply);
+    Ok(true)
+}
+
+fn answer_of(
+    definition: &Definition,
+    views: Views,
+    question: &Question,
+    allowance: &Allowance<'_>,
+) -> Result<Vec<u8>> {
+    let request = (question.args.args(), question.is_resp3);
+    let bytes = jobs::with_request(definition, request, |it| {
+        it.answer(views, &question.text, allowance)
+    })?;
+    Some(bytes)
+        .filter(|it| it.len() as u64 <= question.bytes_max)
+        .ok_or(Error(TOO_LONG.into()))
+}
+
+/// Answers a question about a view on another thread.
+pub(super) fn start(cx: &mut Cx<'_, Node>, pending: Pending, kept: Arc<Kept>, question: Question) {
+    let work = move |allowance: &Allowance<'_>| {
+        let bytes = answer_of(&kept.definition, kept.views.clone(), &question, allowance)?;
+        Ok(encoded(ReplyFormat::Resp2, |it| it.bulk(&bytes)))
+    };
+    jobs::start(cx, pending, work, move |cx, reply| {
+        answer::deliver_long(cx, &pending.ticket, reply)
+    });
+}
+
+/// The lock is not checked: if it has ended, no unit commits with this answer.
+fn answer_locked(
+    ctx: &mut Context<'_, '_, '_>,
+    (shard, deadline): (u16, Nanos),
+    LockedKeys {
+        at_ms,
+        commands,
+        borrowed,
+    }: LockedKeys,
+    question: &Question,
+) -> Result<Vec<u8>> {
+    let mut catalog = Catalog::default();
+    for command in &commands {
+        catalog.apply(catalog.check(command.args())?);
+    }
+    let definition = catalog.definitions().next().ok_or(NO_INDEX)?;
+    let store = ctx.node.engine.keyspace.shard_mut(shard).store_mut();
+    let view = ctx.net.keep_alive_during(|| {
+        let removed = borrowed.into_iter().map(|key| (key, None));
+        store
+            .view_of(ctx.db, definition)
+            .with(removed.collect())
+            .indexed(definition, at_ms)
+    });
+    let views = Views {
+        all: vec![view],
+        at_ms,
+        progress: 1.0,
+    };
+    jobs::at_once(ctx, deadline, |allowance| {
+        answer_of(definition, views, question, allowance)
+    })
+}
+
+/// Drops the views that no question can reach any more.
+pub(super) fn expire(cx: &mut Cx<'_, Node>) {
+    let (node, now) = (&mut *cx.app, cx.net.now());
+    for lost in node
+        .waiting
+        .searches
+        .views
+        .extract_if(.., |&(link, _), it| {
+            it.pending.deadline <= now
+                || node.clients.get(link).is_none()
+                || !node.engine.keyspace.is_leader(it.pending.ticket.shard)
+        })
+    {
+        cx.net.defer_to_thread(move || drop(lost), |_, ()| {});
+    }
+}

@@ -1,0 +1,138 @@
+//! A query across shards on the leader of `main`: it asks the views of a moment, and combines their answers.
+
+use std::sync::Arc;
+
+use marline_indexes::search::error::Result;
+use marline_indexes::search::limits::Allowance;
+use marline_indexes::search::request::Next;
+
+use super::jobs::{self, Finished};
+use super::{moments, parts};
+use crate::command::id::CommandId;
+use crate::node::Node;
+use crate::node::peers::gathering::Gathering;
+use crate::node::peers::search::{Part, Question};
+use crate::node::searches::{Pending, Query, Stage, Task};
+use crate::reactor::app::Cx;
+use crate::wire::reply::ReplyFormat;
+
+/// The queries that wait for answers at the same time.
+const POLLS_MAX: usize = 2 * jobs::THREADS;
+
+/// The result of a round.
+enum Combined {
+    /// The answers so far, and the next question.
+    Ask(Vec<Vec<Vec<u8>>>, Vec<u8>),
+    Done(Finished),
+    /// A shard has another leader, which lacks the view.
+    Lost,
+}
+
+/// Continues a query. Returns it if it has to wait. `polls`: the number of the queries that wait for answers.
+pub(super) fn advance(
+    cx: &mut Cx<'_, Node>,
+    pending: Pending,
+    mut query: Query,
+    polls: &mut usize,
+) -> Result<Option<Query>> {
+    let Some(moment) = query.moment.clone() else {
+        let subject = (
+            pending.ticket.db,
+            query.args.args().at(1).into(),
+            pending.ticket.command == CommandId::FtInfo,
+        );
+        query.moment = Some(moments::join(cx, subject)?);
+        return Ok(Some(query));
+    };
+    match (&moment.borrow().stage, query.poll) {
+        (Stage::Failed(error), _) => return Err(error.clone()),
+        (Stage::Open, None) if *polls < POLLS_MAX => {
+            *polls += 1;
+            ask(cx, &pending, &mut query, Vec::new());
+        }
+        (_, Some(token))
+            if jobs::has_thread(cx.app)
+                && cx.app.poll(token).is_some_and(Gathering::is_complete) =>
+        {
+            combine(cx, pending, query);
+            return Ok(None);
+        }
+        _ => {}
+    }
+    Ok(Some(query))
+}
+
+fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8>) {
+    let question = Question {
+        args: query.args.clone(),
+        is_resp3: pending.ticket.format != ReplyFormat::Resp2,
+        text: text.into(),
+        timeout_ms: pending
+            .deadline
+            .saturating_sub(cx.net.now())
+            .div_ceil(1_000_000),
+        bytes_max: parts::answer_bytes_max(cx.app),
+    };
+    let moment = query
+        .moment
+        .as_ref()
+        .expect("the query has its views")
+        .borrow();
+    let all = moment
+        .views
+        .iter()
+        .map(|(&shard, &id)| (shard, Part::Ask(id, question.clone())));
+    query.poll = Some(parts::send(cx.app, &mut cx.net, pending.ticket.db, all));
+}
+
+/// Combines the answers of a complete poll on another thread.
+fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
+    let poll = query
+        .poll
+        .take()
+        .and_then(|it| cx.app.end_poll(it))
+        .expect("the poll is complete");
+    let definition = Arc::clone(
+        &query
+            .moment
+            .as_ref()
+            .expect("the query has its views")
+            .borrow()
+            .definition,
+    );
+    let (args, mut rounds, format) = (
+        query.args.clone(),
+        std::mem::take(&mut query.rounds),
+        pending.ticket.format,
+    );
+    let replies = poll.replies;
+    let work = move |allowance: &Allowance<'_>| {
+        let Some(answers) = parts::answers(&replies)? else {
+            return Ok(Combined::Lost);
+        };
+        drop(replies);
+        rounds.push(answers);
+        let request = (args.args(), format != ReplyFormat::Resp2);
+        Ok(
+            match jobs::with_request(&definition, request, |it| it.combine(&rounds, allowance))? {
+                Next::Ask(text) => Combined::Ask(rounds, text),
+                Next::Done(outcome) => Combined::Done(Finished::new(format, outcome)),
+            },
+        )
+    };
+    jobs::start(cx, pending, work, move |cx, combined| {
+        match combined {
+            Combined::Done(finished) => return finished.deliver(cx, &pending),
+            Combined::Lost => query.moment = None,
+            Combined::Ask(rounds, text) => {
+                query.rounds = rounds;
+                ask(cx, &pending, &mut query, text);
+            }
+        }
+        cx.app
+            .waiting
+            .searches
+            .waiting
+            .push_front((pending, Task::Query(query)));
+    });
+}

@@ -1,0 +1,70 @@
+//! Views of the committed keys of this node's shards.
+//!
+//! A request waits until its index is scanned, and has a short backlog or has indexed the one that the request met. Its
+//! views are at least as late as the lease with which it was admitted.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use marline_indexes::search::definition::Definition;
+use marline_indexes::search::error::{Error, NO_INDEX, Result};
+use marline_indexes::search::request::Views;
+
+use crate::node::Node;
+use crate::node::searches::Builds;
+
+/// The changes that a query indexes itself, instead of waiting for a build.
+const BACKLOG_MAX: usize = 8;
+
+pub(super) const MOVED: &str = "TRYAGAIN the replica was replaced or moved while the query waited";
+
+/// The committed definition of an index or an alias in a shard.
+pub(super) fn definition(
+    node: &mut Node,
+    shard: u16,
+    (db, name): (u8, &[u8]),
+) -> Result<Arc<Definition>> {
+    let shard = node.engine.keyspace.shard_mut(shard);
+    if shard.is_absent() || shard.is_loading() {
+        return Err(Error(MOVED.into()));
+    }
+    shard.store_mut().committed_catalog(db).find(name).cloned()
+}
+
+/// The views of some shards at this moment; `None` if the request has to wait.
+pub(super) fn open(
+    node: &mut Node,
+    shards: Range<u16>,
+    (db, name, may_be_partial): (u8, &[u8], bool),
+    builds: &mut Builds,
+) -> Result<Option<Views>> {
+    let mut views = Views {
+        all: Vec::new(),
+        at_ms: node.engine.at_ms(),
+        progress: 1.0,
+    };
+    // A write whose outcome its client does not know must not arrive after the query.
+    let mut is_ready = node.waiting.fences.batches_left == 0;
+    for shard in shards {
+        let store = node.engine.keyspace.shard_mut(shard).store_mut();
+        let (index, progress) = store.committed_index(db, name).ok_or(NO_INDEX)?;
+        views.progress = progress.min(views.progress);
+        is_ready &= match views.progress < 1.0 {
+            true => may_be_partial,
+            false => {
+                index
+                    .builds()
+                    .abs_diff(*builds.entry(shard).or_insert(index.builds()))
+                    >= 2
+                    || index.backlog() <= BACKLOG_MAX
+            }
+        };
+        if is_ready {
+            let view = index.view(views.progress == 1.0);
+            views
+                .all
+                .push(store.ledger().committed().without_hidden(view));
+        }
+    }
+    Ok(is_ready.then_some(views))
+}

@@ -1,0 +1,67 @@
+//! The requests of the leader of `main` for the parts of a query across shards.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::command::binary::{Malformed, Reader};
+use crate::command::codec::{Encoded, Key, encoded, unknown};
+use crate::wire::request::OwnedArgs;
+
+/// The reply to [`Part::Open`] of a shard that lacks the definition.
+pub const NO_DEFINITION: i64 = 0;
+
+/// A request for the leader of a shard.
+#[derive(Debug, Clone)]
+pub enum Part {
+    /// It opens a view. The reply is its id, or nil if the index was not ready in time.
+    Open(Opening),
+    /// It answers from the view with this id. The reply is nil if it lacks that view.
+    Ask(u64, Question),
+    /// It drops that view.
+    Close(u64),
+    /// It answers at once, from the keys that a unit has locked.
+    Locked(LockedKeys, Question),
+}
+
+/// The index of a view.
+#[derive(Debug, Clone)]
+pub struct Opening {
+    /// Its name.
+    pub name: Key,
+    /// The fingerprint of its definition.
+    pub fingerprint: u64,
+    /// Whether its first scan may be incomplete.
+    pub may_be_partial: bool,
+}
+
+/// One round of a query.
+#[derive(Debug, Clone)]
+pub struct Question {
+    /// The command of the client.
+    pub args: OwnedArgs,
+    /// Whether that speaks RESP3.
+    pub is_resp3: bool,
+    /// What the earlier rounds have resulted in; empty in the first one.
+    pub text: Bytes,
+    /// The time for the answer.
+    pub timeout_ms: u64,
+    /// Its greatest length.
+    pub bytes_max: u64,
+}
+
+/// The documents that a transaction or a script searches in a lender.
+#[derive(Debug, Clone)]
+pub struct LockedKeys {
+    /// The time by which they expire.
+    pub at_ms: u64,
+    /// The commands that define the index. The unit itself may have sent them.
+    pub commands: Vec<OwnedArgs>,
+    /// The keys that `main` searches, because the unit has borrowed them.
+    pub borrowed: BTreeSet<Key>,
+}
+
+encoded! { struct Opening { name, fingerprint, may_be_partial } }
+encoded! { struct Question { args, is_resp3, text, timeout_ms, bytes_max } }
+encoded! { struct LockedKeys { at_ms, commands, borrowed } }
+encoded! { enum Part, "part of a query" { 1 => Open(it), 2 => Ask(id, it), 3 => Close(id), 4 => Locked(keys, it) } }
