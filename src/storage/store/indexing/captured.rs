@@ -44,6 +44,11 @@ impl Captured {
         (self.hash().is_none() == definition.is_json).then(|| Arc::clone(self) as Arc<dyn Document>)
     }
 
+    /// Whether it is a borrowed JSON document without its value.
+    pub(super) fn is_placeholder(&self) -> bool {
+        self.content.encoding == Encoding::ModuleBytes && self.content.value.bytes().len() == 1
+    }
+
     fn entry(&self) -> Entry<'_> {
         let Content {
             ref value,
