@@ -471,8 +471,7 @@ fn parse_scope(scopes: &[&str]) -> Option<User> {
         patterns += &format!(" {prefix}{pattern}");
     }
     // Without commands that return or change keys whatever the patterns are.
-    let exceptions =
-        "-@dangerous -@admin -scan -randomkey -dbsize -cluster -pubsub -function -ft._list";
+    let exceptions = "-@dangerous -@admin -scan -randomkey -dbsize -cluster -pubsub -function -ft._list -ft._definitions";
     let rules = format!("on{patterns}{categories} +@connection +@transaction {exceptions}");
     User::parse("token", &rules)
         .ok()

@@ -52,7 +52,8 @@ SIMILAR = {
     **{f"json.{name}": ["BLPOP", "KEY", "1"] for name in ("arrpop", "numincrby", "nummultby", "numpowby", "toggle")},
     "json.mget": ["SUNION", 1, 2], "json.mset": ["DEL", 1, 4],
     "json.debug|memory": ["LINDEX", 2, "1"], "json.debug|help": ["MEMORY", "HELP"],
-    **{f"ft.{name}": ["SCAN", "0"] for name in ("_list", "aggregate", "cursor", "hybrid", "info", "search")},
+    **{f"ft.{name}": ["SCAN", "0"] for name in (
+        "_definitions", "_list", "aggregate", "cursor", "hybrid", "info", "search")},
     **{f"ft.{name}": ["FUNCTION", "FLUSH"] for name in ("aliasadd", "aliasdel", "aliasupdate", "alter", "create")},
     "ft.drop": ["FLUSHDB"], "ft.dropindex": ["FLUSHDB"], "ft.tagvals": ["KEYS", "1"],
 }

@@ -1,5 +1,6 @@
 """What HELP, INFO, the metrics and the health report about documents and indexes."""
 
+from support.cluster import Cluster
 from support.deployment import Error, expect, info, script
 from support.harness import check, contains, equal, run, scenario
 from support.monitoring import scrape
@@ -50,6 +51,15 @@ def invalid_keys_are_counted_once_until_they_are_corrected(deployment):
         wait_for_finding(node, b"kind=unindexed", False)
     expect(client, ("FLUSHALL", "OK"))
     wait_for_metrics(deployment.front, indexes=0, documents=0)
+
+
+@scenario(only_marline=True, seconds=120)
+def the_figures_of_all_shards_are_added():
+    with Cluster(shards=16) as cluster, cluster.nodes[0].connect() as client:
+        expect(client, (CREATE, "OK"), *((f"HSET item:{it} price {it % 4 or 'low'}", 1) for it in range(100)))
+        for node in cluster.nodes:
+            wait_for_metrics(node, indexes=1, documents=75, invalid_keys=25)
+            wait_for_finding(node, b"an invalid value: 25\r")
 
 
 @scenario(only_marline=True, seconds=180)
