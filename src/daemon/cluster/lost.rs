@@ -190,10 +190,11 @@ fn read_again(cx: &mut Cx<'_, Node>, reply: &HeldReply, handle: Handle) -> bool 
     let (ticket, Some(Again::Read(args))) = (reply.ticket, reply.again()) else {
         return false;
     };
-    // Only the node of a script's client has its arguments as the client sent them.
+    // Only the node of a script's client has its arguments as the client sent them, and the user of a query.
     let spec = resolve::command(args.args()).filter(|spec| {
         let client = cx.app.clients.get(ticket.conn);
-        spec.parser.is_some() || client.is_some_and(|client| client.peer.is_none())
+        spec.parser.is_some() && !spec.is_search()
+            || client.is_some_and(|client| client.peer.is_none())
     });
     let Some(spec) = spec.filter(|_| cx.app.engine.keyspace.is_leader(ticket.shard)) else {
         return false;

@@ -6,11 +6,13 @@
 //!   retry  ─┘                      └─ elsewhere ─▶ message ─▶ submit there
 //! ```
 
+use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::{self, Handle, Step};
 use crate::exec::loans::gate;
 use crate::exec::run::Place;
+use crate::exec::search::{pressure, purge};
 use crate::exec::unit::{self, Unit};
 use crate::exec::{account, wake};
 use crate::node::Stall;
@@ -41,6 +43,17 @@ pub fn submit(
             Route::Done(flow) => return flow,
         },
     };
+    if ctx.node.waiting.indexes.congestions > 0
+        && let Some(flow) = pressure::wait(ctx, unit)
+    {
+        return flow;
+    }
+    if matches!(unit.spec.id, CommandId::FtDropindex | CommandId::FtDrop)
+        && place == Place::Leader(MAIN)
+        && let Some(flow) = purge::wait(ctx, unit)
+    {
+        return flow;
+    }
     let is_counted = place == Place::Leader(MAIN) && ctx.node.peers.is_some();
     if is_counted {
         sampling::begin(ctx.node, unit);

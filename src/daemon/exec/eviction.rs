@@ -121,7 +121,7 @@ pub fn can_remove(node: &Node, shard: u16) -> bool {
 }
 
 /// Whether this node may log evictions now.
-fn may_evict(node: &Node) -> bool {
+pub(super) fn may_evict(node: &Node) -> bool {
     !node.is_loading()
         && node.waiting.pause.is_none()
         && node.lifecycle.stopping.accepts_writes()
@@ -223,6 +223,11 @@ fn remove(node: &mut Node, shard: u16, victim: &Victim) {
         action: Action::Remove { event },
     };
     let (at_ms, engine) = (node.engine.at_ms(), &mut node.engine);
+    engine
+        .keyspace
+        .shard_mut(shard)
+        .store_mut()
+        .note_eviction(op.db, op.key);
     (engine.keyspace).change(shard, &Change::One(op), at_ms, &mut engine.changes);
     notifications::hold(node, shard);
 }

@@ -11,6 +11,7 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, sort, table};
 use crate::engine::interpreter::Scope;
 use crate::node::Node;
+use crate::node::auth::permit::Permit;
 use crate::node::auth::users::Denied;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::{Lack, Obstacle};
@@ -160,6 +161,9 @@ impl Commands for Running<'_, '_> {
         (ctx.db, ctx.scope, ctx.logged) = (self.db, self.scope, self.logged);
         (ctx.request.tally, ctx.request.follows_write) = (self.tally, self.follows_write);
         ctx.monitored = self.monitored.take();
+        if let Some(spec) = admitted.as_ref().ok().filter(|it| it.is_search()) {
+            ctx.permit = Some(Permit::of_script(&self.call.users, spec, args).into());
+        }
         match admitted {
             Ok(spec) => drop((self.execute)(&mut ctx, spec, args)),
             Err(text) => account::reject(&mut ctx, spec, (Outcome::Failed, text.as_bytes())),

@@ -1,6 +1,7 @@
 //! Units as values: a command, a script, a transaction or a watch, whatever has sent it.
 
 use std::borrow::Cow;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::command::data::{Command, Many};
@@ -12,6 +13,7 @@ use crate::command::route::{Owners, Reach};
 use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{resolve, table};
+use crate::node::auth::permit::Permit;
 use crate::node::clients::held::Again;
 use crate::node::clients::popped;
 use crate::node::clients::transaction::Watcher;
@@ -65,6 +67,8 @@ pub struct Part<'a> {
     pub args: Args<'a>,
     /// The call that they encode, if another node has checked it.
     pub call: Option<Result<ScriptCall<'a>, Cow<'a, str>>>,
+    /// Its permit, if it is an `FT.*` command from another node.
+    pub permit: Option<Rc<Permit>>,
 }
 
 impl<'a> Part<'a> {
@@ -72,7 +76,12 @@ impl<'a> Part<'a> {
     pub fn of_client(queued: &'a [OwnedArgs]) -> Vec<Part<'a>> {
         let part = |args| {
             let (spec, call) = (resolve::command(args)?, None);
-            Some(Part { spec, args, call })
+            Some(Part {
+                spec,
+                args,
+                call,
+                permit: None,
+            })
         };
         queued
             .iter()
@@ -358,6 +367,7 @@ fn execute_parts(ctx: &mut Context<'_, '_, '_>, parts: &[Part<'_>], handle: Hand
         if has_new_mode {
             invalidation::on_command(ctx.node, ctx.conn, spec, args);
         }
+        ctx.permit.clone_from(&part.permit);
         let step = part.parse(ctx);
         flow = flow.or(command::execute_part(ctx, spec, args, &step, handle));
         if ctx.abort.is_some() {

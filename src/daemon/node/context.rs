@@ -17,6 +17,7 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::Reply;
 
+use super::auth::permit::Permit;
 use super::clients::blocked::Waiter;
 use super::clients::client::{Client, ReplyMode};
 use super::clients::message::{Message, TaskResult};
@@ -186,6 +187,8 @@ pub struct Context<'c, 'n, 'o> {
     pub request: Request,
     /// If a balancer repeats that request: the encoded numbers of all that it repeats for the same client.
     pub pipeline: Option<Rc<[u8]>>,
+    /// The permit of the present `FT.*` command, if another node or a script has sent it.
+    pub permit: Option<Rc<Permit>>,
     /// Whether a person may have typed the command: errors then explain more than Redis's.
     pub is_typed: bool,
     /// Messages to send after the reply of EXEC.
@@ -230,6 +233,7 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             in_script: false,
             request: Request::default(),
             pipeline: None,
+            permit: None,
             is_typed: false,
             pushed: Vec::new(),
             stall: None,

@@ -65,6 +65,10 @@ pub struct Progress {
     pub is_part: bool,
     /// Whether its keys are in one lender, and it borrows them only to keep its order.
     pub is_detour: bool,
+    /// FT.DROPINDEX: the token of the purge in each lender.
+    pub purges: Vec<u64>,
+    /// FT.DROPINDEX: whether all shards have few documents left.
+    pub is_purged: bool,
     /// The tokens of its polls.
     pub polls: Vec<u64>,
     /// Those of its queries on indexes.

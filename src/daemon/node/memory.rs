@@ -40,7 +40,8 @@ impl Node {
     }
 
     /// Bytes that eviction cannot free: the log that is kept for other nodes or waits for the disk or a link,
-    /// uncommitted work, the replies of client sessions, Lua's memory, and the earlier states that a thread builds.
+    /// uncommitted work, the replies of client sessions, Lua's memory, the earlier states that a thread builds, and
+    /// the jobs and dead documents of indexes.
     pub fn uncounted_bytes(&self) -> usize {
         let past = (self.waiting.reading_past)
             .map_or(0, |before| self.other_bytes().saturating_sub(before));
@@ -64,7 +65,11 @@ impl Node {
             .sum();
         let links = self.peers.iter().flat_map(|peers| peers.links.iter());
         let unsent: usize = links.map(|(_, link)| link.waiting_log_bytes()).sum();
-        log + unsent + self.engine.uncommitted_bytes() + lua + sessions
+        log + unsent
+            + self.engine.uncommitted_bytes()
+            + lua
+            + sessions
+            + self.waiting.indexes.working_bytes()
     }
 
     /// At the end of each turn: updates the account, and what depends on it.

@@ -22,6 +22,7 @@ pub mod context;
 pub mod dump;
 pub mod eviction;
 pub mod functions;
+pub mod indexes;
 pub mod loans;
 pub mod long_script;
 pub mod memory;
@@ -234,6 +235,8 @@ pub struct Waiting {
     pub script: Option<LongScript>,
     /// Queries of indexes.
     pub searches: searches::Searches,
+    /// Cursors, and the work on indexes.
+    pub indexes: indexes::Indexes,
     /// SQL queries.
     pub queries: Queries,
     /// The keys of migrations that wait for their targets.

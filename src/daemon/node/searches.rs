@@ -1,4 +1,4 @@
-//! The queries that a node has not answered yet, its parts of queries across shards, and its cursors.
+//! The queries that a node has not answered yet, and its parts of queries across shards.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -10,8 +10,8 @@ use std::sync::{Arc, LazyLock};
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::Error;
 use marline_indexes::search::request::Views;
-use marline_indexes::search::results::Cursor;
 
+use super::auth::permit::Permit;
 use super::clients::ticket::Ticket;
 use super::peers::search::{Opening, Question};
 use crate::command::codec::Key;
@@ -48,6 +48,8 @@ pub enum Task {
 /// The query of a client.
 #[derive(Default)]
 pub struct Query {
+    /// The permissions of its client.
+    pub permit: Permit,
     /// Its words.
     pub args: OwnedArgs,
     /// If this node has all shards: their builds.
@@ -138,10 +140,6 @@ pub struct Searches {
     pub hold: Range<Nanos>,
     /// By the link of the leader of `main`, and their ids.
     pub views: BTreeMap<(ConnId, u64), Arc<Kept>>,
-    /// By database and id, with the time of the last read.
-    pub cursors: BTreeMap<(u8, u64), (Cursor, Nanos)>,
-    /// When short tails are indexed next, and idle cursors removed.
-    pub tidy_at: Nanos,
     /// Number of the queries of clients that this node has run.
     pub queries: u64,
     /// Number of those that have timed out.

@@ -77,9 +77,10 @@ impl<'a> Aggregation<'a> {
             is_expanded: options.is_expanded,
             count,
             idle_ms,
+            bytes: 0,
         };
         Ok(match self.cursor {
-            Some(_) => Outcome::Cursor(cursor),
+            Some(_) => Outcome::Cursor(cursor.measured()),
             None => Outcome::Complete(cursor.read(options.is_resp3)),
         })
     }

@@ -20,6 +20,11 @@ pub trait Document: Send + Sync {
     /// About the bytes of its value.
     fn bytes(&self) -> usize;
 
+    /// The bytes that it does not share with the store.
+    fn own_bytes(&self) -> usize {
+        self.bytes()
+    }
+
     /// The last millisecond in which neither the key nor a field has expired.
     fn whole_until_ms(&self) -> u64;
 

@@ -24,6 +24,10 @@ pub const TIMEOUT: Error = Error(Cow::Borrowed("SEARCH_TIMEOUT Timeout limit was
 pub(super) const MALFORMED: Error = Error(Cow::Borrowed(
     "ERR another node has sent a malformed part of the query",
 ));
+/// The error of a query whose index cannot be completed.
+pub const NO_MEMORY: Error = Error(Cow::Borrowed(
+    "OOM the index does not fit into the memory: drop it, delete keys, or add memory",
+));
 
 impl Error {
     pub(super) fn new(code: &str, text: impl Display) -> Error {

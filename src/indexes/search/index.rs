@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::definition::Definition;
 use super::document::{Changes, Document};
+use super::extraction::Extractor;
+use super::memory::{Footprint, Load, Room};
 use super::part::{self, Merged, Part};
 
 /// A merge joins so many parts of a similar size. It indexes their documents again.
@@ -45,8 +47,10 @@ impl<T: Send + 'static> Slot<T> {
 /// A build that is running.
 struct Build {
     frozen: Arc<Changes>,
+    load: Load,
     result: Slot<Vec<Part>>,
     installs_merge: bool,
+    is_whole: bool,
 }
 
 /// Tests whether a view leaves out a key.
@@ -108,13 +112,28 @@ impl View {
     }
 }
 
+/// Returns a function that tests whether queries would find a key with a value at a time.
+pub fn membership(definition: &Definition, at_ms: u64) -> impl Fn(&[u8], &dyn Document) -> bool {
+    let extractor = Extractor::new(definition);
+    move |key, document| match document.whole_until_ms() < at_ms {
+        true => document
+            .at(at_ms)
+            .is_some_and(|it| extractor.extract(key, &*it).is_ok()),
+        false => extractor.extract(key, document).is_ok(),
+    }
+}
+
 /// The index of one definition in one shard.
 pub struct Index {
     definition: Arc<Definition>,
     parts: Vec<Part>,
     tail: Arc<Changes>,
+    load: Load,
     build: Option<Build>,
-    merge: Option<Slot<Merged>>,
+    /// With the bytes of the segments that it replaces.
+    merge: Option<(Slot<Merged>, usize)>,
+    /// Whether the parts have changed since the last search for a merge, or that has lacked memory.
+    may_merge: bool,
     builds: u64,
 }
 
@@ -125,6 +144,8 @@ impl Index {
             definition,
             parts: Vec::new(),
             tail: Arc::default(),
+            load: Load::default(),
+            may_merge: false,
             build: None,
             merge: None,
             builds: 0,
@@ -138,7 +159,40 @@ impl Index {
 
     /// Gives a key a document, or none.
     pub fn put(&mut self, key: &[u8], document: Option<Arc<dyn Document>>) {
-        Arc::make_mut(&mut self.tail).insert(key.into(), document);
+        self.load
+            .add(Load::of(&self.definition, key, document.as_ref()));
+        if let Some(old) = Arc::make_mut(&mut self.tail).insert(key.into(), document) {
+            self.load
+                .remove(Load::of(&self.definition, key, old.as_ref()));
+        }
+    }
+
+    /// Its memory, without that of running jobs.
+    pub fn footprint(&self) -> Footprint {
+        let mut backlog = self.build.as_ref().map(|it| it.load).unwrap_or_default();
+        backlog.add(self.load);
+        let mut footprint = Footprint::of(&self.parts, self.backlog(), backlog);
+        footprint.dead += self.merge.as_ref().map_or(0, |it| it.1);
+        footprint
+    }
+
+    /// An upper bound of the number of documents that queries find.
+    pub fn documents_max(&self) -> usize {
+        self.parts
+            .iter()
+            .map(|it| it.indexed.0 as usize)
+            .sum::<usize>()
+            + self.backlog()
+    }
+
+    /// The most bytes that the build of its tail takes.
+    pub fn tail_bytes(&self) -> usize {
+        self.load.build_bytes
+    }
+
+    /// Whether it has neither a tail nor a postponed merge.
+    pub fn is_tidy(&self) -> bool {
+        self.tail.is_empty() && !self.may_merge
     }
 
     /// The number of changes that no build has begun with.
@@ -157,7 +211,8 @@ impl Index {
         self.parts.iter().fold((0, 0), add)
     }
 
-    /// The number of builds that have ended. The second next one has all changes so far.
+    /// The number of builds that have ended. The second next one has all changes so far: one that
+    /// leaves a part of the tail does not count.
     pub fn builds(&self) -> u64 {
         self.builds
     }
@@ -175,55 +230,113 @@ impl Index {
     }
 
     /// Takes the results of its jobs, and adds the next ones: short ones to the first list, and merges to the second.
-    /// A build waits for a tail of at least `tail_min` changes.
-    pub fn advance(&mut self, tail_min: usize, [builds, merges]: &mut [Vec<Job>; 2]) {
+    /// A build waits for a tail of at least `tail_min` changes, or of the largest size.
+    /// Returns false if it lacks memory.
+    pub fn advance(
+        &mut self,
+        tail_min: usize,
+        room: &mut Room,
+        [builds, merges]: &mut [Vec<Job>; 2],
+    ) -> bool {
         if let Some(build) = &self.build {
             let Some(parts) = build.result.take() else {
-                return;
+                return true;
             };
             self.merge.take_if(|_| build.installs_merge);
+            self.builds += u64::from(build.is_whole);
             let replaced = (std::mem::replace(&mut self.parts, parts), self.build.take());
             builds.push(Box::new(move || drop(replaced)));
-            self.builds += 1;
-            if self.merge.is_none()
-                && let Some(sources) = self.to_merge()
-            {
-                let definition = Arc::clone(&self.definition);
-                let (slot, job) = Slot::new(move || Merged::new(&definition, sources));
-                self.merge = Some(slot);
-                merges.push(job);
-            }
+            self.may_merge = self.merge.is_none();
         }
-        let merged = self.merge.as_ref().and_then(Slot::take);
-        if self.tail.len() >= tail_min.max(1) || merged.is_some() {
-            let (frozen, installs_merge) = (std::mem::take(&mut self.tail), merged.is_some());
-            let (definition, changes, mut parts) = (
-                Arc::clone(&self.definition),
-                Arc::clone(&frozen),
-                self.parts.clone(),
-            );
-            let (result, job) = Slot::new(move || {
-                merged.into_iter().for_each(|it| it.install(&mut parts));
-                part::change(&definition, &mut parts, &changes);
-                parts
-            });
-            self.build = Some(Build {
-                frozen,
-                result,
-                installs_merge,
-            });
-            builds.push(job);
+        if self.may_merge {
+            merges.extend(self.begin_merge(room));
         }
+        let merged = self.merge.as_ref().and_then(|it| it.0.take());
+        if self.tail.len() < tail_min.max(1)
+            && self.tail_bytes() < room.job_max / 2
+            && merged.is_none()
+        {
+            return true;
+        }
+        let ((frozen, load), installs_merge) = (self.freeze(room), merged.is_some());
+        if frozen.is_empty() && !installs_merge {
+            return false;
+        }
+        room.taken[0] += load.build_bytes;
+        let (definition, changes, mut parts) = (
+            Arc::clone(&self.definition),
+            Arc::clone(&frozen),
+            self.parts.clone(),
+        );
+        let (result, job) = Slot::new(move || {
+            merged.into_iter().for_each(|it| it.install(&mut parts));
+            part::change(&definition, &mut parts, &changes);
+            parts
+        });
+        self.build = Some(Build {
+            frozen,
+            load,
+            result,
+            installs_merge,
+            is_whole: self.tail.is_empty(),
+        });
+        builds.push(job);
+        true
     }
 
-    /// The smallest parts of which there are too many, or else one of which a quarter is dead.
-    fn to_merge(&self) -> Option<Vec<Part>> {
+    /// Removes the changes from the tail for which a build has room. Deletions need none.
+    fn freeze(&mut self, room: &Room) -> (Arc<Changes>, Load) {
+        let most = room.left().min(room.job_max);
+        if self.tail_bytes() <= most {
+            return (
+                std::mem::take(&mut self.tail),
+                std::mem::take(&mut self.load),
+            );
+        }
+        let mut load = Load::default();
+        let fitting = Arc::make_mut(&mut self.tail).extract_if(.., |key, document| {
+            let own = Load::of(&self.definition, key, document.as_ref());
+            let most = if load.build_bytes == 0 {
+                room.left()
+            } else {
+                most
+            };
+            let fits = own.build_bytes <= most.saturating_sub(load.build_bytes);
+            if fits {
+                load.add(own);
+            }
+            fits
+        });
+        let frozen = Arc::new(fitting.collect());
+        self.load.remove(load);
+        (frozen, load)
+    }
+
+    fn begin_merge(&mut self, room: &mut Room) -> Option<Job> {
+        let Some(sources) = self.to_merge(room.job_max, room.left_for_merge()) else {
+            self.may_merge = self.to_merge(room.job_max, usize::MAX).is_some();
+            return None;
+        };
+        room.taken[1] += sources.iter().map(Part::merge_bytes).sum::<usize>();
+        let (definition, bytes) = (
+            Arc::clone(&self.definition),
+            sources.iter().map(|it| it.segment.bytes).sum(),
+        );
+        let (slot, job) = Slot::new(move || Merged::new(&definition, sources));
+        (self.merge, self.may_merge) = (Some((slot, bytes)), false);
+        Some(job)
+    }
+
+    /// The smallest parts of which there are too many, or else one of which a quarter is dead. Their merge takes at
+    /// most the `spare` bytes, and that of several at most `job_max`.
+    fn to_merge(&self, job_max: usize, spare: usize) -> Option<Vec<Part>> {
+        let mut left = job_max.min(spare);
         let mut levels = BTreeMap::<u32, Vec<&Part>>::new();
         for part in &self.parts {
             let size = part
                 .alive
                 .max(part.value_bytes[0] / (PART_MAX.1 / PART_MAX.0));
-            if size * MERGED_PARTS <= PART_MAX.0 {
+            if size * MERGED_PARTS <= PART_MAX.0 && part.merge_bytes() <= left / 2 {
                 levels
                     .entry(size.ilog(MERGED_PARTS))
                     .or_default()
@@ -232,12 +345,17 @@ impl Index {
         }
         if let Some((level, full)) = levels.into_iter().find(|it| it.1.len() >= MERGED_PARTS) {
             let count = MERGED_PARTS.max(PART_MAX.0 / MERGED_PARTS.pow(level + 1));
-            return Some(full.into_iter().take(count).cloned().collect());
+            let fitting = full.into_iter().take(count).map_while(|it| {
+                left = left.checked_sub(it.merge_bytes())?;
+                Some(it.clone())
+            });
+            return Some(fitting.collect());
         }
         let is_sparse = |it: &&Part| {
             3 * it.value_bytes[1] > it.value_bytes[0]
                 || 4 * it.alive < 3 * it.segment.documents.len()
         };
-        Some(vec![self.parts.iter().find(is_sparse)?.clone()])
+        let mut sparse = self.parts.iter().filter(is_sparse);
+        Some(vec![sparse.find(|it| it.merge_bytes() <= spare)?.clone()])
     }
 }

@@ -31,6 +31,7 @@ pub mod limits;
 mod loading;
 mod lookup;
 mod matching;
+pub mod memory;
 mod options;
 mod origin;
 mod part;

@@ -22,6 +22,8 @@ pub(super) struct Part {
     pub(super) failed: u64,
     /// The bytes of the values of its living documents, and of the dead ones.
     pub(super) value_bytes: [usize; 2],
+    /// The bytes that all its documents do not share with the store.
+    pub(super) own_bytes: usize,
 }
 
 impl Part {
@@ -36,6 +38,7 @@ impl Part {
             ),
             value_bytes: [documents.iter().map(|it| it.1.bytes()).sum(), 0],
             failed: segment.failures.len() as u64,
+            own_bytes: documents.iter().map(|it| it.1.own_bytes()).sum(),
             dead: Arc::default(),
             segment,
         }

@@ -61,9 +61,26 @@ pub struct Cursor {
     pub count: usize,
     /// The time without a read after which it ends.
     pub idle_ms: u64,
+    /// The bytes of its rows, if it is kept.
+    pub bytes: usize,
+}
+
+fn bytes_of(answer: &Answer) -> usize {
+    size_of::<Answer>()
+        + match answer {
+            Answer::Bulk(text) => text.capacity(),
+            Answer::Array(all) | Answer::Map(all) => all.iter().map(bytes_of).sum(),
+            _ => 0,
+        }
 }
 
 impl Cursor {
+    /// The same with its [`bytes`](Self::bytes).
+    pub(super) fn measured(mut self) -> Cursor {
+        self.bytes = self.rows.iter().map(bytes_of).sum();
+        self
+    }
+
     /// Whether all rows were read.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
@@ -71,6 +88,14 @@ impl Cursor {
 
     /// Removes the next rows, and returns their reply.
     pub fn read(&mut self, is_resp3: bool) -> Answer {
+        if self.bytes > 0 {
+            self.bytes -= self
+                .rows
+                .iter()
+                .take(self.count)
+                .map(bytes_of)
+                .sum::<usize>();
+        }
         let rows = self.rows.drain(..self.count.min(self.rows.len()));
         table(
             self.total,

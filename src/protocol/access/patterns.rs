@@ -152,6 +152,14 @@ impl KeyPatterns {
         self.by_access[usize::from(needed)].matches(key)
     }
 
+    /// The prefixes of which all keys have some access.
+    pub fn prefixes(&self, access: u8) -> impl Iterator<Item = &[u8]> {
+        self.by_access[usize::from(access)]
+            .prefixes
+            .iter()
+            .map(|it| it.as_bytes())
+    }
+
     /// Whether all keys may be read.
     pub fn allow_reading_all(&self) -> bool {
         let mut given = self.given.iter();

@@ -288,6 +288,12 @@ impl Selector {
         patterns.is_none_or(|patterns| patterns.allow(key, READ))
     }
 
+    /// The prefixes of its patterns `PREFIX*` that give some access.
+    pub fn prefixes(&self, access: u8) -> Vec<Box<[u8]>> {
+        let own = |it: &KeyPatterns| it.prefixes(access).map(Box::from).collect();
+        self.keys.as_ref().map_or_else(|| vec![Box::default()], own)
+    }
+
     /// Whether it allows listing the keys of its read patterns, and reading their whole values and expiries.
     pub fn may_export(&self) -> bool {
         let needed = [CommandId::Scan, CommandId::Dump, CommandId::Pttl];
@@ -345,13 +351,6 @@ impl Selector {
                 if !patterns.allow(args.at(at), needed) {
                     return Err(Denial::Key(at));
                 }
-            }
-            // An index may have any key, and FT.DROPINDEX may delete it.
-            if spec.is_search()
-                && args.len() > 1
-                && (spec.is(flag::WRITE) || !patterns.allow_reading_all())
-            {
-                return Err(Denial::Key(1));
             }
             let mut named = spec
                 .has_key_patterns()

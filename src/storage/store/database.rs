@@ -361,7 +361,7 @@ impl Store {
             expire_at_ms: self.dict.expiry(at),
             coldness: self.tracking.coldness(self.dict.access(at), at_ms),
             idle_seconds: self.tracking.idle_seconds(self.dict.access(at), at_ms),
-            bytes: self.dict.bytes_of(at),
+            bytes: self.dict.bytes_of(at) + self.dict.indexed_bytes_of(at),
         }
     }
 

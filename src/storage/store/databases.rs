@@ -65,6 +65,8 @@ pub struct Databases {
     pub(super) swaps: VecDeque<(Mark, u8, u8)>,
     /// Whether keys are rewound.
     is_rewound: bool,
+    /// Set by the first definition of an index.
+    pub(super) may_have_indexes: bool,
 }
 
 /// Splits a block of a snapshot into the number of its database and the entries.
@@ -140,6 +142,7 @@ impl Databases {
             swaps: VecDeque::new(),
 
             is_rewound: false,
+            may_have_indexes: false,
         }
     }
 

@@ -23,9 +23,9 @@ from support.sql import sql_cluster
 # In the names and values of all forbidden keys.
 CANARY = "canary"
 KEYWORDS = ["STREAMS", "STORE", "GROUP", "GET", "BY", "COUNT", "FIELDS", "LIMIT"]
-# The role for applications in docs/security.md with SORT, and what remains of it after the revocation.
+# The role for applications in docs/security.md with SORT and FT.*, and what remains of it after the revocation.
 ROLE = ["+@all", "-@admin", "-@dangerous", "-function", "-scan", "-randomkey", "-cluster|getkeysinslot"]
-ROLE += ["+sort", "+sort_ro"]
+ROLE += ["+sort", "+sort_ro", "+ft.dropindex", "+ft.drop", "+ft.tagvals"]
 REMAINING = {"echo", "eval", "multi", "exec", "discard"}
 OPEN = {"auth", "cluster|id", "hello", "help", "quit", "reset"}
 # If they are permitted, they change the connection, or do not have one reply.
@@ -33,7 +33,7 @@ CONVERSATIONAL = re.compile(r"(.?(un)?subscribe|multi|exec|discard|watch|select|
 KEYS = {"key", "key1", "key2", "newkey", "destkey", "sourcekey", "source", "destination", "src", "dst"}
 NAMES = {"group", "consumer", "field", "member", "element", "value", "pivot", "message"}
 VALUES = {"timeout": "0.001", "unit": "m", "encoding": "u8", "script": "return 1", "*": "*", "$": "$"}
-VALUES["host"] = "127.0.0.1"
+VALUES |= {"host": "127.0.0.1", "path": "$", "query": "*"}
 FILL = {
     "string": ["SET", CANARY],
     "hash": ["HSET", "STREAMS", CANARY],
@@ -43,7 +43,10 @@ FILL = {
     "geo": ["GEOADD", 1, 1, CANARY, 1, 1, "STREAMS"],
     "stream": ["XADD", "1-1", "STREAMS", CANARY],
     "hyperloglog": ["PFADD", CANARY],
+    "json": ["JSON.SET", "$", json.dumps({CANARY: [CANARY]})],
 }
+# The index of the forbidden hash, and its alias. No index has only permitted keys: see documents/permitted_prefixes.py.
+INDEXES = ["hidden", "alias"]
 SCRIPT = "return redis.pcall(unpack(ARGV))"
 DENIAL = re.compile(r"NOPERM|NOAUTH|[Nn]o permissions|denied|not allowed|HTTP 40[01]")
 CONTEXTS = {
@@ -90,6 +93,11 @@ def forms(syntax):
 
 def requests(name, group, syntax):
     """(words, whether they name something forbidden): with permitted keys, and with each forbidden in turn."""
+    if name.startswith("ft.") and name not in ("ft._list", "ft.cursor"):
+        for form, index in itertools.product(forms(syntax), INDEXES):
+            yield (name.upper(), *(index if it in ("index", "alias") else VALUES.get(it, it) for it in form)), True
+        return
+    group = "json" if name.startswith("json.") else group
     forbidden = f"{CANARY}:{group if group in FILL else 'string'}"
     # Only a polygon needs no centre.
     syntax = re.sub(r"\[(FROMMEMBER.*?)\]", r"<\1>", syntax)
@@ -218,7 +226,8 @@ def set_user(admins, name, *rules):
 def protected_state(admin):
     """All that no client of the matrix may change."""
     keys = sorted(set(admin.call("KEYS", "*")) - {word.encode() for word in KEYWORDS})
-    others = [["ACL", "USERS"], ["CONFIG", "GET", "*"], ["FUNCTION", "LIST"]]
+    others = [["ACL", "USERS"], ["CONFIG", "GET", "*"], ["FUNCTION", "LIST"], ["FT._LIST"]]
+    others += [["FT.SEARCH", it, "*"] for it in INDEXES]
     return keys, list(admin.pipeline([[name, key] for key in keys for name in ("DUMP", "PTTL")] + others))
 
 
@@ -237,6 +246,8 @@ def nothing_forbidden_is_seen_or_changed_on_any_path():
         for group, (name, *values) in FILL.items():
             check(not isinstance(admin.call(name, f"{CANARY}:{group}", *values), ErrorReply), group)
         equal(admin.call("XGROUP", "CREATE", f"{CANARY}:stream", "STREAMS", 0), "OK")
+        equal(admin.call("FT.CREATE", INDEXES[0], "PREFIX", 1, CANARY, "SCHEMA", "STREAMS", "AS", "field", "TAG"), "OK")
+        equal(admin.call("FT.ALIASADD", *reversed(INDEXES)), "OK")
         equal(admin.call("FUNCTION", "LOAD", "#!lua name=kept\nredis.register_function('f', function() end)"), b"kept")
         role = ["reset", "on", ">password", *(f"{kind}{word}" for word in KEYWORDS for kind in "~&"), *ROLE]
         for user in ("restricted", "revoked"):

@@ -6,6 +6,7 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, table};
 use crate::exec::call::Call;
 use crate::exec::command::Step;
+use crate::exec::search::access;
 use crate::exec::unit::{Exec, Unit, Work};
 use crate::exec::{account, blocking, reads};
 use crate::loan::message::Crossing;
@@ -125,7 +126,7 @@ pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way
             return Flow::Barrier;
         }
         Step::Data(_) if unit.needs.is_due => Message::Return(args).encode(version),
-        Step::Data(_) | Step::Server => Message::Command(args).encode(version),
+        Step::Data(_) | Step::Server => encode_command(ctx, spec, args),
     };
     monitor::report(ctx, spec, args);
     forward::request_with(
@@ -141,6 +142,15 @@ pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way
         true => Flow::Barrier,
         false => Flow::Pending,
     }
+}
+
+#[inline]
+fn encode_command(ctx: &Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Box<[u8]> {
+    let message = match spec.is_search() {
+        true => Message::Search(access::permit(ctx, spec, args).into(), args),
+        false => Message::Command(args),
+    };
+    message.encode(ctx.node.common_version())
 }
 
 fn encode_call(
@@ -256,5 +266,5 @@ fn encode_part(
     {
         return encode_call(ctx, &call, true);
     }
-    Message::Command(args).encode(ctx.node.common_version())
+    encode_command(ctx, spec, args)
 }

@@ -14,7 +14,7 @@ use crate::exec::admit::Needs;
 use crate::exec::call;
 use crate::exec::command::{Handle, Step};
 use crate::exec::loans::inquiry;
-use crate::exec::search::parts;
+use crate::exec::search::{parts, purge};
 use crate::exec::unit::{self, Exec, Part, Unit};
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Ticket};
@@ -210,6 +210,11 @@ impl Received {
             Message::Command(args) | Message::Blocking { args, .. } | Message::Revoke(args) => {
                 self.run_command(ctx, args, None)
             }
+            Message::Search(permit, args) => {
+                ctx.permit = Some(permit);
+                self.run_command(ctx, args, None)
+            }
+            Message::Purge(token, index) => purge::serve(ctx, shard, token, index),
             Message::Return(args) => self.run_command(ctx, args, Some(Needs::DUE)),
             Message::Script(Ok(call)) if call::lacks_library(ctx.node, &call) => Flow::Locked,
             Message::Script(call) => {
@@ -371,9 +376,16 @@ impl Received {
 
 /// A command of a forwarded transaction; `None` if it is malformed.
 pub(in crate::cluster) fn decode_part(args: Args<'_>) -> Option<Part<'_>> {
-    let (spec, call) = match Message::decode_part(args)? {
-        (spec, Message::Script(call)) => (spec, Some(call)),
-        (spec, _) => (spec.takes(args.len()).then_some(spec)?, None),
+    let (spec, message) = Message::decode_part(args)?;
+    let (args, call, permit) = match message {
+        Message::Script(call) => (args, Some(call), None),
+        Message::Search(permit, args) => (args, None, Some(permit)),
+        _ => (spec.takes(args.len()).then_some(args)?, None, None),
     };
-    Some(Part { spec, args, call })
+    Some(Part {
+        spec,
+        args,
+        call,
+        permit,
+    })
 }

@@ -21,6 +21,7 @@ use crate::node::context::{Context, Flow};
 use crate::node::loans::Progress;
 use crate::node::peers::forwarded::{Lane, Turn};
 use crate::node::peers::frames::{self, ANY, Head, NO_WRITE_PENDING, Request};
+use crate::node::peers::messages;
 use crate::node::{Node, prefetch};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
@@ -168,7 +169,12 @@ fn attempt(
     request: &Request<'_>,
     handle: Handle,
 ) -> bool {
-    if !node.may_have_loans() || request.head.shard == META {
+    // With one shard, only the requests that wait for an index are set aside.
+    let may_wait = node.may_have_loans()
+        || node.waiting.indexes.congestions > 0
+        || !node.loans.aside.is_empty()
+        || messages::has_permit(request.args);
+    if !may_wait || request.head.shard == META {
         return run(node, net, place, request, None, handle);
     }
     aside::attempt(

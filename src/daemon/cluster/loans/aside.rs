@@ -77,7 +77,14 @@ fn client_of(request: &Request<'_>) -> Option<u64> {
         // A unit without a client may wait for the questions of its own poll.
         Ok((
             _,
-            Fence(..) | Acknowledge(..) | Unblock(_) | Part(_) | Ask(..) | Census(_) | Query(_),
+            Fence(..)
+            | Acknowledge(..)
+            | Unblock(_)
+            | Part(_)
+            | Message::Purge(..)
+            | Ask(..)
+            | Census(_)
+            | Query(_),
         )) => None,
         Ok((_, Unwatch(client))) => Some(client),
         _ => Some(request.head.client),

@@ -88,19 +88,19 @@ impl Interpreter<'_> {
     /// The definition of an index, and the documents that this node has at a time, with all writes so far.
     ///
     /// # Errors
-    /// There is no such index.
+    /// There is no such index, or no memory for it.
     pub fn latest_views(&mut self, name: &[u8], at_ms: u64) -> Result<(Arc<Definition>, Views)> {
         let definition = Arc::clone(self.catalog().find(name)?);
         let mut borrowed = self.borrowed_documents(&definition);
         let all = self.keyspace.range_of(self.scope.only).map(|shard| {
             let store = self.keyspace.shard_mut(shard as u16).store_mut();
             match borrowed.take_if(|_| shard == IMAGES) {
-                Some(keys) => store.view_of_keys(self.db, &definition, keys),
+                Some(keys) => Ok(store.view_of_keys(self.db, &definition, keys)),
                 None => store.view_of(self.db, &definition),
             }
         });
         let views = Views {
-            all: all.collect(),
+            all: all.collect::<Result<_>>()?,
             at_ms,
             progress: 1.0,
         }

@@ -313,7 +313,7 @@ fn await_unlock(ctx: &Context<'_, '_, '_>, shard: u16, claim: Claim) -> Verdict 
 }
 
 /// Whether a request has its reply already, or is fenced.
-fn is_decided(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
+pub(in crate::exec) fn is_decided(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
     let guard = ctx
         .request
         .guard

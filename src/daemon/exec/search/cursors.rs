@@ -1,12 +1,18 @@
 //! The cursors of aggregations. The node that has run one keeps its rows, so a change of the leader ends it.
 
-use marline_documents::json::answer::Answer;
-use marline_indexes::search::error::{Error, Result};
-use marline_indexes::search::results::{Cursor, Outcome};
+use std::sync::Arc;
 
+use marline_documents::json::answer::Answer;
+use marline_indexes::search::definition::Definition;
+use marline_indexes::search::error::{Error, Result};
+use marline_indexes::search::results::Outcome;
+
+use super::{access, room};
 use crate::command::parse::is;
 use crate::node::Node;
+use crate::node::auth::permit::Permit;
 use crate::node::context::Context;
+use crate::node::indexes::OpenCursor;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::modules::json::write_answer;
@@ -14,6 +20,7 @@ use crate::wire::number::parse_u64;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
+const NO_ROOM: &str = "OOM the cursors of the node would take too much memory: read or delete some, or load fewer rows";
 const CURSORS_MAX: usize = 1_024;
 /// The bits of an id: Lua prints so many exactly.
 const ID_BITS: u32 = 46;
@@ -23,9 +30,10 @@ pub(super) fn conclude(
     node: &mut Node,
     net: &mut Net<'_, Node>,
     (db, is_resp3, since): (u8, bool, Nanos),
+    (permit, definition): (&Permit, &Arc<Definition>),
     outcome: Outcome,
 ) -> Result<Answer> {
-    let cursors = &node.waiting.searches.cursors;
+    let cursors = &node.waiting.indexes.cursors;
     match outcome {
         Outcome::Complete(answer) => Ok(answer),
         Outcome::Timed(mut entries) => {
@@ -36,36 +44,45 @@ pub(super) fn conclude(
             format!("SEARCH_LIMIT_OVER The node has {CURSORS_MAX} cursors: read or delete some")
                 .into(),
         )),
-        Outcome::Cursor(cursor) => {
+        Outcome::Cursor(rows) if rows.bytes > room::for_cursor(node) => {
+            net.defer_to_thread(move || drop(rows), |_, ()| {});
+            Err(Error(NO_ROOM.into()))
+        }
+        Outcome::Cursor(rows) => {
+            let cursor = OpenCursor {
+                rows,
+                definition: Arc::clone(definition),
+                user: permit.user.clone(),
+                read_at: net.now(),
+            };
             let mut id = 0;
             while id == 0 || cursors.contains_key(&(db, id)) {
                 id = net.random() >> (u64::BITS - ID_BITS);
             }
-            Ok(read(node, (db, id), (cursor, net.now()), is_resp3))
+            Ok(read(node, (db, id), cursor, is_resp3))
         }
     }
 }
 
 /// The next rows, and the id or 0. A cursor with further rows is kept.
-fn read(
-    node: &mut Node,
-    (db, id): (u8, u64),
-    (mut cursor, now): (Cursor, Nanos),
-    is_resp3: bool,
-) -> Answer {
+fn read(node: &mut Node, (db, id): (u8, u64), mut cursor: OpenCursor, is_resp3: bool) -> Answer {
     let (rows, id) = (
-        cursor.read(is_resp3),
-        if cursor.is_empty() { 0 } else { id },
+        cursor.rows.read(is_resp3),
+        if cursor.rows.is_empty() { 0 } else { id },
     );
     node.waiting
-        .searches
+        .indexes
         .cursors
-        .extend((id > 0).then_some(((db, id), (cursor, now))));
+        .extend((id > 0).then_some(((db, id), cursor)));
     Answer::Array(vec![rows, Answer::Integer(id.cast_signed())])
 }
 
 /// FT.CURSOR.
-pub(super) fn command(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()> {
+pub(super) fn command(
+    ctx: &mut Context<'_, '_, '_>,
+    permit: &Permit,
+    args: Args<'_>,
+) -> Result<()> {
     let (is_read, count) = (is(args.at(1), "READ"), args.get(5).and_then(parse_u64));
     match args.len() {
         4 if is_read || is(args.at(1), "DEL") => {}
@@ -74,7 +91,20 @@ pub(super) fn command(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<(
     }
     let id = parse_u64(args.at(3)).ok_or(Error("Bad cursor ID".into()))?;
     let lost = || Error(format!("Cursor not found, id: {id}").into());
-    let Some((mut cursor, _)) = ctx.node.waiting.searches.cursors.remove(&(ctx.db, id)) else {
+    let own = ctx
+        .node
+        .waiting
+        .indexes
+        .cursors
+        .get(&(ctx.db, id))
+        .filter(|it| permit.owns(&it.user));
+    let definition = own.map(|it| Arc::clone(&it.definition));
+    if let Some(definition) = definition.as_ref().filter(|_| is_read) {
+        access::check(ctx.node, ctx.net, (ctx.conn, permit), definition)?;
+    }
+    let Some(mut cursor) =
+        definition.and_then(|_| ctx.node.waiting.indexes.cursors.remove(&(ctx.db, id)))
+    else {
         return Err(if is_read {
             lost()
         } else {
@@ -86,10 +116,11 @@ pub(super) fn command(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<(
         ctx.net.defer_to_thread(move || drop(cursor), |_, ()| {});
         return (!is_read).then(|| ctx.reply.ok()).ok_or_else(lost);
     }
-    cursor.count = count.map_or(cursor.count, |it| it as usize);
+    cursor.rows.count = count.map_or(cursor.rows.count, |it| it as usize);
+    cursor.read_at = ctx.net.now();
     let is_resp3 = ctx.reply.format() != ReplyFormat::Resp2;
     write_answer(
-        &read(ctx.node, (ctx.db, id), (cursor, ctx.net.now()), is_resp3),
+        &read(ctx.node, (ctx.db, id), cursor, is_resp3),
         &mut ctx.reply,
     );
     Ok(())
@@ -97,10 +128,8 @@ pub(super) fn command(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<(
 
 /// Removes the cursors that were idle for too long.
 pub(super) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
-    let (cursors, now) = (&mut node.waiting.searches.cursors, net.now());
-    for idle in cursors.extract_if(.., |_, (cursor, read_at)| {
-        (now - *read_at) / 1_000_000 > cursor.idle_ms
-    }) {
+    let (cursors, now) = (&mut node.waiting.indexes.cursors, net.now());
+    for idle in cursors.extract_if(.., |_, it| (now - it.read_at) / 1_000_000 > it.rows.idle_ms) {
         net.defer_to_thread(move || drop(idle), |_, ()| {});
     }
 }

@@ -13,6 +13,7 @@ use marline_indexes::search::results::Outcome;
 use super::cursors;
 use crate::command::table;
 use crate::node::Node;
+use crate::node::auth::permit::Permit;
 use crate::node::clients::answer;
 use crate::node::context::Context;
 use crate::node::searches::{Pending, Running};
@@ -123,13 +124,18 @@ impl Finished {
     }
 
     /// Sends the reply.
-    pub(super) fn deliver(self, cx: &mut Cx<'_, Node>, pending: &Pending) {
+    pub(super) fn deliver(
+        self,
+        cx: &mut Cx<'_, Node>,
+        pending: &Pending,
+        source: (&Permit, &Arc<Definition>),
+    ) {
         let Pending { ticket, since, .. } = *pending;
         let reply = match self {
             Finished::Encoded(reply) => reply,
             Finished::NeedsNode(outcome) => {
                 let request = (ticket.db, ticket.format != ReplyFormat::Resp2, since);
-                match cursors::conclude(cx.app, &mut cx.net, request, outcome) {
+                match cursors::conclude(cx.app, &mut cx.net, request, source, outcome) {
                     Ok(answer) => encode(ticket.format, &answer),
                     Err(error) => return fail(cx, pending, &error),
                 }

@@ -7,13 +7,18 @@
 //! With several shards, the leader of `main` runs all of them: `moments` opens views, `rounds` asks these, and [`parts`]
 //! answers in each shard.
 
+pub mod access;
 mod cursors;
 mod in_unit;
 mod jobs;
 mod moments;
 pub mod parts;
+pub mod pressure;
+pub mod purge;
 pub mod queue;
+mod room;
 mod rounds;
+mod upkeep;
 mod views;
 
 use marline_indexes::search::error::Result;
@@ -21,6 +26,7 @@ use marline_indexes::search::error::Result;
 use crate::command::data::SearchKind;
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
+use crate::node::auth::permit::Permit;
 use crate::node::context::{Context, Flow};
 use crate::store::modules::json::write_answer;
 use crate::wire::reply::ReplyFormat;
@@ -33,6 +39,12 @@ pub fn execute(
     kind: SearchKind,
     args: Args<'_>,
 ) -> Flow {
+    let permit = access::permit(ctx, spec, args);
+    if (ctx.in_transaction || matches!(kind, SearchKind::Define | SearchKind::List))
+        && let Err(error) = access::check_latest(ctx, &permit, spec, args)
+    {
+        return ctx.error(&error.0);
+    }
     let result = match kind {
         SearchKind::Define => in_unit::define(ctx, args).map(|()| ctx.reply.ok()),
         SearchKind::List => {
@@ -43,9 +55,9 @@ pub fn execute(
             }
             Ok(())
         }
-        SearchKind::Cursor => cursors::command(ctx, args),
-        SearchKind::Query if ctx.in_transaction => run_at_once(ctx, args),
-        SearchKind::Query => match queue::add(ctx, spec, args) {
+        SearchKind::Cursor => cursors::command(ctx, &permit, args),
+        SearchKind::Query if ctx.in_transaction => run_at_once(ctx, &permit, args),
+        SearchKind::Query => match queue::add(ctx, spec, permit, args) {
             Ok(()) => return Flow::Pending,
             failed => failed,
         },
@@ -53,12 +65,13 @@ pub fn execute(
     result.map_or_else(|error| ctx.error(&error.0), |()| Flow::Continue)
 }
 
-fn run_at_once(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()> {
+fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -> Result<()> {
     let (since, format) = (ctx.net.clock(), ctx.reply.format());
     let outcome = in_unit::query(ctx, args, format)?;
+    let definition = ctx.interpreter().0.catalog().find(args.at(1)).cloned()?;
     let request = (ctx.db, format != ReplyFormat::Resp2, since);
     write_answer(
-        &cursors::conclude(ctx.node, ctx.net, request, outcome)?,
+        &cursors::conclude(ctx.node, ctx.net, request, (permit, &definition), outcome)?,
         &mut ctx.reply,
     );
     Ok(())

@@ -204,11 +204,9 @@ fn answer_locked(
     let store = ctx.node.engine.keyspace.shard_mut(shard).store_mut();
     let view = ctx.net.keep_alive_during(|| {
         let removed = borrowed.into_iter().map(|key| (key, None));
-        store
-            .view_of(ctx.db, definition)
-            .with(removed.collect())
-            .indexed(definition, at_ms)
-    });
+        let view = store.view_of(ctx.db, definition);
+        view.map(|it| it.with(removed.collect()).indexed(definition, at_ms))
+    })?;
     let views = Views {
         all: vec![view],
         at_ms,

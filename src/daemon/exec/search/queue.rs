@@ -1,5 +1,6 @@
-//! Queries outside of transactions, and the upkeep of indexes at the end of each turn.
+//! Queries outside of transactions.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -7,34 +8,39 @@ use marline_indexes::search::error::{Error, Result, TIMEOUT};
 use marline_indexes::search::limits::Allowance;
 
 use super::jobs::{self, Finished};
-use super::{cursors, moments, parts, rounds, views};
+use super::{access, moments, parts, rounds, upkeep, views};
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
 use crate::node::Node;
+use crate::node::auth::permit::Permit;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::Origin;
 use crate::node::context::Context;
 use crate::node::searches::{Pending, Query, Task};
 use crate::reactor::app::Cx;
-use crate::reactor::backend::Background;
 use crate::reactor::timer::Nanos;
-use crate::store::indexing::upkeep::Upkeep;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
 const TIMEOUT_MS: u64 = 30_000;
-const TIDY_NANOS: Nanos = 500_000_000;
+const SHORT_NANOS: Nanos = 500_000_000;
 
 /// Adds the present request.
-pub(super) fn add(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Result<()> {
+pub(super) fn add(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    permit: Permit,
+    args: Args<'_>,
+) -> Result<()> {
     let definition = views::definition(ctx.node, MAIN, (ctx.db, args.at(1)))?;
+    access::check(ctx.node, ctx.net, (ctx.conn, &permit), &definition)?;
     let request = (args, ctx.reply.format() != ReplyFormat::Resp2);
     let timeout_ms = jobs::with_request(&definition, request, |it| Ok(it.timeout_ms(TIMEOUT_MS)))?;
     let since = ctx.net.clock();
     let deadline = since + timeout_ms * 1_000_000;
     // The ticks of the node are exact enough for longer times.
-    if deadline - since < TIDY_NANOS {
+    if deadline - since < SHORT_NANOS {
         ctx.net
             .call_later(Duration::from_nanos(deadline - ctx.net.now()), |_| {});
     }
@@ -44,6 +50,7 @@ pub(super) fn add(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<
         deadline,
     };
     let query = Query {
+        permit,
         args: OwnedArgs::copy(args),
         ..Query::default()
     };
@@ -55,17 +62,7 @@ pub(super) fn add(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<
 
 /// Continues the indexes and the queries. Returns whether there may be messages for other nodes.
 pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
-    let now = cx.net.now();
-    let mut upkeep = Upkeep {
-        is_thorough: cx.app.waiting.searches.tidy_at <= now,
-        ..Upkeep::default()
-    };
-    if upkeep.is_thorough {
-        cx.app.waiting.searches.tidy_at = now + TIDY_NANOS;
-        cursors::expire(cx.app, &mut cx.net);
-        parts::expire(cx);
-    }
-    keep_indexes(cx, &mut upkeep);
+    upkeep::advance(cx);
     let searches = &cx.app.waiting.searches;
     let is_busy = searches.waiting.len() + searches.running.len() + searches.moments.len() > 0;
     if is_busy {
@@ -74,29 +71,9 @@ pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
         if moments::advance(cx) {
             advance_waiting(cx);
         }
-        keep_indexes(cx, &mut upkeep);
-    }
-    for (jobs, lane) in upkeep
-        .jobs
-        .into_iter()
-        .zip([Background::Upkeep, Background::Compaction])
-    {
-        jobs.into_iter()
-            .for_each(|job| cx.net.defer_to_background(lane, job, |_, ()| {}));
-    }
-    if upkeep.has_scanned {
-        cx.net.call_later(Duration::ZERO, |_| {});
+        upkeep::hasten(cx);
     }
     is_busy
-}
-
-fn keep_indexes(cx: &mut Cx<'_, Node>, upkeep: &mut Upkeep) {
-    let keyspace = &mut cx.app.engine.keyspace;
-    cx.net.keep_alive_during(|| {
-        for number in 0..keyspace.count() {
-            keyspace.shard_mut(number).store_mut().keep_indexes(upkeep);
-        }
-    });
 }
 
 /// Whether a request needs no reply. If its shard has another leader, it returns to its node: that sends nothing to
@@ -181,6 +158,7 @@ fn advance_task(
 fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Option<Query>> {
     let (ticket, name) = (pending.ticket, query.args.args().at(1));
     let definition = views::definition(cx.app, MAIN, (ticket.db, name))?;
+    access::check(cx.app, &cx.net, (ticket.conn, &query.permit), &definition)?;
     let (shards, subject) = (
         0..cx.app.owners().shards(),
         (ticket.db, name, ticket.command == CommandId::FtInfo),
@@ -188,12 +166,14 @@ fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Op
     let Some(views) = views::open(cx.app, shards, subject, &mut query.builds)? else {
         return Ok(Some(query));
     };
-    let args = query.args;
+    let (args, permit, used) = (query.args, query.permit, Arc::clone(&definition));
     let work = move |allowance: &Allowance<'_>| {
         let request = (args.args(), ticket.format != ReplyFormat::Resp2);
         jobs::with_request(&definition, request, |it| it.run(views, allowance))
             .map(|it| Finished::new(ticket.format, it))
     };
-    jobs::start(cx, pending, work, move |cx, it| it.deliver(cx, &pending));
+    jobs::start(cx, pending, work, move |cx, it| {
+        it.deliver(cx, &pending, (&permit, &used))
+    });
     Ok(None)
 }

@@ -7,7 +7,7 @@ use marline_indexes::search::limits::Allowance;
 use marline_indexes::search::request::Next;
 
 use super::jobs::{self, Finished};
-use super::{moments, parts};
+use super::{access, moments, parts};
 use crate::command::id::CommandId;
 use crate::node::Node;
 use crate::node::peers::gathering::Gathering;
@@ -47,6 +47,12 @@ pub(super) fn advance(
     match (&moment.borrow().stage, query.poll) {
         (Stage::Failed(error), _) => return Err(error.clone()),
         (Stage::Open, None) if *polls < POLLS_MAX => {
+            access::check(
+                cx.app,
+                &cx.net,
+                (pending.ticket.conn, &query.permit),
+                &moment.borrow().definition,
+            )?;
             *polls += 1;
             ask(cx, &pending, &mut query, Vec::new());
         }
@@ -105,7 +111,7 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
         std::mem::take(&mut query.rounds),
         pending.ticket.format,
     );
-    let replies = poll.replies;
+    let (replies, used) = (poll.replies, Arc::clone(&definition));
     let work = move |allowance: &Allowance<'_>| {
         let Some(answers) = parts::answers(&replies)? else {
             return Ok(Combined::Lost);
@@ -122,7 +128,9 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
     };
     jobs::start(cx, pending, work, move |cx, combined| {
         match combined {
-            Combined::Done(finished) => return finished.deliver(cx, &pending),
+            Combined::Done(finished) => {
+                return finished.deliver(cx, &pending, (&query.permit, &used));
+            }
             Combined::Lost => query.moment = None,
             Combined::Ask(rounds, text) => {
                 query.rounds = rounds;

@@ -10,8 +10,10 @@ use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, NO_INDEX, Result};
 use marline_indexes::search::request::Views;
 
+use super::room;
 use crate::node::Node;
 use crate::node::searches::Builds;
+use crate::store::indexing::upkeep::LAGGING;
 
 /// The changes that a query indexes itself, instead of waiting for a build.
 const BACKLOG_MAX: usize = 8;
@@ -46,11 +48,14 @@ pub(super) fn open(
     // A write whose outcome its client does not know must not arrive after the query.
     let mut is_ready = node.waiting.fences.batches_left == 0;
     for shard in shards {
+        if !may_be_partial {
+            room::check_index(node, (shard, db), name)?;
+        }
         let store = node.engine.keyspace.shard_mut(shard).store_mut();
         let (index, progress) = store.committed_index(db, name).ok_or(NO_INDEX)?;
         views.progress = progress.min(views.progress);
         is_ready &= match views.progress < 1.0 {
-            true => may_be_partial,
+            true => may_be_partial && views.progress < LAGGING,
             false => {
                 index
                     .builds()

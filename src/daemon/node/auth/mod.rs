@@ -3,4 +3,5 @@
 pub mod login;
 pub mod logins;
 pub mod passwords;
+pub mod permit;
 pub mod users;

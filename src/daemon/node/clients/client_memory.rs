@@ -27,9 +27,9 @@ fn clients<'n>(
     clients.map(|client| (client, client.memory(net.out_memory_of(client.conn))))
 }
 
-/// The memory of all clients in bytes.
+/// The memory of all clients and their cursors, in bytes.
 pub fn total(node: &Node, net: &Net<'_, Node>) -> usize {
-    clients(node, net).map(|(_, bytes)| bytes).sum()
+    clients(node, net).map(|(_, bytes)| bytes).sum::<usize>() + node.waiting.indexes.cursor_bytes()
 }
 
 /// Closes the clients that take the most memory, until all together take no more than the limit.

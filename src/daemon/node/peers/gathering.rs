@@ -27,6 +27,8 @@ const IN_ONE_SHARD: &[u8] = b" in that shard; other shards may have executed the
 pub enum Topic {
     /// All keys after so many steps. The next step waits for it.
     Keys(u64),
+    /// The deletion of the documents of an index.
+    Purge,
     /// Earlier attempts of a request in these shards.
     Request(RequestId, BTreeSet<u16>),
     /// The sizes of so many shards.

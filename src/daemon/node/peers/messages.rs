@@ -2,6 +2,8 @@
 //!
 //! ```text
 //!   a command          as the client has sent it
+//!   an FT.* command    PERMIT permit command                      since version 21, like the next one
+//!   its deletions      PURGE token index
 //!   a script           EVAL mode rules text count key ... argument ...
 //!   a function         FCALL mode rules name count epoch key ... argument ...
 //!   an invalid call    EVAL e error
@@ -28,6 +30,7 @@
 //! command or a transaction is repeated.
 
 use std::borrow::Cow;
+use std::rc::Rc;
 
 use crate::command::codec::Encoded;
 use crate::command::id::CommandId;
@@ -35,6 +38,7 @@ use crate::command::session::RequestId;
 use crate::command::spec::CommandSpec;
 use crate::command::{resolve, table};
 use crate::loan::message::Crossing;
+use crate::node::auth::permit::Permit;
 use crate::wire::number;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -85,6 +89,10 @@ pub struct ScriptCall<'a> {
 pub enum Message<'a> {
     /// A command of a client, or a request about the cluster.
     Command(Args<'a>),
+    /// An `FT.*` command of a client.
+    Search(Rc<Permit>, Args<'a>),
+    /// This shard deletes the documents of an index, if this is the token of that purge.
+    Purge(u64, &'a [u8]),
     /// A call, or the error that the client's node has found in it. An earlier attempt may have a reply all the same.
     Script(Result<ScriptCall<'a>, Cow<'a, str>>),
     /// A command that may wait for elements.
@@ -160,6 +168,10 @@ impl<'a> Message<'a> {
             Message::Grow(shards, weight) => {
                 frames::command(&[b"GROW", &(shards, weight).encode()])
             }
+            Message::Search(ref permit, args) => joined(&[b"PERMIT", &permit.encode()], args),
+            Message::Purge(token, index) => {
+                frames::command(&[b"PURGE", &token.to_le_bytes(), index])
+            }
             Message::Revoke(args) => joined(&[b"REVOKE"], args),
             Message::Command(args) | Message::Return(args) => return frames::encode_args(args),
             Message::Script(Ok(ref call)) => call.encode(version),
@@ -211,6 +223,11 @@ impl<'a> Message<'a> {
         let Some(spec) = resolve::command(args) else {
             let rest = Some(args.skip(1)).filter(|rest| !rest.is_empty());
             let found = rest.and_then(|rest| match args.at(0) {
+                b"PERMIT" => decode_search(args),
+                b"PURGE" => Some((
+                    table::spec(CommandId::Repl),
+                    Message::Purge(fixed(rest.at(0))?, rest.get(1)?),
+                )),
                 b"RETURN" => Some((resolve::command(rest)?, Message::Return(rest))),
                 b"REVOKE" => Some((resolve::command(rest)?, Message::Revoke(rest))),
                 b"PART" => Some((resolve::command(rest)?, Message::Part(rest))),
@@ -240,7 +257,9 @@ impl<'a> Message<'a> {
 
     /// The message in a part of a transaction, and its command; `None` if that is unknown.
     pub fn decode_part(args: Args<'a>) -> Option<(&'static CommandSpec, Message<'a>)> {
-        let spec = resolve::command(args)?;
+        let Some(spec) = resolve::command(args) else {
+            return decode_search(args);
+        };
         let message = match spec.is_script() {
             true => Message::Script(decode_script(spec, args)?),
             false => Message::Command(args),
@@ -261,6 +280,19 @@ fn decode_of_move<'a>(name: &[u8], args: Args<'a>) -> Option<Message<'a>> {
             .map(|(shards, weight)| Message::Grow(shards, weight)),
         _ => None,
     }
+}
+
+/// Whether the arguments are those of a [`Message::Search`].
+#[inline]
+pub fn has_permit(args: Args<'_>) -> bool {
+    args.len() > 2 && args.at(0) == b"PERMIT"
+}
+
+fn decode_search(args: Args<'_>) -> Option<(&'static CommandSpec, Message<'_>)> {
+    let command = has_permit(args).then(|| args.skip(2))?;
+    let spec = resolve::command(command).filter(|it| it.is_search() && it.takes(command.len()))?;
+    let permit = Permit::decode(args.at(1)).ok()?;
+    Some((spec, Message::Search(Rc::new(permit), command)))
 }
 
 fn decode_blocking(args: Args<'_>) -> Option<Message<'_>> {

@@ -145,7 +145,10 @@ fn search(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("search_total_num_docs_in_indexes", report.documents);
     out.add("search_errors_indexing_failures", report.failures);
     out.add("search_total_queries_processed", searches.queries);
-    out.add("search_global_total_user", searches.cursors.len());
+    out.add(
+        "search_global_total_user",
+        it.node.waiting.indexes.cursors.len(),
+    );
     out.add("marline_search_backlog", report.backlog);
     out.add("marline_search_scans", report.scans);
     out.add("marline_search_scanned_percent", 100 - report.percent_left);

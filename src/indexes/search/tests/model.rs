@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 
 use super::*;
+use crate::search::memory::Room;
 
 pub(super) const SCHEMA: &str = "SCHEMA t TEXT u TEXT WEIGHT 2 g TAG INDEXMISSING n NUMERIC p GEO \
     v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";
@@ -192,9 +193,17 @@ fn replies_depend_only_on_the_documents() {
                     document.map(|it| Arc::new(it) as _),
                 );
             }
-            shards
-                .iter_mut()
-                .for_each(|it| it.advance(rng.usize(..3), &mut jobs));
+            shards.iter_mut().for_each(|it| {
+                let job_max = [usize::MAX, 20_000][seed as usize % 2];
+                it.advance(
+                    rng.usize(..3),
+                    &mut Room {
+                        job_max,
+                        ..Room::default()
+                    },
+                    &mut jobs,
+                );
+            });
             jobs[0].extract_if(.., |_| rng.bool()).for_each(|job| job());
             merges += jobs[1]
                 .extract_if(.., |_| rng.u8(..8) == 0)

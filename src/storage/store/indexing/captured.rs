@@ -75,6 +75,16 @@ impl Document for Captured {
         crate::store::images::bytes(self.entry())
     }
 
+    fn own_bytes(&self) -> usize {
+        let value = match &self.content.value {
+            Long::Owned(copy) => copy.len(),
+            Long::Shared(_) => size_of::<Long>(),
+            Long::Large(elements) => size_of_val(&**elements),
+        };
+        // An `Arc` has two counters.
+        size_of::<(Captured, [usize; 2])>() + value
+    }
+
     fn whole_until_ms(&self) -> u64 {
         let times = [
             self.content.expire_at_ms,

@@ -36,6 +36,7 @@ impl Databases {
         mark: Mark,
     ) -> Result<(), String> {
         self.get_mut(db).has_modules = true;
+        self.may_have_indexes = true;
         let indexing = self.get_mut(db).dict.indexing.get_or_insert_default();
         let revision = indexing
             .latest

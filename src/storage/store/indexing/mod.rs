@@ -2,7 +2,7 @@
 //! SWAPDB.
 //!
 //! ```text
-//!   a committed change ─▶ marked key ─ end of the turn ─▶ captured value ─▶ tail of each index with its prefix
+//!   a committed change ─▶ marked key ─ a slice in each turn ─▶ captured value ─▶ tail of each index with its prefix
 //! ```
 //!
 //! Only the definitions are replicated and undone. Each replica derives the indexes from its committed keys.
@@ -11,6 +11,9 @@
 
 mod captured;
 mod definitions;
+mod prefixes;
+mod pressure;
+mod purging;
 pub mod report;
 mod shards;
 pub(in crate::store) mod state;

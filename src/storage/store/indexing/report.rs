@@ -2,7 +2,6 @@
 
 use std::iter::Sum;
 
-use crate::command::layout::POSITIONS;
 use crate::store::databases::Databases;
 
 /// The totals of some indexes. A key counts once for each index that covers it.
@@ -42,16 +41,18 @@ impl Databases {
     /// The totals of these indexes.
     pub fn index_report(&self) -> IndexReport {
         let all = self.iter().filter_map(|(_, it)| it.dict.indexing.as_ref());
-        let reports = all.flat_map(|it| it.live.values()).map(|live| {
-            let (documents, failures) = live.index.counts();
-            IndexReport {
-                documents,
-                failures,
-                backlog: live.index.backlog() as u64,
-                scans: live.scan.is_some().into(),
-                percent_left: live.scan.map_or(0, |it| 100 - it * 100 / POSITIONS),
-            }
-        });
+        let reports = all
+            .flat_map(|it| it.live.iter().map(move |live| (it, live)))
+            .map(|(indexing, (name, live))| {
+                let (documents, failures) = live.index.counts();
+                IndexReport {
+                    documents,
+                    failures,
+                    backlog: live.index.backlog() as u64,
+                    scans: (!indexing.is_scanned(name)).into(),
+                    percent_left: 100 - (100.0 * indexing.progress(name)) as u64,
+                }
+            });
         reports.sum()
     }
 }

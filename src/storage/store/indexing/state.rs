@@ -1,19 +1,48 @@
 //! What a dictionary keeps for its indexes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::sync::{Arc, Mutex};
 
 use marline_indexes::search::catalog::Catalog;
+use marline_indexes::search::definition::Definition;
 use marline_indexes::search::index::Index;
+use marline_indexes::search::memory::Footprint;
 
+use super::prefixes::{Name, Prefixes};
+use crate::command::layout::POSITIONS;
 use crate::store::undo::undo_log::{Mark, UndoLog};
 
 /// The index of a committed definition.
 pub(super) struct Live {
     pub(super) index: Index,
-    /// The cursor of the first scan, until that is complete.
-    pub(super) scan: Option<u64>,
     /// Whether its tail is indexed now, however short it is.
     pub(super) is_wanted: bool,
+    /// Its memory at its last visit.
+    pub(super) footprint: Footprint,
+}
+
+/// The indexes by what they wait for. A turn visits only the due ones.
+#[derive(Default)]
+pub(super) struct Agenda {
+    /// Those that wait for a visit.
+    pub(super) due: BTreeSet<Name>,
+    /// The last one that has had a visit.
+    pub(super) visited: Name,
+    /// Those of which a job has ended. Other threads add them.
+    pub(super) finished: Arc<Mutex<Vec<Name>>>,
+    /// Those with a short tail or a postponed merge.
+    pub(super) untidy: BTreeSet<Name>,
+    /// Those whose build lacks memory.
+    pub(super) starved: BTreeSet<Name>,
+    /// Those that wait for the next scan, and take no changes until then.
+    pub(super) unscanned: BTreeSet<Name>,
+    /// Those of the current scan.
+    pub(super) scanning: BTreeSet<Name>,
+    /// Those for whose builds that scan waits.
+    pub(super) filled: BTreeSet<Name>,
+    /// Those for whose builds writes wait.
+    pub(super) congested: BTreeSet<Name>,
 }
 
 #[derive(Default)]
@@ -23,9 +52,24 @@ pub(in crate::store) struct Indexing {
     pub(super) replaced: VecDeque<(Mark, Catalog)>,
     /// Whether `live` has the committed definitions.
     pub(super) is_current: bool,
-    pub(super) live: BTreeMap<Vec<u8>, Live>,
+    pub(super) live: BTreeMap<Name, Live>,
+    /// The indexes that another thread has to drop.
+    pub(super) outdated: Vec<Index>,
+    pub(super) prefixes: Prefixes,
+    pub(super) agenda: Agenda,
+    /// The cursor of the current scan, and the most indexes that it has found for one key.
+    pub(super) scan: (u64, usize),
     /// The keys whose committed state has changed since their capture.
     pub(super) marked: BTreeSet<Box<[u8]>>,
+    /// Whether the last turn has left some of them.
+    pub(super) is_lagging: bool,
+    /// The bytes of the marked keys in the indexes.
+    pub(super) marked_bytes: usize,
+    /// The number of uncommitted evictions, and their bytes in the indexes.
+    pub(super) evicted: (usize, usize),
+    /// The sums of the footprints.
+    pub(super) living_bytes: usize,
+    pub(super) dead_bytes: usize,
 }
 
 impl Indexing {
@@ -34,20 +78,73 @@ impl Indexing {
     }
 
     /// The committed state of a key changes.
-    #[inline(never)]
+    #[inline]
     pub(in crate::store) fn mark(&mut self, key: &[u8]) {
-        if self
-            .live
-            .values()
-            .any(|it| it.index.definition().covers(key))
-        {
-            self.marked.insert(key.into());
+        if self.prefixes.may_cover(key) {
+            self.mark_if_covered(key);
         }
+    }
+
+    #[inline(never)]
+    fn mark_if_covered(&mut self, key: &[u8]) {
+        if let Some(bytes) = self.bytes_of(key)
+            && self.marked.insert(key.into())
+        {
+            self.marked_bytes += bytes;
+        }
+    }
+
+    /// The bytes that the indexes take for an average document with this key; `None` if it has no index.
+    pub(super) fn bytes_of(&self, key: &[u8]) -> Option<usize> {
+        self.prefixes
+            .of(key)
+            .map(|it| it.bytes)
+            .reduce(|sum, it| sum + it)
+    }
+
+    /// The bytes of the indexes that count as data. Keys that may be gone do not: others would be evicted for them.
+    #[inline]
+    pub(in crate::store) fn bytes(&self) -> usize {
+        self.living_bytes
+            .saturating_sub(self.marked_bytes + self.evicted.1)
+    }
+
+    /// Whether the first scan of an index is complete.
+    pub(super) fn is_scanned(&self, name: &[u8]) -> bool {
+        !self.agenda.unscanned.contains(name) && !self.agenda.scanning.contains(name)
+    }
+
+    pub(super) fn has_marked(&self, definition: &Definition) -> bool {
+        definition.prefixes.iter().any(|prefix| {
+            let mut later = self
+                .marked
+                .range::<[u8], _>((Bound::Included(&prefix[..]), Bound::Unbounded));
+            later.next().is_some_and(|it| it.starts_with(prefix))
+        })
+    }
+
+    /// The share of the keys that the first scan of an index has passed.
+    pub(super) fn progress(&self, name: &[u8]) -> f64 {
+        match self.agenda.scanning.contains(name) {
+            true => self.scan.0 as f64 / POSITIONS as f64,
+            false => u8::from(self.is_scanned(name)).into(),
+        }
+    }
+
+    /// The index of this definition, if its first scan is complete.
+    pub(super) fn scanned(&self, definition: &Definition) -> Option<&Index> {
+        let index = &self.live.get(&definition.name[..])?.index;
+        (self.is_scanned(&definition.name) && index.definition().commands == definition.commands)
+            .then_some(index)
     }
 
     /// The writes up to `mark` are committed. The log still has their records.
     pub(in crate::store) fn commit(&mut self, mark: Mark, log: &UndoLog) {
         log.keys_until(mark).for_each(|key| self.mark(key));
+        if let (count @ 1.., bytes) = self.evicted {
+            let left = count.saturating_sub(log.keys_until(mark).count());
+            self.evicted = (left, bytes / count * left);
+        }
         while self.replaced.pop_front_if(|it| it.0 <= mark).is_some() {
             self.is_current = false;
         }
@@ -60,11 +157,85 @@ impl Indexing {
         }
     }
 
-    /// The keys have another order, so incomplete scans begin again.
+    /// The keys have another order, so an incomplete scan begins again.
     pub(in crate::store) fn on_rehash(&mut self) {
-        self.live
-            .values_mut()
-            .flat_map(|it| &mut it.scan)
-            .for_each(|it| *it = 0);
+        self.scan.0 = 0;
+    }
+
+    /// Begins the indexes of new definitions, and ends the outdated ones.
+    pub(super) fn follow_catalog(&mut self) {
+        if std::mem::replace(&mut self.is_current, true) {
+            return;
+        }
+        let (mut ended, mut new) = (Vec::new(), Vec::new());
+        let mut old = self
+            .live
+            .values()
+            .map(|it| it.index.definition())
+            .peekable();
+        for definition in self.committed().definitions() {
+            let is_same = |it: &&Arc<Definition>| Arc::ptr_eq(it, definition);
+            while let Some(earlier) = old.next_if(|it| !is_same(it) && it.name <= definition.name) {
+                ended.push(Arc::clone(earlier));
+            }
+            new.extend(
+                old.next_if(is_same)
+                    .is_none()
+                    .then(|| Arc::clone(definition)),
+            );
+        }
+        ended.extend(old.cloned());
+        for definition in ended {
+            self.end(&definition);
+        }
+        for definition in new {
+            self.begin(definition);
+        }
+    }
+
+    /// Adds an empty index, which waits for the next scan.
+    pub(super) fn begin(&mut self, definition: Arc<Definition>) {
+        let name = Name::from(&definition.name[..]);
+        self.prefixes.add(&name, &definition);
+        self.agenda.unscanned.insert(Arc::clone(&name));
+        let live = Live {
+            index: Index::new(definition),
+            is_wanted: false,
+            footprint: Footprint::default(),
+        };
+        self.live.insert(name, live);
+    }
+
+    /// Removes an index.
+    pub(super) fn end(&mut self, definition: &Definition) {
+        let name = &definition.name[..];
+        self.resize(name, Footprint::default());
+        self.prefixes.remove(definition);
+        self.outdated
+            .extend(self.live.remove(name).map(|it| it.index));
+        let Agenda {
+            untidy,
+            starved,
+            unscanned,
+            scanning,
+            filled,
+            congested,
+            ..
+        } = &mut self.agenda;
+        for names in [untidy, starved, unscanned, scanning, filled, congested] {
+            names.remove(name);
+        }
+    }
+
+    /// Notes the memory of an index.
+    pub(super) fn resize(&mut self, name: &[u8], new: Footprint) {
+        let live = self.live.get_mut(name).expect("the index has begun");
+        let old = std::mem::replace(&mut live.footprint, new);
+        self.living_bytes = self.living_bytes - old.living + new.living;
+        self.dead_bytes = self.dead_bytes - old.dead + new.dead;
+        if old.per_document != new.per_document {
+            self.prefixes
+                .resize(live.index.definition(), old.per_document, new.per_document);
+        }
     }
 }

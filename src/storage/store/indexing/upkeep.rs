@@ -1,35 +1,101 @@
 //! Keeps indexes up to date, and opens their views.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::{Arc, PoisonError};
 
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::document::Changes;
+use marline_indexes::search::error::{NO_MEMORY, Result};
 use marline_indexes::search::index::{Index, Job, View};
+use marline_indexes::search::memory::{self, Room};
 
 use super::captured::Captured;
+use super::prefixes::Name;
 use super::state::{Indexing, Live};
 use crate::command::layout::POSITIONS;
 use crate::pulse;
 use crate::store::databases::Databases;
 use crate::store::structures::dict::Dict;
 use crate::store::undo::undo_log::REWIND;
+use crate::store::{KeyHash, working};
+use crate::testing::buggify::{self, Size};
 
-/// The keys that a scan examines in one turn: about a millisecond.
+/// The progress of a scanned index while some of its marked keys await their capture.
+pub const LAGGING: f64 = 1.0 - f64::EPSILON;
+
+/// The keys that a scan examines in one turn: about half a millisecond.
 const SLICE_KEYS: usize = 500;
+/// The changes that all tails get from marked keys in one turn: about a millisecond.
+const SLICE_CHANGES: usize = 1_500;
+/// The indexes that are visited in one turn.
+const SLICE_VISITS: usize = 128;
 /// The changes for which a build waits, unless a query does.
 const TAIL_MIN: usize = 1 << 10;
 /// The same during a scan, which pauses at so many until the build has begun.
 const SCANNED_TAIL: usize = 1 << 15;
+/// The further changes in a tail at which writes wait.
+const TAIL_MAX: usize = 10_000;
+/// An index is scanned again if it is behind by so many times that, and by a quarter of all keys.
+const LAG_TAILS_MAX: usize = 16;
+
+fn size(default: usize) -> usize {
+    buggify::size(Size::Job, default)
+}
 
 /// The upkeep of all indexes in one turn.
 #[derive(Default)]
 pub struct Upkeep {
     /// Whether short tails are indexed too.
     pub is_thorough: bool,
-    /// Whether a scan has had its slice, and so needs another turn.
-    pub has_scanned: bool,
+    /// Whether builds that have lacked memory may find it now.
+    pub has_more_room: bool,
+    /// The memory for jobs.
+    pub room: Room,
+    /// Whether scans lack memory.
+    is_full: bool,
+    /// Whether a scan may still have its slice.
+    has_scan_left: bool,
+    changes_left: usize,
+    visits_left: usize,
+    /// Whether work is left for the next turn.
+    pub has_more: bool,
     /// The builds and the merges that the caller has to run.
     pub jobs: [Vec<Job>; 2],
+    /// The number of reasons for which writes wait.
+    pub congestions: usize,
+    /// The bytes of the indexes that do not count as data.
+    pub dead_bytes: usize,
+    /// The bytes of the indexes that the jobs drop.
+    pub dropped_bytes: usize,
+}
+
+impl Upkeep {
+    /// An upkeep that only exchanges work with other threads.
+    pub fn of_jobs(room: Room) -> Upkeep {
+        Upkeep {
+            room,
+            visits_left: size(SLICE_VISITS),
+            ..Upkeep::default()
+        }
+    }
+
+    /// The same with the slices of a turn.
+    pub fn of_turn(room: Room, may_scan: bool) -> Upkeep {
+        Upkeep {
+            is_full: !may_scan,
+            has_scan_left: may_scan,
+            changes_left: size(SLICE_CHANGES),
+            ..Upkeep::of_jobs(room)
+        }
+    }
+}
+
+fn include(names: &mut BTreeSet<Name>, name: &Name, is_member: bool) {
+    match is_member {
+        true => names.insert(Arc::clone(name)),
+        false => names.remove(name),
+    };
 }
 
 /// The committed value of a key.
@@ -64,76 +130,189 @@ fn pending(dict: &Dict, definition: &Definition) -> Vec<Box<[u8]>> {
 }
 
 impl Indexing {
-    /// Begins the indexes of new definitions, and returns the outdated ones.
-    fn follow_catalog(&mut self) -> impl Send + use<> {
-        let mut old = std::mem::take(&mut self.live);
-        let live = self.committed().definitions().map(|definition| {
-            let is_same = old
-                .get(&definition.name)
-                .is_some_and(|it| Arc::ptr_eq(it.index.definition(), definition));
-            let new = || Live {
-                index: Index::new(Arc::clone(definition)),
-                scan: Some(0),
-                is_wanted: false,
-            };
-            (
-                definition.name.clone(),
-                is_same
-                    .then(|| old.remove(&definition.name))
-                    .flatten()
-                    .unwrap_or_else(new),
-            )
-        });
-        (self.live, self.is_current) = (live.collect(), true);
-        old
+    fn advance(&mut self, dict: &mut Dict, upkeep: &mut Upkeep) {
+        self.follow_catalog();
+        if dict.undo_log.len() == 0 {
+            self.evicted = (0, 0);
+        }
+        let lag_max = match upkeep.room.spare {
+            0 => size(SCANNED_TAIL) + size(TAIL_MAX),
+            _ => (LAG_TAILS_MAX * size(TAIL_MAX)).max(dict.keys() / 4),
+        };
+        self.capture_marked(dict, upkeep, lag_max);
+        self.continue_scan(dict, upkeep);
+        let agenda = &mut self.agenda;
+        agenda.due.extend(
+            agenda
+                .finished
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .drain(..),
+        );
+        if upkeep.is_thorough {
+            for name in std::mem::take(&mut agenda.untidy) {
+                self.live
+                    .entry(Arc::clone(&name))
+                    .and_modify(|it| it.is_wanted = true);
+                agenda.due.insert(name);
+            }
+        } else if upkeep.has_more_room {
+            agenda.due.extend(agenda.starved.iter().cloned());
+        }
+        while upkeep.visits_left > 0
+            && let Some(first) = self.agenda.due.first()
+        {
+            let mut later = self
+                .agenda
+                .due
+                .range::<Name, _>((Bound::Excluded(&self.agenda.visited), Bound::Unbounded));
+            let name = Arc::clone(later.next().unwrap_or(first));
+            self.agenda.due.remove(&name);
+            self.visit(upkeep, &name, lag_max);
+            (self.agenda.visited, upkeep.visits_left) = (name, upkeep.visits_left - 1);
+        }
+        for index in self.outdated.drain(..) {
+            upkeep.dropped_bytes += index.footprint().living;
+            upkeep.jobs[0].push(Box::new(move || drop(index)));
+        }
+        upkeep.has_more |= self.is_lagging
+            || !self.agenda.due.is_empty()
+            || upkeep.has_scan_left && self.can_scan();
+        upkeep.congestions += self.agenda.congested.len() + usize::from(self.is_lagging);
+        upkeep.dead_bytes += self.dead_bytes + self.living_bytes - self.bytes();
     }
 
-    fn advance(&mut self, dict: &mut Dict, upkeep: &mut Upkeep) {
-        if !self.is_current {
-            let outdated = self.follow_catalog();
-            upkeep.jobs[0].push(Box::new(move || drop(outdated)));
-        }
-        for key in std::mem::take(&mut self.marked) {
-            let captured = capture(dict, &key);
-            for Live { index, .. } in self
-                .live
-                .values_mut()
-                .filter(|it| it.index.definition().covers(&key))
-            {
-                index.put(
-                    &key,
-                    captured
-                        .as_ref()
-                        .and_then(|it| it.for_index(index.definition())),
-                );
+    /// Gives the committed value of a key to its indexes, or to those of the scan. Returns the number of its indexes.
+    fn put(&mut self, dict: &mut Dict, key: &[u8], is_scanned: bool) -> usize {
+        let (agenda, mut captured, mut count) = (&mut self.agenda, None, 0);
+        for name in self.prefixes.of(key).flat_map(|it| &it.names) {
+            count += 1;
+            if agenda.unscanned.contains(name) || is_scanned && !agenda.scanning.contains(name) {
+                continue;
+            }
+            let index = &mut self.live.get_mut(name).expect("the index has begun").index;
+            let captured = captured.get_or_insert_with(|| capture(dict, key)).as_ref();
+            let document = captured.and_then(|it| it.for_index(index.definition()));
+            if document.is_some() || !is_scanned {
+                index.put(key, document);
+                agenda.due.insert(Arc::clone(name));
             }
         }
-        for Live {
-            index,
-            scan: cursor,
-            is_wanted,
-        } in self.live.values_mut()
+        count
+    }
+
+    fn capture_marked(&mut self, dict: &mut Dict, upkeep: &mut Upkeep, lag_max: usize) {
+        let count = self.marked.len();
+        if count > lag_max {
+            let all = self.live.values().map(|it| it.index.definition());
+            for definition in Vec::from_iter(all.filter(|it| self.has_marked(it)).cloned()) {
+                self.scan_again(definition);
+            }
+            let marked = std::mem::take(&mut self.marked);
+            upkeep.jobs[0].push(Box::new(move || drop(marked)));
+        }
+        while upkeep.changes_left > 0
+            && let Some(key) = self.marked.pop_first()
         {
-            *is_wanted = (*is_wanted || upkeep.is_thorough) && index.tail_len() > 0;
-            let tail_min = if *is_wanted { 1 } else { TAIL_MIN };
-            index.advance(cursor.map_or(tail_min, |_| SCANNED_TAIL), &mut upkeep.jobs);
-            *is_wanted &= index.tail_len() > 0;
-            if let Some(start) =
-                cursor.filter(|_| !upkeep.has_scanned && index.tail_len() < SCANNED_TAIL)
-            {
-                // The scan would miss a key whose deletion is undone later.
-                let mut keys = pending(dict, index.definition());
-                (*cursor, upkeep.has_scanned) =
-                    (scan(dict, index.definition(), start, &mut keys), true);
-                for key in keys {
-                    if let Some(document) =
-                        capture(dict, &key).and_then(|it| it.for_index(index.definition()))
-                    {
-                        index.put(&key, Some(document));
-                    }
-                }
-            }
+            upkeep.changes_left = upkeep
+                .changes_left
+                .saturating_sub(self.put(dict, &key, false).max(1));
         }
+        self.marked_bytes = self.marked_bytes / count.max(1) * self.marked.len();
+        self.is_lagging = !self.marked.is_empty();
+    }
+
+    /// Gives up an index that is too far behind. Followers and deletions do not wait for it.
+    fn scan_again(&mut self, definition: Arc<Definition>) {
+        self.end(&definition);
+        self.begin(definition);
+    }
+
+    fn can_scan(&self) -> bool {
+        let agenda = &self.agenda;
+        agenda.filled.is_empty() && !(agenda.scanning.is_empty() && agenda.unscanned.is_empty())
+    }
+
+    /// One scan serves all indexes that have waited at its start.
+    fn continue_scan(&mut self, dict: &mut Dict, upkeep: &mut Upkeep) {
+        if !upkeep.has_scan_left || !self.can_scan() {
+            return;
+        }
+        (upkeep.has_scan_left, upkeep.has_more) = (false, true);
+        if self.agenda.scanning.is_empty() {
+            self.agenda.scanning = std::mem::take(&mut self.agenda.unscanned);
+            self.scan = (0, self.live.len());
+        }
+        let ((start, width), mut keys) = (self.scan, Vec::<Box<[u8]>>::new());
+        let is_covered = |key: &[u8]| self.prefixes.may_cover(key);
+        let next = dict.scan(start, size(SLICE_KEYS) / width, 0, &mut |key| {
+            keys.extend(is_covered(key).then(|| key.into()))
+        });
+        // The scan would miss a key whose deletion is not committed.
+        let passed = start..if next == 0 { POSITIONS } else { next };
+        for (hash, key) in dict.undo_log.numbers().map(|it| dict.undo_log.key(it)) {
+            keys.extend(
+                (passed.contains(&KeyHash(hash).position()) && is_covered(key)).then(|| key.into()),
+            );
+        }
+        let widest = keys.iter().map(|key| self.put(dict, key, true)).max();
+        self.scan = (next, widest.unwrap_or(0).max(width.div_ceil(2)));
+        if next == 0 {
+            self.agenda.due.append(&mut self.agenda.scanning);
+        }
+    }
+
+    /// Exchanges the work of an index with other threads, and notes what it waits for.
+    fn visit(&mut self, upkeep: &mut Upkeep, name: &Name, lag_max: usize) {
+        let Some(Live {
+            index, is_wanted, ..
+        }) = self.live.get_mut(name)
+        else {
+            return;
+        };
+        if index.tail_len() > lag_max {
+            let definition = Arc::clone(index.definition());
+            return self.scan_again(definition);
+        }
+        let (agenda, mut jobs) = (&mut self.agenda, [Vec::new(), Vec::new()]);
+        let is_scanning = agenda.scanning.contains(name);
+        let tail_min = match () {
+            () if is_scanning && !upkeep.is_full => size(SCANNED_TAIL),
+            () if *is_wanted => 1,
+            () => size(TAIL_MIN),
+        };
+        let has_room = index.advance(tail_min, &mut upkeep.room, &mut jobs);
+        for (all, own) in upkeep
+            .jobs
+            .iter_mut()
+            .zip(jobs)
+            .filter(|it| !it.1.is_empty())
+        {
+            let (finished, name) = (Arc::clone(&agenda.finished), Arc::clone(name));
+            all.extend(own);
+            all.push(Box::new(move || {
+                finished
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .push(name)
+            }));
+        }
+        let (len, bytes, job_max) = (index.tail_len(), index.tail_bytes(), upkeep.room.job_max);
+        *is_wanted &= len > 0;
+        let is_filled = len >= size(SCANNED_TAIL) || bytes >= job_max / 2;
+        let is_long = len >= tail_min + size(TAIL_MAX) || bytes >= job_max;
+        // Without a job that will end, a write gets the error of a full node.
+        let will_end = has_room || upkeep.room.taken != [0; 2];
+        include(&mut agenda.untidy, name, !index.is_tidy());
+        include(&mut agenda.starved, name, !has_room);
+        include(
+            &mut agenda.filled,
+            name,
+            is_scanning && is_filled && will_end,
+        );
+        include(&mut agenda.congested, name, is_long && will_end);
+        let footprint = index.footprint();
+        self.resize(name, footprint);
     }
 }
 
@@ -154,67 +333,80 @@ impl Databases {
             .map_or(&mut store.dict, |it| &mut it.1)
     }
 
-    /// Captures the marked keys, continues a scan, and exchanges work with other threads.
+    /// Returns false if no database has an index.
+    #[inline]
+    pub fn may_have_indexes(&self) -> bool {
+        self.may_have_indexes
+    }
+
+    /// Captures marked keys, continues a scan, and exchanges work with other threads.
     pub fn keep_indexes(&mut self, upkeep: &mut Upkeep) {
         for db in 0..self.stores.len() as u8 {
             let dict = self.committed_dict(db);
             if let Some(mut indexing) = dict.indexing.take() {
                 indexing.advance(dict, upkeep);
                 dict.indexing = Some(indexing);
+                self.may_have_indexes = true;
             }
         }
     }
 
-    /// The index with a name or an alias for a query, and the share of the keys that its first scan has passed. It must
-    /// follow [`keep_indexes`](Self::keep_indexes), whose next call indexes the tail.
+    /// The index with a name or an alias for a query, and its progress: the share of the keys that its first scan has
+    /// passed, or [`LAGGING`]. At 1, it has every committed write. The next upkeep indexes its tail.
     pub fn committed_index(&mut self, db: u8, name: &[u8]) -> Option<(&Index, f64)> {
         let indexing = self.committed_dict(db).indexing.as_mut()?;
-        assert!(
-            indexing.is_current && indexing.marked.is_empty(),
-            "a view has every committed write"
-        );
+        indexing.follow_catalog();
         let definition = Arc::clone(indexing.committed().find(name).ok()?);
-        let live = indexing.live.get_mut(&definition.name)?;
-        live.is_wanted = true;
-        Some((
-            &live.index,
-            live.scan.map_or(1.0, |it| it as f64 / POSITIONS as f64),
-        ))
+        let name = &definition.name[..];
+        let most = if indexing.has_marked(&definition) {
+            LAGGING
+        } else {
+            1.0
+        };
+        let (progress, live) = (
+            indexing.progress(name).min(most),
+            indexing.live.get_mut(name)?,
+        );
+        if live.index.tail_len() > 0 && !std::mem::replace(&mut live.is_wanted, true) {
+            indexing.agenda.due.insert(name.into());
+        }
+        Some((&live.index, progress))
     }
 
     /// The documents of an index with all uncommitted writes. If it is not ready, all keys are scanned.
     pub fn latest_view(&mut self, db: u8, name: &[u8]) -> Option<View> {
         let definition = Arc::clone(self.catalog(db).find(name).ok()?);
-        Some(self.view_of(db, &definition))
+        self.view_of(db, &definition).ok()
     }
 
     /// The same for any definition.
-    pub fn view_of(&mut self, db: u8, definition: &Definition) -> View {
+    ///
+    /// # Errors
+    /// The process lacks the memory to index the documents that are in no segment.
+    pub fn view_of(&mut self, db: u8, definition: &Definition) -> Result<View> {
         let dict = &mut self.get_mut(db).dict;
         let indexing = dict.indexing.as_ref();
-        let live = indexing.and_then(|it| it.live.get(&definition.name));
-        let live = live.filter(|it| {
-            it.scan.is_none() && it.index.definition().commands == definition.commands
+        let index = indexing.and_then(|it| it.scanned(definition));
+        let (view, mut cursor, mut bytes) = index.map_or((View::default(), Some(0), 0), |it| {
+            (it.view(true), None, it.tail_bytes())
         });
-        let (view, mut cursor) =
-            live.map_or((View::default(), Some(0)), |it| (it.index.view(true), None));
-        let mut keys = pending(dict, definition);
-        keys.extend(
-            indexing
-                .iter()
-                .flat_map(|it| &it.marked)
-                .filter(|it| definition.covers(it))
-                .cloned(),
-        );
-        while let Some(start) = cursor {
+        let (mut keys, mut changes) = (pending(dict, definition), Changes::new());
+        let marked = indexing.iter().flat_map(|it| &it.marked);
+        keys.extend(marked.filter(|it| definition.covers(it)).cloned());
+        loop {
+            for key in keys.drain(..) {
+                pulse::tick(1);
+                changes.entry(key).or_insert_with_key(|key| {
+                    let document = Captured::of(dict, key)?.for_index(definition)?;
+                    bytes += memory::build_bytes(definition, key, &*document);
+                    Some(document)
+                });
+            }
+            working::ask(bytes).or(Err(NO_MEMORY))?;
+            let Some(start) = cursor else {
+                return Ok(self.ledger().latest().without_hidden(view.with(changes)));
+            };
             cursor = scan(dict, definition, start, &mut keys);
         }
-        let changes = keys.into_iter().map(|key| {
-            pulse::tick(1);
-            let document = Captured::of(dict, &key).and_then(|it| it.for_index(definition));
-            (key, document)
-        });
-        let view = view.with(Changes::from_iter(changes));
-        self.ledger().latest().without_hidden(view)
     }
 }

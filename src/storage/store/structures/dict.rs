@@ -163,7 +163,8 @@ impl Dict {
         let tables = self.groups.len() * GROUP_TABLES * size_of::<Table>();
         let directory = self.directory.capacity() * size_of::<u32>();
         let snapshot = self.snapshot().map_or(0, Snapshot::capacity);
-        self.heap.bytes() + tables + directory + snapshot
+        let indexes = self.indexing.as_ref().map_or(0, |it| it.bytes());
+        self.heap.bytes() + tables + directory + snapshot + indexes
     }
 
     pub(in crate::store) fn heap(&self) -> &Heap {

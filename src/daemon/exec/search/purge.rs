@@ -1,0 +1,221 @@
+//! `FT.DROPINDEX … DD` outside of transactions and scripts.
+//!
+//! The request waits in `main`, while the leader of each shard *purges* its documents: it deletes a slice in each turn,
+//! as it evicts keys. When few are left, the request runs as in a transaction, and deletes these and the definition.
+//!
+//! The log has only ordinary deletions. A purge stops unless the request keeps asking for it, and the repetition of the
+//! request continues it after a failover.
+//!
+//! A late message must not purge a new index of the same name. So the first `PURGE` only returns a token for the
+//! current definition. `main` sends that back if it still has its lease, and the request has not ended.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use marline_indexes::search::catalog::Revision;
+
+use super::{access, pressure, room};
+use crate::command::codec::Encoded;
+use crate::command::encode::Change;
+use crate::command::op::{Action, Op};
+use crate::command::ranges::MAIN;
+use crate::exec::loans::{gate, poll};
+use crate::exec::overload::is_overloaded;
+use crate::exec::unit::{Unit, Work};
+use crate::exec::{admit, eviction, once};
+use crate::node::Node;
+use crate::node::context::{Context, Flow};
+use crate::node::indexes::Purge;
+use crate::node::peers::gathering::Topic;
+use crate::node::peers::messages::Message;
+use crate::node::pubsub::notifications;
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
+
+/// The documents of a shard that are left to the last unit.
+const LEFT_MAX: usize = 256;
+/// The passes over all keys, if other clients keep adding documents.
+const PASSES_MAX: u8 = 8;
+/// The time for which a request lets a purge run.
+const RUN_NANOS: Nanos = 500_000_000;
+/// The time without a request after which a purge is forgotten.
+const KEPT_NANOS: Nanos = 5_000_000_000;
+/// The first byte of the response to PURGE. The token follows, or 0 if few documents are left.
+const ANSWERED: u8 = b'P';
+
+/// Lets a request that deletes many documents wait until few are left.
+#[cold]
+pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+    let Work::Command(args, _) = unit.work else {
+        return None;
+    };
+    if !pressure::can_stall(ctx) || ctx.progress.as_ref().is_some_and(|it| it.is_purged) {
+        return None;
+    } else if let Some(flow) = admit::wait(ctx, MAIN, unit.needs) {
+        return Some(flow);
+    }
+    let catalog = ctx.node.engine.keyspace.shard(MAIN).store().catalog(ctx.db);
+    let Ok(Revision::Drop(definition, true)) = catalog.check(args) else {
+        return None;
+    };
+    if !access::permit(ctx, unit.spec, args).allows(&definition.prefixes, true)
+        || gate::is_decided(ctx, unit, MAIN)
+        || once::overtaken_error(ctx, unit.spec.id, MAIN).is_some()
+        || admit::refusal(ctx.node, MAIN, unit.needs, ctx.request.lack).is_some()
+    {
+        return None;
+    }
+    let (is_alone, mut is_done) = (ctx.node.peers.is_none(), true);
+    for shard in 0..if is_alone {
+        ctx.node.engine.keyspace.count()
+    } else {
+        1
+    } {
+        is_done &= request(ctx, shard, &definition.name, None) == 0;
+    }
+    if !is_alone && ctx.node.owners().shards() > 1 && ctx.progress.is_some() {
+        match ask_lenders(ctx, &definition.name) {
+            Ok(are_done) => is_done &= are_done,
+            Err(flow) => return Some(flow),
+        }
+    }
+    ctx.progress
+        .iter_mut()
+        .for_each(|it| it.is_purged = is_done);
+    (!is_done).then(|| pressure::stall(ctx))
+}
+
+/// Whether the other shards have few documents left. If one fails, so will the last unit.
+fn ask_lenders(ctx: &mut Context<'_, '_, '_>, name: &[u8]) -> Result<bool, Flow> {
+    if !admit::has_lease(ctx.node, ctx.net, MAIN) {
+        return Ok(false);
+    }
+    let (shards, version) = (ctx.node.owners().shards(), ctx.node.common_version());
+    let tokens = Vec::from_iter(ctx.progress.iter().flat_map(|it| &it.purges).copied());
+    let questions = || {
+        let all = (MAIN + 1..shards).zip(tokens.into_iter().chain(std::iter::repeat(0)));
+        all.map(|(shard, token)| (shard, Message::Purge(token, name).encode(version)))
+            .collect()
+    };
+    let polled = poll::complete(ctx, Topic::Purge, questions);
+    let progress = ctx.progress.as_mut().expect("the request was forwarded");
+    let poll = polled.map_err(|awaited| {
+        progress.awaited = Some(awaited);
+        Flow::Locked
+    })?;
+    progress.polls.retain(|&it| it != poll);
+    let replies = ctx
+        .node
+        .end_poll(poll)
+        .into_iter()
+        .flat_map(|it| it.replies);
+    let token = |reply: Vec<u8>| u64::decode(reply.strip_prefix(&[ANSWERED])?).ok();
+    progress.purges = replies.map(|it| token(it).unwrap_or(0)).collect();
+    Ok(progress.purges.iter().all(|&it| it == 0))
+}
+
+/// PURGE.
+pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, token: u64, name: &[u8]) -> Flow {
+    if !ctx.node.engine.keyspace.can_execute(shard) {
+        return Flow::Locked;
+    }
+    let token = request(ctx, shard, name, Some(token));
+    ctx.reply.raw(&(ANSWERED, token).encode());
+    Flow::Continue
+}
+
+/// Continues the purge of an index, unless a `token` is wrong. Returns its token, or 0 if few documents are left.
+fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option<u64>) -> u64 {
+    let (store, now) = (ctx.node.engine.keyspace.shard(shard).store(), ctx.net.now());
+    let Ok(definition) = store.catalog(ctx.db).find(name) else {
+        return 0;
+    };
+    let may_scan = room::may_scan(ctx.node);
+    let (purges, place) = (
+        &mut ctx.node.waiting.indexes.purges,
+        (shard, ctx.db, name.into()),
+    );
+    let known = purges
+        .remove(&place)
+        .filter(|it| Arc::ptr_eq(&it.definition, definition));
+    let (count, is_scanned) = store.documents_max(ctx.db, definition);
+    let has_index = is_scanned || may_scan;
+    if count <= LEFT_MAX && has_index && known.as_ref().is_none_or(|it| it.cursor == 0) {
+        return 0;
+    }
+    let mut purge = known.unwrap_or_else(|| Purge {
+        definition: Arc::clone(definition),
+        token: ctx.net.random().max(1),
+        asked_at: now,
+        until: 0,
+        cursor: 0,
+        deleted: 0,
+        passes_left: PASSES_MAX,
+    });
+    purge.asked_at = now;
+    if token.is_none_or(|it| it == purge.token) {
+        purge.until = now + RUN_NANOS;
+    }
+    let (token, has_passes) = (purge.token, purge.passes_left > 0);
+    purges.insert(place, purge);
+    // Without the index, the last unit would scan all keys at once.
+    let awaits_scan = !is_scanned && may_scan;
+    if has_passes || awaits_scan { token } else { 0 }
+}
+
+/// Deletes one slice of documents.
+pub(super) fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
+    let (mut purges, now) = (std::mem::take(&mut node.waiting.indexes.purges), net.now());
+    purges.retain(|&(shard, db, ref name), purge| {
+        let keyspace = &node.engine.keyspace;
+        now < purge.asked_at + KEPT_NANOS
+            && keyspace.can_execute(shard)
+            && (keyspace.shard(shard).store().catalog(db).find(name))
+                .is_ok_and(|it| Arc::ptr_eq(it, &purge.definition))
+    });
+    if eviction::may_evict(node) && !is_overloaded(node) {
+        let mut running = purges
+            .iter_mut()
+            .filter(|(_, it)| now < it.until && it.passes_left > 0);
+        if running.any(|(&(shard, db, _), purge)| delete_slice(node, (shard, db), purge)) {
+            net.call_later(Duration::ZERO, |_| {});
+        }
+    }
+    node.waiting.indexes.purges = purges;
+}
+
+/// Returns false if the purge has to wait.
+fn delete_slice(node: &mut Node, (shard, db): (u16, u8), purge: &mut Purge) -> bool {
+    let (can_remove, at_ms) = (eviction::can_remove(node, shard), node.engine.at_ms());
+    let (engine, definition) = (&mut node.engine, &*purge.definition);
+    let store = engine.keyspace.shard_mut(shard).store_mut();
+    if !can_remove || store.is_congested(db, &definition.prefixes[0]) {
+        return false;
+    }
+    let (mut keys, cursor) = store.next_documents(at_ms, (db, definition), purge.cursor);
+    keys.retain(|key| engine.keyspace.shard_of(key) == shard);
+    if keys.iter().any(|key| engine.keyspace.is_locked(key)) {
+        return false;
+    }
+    for key in &keys {
+        let change = Change::One(Op {
+            db,
+            key,
+            action: Action::Del,
+        });
+        engine
+            .keyspace
+            .change(shard, &change, at_ms, &mut engine.changes);
+    }
+    notifications::hold(node, shard);
+    (purge.cursor, purge.deleted) = (cursor, purge.deleted + keys.len());
+    if cursor == 0 {
+        let has_found_many = std::mem::take(&mut purge.deleted) > LEFT_MAX;
+        purge.passes_left = if has_found_many {
+            purge.passes_left - 1
+        } else {
+            0
+        };
+    }
+    true
+}

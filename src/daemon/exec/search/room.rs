@@ -1,0 +1,62 @@
+//! The memory that builds, merges, scans and cursors may take.
+
+use marline_indexes::search::error::{NO_MEMORY, Result};
+use marline_indexes::search::memory::Room;
+
+use crate::exec::eviction;
+use crate::node::Node;
+
+/// A job takes at most this part of the memory of the process, so that it fits into the reserve.
+const JOB_DIVISOR: usize = 24;
+/// The same for `maxmemory`. A scan may exceed that by as much: a full node must get its indexes after a restart.
+const MAXMEMORY_DIVISOR: usize = 4;
+/// All cursors take at most this part of either limit.
+const CURSORS_DIVISOR: usize = 8;
+/// A lower `maxmemory` counts as this one.
+const MAXMEMORY_BYTES_MIN: usize = 16 << 20;
+
+fn maxmemory(node: &Node) -> usize {
+    match node.config.options.memory.bytes_max {
+        0 => usize::MAX,
+        bytes => bytes.max(MAXMEMORY_BYTES_MIN),
+    }
+}
+
+/// The room for builds and merges.
+pub(super) fn for_jobs(node: &Node) -> Room {
+    let account = &node.memory.account;
+    Room {
+        spare: account.spare_bytes(),
+        job_max: (account.bytes_max() / JOB_DIVISOR).min(maxmemory(node) / MAXMEMORY_DIVISOR),
+        taken: node.waiting.indexes.job_bytes,
+    }
+}
+
+/// The bytes that a further cursor may keep.
+pub(super) fn for_cursor(node: &Node) -> usize {
+    let account = &node.memory.account;
+    let of_clients = Some(node.config.options.client_memory_max).filter(|&it| it > 0);
+    let most = (account.bytes_max().min(maxmemory(node)) / CURSORS_DIVISOR)
+        .min(of_clients.unwrap_or(usize::MAX));
+    most.saturating_sub(node.waiting.indexes.cursor_bytes())
+        .min(account.spare_bytes())
+}
+
+/// Whether scans continue. They may use a quarter of the reserve.
+pub(super) fn may_scan(node: &Node) -> bool {
+    let memory = &node.memory;
+    memory.account.room() + memory.account.spare() > 0
+        && !(memory.is_exhausted
+            && eviction::excess_of_keys(node) > maxmemory(node) / MAXMEMORY_DIVISOR)
+}
+
+/// Checks that a query would not wait for an index in vain.
+pub(super) fn check_index(node: &mut Node, (shard, db): (u16, u8), name: &[u8]) -> Result<()> {
+    let (indexes, may_scan) = (&node.waiting.indexes, may_scan(node));
+    let is_final = indexes.job_bytes == [0; 2] && indexes.freeing_bytes == 0;
+    let store = node.engine.keyspace.shard_mut(shard).store_mut();
+    match is_final && store.is_starved(db, name, may_scan) {
+        true => Err(NO_MEMORY),
+        false => Ok(()),
+    }
+}

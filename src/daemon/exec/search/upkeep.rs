@@ -1,0 +1,87 @@
+//! The upkeep of indexes at the end of each turn, and their jobs on other threads.
+
+use std::time::Duration;
+
+use super::{cursors, parts, pressure, purge, room};
+use crate::node::Node;
+use crate::reactor::app::Cx;
+use crate::reactor::backend::Background;
+use crate::reactor::timer::Nanos;
+use crate::store::indexing::upkeep::Upkeep;
+
+const TIDY_NANOS: Nanos = 500_000_000;
+
+/// Gives captures, scans and purges their slices. It precedes the views of a turn.
+#[inline]
+pub(super) fn advance(cx: &mut Cx<'_, Node>) {
+    let (keyspace, now) = (&cx.app.engine.keyspace, cx.net.now());
+    let is_thorough = cx.app.waiting.indexes.tidy_at <= now;
+    if !is_thorough
+        && !(0..keyspace.count()).any(|it| keyspace.shard(it).store().may_have_indexes())
+    {
+        return;
+    }
+    if is_thorough {
+        cx.app.waiting.indexes.tidy_at = now + TIDY_NANOS;
+        cursors::expire(cx.app, &mut cx.net);
+        parts::expire(cx);
+    }
+    let mut upkeep = Upkeep::of_turn(room::for_jobs(cx.app), room::may_scan(cx.app));
+    upkeep.is_thorough = is_thorough;
+    upkeep.has_more_room = std::mem::take(&mut cx.app.waiting.indexes.has_more_room);
+    let first = &mut cx.app.waiting.indexes.first_shard;
+    *first = (*first + 1) % cx.app.engine.keyspace.count().max(1);
+    run(cx, upkeep);
+    if !cx.app.waiting.indexes.purges.is_empty() {
+        purge::advance(cx.app, &mut cx.net);
+    }
+}
+
+/// Begins the builds for which queries have just begun to wait.
+pub(super) fn hasten(cx: &mut Cx<'_, Node>) {
+    run(cx, Upkeep::of_jobs(room::for_jobs(cx.app)));
+}
+
+fn run(cx: &mut Cx<'_, Node>, mut upkeep: Upkeep) {
+    let (keyspace, indexes) = (&mut cx.app.engine.keyspace, &mut cx.app.waiting.indexes);
+    let first = indexes.first_shard.min(keyspace.count());
+    cx.net.keep_alive_during(|| {
+        for number in (first..keyspace.count()).chain(0..first) {
+            keyspace
+                .shard_mut(number)
+                .store_mut()
+                .keep_indexes(&mut upkeep);
+        }
+    });
+    let dead_before = std::mem::replace(&mut indexes.dead_bytes, upkeep.dead_bytes);
+    let mut freed = upkeep.dropped_bytes + dead_before.saturating_sub(upkeep.dead_bytes);
+    for (at, jobs) in upkeep
+        .jobs
+        .into_iter()
+        .enumerate()
+        .filter(|it| !it.1.is_empty())
+    {
+        let (taken, freed) = (
+            upkeep.room.taken[at] - indexes.job_bytes[at],
+            std::mem::take(&mut freed),
+        );
+        indexes.job_bytes[at] += taken;
+        indexes.freeing_bytes += freed;
+        let lane = [Background::Upkeep, Background::Compaction][at];
+        let work = move || jobs.into_iter().for_each(|job| job());
+        cx.net.defer_to_background(lane, work, move |cx, ()| {
+            let indexes = &mut cx.app.waiting.indexes;
+            indexes.job_bytes[at] -= taken;
+            indexes.freeing_bytes -= freed;
+            indexes.has_more_room = true;
+        });
+    }
+    if upkeep.has_more {
+        cx.net.call_later(Duration::ZERO, |_| {});
+    }
+    let is_relieved =
+        std::mem::replace(&mut indexes.congestions, upkeep.congestions) > upkeep.congestions;
+    if is_relieved || indexes.resume_at.is_some_and(|it| it <= cx.net.now()) {
+        pressure::resume(cx.app, &mut cx.net);
+    }
+}

@@ -1,0 +1,80 @@
+//! What a node keeps for the upkeep of its indexes, for their cursors, and for the deletion of their documents.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use marline_indexes::search::definition::Definition;
+use marline_indexes::search::results::Cursor;
+
+use crate::command::codec::Key;
+use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
+
+/// A cursor between two reads.
+pub struct OpenCursor {
+    /// Its rows.
+    pub rows: Cursor,
+    /// The index that they are from.
+    pub definition: Arc<Definition>,
+    /// The user that has opened it.
+    pub user: Key,
+    /// The time of its last read.
+    pub read_at: Nanos,
+}
+
+/// The deletion of the documents that an index has in one shard.
+pub struct Purge {
+    /// It ends if the index gets another definition, or is created again.
+    pub definition: Arc<Definition>,
+    /// The random number that a request of another node must have.
+    pub token: u64,
+    /// When a request has last asked for its state.
+    pub asked_at: Nanos,
+    /// Until when it deletes keys without a further request.
+    pub until: Nanos,
+    /// The cursor of its current pass over the keys.
+    pub cursor: u64,
+    /// The keys that this pass has deleted.
+    pub deleted: usize,
+    /// The passes that it has left.
+    pub passes_left: u8,
+}
+
+/// The state of all indexes of a node, besides that in the stores.
+#[derive(Default)]
+pub struct Indexes {
+    /// By database and id.
+    pub cursors: BTreeMap<(u8, u64), OpenCursor>,
+    /// By shard, database and name.
+    pub purges: BTreeMap<(u16, u8, Key), Purge>,
+    /// The clients whose commands wait for a build or a purge.
+    pub stalled: BTreeSet<ConnId>,
+    /// When these commands run again at the latest, and those of other nodes.
+    pub resume_at: Option<Nanos>,
+    /// The number of reasons for which writes wait.
+    pub congestions: usize,
+    /// When short tails are indexed next, and idle cursors removed.
+    pub tidy_at: Nanos,
+    /// The shard whose indexes were first in the last turn.
+    pub first_shard: u16,
+    /// The most bytes that the unfinished builds take, and the merges.
+    pub job_bytes: [usize; 2],
+    /// Whether a job has returned such bytes since the last turn.
+    pub has_more_room: bool,
+    /// The bytes of dead documents and their postings.
+    pub dead_bytes: usize,
+    /// The bytes that another thread is freeing.
+    pub freeing_bytes: usize,
+}
+
+impl Indexes {
+    /// The bytes that no eviction frees sooner.
+    pub fn working_bytes(&self) -> usize {
+        self.job_bytes[0] + self.job_bytes[1] + self.dead_bytes + self.freeing_bytes
+    }
+
+    /// The bytes of the rows of all cursors.
+    pub fn cursor_bytes(&self) -> usize {
+        self.cursors.values().map(|it| it.rows.bytes).sum()
+    }
+}

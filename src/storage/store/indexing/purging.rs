@@ -1,0 +1,57 @@
+//! Finds the documents that `FT.DROPINDEX … DD` deletes. That needs no index: it may not fit into the memory.
+
+use marline_indexes::search::definition::Definition;
+use marline_indexes::search::index;
+
+use super::captured::Captured;
+use crate::store::databases::Databases;
+use crate::testing::buggify::{self, Size};
+
+/// The keys that one scan examines.
+const SLICE_KEYS: usize = 500;
+/// The scans of one slice, if they find few keys with a prefix.
+const SCANS_MAX: usize = 8;
+
+impl Databases {
+    /// An upper bound of the committed documents of an index, and whether its first scan is complete.
+    pub fn documents_max(&self, db: u8, definition: &Definition) -> (usize, bool) {
+        let Some(dict) = self.get(db).map(|it| &it.dict) else {
+            return (0, true);
+        };
+        let count = dict.indexing.as_ref().and_then(|all| {
+            let marked = if all.has_marked(definition) {
+                all.marked.len()
+            } else {
+                0
+            };
+            Some(all.scanned(definition)?.documents_max() + marked)
+        });
+        (count.unwrap_or(dict.keys()), count.is_some())
+    }
+
+    /// The next keys whose latest values are documents of an index, and the cursor after them, or 0.
+    pub fn next_documents(
+        &mut self,
+        at_ms: u64,
+        (db, definition): (u8, &Definition),
+        mut cursor: u64,
+    ) -> (Vec<Box<[u8]>>, u64) {
+        let (store, count) = (self.get_mut(db), buggify::size(Size::Job, SLICE_KEYS));
+        let mut keys = Vec::<Box<[u8]>>::new();
+        for _ in 0..SCANS_MAX {
+            cursor = store.scan(cursor, count, at_ms, &mut |key| {
+                keys.extend(definition.covers(key).then(|| key.into()))
+            });
+            if cursor == 0 || 2 * keys.len() >= count {
+                break;
+            }
+        }
+        let is_document = index::membership(definition, at_ms);
+        keys.retain(|key| {
+            let document =
+                Captured::of(&mut store.dict, key).and_then(|it| it.for_index(definition));
+            document.is_some_and(|it| is_document(key, &*it))
+        });
+        (keys, cursor)
+    }
+}
