@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import json
 import random
+import signal
 import struct
 
 from support import http, moves
@@ -100,6 +101,13 @@ def reference():
         yield node
 
 
+def check_replicas(cluster):
+    """A query repairs a shard that lacks a definition, which only a recovery may cause."""
+    cluster.wait_until_equal()
+    lines = [line for node in cluster.nodes for line in (node.home / "log").read_text().splitlines()]
+    equal([line for line in lines if "lack the index" in line], [], "repairs")
+
+
 @contextlib.contextmanager
 def spread_cluster():
     """The keys with a tag stay in `main`."""
@@ -109,7 +117,7 @@ def spread_cluster():
         fill(balancer)
         check(len(moves.keys_by_shard(cluster)) >= 16, "the keys are not spread")
         yield cluster, balancer
-        cluster.wait_until_equal()
+        check_replicas(cluster)
 
 
 def in_a_pipeline(target, commands):
@@ -224,6 +232,22 @@ def a_cursor_continues_on_any_connection():
                 expect(client, (f"FT.CURSOR READ h {cursor}", Error("Cursor not found")))
 
 
+@scenario(only_marline=True)
+def a_script_that_runs_again_leaves_no_cursor_of_its_earlier_runs():
+    """Each search undoes a run. All runs together open more than the 1,024 cursors that a node may have."""
+    steps = """
+        local cursors = {}
+        for n = 1, 100 do
+            cursors[n] = redis.call('FT.AGGREGATE', 'h', '@n:[0 2]', 'LOAD', 1, '@n', 'WITHCURSOR', 'COUNT', 1)[2]
+        end
+        for n = 1, 2 do redis.call('FT.SEARCH', 'h', 'only' .. n) end
+        return cursors"""
+    with spread_cluster() as (_, balancer):
+        for _ in range(6):
+            (cursors,) = succeed(balancer, script(steps))
+            equal(succeed(balancer, *(f"FT.CURSOR DEL h {it}" for it in cursors)), ["OK"] * 100)
+
+
 @scenario(only_marline=True, counts_writes=True)
 def a_query_finds_all_earlier_writes_and_no_later_one_of_its_pipeline():
     with spread_cluster() as (cluster, balancer):
@@ -268,6 +292,7 @@ def each_key_is_found_once_during_moves():
             for move in (("SPREAD", ""), ("RESHARD", 20), ("GATHER", "")):
                 moves.move(node, *move, "FORCE")
         compare(single, balancer)
+        check_replicas(cluster)
 
 
 @scenario(only_marline=True)
@@ -294,7 +319,7 @@ def indexes_are_defined_before_during_and_after_a_spread():
         define("FT.DROPINDEX late", JSON.replace(" j ", " late "), "FT.ALIASUPDATE alias j")
         moves.move(node, "RESHARD", 20)
         compare(single, balancer, commands=commands)
-        cluster.wait_until_equal()
+        check_replicas(cluster)
 
 
 @scenario(only_marline=True)
@@ -329,6 +354,20 @@ def clients_of_the_balancer_notice_no_failover():
                 node.start()
                 cluster.wait_until_ready()
                 check_each_once(node)
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=240)
+def a_paused_node_causes_no_partial_or_stale_reply():
+    with spread_cluster() as (cluster, balancer):
+        for n, node in enumerate(cluster.nodes, 1):
+            with node.connect() as client:
+                node.process.send_signal(signal.SIGSTOP)
+                check_each_once(balancer, "j")
+                succeed(balancer, *(f"HSET k:new{n}:{it} n 1" for it in range(50)))
+                client.send(encode(words(COUNT)))
+                node.process.send_signal(signal.SIGCONT)
+                equal(client.read_reply(), [DOCUMENTS + 50 * n])
+            cluster.wait_until_ready()
 
 
 @scenario(only_marline=True, seconds=240)
