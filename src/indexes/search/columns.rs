@@ -15,12 +15,17 @@ pub(super) struct Lists<T> {
 
 impl<T: Copy> Lists<T> {
     pub(super) fn push(&mut self, list: &[T]) {
+        self.extend(list.iter().copied());
+    }
+
+    /// Adds one list with these items.
+    pub(super) fn extend(&mut self, list: impl ExactSizeIterator<Item = T>) {
         if self.count == 0 {
             self.width = list.len();
         } else if self.starts.is_empty() && list.len() != self.width {
             self.starts = (0..=self.count).map(|at| at * self.width).collect();
         }
-        self.items.extend_from_slice(list);
+        self.items.extend(list);
         self.count += 1;
         if !self.starts.is_empty() {
             self.starts.push(self.items.len());
@@ -33,9 +38,15 @@ impl<T: Copy> Lists<T> {
 
     #[inline]
     pub(super) fn get(&self, at: usize) -> &[T] {
+        &self.items[self.range(at)]
+    }
+
+    /// The place of a list among the items of all.
+    #[inline]
+    pub(super) fn range(&self, at: usize) -> Range<usize> {
         match self.starts.is_empty() {
-            true => &self.items[at * self.width..][..self.width],
-            false => &self.items[self.starts[at]..self.starts[at + 1]],
+            true => at * self.width..(at + 1) * self.width,
+            false => self.starts[at]..self.starts[at + 1],
         }
     }
 
@@ -113,6 +124,18 @@ impl Bits {
 
 /// The least and the greatest of some numbers.
 pub(super) type Bounds = (Bound<f64>, Bound<f64>);
+
+/// As [`RangeBounds::contains`], without a branch that depends on the number.
+pub(super) fn within((low, high): Bounds) -> impl Fn(f64) -> bool {
+    let least = |bound| match bound {
+        Bound::Included(it) => it,
+        Bound::Excluded(f64::INFINITY) => f64::NAN,
+        Bound::Excluded(it) => it.next_up(),
+        Bound::Unbounded => f64::NEG_INFINITY,
+    };
+    let (low, high) = (least(low), -least(high.map(|it| -it)));
+    move |it| (low <= it) & (it <= high)
+}
 
 /// Those of some sorted numbers, each with its document, that are within bounds.
 pub(super) fn between(sorted: &[(f64, u32)], (low, high): Bounds) -> &[(f64, u32)] {

@@ -15,7 +15,7 @@ use super::extraction::Extractor;
 use super::memory::{Footprint, Load, Room};
 use super::part::{self, Merged, Part};
 
-/// A merge joins so many parts of a similar size. It indexes their documents again.
+/// A merge joins so many parts of a similar size.
 const MERGED_PARTS: usize = 8;
 /// The most documents of a merged part, and bytes of their values.
 const PART_MAX: (usize, usize) = (1 << 19, 256 << 20);
@@ -318,11 +318,8 @@ impl Index {
             return None;
         };
         room.taken[1] += sources.iter().map(Part::merge_bytes).sum::<usize>();
-        let (definition, bytes) = (
-            Arc::clone(&self.definition),
-            sources.iter().map(|it| it.segment.bytes).sum(),
-        );
-        let (slot, job) = Slot::new(move || Merged::new(&definition, sources));
+        let bytes = sources.iter().map(|it| it.segment.bytes).sum();
+        let (slot, job) = Slot::new(move || Merged::new(sources));
         (self.merge, self.may_merge) = (Some((slot, bytes)), false);
         Some(job)
     }

@@ -31,9 +31,12 @@ pub(super) fn tags(search: Search<'_>, name: &[u8]) -> Result<Answer> {
     let mut all = BTreeSet::new();
     for part in search.parts {
         let tags = &part.segment.columns[at].tags;
-        for term in (0..tags.terms.count())
-            .filter(|&term| tags.postings(term).any(|it| !part.dead.contains(it.doc)))
-        {
+        for term in (0..tags.terms.count()).filter(|&term| {
+            tags.docs
+                .get(term)
+                .iter()
+                .any(|&it| !part.dead.contains(it))
+        }) {
             all.insert(Key::from(tags.terms.get(term)));
             at_most("The number of tags", all.len(), ROWS_MAX)?;
             search
@@ -186,7 +189,7 @@ impl Summary {
         let mut add = |size: Size, more| self.add_size(size as u8, more);
         add(Size::Indexed, part.indexed.0 as usize);
         add(Size::Documents, segment.documents.len());
-        add(Size::Terms, segment.text.counts.len());
+        add(Size::Terms, segment.text.terms.count());
         add(Size::Bytes, segment.bytes);
         add(
             Size::DocumentBytes,
@@ -205,10 +208,7 @@ impl Summary {
             .map(|it| &it.tags)
             .chain([&segment.text])
         {
-            add(
-                Size::Records,
-                dictionary.counts.iter().map(|&it| it as usize).sum(),
-            );
+            add(Size::Records, dictionary.records());
             add(Size::PostingBytes, dictionary.bytes);
             add(Size::Positions, dictionary.positions.0);
             add(Size::PositionBytes, dictionary.positions.1);

@@ -5,14 +5,13 @@
 
 use std::cell::RefCell;
 use std::ops::Bound::Included;
-use std::ops::RangeBounds;
 
-use super::columns::{Bits, Bounds, between};
+use super::columns::{Bits, Bounds, between, within};
 use super::error::Result;
 use super::limits::Allowance;
 use super::part::Part;
 use super::pattern::Pattern;
-use super::postings::{Posting, leading};
+use super::postings::{Postings, leading};
 use super::proximity;
 use super::query::{Closeness, Kind, Node};
 use super::schema::Mask;
@@ -21,6 +20,8 @@ use crate::command::geohash::Position;
 
 /// A degree of latitude is longer.
 const DEGREE_M: f64 = 110_000.0;
+/// A union merges so many lists one by one. It sorts the further ones, which is faster for many.
+const MERGED_LISTS: usize = 8;
 
 /// A document that matches a node.
 #[derive(Debug, Clone, Copy)]
@@ -54,6 +55,35 @@ struct Question<'h> {
 fn advance(hits: &mut &[Hit], doc: u32) -> Option<Hit> {
     *hits = &hits[leading(hits, |it| it.doc < doc)..];
     hits.first().filter(|it| it.doc == doc).copied()
+}
+
+/// As [`Vec::retain`], without a branch that depends on the test. That also gets the number of kept hits.
+#[inline]
+fn retain(hits: &mut Vec<Hit>, mut test: impl FnMut(u32, usize) -> bool) {
+    let (all, mut kept) = (&mut hits[..], 0);
+    for at in 0..all.len() {
+        let hit = all[at];
+        all[kept] = hit;
+        kept += usize::from(test(hit.doc, kept));
+    }
+    hits.truncate(kept);
+}
+
+/// The hits of two lists. `join` makes one of the two hits of a document.
+#[inline]
+fn either(one: &[Hit], other: &[Hit], join: impl Fn(&[Hit]) -> Hit) -> Vec<Hit> {
+    let (mut all, mut at) = (Vec::with_capacity(one.len() + other.len()), 0);
+    for &hit in other {
+        while let Some(&earlier) = one.get(at).filter(|it| it.doc < hit.doc) {
+            all.push(earlier);
+            at += 1;
+        }
+        let same = one.get(at).filter(|it| it.doc == hit.doc);
+        all.push(same.map_or(hit, |&it| join(&[it, hit])));
+        at += usize::from(same.is_some());
+    }
+    all.extend_from_slice(&one[at..]);
+    all
 }
 
 /// The latitudes of a circle.
@@ -99,7 +129,7 @@ impl<'m> Matcher<'m> {
     pub(super) fn run(&self, root: &Node) -> Result<Vec<Hit>> {
         let mut hits = self.hits(root, Question::default())?;
         if self.part.has_dead() {
-            hits.retain(|it| !self.part.dead.contains(it.doc));
+            retain(&mut hits, |doc, _| !self.part.dead.contains(doc));
         }
         if self.scores.is_some_and(|it| it.0.scorer.has_gap()) && root.children().len() > 1 {
             let question = Question {
@@ -152,7 +182,7 @@ impl<'m> Matcher<'m> {
                 dictionary
                     .terms
                     .find(term)
-                    .map_or(0, |at| dictionary.counts[at] as usize)
+                    .map_or(0, |at| dictionary.docs.get(at).len())
             }
             Kind::Term { .. } | Kind::Missing(_) => segment.documents.len() / 16,
             &Kind::Range(field, bounds) => between(&segment.columns[field].sorted, bounds).len(),
@@ -176,9 +206,7 @@ impl<'m> Matcher<'m> {
                 fields,
                 pattern,
             } => self.terms((*tags, *fields), pattern, question)?,
-            &Kind::Range(field, bounds) => {
-                self.range((field, bounds), question, |it| bounds.contains(&it))
-            }
+            &Kind::Range(field, bounds) => self.range((field, bounds), question, within(bounds)),
             &Kind::Near(field, centre, radius_m) => {
                 let is_near = |hash| centre.distance_m(Position::of_score(hash)) <= radius_m;
                 self.range((field, band(centre, radius_m)), question, is_near)
@@ -230,20 +258,12 @@ impl<'m> Matcher<'m> {
 
     /// The documents in question that pass a test.
     fn test(&self, question: Question<'_>, mut test: impl FnMut(u32) -> bool) -> Vec<Hit> {
-        match question.among {
-            Some(among) => among
-                .iter()
-                .map(|it| it.doc)
-                .filter(|&it| test(it))
-                .map(Hit::of)
-                .collect(),
-            None => self
-                .part
-                .docs()
-                .filter(|&it| test(it))
-                .map(Hit::of)
-                .collect(),
-        }
+        let mut hits = match question.among {
+            Some(among) => Vec::from_iter(among.iter().map(|it| Hit::of(it.doc))),
+            None => self.part.docs().map(Hit::of).collect(),
+        };
+        retain(&mut hits, |doc, _| test(doc));
+        hits
     }
 
     /// The documents in question among some in any order.
@@ -266,9 +286,8 @@ impl<'m> Matcher<'m> {
     /// Scores hits as a term that is in all documents once.
     fn with_leaf(&self, mut hits: Vec<Hit>) -> Vec<Hit> {
         if let Some((_, statistics)) = self.scores {
-            let measures = &self.part.segment.measures;
             hits.iter_mut().for_each(|it| {
-                it.score = statistics.leaf(1.0, 1, measures[it.doc as usize].length);
+                it.score = statistics.leaf(1.0, 1.0, self.part.segment.length(it.doc));
             });
         }
         hits
@@ -282,7 +301,10 @@ impl<'m> Matcher<'m> {
         test: impl Fn(f64) -> bool,
     ) -> Vec<Hit> {
         let column = &self.part.segment.columns[field];
-        let passes = |doc: u32| column.numbers.get(doc as usize).iter().any(|&it| test(it));
+        let passes = |doc: u32| match column.numbers.get(doc as usize) {
+            &[only] => test(only),
+            all => all.iter().any(|&it| test(it)),
+        };
         let candidates = between(&column.sorted, bounds);
         let hits = match question
             .among
@@ -334,45 +356,19 @@ impl<'m> Matcher<'m> {
         pattern: &Pattern,
         question: Question<'_>,
     ) -> Result<Vec<Hit>> {
-        let (dictionary, measures) = (
-            self.part.segment.dictionary(tags),
-            &self.part.segment.measures,
-        );
+        let (segment, dictionary) = (&*self.part.segment, self.part.segment.dictionary(tags));
         let statistics = self
             .scores
             .filter(|it| tags.is_none() || it.0.counts_tags)
             .map(|it| it.1);
         let of_term = |term: usize| {
-            let count = (dictionary.counts[term] as usize)
-                .min(question.among.map_or(usize::MAX, <[Hit]>::len));
-            let mut hits = Vec::with_capacity(count);
-            let mut add = |posting: Posting<'_>| {
-                if posting.fields & fields != 0 {
-                    let places = if question.needs_positions {
-                        self.place(posting.positions())
-                    } else {
-                        0
-                    };
-                    hits.push(Hit {
-                        doc: posting.doc,
-                        places,
-                        score: posting.frequency.into(),
-                    });
-                }
+            let postings = dictionary.postings(term);
+            let Some(statistics) = statistics else {
+                return Ok(self.term(postings, fields, question, |_, _| 0.0));
             };
-            match question.among {
-                Some(among) => dictionary
-                    .postings(term)
-                    .among(among, |it| it.doc, &mut add),
-                None => dictionary.postings(term).for_each(&mut add),
-            }
-            let rarity = statistics.map_or(0.0, |it| it.rarity(tags, dictionary.terms.get(term)));
-            for hit in &mut hits {
-                hit.score = statistics.map_or(0.0, |it| {
-                    it.leaf(rarity, hit.score as u32, measures[hit.doc as usize].length)
-                });
-            }
-            Ok(hits)
+            let rarity = statistics.rarity(tags, dictionary.terms.get(term));
+            let score = |doc, frequency| statistics.leaf(rarity, frequency, segment.length(doc));
+            Ok(self.term(postings, fields, question, score))
         };
         self.union(
             pattern
@@ -383,33 +379,76 @@ impl<'m> Matcher<'m> {
         )
     }
 
+    /// The hits of one term. `score` gets a document and the frequency.
+    fn term(
+        &self,
+        mut postings: Postings<'_>,
+        fields: Mask,
+        question: Question<'_>,
+        score: impl Fn(u32, f64) -> f64,
+    ) -> Vec<Hit> {
+        let docs = postings.docs;
+        let hit = |doc, frequency, places| Hit {
+            doc,
+            places,
+            score: score(doc, frequency),
+        };
+        let chosen = match question.among {
+            Some(among) => postings.among(among, |it| it.doc),
+            None if !question.needs_positions
+                && let Some(frequencies) = postings.plain_frequencies(fields) =>
+            {
+                return docs
+                    .iter()
+                    .zip(frequencies)
+                    .map(|(&doc, it)| hit(doc, it.into(), 0))
+                    .collect();
+            }
+            None => (0..docs.len() as u32).collect(),
+        };
+        let mut hits = Vec::with_capacity(chosen.len());
+        for at in chosen.into_iter().map(|it| it as usize) {
+            if let Some(frequency) = postings.frequency(at, fields) {
+                let places = if question.needs_positions {
+                    self.place(postings.positions(at))
+                } else {
+                    0
+                };
+                hits.push(hit(docs[at], frequency.into(), places));
+            }
+        }
+        hits
+    }
+
     fn union(
         &self,
         lists: impl Iterator<Item = Result<Vec<Hit>>>,
         add: impl Fn(f64, f64) -> f64,
     ) -> Result<Vec<Hit>> {
         let (mut all, mut merged, held) = (Vec::<Hit>::new(), 0, self.held.get());
+        let join = |hits: &[Hit]| Hit {
+            doc: hits[0].doc,
+            places: self.joined(hits),
+            score: hits[1..]
+                .iter()
+                .fold(hits[0].score, |sum, it| add(sum, it.score)),
+        };
         let merge = |all: &mut Vec<Hit>| {
             all.sort_by_key(|it| it.doc);
-            let of_docs = all.chunk_by(|one, next| one.doc == next.doc).map(|hits| {
-                let score = hits[1..]
-                    .iter()
-                    .fold(hits[0].score, |sum, it| add(sum, it.score));
-                Hit {
-                    doc: hits[0].doc,
-                    places: self.joined(hits),
-                    score,
-                }
-            });
+            let of_docs = all.chunk_by(|one, next| one.doc == next.doc).map(join);
             let mut out = Vec::with_capacity(all.len());
             out.extend(of_docs);
             *all = out;
             all.len()
         };
-        for hits in lists {
+        for (at, hits) in lists.enumerate() {
             let hits = hits?;
             match all.is_empty() {
                 true => (merged, all) = (hits.len(), hits),
+                false if at < MERGED_LISTS && !hits.is_empty() => {
+                    all = either(&all, &hits, join);
+                    merged = all.len();
+                }
                 false => all.extend(hits),
             }
             if all.len() > 2 * self.part.segment.documents.len() {
@@ -429,8 +468,7 @@ impl<'m> Matcher<'m> {
         closeness: Closeness,
         question: Question<'_>,
     ) -> Result<Vec<Hit>> {
-        let is_close = closeness != Closeness::default();
-        let needs_positions = is_close || question.needs_positions;
+        let needs_positions = closeness != Closeness::default() || question.needs_positions;
         let (mut order, mut lists, mut last) = (
             Vec::from_iter(0..all.len()),
             vec![Vec::new(); all.len()],
@@ -454,33 +492,53 @@ impl<'m> Matcher<'m> {
         if self.scores.is_none() && !needs_positions {
             return Ok(lists.swap_remove(last));
         }
-        let (mut rests, mut own) = (Vec::from_iter(lists.iter().map(Vec::as_slice)), Vec::new());
-        let mut hits = Vec::with_capacity(lists[last].len());
-        for &Hit { doc, .. } in &lists[last] {
-            own.clear();
-            own.extend(rests.iter_mut().filter_map(|it| advance(it, doc)));
-            if is_close {
-                self.allowance.check(0)?;
-                let positions = self.positions.borrow();
-                let terms = own
-                    .iter()
-                    .map(|&it| list(&positions, it))
-                    .filter(|it| !it.is_empty());
-                if !proximity::are_close(terms.collect(), closeness) {
-                    continue;
-                }
-            }
-            let places = if question.needs_positions {
-                self.joined(&own)
-            } else {
-                0
-            };
-            hits.push(Hit {
-                doc,
-                places,
-                score: own.iter().map(|it| it.score).sum(),
+        // Afterwards all lists have the same documents.
+        let mut hits = lists[last].clone();
+        for list in lists.iter_mut().filter(|it| it.len() > hits.len()) {
+            retain(list, |doc, kept| {
+                hits.get(kept).is_some_and(|it| it.doc == doc)
             });
         }
-        Ok(hits)
+        for (at, hit) in hits.iter_mut().enumerate() {
+            hit.score = lists.iter().map(|it| it[at].score).sum();
+        }
+        match needs_positions {
+            true => self.close(&hits, &lists, closeness, question),
+            false => Ok(hits),
+        }
+    }
+
+    /// The hits of an intersection whose terms are close enough. Each child has a list with the same documents.
+    fn close(
+        &self,
+        all: &[Hit],
+        lists: &[Vec<Hit>],
+        closeness: Closeness,
+        question: Question<'_>,
+    ) -> Result<Vec<Hit>> {
+        let (positions, mut terms, mut kept) = (self.positions.borrow(), Vec::new(), Vec::new());
+        for at in 0..all.len() {
+            self.allowance.check(0)?;
+            terms.clear();
+            terms.extend(
+                lists
+                    .iter()
+                    .map(|it| list(&positions, it[at]))
+                    .filter(|it| !it.is_empty()),
+            );
+            kept.extend(proximity::are_close(&mut terms, closeness).then_some(at));
+        }
+        drop(positions);
+        let places = |at: usize| match question.needs_positions {
+            true => self.joined(&Vec::from_iter(lists.iter().map(|it| it[at]))),
+            false => 0,
+        };
+        Ok(kept
+            .into_iter()
+            .map(|at| Hit {
+                places: places(at),
+                ..all[at]
+            })
+            .collect())
     }
 }

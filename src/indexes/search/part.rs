@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::columns::Bits;
 use super::definition::Definition;
-use super::document::{Changes, Document};
+use super::document::Changes;
 use super::segment::Segment;
 
 /// A segment at one moment. A clone takes constant time.
@@ -27,8 +27,8 @@ pub(super) struct Part {
 }
 
 impl Part {
-    pub(super) fn new(definition: &Definition, documents: &[(&[u8], &Arc<dyn Document>)]) -> Part {
-        let segment = Arc::new(Segment::new(definition, documents));
+    fn new(segment: Segment) -> Part {
+        let documents = &segment.documents;
         let length = segment.measures.iter().map(|it| u64::from(it.length)).sum();
         Part {
             alive: documents.len(),
@@ -36,11 +36,11 @@ impl Part {
                 (documents.len() - segment.excluded.iter().count()) as u64,
                 length,
             ),
-            value_bytes: [documents.iter().map(|it| it.1.bytes()).sum(), 0],
+            value_bytes: [documents.iter().map(|it| it.bytes()).sum(), 0],
             failed: segment.failures.len() as u64,
-            own_bytes: documents.iter().map(|it| it.1.own_bytes()).sum(),
+            own_bytes: documents.iter().map(|it| it.own_bytes()).sum(),
             dead: Arc::default(),
-            segment,
+            segment: Arc::new(segment),
         }
     }
 
@@ -81,6 +81,14 @@ impl Part {
         self.alive < self.segment.documents.len()
     }
 
+    /// The number of the living ones among some documents.
+    pub(super) fn living(&self, docs: &[u32]) -> usize {
+        match self.has_dead() {
+            true => docs.iter().filter(|&&it| !self.dead.contains(it)).count(),
+            false => docs.len(),
+        }
+    }
+
     /// The documents that queries find.
     pub(super) fn docs(&self) -> impl Iterator<Item = u32> {
         self.segment
@@ -99,7 +107,7 @@ pub(super) fn change(definition: &Definition, parts: &mut Vec<Part>, changes: &C
             .iter()
             .filter_map(|(key, it)| Some((&key[..], it.as_ref()?))),
     );
-    parts.extend((!documents.is_empty()).then(|| Part::new(definition, &documents)));
+    parts.extend((!documents.is_empty()).then(|| Part::new(Segment::new(definition, &documents))));
     parts.retain(|it| it.alive > 0);
 }
 
@@ -129,15 +137,10 @@ pub(super) struct Merged {
 }
 
 impl Merged {
-    pub(super) fn new(definition: &Definition, sources: Vec<Part>) -> Merged {
-        let mut documents = Vec::new();
-        for Part { segment, dead, .. } in &sources {
-            let alive = segment.docs().filter(|&doc| !dead.contains(doc));
-            documents.extend(alive.map(|doc| (segment.key(doc), &segment.documents[doc as usize])));
-        }
-        documents.sort_by_key(|it| it.0);
+    pub(super) fn new(sources: Vec<Part>) -> Merged {
+        let segments = Vec::from_iter(sources.iter().map(|it| (&*it.segment, &*it.dead)));
         Merged {
-            result: Part::new(definition, &documents),
+            result: Part::new(Segment::merged(&segments)),
             sources,
         }
     }

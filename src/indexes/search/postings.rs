@@ -1,27 +1,23 @@
 //! A dictionary: sorted terms, and for each the documents that have it. It exists in memory only.
 //!
-//! ```text
-//! posting    distance from the last document, frequency, fields, length of the positions, their distances
-//! ```
+//! A posting has three parts, each in an array of its own. Most queries decode nothing, and read no details.
 //!
-//! All are varints. A term also has a *skip* to every 32nd posting.
+//! ```text
+//! document   its number
+//! mark       one byte: 16 * frequency + fields; or 0, if one of them exceeds 15
+//! details    varints: the length of the rest; frequency and fields if the mark is 0; the distances of the positions
+//! ```
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
 use super::columns::Lists;
 use super::schema::Mask;
 
-const SKIP_POSTINGS: u32 = 32;
-
-/// The document before a posting, and the first byte of that posting.
-type Skip = (u32, usize);
-
-/// The occurrences of a term in one document.
-#[derive(Clone, Copy)]
-pub(super) struct Posting<'d> {
-    pub(super) doc: u32,
-    pub(super) frequency: u32,
-    pub(super) fields: Mask,
-    positions: &'d [u8],
-}
+/// A dictionary knows where the details of one in so many postings begin.
+const SKIP_POSTINGS: usize = 8;
+/// A search compares so many documents at once.
+const WINDOW: usize = 16;
 
 fn put(out: &mut Vec<u8>, mut value: u128) {
     while value >= 0x80 {
@@ -53,71 +49,108 @@ fn long(bytes: &[u8]) -> (u128, usize) {
     )
 }
 
-impl Posting<'_> {
-    pub(super) fn positions(mut self) -> impl Iterator<Item = u32> {
-        let mut position = 0;
-        std::iter::from_fn(move || {
-            position += (!self.positions.is_empty()).then(|| take(&mut self.positions))? as u32;
-            Some(position)
-        })
-    }
+/// Removes the details of one posting, and returns them without their length.
+#[inline(always)]
+fn take_details<'d>(bytes: &mut &'d [u8]) -> &'d [u8] {
+    let len = take(bytes) as usize;
+    bytes.split_off(..len).expect("details are whole")
 }
 
-/// The postings of one term that are not read yet.
+/// The bytes of the positions within details.
+#[inline]
+fn distances(mark: u8, mut details: &[u8]) -> &[u8] {
+    if mark == 0 {
+        take(&mut details);
+        take(&mut details);
+    }
+    details
+}
+
+/// The postings of one term. Each is known by its position in `docs`. They are read in ascending order.
 pub(super) struct Postings<'d> {
-    all: &'d [u8],
-    rest: &'d [u8],
-    skips: &'d [Skip],
-    doc: u32,
-}
-
-impl<'d> Iterator for Postings<'d> {
-    type Item = Posting<'d>;
-
-    #[inline(always)]
-    fn next(&mut self) -> Option<Posting<'d>> {
-        let rest = Some(&mut self.rest).filter(|it| !it.is_empty())?;
-        self.doc += take(rest) as u32;
-        let (frequency, fields, len) = (take(rest) as u32, take(rest), take(rest) as usize);
-        Some(Posting {
-            doc: self.doc,
-            frequency,
-            fields,
-            positions: rest.split_off(..len)?,
-        })
-    }
+    dictionary: &'d Dictionary,
+    pub(super) docs: &'d [u32],
+    /// The number of postings of earlier terms.
+    start: usize,
+    /// A posting of the dictionary, and all details from there on.
+    cursor: (usize, &'d [u8]),
 }
 
 impl<'d> Postings<'d> {
-    /// The next posting from a document on.
-    #[inline(always)]
-    pub(super) fn seek(&mut self, doc: u32) -> Option<Posting<'d>> {
-        if self.skips.first().is_some_and(|it| it.0 < doc) {
-            let count = leading(self.skips, |it| it.0 < doc);
-            let (before, at) = self.skips[count - 1];
-            self.skips = &self.skips[count..];
-            if before > self.doc {
-                (self.doc, self.rest) = (before, &self.all[at..]);
-            }
-        }
-        self.find(|it| it.doc >= doc)
+    #[inline]
+    fn mark(&self, at: usize) -> u8 {
+        self.dictionary.marks[self.start + at]
     }
 
-    /// Calls `visit` for the postings of some ascending documents.
-    #[inline(always)]
-    pub(super) fn among<T>(
-        mut self,
-        mut wanted: &[T],
-        doc: impl Fn(&T) -> u32,
-        mut visit: impl FnMut(Posting<'d>),
-    ) {
-        while let Some(posting) = wanted.first().and_then(|it| self.seek(doc(it))) {
-            let (passed, rest) = wanted.split_at(leading(wanted, |it| doc(it) <= posting.doc));
-            if passed.last().map(&doc) == Some(posting.doc) {
-                visit(posting);
-            }
-            wanted = rest;
+    fn details(&mut self, at: usize) -> &'d [u8] {
+        let ((mut current, mut rest), wanted) = (self.cursor, self.start + at);
+        debug_assert!(current <= wanted, "postings are read in ascending order");
+        let skip = wanted / SKIP_POSTINGS;
+        if current < skip * SKIP_POSTINGS {
+            current = skip * SKIP_POSTINGS;
+            rest = &self.dictionary.details[self.dictionary.skips[skip]..];
         }
+        (current..wanted).for_each(|_| _ = take_details(&mut rest));
+        self.cursor = (wanted, rest);
+        take_details(&mut rest)
+    }
+
+    /// The frequencies by posting, if the marks have them and all postings are in these fields.
+    #[inline]
+    pub(super) fn plain_frequencies(&self, fields: Mask) -> Option<impl Iterator<Item = u8>> {
+        let marks = &self.dictionary.marks[self.start..][..self.docs.len()];
+        let least = marks
+            .iter()
+            .fold(u8::MAX, |least, it| least.min(it & 15 & fields as u8));
+        (least > 0).then(|| marks.iter().map(|it| it >> 4))
+    }
+
+    /// The frequency of the term, if it occurs in one of these fields.
+    #[inline(always)]
+    pub(super) fn frequency(&mut self, at: usize, fields: Mask) -> Option<u32> {
+        match self.mark(at) {
+            0 => {
+                let details = &mut self.details(at);
+                Some(take(details) as u32).filter(|_| take(details) & fields != 0)
+            }
+            mark => (mark & 15 & fields as u8 != 0).then_some((mark >> 4).into()),
+        }
+    }
+
+    pub(super) fn positions(&mut self, at: usize) -> impl Iterator<Item = u32> {
+        let (mut rest, mut position) = (distances(self.mark(at), self.details(at)), 0);
+        std::iter::from_fn(move || {
+            position += (!rest.is_empty()).then(|| take(&mut rest))? as u32;
+            Some(position)
+        })
+    }
+
+    /// The postings of some ascending documents.
+    #[inline]
+    pub(super) fn among<T>(&self, mut wanted: &[T], doc: impl Fn(&T) -> u32) -> Vec<u32> {
+        let docs = self.docs;
+        if WINDOW * docs.len() < wanted.len() {
+            let found = (0..).zip(docs).filter(|&(_, &own)| {
+                wanted = &wanted[leading(wanted, |it| doc(it) < own)..];
+                wanted.first().map(&doc) == Some(own)
+            });
+            return found.map(|it| it.0).collect();
+        }
+        // Only a step to another window is a branch that depends on the documents.
+        let (mut found, mut count) = (vec![0; wanted.len()], 0);
+        let ((windows, last), mut passed) = (docs.as_chunks::<WINDOW>(), 0);
+        for doc in wanted.iter().map(doc) {
+            passed += leading(&windows[passed..], |it| it[WINDOW - 1] < doc);
+            let before = |all: &[u32]| all.iter().map(|&it| u32::from(it < doc)).sum::<u32>();
+            let at = (passed * WINDOW) as u32
+                + windows
+                    .get(passed)
+                    .map_or_else(|| before(last), |it| before(it));
+            found[count] = at;
+            count += usize::from(docs.get(at as usize) == Some(&doc));
+        }
+        found.truncate(count);
+        found
     }
 }
 
@@ -135,32 +168,93 @@ pub(super) fn leading<T>(sorted: &[T], is_before: impl Fn(&T) -> bool) -> usize 
 #[derive(Default)]
 pub(super) struct Dictionary {
     pub(super) terms: Lists<u8>,
-    /// The number of postings.
-    pub(super) counts: Vec<u32>,
-    postings: Lists<u8>,
-    skips: Lists<Skip>,
+    /// By term.
+    pub(super) docs: Lists<u32>,
+    marks: Vec<u8>,
+    details: Vec<u8>,
+    skips: Vec<usize>,
     pub(super) bytes: usize,
     /// The number of all positions, and their bytes.
     pub(super) positions: (usize, usize),
 }
 
 impl Dictionary {
+    /// The number of all postings.
+    pub(super) fn records(&self) -> usize {
+        self.marks.len()
+    }
+
     pub(super) fn postings(&self, term: usize) -> Postings<'_> {
-        let all = self.postings.get(term);
         Postings {
-            all,
-            rest: all,
-            skips: self.skips.get(term),
-            doc: 0,
+            dictionary: self,
+            docs: self.docs.get(term),
+            start: self.docs.range(term).start,
+            cursor: (0, &self.details),
         }
+    }
+
+    /// Adds the next term, if it has postings: their documents, marks and details.
+    fn push(&mut self, term: &[u8], postings: &[(u32, u8, &[u8])]) {
+        if !postings.is_empty() {
+            self.terms.push(term);
+            self.docs.extend(postings.iter().map(|it| it.0));
+        }
+        for &(_, mark, details) in postings {
+            if self.marks.len().is_multiple_of(SKIP_POSTINGS) {
+                self.skips.push(self.details.len());
+            }
+            self.marks.push(mark);
+            put(&mut self.details, details.len() as u128);
+            self.details.extend_from_slice(details);
+            let distances = distances(mark, details);
+            self.positions.0 += distances.iter().filter(|&&it| it < 0x80).count();
+            self.positions.1 += distances.len();
+        }
+    }
+
+    fn sealed(mut self) -> Dictionary {
+        self.marks.shrink_to_fit();
+        self.details.shrink_to_fit();
+        self.skips.shrink_to_fit();
+        self.bytes = self.terms.seal()
+            + self.docs.seal()
+            + self.marks.len()
+            + self.details.len()
+            + size_of_val(&self.skips[..]);
+        self
+    }
+
+    /// Joins dictionaries. For each, `numbers` has the new numbers of the documents that remain.
+    pub(super) fn merged(sources: &[&Dictionary], numbers: &[Vec<Option<u32>>]) -> Dictionary {
+        let (mut all, mut postings) = (Dictionary::default(), Vec::new());
+        let head = |source: usize, term: usize| {
+            let terms = &sources[source].terms;
+            (term < terms.count()).then(|| Reverse((terms.get(term), source, term)))
+        };
+        let mut heads = BinaryHeap::from_iter((0..sources.len()).filter_map(|it| head(it, 0)));
+        let mut rests = Vec::from_iter(sources.iter().map(|it| &it.details[..]));
+        while let Some(Reverse((text, source, term))) = heads.pop() {
+            let own = sources[source].postings(term);
+            for (at, &doc) in own.docs.iter().enumerate() {
+                let details = take_details(&mut rests[source]);
+                postings
+                    .extend(numbers[source][doc as usize].map(|it| (it, own.mark(at), details)));
+            }
+            if heads.peek().is_none_or(|it| it.0.0 != text) {
+                postings.sort_by_key(|it| it.0);
+                all.push(text, &postings);
+                postings.clear();
+            }
+            heads.extend(head(source, term + 1));
+        }
+        all.sealed()
     }
 }
 
 #[derive(Default)]
 struct Growing {
+    /// For each posting: the distance from the last document, the mark and the details.
     bytes: Vec<u8>,
-    skips: Vec<Skip>,
-    count: u32,
     doc: u32,
 }
 
@@ -173,9 +267,7 @@ pub(super) struct Builder {
     )]
     numbers: std::collections::HashMap<Box<[u8]>, u32>,
     terms: Vec<Growing>,
-    positions: Vec<u8>,
-    /// As [`Dictionary::positions`].
-    sums: (usize, usize),
+    details: Vec<u8>,
 }
 
 impl Builder {
@@ -197,50 +289,49 @@ impl Builder {
         positions: impl Iterator<Item = u32>,
     ) {
         let (term, mut last) = (&mut self.terms[term as usize], 0);
-        match term.count {
-            1.. if term.doc == doc => return,
-            1.. if term.count.is_multiple_of(SKIP_POSTINGS) => {
-                term.skips.push((term.doc, term.bytes.len()));
-            }
-            _ => {}
+        if term.doc == doc && !term.bytes.is_empty() {
+            return;
+        }
+        let mark = if frequency < 16 && fields < 16 {
+            (frequency as u8) << 4 | fields as u8
+        } else {
+            0
+        };
+        if mark == 0 {
+            put(&mut self.details, frequency.into());
+            put(&mut self.details, fields);
         }
         for position in positions {
-            self.sums.0 += 1;
-            put(
-                &mut self.positions,
-                (position - std::mem::replace(&mut last, position)).into(),
-            );
+            put(&mut self.details, (position - last).into());
+            last = position;
         }
         for value in [
             (doc - term.doc).into(),
-            frequency.into(),
-            fields,
-            self.positions.len() as u128,
+            mark.into(),
+            self.details.len() as u128,
         ] {
             put(&mut term.bytes, value);
         }
-        self.sums.1 += self.positions.len();
-        term.bytes.append(&mut self.positions);
-        (term.doc, term.count) = (doc, term.count + 1);
+        term.bytes.append(&mut self.details);
+        term.doc = doc;
     }
 
-    pub(super) fn finish(mut self) -> Dictionary {
-        let (mut sorted, mut all) = (Vec::from_iter(self.numbers), Dictionary::default());
-        sorted.retain(|it| self.terms[it.1 as usize].count > 0);
+    pub(super) fn finish(self) -> Dictionary {
+        let (mut sorted, mut all, mut postings) = (
+            Vec::from_iter(self.numbers),
+            Dictionary::default(),
+            Vec::new(),
+        );
         sorted.sort_unstable();
-        all.counts.reserve_exact(sorted.len());
         for (text, number) in sorted {
-            let term = std::mem::take(&mut self.terms[number as usize]);
-            all.terms.push(&text);
-            all.counts.push(term.count);
-            all.postings.push(&term.bytes);
-            all.skips.push(&term.skips);
+            let (mut rest, mut doc) = (&self.terms[number as usize].bytes[..], 0);
+            while !rest.is_empty() {
+                doc += take(&mut rest) as u32;
+                postings.push((doc, take(&mut rest) as u8, take_details(&mut rest)));
+            }
+            all.push(&text, &postings);
+            postings.clear();
         }
-        all.positions = self.sums;
-        all.bytes = all.terms.seal()
-            + all.postings.seal()
-            + all.skips.seal()
-            + size_of_val(&all.counts[..]);
-        all
+        all.sealed()
     }
 }

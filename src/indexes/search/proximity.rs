@@ -3,7 +3,7 @@
 use super::query::Closeness;
 
 /// Whether each term has a position such that all are close enough. No list is empty.
-pub(super) fn are_close(mut terms: Vec<&[u32]>, closeness: Closeness) -> bool {
+pub(super) fn are_close(terms: &mut [&[u32]], closeness: Closeness) -> bool {
     if terms.len() < 2 {
         return true;
     }

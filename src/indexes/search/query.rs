@@ -11,10 +11,11 @@ use super::words::keyword;
 use crate::command::geohash::Position;
 
 /// A vector that is compared with those of a field.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(super) struct Probe {
     pub(super) field: usize,
-    vector: Vec<u8>,
+    /// The bytes of one vector.
+    bytes: usize,
     metric: Distance,
     pub(super) radius: f64,
     /// The column with the distance.
@@ -38,8 +39,8 @@ impl Probe {
         }
         Ok(Probe {
             field,
-            vector: vector.to_vec(),
-            metric: space.distance(),
+            bytes: expected,
+            metric: space.distance(vector),
             radius: f64::INFINITY,
             name: None,
         })
@@ -51,10 +52,8 @@ impl Probe {
         let vectors = segment.columns[self.field]
             .vectors
             .get(doc as usize)
-            .chunks(self.vector.len());
-        let nearest = vectors
-            .map(|it| (self.metric)(&self.vector, it))
-            .reduce(f64::min);
+            .chunks(self.bytes);
+        let nearest = vectors.map(&*self.metric).reduce(f64::min);
         nearest.filter(|&it| it <= self.radius || self.radius == f64::INFINITY)
     }
 }
@@ -67,7 +66,7 @@ pub(super) struct Closeness {
     pub(super) is_ordered: bool,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(super) enum Kind {
     All,
     /// Terms in some text fields, or the tags of a field.
@@ -90,7 +89,7 @@ pub(super) enum Kind {
     Optional(Box<Node>),
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(super) struct Node {
     pub(super) kind: Kind,
     /// The factor of its score.
@@ -163,7 +162,6 @@ impl Node {
     }
 }
 
-#[derive(Debug)]
 pub(super) struct Query {
     pub(super) root: Node,
     /// `KNN`: only so many of the matches count, the nearest ones.

@@ -31,7 +31,7 @@ pub(super) type Ranked<'v> = (Origin<'v>, Option<Cell>);
 pub(super) struct Ranking<'v> {
     /// The number of all matches.
     pub(super) total: usize,
-    /// Their greatest score.
+    /// Their greatest score, if scores are normalized.
     best: f64,
     pub(super) first: Vec<Ranked<'v>>,
 }
@@ -135,19 +135,36 @@ impl<'a> Order<'a> {
     }
 
     /// The first hits of a part by a numeric order. It compares no key, because hits are in the order of their keys.
-    fn first(&self, part: &Part, hits: &[Hit], count: usize) -> Vec<Hit> {
-        let (mut first, ties) = (
-            BinaryHeap::new(),
-            if self.reverses_ties() { usize::MAX } else { 0 },
+    /// `bound` is the last number that can still be among the first ones of all parts, or NaN.
+    fn first(
+        &self,
+        hits: &[Hit],
+        count: usize,
+        bound: &mut f64,
+        number: impl Fn(Hit) -> Option<f64>,
+    ) -> Vec<Hit> {
+        let ties = if self.reverses_ties() { usize::MAX } else { 0 };
+        let (mut first, sign) = (
+            BinaryHeap::with_capacity(count),
+            if self.is_descending { -1.0 } else { 1.0 },
         );
         for (at, &hit) in hits.iter().enumerate() {
-            let entry = (self.rank(self.by.number(found(part, hit))), at ^ ties);
+            let value = number(hit);
+            if value.is_some_and(|it| sign * it > sign * *bound) {
+                continue;
+            }
+            let entry = (
+                self.rank(value),
+                at ^ ties,
+                value.unwrap_or(f64::NAN).to_bits(),
+            );
             if first.len() < count {
                 first.push(entry);
-            } else if first.peek().is_some_and(|it| entry < *it)
-                && let Some(mut last) = first.peek_mut()
-            {
-                *last = entry;
+            } else if let Some(mut last) = first.peek_mut() {
+                *bound = f64::from_bits(last.2);
+                if entry < *last {
+                    *last = entry;
+                }
             }
         }
         first.into_iter().map(|it| hits[it.1 ^ ties]).collect()
@@ -296,21 +313,39 @@ impl<'v> Search<'v> {
         let (scoring, definition) = (&self.options.scoring, self.options.definition);
         let compare = |one: &Ranked<'v>, other: &Ranked<'v>| order.compare(one, other);
         let (mut selection, mut total, mut best) = (Selection::new(count, &compare), 0, 0f64);
+        let (finishes, mut bound) = (
+            demand.needs_scores && !scoring.keeps_sums(definition),
+            f64::NAN,
+        );
         for part in self.parts {
             let mut hits = Matcher::new(part, statistics.map(|it| (scoring, it)), allowance)
                 .run(demand.root)?;
             total += hits.len();
-            for hit in hits.iter_mut().take_while(|_| demand.needs_scores) {
+            for hit in hits.iter_mut().take_while(|_| finishes) {
                 let measures = part.segment.measures[hit.doc as usize];
                 hit.score = scoring.finish(hit.score, measures, || {
                     found(part, *hit).payload(definition)
                 });
-                best = if hit.score > best { hit.score } else { best };
+            }
+            if demand.needs_scores && scoring.scorer == Scorer::Normalized {
+                best = hits.iter().map(|it| it.score).fold(best, f64::max);
             }
             if count == 0 || matches!(order.by, Loader::Key) {
                 hits.truncate(count);
             } else if hits.len() > count && order.by.is_numeric() {
-                hits = order.first(part, &hits, count);
+                // Each kind of number gets a loop of its own.
+                hits = match order.by {
+                    Loader::Score => order.first(&hits, count, &mut bound, |it| Some(it.score)),
+                    Loader::Number(field) => {
+                        let numbers = &part.segment.columns[field].numbers;
+                        order.first(&hits, count, &mut bound, |it| {
+                            numbers.get(it.doc as usize).first().copied()
+                        })
+                    }
+                    _ => order.first(&hits, count, &mut bound, |it| {
+                        order.by.number(found(part, it))
+                    }),
+                };
             }
             for found in hits.into_iter().map(|it| found(part, it)) {
                 let key = if matches!(order.by, Loader::Key) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::definition::Definition;
 use super::error::{Error, Result, at_most, shown};
 use super::limits::{Allowance, EXPANSIONS_MAX};
 use super::part::Part;
@@ -85,6 +86,13 @@ impl Default for Scoring<'_> {
 }
 
 impl Scoring<'_> {
+    /// Whether [`Scoring::finish`] returns the sum for all documents of an index.
+    pub(super) fn keeps_sums(&self, definition: &Definition) -> bool {
+        matches!(self.scorer, Standard | Normalized)
+            && definition.score == 1.0
+            && definition.score_field.is_none()
+    }
+
     /// The score of a document whose query has this sum.
     #[inline]
     pub(super) fn finish<'p>(
@@ -137,7 +145,7 @@ impl Counts {
         for part in parts {
             all.documents += part.indexed.0;
             all.length += part.indexed.1;
-            let (mut seen, dead) = (BTreeSet::new(), Vec::from_iter(part.dead.iter()));
+            let mut seen = BTreeSet::new();
             for node in root.walk() {
                 let Kind::Term { tags, pattern, .. } = &node.kind else {
                     continue;
@@ -145,10 +153,7 @@ impl Counts {
                 let dictionary = part.segment.dictionary(*tags);
                 let terms = pattern.find(&dictionary.terms, allowance)?;
                 for term in terms.into_iter().filter(|&it| seen.insert((*tags, it))) {
-                    let mut count = dictionary.counts[term] as usize;
-                    dictionary
-                        .postings(term)
-                        .among(&dead, |&doc| doc, |_| count -= 1);
+                    let count = part.living(dictionary.docs.get(term));
                     if count > 0 {
                         all.add((*tags, dictionary.terms.get(term).into()), count)?;
                     }
@@ -213,8 +218,8 @@ impl Statistics {
 
     /// What a term adds to the sum of a document with this length.
     #[inline]
-    pub(super) fn leaf(&self, rarity: f64, frequency: u32, length: u32) -> f64 {
-        let (frequency, mean) = (f64::from(frequency), self.mean_length);
+    pub(super) fn leaf(&self, rarity: f64, frequency: f64, length: u32) -> f64 {
+        let mean = self.mean_length;
         match self.scorer {
             Standard | Tanh | Normalized if mean > 0.0 => {
                 rarity * frequency * K_PLUS_1

@@ -44,6 +44,8 @@ pub(super) struct Segment {
     pub(super) keys: Lists<u8>,
     pub(super) documents: Vec<Arc<dyn Document>>,
     pub(super) measures: Vec<Measures>,
+    /// Their lengths again, up to the greatest `u16`. Scores read these, which stay in the CPU cache.
+    lengths: Vec<u16>,
     /// The documents that are not indexed. The expiry of a field may change that.
     pub(super) excluded: Bits,
     /// Those of them that have an invalid value, with its field.
@@ -241,30 +243,127 @@ impl Segment {
                 column.add(field, tags, doc, values);
             }
         }
-        all.expiring.sort_unstable();
         all.text = texts.terms.finish();
-        all.bytes = all.text.bytes
-            + all.keys.seal()
-            + size_of_val(&all.documents[..])
-            + size_of_val(&all.measures[..]);
-        for (_, mut column, tags) in columns {
-            column.tags = tags.finish();
+        all.columns
+            .extend(columns.into_iter().map(|(_, column, tags)| Column {
+                tags: tags.finish(),
+                ..column
+            }));
+        all.sealed()
+    }
+
+    /// Joins segments without their dead documents. It reads no value.
+    pub(super) fn merged(sources: &[(&Segment, &Bits)]) -> Segment {
+        let (mut all, mut order) = (Segment::default(), Vec::new());
+        for (source, &(segment, dead)) in sources.iter().enumerate() {
+            order.extend(
+                segment
+                    .docs()
+                    .filter(|&it| !dead.contains(it))
+                    .map(|it| (source, it)),
+            );
+        }
+        order.sort_by_key(|&(source, doc)| sources[source].0.key(doc));
+        let mut numbers = Vec::from_iter(sources.iter().map(|it| vec![None; it.0.documents.len()]));
+        all.columns
+            .resize_with(sources[0].0.columns.len(), Column::default);
+        for (new, (source, doc)) in (0..).zip(order) {
+            numbers[source][doc as usize] = Some(new);
+            all.copy(sources[source].0, doc);
+        }
+        for ((segment, _), numbers) in sources.iter().zip(&numbers) {
+            let new = |doc: u32| numbers[doc as usize];
+            segment
+                .excluded
+                .iter()
+                .filter_map(new)
+                .for_each(|it| all.excluded.insert(it));
+            all.failures.extend(
+                segment
+                    .failures
+                    .iter()
+                    .filter_map(|it| Some((new(it.0)?, it.1, it.2.clone()))),
+            );
+            all.expiring.extend(
+                segment
+                    .expiring
+                    .iter()
+                    .filter_map(|it| Some((it.0, new(it.1)?))),
+            );
+            for (column, old) in all.columns.iter_mut().zip(&segment.columns) {
+                old.missing
+                    .iter()
+                    .filter_map(new)
+                    .for_each(|it| column.missing.insert(it));
+                column
+                    .sorted
+                    .extend(old.sorted.iter().filter_map(|it| Some((it.0, new(it.1)?))));
+            }
+        }
+        let dictionary = |field| {
+            Dictionary::merged(
+                &Vec::from_iter(sources.iter().map(|it| it.0.dictionary(field))),
+                &numbers,
+            )
+        };
+        all.text = dictionary(None);
+        for (at, column) in all.columns.iter_mut().enumerate() {
+            column.tags = dictionary(Some(at));
+        }
+        all.failures.sort_by_key(|it| it.0);
+        all.sealed()
+    }
+
+    /// Appends a document of another segment to the lists that have an entry for each one.
+    fn copy(&mut self, other: &Segment, doc: u32) {
+        let at = doc as usize;
+        self.keys.push(other.key(doc));
+        self.documents.push(Arc::clone(&other.documents[at]));
+        self.measures.push(other.measures[at]);
+        for (column, old) in self.columns.iter_mut().zip(&other.columns) {
+            column.numbers.push(old.numbers.get(at));
+            column.vectors.push(old.vectors.get(at));
+        }
+    }
+
+    fn sealed(mut self) -> Segment {
+        self.expiring.sort_unstable();
+        self.documents.shrink_to_fit();
+        self.measures.shrink_to_fit();
+        self.lengths = self
+            .measures
+            .iter()
+            .map(|it| it.length.try_into().unwrap_or(u16::MAX))
+            .collect();
+        self.bytes = self.text.bytes
+            + size_of_val(&self.lengths[..])
+            + self.keys.seal()
+            + size_of_val(&self.documents[..])
+            + size_of_val(&self.measures[..]);
+        for column in &mut self.columns {
             column
                 .sorted
-                .sort_unstable_by(|one, other| one.0.total_cmp(&other.0));
+                .sort_by(|one, other| one.0.total_cmp(&other.0));
             column.sorted.shrink_to_fit();
-            all.bytes += column.tags.bytes
+            self.bytes += column.tags.bytes
                 + column.numbers.seal()
                 + column.vectors.seal()
                 + size_of_val(&column.sorted[..]);
-            all.columns.push(column);
         }
-        all
+        self
     }
 
     /// The numbers of all its documents.
     pub(super) fn docs(&self) -> std::ops::Range<u32> {
         0..self.documents.len() as u32
+    }
+
+    #[inline]
+    pub(super) fn length(&self, doc: u32) -> u32 {
+        match self.lengths[doc as usize] {
+            u16::MAX => self.measures[doc as usize].length,
+            length => length.into(),
+        }
     }
 
     pub(super) fn key(&self, doc: u32) -> &[u8] {

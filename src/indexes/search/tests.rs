@@ -4,6 +4,7 @@ mod limits;
 mod model;
 mod parties;
 mod replies;
+mod segments;
 
 use std::sync::Arc;
 

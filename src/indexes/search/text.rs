@@ -80,6 +80,7 @@ pub(super) fn each_word(text: &[u8], mut visit: impl FnMut(&[u8])) {
     };
     for &byte in text {
         match (std::mem::take(&mut is_escaped), byte) {
+            (_, b'a'..=b'z' | b'0'..=b'9') => word.push(byte),
             (false, b'\\') => is_escaped = true,
             (false, _) if is_escapable(byte) && byte != b'_' => end(&mut word),
             _ if byte.is_ascii_control() => {}

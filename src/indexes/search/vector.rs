@@ -4,6 +4,7 @@
 
 use std::iter::Sum;
 use std::ops::{AddAssign, Mul, Sub};
+use std::sync::Arc;
 
 use half::{bf16, f16};
 
@@ -33,52 +34,93 @@ pub(super) struct Space {
     pub(super) tuning: Vec<(&'static str, i64)>,
 }
 
-/// The distance between two vectors of one space.
-pub(super) type Distance = fn(&[u8], &[u8]) -> f64;
+/// The distance of a vector from that of a query.
+pub(super) type Distance = Arc<dyn Fn(&[u8]) -> f64 + Send + Sync>;
 
 trait Float:
-    Copy + Default + Into<f64> + Sum + AddAssign + Sub<Output = Self> + Mul<Output = Self>
+    Copy
+    + Default
+    + Into<f64>
+    + Sum
+    + AddAssign
+    + Sub<Output = Self>
+    + Mul<Output = Self>
+    + Send
+    + Sync
+    + 'static
 {
+    /// Rounds a result to this precision.
+    fn rounded(value: f64) -> f64;
 }
-impl Float for f32 {}
-impl Float for f64 {}
 
-#[inline(always)]
-fn sum<const WIDTH: usize, F: Float>(
-    [one, other]: [&[u8]; 2],
-    decode: impl Fn([u8; WIDTH]) -> F,
-    term: impl Fn(F, F) -> F,
-) -> F {
-    let [one, other] = [one, other].map(|it| it.as_chunks::<WIDTH>().0.as_chunks::<LANES>());
+impl Float for f32 {
+    fn rounded(value: f64) -> f64 {
+        (value as f32).into()
+    }
+}
+
+impl Float for f64 {
+    fn rounded(value: f64) -> f64 {
+        value
+    }
+}
+
+/// Inlined, its loop is not always vectorized.
+#[inline(never)]
+fn lanes<const WIDTH: usize, F: Float>(
+    one: &[F],
+    other: &[u8],
+    term: impl Fn(F, [u8; WIDTH]) -> F,
+) -> [F; LANES] {
+    let (one, other) = (
+        one.as_chunks::<LANES>(),
+        other.as_chunks::<WIDTH>().0.as_chunks::<LANES>(),
+    );
     let mut lanes = [F::default(); LANES];
-    let mut add = |one: &[[u8; WIDTH]], other: &[[u8; WIDTH]]| {
-        for ((lane, one), other) in lanes.iter_mut().zip(one).zip(other) {
-            *lane += term(decode(*one), decode(*other));
+    for (one, other) in one.0.iter().zip(other.0) {
+        for at in 0..LANES {
+            lanes[at] += term(one[at], other[at]);
         }
-    };
-    one.0
-        .iter()
-        .zip(other.0)
-        .for_each(|(one, other)| add(one, other));
-    add(one.1, other.1);
-    lanes.into_iter().sum()
+    }
+    for ((lane, one), other) in lanes.iter_mut().zip(one.1).zip(other.1) {
+        *lane += term(*one, *other);
+    }
+    lanes
 }
 
-macro_rules! distance {
-    ($metric:expr, $float:ty, $decode:expr) => {{
-        fn dot(one: &[u8], other: &[u8]) -> f64 {
-            sum([one, other], $decode, Mul::mul).into()
-        }
-        match $metric {
-            "L2" => |one, other| sum([one, other], $decode, |a, b| (a - b) * (a - b)).into(),
-            "IP" => |one, other| ((1.0 - dot(one, other)) as $float).into(),
-            _ => |one, other| {
-                ((1.0 - dot(one, other) / (dot(one, one) * dot(other, other)).sqrt())
-                    .clamp(0.0, 2.0) as $float)
-                    .into()
-            },
-        }
-    }};
+fn distance<const WIDTH: usize, F: Float>(
+    metric: &str,
+    vector: &[u8],
+    decode: impl Fn([u8; WIDTH]) -> F + Copy + Send + Sync + 'static,
+) -> Distance {
+    let own = Vec::from_iter(vector.as_chunks().0.iter().copied().map(decode));
+    let (sum, square) = (
+        |lanes: [F; LANES]| -> f64 { lanes.into_iter().sum::<F>().into() },
+        |it: F| it * it,
+    );
+    let dot = move |own: &[F], other: &[u8]| sum(lanes(own, other, |a, b| a * decode(b)));
+    let norm = dot(&own, vector);
+    match metric {
+        "L2" => Arc::new(move |other| sum(lanes(&own, other, |a, b| square(a - decode(b))))),
+        "IP" => Arc::new(move |other| F::rounded(1.0 - dot(&own, other))),
+        _ => Arc::new(move |other| {
+            let norms = norm * sum(lanes(&own, other, |_, it| square(decode(it))));
+            F::rounded((1.0 - dot(&own, other) / norms.sqrt()).clamp(0.0, 2.0))
+        }),
+    }
+}
+
+/// As [`f16::to_f32`], in steps that exist as SIMD instructions.
+#[inline(always)]
+pub(super) fn widen(bytes: [u8; 2]) -> f32 {
+    let bits = u32::from(u16::from_le_bytes(bytes));
+    let (sign, size) = (bits >> 15 << 31, bits & 0x7FFF);
+    let bias = if size >= 0x7C00 { 255 - 31 } else { 127 - 15 };
+    let (normal, subnormal) = (
+        (size << 13) + (bias << 23),
+        (size as f32 / (1 << 24) as f32).to_bits(),
+    );
+    f32::from_bits(sign | std::hint::select_unpredictable(size < 0x400, subnormal, normal))
 }
 
 impl Space {
@@ -166,14 +208,16 @@ impl Space {
     }
 
     /// Its metric: the squared Euclidean distance, or 1 minus the inner product or the cosine.
-    pub(super) fn distance(&self) -> Distance {
+    pub(super) fn distance(&self, vector: &[u8]) -> Distance {
         match self.element {
-            "FLOAT32" => distance!(self.metric, f32, f32::from_le_bytes),
-            "FLOAT64" => distance!(self.metric, f64, f64::from_le_bytes),
-            "FLOAT16" => distance!(self.metric, f32, |it| f16::from_le_bytes(it).to_f32()),
-            "BFLOAT16" => distance!(self.metric, f32, |it| bf16::from_le_bytes(it).to_f32()),
-            "INT8" => distance!(self.metric, f32, |it| f32::from(i8::from_le_bytes(it))),
-            _ => distance!(self.metric, f32, |it| f32::from(u8::from_le_bytes(it))),
+            "FLOAT32" => distance(self.metric, vector, f32::from_le_bytes),
+            "FLOAT64" => distance(self.metric, vector, f64::from_le_bytes),
+            "FLOAT16" => distance(self.metric, vector, widen),
+            "BFLOAT16" => distance(self.metric, vector, |it| {
+                f32::from_bits(u32::from(u16::from_le_bytes(it)) << 16)
+            }),
+            "INT8" => distance(self.metric, vector, |it| f32::from(i8::from_le_bytes(it))),
+            _ => distance(self.metric, vector, |it| f32::from(u8::from_le_bytes(it))),
         }
     }
 }
