@@ -154,6 +154,13 @@ impl Remote {
         self.origins[usize::from(db)]
     }
 
+    /// The remote keys that the calls of the run may have changed so far.
+    pub(super) fn written(&self) -> impl Iterator<Item = &[u8]> {
+        let all = self.keys.values().flatten();
+        all.filter(|(_, it)| it.calls[..it.made].iter().any(|call| call.task.may_write()))
+            .map(|(key, _)| &key[..])
+    }
+
     fn state(&mut self, db: u8, key: &[u8]) -> Option<&mut State> {
         let origin = self.origins[usize::from(db)]?;
         let state = self.keys.get_mut(&origin)?.get_mut(key);

@@ -219,7 +219,9 @@ fn end_compound(
     plan: &Plan<'_>,
     running: &hold::Running<'_>,
 ) -> bool {
-    if access::is_trial(ctx.node, ctx.obstacle.as_ref()) {
+    let is_trial = access::is_trial(ctx.node, ctx.obstacle.as_ref());
+    ctx.node.waiting.indexes.end_run(is_trial);
+    if is_trial {
         hold::undo(ctx, running);
         (ctx.abort, ctx.db, ctx.outcome) = (None, running.db, Outcome::Executed);
         ctx.pushed.clear();

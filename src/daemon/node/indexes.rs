@@ -45,6 +45,8 @@ pub struct Purge {
 pub struct Indexes {
     /// By database and id.
     pub cursors: BTreeMap<(u8, u64), OpenCursor>,
+    /// Those that the present transaction or script has opened.
+    pub opened: Vec<(u8, u64)>,
     /// By shard, database and name.
     pub purges: BTreeMap<(u16, u8, Key), Purge>,
     /// The clients whose commands wait for a build or a purge.
@@ -68,6 +70,13 @@ pub struct Indexes {
 }
 
 impl Indexes {
+    /// A run of a transaction or script has ended. If it is undone, no client gets the ids of its cursors.
+    pub fn end_run(&mut self, is_undone: bool) {
+        for id in self.opened.drain(..).filter(|_| is_undone) {
+            self.cursors.remove(&id);
+        }
+    }
+
     /// The bytes that no eviction frees sooner.
     pub fn working_bytes(&self) -> usize {
         self.job_bytes[0] + self.job_bytes[1] + self.dead_bytes + self.freeing_bytes

@@ -153,7 +153,9 @@ fn tick(cx: &mut Cx<'_, Node>) {
     let now = cx.net.clock();
     let node = &mut *cx.app;
     let ticks = (cx.net.now() - node.lifecycle.started) / TICK_NANOS;
-    let sweeps = ticks.is_multiple_of(buggify::size(Size::SweepRounds, 1) as u64);
+    // A unit that pauses `main` needs the same keys in its next run.
+    let sweeps = ticks.is_multiple_of(buggify::size(Size::SweepRounds, 1) as u64)
+        && node.loans.borrower.pausing().is_none();
     let policy = node.snapshot_policy();
     node.engine.tick(now, &policy, sweeps);
     node.sample_indexes(ticks, TICKS_PER_SECOND);

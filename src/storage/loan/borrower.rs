@@ -83,8 +83,8 @@ struct Unit {
     backoff: u32,
     /// Whether only other units keep it from starting.
     is_queued: bool,
-    /// Whether it has its keys until it is removed.
-    is_kept: bool,
+    /// Ticks during which it keeps its keys without a timeout.
+    kept: u32,
 }
 
 impl Unit {
@@ -235,7 +235,7 @@ impl Borrower {
         let unit = self
             .units
             .get(&number)
-            .filter(|it| it.attempt.is_some() && (it.lapses < LAPSES_MAX || it.is_kept));
+            .filter(|it| it.attempt.is_some() && (it.lapses < LAPSES_MAX || it.kept > 0));
         self.pausing = self.pausing.or(unit.map(|it| (number, 1 << it.lapses)));
     }
 
@@ -335,7 +335,7 @@ impl Borrower {
     ) {
         debug_assert!(self.is_ready(number), "a unit runs with all of its keys");
         let unit = self.units.get_mut(&number).expect("the unit is ready");
-        (unit.runs, unit.waited, unit.is_kept) = (unit.runs + 1, 0, false);
+        (unit.runs, unit.waited, unit.kept) = (unit.runs + 1, 0, 0);
         for (&lender, claim) in claims {
             let loan = unit.loans.entry(lender).or_insert_with(|| Loan {
                 demand: base.clone(),
@@ -395,10 +395,10 @@ impl Borrower {
         self.units.remove(&number);
     }
 
-    /// Lets a ready unit have its keys and its pause until it needs others or is removed, however long that takes.
-    pub fn keep(&mut self, number: u64) {
+    /// Lets a ready unit have its keys and its pause for so many ticks, unless it needs others.
+    pub fn keep(&mut self, number: u64, ticks: u32) {
         debug_assert!(self.is_ready(number), "only granted keys are kept");
-        self.units.entry(number).and_modify(|it| it.is_kept = true);
+        self.units.entry(number).and_modify(|it| it.kept = ticks);
     }
 
     /// Ends a unit that is not executed.
@@ -417,7 +417,7 @@ impl Borrower {
             debug_assert_eq!(owner, Some(number), "an attempt belongs to one unit");
         }
         self.pausing.take_if(|it| it.0 == number);
-        unit.is_kept = false;
+        unit.kept = 0;
         self.may_start = true;
         let take = |(&lender, loan): (&u16, &mut Loan)| {
             loan.round = 0;
@@ -590,7 +590,7 @@ impl Borrower {
             }
         }
         match self.pausing.take() {
-            Some(it) if self.units[&it.0].is_kept => self.pausing = Some(it),
+            Some(it) if self.units[&it.0].kept > 0 => self.pausing = Some(it),
             Some((number, 0)) => self
                 .units
                 .get_mut(&number)
@@ -599,11 +599,11 @@ impl Borrower {
             pausing => self.pausing = pausing.map(|(number, ticks)| (number, ticks - 1)),
         }
         let mut released = Vec::new();
-        for (&number, unit) in self
-            .units
-            .iter_mut()
-            .filter(|it| it.1.refusal.is_none() && !it.1.is_kept)
-        {
+        for (&number, unit) in self.units.iter_mut().filter(|it| it.1.refusal.is_none()) {
+            if unit.kept > 0 {
+                unit.kept -= 1;
+                continue;
+            }
             let is_moving = unit.is_queued && !unit.loans.keys().any(|it| self.silent.contains(it));
             unit.age += u32::from(!is_moving);
             unit.waited += u32::from(unit.attempt.is_some());

@@ -6,6 +6,7 @@ import itertools
 import json
 import random
 import signal
+import shutil
 import struct
 
 from support import http, moves
@@ -401,3 +402,53 @@ def each_of_a_thousand_clients_finds_its_own_write():
         for n, client in enumerate(clients):
             equal([client.read_reply(), client.read_reply()], [1, [1, b"k:client%d" % n]])
         equal(succeed(balancer, COUNT), [[DOCUMENTS + len(clients)]])
+
+
+@scenario(seconds=60)
+def a_function_reads_its_hits_without_repeating_its_query():
+    library = """#!lua name=hits
+        redis.register_function('sum', function()
+            local hits, sum = redis.call('FT.SEARCH', 'h', '@n:[0 19]', 'NOCONTENT', 'LIMIT', 0, 20), 0
+            for at = 2, #hits do sum = sum + redis.call('HGET', hits[at], 'n') end
+            return sum
+        end)"""
+    with spread_cluster() as (_, balancer), balancer.connect() as client:
+        expect(client, (("FUNCTION", "LOAD", library), b"hits"), ("FCALL sum 0", 190))
+
+
+@scenario(seconds=60)
+def queries_overtake_paused_writes():
+    with spread_cluster() as (cluster, _), contextlib.ExitStack() as stack:
+        for node in cluster.nodes:
+            equal(node.call("CLIENT", "PAUSE", 600_000, "WRITE"), "OK")
+            for number in range(16):
+                stack.enter_context(node.connect()).send(encode("SET", f"k:paused{number}", 1))
+        for node in cluster.nodes:
+            check_each_once(node)
+        for node in cluster.nodes:
+            equal(node.call("CLIENT", "UNPAUSE"), "OK")
+
+
+@scenario(seconds=60)
+def shards_that_are_recovered_from_before_an_index_get_it(tmp_path):
+    with Cluster(["--replicas", "1"], shards=3) as cluster:
+        main = cluster.leader_of("0")
+        others = [it for it in cluster.nodes if it is not main]
+        fill(main)
+        succeed(main, "FT.CREATE j SCHEMA other TAG")
+        earlier = []
+        for node in others:
+            node.kill()
+            earlier.append(shutil.copytree(node.data, tmp_path / str(node.number)))
+            node.launch()
+        cluster.wait_until_ready()
+        succeed(main, "FT.DROPINDEX j", HASHES, JSON)
+        # The next entry of `main` empties its outbox, which would repeat the definitions.
+        succeed(main, COUNT, "SET b 1", "FT.ALIASADD alias h")
+        for node in cluster.nodes:
+            node.kill()
+        tool("recover", main.data, *earlier)
+        main.start()
+        eventually(main.is_ready, "the recovered node is not ready")
+        for index in "hj":
+            equal(main.call("FT.SEARCH", index, "@n:[0 inf]", "LIMIT", 0, 0), [DOCUMENTS])

@@ -79,7 +79,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>) -> Flow {
     {
         Some((unit, _)) if unit <= loans.last_unit_at_expiry => return ctx.error(AFTER_EXPIRY),
         Some((unit, Status::Ready(..))) => {
-            loans.borrower.keep(unit);
+            loans.borrower.keep(unit, u32::MAX);
             (loans.cut, progress.unit) = (Some((unit, TICKS_MAX)), None);
             ctx.reply.bulk(unit.to_string().as_bytes());
             return Flow::Continue;

@@ -10,7 +10,7 @@ use marline_indexes::search::request::Views;
 
 use super::Interpreter;
 use crate::command::codec::Key;
-use crate::command::encode::Change;
+use crate::command::encode::{self, Change};
 use crate::command::op::Action;
 use crate::command::ranges::MAIN;
 use crate::engine::borrowed::IMAGES;
@@ -62,24 +62,22 @@ impl Interpreter<'_> {
         catalog.definitions().for_each(|it| reply.bulk(&it.name));
     }
 
-    /// If the unit borrows: its keys with a prefix of an index. It runs again unless it has their whole values.
+    /// The borrowed keys with a prefix of an index that the unit has changed. It runs again unless it has their values.
     fn borrowed_documents(&self, definition: &Definition) -> Option<BTreeSet<Key>> {
-        let keys = self
-            .keyspace
-            .borrowed()?
-            .claim
-            .keys
-            .iter()
-            .filter(|it| definition.covers(it));
         let mut remote = self.keyspace.remote()?;
-        Some(
-            keys.inspect(|key| remote.need_image(self.db, key))
-                .cloned()
-                .collect(),
-        )
+        let changes = encode::changes(self.keyspace.shard(IMAGES as u16).open_changes());
+        let changed = changes.flat_map(|it| match it {
+            Change::One(op) => [Some(op.key), None],
+            Change::Transfer(it) => [Some(it.from.1), Some(it.to.1)],
+            _ => [None, None],
+        });
+        let changed = changed.flatten().chain(remote.written());
+        let keys = BTreeSet::from_iter(changed.filter(|it| definition.covers(it)).map(Key::from));
+        keys.iter().for_each(|key| remote.need_image(self.db, key));
+        Some(keys)
     }
 
-    /// If lenders have further documents: their database, and the borrowed keys, which they have to leave out.
+    /// If lenders have further documents: their database, and the changed keys, which they have to leave out.
     pub fn lent_documents(&self, definition: &Definition) -> Option<(u8, BTreeSet<Key>)> {
         let origin = self.keyspace.remote()?.origin(self.db);
         origin.zip(self.borrowed_documents(definition))

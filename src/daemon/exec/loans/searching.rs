@@ -5,6 +5,7 @@ use crate::node::context::Context;
 use crate::node::loans::Searching;
 use crate::node::peers::gathering::Gathering;
 use crate::reactor::timer::Nanos;
+use crate::shard::state::TICK_NANOS;
 
 /// How long it keeps the locks: half of the time after which they are overdue.
 const LOCKED_NANOS_MAX: Nanos = 5_000_000_000;
@@ -64,9 +65,12 @@ pub(super) fn exchange(ctx: &mut Context<'_, '_, '_>) {
 
 /// Keeps the locks, the keys of `main` and the time of a unit, so that its next run asks the same questions.
 pub(super) fn keep(ctx: &mut Context<'_, '_, '_>, number: u64) {
-    ctx.node.loans.borrower.keep(number);
+    let progress = ctx.progress.as_mut().expect("the unit has waited");
+    let left = (progress.searching.since + LOCKED_NANOS_MAX).saturating_sub(ctx.net.now());
+    progress.remote.has_diverged = true;
+    ctx.node
+        .loans
+        .borrower
+        .keep(number, (left / TICK_NANOS) as u32);
     ctx.node.loans.borrower.pause(number);
-    ctx.progress
-        .iter_mut()
-        .for_each(|it| it.remote.has_diverged = true);
 }

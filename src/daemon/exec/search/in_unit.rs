@@ -1,6 +1,6 @@
 //! The queries of transactions and scripts, which run at once on the latest keys.
 //!
-//! With several shards, the unit has locked all lenders. `main` searches its own keys and the borrowed ones, and polls
+//! With several shards, the unit has locked all lenders. `main` searches its own keys and the changed ones, and polls
 //! the lenders about the others. Without their answers the unit is undone, and runs again when they have arrived.
 
 use std::borrow::Cow;
@@ -14,9 +14,11 @@ use marline_indexes::search::results::Outcome;
 
 use super::{jobs, parts};
 use crate::command::codec::Encoded;
-use crate::command::ranges::MAIN;
+use crate::command::loan::{Claim, Extent};
+use crate::node::Node;
 use crate::node::context::{self, Context};
 use crate::node::peers::search::{LockedKeys, Part, Question};
+use crate::reactor::net::Net;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -50,6 +52,7 @@ pub(super) fn query(
             return jobs::at_once(ctx, deadline, |it| request.run(views, it));
         };
         let keys = LockedKeys {
+            attempt: ctx.node.loans.searching.attempt.unwrap_or_default(),
             at_ms,
             commands: definition.commands.clone(),
             borrowed,
@@ -94,21 +97,10 @@ fn poll(
         return Err(UNDONE);
     }
     let name = [db.encode(), keys.encode(), question.encode()].concat();
-    let token = node
-        .loans
-        .searching
-        .polls
-        .get(&name)
-        .copied()
-        .unwrap_or_else(|| {
-            let question = Question {
-                bytes_max: parts::answer_bytes_max(node),
-                ..question.clone()
-            };
-            let all = (MAIN + 1..node.owners().shards())
-                .map(|it| (it, Part::Locked(keys.clone(), question.clone())));
-            parts::send(node, ctx.net, db, all)
-        });
+    let token = match node.loans.searching.polls.get(&name) {
+        Some(&token) => token,
+        None => send(node, ctx.net, db, keys, question)?,
+    };
     node.loans.searching.polls.insert(name, token);
     if let Some(poll) = node
         .poll(token)
@@ -123,6 +115,34 @@ fn poll(
         .missed()
         .lacks_parts = true;
     Err(UNDONE)
+}
+
+/// Begins a poll, in which each lender gets only its own borrowed keys.
+fn send(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    db: u8,
+    keys: &LockedKeys,
+    question: &Question,
+) -> Result<u64> {
+    parts::check_length(node, question)?;
+    let question = Question {
+        bytes_max: parts::answer_bytes_max(node),
+        ..question.clone()
+    };
+    let lenders = node.owners().lenders(Claim {
+        keys: keys.borrowed.clone(),
+        extent: Extent::Shard,
+    });
+    let all = lenders.into_iter().map(|(lender, claim)| {
+        let keys = LockedKeys {
+            commands: keys.commands.clone(),
+            borrowed: claim.keys,
+            ..*keys
+        };
+        (lender, Part::Locked(keys, question.clone()))
+    });
+    Ok(parts::send(node, net, db, all))
 }
 
 /// FT.CREATE, FT.DROPINDEX and the like.

@@ -21,7 +21,9 @@ mod rounds;
 mod upkeep;
 mod views;
 
+use marline_documents::json::answer::Answer;
 use marline_indexes::search::error::Result;
+use marline_indexes::search::results::Outcome;
 
 use crate::command::data::SearchKind;
 use crate::command::id::CommandId;
@@ -70,9 +72,18 @@ fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -
     let outcome = in_unit::query(ctx, args, format)?;
     let definition = ctx.interpreter().0.catalog().find(args.at(1)).cloned()?;
     let request = (ctx.db, format != ReplyFormat::Resp2, since);
-    write_answer(
-        &cursors::conclude(ctx.node, ctx.net, request, (permit, &definition), outcome)?,
-        &mut ctx.reply,
-    );
+    let has_cursor = matches!(outcome, Outcome::Cursor(_));
+    let answer = cursors::conclude(ctx.node, ctx.net, request, (permit, &definition), outcome)?;
+    if has_cursor
+        && let Answer::Array(items) = &answer
+        && let Some(Answer::Integer(id)) = items.last()
+    {
+        ctx.node
+            .waiting
+            .indexes
+            .opened
+            .push((ctx.db, id.cast_unsigned()));
+    }
+    write_answer(&answer, &mut ctx.reply);
     Ok(())
 }

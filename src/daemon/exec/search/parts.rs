@@ -27,7 +27,7 @@ use crate::reactor::timer::Nanos;
 use crate::wire::decode::Value;
 use crate::wire::reply::{ReplyFormat, encoded};
 
-/// How long a shard lets the request for a view wait. It is repeated while a query needs that view.
+/// How long the request for a view waits for a scan. It is repeated while a query needs that view.
 const OPENING_NANOS: Nanos = 2_000_000_000;
 /// The limit of the length of an answer, which depends on the memory of its receiver.
 const ANSWER_BYTES: Range<usize> = 1 << 20..256 << 20;
@@ -56,6 +56,19 @@ pub(super) fn send(
 pub(super) fn answer_bytes_max(node: &Node) -> u64 {
     (jobs::spare_bytes(node) / usize::from(node.owners().shards()))
         .clamp(ANSWER_BYTES.start, ANSWER_BYTES.end) as u64
+}
+
+/// Checks that this node can send a question to all shards.
+pub(super) fn check_length(node: &Node, question: &Question) -> Result<()> {
+    let bytes = question.text.len() + question.args.args().iter().map(<[u8]>::len).sum::<usize>();
+    match bytes * usize::from(node.owners().shards())
+        <= jobs::spare_bytes(node).min(ANSWER_BYTES.end)
+    {
+        true => Ok(()),
+        false => Err(Error(
+            "OOM the query is too long to be sent to all shards".into(),
+        )),
+    }
 }
 
 /// An error reply of a shard.
@@ -95,6 +108,19 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
             if let Some(kept) = searches.views.remove(&(ticket.conn, id)) {
                 ctx.net.defer_to_thread(move || drop(kept), |_, ()| {});
             }
+            ctx.reply.nil();
+            return Flow::Continue;
+        }
+        Part::Locked(keys, _)
+            if !ctx
+                .node
+                .engine
+                .keyspace
+                .ledger(shard)
+                .latest()
+                .locks()
+                .contains_key(&keys.attempt) =>
+        {
             ctx.reply.nil();
             return Flow::Continue;
         }
@@ -146,7 +172,9 @@ pub(super) fn open(
                     .insert((ticket.conn, id), Arc::new(kept));
                 Some(id.cast_signed())
             }
-            None if cx.net.now() < pending.since + OPENING_NANOS => return Ok(false),
+            None if !builds.is_empty() || cx.net.now() < pending.since + OPENING_NANOS => {
+                return Ok(false);
+            }
             None => None,
         },
         _ => Some(NO_DEFINITION),
@@ -185,7 +213,6 @@ pub(super) fn start(cx: &mut Cx<'_, Node>, pending: Pending, kept: Arc<Kept>, qu
     });
 }
 
-/// The lock is not checked: if it has ended, no unit commits with this answer.
 fn answer_locked(
     ctx: &mut Context<'_, '_, '_>,
     (shard, deadline): (u16, Nanos),
@@ -193,6 +220,7 @@ fn answer_locked(
         at_ms,
         commands,
         borrowed,
+        ..
     }: LockedKeys,
     question: &Question,
 ) -> Result<Vec<u8>> {

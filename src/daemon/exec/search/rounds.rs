@@ -54,7 +54,7 @@ pub(super) fn advance(
                 &moment.borrow().definition,
             )?;
             *polls += 1;
-            ask(cx, &pending, &mut query, Vec::new());
+            ask(cx, &pending, &mut query, Vec::new())?;
         }
         (_, Some(token))
             if jobs::has_thread(cx.app)
@@ -68,7 +68,7 @@ pub(super) fn advance(
     Ok(Some(query))
 }
 
-fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8>) {
+fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8>) -> Result<()> {
     let question = Question {
         args: query.args.clone(),
         is_resp3: pending.ticket.format != ReplyFormat::Resp2,
@@ -79,6 +79,7 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
             .div_ceil(1_000_000),
         bytes_max: parts::answer_bytes_max(cx.app),
     };
+    parts::check_length(cx.app, &question)?;
     let moment = query
         .moment
         .as_ref()
@@ -89,6 +90,7 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
         .iter()
         .map(|(&shard, &id)| (shard, Part::Ask(id, question.clone())));
     query.poll = Some(parts::send(cx.app, &mut cx.net, pending.ticket.db, all));
+    Ok(())
 }
 
 /// Combines the answers of a complete poll on another thread.
@@ -134,7 +136,9 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
             Combined::Lost => query.moment = None,
             Combined::Ask(rounds, text) => {
                 query.rounds = rounds;
-                ask(cx, &pending, &mut query, text);
+                if let Err(error) = ask(cx, &pending, &mut query, text) {
+                    return jobs::fail(cx, &pending, &error);
+                }
             }
         }
         cx.app

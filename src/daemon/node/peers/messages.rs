@@ -386,6 +386,17 @@ pub fn split_crossing(args: Args<'_>) -> Option<(Crossing, Args<'_>)> {
     Some((Crossing::decode(crossing).ok()?, args.skip(2)))
 }
 
+/// Whether the arguments are those of a query on an index, or of a part of one. No request of its client is pending.
+pub fn is_query(args: Args<'_>) -> bool {
+    let args = if has_crossing(args) {
+        args.skip(2)
+    } else {
+        args
+    };
+    args.get(0) == Some(b"QUERY")
+        || has_permit(args) && Message::decode(args, 0).is_ok_and(|it| it.0.effect.is_read())
+}
+
 /// Whether the arguments are those of a unit across shards.
 pub fn has_crossing(args: Args<'_>) -> bool {
     args.len() > 2 && args.at(0) == b"BORROW"

@@ -20,7 +20,7 @@ pub enum Part {
     Ask(u64, Question),
     /// It drops that view.
     Close(u64),
-    /// It answers at once, from the keys that a unit has locked.
+    /// It answers at once, from the keys that a unit has locked. The reply is nil if that lock has ended.
     Locked(LockedKeys, Question),
 }
 
@@ -53,15 +53,17 @@ pub struct Question {
 /// The documents that a transaction or a script searches in a lender.
 #[derive(Debug, Clone)]
 pub struct LockedKeys {
+    /// The attempt that has locked them.
+    pub attempt: u64,
     /// The time by which they expire.
     pub at_ms: u64,
     /// The commands that define the index. The unit itself may have sent them.
     pub commands: Vec<OwnedArgs>,
-    /// The keys that `main` searches, because the unit has borrowed them.
+    /// The keys that `main` searches, because the unit has changed them.
     pub borrowed: BTreeSet<Key>,
 }
 
 encoded! { struct Opening { name, fingerprint, may_be_partial } }
 encoded! { struct Question { args, is_resp3, text, timeout_ms, bytes_max } }
-encoded! { struct LockedKeys { at_ms, commands, borrowed } }
+encoded! { struct LockedKeys { attempt, at_ms, commands, borrowed } }
 encoded! { enum Part, "part of a query" { 1 => Open(it), 2 => Ask(id, it), 3 => Close(id), 4 => Locked(keys, it) } }
