@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::backups::Backups;
 use super::caches::Caches;
+use super::documents::Documents;
 use super::invalidations::Invalidations;
 use super::models::ModelWorkload;
 use super::moves::{self, Operator};
@@ -22,11 +23,16 @@ const COMMANDS: u64 = 1_000;
 /// Fewer successful commands mean that nothing was tested: of these clients, and of the model.
 const COMMANDS_MIN: u64 = 100;
 const MODEL_COMMANDS_MIN: u64 = 20;
+/// The same two numbers for queries that return documents.
+const QUERIES: u64 = 100;
+const QUERIES_MIN: u64 = 20;
 
 /// The clients. Those whose checks do not allow for the [`Losses`] of a seed are absent.
+#[derive(Default)]
 pub struct Clients {
-    order: Order,
-    caches: Caches,
+    order: Option<Order>,
+    caches: Option<Caches>,
+    documents: Option<Documents>,
     backups: Option<Backups>,
     operator: Option<Operator>,
     workload: Option<Workload>,
@@ -44,27 +50,38 @@ impl Clients {
         if swarm.has_balancer {
             world.start_balancer();
         }
+        let operators = Clients {
+            operator: swarm.plan.has_moves.then(Operator::default),
+            backups: swarm.has_bank().then(Backups::default),
+            ..Clients::default()
+        };
+        if swarm.has_search {
+            return Clients {
+                documents: Some(Documents::new(swarm)),
+                ..operators
+            };
+        }
         let drawn = (swarm.losses != Losses::Evicted).then(|| ModelWorkload::draw(swarm));
         let across = (swarm.losses != Losses::Evicted && swarm.plan.has_loans)
             .then(|| ModelWorkload::across_shards(swarm));
         let tagged = (keeps_all && swarm.plan.has_moves).then(|| ModelWorkload::large_tag(swarm));
         Clients {
-            order: Order::new(swarm),
-            caches: Caches::default(),
-            operator: swarm.plan.has_moves.then(Operator::default),
-            backups: swarm.has_bank().then(Backups::default),
+            order: Some(Order::new(swarm)),
+            caches: Some(Caches::default()),
             workload: keeps_all.then(|| Workload::new(swarm, count.unwrap_or(swarm.clients))),
             invalidations: keeps_all.then(Invalidations::default),
             models: drawn.into_iter().chain(across).chain(tagged).collect(),
             pipelines: (keeps_all && swarm.plan.has_loans).then(|| Pipelines::new(swarm)),
             rights: (swarm.losses != Losses::Unsynced).then(Rights::default),
+            ..operators
         }
     }
 
     /// Checks the replies that have arrived, and sends the commands that are due.
     pub fn run(&mut self, world: &mut World) {
-        self.order.run(world);
-        self.caches.run(world);
+        self.order.iter_mut().for_each(|it| it.run(world));
+        self.documents.iter_mut().for_each(|it| it.run(world));
+        self.caches.iter_mut().for_each(|it| it.run(world));
         self.operator.iter_mut().for_each(|it| it.run(world));
         self.backups.iter_mut().for_each(|it| it.run(world));
         self.workload.iter_mut().for_each(|it| it.run(world));
@@ -77,7 +94,8 @@ impl Clients {
     /// When [`run`](Self::run) is due, if no reply arrives before. The other clients need no exact times.
     pub fn next_at(&self) -> u64 {
         let of_workload = self.workload.as_ref().map_or(u64::MAX, Workload::next_at);
-        self.order.next_at().min(of_workload)
+        let of_order = self.order.as_ref().map_or(u64::MAX, Order::next_at);
+        of_order.min(of_workload)
     }
 
     /// The outcomes of the commands of the workload.
@@ -89,8 +107,10 @@ impl Clients {
 
     /// Whether enough commands have succeeded to end the run.
     pub fn have_enough(&self) -> bool {
-        let workload = self.workload.as_ref();
-        workload.map_or(self.order.checked, |it| it.counts.ok) >= COMMANDS
+        let of_workload = self.workload.as_ref().map(|it| it.counts.ok);
+        let of_order = self.order.as_ref().map(|it| it.checked);
+        of_workload.or(of_order).is_none_or(|it| it >= COMMANDS)
+            && self.documents.iter().all(|it| it.queries >= QUERIES)
             && self
                 .models
                 .iter()
@@ -110,7 +130,8 @@ impl Clients {
     pub fn wait_for_replies(&mut self, world: &mut World) {
         self.backups.iter_mut().for_each(|it| it.end(world));
         world.run_within(LAST_REPLIES, |world| {
-            self.order.receive_all(world)
+            self.order.iter_mut().all(|it| it.receive_all(world))
+                & self.documents.iter_mut().all(|it| it.receive_all(world))
                 & self
                     .workload
                     .as_mut()
@@ -121,8 +142,13 @@ impl Clients {
 
     /// Checks the caches, and disconnects all clients.
     pub fn disconnect_all(&mut self, world: &mut World) {
-        self.caches.check(world);
-        self.order.disconnect_all(world);
+        self.caches.iter_mut().for_each(|it| it.check(world));
+        self.order
+            .iter_mut()
+            .for_each(|it| it.disconnect_all(world));
+        self.documents
+            .iter_mut()
+            .for_each(|it| it.disconnect_all(world));
         self.pipelines
             .iter_mut()
             .for_each(|it| it.disconnect_all(world));
@@ -139,7 +165,8 @@ impl Clients {
 
     /// Checks the data and the histories, when the replicas are equal.
     pub fn check(&mut self, world: &mut World) {
-        self.order.check(world);
+        self.order.iter_mut().for_each(|it| it.check(world));
+        self.documents.iter_mut().for_each(|it| it.check(world));
         self.pipelines.iter().for_each(Pipelines::check);
         self.rights.iter_mut().for_each(|it| it.check(world));
         self.models.iter_mut().for_each(|it| it.check(world));
@@ -156,15 +183,17 @@ impl Clients {
     /// Fails if so few commands have succeeded that nothing was tested.
     pub fn check_activity(&self) {
         let (of_order, counts) = (
-            self.order.checked,
+            self.order.as_ref().map(|it| it.checked),
             self.workload.as_ref().map(|it| it.counts),
         );
+        let queries = self.documents.as_ref().map(|it| it.queries);
         let of_model = self.models.iter().map(|it| it.replies).min();
         assert!(
-            of_order >= COMMANDS_MIN
+            of_order.is_none_or(|it| it >= COMMANDS_MIN)
+                && queries.is_none_or(|it| it >= QUERIES_MIN)
                 && counts.is_none_or(|it| it.ok >= COMMANDS_MIN)
                 && of_model.is_none_or(|it| it >= MODEL_COMMANDS_MIN),
-            "nothing was tested: order {of_order}, workload {counts:?}, model {of_model:?}"
+            "nothing was tested: order {of_order:?}, workload {counts:?}, model {of_model:?}, queries {queries:?}"
         );
     }
 }

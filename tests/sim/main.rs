@@ -29,6 +29,7 @@ mod backups;
 mod caches;
 pub mod campaign;
 mod clients;
+mod documents;
 #[allow(dead_code, reason = "its tests run in tests/rust/main.rs")]
 mod history;
 mod invalidations;
@@ -110,6 +111,7 @@ fn main() {
     options.clients = number("clients").map(|clients| clients as usize);
     options.needs_moves = matches.opt_present("moves");
     options.needs_loans = matches.opt_present("loans");
+    options.has_search = matches.opt_present("search");
     options.seconds = number("seconds").unwrap_or(options.seconds);
     if let Some(text) = matches.opt_str("without") {
         let numbers: Result<BTreeSet<usize>, _> = text.split(',').map(str::parse).collect();
@@ -164,6 +166,11 @@ fn grammar() -> getopts::Options {
         )
         .optflag("", "loans", "give every seed several shards that lend keys")
         .optflag("", "moves", "let every seed spread and gather its keys")
+        .optflag(
+            "",
+            "search",
+            "run the clients of documents and indexes instead of the others",
+        )
         .optopt("", "clients", "number of clients", "N")
         .optopt(
             "",

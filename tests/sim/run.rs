@@ -55,6 +55,8 @@ pub struct RunOptions {
     pub needs_loans: bool,
     /// Whether its keys move, whatever the seed draws.
     pub needs_moves: bool,
+    /// Whether the clients are those of [`documents`](super::documents).
+    pub has_search: bool,
 }
 
 impl RunOptions {
@@ -66,15 +68,21 @@ impl RunOptions {
             seconds: SECONDS,
             needs_loans: false,
             needs_moves: false,
+            has_search: false,
         }
     }
 
     /// Keys move in a fifth of the fresh seeds. Those up to a million stay what tests and mutations have chosen.
     fn swarm(&self) -> Swarm {
-        match self.needs_moves || self.seed > 1_000_000 && self.seed.is_multiple_of(5) {
-            true => Swarm::draw_with_moves(self.seed),
-            false => Swarm::draw(self.seed, self.needs_loans),
+        let mut swarm =
+            match self.needs_moves || self.seed > 1_000_000 && self.seed.is_multiple_of(5) {
+                true => Swarm::draw_with_moves(self.seed),
+                false => Swarm::draw(self.seed, self.needs_loans),
+            };
+        if self.has_search {
+            swarm.add_search(self.needs_loans);
         }
+        swarm
     }
 
     /// The command line that repeats the run.
@@ -85,6 +93,9 @@ impl RunOptions {
         }
         if self.seconds != SECONDS {
             text.push_str(&format!(" --seconds {}", self.seconds));
+        }
+        if self.has_search {
+            text.push_str(" --search");
         }
         if self.needs_moves {
             text.push_str(" --moves");

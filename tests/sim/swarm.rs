@@ -35,6 +35,8 @@ pub struct Swarm {
     pub plan: Plan,
     pub losses: Losses,
     pub has_balancer: bool,
+    /// Whether the clients are those of [`documents`](super::documents).
+    pub has_search: bool,
     /// Whether a client sends FLUSHDB and SWAPDB.
     pub flushes: bool,
     /// Most units in a pipeline of the [`order`](super::order) clients, and their longest pause in milliseconds.
@@ -76,7 +78,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<(Size, usize)> {
             Size::SweepRounds => 40,
             // The clients expect that their writes are accepted.
             Size::StorePages => return None,
-            Size::StepKeys | Size::MovedKey | Size::LentKey => return None,
+            Size::StepKeys | Size::MovedKey | Size::LentKey | Size::FlatDocument => return None,
             Size::Inflight | Size::SnapshotSlice | Size::BlocksAhead | Size::PendingReplies => 6,
         };
         let chosen = rng.usize(1..=most);
@@ -248,6 +250,24 @@ impl Swarm {
         swarm
     }
 
+    /// Replaces the clients by those of documents. A cluster that needs neither loans nor moves gets one shard.
+    pub fn add_search(&mut self, needs_loans: bool) {
+        let (plan, mut rng) = (self.plan, Rng::with_seed(self.plan.seed.rotate_left(52)));
+        if !needs_loans && !plan.has_moves && !plan.is_standalone {
+            self.plan = Plan {
+                shards: 1,
+                has_loans: false,
+                version: VERSION,
+                ..plan
+            };
+        }
+        self.has_search = true;
+        self.sizes
+            .extend(rng.bool().then(|| (Size::FlatDocument, rng.usize(8..120))));
+        self.sizes
+            .extend(rng.bool().then(|| (Size::Job, rng.usize(1..20))));
+    }
+
     /// `needs_loans`: the seed gets a cluster whose shards lend keys, whatever it would draw.
     pub fn draw(seed: u64, needs_loans: bool) -> Swarm {
         let mut rng = Rng::with_seed(seed);
@@ -377,6 +397,7 @@ impl Swarm {
             plan,
             losses,
             has_balancer,
+            has_search: false,
             flushes: rng.u8(..4) == 0,
             pipeline_max: match is_costly {
                 true => 24,
@@ -458,6 +479,7 @@ impl Swarm {
             ("history", plan.keep_history != "0"),
             ("loans", plan.has_loans),
             ("moves", plan.has_moves),
+            ("search", self.has_search),
             ("TLS", plan.has_tls),
             ("host names", plan.has_containers),
             ("cluster secret", plan.has_secret),

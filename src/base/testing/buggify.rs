@@ -61,11 +61,13 @@ pub enum Size {
     MovedKey,
     /// Bytes of a borrowed key that is not remote, and of a listing that is whole.
     LentKey,
+    /// Bytes of a JSON document that is flat, and of a flat container in a larger one.
+    FlatDocument,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 19] = [
+    pub const ALL: [Size; 20] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -85,6 +87,7 @@ impl Size {
         Size::StepKeys,
         Size::MovedKey,
         Size::LentKey,
+        Size::FlatDocument,
     ];
 }
 

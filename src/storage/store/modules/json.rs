@@ -23,6 +23,7 @@ use crate::command::modules::{ModuleCall, json};
 use crate::store::memory::long::Long;
 use crate::store::structures::sequence::Items;
 use crate::store::working;
+use crate::testing::buggify::{self, Size};
 use crate::wire::rdb::value::{Module, Part};
 use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
 
@@ -79,6 +80,12 @@ fn check_arguments(bytes: usize) -> Result<(), &'static str> {
     }
 }
 
+fn sizes() -> Sizes {
+    let Sizes { document, child } = Sizes::default();
+    let [document, child] = [document, child].map(|it| buggify::size(Size::FlatDocument, it));
+    Sizes { document, child }
+}
+
 fn content(document: Document) -> Content {
     match document {
         Document::Flat(bytes) => Content::Bytes(bytes),
@@ -105,7 +112,7 @@ fn flat_of_dump(version: u16, parts: &[Part]) -> Option<Vec<u8>> {
 
 fn load(version: u16, parts: &[Part]) -> Option<Content> {
     let flat = flat_of_dump(version, parts)?;
-    Some(content(Document::new(Sizes::default(), flat)))
+    Some(content(Document::new(sizes(), flat)))
 }
 
 /// Parses and runs a call. Returns its reply, and its patch if it changes the document.
@@ -180,7 +187,7 @@ fn apply(
     call: ModuleCall<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), Rejection> {
-    let (stored, sizes) = (key.value(), Sizes::default());
+    let (stored, sizes) = (key.value(), sizes());
     if call.operation >= json::WRITES {
         write_answer(&run(stored, call, reply.format())?.answer, reply);
         return Ok(());

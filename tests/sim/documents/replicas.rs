@@ -1,0 +1,166 @@
+//! Checks of the indexes of all replicas, also of those that no query reaches.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use marline::config::DATABASES;
+use marline::store::databases::Databases;
+use marline::store::{Entry, serialized};
+use marline::wire::rdb::value::{Part, Value};
+use marline_documents::json::answer::Answer;
+use marline_indexes::search::definition::Definition;
+use marline_indexes::search::limits::Allowance;
+use marline_indexes::search::request::{Request, Views};
+use marline_indexes::search::results::Outcome;
+
+use super::super::world::World;
+
+/// Time in which the last change of a definition reaches all replicas.
+const SPREAD: Duration = Duration::from_secs(10);
+
+/// The fields of a hash with their values. A JSON document has its text in the field `$`.
+type Fields = BTreeMap<String, String>;
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn stored_fields(entry: Entry<'_>, at_ms: u64) -> Fields {
+    match &serialized::value_of(entry, at_ms, 0) {
+        Value::Hash(words) | Value::ExpiringHash(words, _) => {
+            let words = Vec::from_iter(words.args().iter());
+            words
+                .chunks(2)
+                .map(|it| (text(it[0]), text(it[1])))
+                .collect()
+        }
+        Value::Module(module) if let [Part::String(json)] = &module.parts[..] => {
+            Fields::from([("$".to_owned(), text(json))])
+        }
+        other => panic!("not a document: {other:?}"),
+    }
+}
+
+/// All documents of an index, by key.
+fn indexed(
+    store: &mut Databases,
+    db: u8,
+    definition: &Definition,
+    at_ms: u64,
+) -> BTreeMap<String, Fields> {
+    let all = vec![store.latest_view(db, &definition.name).unwrap()];
+    let words = ["FT.SEARCH", "index", "@n:[-inf +inf]", "LIMIT", "0", "9999"].map(str::as_bytes);
+    let request = Request::parse(definition, &words, false).unwrap();
+    let outcome = request.run(
+        Views {
+            all,
+            at_ms,
+            progress: 1.0,
+        },
+        &Allowance::new(1 << 30, &|| false),
+    );
+    let Outcome::Complete(Answer::Array(reply)) = outcome.unwrap() else {
+        panic!("FT.SEARCH returns an array");
+    };
+    let bulk = |answer: &Answer| match answer {
+        Answer::Bulk(bytes) => text(bytes),
+        _ => panic!("not a string: {answer:?}"),
+    };
+    let row = |row: &[Answer]| match &row[1] {
+        Answer::Array(all) | Answer::Map(all) => (
+            bulk(&row[0]),
+            all.chunks(2)
+                .map(|it| (bulk(&it[0]), bulk(&it[1])))
+                .collect(),
+        ),
+        other => panic!("not fields: {other:?}"),
+    };
+    reply[1..].chunks(2).map(row).collect()
+}
+
+/// The shards of which a running node has a loaded replica.
+fn loaded_shards(world: &World, node: usize) -> Vec<u16> {
+    let replicas = world
+        .node(node)
+        .into_iter()
+        .flat_map(|it| it.engine.keyspace.replicas());
+    let numbers = replicas
+        .filter(|it| !it.is_loading())
+        .map(marline::shard::Shard::number);
+    numbers.filter(|it| *it < world.shard_count()).collect()
+}
+
+/// Checks that each index, with the marked and the uncommitted keys, has exactly the keys of its replica.
+pub fn check_indexes(world: &mut World) {
+    for node in world.nodes() {
+        for shard in loaded_shards(world, node) {
+            let engine = &mut world.node_mut(node).unwrap().engine;
+            let at_ms = engine.at_ms();
+            let store = engine.keyspace.shard_mut(shard).store_mut();
+            let of_db = |db| {
+                store
+                    .catalog(db)
+                    .definitions()
+                    .map(move |it| (db, it.clone()))
+            };
+            for (db, definition) in Vec::from_iter((0..DATABASES).flat_map(of_db)) {
+                let mut indexed = indexed(store, db, &definition, at_ms);
+                let name = format!(
+                    "index {} of node {node}, shard {shard}",
+                    text(&definition.name)
+                );
+                store.for_each(at_ms, &mut |of, key, entry| {
+                    if of == db && definition.covers(key) {
+                        let (key, stored) = (text(key), Some(stored_fields(entry, at_ms)));
+                        let found = indexed.remove(&key);
+                        assert!(
+                            found == stored,
+                            "{name} differs from the key {key}: {found:?} instead of {stored:?}"
+                        );
+                    }
+                });
+                assert!(indexed.is_empty(), "{name} has absent keys: {indexed:?}");
+            }
+        }
+    }
+}
+
+/// The nodes and shards of all replicas, by their definitions.
+fn definitions(world: &World) -> BTreeMap<Vec<String>, Vec<(usize, u16)>> {
+    let mut replicas = BTreeMap::<_, Vec<_>>::new();
+    for node in world.members() {
+        for shard in loaded_shards(world, node) {
+            let store = world
+                .node(node)
+                .unwrap()
+                .engine
+                .keyspace
+                .shard(shard)
+                .store();
+            let of_db = |db| {
+                let commands = store.catalog(db).commands();
+                commands.map(move |it| {
+                    format!(
+                        "{db}: {}",
+                        Vec::from_iter(it.args().iter().map(text)).join(" ")
+                    )
+                })
+            };
+            replicas
+                .entry((0..DATABASES).flat_map(of_db).collect())
+                .or_default()
+                .push((node, shard));
+        }
+    }
+    replicas
+}
+
+/// Checks that all replicas of all shards have the same definitions, when all faults have ended.
+pub fn check_definitions(world: &mut World) {
+    let are_equal = world.run_within(SPREAD, |it| definitions(it).len() == 1);
+    assert!(
+        are_equal,
+        "the shards have different definitions: {:?}",
+        definitions(world)
+    );
+}
