@@ -130,15 +130,15 @@ def mutated_sources(names: list[str]) -> dict[str, str]:
 
 
 def directed_scenarios(names: list[str]) -> dict[str, str]:
-    """Returns the tests that scenarios.txt names, by mutation."""
+    """Returns the tests or the options of seeds that scenarios.txt names, by mutation."""
     lines = (PATCHES / "scenarios.txt").read_text().splitlines()
     scenarios = {}
-    for name, test in (line.split() for line in lines if line and not line.startswith("#")):
+    for name, test in (line.split(maxsplit=1) for line in lines if line and not line.startswith("#")):
         module, _, function = test.rpartition("::")
         source = ROOT / "tests/sim/scripted" / f"{module.replace('::', '/')}.rs"
         if name not in names:
             raise MutationError(f"scenarios.txt: there is no {name}.patch")
-        if not source.is_file() or f"fn {function}()" not in source.read_text():
+        if not test.startswith("--") and (not source.is_file() or f"fn {function}()" not in source.read_text()):
             raise MutationError(f"scenarios.txt: there is no test {test} in tests/sim/scripted")
         scenarios[name] = test
     return scenarios
@@ -227,7 +227,9 @@ def report(names: list[str], scenarios: dict[str, str], seeds: range, executable
     print("| mutation | detected by | failed check |\n|---|---|---|")
     for name in names:
         attempts, tried = by_seed, f"seeds {seeds[0]} to {seeds[-1]}"
-        if name in scenarios:
+        if (options := scenarios.get(name, "")).startswith("--"):
+            attempts = {f"{label} {options}": (*command, *options.split()) for label, command in by_seed.items()}
+        elif name in scenarios:
             tried = "scenario"
             attempts = {tried: (executables["main"], "--exact", f"scripted::{scenarios[name]}")}
         found = detect(name, attempts)
