@@ -32,7 +32,7 @@ const CLIENTS: usize = 6;
 /// The last two clients only query, one shared index each.
 const WRITERS: usize = CLIENTS - 2;
 const PIPELINE_MAX: usize = 6;
-/// Interval of the checks of [`replicas`], in nanoseconds.
+/// Interval of [`replicas::check_indexes`], in nanoseconds.
 const CHECK_NS: u64 = 2_000_000_000;
 /// The shortest pause of a client, in nanoseconds.
 const PAUSE_NS_MIN: u64 = 10_000_000;
@@ -116,6 +116,7 @@ impl Documents {
                 self.clients[at].0 = Some(session);
             }
         }
+        replicas::check_leaders(world);
         if self.check_at <= now {
             self.check_at = now + CHECK_NS;
             replicas::check_indexes(world);

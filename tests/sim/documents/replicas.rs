@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use marline::command::ranges::MAIN;
 use marline::config::DATABASES;
 use marline::store::databases::Databases;
 use marline::store::{Entry, serialized};
@@ -153,6 +154,31 @@ fn definitions(world: &World) -> BTreeMap<Vec<String>, Vec<(usize, u16)>> {
         }
     }
     replicas
+}
+
+/// Checks that each leader without a lock has the definitions of `main`. A query would repair a difference.
+pub fn check_leaders(world: &mut World) {
+    let readers = BTreeMap::from_iter(world.readers().map(|(node, shard)| (shard, node)));
+    let main = readers.get(&MAIN).and_then(|it| world.node(*it));
+    let (shards, mut of_main) = (main.map_or(0, |it| it.owners().shards()), None);
+    for (&shard, &node) in readers.range(..shards) {
+        let store = world
+            .node_mut(node)
+            .unwrap()
+            .engine
+            .keyspace
+            .shard_mut(shard)
+            .store_mut();
+        let own = Vec::from_iter((0..DATABASES).map(|db| {
+            let all = store.committed_catalog(db).definitions();
+            Vec::from_iter(all.map(|it| (text(&it.name), it.commands.len())))
+        }));
+        let expected = of_main.get_or_insert_with(|| own.clone());
+        assert!(
+            own == *expected || !store.ledger().committed().locks().is_empty(),
+            "shard {shard} has other definitions than main: {own:?} instead of {expected:?}"
+        );
+    }
 }
 
 /// Checks that all replicas of all shards have the same definitions, when all faults have ended.
