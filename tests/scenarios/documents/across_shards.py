@@ -422,7 +422,7 @@ def queries_overtake_paused_writes():
         for node in cluster.nodes:
             equal(node.call("CLIENT", "PAUSE", 600_000, "WRITE"), "OK")
             for number in range(16):
-                stack.enter_context(node.connect()).send(encode("SET", f"k:paused{number}", 1))
+                stack.enter_context(node.connect()).send(encode(["SET", f"k:paused{number}", 1]))
         for node in cluster.nodes:
             check_each_once(node)
         for node in cluster.nodes:
@@ -452,3 +452,4 @@ def shards_that_are_recovered_from_before_an_index_get_it(tmp_path):
         eventually(main.is_ready, "the recovered node is not ready")
         for index in "hj":
             equal(main.call("FT.SEARCH", index, "@n:[0 inf]", "LIMIT", 0, 0), [DOCUMENTS])
+            check(f'lack the index "{index}"' in main.log_text(), "the shards had the definition")
