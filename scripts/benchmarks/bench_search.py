@@ -57,8 +57,8 @@ def ratio_row(benchmark: Benchmark, what: str, measured: float, beside: float, u
     goal_row(benchmark, what, text, f"{goal:g} x", measured <= goal * beside)
 
 
-def used_memory(server: Server) -> int:
-    return int(info(server, "memory")["used_memory"])
+def dataset_bytes(server: Server) -> int:
+    return int(info(server, "memory")["used_memory_dataset"])
 
 
 def compare_commands(benchmark: Benchmark, server: Server, what: str, goal: float, *commands: Sequence[str]) -> None:
@@ -73,9 +73,9 @@ def json_commands(benchmark: Benchmark) -> None:
     pairs = [str(it) for pair in RECORD.items() for it in pair]
     for shape, text, path in (("flat", minified(RECORD), "$.field_11"), ("nested", order(10), "$.items[5].name")):
         with Server() as server:
-            before = used_memory(server)
+            before = dataset_bytes(server)
             send(server, [("JSON.SET", key(number), "$", text) for number in range(keys)])
-            size = (used_memory(server) - before) / keys
+            size = (dataset_bytes(server) - before) / keys
             ratio_row(benchmark, f"memory of a {shape} document, against its text", size, len(text), "bytes", 1.2)
             send(server, [("HSET", f"h{key(number)}", *pairs) for number in range(HOT_KEYS)])
             equal(len(json.loads(server.call("JSON.GET", key(0), path))), 1, f"values at {path}")

@@ -6,7 +6,6 @@ slow minute of the machine affects both.
 
 import argparse
 import contextlib
-import csv
 import os
 import pathlib
 import shutil
@@ -98,7 +97,8 @@ def run_redis_benchmark(server, requests, pipeline, arguments, connections=CONNE
     command = redis_benchmark_command(server, requests, pipeline, arguments, connections)
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
     check(done.returncode == 0, f"redis-benchmark {' '.join(arguments)}: {done.stderr}")
-    rate = float(list(csv.reader(done.stdout.splitlines()))[-1][1])
+    # The first column is the command, whose quotes are not escaped. Six latencies follow the rate.
+    rate = float(done.stdout.split('","')[-7])
     return rate, (server.cpu_ns() - cpu) / requests
 
 

@@ -5,8 +5,8 @@ import contextlib
 import itertools
 import json
 import random
-import signal
 import shutil
+import signal
 import struct
 
 from support import http, moves
