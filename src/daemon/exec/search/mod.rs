@@ -4,8 +4,8 @@
 //! meanwhile, so it sees the earlier writes of its client, and no later one. In a transaction or a script, it runs at
 //! once on the latest keys.
 //!
-//! With several shards, the leader of `main` runs all of them: `moments` opens views, `rounds` asks these, and [`parts`]
-//! answers in each shard.
+//! With several shards, the leader of `main` runs all of them: `moments` opens views, `rounds` asks these, and
+//! [`parts`] answers in each shard.
 
 pub mod access;
 mod cursors;
@@ -21,18 +21,26 @@ mod rounds;
 mod upkeep;
 mod views;
 
+use std::time::Duration;
+
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::error::Result;
 use marline_indexes::search::results::Outcome;
 
 use crate::command::data::SearchKind;
 use crate::command::id::CommandId;
+use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
 use crate::node::auth::permit::Permit;
 use crate::node::context::{Context, Flow};
+use crate::node::searches::{Pending, Query, Task};
+use crate::reactor::timer::Nanos;
 use crate::store::modules::json::write_answer;
 use crate::wire::reply::ReplyFormat;
-use crate::wire::request::Args;
+use crate::wire::request::{Args, OwnedArgs};
+
+const TIMEOUT_MS: u64 = 30_000;
+const SHORT_NANOS: Nanos = 500_000_000;
 
 /// Executes a command, or begins it.
 pub fn execute(
@@ -59,7 +67,7 @@ pub fn execute(
         }
         SearchKind::Cursor => cursors::command(ctx, &permit, args),
         SearchKind::Query if ctx.in_transaction => run_at_once(ctx, &permit, args),
-        SearchKind::Query => match queue::add(ctx, spec, permit, args) {
+        SearchKind::Query => match enqueue(ctx, spec, permit, args) {
             Ok(()) => return Flow::Pending,
             failed => failed,
         },
@@ -85,5 +93,39 @@ fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -
             .push((ctx.db, id.cast_unsigned()));
     }
     write_answer(&answer, &mut ctx.reply);
+    Ok(())
+}
+
+/// Adds the present request to the [`queue`].
+fn enqueue(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    permit: Permit,
+    args: Args<'_>,
+) -> Result<()> {
+    let definition = views::definition(ctx.node, MAIN, (ctx.db, args.at(1)))?;
+    access::check(ctx.node, ctx.net, (ctx.conn, &permit), &definition)?;
+    let request = (args, ctx.reply.format() != ReplyFormat::Resp2);
+    let timeout_ms = jobs::with_request(&definition, request, |it| Ok(it.timeout_ms(TIMEOUT_MS)))?;
+    let since = ctx.net.clock();
+    let deadline = since + timeout_ms * 1_000_000;
+    // The ticks of the node are exact enough for longer times.
+    if deadline - since < SHORT_NANOS {
+        ctx.net
+            .call_later(Duration::from_nanos(deadline - ctx.net.now()), |_| {});
+    }
+    let pending = Pending {
+        ticket: ctx.reserve_reply(spec.id, MAIN),
+        since,
+        deadline,
+    };
+    let query = Query {
+        permit,
+        args: OwnedArgs::copy(args),
+        ..Query::default()
+    };
+    let searches = &mut ctx.node.waiting.searches;
+    searches.waiting.push_back((pending, Task::Query(query)));
+    searches.queries += 1;
     Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use marline_indexes::search::error::{Error, Result, TIMEOUT};
 use marline_indexes::search::limits::Allowance;
@@ -11,54 +10,12 @@ use super::jobs::{self, Finished};
 use super::{access, moments, parts, rounds, upkeep, views};
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
-use crate::command::spec::CommandSpec;
 use crate::node::Node;
-use crate::node::auth::permit::Permit;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::Origin;
-use crate::node::context::Context;
 use crate::node::searches::{Pending, Query, Task};
 use crate::reactor::app::Cx;
-use crate::reactor::timer::Nanos;
 use crate::wire::reply::ReplyFormat;
-use crate::wire::request::{Args, OwnedArgs};
-
-const TIMEOUT_MS: u64 = 30_000;
-const SHORT_NANOS: Nanos = 500_000_000;
-
-/// Adds the present request.
-pub(super) fn add(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &CommandSpec,
-    permit: Permit,
-    args: Args<'_>,
-) -> Result<()> {
-    let definition = views::definition(ctx.node, MAIN, (ctx.db, args.at(1)))?;
-    access::check(ctx.node, ctx.net, (ctx.conn, &permit), &definition)?;
-    let request = (args, ctx.reply.format() != ReplyFormat::Resp2);
-    let timeout_ms = jobs::with_request(&definition, request, |it| Ok(it.timeout_ms(TIMEOUT_MS)))?;
-    let since = ctx.net.clock();
-    let deadline = since + timeout_ms * 1_000_000;
-    // The ticks of the node are exact enough for longer times.
-    if deadline - since < SHORT_NANOS {
-        ctx.net
-            .call_later(Duration::from_nanos(deadline - ctx.net.now()), |_| {});
-    }
-    let pending = Pending {
-        ticket: ctx.reserve_reply(spec.id, MAIN),
-        since,
-        deadline,
-    };
-    let query = Query {
-        permit,
-        args: OwnedArgs::copy(args),
-        ..Query::default()
-    };
-    let searches = &mut ctx.node.waiting.searches;
-    searches.waiting.push_back((pending, Task::Query(query)));
-    searches.queries += 1;
-    Ok(())
-}
 
 /// Continues the indexes and the queries. Returns whether there may be messages for other nodes.
 pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
