@@ -66,7 +66,7 @@ impl<'a> Plan<'a> {
             || {
                 self.add_column(name).inspect(|&at| {
                     self.stages
-                        .push(Stage::Load(at, self.projection.add(loader)))
+                        .push(Stage::Load(at, self.projection.add(loader)));
                 })
             },
             Ok,

@@ -144,10 +144,10 @@ impl Reducer {
                 numbers.for_each(|it| add_moments((count, mean, squares), (1, it, 0.0)));
             }
             (_, State::Numbers(all), _) => {
-                all.extend(numbers.inspect(|_| bytes += 2 * size_of::<f64>()))
+                all.extend(numbers.inspect(|_| bytes += 2 * size_of::<f64>()));
             }
             (_, State::Distinct(all), Some(value)) => {
-                bytes = usize::from(all.insert(value.clone())) * 2 * value.bytes()
+                bytes = usize::from(all.insert(value.clone())) * 2 * value.bytes();
             }
             (_, State::List(all), _) => {
                 for value in elements {

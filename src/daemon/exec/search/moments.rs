@@ -102,7 +102,7 @@ fn hold(cx: &mut Cx<'_, Node>, failures: u32) {
     match failures.checked_sub(FREE_ATTEMPTS) {
         None => hold.end = hold.end.min(now),
         Some(more) if now >= 2 * hold.end - hold.start => {
-            *hold = now..now + (HOLD_NANOS << more.min(DOUBLINGS_MAX))
+            *hold = now..now + (HOLD_NANOS << more.min(DOUBLINGS_MAX));
         }
         Some(_) => {}
     }

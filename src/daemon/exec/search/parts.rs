@@ -209,7 +209,7 @@ pub(super) fn start(cx: &mut Cx<'_, Node>, pending: Pending, kept: Arc<Kept>, qu
         Ok(encoded(ReplyFormat::Resp2, |it| it.bulk(&bytes)))
     };
     jobs::start(cx, pending, work, move |cx, reply| {
-        answer::deliver_long(cx, &pending.ticket, reply)
+        answer::deliver_long(cx, &pending.ticket, reply);
     });
 }
 

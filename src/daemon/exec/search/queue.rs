@@ -130,7 +130,7 @@ fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Op
             .map(|it| Finished::new(ticket.format, it))
     };
     jobs::start(cx, pending, work, move |cx, it| {
-        it.deliver(cx, &pending, (&permit, &used))
+        it.deliver(cx, &pending, (&permit, &used));
     });
     Ok(None)
 }

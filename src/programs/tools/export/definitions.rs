@@ -59,7 +59,7 @@ impl Definitions {
                     kept.insert(name, (old, is_own));
                 }
                 None if is_own => {
-                    indexes::remove(&mut target.link, old.db, "FT.DROPINDEX", &old.name)?
+                    indexes::remove(&mut target.link, old.db, "FT.DROPINDEX", &old.name)?;
                 }
                 None => {}
             }

@@ -176,7 +176,7 @@ impl<'o> Writer<'o> {
                 // The import from another master is replacing the index, and then adds the aliases.
                 reply if self.copying.replace && indexes::is_missing(&reply) => {}
                 Reply::Error(text) => {
-                    self.lose(format!("{label}: {}", String::from_utf8_lossy(&text)))
+                    self.lose(format!("{label}: {}", String::from_utf8_lossy(&text)));
                 }
                 _ => {}
             }

@@ -40,7 +40,7 @@ impl Databases {
         let mut keys = Vec::<Box<[u8]>>::new();
         for _ in 0..SCANS_MAX {
             cursor = store.scan(cursor, count, at_ms, &mut |key| {
-                keys.extend(definition.covers(key).then(|| key.into()))
+                keys.extend(definition.covers(key).then(|| key.into()));
             });
             if cursor == 0 || 2 * keys.len() >= count {
                 break;

@@ -246,7 +246,7 @@ impl Indexing {
         let ((start, width), mut keys) = (self.scan, Vec::<Box<[u8]>>::new());
         let is_covered = |key: &[u8]| self.prefixes.may_cover(key);
         let next = dict.scan(start, size(SLICE_KEYS) / width, 0, &mut |key| {
-            keys.extend(is_covered(key).then(|| key.into()))
+            keys.extend(is_covered(key).then(|| key.into()));
         });
         // The scan would miss a key whose deletion is not committed.
         let passed = start..if next == 0 { POSITIONS } else { next };
@@ -294,7 +294,7 @@ impl Indexing {
                 finished
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
-                    .push(name)
+                    .push(name);
             }));
         }
         let (len, bytes, job_max) = (index.tail_len(), index.tail_bytes(), upkeep.room.job_max);
