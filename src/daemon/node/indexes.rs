@@ -61,7 +61,7 @@ pub struct Indexes {
     pub first_shard: u16,
     /// The most bytes that the unfinished builds take, and the merges.
     pub job_bytes: [usize; 2],
-    /// Whether a job has returned such bytes since the last turn.
+    /// Whether a job has ended since the last turn.
     pub has_more_room: bool,
     /// The bytes of dead documents and their postings.
     pub dead_bytes: usize,

@@ -190,6 +190,16 @@ impl Index {
         self.load.build_bytes
     }
 
+    /// The same for its backlog.
+    pub fn backlog_bytes(&self) -> usize {
+        self.tail_bytes() + self.build.as_ref().map_or(0, |it| it.load.build_bytes)
+    }
+
+    /// Whether the running build has left a part of the tail.
+    pub fn builds_in_parts(&self) -> bool {
+        self.build.as_ref().is_some_and(|it| !it.is_whole)
+    }
+
     /// Whether it has neither a tail nor a postponed merge.
     pub fn is_tidy(&self) -> bool {
         self.tail.is_empty() && !self.may_merge

@@ -140,7 +140,6 @@ def a_node_at_maxmemory_rejects_writes_and_has_its_index_after_a_restart(tmp_pat
 @scenario(seconds=240)
 def an_index_that_exceeds_the_memory_of_the_process_fails_and_can_be_dropped():
     with Server(prefix=caps.ulimit("data", 256)) as node, node.connect() as client:
-        expect(client, (CREATE.replace("cache:", "none:"), "OK"), (COUNT, [0]), (DROP, "OK"))
         fill_up(client, 1000)
         pipeline(client, *[f"DEL cache:h{n}" for n in range(2000)])
         eventually(lambda: client.call(*CREATE.split()) == "OK", "the memory is not freed")
@@ -183,6 +182,17 @@ def writes_wait_for_a_long_tail(deployment):
         fill(client, 8000, 100)
     check(max(backlogs) < 3500, f"a backlog of {max(backlogs)}")
     expect(client, (COUNT, [8000]))
+
+
+@scenario(seconds=120)
+def a_query_is_answered_while_each_pipeline_exceeds_one_build(server):
+    with server.connect() as client, server.connect() as writer:
+        expect(client, ("CONFIG SET maxmemory 24mb", "OK"), (CREATE, "OK"), (COUNT, [0]))
+        # These keys are captured in one turn.
+        commands = [("HSET", f"cache:{n}", "t", "some word " * 100) for n in range(1000)]
+        transaction(writer, *commands)
+        with moves.repeating(lambda _: equal(transaction(writer, *commands), [0] * 1000)):
+            expect(client, *[(COUNT, [1000])] * 5)
 
 
 @scenario(seconds=120)

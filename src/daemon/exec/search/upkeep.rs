@@ -15,10 +15,14 @@ const TIDY_NANOS: Nanos = 500_000_000;
 #[inline]
 pub(super) fn advance(cx: &mut Cx<'_, Node>) {
     let (keyspace, now) = (&cx.app.engine.keyspace, cx.net.now());
-    let is_thorough = cx.app.waiting.indexes.tidy_at <= now;
-    if !is_thorough
-        && !(0..keyspace.count()).any(|it| keyspace.shard(it).store().may_have_indexes())
-    {
+    let indexes = &cx.app.waiting.indexes;
+    let is_thorough = indexes.tidy_at <= now;
+    let has_work = is_thorough
+        || indexes.has_more_room
+        || indexes.resume_at.is_some()
+        || !indexes.purges.is_empty()
+        || (0..keyspace.count()).any(|it| keyspace.shard(it).store().has_index_work());
+    if !has_work {
         return;
     }
     if is_thorough {

@@ -10,7 +10,7 @@ use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, NO_INDEX, Result};
 use marline_indexes::search::request::Views;
 
-use super::room;
+use super::{jobs, room};
 use crate::node::Node;
 use crate::node::searches::Builds;
 use crate::store::indexing::upkeep::LAGGING;
@@ -47,6 +47,7 @@ pub(super) fn open(
     };
     // A write whose outcome its client does not know must not arrive after the query.
     let mut is_ready = node.waiting.fences.batches_left == 0;
+    let (spare_bytes, mut backlog_bytes) = (jobs::spare_bytes(node), 0);
     for shard in shards {
         if !may_be_partial {
             room::check_index(node, (shard, db), name)?;
@@ -64,6 +65,8 @@ pub(super) fn open(
                     || index.backlog() <= BACKLOG_MAX
             }
         };
+        backlog_bytes += index.backlog_bytes();
+        is_ready &= views.progress < 1.0 || backlog_bytes <= spare_bytes;
         if is_ready {
             let view = index.view(views.progress == 1.0);
             views

@@ -300,7 +300,10 @@ impl Indexing {
         let (len, bytes, job_max) = (index.tail_len(), index.tail_bytes(), upkeep.room.job_max);
         *is_wanted &= len > 0;
         let is_filled = len >= size(SCANNED_TAIL) || bytes >= job_max / 2;
-        let is_long = len >= tail_min + size(TAIL_MAX) || bytes >= job_max;
+        // Queries wait for builds of a whole tail.
+        let is_long = len >= tail_min + size(TAIL_MAX)
+            || bytes >= job_max
+            || !is_scanning && index.builds_in_parts();
         // Without a job that will end, a write gets the error of a full node.
         let will_end = has_room || upkeep.room.taken != [0; 2];
         include(&mut agenda.untidy, name, !index.is_tidy());
@@ -333,10 +336,22 @@ impl Databases {
             .map_or(&mut store.dict, |it| &mut it.1)
     }
 
-    /// Returns false if no database has an index.
+    /// Whether an index needs an upkeep, although no job has ended.
     #[inline]
-    pub fn may_have_indexes(&self) -> bool {
+    pub fn has_index_work(&self) -> bool {
+        let has_work = |dict: &Dict| {
+            dict.indexing.as_ref().is_some_and(|it| {
+                !it.is_current
+                    || !it.marked.is_empty()
+                    || !it.agenda.due.is_empty()
+                    || it.can_scan()
+            })
+        };
         self.may_have_indexes
+            && self
+                .stores
+                .iter()
+                .any(|it| has_work(it.replaced.front().map_or(&it.dict, |it| &it.1)))
     }
 
     /// Captures marked keys, continues a scan, and exchanges work with other threads.
@@ -388,7 +403,7 @@ impl Databases {
         let indexing = dict.indexing.as_ref();
         let index = indexing.and_then(|it| it.scanned(definition));
         let (view, mut cursor, mut bytes) = index.map_or((View::default(), Some(0), 0), |it| {
-            (it.view(true), None, it.tail_bytes())
+            (it.view(true), None, it.backlog_bytes())
         });
         let (mut keys, mut changes) = (pending(dict, definition), Changes::new());
         let marked = indexing.iter().flat_map(|it| &it.marked);
