@@ -171,7 +171,7 @@ macro_rules! server_commands {
             "session numbers"
             "From the balancer: the requests of its session whose replies it has received.",
         ReplCommands "repl|commands" 3 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Server "7.0.15"
-            {Admin OwnNode Movable Base [] []} "O(1)"
+            {Read OwnNode Movable Base [] []} "O(1)"
             "version"
             "From the balancer: it knows the commands of this version of the protocol between nodes.",
         ReplFence "repl|fence" 4 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Server "7.0.15"
