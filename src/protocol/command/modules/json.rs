@@ -140,7 +140,7 @@ macro_rules! json {
             ""
             "Shows the internals of a document.",
         JsonDebugMemory(super::modules::json::memory) "json.debug|memory" -3 [READONLY] SECOND Module "8.0.0"
-            {Read Leader Movable Module [RO] [Varying]} "O(N) where N is the size of the visited values"
+            {Read Leader Movable Module [RO ACCESS] [Varying]} "O(N) where N is the size of the visited values"
             "key [path]"
             "Returns the bytes in which values are stored.",
         JsonDebugHelp "json.debug|help" 2 [LOADING] NONE Module "8.0.0"
