@@ -195,3 +195,28 @@ def an_export_to_a_server_without_search_names_the_index(server):
         contains(tool("export", server.address, url(target), code=1), 'skipped 1: index "h"')
         check(target.call("EXISTS", "k"), "the key is missing")
         contains(tool("export", "--replace", "--allow-loss", server.address, url(target)), 'left out: index "h"')
+        with Tool("export", "--follow", "--replace", server.address, url(target)) as running:
+            running.wait_for()
+            expect(target, ("FLUSHALL", "OK"))
+            running.wait_for_again()
+            expect(server, ("SET last 1", "OK"))
+            contains(running.interrupt(code=1), 'skipped 1: index "h"')
+        expect(target, ("EXISTS k last", 2))
+
+
+@scenario()
+def an_export_that_may_not_read_definitions_fails_only_if_there_are_some(server):
+    expect(server, ("SET k v", "OK"), ("ACL SETUSER default -ft._definitions", "OK"))
+    with Server() as target:
+        check("index" not in tool("export", server.address, url(target)), "a warning without an index")
+        expect(server, ("FT.CREATE h SCHEMA t TAG", "OK"), ("FT.SEARCH h *", [0]))
+        contains(tool("export", "--replace", server.address, url(target), code=1), "all search indexes: NOPERM")
+
+
+@scenario()
+def followed_definitions_delete_neither_keys_nor_other_indexes_of_the_target(server):
+    own, created = "FT.CREATE own SCHEMA t TAG", "FT.CREATE a SCHEMA t TAG"
+    expect(server, (own, "OK"), ("FT.ALIASADD a own", "OK"), ("HSET k t x", 1))
+    with master(dump(), [created, "FT._DROPINDEXIFX a DD"]) as source:
+        contains(tool("import", "--follow", server.address, source, code=1), "without naming the deleted documents")
+    equal((definitions(server), server.call("EXISTS", "k")), ({0: [created, own]}, 1))

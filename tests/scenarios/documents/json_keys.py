@@ -159,3 +159,9 @@ def http_stores_merges_and_returns_documents(server):
     equal([send("PATCH", path, '{"a":null}', If_Match=version)[0] for _ in range(2)], [204, 412])
     equal([send("PATCH", path, "[]")[0], send("PATCH", f"{path}?readonly=true", "{}")[0]], [415, 403])
     expect(server, ("JSON.GET k", b'{"b":2}'), ("PERSIST k", 1))
+
+
+@scenario()
+def http_reports_another_type_to_a_user_without_json(server):
+    expect(server, ("HSET h f v", 1), ("ACL SETUSER default -@json", "OK"))
+    equal(Client(server).send("GET", "/v1/kv/h")[0], 409)

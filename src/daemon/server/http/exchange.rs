@@ -263,9 +263,12 @@ impl Exchange {
                 action.is_document = true;
                 self.run()
             }
-            // During an upgrade, a key that is no string cannot be a document either.
+            // If JSON.GET is refused, during an upgrade or to this user, the error of GET stands.
             (Stage::Run | Stage::Compare, Action::Key(action))
-                if action.is_document && failed.is_some_and(|text| text == NO_TYPE.as_bytes()) =>
+                if action.is_document
+                    && failed.is_some_and(|text| {
+                        text == NO_TYPE.as_bytes() || text.starts_with(b"NOPERM")
+                    }) =>
             {
                 Step::Respond(json::error(WRONG_TYPE.as_bytes()))
             }

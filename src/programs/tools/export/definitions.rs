@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::tools::failure::Failure;
 use crate::tools::output::print_warning;
 use crate::tools::transfer::indexes;
-use crate::tools::transfer::link::Link;
+use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::writer::Writer;
 use crate::wire::rdb::index::Index;
 
@@ -18,6 +18,7 @@ pub(super) struct Definitions {
     pub(super) is_stale: bool,
     /// Whether the target may have lost some since.
     pub(super) may_be_lost: bool,
+    has_warned: bool,
 }
 
 impl Definitions {
@@ -36,11 +37,7 @@ impl Definitions {
                 .into_iter()
                 .map(|it| ((it.db, it.name.clone()), it))
                 .collect(),
-            Err(reason) => {
-                let text = format!("if the source has search indexes, they are left out: {reason}");
-                target.bar.suspend(|| print_warning(&text));
-                return Ok(());
-            }
+            Err(reason) => return self.report_unread(source, target, &reason),
         };
         let mut kept = BTreeMap::new();
         for (name, (old, is_own)) in std::mem::take(&mut self.copied) {
@@ -74,6 +71,25 @@ impl Definitions {
                 None => target.define(&index)?,
             };
             self.copied.insert(name, (index, is_own));
+        }
+        Ok(())
+    }
+
+    /// Reports that the source refuses to list its indexes, unless it is known to have none.
+    fn report_unread(
+        &mut self,
+        source: &mut Link<'_>,
+        target: &mut Writer<'_>,
+        reason: &str,
+    ) -> Result<(), Failure> {
+        let info = source.call(0, &[b"INFO", b"search"])?;
+        match info_field(info.text().unwrap_or_default(), "search_number_of_indexes") {
+            Some(count) if count != "0" => target.lose(format!("all search indexes: {reason}")),
+            None if !std::mem::replace(&mut self.has_warned, true) => {
+                let text = format!("if the source has search indexes, they are left out: {reason}");
+                target.bar.suspend(|| print_warning(&text));
+            }
+            _ => {}
         }
         Ok(())
     }

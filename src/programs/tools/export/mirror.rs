@@ -179,7 +179,7 @@ impl Mirror<'_, '_> {
                         return Ok(());
                     }
                     reached = since;
-                    if self.target.writer.tally.is_complete()
+                    if self.target.writer.tally.has_all_keys()
                         && !std::mem::replace(&mut is_announced, true)
                     {
                         has_caught_up = true;
@@ -220,7 +220,7 @@ impl Mirror<'_, '_> {
     fn has_target_lost_keys(&mut self) -> Result<bool, Failure> {
         let link = &mut self.target.writer.link;
         // A key that the target has rejected or may evict would be missing after each pass.
-        let has_all = self.target.writer.tally.is_complete() && !self.allows_loss;
+        let has_all = self.target.writer.tally.has_all_keys() && !self.allows_loss;
         let has_lost =
             self.losses.poll(link)? || has_all && self.target.witnesses.is_one_missing(link)?;
         if has_lost {

@@ -11,7 +11,7 @@ use super::extra_keys::ExtraKeys;
 use super::marker::Marker;
 use super::masters::SLOTS_MOVE;
 use super::repair::{Repair, keys_of};
-use super::rewrite::{definition, is_script_with_expiry, rewrite};
+use super::rewrite::{definition, deletes_documents, is_script_with_expiry, rewrite};
 use crate::client::error::{ErrorClass, classify};
 use crate::command::resolve;
 use crate::command::spec::CommandSpec;
@@ -210,6 +210,13 @@ impl<'o> Applier<'o> {
 
     /// Changes an index or an alias. Each master of a cluster sends the same commands, and the last one prevails.
     fn define(&mut self, db: u8, args: Args<'_>) -> Result<(), Stop> {
+        // The target would delete by its own definition, and also keys that are not from this source.
+        if deletes_documents(args) {
+            return Err(Stop::Diverged(format!(
+                "the source has dropped the index \"{}\" without naming the deleted documents",
+                args.at(1).escape_ascii()
+            )));
+        }
         let link = &mut self.writer.link;
         let (reply, needs_index) = match args.at(0) {
             b"FT.CREATE" => (indexes::replace(link, db, args)?, false),

@@ -133,6 +133,12 @@ pub(super) fn definition(args: Args<'_>) -> Option<OwnedArgs> {
     Some(with_word(args, 0, name.as_bytes()))
 }
 
+/// Whether a result of [`definition`] also deletes the documents of its index.
+pub(super) fn deletes_documents(args: Args<'_>) -> bool {
+    is(args, 0, "FT.DROPINDEX") && is(args, 2, "DD")
+        || is(args, 0, "FT.DROP") && !is(args, 2, "KEEPDOCS")
+}
+
 fn is(args: Args<'_>, at: usize, word: &str) -> bool {
     let found = args.get(at);
     found.is_some_and(|found| found.eq_ignore_ascii_case(word.as_bytes()))

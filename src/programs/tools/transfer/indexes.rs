@@ -59,7 +59,7 @@ pub(in crate::tools) fn add(
     }
 }
 
-/// Executes `FT.CREATE`, in place of an index with the same name, and returns its reply.
+/// Executes `FT.CREATE`, in place of an index or alias with the same name, and returns its reply.
 pub(in crate::tools) fn replace(
     link: &mut Link<'_>,
     db: u8,
@@ -69,7 +69,15 @@ pub(in crate::tools) fn replace(
     if !exists(&reply) {
         return Ok(reply);
     }
-    remove(link, db, "FT.DROPINDEX", command.at(1))?;
+    // FT.DROPINDEX of an alias would drop its index.
+    let (name, listed) = (command.at(1), link.execute(db, "FT._LIST", &[])?);
+    let is_index = strings(&listed).any(|it| it == name);
+    let removal = if is_index {
+        "FT.DROPINDEX"
+    } else {
+        "FT.ALIASDEL"
+    };
+    remove(link, db, removal, name)?;
     add(link, db, command)
 }
 

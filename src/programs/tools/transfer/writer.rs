@@ -9,7 +9,7 @@
 //! These commands can be repeated. So they are sent again if a leader has changed or the connection was lost, and a
 //! copy that was interrupted can be started again. A batch must not have the same key with two values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
@@ -117,7 +117,7 @@ impl<'o> Writer<'o> {
             true => self
                 .bar
                 .suspend(|| print_warning(&format!("left out: {what}"))),
-            false => self.tally.skip(what),
+            false => _ = self.tally.lost.insert(what),
         }
     }
 
@@ -406,6 +406,8 @@ pub(in crate::tools) struct Tally {
     pub(in crate::tools) updated: u64,
     /// Search indexes that were created.
     indexes: u64,
+    /// Search indexes and parts of them that were left out.
+    lost: BTreeSet<String>,
     /// Keys that the source does not have.
     deleted: u64,
     /// Keys that existed and were not overwritten.
@@ -422,6 +424,11 @@ impl Tally {
 
     /// Whether nothing was left out.
     pub(in crate::tools) fn is_complete(&self) -> bool {
+        self.has_all_keys() && self.lost.is_empty()
+    }
+
+    /// Whether nothing but search indexes was left out.
+    pub(in crate::tools) fn has_all_keys(&self) -> bool {
         self.errors.count == 0 && self.skipped.is_empty()
     }
 
@@ -434,7 +441,8 @@ impl Tally {
     pub(in crate::tools) fn summary(&self, verb: &str) -> String {
         self.errors.finish();
         let mut text = String::new();
-        for (what, count) in &self.skipped {
+        let lost = self.lost.iter().map(|what| (what, &1));
+        for (what, count) in self.skipped.iter().chain(lost) {
             text.push_str(&format!("skipped {count}: {what}\n"));
         }
         if self.indexes > 0 {
@@ -446,7 +454,7 @@ impl Tally {
                 "copied after changes: {updated}, deleted: {deleted}\n"
             ));
         }
-        let skipped: u64 = self.skipped.values().sum();
+        let skipped = self.skipped.values().sum::<u64>() + self.lost.len() as u64;
         text.push_str(&format!(
             "{verb}: {}, expired: {}, existing: {}, failed: {}, skipped: {skipped}\n",
             self.written, self.expired, self.existing, self.errors.count
