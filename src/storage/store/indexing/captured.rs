@@ -27,8 +27,10 @@ impl Captured {
         let hash = dict.seed().hash(key);
         let mut visit = Visit::new(dict, key, hash, 0, Usage::UNRECORDED);
         visit.entry().filter(|it| {
+            // A run that has read or copied the placeholder of a borrowed document is undone.
+            let is_placeholder = it.encoding == Encoding::ModuleBytes && it.value.len() == 1;
             it.encoding.value_type() == ValueType::Hash
-                || it.module_head() == Some(&[json::TYPE.number])
+                || it.module_head() == Some(&[json::TYPE.number]) && !is_placeholder
         })?;
         Some(Arc::new(Captured {
             content: visit.content()?,
@@ -42,11 +44,6 @@ impl Captured {
         definition: &Definition,
     ) -> Option<Arc<dyn Document>> {
         (self.hash().is_none() == definition.is_json).then(|| Arc::clone(self) as Arc<dyn Document>)
-    }
-
-    /// Whether it is a borrowed JSON document without its value.
-    pub(super) fn is_placeholder(&self) -> bool {
-        self.content.encoding == Encoding::ModuleBytes && self.content.value.bytes().len() == 1
     }
 
     fn entry(&self) -> Entry<'_> {

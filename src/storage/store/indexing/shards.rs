@@ -69,10 +69,7 @@ impl Databases {
     pub fn view_of_keys(&mut self, db: u8, definition: &Definition, keys: BTreeSet<Key>) -> View {
         let dict = &mut self.get_mut(db).dict;
         let changes = keys.into_iter().map(|key| {
-            // A run with a placeholder among them is undone.
-            let document = Captured::of(dict, &key)
-                .filter(|it| !it.is_placeholder())
-                .and_then(|it| it.for_index(definition));
+            let document = Captured::of(dict, &key).and_then(|it| it.for_index(definition));
             (key, document)
         });
         View::default().with(changes.collect())
