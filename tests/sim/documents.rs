@@ -12,7 +12,7 @@
 mod commands;
 mod group;
 mod model;
-mod replicas;
+pub mod replicas;
 mod replies;
 
 use std::collections::VecDeque;
@@ -61,6 +61,7 @@ struct Session {
 pub struct Documents {
     rng: Rng,
     rules: Rules,
+    has_expiry: bool,
     pause_ns: u64,
     /// Each client, and when it sends its next pipeline.
     clients: [(Option<Session>, u64); CLIENTS],
@@ -78,6 +79,7 @@ impl Documents {
         let flushes = rng.bool();
         let is_free = |db: &u8| flushes && *db != swarm.plan.db;
         Documents {
+            has_expiry: rng.u8(..3) > 0,
             rng,
             rules: Rules {
                 losses: swarm.losses,
@@ -133,6 +135,7 @@ impl Documents {
                 client % 2 == 1
             },
             has_tag: self.rng.u8(..4) == 0,
+            has_expiry: self.has_expiry,
             databases: (client == 0 && free.len() >= 2)
                 .then(|| [(); 2].map(|()| free.pop().unwrap())),
         };
@@ -235,6 +238,9 @@ impl Documents {
 
     fn on_reply(&mut self, world: &World, session: &Session, unit: Unit, reply: &str) {
         let (names, sent_at) = (self.groups[session.group].names, session.sent_at);
+        // The scores of a unit across shards have the statistics of its first run.
+        let may_count_expired =
+            self.has_expiry && world.plan().has_loans && unit.form != Form::Alone;
         let outcome = match reply {
             _ if is_rejection(reply) => Outcome::Rejected,
             _ if reply.starts_with("-UNKNOWN") => Outcome::Unknown,
@@ -247,6 +253,9 @@ impl Documents {
                         .map(|(command, words)| match *command {
                             Command::Query(query) if !words[0].starts_with('-') => {
                                 let rows = replies::rows(query, &words);
+                                if query == Query::Scored && !may_count_expired {
+                                    replies::check_scores(&rows);
+                                }
                                 self.queries += u64::from(!rows.is_empty());
                                 if query.is_shared() && names.databases.is_none() {
                                     let is_atomic = unit.form != Form::Alone;
@@ -331,6 +340,7 @@ impl Documents {
                 let reply = world.request(node, &unit.text(names));
                 assert!(reply.starts_with('*'), "a query at the end: {reply}");
                 let rows = replies::rows(Query::Scored, &replies::split(&reply, &unit)[0]);
+                replies::check_scores(&rows);
                 self.add_sightings(world, (is_json, false), sent_at, &rows, None);
             }
         }

@@ -29,7 +29,7 @@ mod backups;
 mod caches;
 pub mod campaign;
 mod clients;
-mod documents;
+pub mod documents;
 #[allow(dead_code, reason = "its tests run in tests/rust/main.rs")]
 mod history;
 mod invalidations;

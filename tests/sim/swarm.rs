@@ -262,6 +262,9 @@ impl Swarm {
             };
         }
         self.has_search = true;
+        // Few documents are hidden during a move, unless nearly all count as large.
+        self.sizes
+            .extend((plan.has_moves && plan.seed % 2 == 1).then_some((Size::MovedKey, 20)));
         self.sizes
             .extend(rng.bool().then(|| (Size::FlatDocument, rng.usize(8..120))));
         self.sizes

@@ -16,13 +16,15 @@ const SCRIPT: &str = "local all, words = {}, {} for _, word in ipairs(ARGV) do \
     if type(it) == 'table' and it.err and (it.err:find('^OOM') or it.err:find('^NOSPACE')) then return it end \
     all[#all + 1] = it words = {} end end return all";
 
-/// What the names of a group's keys and indexes follow from.
+/// What the commands of a group, and the names of its keys and indexes, follow from.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Names {
     pub group: usize,
     pub is_json: bool,
     /// Whether its keys are in one shard.
     pub has_tag: bool,
+    /// Whether keys and fields expire, which is the same for all groups.
+    pub has_expiry: bool,
     /// Its own databases, if it has any.
     pub databases: Option<[u8; 2]>,
 }
@@ -121,8 +123,8 @@ impl Command {
             8..13 => Command::Get(key),
             13..16 => Command::Delete(key),
             16..25 => Command::Rename(key, other),
-            25..28 => Command::Expire(key, rng.u64(1..2_500)),
-            28..32 if !is_json => Command::ExpireText(key, rng.u64(1..2_500)),
+            25..28 if names.has_expiry => Command::Expire(key, rng.u64(1..2_500)),
+            28..32 if names.has_expiry && !is_json => Command::ExpireText(key, rng.u64(1..2_500)),
             28..36 if is_json => Command::PutBoth(key, other, number),
             36..38 if is_json => Command::GetBoth(key, other),
             38..41 if is_json => Command::MergeText(key, number),

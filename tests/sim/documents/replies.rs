@@ -68,7 +68,7 @@ fn total(words: &[String]) -> &str {
     value(words, "total_results").unwrap_or(&words[0])
 }
 
-/// The documents in a reply. Each key must occur once, and all documents of an index must fit their total and scores.
+/// The documents in a reply. Each key must occur once, and all documents of an index must fit their total.
 pub fn rows(query: Query, words: &[String]) -> Vec<Row> {
     let is_key = |word: &String| PREFIXES.iter().any(|it| word.starts_with(it));
     let row = |words: &[String]| Row {
@@ -88,14 +88,11 @@ pub fn rows(query: Query, words: &[String]) -> Vec<Row> {
         !query.is_shared() || total(words) == rows.len().to_string(),
         "the total of a query is not the number of its rows: {words:?}"
     );
-    if query == Query::Scored {
-        check_scores(&rows);
-    }
     rows
 }
 
 /// Computes BM25 for the word `fox` from all documents.
-fn check_scores(rows: &[Row]) {
+pub fn check_scores(rows: &[Row]) {
     let count = |row: &Row, word| row.fields.matches(word).count() as f64;
     let length = |row: &Row| count(row, "fox") + count(row, "owl");
     let matches = || rows.iter().filter(|it| it.fields.contains("fox"));

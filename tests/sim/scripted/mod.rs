@@ -44,6 +44,7 @@ mod repair;
 mod scale;
 mod scans;
 mod script;
+mod search;
 mod secrets;
 mod sessions;
 mod users;

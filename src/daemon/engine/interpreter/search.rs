@@ -62,8 +62,9 @@ impl Interpreter<'_> {
         catalog.definitions().for_each(|it| reply.bulk(&it.name));
     }
 
-    /// The borrowed keys with a prefix of an index that the unit has changed. It runs again unless it has their values.
-    fn borrowed_documents(&self, definition: &Definition) -> Option<BTreeSet<Key>> {
+    /// The borrowed keys with a prefix of an index that the unit has changed, or that may have expired since the
+    /// time `at_ms`. It runs again unless it has their values.
+    fn borrowed_documents(&self, definition: &Definition, at_ms: u64) -> Option<BTreeSet<Key>> {
         let mut remote = self.keyspace.remote()?;
         let changes = encode::changes(self.keyspace.shard(IMAGES as u16).open_changes());
         let changed = changes.flat_map(|it| match it {
@@ -71,16 +72,32 @@ impl Interpreter<'_> {
             Change::Transfer(it) => [Some(it.from.1), Some(it.to.1)],
             _ => [None, None],
         });
-        let changed = changed.flatten().chain(remote.written());
+        let (images, now_ms) = (self.keyspace.shard(IMAGES as u16).store(), self.time.at_ms);
+        let claimed = self
+            .keyspace
+            .borrowed()?
+            .claim
+            .keys
+            .iter()
+            .map(|it| &it[..]);
+        let expired = claimed.filter(|key| {
+            let image = images.lookup(self.db, key, now_ms);
+            image.is_none_or(|it| it.next_field_expiry(at_ms) != it.next_field_expiry(now_ms))
+        });
+        let changed = changed.flatten().chain(remote.written()).chain(expired);
         let keys = BTreeSet::from_iter(changed.filter(|it| definition.covers(it)).map(Key::from));
         keys.iter().for_each(|key| remote.need_image(self.db, key));
         Some(keys)
     }
 
     /// If lenders have further documents: their database, and the changed keys, which they have to leave out.
-    pub fn lent_documents(&self, definition: &Definition) -> Option<(u8, BTreeSet<Key>)> {
+    pub fn lent_documents(
+        &self,
+        definition: &Definition,
+        at_ms: u64,
+    ) -> Option<(u8, BTreeSet<Key>)> {
         let origin = self.keyspace.remote()?.origin(self.db);
-        origin.zip(self.borrowed_documents(definition))
+        origin.zip(self.borrowed_documents(definition, at_ms))
     }
 
     /// The definition of an index, and the documents that this node has at a time, with all writes so far.
@@ -89,7 +106,7 @@ impl Interpreter<'_> {
     /// There is no such index, or no memory for it.
     pub fn latest_views(&mut self, name: &[u8], at_ms: u64) -> Result<(Arc<Definition>, Views)> {
         let definition = Arc::clone(self.catalog().find(name)?);
-        let mut borrowed = self.borrowed_documents(&definition);
+        let mut borrowed = self.borrowed_documents(&definition, at_ms);
         let all = self.keyspace.range_of(self.scope.only).map(|shard| {
             let store = self.keyspace.shard_mut(shard as u16).store_mut();
             match borrowed.take_if(|_| shard == IMAGES) {

@@ -9,7 +9,7 @@ use marline_documents::json::answer::Answer;
 use marline_indexes::search::catalog::Revision;
 use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::limits::ROWS_MAX;
-use marline_indexes::search::request::Next;
+use marline_indexes::search::request::{Next, Views};
 use marline_indexes::search::results::Outcome;
 
 use super::{jobs, parts};
@@ -44,12 +44,17 @@ pub(super) fn query(
     let (definition, views) = ctx
         .net
         .keep_alive_during(|| interpreter.latest_views(args.at(1), at_ms))?;
-    let lent = interpreter.lent_documents(&definition);
+    let lent = interpreter.lent_documents(&definition, at_ms);
+    // The rows expire as for the unit's other commands. Statistics must not, or each run would ask new questions.
+    let present = Views {
+        at_ms: ctx.node.engine.at_ms(),
+        ..views.clone()
+    };
     jobs::with_request(&definition, (args, is_resp3), |request| {
         let timeout_ms = request.timeout_ms(TIMEOUT_MS);
         let deadline = since + timeout_ms * 1_000_000;
         let Some((db, borrowed)) = lent else {
-            return jobs::at_once(ctx, deadline, |it| request.run(views, it));
+            return jobs::at_once(ctx, deadline, |it| request.run(present, it));
         };
         let keys = LockedKeys {
             attempt: ctx.node.loans.searching.attempt.unwrap_or_default(),
@@ -64,12 +69,21 @@ pub(super) fn query(
             timeout_ms: timeout_ms.min(TIMEOUT_MS),
             bytes_max: 0,
         };
-        let mut rounds = Vec::new();
+        let mut rounds = Vec::<Vec<_>>::new();
         loop {
             let mut answers = poll(ctx, db, &keys, &question)?;
             let next = jobs::at_once(ctx, deadline, |allowance| {
                 answers.push(request.answer(views.clone(), &question.text, allowance)?);
                 rounds.push(answers);
+                if let next @ Next::Ask(_) = request.combine(&rounds, allowance)? {
+                    return Ok(next);
+                }
+                let own = rounds
+                    .iter_mut()
+                    .flatten()
+                    .next_back()
+                    .expect("it was added");
+                *own = request.answer(present.clone(), &question.text, allowance)?;
                 request.combine(&rounds, allowance)
             });
             match next? {

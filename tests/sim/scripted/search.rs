@@ -1,0 +1,93 @@
+//! Queries at moments that random faults seldom produce.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::seed;
+use super::world::World;
+use super::world::plan::Plan;
+use crate::sim::documents::replicas;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Three nodes with slow links and the index `i`, and the leader of `main`. Of three shards, `main` has the key `b`,
+/// and another one has `c`.
+fn cluster(shards: u16) -> (World, usize) {
+    let mut world = World::bootstrapped(Plan {
+        shards,
+        ..Plan::new(seed())
+    });
+    world.run_for(3 * SECOND);
+    assert_eq!(
+        world.request(1, "FT.CREATE i ON JSON SCHEMA $[0] AS n NUMERIC"),
+        "OK"
+    );
+    world.set_round_trips(Duration::from_millis(40));
+    world.run_for(SECOND);
+    let leader = world.leader(0).unwrap();
+    (world, leader)
+}
+
+fn transaction(world: &mut World, node: usize, commands: [&str; 2]) -> String {
+    assert_eq!(world.request(node, "MULTI"), "OK");
+    assert_eq!(commands.map(|it| world.request(node, it)), ["QUEUED"; 2]);
+    world.request(node, "EXEC")
+}
+
+#[test]
+fn an_index_keeps_no_write_that_is_undone() {
+    let (mut world, leader) = cluster(1);
+    let [first, second] = [(); 2].map(|()| world.connect(leader));
+    world.run_for(SECOND);
+    world.send(first, "JSON.SET b $ [1]");
+    world.run_for(Duration::from_millis(30));
+    for follower in world.nodes().filter(|it| *it != leader) {
+        world.cut(leader, follower);
+    }
+    world.send(second, "JSON.SET b $ [2]");
+    assert_eq!(world.wait_for_line(first, SECOND).unwrap(), "OK");
+    world.run_for(5 * SECOND);
+    replicas::check_indexes(&mut world);
+    let reply = world.request(leader % 3 + 1, "JSON.GET b");
+    assert_eq!(reply, "[1]");
+}
+
+#[test]
+fn a_query_finds_a_large_document_that_its_unit_has_renamed_into_main() {
+    let (mut world, leader) = cluster(3);
+    let set = format!("JSON.SET c $ '[7,\"{}\"]'", "x".repeat(20_000));
+    assert_eq!(world.request(leader, &set), "OK");
+    let reply = transaction(
+        &mut world,
+        leader,
+        ["RENAME c b", "FT.SEARCH i '@n:[7 7]' NOCONTENT"],
+    );
+    assert!(
+        reply.contains(" id b values *0 total_results 1 "),
+        "{reply}"
+    );
+}
+
+#[test]
+fn a_key_expires_at_the_same_time_for_the_query_and_the_other_commands_of_a_unit() {
+    let (mut world, leader) = cluster(3);
+    for key in ["b", "c"] {
+        let mut outcomes = BTreeSet::new();
+        for ms in (20..400).step_by(20) {
+            assert_eq!(
+                world.request(leader, &format!("JSON.SET {key} $ [1]")),
+                "OK"
+            );
+            assert_eq!(world.request(leader, &format!("PEXPIRE {key} {ms}")), "1");
+            let reply = transaction(&mut world, leader, ["FT.SEARCH i *", &format!("DEL {key}")]);
+            let is_found = reply.contains("total_results 1");
+            assert_eq!(
+                is_found,
+                reply.ends_with(" 1"),
+                "{key} with {ms} ms: {reply}"
+            );
+            outcomes.insert(is_found);
+        }
+        assert_eq!(outcomes.len(), 2, "{key} has expired always or never");
+    }
+}
