@@ -218,7 +218,7 @@ impl Session {
         let is_client = client.connection.login.is_authenticated && self.nodes_only.is_none();
         let limits = match is_client || client.peer.is_some() {
             true => Limits::trusted(ctx.node.config.options.argument_bytes_max),
-            false => Limits::UNAUTHENTICATED,
+            false => Limits::before_login(client.is_guarded()),
         };
         let is_lenient = is_lenient(ctx.reply.format());
         if let Some(Interjection::Error(error)) = self.interjection.take() {

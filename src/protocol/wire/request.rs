@@ -59,6 +59,13 @@ impl Limits {
         argument_bytes_max: 16_384,
         unauthenticated: true,
     };
+
+    /// The same on a node. A balancer adds the four words of `REPL ONCE` to a request.
+    pub fn before_login(is_of_balancer: bool) -> Limits {
+        let mut limits = Limits::UNAUTHENTICATED;
+        limits.arguments_max += 4 * usize::from(is_of_balancer);
+        limits
+    }
 }
 
 /// Result of [`Parser::next`].
