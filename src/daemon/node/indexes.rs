@@ -1,7 +1,7 @@
 //! What a node keeps for the upkeep of its indexes, for their cursors, and for the deletion of their documents.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::results::Cursor;
@@ -40,6 +40,23 @@ pub struct Purge {
     pub passes_left: u8,
 }
 
+/// A request that waits for the purges of an index.
+#[derive(Debug)]
+pub struct Dropping {
+    /// Its database.
+    pub db: u8,
+    /// The name or the alias in the request.
+    pub name: Key,
+    /// The index that this has stood for at first.
+    pub definition: Weak<Definition>,
+    /// The token of the purge in each lender.
+    pub tokens: Vec<u64>,
+    /// When it has last continued the purges.
+    pub asked_at: Nanos,
+    /// Whether the name has got another index, or a lender has failed.
+    pub has_failed: bool,
+}
+
 /// The state of all indexes of a node, besides that in the stores.
 #[derive(Default)]
 pub struct Indexes {
@@ -49,6 +66,8 @@ pub struct Indexes {
     pub opened: Vec<(u8, u64)>,
     /// By shard, database and name.
     pub purges: BTreeMap<(u16, u8, Key), Purge>,
+    /// The requests of clients of this node that wait for them.
+    pub dropping: BTreeMap<ConnId, Box<Dropping>>,
     /// The clients whose commands wait for a build or a purge.
     pub stalled: BTreeSet<ConnId>,
     /// When these commands run again at the latest, and those of other nodes.

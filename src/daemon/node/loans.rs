@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::indexes::Dropping;
 use super::peers::forwarded::{Lane, ParkedCommand};
 use super::sharing::{Open, Sharing};
 use crate::command::codec::Key;
@@ -65,8 +66,8 @@ pub struct Progress {
     pub is_part: bool,
     /// Whether its keys are in one lender, and it borrows them only to keep its order.
     pub is_detour: bool,
-    /// FT.DROPINDEX: the token of the purge in each lender.
-    pub purges: Vec<u64>,
+    /// FT.DROPINDEX: its state while documents are deleted.
+    pub dropping: Option<Box<Dropping>>,
     /// FT.DROPINDEX: whether all shards have few documents left.
     pub is_purged: bool,
     /// The tokens of its polls.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::definition::Definition;
 use super::document::Document;
+use super::extraction::{Extractor, Values};
 use super::part::Part;
+use super::schema::Field;
 
 /// A build takes up to so many times the bytes of its values: each word of a text may be a new term.
 const BUILD_COPIES: usize = 16;
@@ -14,6 +16,8 @@ const MERGE_COPIES: usize = 4;
 const CHANGE_BYTES: usize = 64;
 /// Of a longer hash, only the indexed fields count for a build.
 const WHOLE_BYTES_MAX: usize = 16 << 10;
+/// The same for a JSON document.
+const WHOLE_JSON_BYTES_MAX: usize = 256 << 10;
 
 /// The bytes that further jobs may take.
 #[derive(Debug, Clone, Copy)]
@@ -63,6 +67,8 @@ pub struct Footprint {
 
 /// The most bytes that the build of one document takes.
 pub fn build_bytes(definition: &Definition, key: &[u8], document: &dyn Document) -> usize {
+    // Such a path visits the whole document.
+    let is_recursive = |it: &Field| it.identifier.windows(2).any(|pair| pair == b"..");
     let mut bytes = document.bytes();
     if bytes > WHOLE_BYTES_MAX && !definition.is_json {
         let values = definition
@@ -70,6 +76,14 @@ pub fn build_bytes(definition: &Definition, key: &[u8], document: &dyn Document)
             .iter()
             .filter_map(|it| document.field(&it.identifier));
         bytes = values.map(<[u8]>::len).sum();
+    } else if bytes > WHOLE_JSON_BYTES_MAX && !definition.fields.iter().any(is_recursive) {
+        let extractor = Extractor::new(definition);
+        let fields = extractor.extract(key, document).map(|it| it.fields);
+        let of_field = |it: &Values<'_>| {
+            let texts = it.texts.iter().map(|text| text.len() + 1).sum::<usize>();
+            texts + it.vectors.len() + size_of_val(&it.numbers[..])
+        };
+        bytes = fields.iter().flatten().map(of_field).sum();
     }
     BUILD_COPIES * (bytes + definition.fields.len()) + 2 * (key.len() + CHANGE_BYTES)
 }

@@ -65,6 +65,33 @@ def other_clients_write_while_the_documents_of_an_index_are_deleted(deployment):
 
 
 @scenario(seconds=120)
+def a_deletion_ends_before_its_error_if_its_alias_changes(deployment):
+    client, admin = deployment.connect(), deployment.connect(deployment.leader)
+    pipeline(admin, CREATE, *KEPT, "FT.CREATE new PREFIX 1 other SCHEMA n NUMERIC")
+    for change, error in [("FT.ALIASUPDATE a new", Error("index has changed")), ("FT.ALIASDEL a", NO_INDEX)]:
+        fill(client, 30_000)
+        expect(admin, ("FT.ALIASUPDATE a h", "OK"))
+        client.send(encode(["FT.DROPINDEX", "a", "DD"]))
+        while admin.call("DBSIZE") > 30_000:
+            pass
+        expect(admin, (change, "OK"))
+        equal(client.read_reply(), error)
+        fill(client, 5000)
+        equal(client.call("EXISTS", "other", *(f"cache:h{n}" for n in range(5000))), 5001)
+
+
+@scenario(seconds=120)
+def a_large_document_needs_memory_only_for_its_indexed_values():
+    with Server(prefix=caps.ulimit("data", 256)) as node, node.connect() as client:
+        expect(client, ('JSON.SET a $ {"n":1,"rest":[]}', "OK"))
+        for number in range(20):
+            equal(client.call("JSON.ARRAPPEND", "a", "rest", f'"{"x" * 1_000_000}"'), number + 1)
+        expect(client, ("FT.CREATE h ON JSON SCHEMA $.n NUMERIC", "OK"), (COUNT, [1]))
+        expect(client, ("FT.ALTER h SCHEMA ADD $.rest[*] TEXT", "OK"), (COUNT, Error("OOM")))
+        expect(client, (DROP, "OK"), ("DBSIZE", 0))
+
+
+@scenario(seconds=120)
 def the_deletion_of_documents_continues_after_a_failover():
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer, balancer.connect() as client:
         leader = cluster.busiest_leader()

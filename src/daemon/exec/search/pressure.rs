@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use crate::command::loan::Claim;
+use crate::command::ranges::MAIN;
 use crate::exec::admit::Space;
 use crate::exec::unit::Unit;
 use crate::node::Node;
@@ -51,6 +52,12 @@ pub(super) fn stall(ctx: &mut Context<'_, '_, '_>) -> Flow {
 /// Runs the stalled requests again in the next turn.
 pub(super) fn resume(node: &mut Node, net: &mut Net<'_, Node>) {
     if node.waiting.indexes.resume_at.take().is_some() {
+        // A request of this node continues its purge only if it is admitted again.
+        for (&(shard, ..), purge) in &mut node.waiting.indexes.purges {
+            if shard == MAIN || node.peers.is_none() {
+                purge.until = 0;
+            }
+        }
         for conn in std::mem::take(&mut node.waiting.indexes.stalled) {
             net.post(conn, Message::Resume);
         }

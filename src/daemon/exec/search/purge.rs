@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use marline_indexes::search::catalog::Revision;
+use marline_indexes::search::definition::Definition;
 
 use super::{access, pressure, room};
 use crate::command::codec::Encoded;
@@ -22,15 +23,16 @@ use crate::command::ranges::MAIN;
 use crate::exec::loans::{gate, poll};
 use crate::exec::overload::is_overloaded;
 use crate::exec::unit::{Unit, Work};
-use crate::exec::{admit, eviction, once};
+use crate::exec::{admit, eviction, once, run};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::indexes::Purge;
+use crate::node::indexes::{Dropping, Purge};
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Message;
 use crate::node::pubsub::notifications;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
+use crate::wire::request::Args;
 
 /// The documents of a shard that are left to the last unit.
 const LEFT_MAX: usize = 256;
@@ -43,6 +45,8 @@ const KEPT_NANOS: Nanos = 5_000_000_000;
 /// The first byte of the response to PURGE. The token follows, or 0 if few documents are left.
 const ANSWERED: u8 = b'P';
 
+const INTERRUPTED: &str = "ERR the index has changed, or a shard is unavailable: it was not dropped, but some documents may be deleted";
+
 /// Lets a request that deletes many documents wait until few are left.
 #[cold]
 pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
@@ -54,27 +58,71 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     } else if let Some(flow) = admit::wait(ctx, MAIN, unit.needs) {
         return Some(flow);
     }
+    let earlier = match &mut ctx.progress {
+        Some(progress) => progress.dropping.take(),
+        None => ctx.node.waiting.indexes.dropping.remove(&ctx.conn),
+    };
+    let earlier = earlier.filter(|it| (it.db, &*it.name) == (ctx.db, args.at(1)));
+    let (definition, now) = (subject(ctx, unit, args), ctx.net.now());
+    let mut state = match earlier {
+        Some(state) => state,
+        None => Box::new(Dropping {
+            db: ctx.db,
+            name: args.at(1).into(),
+            definition: Arc::downgrade(definition.as_ref()?),
+            tokens: Vec::new(),
+            asked_at: now,
+            has_failed: false,
+        }),
+    };
+    state.has_failed |= definition
+        .as_ref()
+        .is_some_and(|it| Arc::as_ptr(it) != state.definition.as_ptr());
+    let flow = match definition.filter(|_| !state.has_failed) {
+        Some(definition) => ask_all(ctx, &mut state, &definition.name)?,
+        // No key may be deleted after the error.
+        None if now < state.asked_at + 2 * RUN_NANOS => pressure::stall(ctx),
+        None if state.has_failed => {
+            return Some(run::effect(ctx, unit.spec.id, MAIN, |ctx| {
+                _ = ctx.error(INTERRUPTED)
+            }));
+        }
+        None => return None,
+    };
+    match &mut ctx.progress {
+        Some(progress) => progress.dropping = Some(state),
+        None => _ = ctx.node.waiting.indexes.dropping.insert(ctx.conn, state),
+    }
+    Some(flow)
+}
+
+/// The index whose documents a request would delete, if it ran now.
+fn subject(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, args: Args<'_>) -> Option<Arc<Definition>> {
     let catalog = ctx.node.engine.keyspace.shard(MAIN).store().catalog(ctx.db);
     let Ok(Revision::Drop(definition, true)) = catalog.check(args) else {
         return None;
     };
-    if !access::permit(ctx, unit.spec, args).allows(&definition.prefixes, true)
-        || gate::is_decided(ctx, unit, MAIN)
-        || once::overtaken_error(ctx, unit.spec.id, MAIN).is_some()
-        || admit::refusal(ctx.node, MAIN, unit.needs, ctx.request.lack).is_some()
-    {
-        return None;
-    }
+    let runs = access::permit(ctx, unit.spec, args).allows(&definition.prefixes, true)
+        && !gate::is_decided(ctx, unit, MAIN)
+        && once::overtaken_error(ctx, unit.spec.id, MAIN).is_none()
+        && admit::refusal(ctx.node, MAIN, unit.needs, ctx.request.lack).is_none();
+    runs.then_some(definition)
+}
+
+/// Continues the purges of all shards. `None`: they have few documents left.
+fn ask_all(ctx: &mut Context<'_, '_, '_>, state: &mut Dropping, name: &[u8]) -> Option<Flow> {
     let (is_alone, mut is_done) = (ctx.node.peers.is_none(), true);
-    for shard in 0..if is_alone {
+    let own_shards = if is_alone {
         ctx.node.engine.keyspace.count()
     } else {
         1
-    } {
-        is_done &= request(ctx, shard, &definition.name, None) == 0;
+    };
+    state.asked_at = ctx.net.now();
+    for shard in 0..own_shards {
+        is_done &= request(ctx, shard, name, None) == 0;
     }
     if !is_alone && ctx.node.owners().shards() > 1 && ctx.progress.is_some() {
-        match ask_lenders(ctx, &definition.name) {
+        match ask_lenders(ctx, state, name) {
             Ok(are_done) => is_done &= are_done,
             Err(flow) => return Some(flow),
         }
@@ -85,15 +133,18 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     (!is_done).then(|| pressure::stall(ctx))
 }
 
-/// Whether the other shards have few documents left. If one fails, so will the last unit.
-fn ask_lenders(ctx: &mut Context<'_, '_, '_>, name: &[u8]) -> Result<bool, Flow> {
+/// Whether the other shards have few documents left.
+fn ask_lenders(
+    ctx: &mut Context<'_, '_, '_>,
+    state: &mut Dropping,
+    name: &[u8],
+) -> Result<bool, Flow> {
     if !admit::has_lease(ctx.node, ctx.net, MAIN) {
         return Ok(false);
     }
     let (shards, version) = (ctx.node.owners().shards(), ctx.node.common_version());
-    let tokens = Vec::from_iter(ctx.progress.iter().flat_map(|it| &it.purges).copied());
     let questions = || {
-        let all = (MAIN + 1..shards).zip(tokens.into_iter().chain(std::iter::repeat(0)));
+        let all = (MAIN + 1..shards).zip(state.tokens.iter().copied().chain(std::iter::repeat(0)));
         all.map(|(shard, token)| (shard, Message::Purge(token, name).encode(version)))
             .collect()
     };
@@ -110,8 +161,9 @@ fn ask_lenders(ctx: &mut Context<'_, '_, '_>, name: &[u8]) -> Result<bool, Flow>
         .into_iter()
         .flat_map(|it| it.replies);
     let token = |reply: Vec<u8>| u64::decode(reply.strip_prefix(&[ANSWERED])?).ok();
-    progress.purges = replies.map(|it| token(it).unwrap_or(0)).collect();
-    Ok(progress.purges.iter().all(|&it| it == 0))
+    let tokens: Option<Vec<u64>> = replies.map(token).collect();
+    (state.has_failed, state.tokens) = (tokens.is_none(), tokens.unwrap_or_default());
+    Ok(!state.has_failed && state.tokens.iter().all(|&it| it == 0))
 }
 
 /// PURGE.
@@ -126,11 +178,18 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, token: u64, name: &[u8])
 
 /// Continues the purge of an index, unless a `token` is wrong. Returns its token, or 0 if few documents are left.
 fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option<u64>) -> u64 {
+    let may_scan = room::may_scan(ctx.node);
+    let is_starved = ctx
+        .node
+        .engine
+        .keyspace
+        .shard_mut(shard)
+        .store_mut()
+        .is_starved(ctx.db, name, may_scan);
     let (store, now) = (ctx.node.engine.keyspace.shard(shard).store(), ctx.net.now());
     let Ok(definition) = store.catalog(ctx.db).find(name) else {
         return 0;
     };
-    let may_scan = room::may_scan(ctx.node);
     let (purges, place) = (
         &mut ctx.node.waiting.indexes.purges,
         (shard, ctx.db, name.into()),
@@ -139,8 +198,7 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
         .remove(&place)
         .filter(|it| Arc::ptr_eq(&it.definition, definition));
     let (count, is_scanned) = store.documents_max(ctx.db, definition);
-    let has_index = is_scanned || may_scan;
-    if count <= LEFT_MAX && has_index && known.as_ref().is_none_or(|it| it.cursor == 0) {
+    if count <= LEFT_MAX && !is_starved && known.as_ref().is_none_or(|it| it.cursor == 0) {
         return 0;
     }
     let mut purge = known.unwrap_or_else(|| Purge {
@@ -160,7 +218,13 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
     purges.insert(place, purge);
     // Without the index, the last unit would scan all keys at once.
     let awaits_scan = !is_scanned && may_scan;
-    if has_passes || awaits_scan { token } else { 0 }
+    // It would also lack the memory for documents whose deletion the index has not seen yet.
+    let awaits_commit = is_starved && store.has_unseen_writes(ctx.db, definition);
+    if has_passes || awaits_scan || awaits_commit {
+        token
+    } else {
+        0
+    }
 }
 
 /// Deletes one slice of documents.
@@ -173,6 +237,10 @@ pub(super) fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
             && (keyspace.shard(shard).store().catalog(db).find(name))
                 .is_ok_and(|it| Arc::ptr_eq(it, &purge.definition))
     });
+    node.waiting
+        .indexes
+        .dropping
+        .retain(|&conn, _| node.clients.get(conn).is_some());
     if eviction::may_evict(node) && !is_overloaded(node) {
         let mut running = purges
             .iter_mut()

@@ -5,6 +5,7 @@ use marline_indexes::search::index;
 
 use super::captured::Captured;
 use crate::store::databases::Databases;
+use crate::store::undo::undo_log::REWIND;
 use crate::testing::buggify::{self, Size};
 
 /// The keys that one scan examines.
@@ -27,6 +28,22 @@ impl Databases {
             Some(all.scanned(definition)?.documents_max() + marked)
         });
         (count.unwrap_or(dict.keys()), count.is_some())
+    }
+
+    /// Whether a key of an index has a write that is not committed, or not captured.
+    pub fn has_unseen_writes(&self, db: u8, definition: &Definition) -> bool {
+        self.get(db).is_some_and(|store| {
+            store
+                .dict
+                .undo_log
+                .keys_until(REWIND)
+                .any(|it| definition.covers(it))
+                || store
+                    .dict
+                    .indexing
+                    .as_ref()
+                    .is_some_and(|it| it.has_marked(definition))
+        })
     }
 
     /// The next keys whose latest values are documents of an index, and the cursor after them, or 0.
