@@ -149,7 +149,8 @@ def cases(node):
     return [
         it
         for it in found
-        if it[0] not in OPEN and not re.fullmatch(r"repl\|(hello|prove|once|ack|fence|guard|marks|commands|raw|sql)", it[0])
+        if it[0] not in OPEN
+        and not re.fullmatch(r"repl\|(hello|prove|once|ack|fence|guard|marks|commands|raw|sql)", it[0])
     ]
 
 
