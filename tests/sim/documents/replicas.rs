@@ -88,7 +88,9 @@ fn loaded_shards(world: &World, node: usize) -> Vec<u16> {
     let numbers = replicas
         .filter(|it| !it.is_loading())
         .map(marline::shard::Shard::number);
-    numbers.filter(|it| *it < world.shard_count()).collect()
+    // A move that was reversed before its first step leaves further shards, without keys and definitions.
+    let count = world.layout().map_or(world.plan().shards, |it| it.shards);
+    numbers.filter(|it| *it < count).collect()
 }
 
 /// Checks that each index, with the marked and the uncommitted keys, has exactly the keys of its replica.
