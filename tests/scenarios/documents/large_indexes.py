@@ -167,6 +167,8 @@ def a_node_at_maxmemory_rejects_writes_and_has_its_index_after_a_restart(tmp_pat
 @scenario(seconds=240)
 def an_index_that_exceeds_the_memory_of_the_process_fails_and_can_be_dropped():
     with Server(prefix=caps.ulimit("data", 256)) as node, node.connect() as client:
+        # The build continues while the documents are deleted.
+        client.socket.settimeout(240)
         fill_up(client, 1000)
         pipeline(client, *[f"DEL cache:h{n}" for n in range(2000)])
         eventually(lambda: client.call(*CREATE.split()) == "OK", "the memory is not freed")
