@@ -91,21 +91,21 @@ def an_import_names_the_indexes_that_it_loses_or_keeps(server):
     shapes = index("shapes", ["$.s", 0, 32, 0, -1, 1])
     synonyms = index("j", flags=PLAIN | 0x100, end=(1, "boy", 1, "group", 0, 0))
     items = [state("ft_index0", 24, 2, *shapes, *synonyms), document("k:1", 3, b"1")]
-    output = import_dump(server, items, code=1)
-    for text in ('1: index "shapes"', "SCHEMA $.s GEOSHAPE SPHERICAL", '1: synonyms of index "j"', "imported: 1,"):
+    output = import_dump(server, items)
+    for text in ('out: index "shapes"', "SCHEMA $.s GEOSHAPE SPHERICAL", 'out: synonyms of index "j"', "imported: 1,"):
         contains(output, text)
     equal(definitions(server), {0: [f"FT.CREATE j {RULE} {SCHEMA}"]})
     expect(server, ("FT.CREATE shapes SCHEMA t TAG", "OK"))
-    contains(import_dump(server, items, "--allow-loss"), 'kept the target\'s index "shapes"')
+    contains(import_dump(server, items), 'kept the target\'s index "shapes"')
     contains(definitions(server)[0], "FT.CREATE shapes SCHEMA t TAG")
     import_dump(server, [state("ft_index0", 21, 0)])
     whole = index("x")
     for version, count, parts in ((22, 1, whole), (28, 1, whole), (24, 1 << 60, whole), (24, 1, [*whole, 0])):
         unknown = state("ft_index0", version, count, *parts)
-        contains(import_dump(server, [unknown], code=1), f'index "x" and {count - 1} more')
+        contains(import_dump(server, [unknown]), f'index "x" and {count - 1} more')
     for item in (unknown, state("Vk-Search", 1, b"opaque")):
         with master(dump(item), indexes=["x", "y"]) as source:
-            contains(tool("import", server.address, source, code=1), 'skipped 1: index "y"')
+            contains(tool("import", server.address, source), 'left out: index "y"')
 
 
 @scenario()

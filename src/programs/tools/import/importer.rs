@@ -51,7 +51,7 @@ pub(in crate::tools) fn copy(
     verb: &str,
     bar: &ProgressBar,
 ) -> Result<bool, Failure> {
-    let mut writer = Writer::new(link, copying, bar);
+    let mut writer = Writer::new(link, copying, bar).for_import();
     if copying.replace && !copying.force && !source.has_keys {
         guards::refuse_emptying(&mut writer.link, &Slots::All)?;
     }

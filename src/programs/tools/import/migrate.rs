@@ -174,7 +174,7 @@ impl<'o> Migrator<'_, 'o> {
             return Err(marker::unfinished(self.source));
         }
         let losses = Losses::begin(&mut link, self.copying.allows_loss)?;
-        let writer = Writer::new(link, self.copying, self.bar);
+        let writer = Writer::new(link, self.copying, self.bar).for_import();
         let mut applier = Applier::new(writer, slots.clone(), marker, losses);
         if self.copying.follow && !self.copying.replace && !self.copying.force {
             applier.extra_keys = ExtraKeys::scan(&mut applier.writer.link, slots)?;

@@ -111,6 +111,12 @@ impl<'o> Writer<'o> {
         Ok(())
     }
 
+    /// The same writer for an import, whose exit code does not depend on indexes.
+    pub(in crate::tools) fn for_import(mut self) -> Self {
+        self.copying.allows_loss |= !self.copying.undoes_flush;
+        self
+    }
+
     /// Reports that an index or a part of one is left out. With `--allow-loss`, the copy still counts as complete.
     pub(in crate::tools) fn lose(&mut self, what: String) {
         match self.copying.allows_loss {
