@@ -420,6 +420,14 @@ impl Layout {
         next
     }
 
+    /// The time by which the keys have expired that earlier moves may have left in a replica. No step removes a key
+    /// that the leader has swept.
+    pub fn left_until_ms(&self) -> u64 {
+        self.extension
+            .as_ref()
+            .map_or(u64::MAX, |it| it.since_ms.max(self.ended_ms))
+    }
+
     /// The same layout at another boundary.
     pub fn at(&self, boundary: Boundary) -> Layout {
         Layout {

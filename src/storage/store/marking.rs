@@ -57,8 +57,8 @@ impl Databases {
 
     /// Gives the databases the marking of the ledger. They keep counting its keys until its end is committed.
     pub(super) fn update_marking(&mut self) {
-        let extension = (self.ledger.latest().layout()).and_then(|it| it.extension.as_ref());
-        let left_until_ms = extension.map_or(u64::MAX, |it| it.since_ms);
+        let left_until_ms =
+            (self.ledger.latest().layout()).map_or(u64::MAX, |it| it.left_until_ms());
         let (latest, committed) = (
             self.ledger.latest().marking(),
             self.ledger.committed().marking(),

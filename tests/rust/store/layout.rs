@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use marline_protocol::command::codec::{Encoded, Key};
-use marline_protocol::command::layout::bundle::{Bundle, Copying, Hindrance, Stage};
+use marline_protocol::command::encode::Change;
+use marline_protocol::command::layout::bundle::{Bundle, Copying, Hindrance, Marking, Stage};
 use marline_protocol::command::layout::{Layout, POSITIONS};
 use marline_protocol::command::loan::{Claim, Extent, Record};
+use marline_protocol::command::op::{Action, Encoding, Event, Op};
 use marline_protocol::command::ranges::{Move, Ranges};
 use marline_protocol::slot::SLOTS;
+use marline_storage::store::databases::Databases;
+use marline_storage::store::{HashSeed, Stamp};
 
 fn draw_move(rng: &mut Rng) -> Move {
     let prefix = Key::from(["", "a", "ab", "b"][rng.usize(..4)].as_bytes());
@@ -194,4 +198,45 @@ fn the_records_of_bundles_and_the_owners_that_they_give_never_change() {
         lines == std::fs::read_to_string(path).unwrap_or_default(),
         "now:\n{lines}"
     );
+}
+
+#[test]
+fn a_hidden_tag_counts_an_expired_key_that_an_earlier_move_has_left() {
+    let mut layout = Layout::first(2)
+        .extended(10)
+        .accept(&Move::Reshard(3), 10)
+        .unwrap();
+    while !layout.moves.is_empty() {
+        layout = layout.after_step(
+            layout.next_positions(POSITIONS).end,
+            BTreeMap::new(),
+            ((1, 2), 30),
+        );
+    }
+    let action = Action::Put {
+        event: Event::Restore,
+        encoding: Encoding::Plain,
+        value: b"v",
+        expire_at_ms: Some(20),
+    };
+    let marking = Marking {
+        bundle: Bundle::Tag(b"t"[..].into()),
+        is_hidden: true,
+    };
+    let mut store = Databases::new(HashSeed(1, 2));
+    for (at_ms, change) in [
+        (
+            15,
+            Change::One(Op {
+                db: 0,
+                key: b"{t}a",
+                action,
+            }),
+        ),
+        (30, Change::Loan(&Record::Layout(layout.into()).encode())),
+        (40, Change::Loan(&Record::Mark(Some(marking)).encode())),
+    ] {
+        store.change(&change, Stamp::committed(at_ms), &mut |_, _, _| {});
+    }
+    assert_eq!(store.hidden_keys(), 1);
 }

@@ -40,7 +40,7 @@ impl Dict {
     }
 
     /// Marks another bundle, or none. If it is hidden from the start, the dictionary has only such keys of it as an
-    /// earlier release has left behind: they had expired at `at_ms`.
+    /// earlier move has left behind: they had expired at `at_ms`.
     pub(in crate::store) fn mark(&mut self, bundle: Option<&Bundle>, is_hidden: bool, at_ms: u64) {
         if self.marked.as_ref().map(|it| &it.bundle) != bundle {
             self.marked = bundle.map(|bundle| {
