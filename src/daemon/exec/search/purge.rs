@@ -257,7 +257,9 @@ fn delete_slice(node: &mut Node, (shard, db): (u16, u8), purge: &mut Purge) -> b
     let (can_remove, at_ms) = (eviction::can_remove(node, shard), node.engine.at_ms());
     let (engine, definition) = (&mut node.engine, &*purge.definition);
     let store = engine.keyspace.shard_mut(shard).store_mut();
-    if !can_remove || store.is_congested(db, &definition.prefixes[0]) {
+    // A first scan keeps the tail full, with documents that this is about to delete.
+    let (_, is_scanned) = store.documents_max(db, definition);
+    if !can_remove || is_scanned && store.is_congested(db, &definition.prefixes[0]) {
         return false;
     }
     let (mut keys, cursor) = store.next_documents(at_ms, (db, definition), purge.cursor);
