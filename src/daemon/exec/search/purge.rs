@@ -84,7 +84,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
         None if now < state.asked_at + 2 * RUN_NANOS => pressure::stall(ctx),
         None if state.has_failed => {
             return Some(run::effect(ctx, unit.spec.id, MAIN, |ctx| {
-                _ = ctx.error(INTERRUPTED)
+                _ = ctx.error(INTERRUPTED);
             }));
         }
         None => return None,
