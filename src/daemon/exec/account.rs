@@ -2,6 +2,7 @@
 
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
+use crate::engine::borrowed::Borrowed;
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::monitor;
 use crate::node::stats::recording;
@@ -105,7 +106,15 @@ pub fn call(
 #[cold]
 fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize) {
     let is_part = ctx.in_transaction;
-    if is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)) {
+    let is_undone = ctx
+        .node
+        .engine
+        .keyspace
+        .borrowed()
+        .is_some_and(Borrowed::has_missed);
+    if !is_undone
+        && (is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)))
+    {
         ctx.count_error(spec.id, before);
     }
     ctx.is_error_counted = false;

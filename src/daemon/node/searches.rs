@@ -132,6 +132,8 @@ impl Moment {
 pub struct Searches {
     /// The oldest first.
     pub waiting: VecDeque<(Pending, Task)>,
+    /// The words of the clients' queries, by the connection and the number of their tickets.
+    pub unanswered: BTreeMap<(ConnId, u64), OwnedArgs>,
     /// At most one for each thread.
     pub running: Vec<Running>,
     /// The oldest first. Each query has a reference to its own.

@@ -256,7 +256,7 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
     }
     if let Stopping::Draining(since) = cx.app.lifecycle.stopping
         && cx.net.now() - since < FORWARDED_MAX
-        && has_pending_writes(cx.app)
+        && (has_pending_writes(cx.app) || !cx.app.waiting.searches.unanswered.is_empty())
     {
         return;
     }

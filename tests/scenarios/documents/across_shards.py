@@ -453,3 +453,16 @@ def shards_that_are_recovered_from_before_an_index_get_it(tmp_path):
         for index in "hj":
             equal(main.call("FT.SEARCH", index, "@n:[0 inf]", "LIMIT", 0, 0), [DOCUMENTS])
             check(f'lack the index "{index}"' in main.log_text(), "the shards had the definition")
+
+
+@scenario(seconds=60)
+def queries_are_in_the_slow_log_and_undone_runs_count_no_error():
+    with spread_cluster() as (cluster, balancer):
+        for node in cluster.nodes:
+            succeed(node, "CONFIG SET slowlog-log-slower-than 1", "CONFIG SET slowlog-max-len 99999", "CONFIG RESETSTAT")
+        succeed(balancer, "FT.TAGVALS h tag")
+        logged = [it[3] for node in cluster.nodes for it in node.call("SLOWLOG", "GET", -1)]
+        equal(logged.count([b"FT.TAGVALS", b"h", b"tag"]), 1)
+        succeed(balancer, "MULTI", "FT.SEARCH h red", "EXEC")
+        for node in cluster.nodes:
+            check(b"total_error_replies:0" in node.call("INFO", "stats"), f"{node} has counted an error")

@@ -185,3 +185,15 @@ def queries_agree_with_spread_keys_after_any_write():
         expect(writer, (DOCUMENTS, "OK"))
         matches = sum(compare_after_writes(rng, writer, reader) for _ in range(100))
         check(matches > 300, f"only {matches} matches")
+
+
+@scenario(alone=True)
+def a_node_answers_its_queries_before_it_stops():
+    slow = "FT.AGGREGATE h * LOAD 1 n" + " APPLY timefmt(@n) AS x" * 200 + " GROUPBY 1 @x TIMEOUT 1000"
+    with Server() as node, node.connect() as client:
+        fill(client, 20_000)
+        expect(client, (HASHES, "OK"), (COUNT, [20_000]))
+        client.send(encode(slow.split()))
+        eventually(lambda: b"queries_processed:2" in node.call("INFO", "search"), "the query has not begun")
+        equal(node.terminate(), 0)
+        check("SEARCH_TIMEOUT" in str(client.read_reply()), "the query has ended too early")

@@ -17,6 +17,8 @@ use crate::node::auth::permit::Permit;
 use crate::node::clients::answer;
 use crate::node::context::Context;
 use crate::node::searches::{Pending, Running};
+use crate::node::stats::recording;
+use crate::node::stats::slowlog::LogType;
 use crate::pulse;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Background;
@@ -98,8 +100,45 @@ pub(super) fn start<T: Send + 'static>(
         });
 }
 
+/// Adds the time of a client's query, with its waits, to the statistics and the slow log.
+fn account(cx: &mut Cx<'_, Node>, &Pending { ticket, since, .. }: &Pending) {
+    let Some(args) = cx
+        .app
+        .waiting
+        .searches
+        .unanswered
+        .remove(&(ticket.conn, ticket.number))
+    else {
+        return;
+    };
+    let nanos = cx.net.clock().saturating_sub(since);
+    cx.app
+        .metrics
+        .stats
+        .add_run((ticket.command, false), 0, nanos);
+    let (took_us, mut unused) = (nanos / 1_000, Vec::new());
+    if cx
+        .app
+        .config
+        .options
+        .slowlog_threshold_us
+        .is_some_and(|it| took_us >= it)
+    {
+        let mut ctx = Context::resumed(cx.app, &mut cx.net, &mut unused, ticket);
+        recording::slow_command(
+            &mut ctx,
+            LogType::Slow,
+            table::spec(ticket.command),
+            args.args(),
+            took_us,
+        );
+    }
+}
+
 /// Answers a request with an error.
-pub(super) fn fail(cx: &mut Cx<'_, Node>, Pending { ticket, .. }: &Pending, error: &Error) {
+pub(super) fn fail(cx: &mut Cx<'_, Node>, pending: &Pending, error: &Error) {
+    account(cx, pending);
+    let ticket = &pending.ticket;
     cx.app.waiting.searches.timeouts +=
         u64::from(*error == TIMEOUT && table::spec(ticket.command).is_search());
     answer::deliver_long(cx, ticket, encoded(ticket.format, |it| it.error(&error.0)));
@@ -130,6 +169,7 @@ impl Finished {
         pending: &Pending,
         source: (&Permit, &Arc<Definition>),
     ) {
+        account(cx, pending);
         let Pending { ticket, since, .. } = *pending;
         let reply = match self {
             Finished::Encoded(reply) => reply,

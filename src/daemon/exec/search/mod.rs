@@ -126,6 +126,10 @@ fn enqueue(
     };
     let searches = &mut ctx.node.waiting.searches;
     searches.waiting.push_back((pending, Task::Query(query)));
+    searches.unanswered.insert(
+        (pending.ticket.conn, pending.ticket.number),
+        OwnedArgs::copy(args),
+    );
     searches.queries += 1;
     Ok(())
 }

@@ -36,14 +36,19 @@ pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
 /// Whether a request needs no reply. If its shard has another leader, it returns to its node: that sends nothing to
 /// the new leader until then.
 fn abandon(node: &mut Node, Pending { ticket, .. }: &Pending) -> bool {
-    if node.clients.get(ticket.conn).is_none() {
-        return true;
-    }
-    let is_deposed = ticket.origin == Origin::Peer && !node.engine.keyspace.is_leader(ticket.shard);
+    let is_gone = node.clients.get(ticket.conn).is_none();
+    let is_deposed =
+        !is_gone && ticket.origin == Origin::Peer && !node.engine.keyspace.is_leader(ticket.shard);
     if is_deposed {
         answer::reject_forwarded(node, ticket.conn, ticket.shard, ticket.number);
     }
-    is_deposed
+    if is_gone || is_deposed {
+        node.waiting
+            .searches
+            .unanswered
+            .remove(&(ticket.conn, ticket.number));
+    }
+    is_gone || is_deposed
 }
 
 fn stop_jobs(cx: &mut Cx<'_, Node>) {
