@@ -459,7 +459,7 @@ def shards_that_are_recovered_from_before_an_index_get_it(tmp_path):
 def queries_are_in_the_slow_log_and_undone_runs_count_no_error():
     with spread_cluster() as (cluster, balancer):
         for node in cluster.nodes:
-            succeed(node, "CONFIG SET slowlog-log-slower-than 1", "CONFIG SET slowlog-max-len 99999", "CONFIG RESETSTAT")
+            succeed(node, "CONFIG SET slowlog-log-slower-than 1", "CONFIG SET slowlog-max-len 9999", "CONFIG RESETSTAT")
         succeed(balancer, "FT.TAGVALS h tag")
         logged = [it[3] for node in cluster.nodes for it in node.call("SLOWLOG", "GET", -1)]
         equal(logged.count([b"FT.TAGVALS", b"h", b"tag"]), 1)
