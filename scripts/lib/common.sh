@@ -57,7 +57,7 @@ llvm_version() {
 
 # Builds the Rust tests, and with them $TARGET/debug/marline with the test profile.
 build_tests() {
-    cargo test --locked --workspace --no-run --quiet
+    RUSTC_WRAPPER="${RUSTC_WRAPPER:-$ROOT/scripts/lib/rustc-for-tests}" cargo test --locked --workspace --no-run --quiet
 }
 
 # rust_tests ARGUMENTS OF CARGO TEST: runs the Rust tests that build_tests has built, each with a time limit.
