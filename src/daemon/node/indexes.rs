@@ -53,6 +53,8 @@ pub struct Dropping {
     pub tokens: Vec<u64>,
     /// When it has last continued the purges.
     pub asked_at: Nanos,
+    /// Whether documents may have been deleted.
+    pub has_begun: bool,
     /// Whether the name has got another index, or a lender has failed.
     pub has_failed: bool,
 }

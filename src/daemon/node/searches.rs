@@ -1,7 +1,7 @@
 //! The queries that a node has not answered yet, and its parts of queries across shards.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
@@ -116,6 +116,8 @@ pub struct Moment {
     pub stage: Stage,
     /// When that stage began.
     pub since: Nanos,
+    /// The shards that the present attempt has asked for views.
+    pub shards: BTreeSet<u16>,
     /// By shard: the id of its view.
     pub views: BTreeMap<u16, u64>,
 }

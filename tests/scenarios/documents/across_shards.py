@@ -8,6 +8,7 @@ import random
 import shutil
 import signal
 import struct
+import subprocess
 
 from support import http, moves
 from support.balancer import balanced_cluster
@@ -16,7 +17,7 @@ from support.copying import tool
 from support.deployment import Error, expect, pipeline, script, transaction, words
 from support.harness import check, equal, scenario
 from support.resp import ErrorReply, encode
-from support.server import Server, eventually
+from support.server import Server, eventually, marline_binary
 
 DOCUMENTS = 200
 WORDS = ["red", "green", "blue", "apple", "apples", "whale", "swim", "swimming", "frog", "jumps"]
@@ -466,3 +467,52 @@ def queries_are_in_the_slow_log_and_undone_runs_count_no_error():
         succeed(balancer, "MULTI", "FT.SEARCH h red", "EXEC")
         for node in cluster.nodes:
             check(b"total_error_replies:0" in node.call("INFO", "stats"), f"{node} has counted an error")
+
+
+@scenario(seconds=60)
+def a_query_on_prefixes_with_tags_needs_only_their_shards():
+    # The tags `b`, `c` and `a` are in the shards 0, 1 and 2.
+    with Cluster(["--replicas", "1"], shards=3) as cluster:
+        main = cluster.leader_of("0")
+        indexes = {"one": "1 k{c}", "two": "2 k{b} k{c}:", "open": "2 k{b} k{a"}
+        succeed(main, *(f"FT.CREATE {name} PREFIX {it} SCHEMA t TEXT" for name, it in indexes.items()))
+        succeed(main, *(f"HSET k{{{it}}}:1 t word" for it in "abc"))
+        expect(main, ("FT.SEARCH open word NOCONTENT", [2, b"k{a}:1", b"k{b}:1"]))
+        cluster.leader_of("2").kill()
+        expect(main, ("FT.SEARCH one word NOCONTENT", [1, b"k{c}:1"]))
+        expect(main, ("FT.SEARCH two word NOCONTENT", [2, b"k{b}:1", b"k{c}:1"]))
+        expect(main, ("FT.SEARCH open word TIMEOUT 300", Error("Timeout")))
+
+
+@scenario(counts_writes=True, seconds=120)
+def the_keys_of_a_tag_are_found_while_it_moves():
+    with Cluster() as cluster:
+        node, tags = cluster.nodes[0], "abcd"
+        succeed(node, *(f"FT.CREATE {it} PREFIX 1 {{{it}}} SCHEMA n TAG" for it in tags))
+        succeed(node, *(f"HSET {{{it}}}{n} n 1" for it in tags for n in range(30)))
+        counts = [f"FT.SEARCH {it} * LIMIT 0 0" for it in tags]
+        with moves.repeating(*[lambda n: equal(succeed(cluster.nodes[n % 3], counts[n % 4]), [[30]])] * 3):
+            for move in (("SPREAD", ""), ("RESHARD", 20), ("GATHER", ""), ("SPREAD", "")):
+                moves.move(node, *move, "FORCE")
+                equal(succeed(node, *counts), [[30]] * 4)
+
+
+@scenario(seconds=120)
+def indexes_survive_a_recovery_in_place(tmp_path):
+    with reference() as single, Cluster(shards=3) as cluster:
+        kept, reports = cluster.nodes[:2], tmp_path / "reports"
+        fill(kept[0])
+        succeed(kept[0], HASHES, JSON)
+        cluster.wait_until_equal()
+        for node in cluster.nodes:
+            node.kill()
+        for node in kept:
+            with reports.open("a") as file:
+                subprocess.run([marline_binary(), "recover", "--report", node.data], stdout=file, check=True)
+        tool("recover", "--plan", reports)
+        for node in kept:
+            tool("recover", "--apply", node.data, reports)
+        for node in kept:
+            node.launch()
+        eventually(lambda: all(it.is_ready() for it in kept), "the recovered nodes are not ready")
+        compare(single, *kept)

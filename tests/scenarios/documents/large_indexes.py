@@ -245,3 +245,34 @@ def thousands_of_indexes_with_nested_prefixes_get_their_own_keys(server):
         for n in numbers[::7]:
             count = sum(str(it).startswith(str(n)) for it in numbers)
             expect(client, (f"FT.SEARCH i{n} * LIMIT 0 0", [count] if n % 3 else NO_INDEX))
+
+
+@scenario(seconds=120)
+def the_deletion_of_documents_continues_after_the_failover_of_a_lender():
+    with Cluster(shards=3) as cluster:
+        eventually(lambda: cluster.leader_of("0") is not cluster.leader_of("1"), "one node leads both shards")
+        lender, client = cluster.leader_of("1"), cluster.leader_of("0").connect()
+        pipeline(client, CREATE, *KEPT)
+        fill(client, 60_000)
+        before = int(lender.shards()["1"]["keys"])
+        client.send(encode(DROP.split()))
+        while (size := int(lender.shards()["1"]["keys"])) >= before:
+            pass
+        lender.kill()
+        check(size > 1000, "the deletion has ended before the failover")
+        equal(client.read_reply(), "OK")
+        expect(client, ("DBSIZE", len(KEPT)), (COUNT, NO_INDEX))
+
+
+@scenario(seconds=240)
+def followers_with_limited_memory_have_their_index_after_a_failover():
+    with Cluster(places=[("127.0.0.1", caps.ulimit("data", 256))] * 3) as cluster:
+        leader = cluster.leader_of("0")
+        with leader.connect() as client:
+            expect(client, (CREATE, "OK"))
+            fill_up(client, 1000)
+            count = client.call("DBSIZE")
+        leader.kill()
+        for node in cluster.running():
+            with node.connect() as client:
+                equal(found(client), [count])

@@ -91,3 +91,34 @@ fn a_key_expires_at_the_same_time_for_the_query_and_the_other_commands_of_a_unit
         assert_eq!(outcomes.len(), 2, "{key} has expired always or never");
     }
 }
+
+#[test]
+fn a_deletion_that_has_begun_never_drops_the_next_index_of_its_alias() {
+    let (mut world, leader) = cluster(3);
+    let client = world.connect(leader);
+    let fill = "EVAL \"for n = 1, 300 do redis.call('HSET', '{b}' .. n, 'n', n) end\" 1 b";
+    assert_eq!(
+        world.request(leader, "FT.CREATE new PREFIX 1 c SCHEMA n TAG"),
+        "OK"
+    );
+    assert_eq!(world.request(leader, "HSET c n 1"), "1");
+    let mut outcomes = BTreeSet::new();
+    for ms in (0..180).step_by(20) {
+        world.request(leader, "FT.CREATE old PREFIX 1 {b} SCHEMA n TAG");
+        world.request(leader, fill);
+        assert_eq!(world.request(leader, "FT.ALIASUPDATE a old"), "OK");
+        world.run_for(SECOND);
+        world.send(client, "FT.DROPINDEX a DD");
+        world.run_for(Duration::from_millis(ms));
+        assert_eq!(world.request(leader, "FT.ALIASUPDATE a new"), "OK");
+        let reply = world.wait_for_line(client, 5 * SECOND).unwrap();
+        assert!(
+            reply == "OK" || reply.contains("index has changed"),
+            "{reply}"
+        );
+        assert_eq!(world.request(leader, "EXISTS c"), "1", "after {ms} ms");
+        outcomes.insert(reply);
+        world.request(leader, "FT.DROPINDEX old");
+    }
+    assert_eq!(outcomes.len(), 2, "{outcomes:?}");
+}

@@ -12,7 +12,7 @@ use marline_indexes::search::limits::ROWS_MAX;
 use marline_indexes::search::request::{Next, Views};
 use marline_indexes::search::results::Outcome;
 
-use super::{jobs, parts};
+use super::{jobs, parts, purge};
 use crate::command::codec::Encoded;
 use crate::command::loan::{Claim, Extent};
 use crate::node::Node;
@@ -164,6 +164,7 @@ pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()
     let revision = ctx.interpreter().0.catalog().check(args)?;
     let mut deleted = Vec::new();
     if let Revision::Drop(definition, true) = revision {
+        purge::check_purged(ctx, &definition)?;
         let most = ROWS_MAX.to_string();
         let words = [
             &b"FT.SEARCH"[..],

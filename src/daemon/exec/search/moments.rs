@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
 
 use super::{parts, views};
@@ -34,6 +35,7 @@ use crate::node::peers::search::{NO_DEFINITION, Opening, Part};
 use crate::node::searches::{Moment, Stage};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
+use crate::slot;
 use crate::wire::decode::Value;
 
 /// After so many disturbed attempts, no loan begins until the views are open.
@@ -60,6 +62,7 @@ pub(super) fn join(cx: &mut Cx<'_, Node>, subject: (u8, Key, bool)) -> Result<Rc
         failures: 0,
         stage: Stage::Queued,
         since: cx.net.now(),
+        shards: BTreeSet::new(),
         views: BTreeMap::new(),
     }));
     all.push(Rc::clone(&moment));
@@ -163,7 +166,23 @@ fn begin(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Result<Option<Stage>> {
     Ok(Some(Stage::Returning(returns.collect())))
 }
 
-fn request_views(cx: &mut Cx<'_, Node>, moment: &Moment) -> Stage {
+/// The shards that may have keys of an index, once all returns of `main` have arrived.
+fn shards_of(node: &Node, definition: &Definition) -> BTreeSet<u16> {
+    let layout = node.engine.keyspace.ledger(MAIN).latest().layout();
+    let is_settled = layout.is_none_or(|it| it.moves.is_empty() && !it.may_split_tags());
+    let owner = |key: &[u8]| layout.map_or_else(|| node.owners().of_key(key), |it| it.owner(key));
+    match is_settled
+        && definition
+            .prefixes
+            .iter()
+            .all(|it| slot::of_prefix(it).is_some())
+    {
+        true => definition.prefixes.iter().map(|it| owner(it)).collect(),
+        false => (0..node.owners().shards()).collect(),
+    }
+}
+
+fn request_views(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Stage {
     if moment.is_disturbed {
         return Stage::Checking(Vec::new());
     }
@@ -172,7 +191,8 @@ fn request_views(cx: &mut Cx<'_, Node>, moment: &Moment) -> Stage {
         fingerprint: moment.definition.fingerprint(),
         may_be_partial: moment.subject.2,
     });
-    let all = (0..cx.app.owners().shards()).map(|it| (it, opening.clone()));
+    moment.shards = shards_of(cx.app, &moment.definition);
+    let all = moment.shards.iter().map(|&it| (it, opening.clone()));
     Stage::Opening(parts::send(cx.app, &mut cx.net, moment.subject.0, all))
 }
 
@@ -183,7 +203,7 @@ fn on_poll(node: &mut Node, moment: &mut Moment, token: u64) -> Result<Option<St
         return Ok(None);
     };
     let mut lacking = Vec::new();
-    for (shard, reply) in (0..).zip(&poll.replies) {
+    for (&shard, reply) in moment.shards.iter().zip(&poll.replies) {
         match merge::decode(reply) {
             Value::Int(NO_DEFINITION) => lacking.push(shard),
             Value::Int(id) => _ = moment.views.insert(shard, id.cast_unsigned()),

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use marline_indexes::search::catalog::Revision;
 use marline_indexes::search::definition::Definition;
+use marline_indexes::search::error::Error;
 
 use super::{access, pressure, room};
 use crate::command::codec::Encoded;
@@ -72,6 +73,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
             definition: Arc::downgrade(definition.as_ref()?),
             tokens: Vec::new(),
             asked_at: now,
+            has_begun: false,
             has_failed: false,
         }),
     };
@@ -79,9 +81,9 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
         .as_ref()
         .is_some_and(|it| Arc::as_ptr(it) != state.definition.as_ptr());
     let flow = match definition.filter(|_| !state.has_failed) {
-        Some(definition) => ask_all(ctx, &mut state, &definition.name)?,
+        Some(definition) => ask_all(ctx, &mut state, &definition.name),
         // No key may be deleted after the error.
-        None if now < state.asked_at + 2 * RUN_NANOS => pressure::stall(ctx),
+        None if now < state.asked_at + 2 * RUN_NANOS => Some(pressure::stall(ctx)),
         None if state.has_failed => {
             return Some(run::effect(ctx, unit.spec.id, MAIN, |ctx| {
                 _ = ctx.error(INTERRUPTED);
@@ -91,9 +93,23 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     };
     match &mut ctx.progress {
         Some(progress) => progress.dropping = Some(state),
+        None if flow.is_none() => {}
         None => _ = ctx.node.waiting.indexes.dropping.insert(ctx.conn, state),
     }
-    Some(flow)
+    flow
+}
+
+/// Checks that the last unit drops the index that was purged: its name may get another one while it waits for locks.
+pub(super) fn check_purged(
+    ctx: &Context<'_, '_, '_>,
+    dropped: &Arc<Definition>,
+) -> Result<(), Error> {
+    match ctx.progress.as_ref().and_then(|it| it.dropping.as_ref()) {
+        Some(it) if it.has_begun && it.definition.as_ptr() != Arc::as_ptr(dropped) => {
+            Err(Error(INTERRUPTED.into()))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The index whose documents a request would delete, if it ran now.
@@ -121,6 +137,7 @@ fn ask_all(ctx: &mut Context<'_, '_, '_>, state: &mut Dropping, name: &[u8]) -> 
     for shard in 0..own_shards {
         is_done &= request(ctx, shard, name, None) == 0;
     }
+    state.has_begun |= !is_done || state.tokens.iter().any(|&it| it != 0);
     if !is_alone && ctx.node.owners().shards() > 1 && ctx.progress.is_some() {
         match ask_lenders(ctx, state, name) {
             Ok(are_done) => is_done &= are_done,
