@@ -14,6 +14,7 @@ export MARLINE_PEERS="${MARLINE_PEERS:-$CACHE/peers}"
 SLOW_RUST_TESTS=(
     loan_model::unit_that_gives_up_a_shared_loan
     node::cluster::
+    search::tests::graphs::large_
     scripted::bundles::a_copy_survives
     scripted::bundles::a_reversal
     scripted::bundles::a_tag_stays_if

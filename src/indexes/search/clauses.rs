@@ -10,7 +10,7 @@ use super::pattern::Pattern;
 use super::query::{Closeness, Kind, Node, Probe};
 use super::schema::{Flag, Mask};
 use super::text::{self, lower, unescaped};
-use super::words::{Words, keyword, number};
+use super::words::number;
 
 const NO_EMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
@@ -25,27 +25,6 @@ pub(super) struct Parser<'a, 'o> {
     pub(super) bytes: usize,
     /// The words in phrases so far.
     pub(super) phrase_words: usize,
-}
-
-/// Checks a hint for a graph. An exact scan meets any such demand on the recall.
-pub(super) fn check_hint(name: &[u8], value: &[u8]) -> Result<()> {
-    let (option, value) = (&keyword(name)[..], [value]);
-    let mut words = Words(&value);
-    match option {
-        "EF_RUNTIME" | "BATCH_SIZE" | "SEARCH_WINDOW_SIZE" | "SEARCH_BUFFER_CAPACITY" => {
-            words.within(option, 1u64..).map(drop)
-        }
-        "EPSILON" | "SHARD_K_RATIO" => words.within(option, f64::MIN_POSITIVE..).map(drop),
-        "HYBRID_POLICY" | "POLICY" => words
-            .one_of(option, &["ADHOC_BF", "ADHOC", "BATCHES"])
-            .map(drop),
-        "USE_SEARCH_HISTORY" => words.one_of(option, &["ON", "OFF", "AUTO"]).map(drop),
-        "RERANK" => words.one_of(option, &["TRUE", "FALSE"]).map(drop),
-        _ => Err(Error::new(
-            "OPTION_INVALID",
-            format_args!("Invalid attribute {}", shown(name)),
-        )),
-    }
 }
 
 /// A bound such as `5`, `(5` or `-inf`.
@@ -342,7 +321,9 @@ impl<'a> Parser<'a, '_> {
         while !self.tokens.has("]") {
             match self.tokens.has_keyword("AS") {
                 true => probe.name = Some(self.value()?),
-                false => check_hint(self.tokens.of_class(Class::Word)?.text, &self.value()?)?,
+                false => probe
+                    .hints
+                    .set(self.tokens.of_class(Class::Word)?.text, &self.value()?)?,
             }
         }
         Ok((count, probe))

@@ -7,7 +7,7 @@
 //!
 //! A stop word vanishes, and so does a node that has nothing else. That is `None` here.
 
-use super::clauses::{Parser, check_hint};
+use super::clauses::Parser;
 use super::error::{Error, Result, at_most, shown};
 use super::lexer::{COMPARISONS, Class, Token, Tokens};
 use super::limits::DEPTH_MAX;
@@ -81,7 +81,7 @@ pub(super) fn parse<'a>(text: &'a [u8], options: &Options<'a>) -> Result<Query> 
 fn set_of_probe(probe: &mut Probe, name: &[u8], value: &[u8]) -> Result<()> {
     match keyword(name) == "YIELD_DISTANCE_AS" {
         true => probe.name = Some(value.to_vec()),
-        false => check_hint(name, value)?,
+        false => probe.hints.set(name, value)?,
     }
     Ok(())
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::cell::Cell;
-use super::clauses::check_hint;
 use super::error::{Error, Result, shown};
 use super::grammar;
 use super::limits::ROWS_MAX;
@@ -16,6 +15,7 @@ use super::ranking::{Demand, Order, Ranking, Search};
 use super::results::Outcome;
 use super::schema::Type;
 use super::steps::{Step, Steps};
+use super::vector::Hints;
 use super::words::{Words, keyword, number};
 use crate::json::answer::Answer;
 
@@ -37,6 +37,7 @@ pub(super) struct Hybrid<'a> {
     filter: &'a [u8],
     /// The most vectors, and their greatest distance.
     reach: (usize, f64),
+    hints: Hints,
     fusion: Fusion,
     /// The most rows of each list.
     window: usize,
@@ -91,6 +92,7 @@ impl<'a> Hybrid<'a> {
             reach: (10, f64::INFINITY),
             fusion: Fusion::Ranks(60.0),
             window: 20,
+            hints: Hints::default(),
             names: [name, None, None],
             steps: Steps::default(),
         };
@@ -128,7 +130,7 @@ impl<'a> Hybrid<'a> {
                     ("KNN", "K") => reach = Some((own.within(needed, 1..)?, f64::INFINITY)),
                     ("RANGE", "RADIUS") => reach = Some((usize::MAX, own.within(needed, 0.0..)?)),
                     (_, YIELD) => self.names[1] = Some(own.word(YIELD)?),
-                    _ => check_hint(word, own.word(method)?)?,
+                    _ => self.hints.set(word, own.word(method)?)?,
                 }
             }
             self.reach = reach.ok_or_else(|| {
@@ -147,7 +149,7 @@ impl<'a> Hybrid<'a> {
             };
             self.filter = own.word("FILTER")?;
             while let Some(word) = own.take() {
-                check_hint(word, own.word("FILTER")?)?;
+                self.hints.set(word, own.word("FILTER")?)?;
             }
         }
         self.names[1] = words.after(YIELD)?.or(self.names[1]);
@@ -187,6 +189,7 @@ impl<'a> Hybrid<'a> {
             .ok_or_else(|| Error::syntax(format_args!("Unknown field `{}`", shown(self.field))))?;
         let mut probe = Probe::new(definition, at, options.parameter(self.parameter)?)?;
         probe.radius = self.reach.1;
+        probe.hints = self.hints.or(probe.hints);
         Ok((
             probe,
             matches!(&field.kind, Type::Vector(it) if it.metric == "L2"),

@@ -12,8 +12,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::definition::Definition;
 use super::document::{Changes, Document};
 use super::extraction::Extractor;
+use super::graph::{self, Attached, Graph, Graphs};
+use super::graphs::{Coded, JOB_BYTES_MAX, Pace, Progress};
 use super::memory::{Footprint, Load, Room};
 use super::part::{self, Merged, Part};
+use super::vectors::PRIVATE_BUILD;
 
 /// A merge joins so many parts of a similar size.
 const MERGED_PARTS: usize = 8;
@@ -68,6 +71,7 @@ enum Layer {
 pub struct View {
     parts: Vec<Part>,
     layers: Vec<Layer>,
+    graphs: Graphs,
 }
 
 impl View {
@@ -86,17 +90,23 @@ impl View {
     pub(super) fn into_parts(mut self, definition: &Definition, at_ms: u64) -> Vec<Part> {
         for layer in &self.layers {
             match layer {
-                Layer::With(changes) => part::change(definition, &mut self.parts, changes),
+                Layer::With(changes) => {
+                    part::change(definition, &mut self.parts, PRIVATE_BUILD, changes)
+                }
                 Layer::Without(hidden) => self.parts.iter_mut().for_each(|it| it.hide(&**hidden)),
             }
         }
         part::expire(definition, &mut self.parts, at_ms);
+        for part in &mut self.parts {
+            part.graphs = Some(Arc::clone(&self.graphs));
+        }
         self.parts
     }
 
     /// The same documents at a time, all of them in segments.
     pub fn indexed(self, definition: &Definition, at_ms: u64) -> View {
         View {
+            graphs: Arc::clone(&self.graphs),
             parts: self.into_parts(definition, at_ms),
             layers: Vec::new(),
         }
@@ -135,6 +145,14 @@ pub struct Index {
     /// Whether the parts have changed since the last search for a merge, or that has lacked memory.
     may_merge: bool,
     builds: u64,
+    /// The number of builds that have begun.
+    begun: u64,
+    graphs: Graphs,
+    /// The field of the last job for a graph, and its result while it runs.
+    linking: (usize, Option<Slot<Attached>>),
+    /// The value of `builds` from which on the parts have the whole first scan.
+    scanned_at: u64,
+    pace: Pace,
 }
 
 impl Index {
@@ -149,6 +167,11 @@ impl Index {
             build: None,
             merge: None,
             builds: 0,
+            begun: 0,
+            graphs: Graphs::default(),
+            linking: (0, None),
+            scanned_at: u64::MAX,
+            pace: Pace::default(),
         }
     }
 
@@ -171,7 +194,11 @@ impl Index {
     pub fn footprint(&self) -> Footprint {
         let mut backlog = self.build.as_ref().map(|it| it.load).unwrap_or_default();
         backlog.add(self.load);
-        let mut footprint = Footprint::of(&self.parts, self.backlog(), backlog);
+        let graphs = self
+            .coded()
+            .map(Coded::bytes)
+            .fold([0; 2], |sum, it| [sum[0] + it[0], sum[1] + it[1]]);
+        let mut footprint = Footprint::of(&self.parts, graphs, self.backlog(), backlog);
         footprint.dead += self.merge.as_ref().map_or(0, |it| it.1);
         footprint
     }
@@ -200,9 +227,11 @@ impl Index {
         self.build.as_ref().is_some_and(|it| !it.is_whole)
     }
 
-    /// Whether it has neither a tail nor a postponed merge.
+    /// Whether it has neither a tail nor a postponed job.
     pub fn is_tidy(&self) -> bool {
-        self.tail.is_empty() && !self.may_merge
+        self.tail.is_empty()
+            && !self.may_merge
+            && (self.linking.1.is_some() || !self.coded().any(|it| it.has_work(self.pace)))
     }
 
     /// The number of changes that no build has begun with.
@@ -235,6 +264,7 @@ impl Index {
             .filter(|it| is_whole && !it.is_empty());
         View {
             parts: self.parts.clone(),
+            graphs: Arc::clone(&self.graphs),
             layers: changes.cloned().map(Layer::With).collect(),
         }
     }
@@ -273,6 +303,8 @@ impl Index {
             return false;
         }
         room.taken[0] += load.build_bytes;
+        self.begun += 1;
+        let number = self.begun;
         let (definition, changes, mut parts) = (
             Arc::clone(&self.definition),
             Arc::clone(&frozen),
@@ -280,7 +312,7 @@ impl Index {
         );
         let (result, job) = Slot::new(move || {
             merged.into_iter().for_each(|it| it.install(&mut parts));
-            part::change(&definition, &mut parts, &changes);
+            part::change(&definition, &mut parts, number, &changes);
             parts
         });
         self.build = Some(Build {
@@ -292,6 +324,99 @@ impl Index {
         });
         builds.push(job);
         true
+    }
+
+    fn coded(&self) -> impl Iterator<Item = Coded<'_>> {
+        Coded::all(&self.definition, &self.parts, &self.graphs)
+    }
+
+    /// Its graphs as they are now.
+    pub fn graphs(&self) -> Vec<Arc<Graph>> {
+        self.graphs
+            .iter()
+            .flatten()
+            .map(|it| Arc::clone(&it.graph))
+            .collect()
+    }
+
+    /// The state of its graphs.
+    pub fn graph_progress(&self) -> Progress {
+        Progress::of(&self.definition, &self.parts, &self.graphs, self.pace)
+    }
+
+    fn replace_graph(&mut self, field: usize, new: Option<Attached>) -> Option<Attached> {
+        let graphs = Arc::make_mut(&mut self.graphs);
+        graphs.resize(graphs.len().max(field + 1), None);
+        std::mem::replace(&mut graphs[field], new)
+    }
+
+    /// Continues with a graph that was loaded, or taken from another index. It is dropped unless a field has its
+    /// identity and fewer linked nodes.
+    pub fn restore(&mut self, graph: Arc<Graph>) {
+        let new = Attached::new(graph);
+        let fits = |it: &Coded<'_>| {
+            graph::coded(&self.definition.fields[it.field])
+                .is_some_and(|it| it.1 == new.graph.identity())
+                && it
+                    .attached
+                    .is_none_or(|old| old.graph.linked() < new.graph.linked())
+        };
+        for field in Vec::from_iter(self.coded().filter(fits).map(|it| it.field)) {
+            self.linking.1.take_if(|_| self.linking.0 == field);
+            self.replace_graph(field, Some(new.clone()));
+        }
+    }
+
+    /// Takes the result of the last job for a graph, and returns the next one. Its bytes count as those of a merge.
+    /// The first scan must be complete, because jobs remove the nodes that have no document.
+    pub fn advance_graphs(&mut self, pace: Pace, room: &mut Room) -> Option<Job> {
+        let builds_left = u64::from(self.build.is_some()) + u64::from(!self.tail.is_empty());
+        (self.scanned_at, self.pace) = (self.scanned_at.min(self.builds + builds_left), pace);
+        if self.builds < self.scanned_at {
+            return None;
+        }
+        let mut outdated = Vec::new();
+        if let (field, Some(slot)) = &self.linking {
+            outdated.push(self.replace_graph(*field, Some(slot.take()?)));
+            self.linking.1 = None;
+        }
+        let needless = self
+            .coded()
+            .filter(|it| it.attached.is_some() && !it.needs_graph(pace));
+        for field in Vec::from_iter(needless.map(|it| it.field)) {
+            outdated.push(self.replace_graph(field, None));
+        }
+        let job = self.begin_linking(room);
+        if outdated.is_empty() {
+            return job;
+        }
+        Some(Box::new(move || {
+            drop(outdated);
+            job.into_iter().for_each(|job| job());
+        }))
+    }
+
+    /// The fields take turns.
+    fn begin_linking(&mut self, room: &mut Room) -> Option<Job> {
+        let (pace, written_max) = (self.pace, JOB_BYTES_MAX.min(room.job_max / 2));
+        let due = self
+            .coded()
+            .filter(|it| it.has_work(pace))
+            .map(|it| (it.field, it.job_bytes(written_max)));
+        let (field, bytes) = due
+            .filter(|it| it.1 <= room.left_for_merge())
+            .min_by_key(|it| it.0 <= self.linking.0)?;
+        room.taken[1] += bytes;
+        let (definition, view) = (Arc::clone(&self.definition), self.view(false));
+        let (slot, job) = Slot::new(move || {
+            let coded =
+                Coded::all(&definition, &view.parts, &view.graphs).find(|it| it.field == field);
+            coded
+                .expect("the field has codes")
+                .work(&definition, pace, written_max)
+        });
+        self.linking = (field, Some(slot));
+        Some(job)
     }
 
     /// Removes the changes from the tail for which a build has room. Deletions need none.

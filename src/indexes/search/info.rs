@@ -6,6 +6,7 @@ use frostem::Algorithm;
 
 use super::definition::{Definition, OPTIONS};
 use super::error::{Error, Result, at_most};
+use super::graphs::{Pace, Progress};
 use super::limits::ROWS_MAX;
 use super::part::Part;
 use super::ranking::Search;
@@ -149,6 +150,8 @@ enum Size {
     DocumentBytes,
     KeyBytes,
     NumberBytes,
+    CodedVectors,
+    WaitingVectors,
 }
 
 /// The number of keys that an invalid value keeps out now, and the last one with its error.
@@ -182,6 +185,16 @@ impl Summary {
         if *key > *last.0 {
             *last = (key.into(), error.clone());
         }
+    }
+
+    fn add_shard(&mut self, definition: &Definition, parts: &[Part]) {
+        parts.iter().for_each(|it| self.add_part(it));
+        let graphs = parts[0].graphs.clone().unwrap_or_default();
+        let progress = Progress::of(definition, parts, &graphs, Pace::default());
+        self.add_size(Size::CodedVectors as u8, progress.vectors);
+        self.add_size(Size::WaitingVectors as u8, progress.waiting);
+        self.add_size(Size::VectorBytes as u8, progress.bytes);
+        self.add_size(Size::Bytes as u8, progress.bytes);
     }
 
     fn add_part(&mut self, part: &Part) {
@@ -289,6 +302,11 @@ impl Summary {
             ("hash_indexing_failures", self.failed(None)),
             ("indexing", Integer((self.unscanned > 0.0).into())),
             ("percent_indexed", Double(progress)),
+            ("vectors_waiting", count(Size::WaitingVectors)),
+            (
+                "percent_vectors_indexed",
+                Double(1.0 - sum(Size::WaitingVectors) / sum(Size::CodedVectors).max(1.0)),
+            ),
         ]
     }
 }
@@ -303,7 +321,9 @@ pub(super) fn info(search: Search<'_>, shards: usize, progress: f64) -> Result<A
         unscanned: (1.0 - progress) * shards as f64,
         ..Summary::default()
     };
-    search.parts.iter().for_each(|it| own.add_part(it));
+    for parts in search.parts.chunk_by(Part::shares_graphs) {
+        own.add_shard(definition, parts);
+    }
     let summary = search.exchange.collect(own, Summary::merge)?;
     let mut all = vec![
         ("index_name", bulk(&definition.name)),

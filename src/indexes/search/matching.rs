@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::ops::Bound::Included;
 
+use super::candidates;
 use super::columns::{Bits, Bounds, between, within};
 use super::error::Result;
 use super::limits::Allowance;
@@ -13,7 +14,7 @@ use super::part::Part;
 use super::pattern::Pattern;
 use super::postings::{Postings, leading};
 use super::proximity;
-use super::query::{Closeness, Kind, Node};
+use super::query::{Closeness, Kind, Node, Probe};
 use super::schema::Mask;
 use super::scoring::{Scorer, Scoring, Statistics};
 use crate::command::geohash::Position;
@@ -33,7 +34,7 @@ pub(super) struct Hit {
 }
 
 impl Hit {
-    fn of(doc: u32) -> Hit {
+    pub(super) fn of(doc: u32) -> Hit {
         Hit {
             doc,
             places: 0,
@@ -125,9 +126,15 @@ impl<'m> Matcher<'m> {
         }
     }
 
-    /// The living documents that match, each with the sum of its scores.
-    pub(super) fn run(&self, root: &Node) -> Result<Vec<Hit>> {
-        let mut hits = self.hits(root, Question::default())?;
+    /// The living documents that match, each with the sum of its scores. With `among`, only those are tested.
+    pub(super) fn run(&self, root: &Node, among: Option<&[Hit]>) -> Result<Vec<Hit>> {
+        let mut hits = self.hits(
+            root,
+            Question {
+                among,
+                ..Question::default()
+            },
+        )?;
         if self.part.has_dead() {
             retain(&mut hits, |doc, _| !self.part.dead.contains(doc));
         }
@@ -170,7 +177,7 @@ impl<'m> Matcher<'m> {
     }
 
     /// About the number of hits of a node.
-    fn estimate(&self, node: &Node) -> usize {
+    pub(super) fn estimate(&self, node: &Node) -> usize {
         let segment = &*self.part.segment;
         match &node.kind {
             Kind::Term {
@@ -193,6 +200,9 @@ impl<'m> Matcher<'m> {
             Kind::And(all, _) => all.iter().map(|it| self.estimate(it)).min().unwrap_or(0),
             Kind::Or(all) => all.iter().map(|it| self.estimate(it)).sum(),
             Kind::All | Kind::Not(_) => segment.documents.len(),
+            Kind::Similar(probe) if self.part.graph(probe.field).is_some() => {
+                segment.documents.len() / 16
+            }
             Kind::Similar(_) | Kind::Optional(_) => segment.documents.len() + 1,
         }
     }
@@ -214,9 +224,7 @@ impl<'m> Matcher<'m> {
             Kind::Missing(field) => self.test(question, |doc| {
                 segment.columns[*field].missing.contains(doc)
             }),
-            Kind::Similar(probe) => {
-                self.test(question, |doc| probe.distance(segment, doc).is_some())
-            }
+            Kind::Similar(probe) => self.similar(probe, question)?,
             Kind::Keys(keys) => {
                 let docs = keys
                     .iter()
@@ -254,6 +262,18 @@ impl<'m> Matcher<'m> {
             hits.iter_mut().for_each(|it| it.score *= node.weight);
         }
         self.hold(held + hits.len()).and(Ok(hits))
+    }
+
+    /// The documents in question with a vector within the radius.
+    fn similar(&self, probe: &Probe, question: Question<'_>) -> Result<Vec<Hit>> {
+        let segment = &*self.part.segment;
+        let asked = question.among.map_or(segment.documents.len(), <[Hit]>::len);
+        let near = candidates::in_range(self.part, probe, asked, self.allowance)?
+            .map(|it| self.listed(it.into_iter(), question));
+        let among = near.as_deref().or(question.among);
+        Ok(self.test(Question { among, ..question }, |doc| {
+            probe.distance(segment, doc).is_some()
+        }))
     }
 
     /// The documents in question that pass a test.

@@ -136,8 +136,14 @@ impl Part {
 
 impl Footprint {
     /// That of parts with a backlog of so many changes. A deletion counts at once, so that eviction sees its effect.
-    pub(super) fn of(parts: &[Part], changes: usize, backlog: Load) -> Footprint {
-        let (mut living, mut dead, mut values, mut count) = (0, 0, 0, 0);
+    /// `graphs` has their living and their dead bytes.
+    pub(super) fn of(
+        parts: &[Part],
+        graphs: [usize; 2],
+        changes: usize,
+        backlog: Load,
+    ) -> Footprint {
+        let ([mut living, mut dead], mut values, mut count) = (graphs, 0, 0);
         for part in parts {
             let all = part.segment.bytes + part.own_bytes;
             living += part.living_share(all);

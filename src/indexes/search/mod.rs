@@ -7,12 +7,14 @@
 //! ```
 //!
 //! A reply depends only on the documents of its views, and not on their division into shards and segments: statistics
-//! count live documents, sums have a fixed order, and ties are ordered by key.
+//! count live documents, sums have a fixed order, and ties are ordered by key. Only a graph may miss a neighbour.
 
 mod aggregate;
+mod candidates;
 pub mod catalog;
 mod cell;
 mod clauses;
+mod codes;
 mod columns;
 pub mod definition;
 pub mod document;
@@ -23,17 +25,22 @@ mod expression;
 mod extraction;
 mod functions;
 mod grammar;
+pub mod graph;
+pub mod graphs;
 mod hybrid;
 pub mod index;
 mod info;
 mod lexer;
 pub mod limits;
+mod linking;
 mod loading;
 mod lookup;
 mod matching;
 pub mod memory;
+mod nearest;
 mod options;
 mod origin;
+mod pages;
 mod part;
 mod pattern;
 mod pipeline;
@@ -48,9 +55,12 @@ pub mod results;
 mod schema;
 mod scoring;
 mod segment;
+mod simd;
 mod steps;
 #[cfg(test)]
 mod tests;
 mod text;
 mod vector;
+mod vectors;
+mod walk;
 mod words;

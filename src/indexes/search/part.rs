@@ -7,7 +7,9 @@ use std::sync::Arc;
 use super::columns::Bits;
 use super::definition::Definition;
 use super::document::Changes;
+use super::graph::{Attached, Graphs};
 use super::segment::Segment;
+use super::vectors::{Entry, PRIVATE_BUILD, Vectors};
 
 /// A segment at one moment. A clone takes constant time.
 #[derive(Clone)]
@@ -24,13 +26,21 @@ pub(super) struct Part {
     pub(super) value_bytes: [usize; 2],
     /// The bytes that all its documents do not share with the store.
     pub(super) own_bytes: usize,
+    /// By field: the living vectors that need a code. The list ends with the last such field.
+    pub(super) living_vectors: Arc<[usize]>,
+    /// During a query: the graphs of its shard.
+    pub(super) graphs: Option<Graphs>,
 }
 
 impl Part {
     fn new(segment: Segment) -> Part {
         let documents = &segment.documents;
         let length = segment.measures.iter().map(|it| u64::from(it.length)).sum();
+        let mut vectors = Vec::from_iter(segment.columns.iter().map(|it| it.vectors.entries.len()));
+        while vectors.pop_if(|it| *it == 0).is_some() {}
         Part {
+            living_vectors: vectors.into(),
+            graphs: None,
             alive: documents.len(),
             indexed: (
                 (documents.len() - segment.excluded.iter().count()) as u64,
@@ -67,6 +77,12 @@ impl Part {
         let segment = &self.segment;
         Arc::make_mut(&mut self.dead).insert(at as u32);
         self.alive -= 1;
+        for (living, column) in Arc::make_mut(&mut self.living_vectors)
+            .iter_mut()
+            .zip(&segment.columns)
+        {
+            *living -= column.vectors.count(at as u32);
+        }
         self.indexed.0 -= u64::from(!segment.excluded.contains(at as u32));
         self.indexed.1 -= u64::from(segment.measures[at].length);
         let failure = segment
@@ -75,6 +91,37 @@ impl Part {
         self.failed -= u64::from(failure.is_ok());
         let bytes = segment.documents[at].bytes();
         self.value_bytes = [self.value_bytes[0] - bytes, self.value_bytes[1] + bytes];
+    }
+
+    pub(super) fn vectors(&self, field: usize) -> &Vectors {
+        &self.segment.columns[field].vectors
+    }
+
+    pub(super) fn vector(&self, field: usize, entry: &Entry) -> &[u8] {
+        self.vectors(field)
+            .get(entry, &*self.segment.documents[entry.doc as usize])
+    }
+
+    /// The vectors with a name that living documents have.
+    pub(super) fn named(&self, field: usize, name: u64) -> impl Iterator<Item = &Entry> {
+        self.vectors(field)
+            .named(name)
+            .iter()
+            .filter(|it| !self.dead.contains(it.doc))
+    }
+
+    /// The graph of a field, if a query can use it.
+    pub(super) fn graph(&self, field: usize) -> Option<&Attached> {
+        self.graphs
+            .as_ref()?
+            .get(field)?
+            .as_ref()
+            .filter(|it| it.admitted > 0)
+    }
+
+    /// Whether two parts of a query belong to the same shard.
+    pub(super) fn shares_graphs(&self, other: &Part) -> bool {
+        self.graphs.as_ref().map(Arc::as_ptr) == other.graphs.as_ref().map(Arc::as_ptr)
     }
 
     pub(super) fn has_dead(&self) -> bool {
@@ -98,7 +145,12 @@ impl Part {
 }
 
 /// Gives keys their new documents.
-pub(super) fn change(definition: &Definition, parts: &mut Vec<Part>, changes: &Changes) {
+pub(super) fn change(
+    definition: &Definition,
+    parts: &mut Vec<Part>,
+    build: u64,
+    changes: &Changes,
+) {
     for key in changes.keys() {
         parts.iter_mut().rev().any(|part| part.remove(key));
     }
@@ -107,7 +159,9 @@ pub(super) fn change(definition: &Definition, parts: &mut Vec<Part>, changes: &C
             .iter()
             .filter_map(|(key, it)| Some((&key[..], it.as_ref()?))),
     );
-    parts.extend((!documents.is_empty()).then(|| Part::new(Segment::new(definition, &documents))));
+    parts.extend(
+        (!documents.is_empty()).then(|| Part::new(Segment::new(definition, build, &documents))),
+    );
     parts.retain(|it| it.alive > 0);
 }
 
@@ -127,7 +181,7 @@ pub(super) fn expire(definition: &Definition, parts: &mut Vec<Part>, at_ms: u64)
             )
         }));
     }
-    change(definition, parts, &changes);
+    change(definition, parts, PRIVATE_BUILD, &changes);
 }
 
 /// One part with the living documents of several.

@@ -1,21 +1,30 @@
 //! A parsed query. Its fields are positions in the definition, and its words are terms.
 
+use std::cell::RefCell;
+use std::sync::Arc;
+
 use super::columns::Bounds;
 use super::definition::Definition;
 use super::error::{Error, Result};
+use super::graph::Graph;
 use super::pattern::Pattern;
 use super::schema::{Mask, Type};
 use super::segment::Segment;
-use super::vector::Distance;
+use super::vector::{Distance, Hints};
 use super::words::keyword;
 use crate::command::geohash::Position;
+
+/// A graph, and the names of its vectors that may be within a radius; `None` for all.
+type InRange = (Arc<Graph>, Option<Vec<u64>>);
 
 /// A vector that is compared with those of a field.
 #[derive(Clone)]
 pub(super) struct Probe {
     pub(super) field: usize,
-    /// The bytes of one vector.
-    bytes: usize,
+    pub(super) vector: Vec<u8>,
+    pub(super) hints: Hints,
+    /// The last search within the radius.
+    pub(super) in_range: RefCell<Option<InRange>>,
     metric: Distance,
     pub(super) radius: f64,
     /// The column with the distance.
@@ -39,7 +48,9 @@ impl Probe {
         }
         Ok(Probe {
             field,
-            bytes: expected,
+            vector: vector.to_vec(),
+            hints: space.hints,
+            in_range: RefCell::default(),
             metric: space.distance(vector),
             radius: f64::INFINITY,
             name: None,
@@ -51,8 +62,8 @@ impl Probe {
     pub(super) fn distance(&self, segment: &Segment, doc: u32) -> Option<f64> {
         let vectors = segment.columns[self.field]
             .vectors
-            .get(doc as usize)
-            .chunks(self.bytes);
+            .of(doc, &*segment.documents[doc as usize])
+            .chunks(self.vector.len());
         let nearest = vectors.map(&*self.metric).reduce(f64::min);
         nearest.filter(|&it| it <= self.radius || self.radius == f64::INFINITY)
     }

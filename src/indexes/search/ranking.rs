@@ -9,6 +9,7 @@ use super::exchange::Exchange;
 use super::limits::Allowance;
 use super::loading::{Loader, Match};
 use super::matching::{Hit, Matcher};
+use super::nearest;
 use super::options::Options;
 use super::origin::{Origin, Projection};
 use super::part::Part;
@@ -307,6 +308,23 @@ impl<'v> Search<'v> {
             .map(|it| Statistics::new(self.options.scoring.scorer, it)))
     }
 
+    /// For `KNN`: the documents of each part that can be among the first ones.
+    fn shortlists(self, demand: &Demand<'_>) -> Result<Vec<Option<Vec<Hit>>>> {
+        // A normalized score depends on all matches.
+        let needs_all = demand.needs_scores
+            && self.options.scoring.scorer == Scorer::Normalized
+            && demand.root.weight != 0.0;
+        match demand.order.by {
+            Loader::Distance(probe) if demand.is_nearest && !needs_all => nearest::shortlists(
+                self.parts,
+                demand.root,
+                (demand.count, probe),
+                self.allowance,
+            ),
+            _ => Ok(Vec::new()),
+        }
+    }
+
     /// The first matches of this party.
     fn rank(self, demand: &Demand<'_>, statistics: Option<&Statistics>) -> Result<Ranking<'v>> {
         let (order, count, allowance) = (&demand.order, demand.count, self.allowance);
@@ -317,9 +335,14 @@ impl<'v> Search<'v> {
             demand.needs_scores && !scoring.keeps_sums(definition),
             f64::NAN,
         );
+        let mut shortlists = self.shortlists(demand)?.into_iter();
         for part in self.parts {
+            let among = shortlists.next().flatten();
+            if among.as_ref().is_some_and(Vec::is_empty) {
+                continue;
+            }
             let mut hits = Matcher::new(part, statistics.map(|it| (scoring, it)), allowance)
-                .run(demand.root)?;
+                .run(demand.root, among.as_deref())?;
             total += hits.len();
             for hit in hits.iter_mut().take_while(|_| finishes) {
                 let measures = part.segment.measures[hit.doc as usize];

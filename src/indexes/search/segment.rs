@@ -12,6 +12,7 @@ use super::extraction::{Extract, Extractor, Values};
 use super::postings::{Builder, Dictionary};
 use super::schema::{Field, Flag, Type};
 use super::text::{self, STEMMED_BYTES, VALUE_GAP};
+use super::vectors::Vectors;
 use crate::command::geohash::Position;
 
 /// What the occurrence of a stem counts, relative to that of a word.
@@ -26,7 +27,7 @@ pub(super) struct Column {
     pub(super) numbers: Lists<f64>,
     /// The same numbers, or the latitudes, in ascending order and with their documents.
     pub(super) sorted: Vec<(f64, u32)>,
-    pub(super) vectors: Lists<u8>,
+    pub(super) vectors: Vectors,
 }
 
 /// What scores need of a document.
@@ -168,7 +169,6 @@ impl Texts {
 impl Column {
     fn add(&mut self, field: &Field, tags: &mut Builder, doc: u32, values: &Values<'_>) {
         self.numbers.push(&values.numbers);
-        self.vectors.push(&values.vectors);
         if values.is_missing && field.is(Flag::Missing) {
             self.missing.insert(doc);
         }
@@ -199,6 +199,7 @@ impl Segment {
     /// Indexes documents with ascending keys.
     pub(super) fn new(
         definition: &Definition,
+        build: u64,
         documents: &[(&[u8], &Arc<dyn Document>)],
     ) -> Segment {
         debug_assert!(
@@ -241,6 +242,10 @@ impl Segment {
             all.measures.push(texts.add(definition, doc, &extract));
             for ((field, column, tags), values) in columns.iter_mut().zip(&extract.fields) {
                 column.add(field, tags, doc, values);
+                if let Type::Vector(space) = &field.kind {
+                    let source = (!definition.is_json).then_some(&field.identifier[..]);
+                    column.vectors.push(space, source, build, &values.vectors);
+                }
             }
         }
         all.text = texts.terms.finish();
@@ -291,6 +296,7 @@ impl Segment {
                     .filter_map(|it| Some((it.0, new(it.1)?))),
             );
             for (column, old) in all.columns.iter_mut().zip(&segment.columns) {
+                column.vectors.merge(&old.vectors, numbers);
                 old.missing
                     .iter()
                     .filter_map(new)
@@ -322,7 +328,7 @@ impl Segment {
         self.measures.push(other.measures[at]);
         for (column, old) in self.columns.iter_mut().zip(&other.columns) {
             column.numbers.push(old.numbers.get(at));
-            column.vectors.push(old.vectors.get(at));
+            column.vectors.copy(&old.vectors, doc);
         }
     }
 

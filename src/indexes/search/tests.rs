@@ -1,5 +1,7 @@
 //! Documents and shards for the tests, without a store.
 
+mod collection;
+mod graphs;
 mod limits;
 mod model;
 mod parties;

@@ -10,9 +10,11 @@ use half::{bf16, f16};
 
 use super::error::{Error, Result, shown};
 use super::limits::DIMENSIONS_MAX;
+use super::simd::{LANES, Level};
 use super::words::{Words, keyword};
 
-const LANES: usize = 16;
+/// A segment has a copy of a vector up to this length, even if it could read that from the hash.
+const SHORT_BYTES_MAX: usize = 128;
 const ELEMENTS: [&str; 6] = ["FLOAT32", "FLOAT64", "FLOAT16", "BFLOAT16", "INT8", "UINT8"];
 const COMPRESSIONS: [&str; 6] = [
     "LVQ8",
@@ -30,8 +32,70 @@ pub(super) struct Space {
     pub(super) element: &'static str,
     pub(super) dimensions: usize,
     pub(super) metric: &'static str,
-    /// What FT.INFO reports of a graph. An exact scan meets any such demand on the recall.
+    /// The degree and the construction width of a graph, as they were defined.
     pub(super) tuning: Vec<(&'static str, i64)>,
+    /// The defaults of its queries.
+    pub(super) hints: Hints,
+    pub(super) level: Level,
+}
+
+/// How a query finds its candidates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Policy {
+    #[default]
+    Cheapest,
+    Scan,
+    Walk,
+}
+
+/// The options of a query for a graph.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Hints {
+    /// The nearest nodes whose links a walk follows.
+    pub(super) width: Option<usize>,
+    /// A lower limit of that width.
+    pub(super) batch: usize,
+    /// The share by which a walk exceeds the radius.
+    pub(super) epsilon: Option<f64>,
+    pub(super) policy: Policy,
+}
+
+impl Hints {
+    pub(super) fn set(&mut self, name: &[u8], value: &[u8]) -> Result<()> {
+        let (option, value) = (&keyword(name)[..], [value]);
+        let mut words = Words(&value);
+        match option {
+            "EF_RUNTIME" | "SEARCH_WINDOW_SIZE" => self.width = Some(words.within(option, 1..)?),
+            "BATCH_SIZE" | "SEARCH_BUFFER_CAPACITY" => self.batch = words.within(option, 1..)?,
+            "EPSILON" => self.epsilon = Some(words.within(option, f64::MIN_POSITIVE..)?),
+            "HYBRID_POLICY" | "POLICY" => {
+                self.policy = match words.one_of(option, &["ADHOC_BF", "ADHOC", "BATCHES"])? {
+                    "BATCHES" => Policy::Walk,
+                    _ => Policy::Scan,
+                }
+            }
+            // These permit a less accurate reply. Each shard returns all its neighbours, ranked exactly.
+            "SHARD_K_RATIO" => _ = words.within(option, f64::MIN_POSITIVE..)?,
+            "USE_SEARCH_HISTORY" => _ = words.one_of(option, &["ON", "OFF", "AUTO"])?,
+            "RERANK" => _ = words.one_of(option, &["TRUE", "FALSE"])?,
+            _ => {
+                return Err(Error::new(
+                    "OPTION_INVALID",
+                    format_args!("Invalid attribute {}", shown(name)),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The same options, with those of the field for the absent ones.
+    pub(super) fn or(self, defaults: Hints) -> Hints {
+        Hints {
+            width: self.width.or(defaults.width),
+            epsilon: self.epsilon.or(defaults.epsilon),
+            ..self
+        }
+    }
 }
 
 /// The distance of a vector from that of a query.
@@ -68,6 +132,7 @@ impl Float for f64 {
 /// Inlined, its loop is not always vectorized.
 #[inline(never)]
 fn lanes<const WIDTH: usize, F: Float>(
+    level: Level,
     one: &[F],
     other: &[u8],
     term: impl Fn(F, [u8; WIDTH]) -> F,
@@ -76,12 +141,18 @@ fn lanes<const WIDTH: usize, F: Float>(
         one.as_chunks::<LANES>(),
         other.as_chunks::<WIDTH>().0.as_chunks::<LANES>(),
     );
-    let mut lanes = [F::default(); LANES];
-    for (one, other) in one.0.iter().zip(other.0) {
-        for at in 0..LANES {
-            lanes[at] += term(one[at], other[at]);
-        }
-    }
+    let mut lanes = level.run(
+        #[inline(always)]
+        || {
+            let mut lanes = [F::default(); LANES];
+            for (one, other) in one.0.iter().zip(other.0) {
+                for at in 0..LANES {
+                    lanes[at] += term(one[at], other[at]);
+                }
+            }
+            lanes
+        },
+    );
     for ((lane, one), other) in lanes.iter_mut().zip(one.1).zip(other.1) {
         *lane += term(*one, *other);
     }
@@ -89,7 +160,7 @@ fn lanes<const WIDTH: usize, F: Float>(
 }
 
 fn distance<const WIDTH: usize, F: Float>(
-    metric: &str,
+    &Space { metric, level, .. }: &Space,
     vector: &[u8],
     decode: impl Fn([u8; WIDTH]) -> F + Copy + Send + Sync + 'static,
 ) -> Distance {
@@ -98,13 +169,13 @@ fn distance<const WIDTH: usize, F: Float>(
         |lanes: [F; LANES]| -> f64 { lanes.into_iter().sum::<F>().into() },
         |it: F| it * it,
     );
-    let dot = move |own: &[F], other: &[u8]| sum(lanes(own, other, |a, b| a * decode(b)));
+    let dot = move |own: &[F], other: &[u8]| sum(lanes(level, own, other, |a, b| a * decode(b)));
     let norm = dot(&own, vector);
     match metric {
-        "L2" => Arc::new(move |other| sum(lanes(&own, other, |a, b| square(a - decode(b))))),
+        "L2" => Arc::new(move |other| sum(lanes(level, &own, other, |a, b| square(a - decode(b))))),
         "IP" => Arc::new(move |other| F::rounded(1.0 - dot(&own, other))),
         _ => Arc::new(move |other| {
-            let norms = norm * sum(lanes(&own, other, |_, it| square(decode(it))));
+            let norms = norm * sum(lanes(level, &own, other, |_, it| square(decode(it))));
             F::rounded((1.0 - dot(&own, other) / norms.sqrt()).clamp(0.0, 2.0))
         }),
     }
@@ -121,6 +192,21 @@ pub(super) fn widen(bytes: [u8; 2]) -> f32 {
         (size as f32 / (1 << 24) as f32).to_bits(),
     );
     f32::from_bits(sign | std::hint::select_unpredictable(size < 0x400, subnormal, normal))
+}
+
+#[inline(always)]
+fn widen_brain(bytes: [u8; 2]) -> f32 {
+    f32::from_bits(u32::from(u16::from_le_bytes(bytes)) << 16)
+}
+
+fn decode<const WIDTH: usize>(
+    vector: &[u8],
+    out: &mut [f32],
+    element: impl Fn([u8; WIDTH]) -> f32,
+) {
+    for (out, &bytes) in out.iter_mut().zip(vector.as_chunks().0) {
+        *out = element(bytes);
+    }
 }
 
 impl Space {
@@ -156,11 +242,16 @@ impl Space {
                     space.metric = own.one_of(option, &["L2", "IP", "COSINE"])?;
                 }
                 ("FLAT", "INITIAL_CAP" | "BLOCK_SIZE")
-                | ("HNSW", "INITIAL_CAP" | "EF_RUNTIME")
-                | ("SVS-VAMANA", "SEARCH_WINDOW_SIZE" | "REDUCE" | "TRAINING_THRESHOLD") => {
+                | ("HNSW", "INITIAL_CAP")
+                | ("SVS-VAMANA", "REDUCE" | "TRAINING_THRESHOLD") => {
                     _ = own.number::<u64>(option)?;
                 }
-                ("HNSW" | "SVS-VAMANA", "EPSILON") => _ = own.within(option, 0.0..)?,
+                ("HNSW", "EF_RUNTIME") | ("SVS-VAMANA", "SEARCH_WINDOW_SIZE") => {
+                    space.hints.width = Some(own.number(option)?).filter(|&it| it > 0);
+                }
+                ("HNSW" | "SVS-VAMANA", "EPSILON") => {
+                    space.hints.epsilon = Some(own.within(option, 0.0..)?)
+                }
                 ("HNSW", "RERANK") => _ = own.one_of(option, &["TRUE", "FALSE"])?,
                 ("SVS-VAMANA", "COMPRESSION") => _ = own.one_of(option, &COMPRESSIONS)?,
                 _ => {
@@ -193,6 +284,42 @@ impl Space {
             }
     }
 
+    /// Whether a copy of a vector costs much memory.
+    pub(super) fn is_long(&self) -> bool {
+        self.bytes() > SHORT_BYTES_MAX
+    }
+
+    /// Whether it has a graph, or at least codes that are faster to scan than the vectors.
+    pub(super) fn has_codes(&self) -> bool {
+        self.degree() > 0 || self.is_long() && self.bytes() > self.dimensions
+    }
+
+    /// The `M` of its graph; 0 for `FLAT`.
+    pub(super) fn degree(&self) -> usize {
+        self.tuning.first().map_or(0, |&(name, value)| {
+            (if name == "M" { value } else { value / 2 }).clamp(4, 128) as usize
+        })
+    }
+
+    /// The width of the walk that finds the links of a new node.
+    pub(super) fn construction_width(&self) -> usize {
+        self.tuning
+            .get(1)
+            .map_or(0, |it| (it.1 as usize).clamp(self.degree(), 4_096))
+    }
+
+    /// Converts the elements of a vector.
+    pub(super) fn decode(&self, vector: &[u8], out: &mut [f32]) {
+        match self.element {
+            "FLOAT32" => decode(vector, out, f32::from_le_bytes),
+            "FLOAT64" => decode(vector, out, |it| f64::from_le_bytes(it) as f32),
+            "FLOAT16" => decode(vector, out, widen),
+            "BFLOAT16" => decode(vector, out, widen_brain),
+            "INT8" => decode(vector, out, |it| i8::from_le_bytes(it).into()),
+            _ => decode(vector, out, |it| u8::from_le_bytes(it).into()),
+        }
+    }
+
     /// Appends an element; `None` if the number is no integer of that type.
     pub(super) fn push(&self, value: f64, out: &mut Vec<u8>) -> Option<()> {
         match self.element {
@@ -210,14 +337,12 @@ impl Space {
     /// Its metric: the squared Euclidean distance, or 1 minus the inner product or the cosine.
     pub(super) fn distance(&self, vector: &[u8]) -> Distance {
         match self.element {
-            "FLOAT32" => distance(self.metric, vector, f32::from_le_bytes),
-            "FLOAT64" => distance(self.metric, vector, f64::from_le_bytes),
-            "FLOAT16" => distance(self.metric, vector, widen),
-            "BFLOAT16" => distance(self.metric, vector, |it| {
-                f32::from_bits(u32::from(u16::from_le_bytes(it)) << 16)
-            }),
-            "INT8" => distance(self.metric, vector, |it| f32::from(i8::from_le_bytes(it))),
-            _ => distance(self.metric, vector, |it| f32::from(u8::from_le_bytes(it))),
+            "FLOAT32" => distance(self, vector, f32::from_le_bytes),
+            "FLOAT64" => distance(self, vector, f64::from_le_bytes),
+            "FLOAT16" => distance(self, vector, widen),
+            "BFLOAT16" => distance(self, vector, widen_brain),
+            "INT8" => distance(self, vector, |it| f32::from(i8::from_le_bytes(it))),
+            _ => distance(self, vector, |it| f32::from(u8::from_le_bytes(it))),
         }
     }
 }
