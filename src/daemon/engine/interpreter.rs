@@ -43,8 +43,8 @@ pub struct Scope {
     pub logs_transfers: bool,
     /// Whether a replica does not know [`Action::XRevised`].
     pub has_earlier_replicas: bool,
-    /// Whether a replica does not know module types.
-    pub lacks_modules: bool,
+    /// The version of the protocol between nodes that all replicas have; `None` stands for this node's.
+    pub common_version: Option<u32>,
     /// Whether the unit is a single operation.
     pub is_single: bool,
 }

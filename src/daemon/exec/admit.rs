@@ -5,6 +5,7 @@
 
 use crate::command::data::{Command, Counted, Many};
 use crate::command::id::CommandId;
+use crate::command::modules::{ModuleCall, ModuleType};
 use crate::command::op::Action;
 use crate::command::spec::{CommandSpec, flag};
 use crate::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -21,7 +22,9 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::section::ENTRY_BYTES_MAX;
 use crate::slot;
-use crate::store::working;
+use crate::store::modules::key::checked_len;
+use crate::store::{modules, working};
+use crate::wire::rdb::write;
 use crate::wire::reply::{NO_MEMORY_LEFT, encoded};
 
 use super::eviction::{self, evict};
@@ -37,6 +40,8 @@ const _: () = assert!(
 );
 /// Requests and changes of more bytes need memory for their copies before they are accepted.
 pub const LONG_BYTES: usize = 1 << 20;
+/// A value may grow by so many bytes beyond `maxmemory`, as by any short write.
+const UNCHECKED_GROWTH_BYTES_MAX: usize = 64 << 10;
 /// Keys that a full node always deletes with one command, and bytes that it always logs for one transaction.
 const DELETED_KEYS_MIN: usize = 64;
 const LOGGED_BYTES_MIN: u64 = 4 << 10;
@@ -58,6 +63,8 @@ const DISK_FULL: &str = "NOSPACE the disk is full: writes are rejected until the
 const STORE_FULL: &str = "OOM a shard holds 31 GiB of keys and short values, which is the limit: delete keys, or use more shards";
 /// The error of writes that need memory while the node uses more than `maxmemory`, and can evict no key.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+/// The error of a write whose value would be too large for `maxmemory`.
+const BEYOND_MAXMEMORY: &str = "OOM the value would not fit into 'maxmemory': nothing was changed";
 /// The errors of writes for which no majority of a shard's replicas has the memory, or the disk space.
 const REPLICAS_LACK_MEMORY: &str =
     "OOM other nodes would exceed the memory of their processes: nothing was changed";
@@ -212,16 +219,25 @@ pub fn length_error(node: &Node, bytes: usize) -> Option<&'static str> {
 
 /// The error of a short command that would create a long value for which the process lacks the memory.
 #[inline]
-pub fn growth_error(node: &Node, command: &Command<'_>) -> Option<&'static str> {
-    let Command::One(op) = command else {
-        return None;
+pub fn growth_error(node: &Node, db: u8, command: &Command<'_>) -> Option<&'static str> {
+    let op = match command {
+        Command::One(op) => op,
+        Command::Many(Many::Planned(planned)) if planned.of.is_probabilistic() => {
+            return planned
+                .calls()
+                .find_map(|(key, call)| padding_error(node, (db, key), call));
+        }
+        Command::Many(Many::Restore { key, payload, .. }) => {
+            return payload_error(node, (db, key), payload);
+        }
+        Command::Many(_) => return None,
     };
     let (offset, added) = match &op.action {
         Action::SetBit { offset, .. } => (Some(offset / 8), 1),
         Action::SetRange { offset, value } => (Some(*offset), value.len()),
         Action::BitField { ops } => (Some(ops.iter().map(|op| op.offset / 8).max()?), 1),
         Action::Append { value } => (None, value.len()),
-        Action::ModuleWrite { call } => (Some(call.bytes_after()?), 0),
+        Action::ModuleWrite { call } => return padding_error(node, (db, op.key), *call),
         _ => return None,
     };
     let (engine, spare) = (&node.engine, node.memory.account.spare_bytes());
@@ -232,9 +248,62 @@ pub fn growth_error(node: &Node, command: &Command<'_>) -> Option<&'static str> 
     let entry = engine.keyspace.outline(op.db, op.key, engine.at_ms());
     let old = entry.map_or(0, |entry| entry.value.len());
     let len = Some(end.unwrap_or(old + added)).filter(|&len| len <= VALUE_BYTES_MAX)?;
-    // The string moves to memory that is a quarter longer, and a snapshot copies it.
+    lengthening_error(node, old, len)
+}
+
+/// The error if the process lacks the memory to lengthen a value from `old` to `len` bytes.
+fn lengthening_error(node: &Node, old: usize, len: usize) -> Option<&'static str> {
+    let spare = node.memory.account.spare_bytes();
+    // The value moves to memory that is a quarter longer, and a snapshot copies it.
     let needed = len + old / 4 + len.saturating_sub(node.memory.account.set_aside_bytes());
     (len > old.max(LONG_BYTES) && needed > spare).then_some(NO_MEMORY_LEFT)
+}
+
+/// The error of a write that would pad the value of a module type beyond a limit on memory.
+fn padding_error(
+    node: &Node,
+    (db, key): (u8, &[u8]),
+    call: ModuleCall<'_>,
+) -> Option<&'static str> {
+    let of_others = node
+        .peers
+        .as_ref()
+        .map_or(usize::MAX, |it| it.conditions.spare_bytes());
+    let spare = node.memory.account.spare_bytes().min(of_others);
+    if node.config.options.memory.bytes_max == 0 && 3 * VALUE_BYTES_MAX <= spare {
+        return None;
+    }
+    let entry = node.engine.keyspace.outline(db, key, node.engine.at_ms());
+    let old = entry.map_or(0, |entry| entry.value.len());
+    let len = modules::bytes_after(entry, call).filter(|&len| len <= VALUE_BYTES_MAX)?;
+    maxmemory_error(node, old, len)
+        .or_else(|| lengthening_error(node, old, len))
+        .or((len > old.max(LONG_BYTES).max(of_others)).then_some(REPLICAS_LACK_MEMORY))
+}
+
+/// The error of RESTORE for a filter or a sketch that would exceed a limit on memory once it is decompressed.
+fn payload_error(node: &Node, (db, key): (u8, &[u8]), payload: &[u8]) -> Option<&'static str> {
+    ModuleType::named(&write::module_name(payload)?).filter(|it| it.is_probabilistic())?;
+    let len = match checked_len(write::module_bytes(payload)?.into()) {
+        Ok(len) => len,
+        Err(text) => return Some(text),
+    };
+    let entry = node.engine.keyspace.outline(db, key, node.engine.at_ms());
+    maxmemory_error(node, entry.map_or(0, |it| it.value.len()), len)
+        .or_else(|| length_error(node, len).filter(|_| len > LONG_BYTES))
+}
+
+/// The error if a value that grows from `old` to `len` bytes does not fit into `maxmemory`, even after evictions.
+fn maxmemory_error(node: &Node, old: usize, len: usize) -> Option<&'static str> {
+    let memory = &node.config.options.memory;
+    if memory.bytes_max == 0 || len <= old + UNCHECKED_GROWTH_BYTES_MAX {
+        return None;
+    }
+    let kept = match memory.eviction {
+        Some(_) => 0,
+        None => node.engine.keyspace.dataset_bytes().saturating_sub(old),
+    };
+    (kept + len > memory.bytes_max).then_some(BEYOND_MAXMEMORY)
 }
 
 /// The error of a command that would remove more than the process can keep for an undo.

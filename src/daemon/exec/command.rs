@@ -176,7 +176,7 @@ fn execute_data(
     if is_borrowing && remote::forward(ctx, spec, args, command) {
         return Flow::Continue;
     }
-    if let Some(text) = admit::growth_error(ctx.node, command)
+    if let Some(text) = admit::growth_error(ctx.node, ctx.db, command)
         .or_else(|| admit::removal_error(ctx.node, ctx.db, command))
     {
         return ctx.error(text);

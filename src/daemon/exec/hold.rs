@@ -1,6 +1,5 @@
 //! The start and the end of a unit: whether its reply and its notices are sent now, or held with a batch.
 
-use crate::command::feature::MODULES_VERSION;
 use crate::command::id::CommandId;
 use crate::engine::interpreter::Scope;
 use crate::engine::keyspace::View;
@@ -53,7 +52,7 @@ pub(super) fn begin<'a>(
         view,
         logs_transfers: version >= TRANSFERS_VERSION,
         has_earlier_replicas: version < REDIS_8_VERSION,
-        lacks_modules: version < MODULES_VERSION,
+        common_version: Some(version),
         // A reply that is kept must be in the entry of its write.
         is_single: is_single && ctx.request.id.is_none(),
     };

@@ -38,7 +38,7 @@ const CATEGORIES: [&str; 21] = [
 ];
 
 /// The categories of Redis whose commands Marline does not have. Rules may name them, without effect.
-const ABSENT_CATEGORIES: &str = "array vectorset timeseries bloom cuckoo cms topk tdigest";
+const ABSENT_CATEGORIES: &str = "array vectorset timeseries";
 
 /// All categories, in the order of `ACL CAT`.
 pub fn categories() -> impl Iterator<Item = &'static str> {

@@ -51,7 +51,7 @@
 use super::binary::{Coded, Malformed, Reader, put_fixed, put_number, put_string};
 use super::field::{Field, Line};
 use super::loan::{self, Record};
-use super::modules::ModuleType;
+use super::modules::{ModuleType, Since};
 use super::op::{
     Action, DATABASE, Encoding, Event, ExpireCondition, FINISHED, FLUSH, FLUSH_DATABASE,
     GetExExpiry, INDEX, LOAN, Op, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition,
@@ -208,22 +208,26 @@ impl Change<'_> {
         )
     }
 
-    /// Whether it defines an index, or writes a value of a module type.
-    pub fn is_of_module(&self) -> bool {
+    /// The versions that it needs, if it defines an index or writes a value of a module type.
+    pub fn since(&self) -> Option<Since> {
         match self {
-            Change::One(op) => op.action.is_of_module(),
-            other => matches!(other, Change::Index(..)),
+            Change::One(op) => op.action.since(),
+            Change::Index(..) => Some(Since::DOCUMENTS),
+            _ => None,
         }
     }
 }
 
 impl Action<'_> {
-    /// Whether it writes a value of a module type.
+    /// The versions that it needs, if it writes a value of a module type.
     #[inline]
-    pub fn is_of_module(&self) -> bool {
+    pub fn since(&self) -> Option<Since> {
         match self {
-            Action::Put { encoding, .. } => encoding.value_type() == ValueType::Module,
-            other => matches!(other, Action::ModuleWrite { .. }),
+            Action::Put {
+                encoding, value, ..
+            } => Since::of_value(*encoding, value),
+            Action::ModuleWrite { call } => Some(ModuleType::of(call.number)?.since),
+            _ => None,
         }
     }
 }

@@ -1,10 +1,8 @@
 //! What all members of a cluster must support before a command may run. `node::peers` has the protocol version of each
 //! feature.
 
-/// The first version of the protocol between nodes with module types and indexes.
-pub const MODULES_VERSION: u32 = 21;
 /// The latest version that has added commands on keys. A balancer announces it with `REPL COMMANDS`.
-pub const COMMANDS_VERSION: u32 = MODULES_VERSION;
+pub const COMMANDS_VERSION: u32 = 22;
 /// The error of a value whose type a member of the cluster does not know.
 pub const NO_TYPE: &str =
     "ERR a node of the cluster has a version without this type: upgrade all nodes first";

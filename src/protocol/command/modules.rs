@@ -14,7 +14,9 @@
 //! ```
 
 use super::binary::{Malformed, Reader};
+use super::feature::COMMANDS_VERSION;
 use super::field::{Field, Line};
+use super::op::Encoding;
 use super::strings::Strings;
 use crate::wire::request::Args;
 
@@ -56,14 +58,48 @@ pub struct ModuleType {
     pub operations: &'static [&'static str],
     /// The names of its keyspace notifications, which have the class `d`. Nodes send each other their positions.
     pub events: &'static [&'static str],
-    /// The length in bytes to which a call pads a value, if its arguments name one. A node that lacks so much memory
-    /// rejects the call.
-    pub bytes_after: fn(ModuleCall<'_>) -> Option<u64>,
     /// Shows a logged write to a key as a command, such as [`ModuleCall::as_command`].
     pub describe: fn(ModuleCall<'_>, &[u8], &mut Line),
-    /// The first version of the protocol between nodes that has the type.
-    pub since_protocol: u32,
+    /// The first versions that have the type.
+    pub since: Since,
 }
+
+/// The versions that came with a module type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Since {
+    /// That of the protocol between nodes. The type is refused until all members have it.
+    pub protocol: u32,
+    /// That of the file format. Files get it when the type is first used.
+    pub format: u16,
+}
+
+impl Since {
+    /// JSON documents and indexes.
+    pub const DOCUMENTS: Since = Since {
+        protocol: 21,
+        format: 8,
+    };
+    /// Filters and sketches.
+    pub const PROBABILISTIC: Since = Since {
+        protocol: 22,
+        format: 9,
+    };
+
+    /// The versions that a flat value needs, if it has a module type.
+    #[inline]
+    pub fn of_value(encoding: Encoding, flat: &[u8]) -> Option<Since> {
+        let number = match encoding {
+            Encoding::ModuleBytes => flat.first(),
+            // The first record has the number, after its length.
+            Encoding::ModuleFlat | Encoding::ModuleTree => flat.get(1),
+            _ => None,
+        };
+        Some(ModuleType::of(*number?)?.since)
+    }
+}
+
+/// The module of Redis that has the filters and sketches.
+pub const PROBABILISTIC_MODULE: (&str, i64) = ("bf", 80800);
 
 const _: () = {
     let mut rest = MODULE_TYPES;
@@ -76,6 +112,10 @@ const _: () = {
         assert!(
             first.name.len() == 9,
             "a dump has nine letters for the name of a type"
+        );
+        assert!(
+            first.since.protocol <= COMMANDS_VERSION,
+            "a balancer announces all types"
         );
         (last, rest) = (first.number, others);
     }
@@ -109,6 +149,11 @@ impl ModuleType {
         })
     }
 
+    /// Whether it is a filter or a sketch.
+    pub fn is_probabilistic(&self) -> bool {
+        self.module == PROBABILISTIC_MODULE
+    }
+
     /// A call of one of its operations. `args`: the arguments after the key.
     pub fn call<'a>(&self, operation: u8, args: impl Into<Strings<'a>>) -> ModuleCall<'a> {
         assert!(usize::from(operation) < self.operations.len());
@@ -132,11 +177,6 @@ pub struct ModuleCall<'a> {
 }
 
 impl ModuleCall<'_> {
-    /// The length to which it [pads](ModuleType::bytes_after) a value.
-    pub fn bytes_after(self) -> Option<u64> {
-        (ModuleType::of(self.number)?.bytes_after)(self)
-    }
-
     /// Shows a call that is logged with the arguments of its command.
     pub fn as_command(call: ModuleCall<'_>, key: &[u8], line: &mut Line) {
         line.word(call.name().expect("a call has an operation of its type"));

@@ -225,10 +225,6 @@ const ABSENT: &[(&str, &str)] = &[
     ),
     ("ts.", "Marline has no time series"),
     (
-        "bf. cf. cms. topk. tdigest.",
-        "Marline has no probabilistic types besides HyperLogLog",
-    ),
-    (
         "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
         "Marline has no vector sets",
     ),

@@ -1,7 +1,8 @@
 //! The version of the file format that a state needs.
 
 use crate::command::layout::Layout;
-use crate::disk::header::{BUNDLES_FORMAT, FIRST_VERSION, MODULES_FORMAT, MOVES_FORMAT};
+use crate::command::modules::Since;
+use crate::disk::header::{BUNDLES_FORMAT, FIRST_VERSION, MOVES_FORMAT};
 use crate::store::databases::Databases;
 
 /// The version of a log, a snapshot or a backup with this layout.
@@ -15,7 +16,7 @@ pub fn layout_format(layout: &Layout) -> u16 {
 /// The version of a snapshot or a backup with the keys, the indexes and the layout of a shard.
 pub fn store_format(store: &Databases) -> u16 {
     match store.ledger().latest().layout() {
-        _ if store.has_modules() => MODULES_FORMAT,
+        _ if let Some(format) = store.modules_format() => format,
         Some(layout) => layout_format(layout),
         None => FIRST_VERSION,
     }
@@ -23,8 +24,8 @@ pub fn store_format(store: &Databases) -> u16 {
 
 /// The version that the keys and indexes of a node may need, if its log has the version `of_log`.
 pub fn keys_format(of_log: u16) -> u16 {
-    match of_log {
-        MODULES_FORMAT.. => of_log,
-        _ => FIRST_VERSION,
+    match of_log >= Since::DOCUMENTS.format {
+        true => of_log,
+        false => FIRST_VERSION,
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::disk::encryption::KeyLookup;
-use crate::disk::header::MODULES_FORMAT;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::wal::Record;
 use crate::disk::wal::manifest::{self, Extent, Manifest, Snapshots};
@@ -281,9 +280,8 @@ pub fn replay_synced_log(
     let manifest = Manifest::read(disk, node)?;
     let mut end = replay_log(disk, keys, shards, on_record)?;
     // A restored or received snapshot may have a later format than the log.
-    if shards.iter().any(|it| it.store().has_modules()) {
-        end.version = end.version.max(MODULES_FORMAT);
-    }
+    let needed = shards.iter().filter_map(|it| it.store().modules_format());
+    end.version = needed.fold(end.version, u16::max);
     check_extent(disk, &manifest, end.extent())?;
     check_snapshots(&manifest, shards)?;
     Ok((end, snapshots))

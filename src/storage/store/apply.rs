@@ -39,7 +39,11 @@ const INTEGER_BYTES_MAX: usize = 20;
 #[inline]
 pub(super) fn apply(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Reply<'_>) {
     let (found, expected) = (visit.value_type(), action.value_type());
-    if found.is_some() && expected.is_some() && found != expected {
+    if found.is_some()
+        && expected.is_some()
+        && found != expected
+        && expected != Some(ValueType::Module)
+    {
         return reply.error(WRONG_TYPE);
     }
     match expected {

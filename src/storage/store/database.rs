@@ -7,6 +7,7 @@ use fastrand::Rng;
 use siphasher::sip::SipHasher13;
 
 use crate::command::binary::{Coded, Reader};
+use crate::command::modules::Since;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Event, Op};
 use crate::pulse;
@@ -49,8 +50,8 @@ pub struct Store {
     pub(super) replaced: VecDeque<(Mark, Dict)>,
     /// While they are recorded: the fields of each effect that [has some](Effect::has_fields), in order.
     pub(super) fields: Option<VecDeque<ChangedFields>>,
-    /// Whether it has or has had an index, or a value of a module type.
-    pub(super) has_modules: bool,
+    /// The latest file format of the indexes and the values of module types that it has or has had.
+    pub(super) modules_format: Option<u16>,
 }
 
 /// The content of a cleared store, or long values that were removed. Dropping it takes long and belongs on another
@@ -117,7 +118,7 @@ impl Store {
             deferred: None,
             replaced: VecDeque::new(),
             fields: None,
-            has_modules: false,
+            modules_format: None,
         }
     }
 
@@ -189,10 +190,16 @@ impl Store {
         if is_write && !visit.has_changed && at.mark != COMMITTED {
             visit.touch();
         }
-        if visit.has_changed && op.action.is_of_module() {
-            self.has_modules = true;
+        let (effect, has_changed) = (visit.effect, visit.has_changed);
+        if has_changed && let Some(since) = op.action.since() {
+            self.note_format(since);
         }
-        (visit.effect, visit.has_changed)
+        (effect, has_changed)
+    }
+
+    /// Records that its files need a format from now on.
+    pub(super) fn note_format(&mut self, since: Since) {
+        self.modules_format = self.modules_format.max(Some(since.format));
     }
 
     /// The key of a write, which is removed if it has expired.

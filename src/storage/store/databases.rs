@@ -435,9 +435,9 @@ impl Databases {
         self.len() == 0
     }
 
-    /// Whether it has or has had an index, or a value of a module type.
-    pub fn has_modules(&self) -> bool {
-        self.stores.iter().any(|store| store.has_modules)
+    /// The latest file format of the indexes and the values of module types that it has or has had.
+    pub fn modules_format(&self) -> Option<u16> {
+        self.stores.iter().filter_map(|it| it.modules_format).max()
     }
 
     /// Number of keys with an expiry.

@@ -7,7 +7,7 @@ use super::structures::table::Item;
 use super::visit::Visit;
 use super::{Entry, snapshot};
 use crate::command::binary::Reader;
-use crate::command::op::ValueType;
+use crate::command::modules::Since;
 
 /// Entries that are loaded together.
 const LOAD_BATCH: usize = 32;
@@ -81,7 +81,9 @@ impl Store {
             if Some(nth) == first_existing || self.dict.find(place, key).is_some() {
                 return Err(format!("entry {count}: its key exists already"));
             }
-            self.has_modules |= entry.encoding.value_type() == ValueType::Module;
+            if let Some(since) = Since::of_value(entry.encoding, entry.value) {
+                self.note_format(since);
+            }
             let large = Large::from_flat(entry.encoding, entry.value);
             let item = Item {
                 key,

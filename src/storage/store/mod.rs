@@ -38,6 +38,7 @@ mod marking;
 pub mod memory;
 pub mod modules;
 pub mod moving;
+mod murmur;
 mod sending;
 pub mod serialized;
 pub mod sessions;

@@ -47,6 +47,11 @@ pub struct Effects {
     /// Every replica repeats a write, so it may depend only on the key and the call. Its arguments may come from a
     /// disk or another node: invalid ones are an error.
     pub apply: Apply,
+    /// The length of a value after a write that may pad it, given its bytes. These are empty for a key in another shard.
+    /// A leader that lacks so much memory rejects the write.
+    pub bytes_after: fn(Option<&[u8]>, ModuleCall<'_>) -> Option<usize>,
+    /// The operations that treat a key of another type as missing. They never create a key.
+    pub ignores_other_types: &'static [u8],
     /// If the type has planned writes.
     pub plan: Option<Plan>,
     /// The value as SQL has it, if it has a text.
@@ -69,6 +74,12 @@ fn effects(number: u8) -> Option<&'static Effects> {
 /// Whether a key is missing, or has the type of a call.
 pub fn fits(entry: Option<Entry<'_>>, call: ModuleCall<'_>) -> bool {
     entry.is_none_or(|it| it.module_head() == Some(&[call.number]))
+}
+
+/// The [length](Effects::bytes_after) to which a write pads the value of an entry.
+pub fn bytes_after(entry: Option<Entry<'_>>, call: ModuleCall<'_>) -> Option<usize> {
+    let effects = effects(call.number).filter(|_| fits(entry, call))?;
+    (effects.bytes_after)(entry.and_then(|it| Stored::of(it).as_bytes()), call)
 }
 
 /// See [`Plan`].
@@ -109,14 +120,17 @@ fn with_tree<R>(entry: Entry<'_>, read: fn(Stored<'_>) -> R) -> R {
     read(Stored::of(Entry { large, ..entry }))
 }
 
-/// Applies an operation of a module type to a key that is missing, or has some module type.
+/// Applies an operation of a module type.
 pub(super) fn apply(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Reply<'_>) {
     let (Action::ModuleRead { call } | Action::ModuleWrite { call }) = *action else {
         unreachable!("the table of operations names another type");
     };
     let effects = effects(call.number).expect("a call has a known type");
     if !fits(visit.entry(), call) {
-        return reply.error(WRONG_TYPE);
+        match effects.ignores_other_types.contains(&call.operation) {
+            true => visit.ignore_entry(),
+            false => return reply.error(WRONG_TYPE),
+        }
     }
     let key = ModuleKey::new(visit, effects.of, action.is_write());
     if let Err(text) = (effects.apply)(key, call, reply) {

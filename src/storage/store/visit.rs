@@ -5,7 +5,7 @@
 //! anything changed, and the access time.
 //!
 //! Invariant: `at` is the address of the entry. A change may move entries, so that it ends the visit: `at` is `None`
-//! then, and the operation must not use the key again.
+//! then, and the operation must not use the key again before [`Visit::resume`].
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -642,6 +642,17 @@ impl<'d, 'k> Visit<'d, 'k> {
         });
         self.at = None;
         result
+    }
+
+    /// Finds the key after a change, so that the operation may use it again.
+    #[inline]
+    pub(super) fn resume(&mut self) {
+        self.at = self.dict.find(self.place, self.key);
+    }
+
+    /// Treats the key as missing. The operation must not create it.
+    pub(super) fn ignore_entry(&mut self) {
+        self.at = None;
     }
 
     /// Sets or removes the expiry of the key, which must exist.

@@ -158,7 +158,6 @@ def scripts_may_pass_other_values_than_strings(server):
 def commands_of_absent_families_say_so(server):
     for command, family in (
         ("ts.add", "time series"),
-        ("BF.ADD", "probabilistic"),
         ("VADD", "vector"),
     ):
         equal(server.call(command, "k"), Error("unknown command", f"Marline has no {family}"))

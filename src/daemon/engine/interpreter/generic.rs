@@ -172,7 +172,9 @@ impl Interpreter<'_> {
             _ => Action::Del,
         };
         // An earlier release forwards a payload whose type it does not know.
-        if self.scope.lacks_modules && action.is_of_module() {
+        if let (Some(version), Some(since)) = (self.scope.common_version, action.since())
+            && version < since.protocol
+        {
             return Err(NO_TYPE);
         }
         self.change(key, action);

@@ -5,7 +5,6 @@ use std::io;
 
 use crate::config::Sync;
 use crate::disk::encryption::KEY_BYTES;
-use crate::disk::header::MODULES_FORMAT;
 use crate::disk::wal::writer::{Synced, Wal};
 use crate::disk::wal::{ActiveKey, is_full, manifest};
 use crate::engine::shard_sets::PerShard;
@@ -41,8 +40,11 @@ impl<T: Default + 'static> Engine<T> {
     #[inline]
     pub(in crate::engine) fn raise_format(&mut self, indices: &[usize]) {
         let shards = self.keyspace.shards();
-        if indices.iter().any(|&it| shards[it].store().has_modules()) {
-            self.log.raise_version(MODULES_FORMAT);
+        let needed = indices
+            .iter()
+            .filter_map(|&it| shards[it].store().modules_format());
+        if let Some(format) = needed.max() {
+            self.log.raise_version(format);
         }
     }
 

@@ -122,7 +122,7 @@ fn answer(
         for call in calls.iter().filter(|_| answers.keys.contains_key(place)) {
             let command = parsed(call, place.0, time);
             let lacks_memory = |it: &Command<'_>| {
-                admit::growth_error(node, it).is_some()
+                admit::growth_error(node, place.0, it).is_some()
                     || admit::removal_error(node, place.0, it).is_some()
             };
             if command.as_ref().is_some_and(lacks_memory) {

@@ -12,7 +12,7 @@ use crate::command::op::{Action, Op};
 use crate::command::ranges::MAIN;
 use crate::command::remote::is_image;
 use crate::command::session::{RequestId, decode_numbers};
-use crate::disk::header::{LOANS_FORMAT, MODULES_FORMAT, REMOTE_FORMAT};
+use crate::disk::header::{self, LOANS_FORMAT, REMOTE_FORMAT};
 use crate::engine::keyspace::replicas::Keeping;
 use crate::engine::keyspace::{DbKey, KeyChanges};
 use crate::exec::admit::{self, Space};
@@ -247,12 +247,12 @@ impl Leading<'_> {
     /// Keeps earlier releases from opening a log whose return they cannot read, or would execute at another time.
     fn raise_format(&mut self, returned: &Return) {
         let log = &mut self.node.engine.log;
-        if log.version() >= MODULES_FORMAT {
+        if log.version() == header::VERSION {
             return;
         }
         for change in encode::changes(&returned.changes) {
-            if change.is_of_module() {
-                log.raise_version(MODULES_FORMAT);
+            if let Some(since) = change.since() {
+                log.raise_version(since.format);
             } else if !is_image(&change) {
                 log.raise_version(REMOTE_FORMAT);
             }

@@ -40,8 +40,8 @@ pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::feature::{Feature, MODULES_VERSION, NO_TYPE};
-use crate::command::modules::ModuleType;
+use crate::command::feature::{Feature, NO_TYPE};
+use crate::command::modules::{ModuleType, Since};
 use crate::command::spec::CommandSpec;
 use crate::config::address::Address;
 use crate::reactor::id::ConnId;
@@ -68,7 +68,7 @@ use session::OwnSession;
 use snapshot_transfer::SnapshotTransfers;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 21;
+pub const VERSION: u32 = 22;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
@@ -158,10 +158,10 @@ fn requirement(feature: Feature, args: Args<'_>) -> Option<(u32, &'static str)> 
             "ERR a node of the cluster has a version with one database: upgrade all nodes first",
         ),
         Feature::Payload if has_field_expiry() => return requirement(Feature::FieldExpiry, args),
-        Feature::Payload if let Some(kind) = module_of_payload() => (kind.since_protocol, NO_TYPE),
+        Feature::Payload if let Some(kind) = module_of_payload() => (kind.since.protocol, NO_TYPE),
         Feature::Module => match ModuleType::of_command(args.get(0)?) {
-            Some(kind) => (kind.since_protocol, NO_TYPE),
-            None => (MODULES_VERSION, NO_COMMAND),
+            Some(kind) => (kind.since.protocol, NO_TYPE),
+            None => (Since::DOCUMENTS.protocol, NO_COMMAND),
         },
         Feature::Types | Feature::Payload => (
             TYPES_VERSION,

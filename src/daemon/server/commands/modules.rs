@@ -7,8 +7,8 @@ use crate::wire::reply::Reply;
 /// The name and the version of each.
 pub fn all() -> impl Iterator<Item = (&'static str, i64)> {
     MODULE_TYPES
-        .iter()
-        .map(|it| it.module)
+        .chunk_by(|one, next| one.module == next.module)
+        .map(|types| types[0].module)
         .chain([("search", 80800)])
 }
 

@@ -3,9 +3,8 @@
 use marline_documents::json::patch::Patch;
 use marline_documents::json::path::Path;
 
-use super::{ModuleCall, ModuleType, Planned};
+use super::{ModuleCall, ModuleType, Planned, Since};
 use crate::command::data::{ArgumentError, Call, Command, Many, Parsed};
-use crate::command::feature::MODULES_VERSION;
 use crate::command::field::Line;
 use crate::command::op::Action;
 
@@ -18,9 +17,8 @@ pub const TYPE: ModuleType = ModuleType {
     category: "@json",
     operations: OPERATIONS,
     events: OPERATIONS.split_at(WRITES as usize).0,
-    bytes_after: |_| None,
     describe,
-    since_protocol: MODULES_VERSION,
+    since: Since::DOCUMENTS,
 };
 
 /// The operations below this code may enlarge a document.

@@ -193,13 +193,18 @@ impl<R: Read> Input<R> {
     }
 
     pub(super) fn skip_string(&mut self) -> Result<(), RdbError> {
+        self.measure_string().map(drop)
+    }
+
+    /// Skips a string, and returns its length after decompression; 0 for an integer.
+    pub(super) fn measure_string(&mut self) -> Result<u64, RdbError> {
         match self.length_or_encoding()? {
-            Length::Bytes(length) => self.skip(length),
-            Length::Encoded(number @ 0..=2) => self.skip(1 << number),
+            Length::Bytes(length) => self.skip(length).map(|()| length),
+            Length::Encoded(number @ 0..=2) => self.skip(1 << number).map(|()| 0),
             Length::Encoded(3) => {
                 let packed_length = self.length()?;
-                self.length()?;
-                self.skip(packed_length)
+                let length = self.length()?;
+                self.skip(packed_length).map(|()| length)
             }
             Length::Encoded(_) => Err(self.error("unknown string encoding")),
         }

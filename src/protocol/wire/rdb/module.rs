@@ -32,17 +32,18 @@ pub(super) fn version(id: u64) -> u16 {
     (id % (1 << VERSION_BITS)) as u16
 }
 
-/// Skips the values of a module, each of which begins with its type.
-pub(super) fn skip<R: Read>(input: &mut Input<R>) -> Result<(), RdbError> {
+/// Skips the values of a module, each of which begins with its type. Returns the bytes of its strings.
+pub(super) fn skip<R: Read>(input: &mut Input<R>) -> Result<u64, RdbError> {
+    let mut bytes = 0_u64;
     loop {
         match input.length()? {
-            END => return Ok(()),
+            END => return Ok(bytes),
             SIGNED | UNSIGNED => {
                 input.length()?;
             }
             FLOAT => input.skip(4)?,
             DOUBLE => input.skip(8)?,
-            STRING => input.skip_string()?,
+            STRING => bytes = bytes.saturating_add(input.measure_string()?),
             other => return Err(unknown(input, other)),
         }
     }

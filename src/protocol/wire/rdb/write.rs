@@ -129,6 +129,13 @@ pub fn module_name(payload: &[u8]) -> Option<String> {
     id.ok().map(module::name)
 }
 
+/// The bytes of the decompressed strings, if a payload is the value of a module.
+pub fn module_bytes(payload: &[u8]) -> Option<u64> {
+    let mut input = Input::new(payload.strip_prefix(&[read::MODULE])?);
+    input.length().ok()?;
+    module::skip(&mut input).ok()
+}
+
 /// Whether a payload is a hash in a format with the expiry of its fields.
 pub fn has_field_expiry(payload: &[u8]) -> bool {
     matches!(payload.first(), Some(22..=25))

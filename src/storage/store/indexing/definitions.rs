@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use marline_indexes::search::catalog::Catalog;
 
 use crate::command::encode::{self, Change};
+use crate::command::modules::Since;
 use crate::command::strings::Strings;
 use crate::store::databases::{Databases, INDEX_MARK};
 use crate::store::undo::undo_log::{COMMITTED, Mark};
@@ -35,7 +36,7 @@ impl Databases {
         command: Strings<'_>,
         mark: Mark,
     ) -> Result<(), String> {
-        self.get_mut(db).has_modules = true;
+        self.get_mut(db).note_format(Since::DOCUMENTS);
         self.may_have_indexes = true;
         let indexing = self.get_mut(db).dict.indexing.get_or_insert_default();
         let revision = indexing

@@ -30,6 +30,8 @@ use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
 pub(super) const EFFECTS: Effects = Effects {
     of: &json::TYPE,
     apply,
+    bytes_after: |_, _| None,
+    ignores_other_types: &[],
     plan: Some(plan),
     text: Some(text),
     save: |value| (3, vec![Part::String(text(value))]),

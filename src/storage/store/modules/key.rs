@@ -21,6 +21,23 @@ use crate::store::{Entry, TOO_LONG};
 
 /// The error of a change of bytes in records, or of records in bytes.
 const OTHER_FORM: &str = "ERR the value has another form than this operation needs";
+/// The event of a change that has no notification.
+pub const NO_EVENT: u8 = u8::MAX;
+/// The most bytes of a filter or a sketch. Its dump fits into one argument.
+const PADDED_BYTES_MAX: usize = 500 << 20;
+/// The smallest page of the supported systems.
+const PAGE_BYTES: usize = 4 << 10;
+
+/// The length of a filter or a sketch.
+///
+/// # Errors
+/// It exceeds the limit.
+pub fn checked_len(bytes: u128) -> Result<usize, &'static str> {
+    match bytes <= PADDED_BYTES_MAX as u128 {
+        true => Ok(bytes as usize),
+        false => Err("ERR a filter or a sketch may take at most 500 MiB"),
+    }
+}
 
 impl<'a> Entry<'a> {
     /// The byte with the number of the module type, if the value has one.
@@ -59,6 +76,14 @@ impl<'a> Stored<'a> {
         match self {
             Stored::Bytes(bytes) | Stored::Records(Records(Items::Flat(bytes))) => bytes.len(),
             Stored::Records(Records(Items::Tree(tree))) => tree.allocated(),
+        }
+    }
+
+    /// Its bytes, unless it has records.
+    pub fn as_bytes(self) -> Option<&'a [u8]> {
+        match self {
+            Stored::Bytes(bytes) => Some(bytes),
+            Stored::Records(_) => None,
         }
     }
 
@@ -174,8 +199,8 @@ impl RecordsMut<'_> {
     }
 }
 
-/// A key that is missing, or has a value of one module type. An operation changes it at most once. Each change keeps
-/// the expiry, and names the position of its event in [`ModuleType::events`].
+/// A key that is missing, or has a value of one module type. Each change keeps the expiry. The last one of an
+/// operation may name the position of its event in [`ModuleType::events`].
 pub struct ModuleKey<'v, 'd, 'k> {
     visit: &'v mut Visit<'d, 'k>,
     of: &'static ModuleType,
@@ -204,20 +229,57 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
         self.visit.entry().map(Stored::of)
     }
 
-    fn changed(self, event: u8) {
+    /// The bytes of the value, if the key exists and has no records.
+    #[inline]
+    pub fn bytes(&self) -> Option<&[u8]> {
+        self.value()?.as_bytes()
+    }
+
+    /// Changes bytes in place, without an event. The key is first created, or padded with zeros to `len`; it must not have
+    /// records. `change` may overwrite `ranges`, and the bytes that were added.
+    #[inline]
+    pub fn overwrite<R>(
+        &mut self,
+        len: usize,
+        ranges: impl IntoIterator<Item = Range<usize>>,
+        change: impl FnOnce(&mut [u8]) -> R,
+    ) -> R {
+        self.changed(NO_EVENT);
+        if !self.visit.exists() {
+            self.visit
+                .put_silently(&[self.of.number], None, Encoding::ModuleBytes);
+            self.visit.resume();
+        }
+        let old = self.bytes().expect("the value has no records").len();
+        let ranges = ranges.into_iter().map(|it| it.start + 1..it.end + 1);
+        let result = self.visit.edit(len + 1, ranges, |value, _| {
+            // The account of the process's memory counts only pages that were written.
+            value[old + 1..]
+                .iter_mut()
+                .step_by(PAGE_BYTES)
+                .for_each(|it| *it = std::hint::black_box(0));
+            change(&mut value[1..])
+        });
+        self.visit.resume();
+        result
+    }
+
+    fn changed(&mut self, event: u8) {
         assert!(
             self.is_write,
             "a read is not logged, so it must change nothing"
         );
         self.visit.effect.set_modified();
-        self.visit.effect.add_module_event(self.of, event);
+        if event != NO_EVENT {
+            self.visit.effect.add_module_event(self.of, event);
+        }
     }
 
     /// Replaces the value, also by one of the other form. The key is deleted if that has no records.
     ///
     /// # Errors
     /// Its bytes are too many.
-    pub fn replace(self, content: &Content, event: u8) -> Result<(), &'static str> {
+    pub fn replace(mut self, content: &Content, event: u8) -> Result<(), &'static str> {
         match content.flat(self.of) {
             Some((encoding, flat)) if encoding.is_bytes() && flat.len() > VALUE_BYTES_MAX => {
                 return Err(TOO_LONG);
@@ -233,7 +295,7 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
     }
 
     /// Deletes the key, without the event `del`.
-    pub fn delete(self, event: u8) {
+    pub fn delete(mut self, event: u8) {
         if self.visit.remove_silently() {
             self.changed(event);
         }
@@ -243,7 +305,7 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
     ///
     /// # Errors
     /// The value has records, or would become too long.
-    pub fn patch(self, patches: &[(usize, &[u8])], event: u8) -> Result<(), &'static str> {
+    pub fn patch(mut self, patches: &[(usize, &[u8])], event: u8) -> Result<(), &'static str> {
         let ends = patches
             .iter()
             .map(|(at, bytes)| at.saturating_add(bytes.len()));
@@ -251,27 +313,15 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
         if len >= VALUE_BYTES_MAX {
             return Err(TOO_LONG);
         }
-        let overwrite = |value: &mut [u8]| {
+        if let Some(Stored::Records(_)) = self.value() {
+            return Err(OTHER_FORM);
+        }
+        let ranges = patches.iter().map(|(at, bytes)| *at..at + bytes.len());
+        self.overwrite(len, ranges, |value| {
             for &(at, bytes) in patches {
                 value[at..][..bytes.len()].copy_from_slice(bytes);
             }
-        };
-        match self.value() {
-            Some(Stored::Records(_)) => return Err(OTHER_FORM),
-            Some(Stored::Bytes(_)) => {
-                let ranges = patches
-                    .iter()
-                    .map(|(at, bytes)| at + 1..at + 1 + bytes.len());
-                self.visit
-                    .edit(len + 1, ranges, |value, _| overwrite(&mut value[1..]));
-            }
-            None => {
-                let mut value = vec![0; len + 1];
-                value[0] = self.of.number;
-                overwrite(&mut value[1..]);
-                self.visit.put_silently(&value, None, Encoding::ModuleBytes);
-            }
-        }
+        });
         self.changed(event);
         Ok(())
     }
@@ -281,7 +331,7 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
     /// # Errors
     /// The value has bytes.
     pub fn edit<R>(
-        self,
+        mut self,
         event: u8,
         change: impl FnOnce(&mut RecordsMut<'_>) -> R,
     ) -> Result<R, &'static str> {

@@ -21,6 +21,7 @@
 //! (2007); the estimate by Ertl, *New cardinality estimation algorithms for HyperLogLog sketches* (2017),
 //! arXiv:1702.01284, section 3.
 
+use crate::store::murmur;
 use std::cell::RefCell;
 
 /// Error for a string that is no HyperLogLog.
@@ -77,7 +78,7 @@ pub(in crate::store) struct Rank {
 impl Rank {
     /// The rank of an element.
     pub(in crate::store) fn of(element: &[u8]) -> Rank {
-        let hash = murmur_hash(element);
+        let hash = murmur::hash64(element, HASH_SEED);
         // The bit after the last one ends the count if all others are zero.
         let others = hash >> REGISTER_BITS | 1 << RANK_BITS;
         Rank {
@@ -85,26 +86,6 @@ impl Rank {
             value: others.trailing_zeros() as u8 + 1,
         }
     }
-}
-
-/// `MurmurHash64A`, by Austin Appleby.
-fn murmur_hash(bytes: &[u8]) -> u64 {
-    const FACTOR: u64 = 0xC6A4_A793_5BD1_E995;
-    const SHIFT: u32 = 47;
-    let (words, rest) = bytes.as_chunks::<8>();
-    let mut hash = HASH_SEED ^ (bytes.len() as u64).wrapping_mul(FACTOR);
-    for word in words {
-        let mut word = u64::from_le_bytes(*word).wrapping_mul(FACTOR);
-        word ^= word >> SHIFT;
-        hash = (hash ^ word.wrapping_mul(FACTOR)).wrapping_mul(FACTOR);
-    }
-    if !rest.is_empty() {
-        let mut word = [0; 8];
-        word[..rest.len()].copy_from_slice(rest);
-        hash = (hash ^ u64::from_le_bytes(word)).wrapping_mul(FACTOR);
-    }
-    hash = (hash ^ hash >> SHIFT).wrapping_mul(FACTOR);
-    hash ^ hash >> SHIFT
 }
 
 /// A value without elements.
@@ -494,7 +475,8 @@ pub(in crate::store) fn count_of_key(key: &[u8], value: &[u8]) -> Result<u64, &'
         return count(value);
     }
     COUNTED.with_borrow_mut(|all| {
-        let (counted, estimate) = &mut all[murmur_hash(key) as usize % COUNTED_VALUES];
+        let (counted, estimate) =
+            &mut all[murmur::hash64(key, HASH_SEED) as usize % COUNTED_VALUES];
         if counted != value {
             *estimate = count(value)?;
             value.clone_into(counted);

@@ -1,9 +1,8 @@
 //! The commands of a module type for tests. A key has either bytes, or a sorted set of words as records.
 
-use super::{ModuleCall, ModuleType};
+use super::{ModuleCall, ModuleType, Since};
 use crate::command::data::{Call, Parsed};
 use crate::command::op::Action;
-use crate::wire::number::parse_u64;
 
 /// The type.
 pub const TYPE: ModuleType = ModuleType {
@@ -14,9 +13,8 @@ pub const TYPE: ModuleType = ModuleType {
     category: "@toy",
     operations: &["TOY.GET", "TOY.PUT", "TOY.ADD", "TOY.REM"],
     events: &["toy.put", "toy.add", "toy.rem"],
-    bytes_after,
     describe: ModuleCall::as_command,
-    since_protocol: 21,
+    since: Since::DOCUMENTS,
 };
 
 /// The code of TOY.GET.
@@ -47,11 +45,6 @@ macro_rules! toy {
             "key word [word ...]"
             "Removes words from a toy, and returns their number.",
     ] $($rest)* } };
-}
-
-fn bytes_after(call: ModuleCall<'_>) -> Option<u64> {
-    let offset = call.args.iter().next().filter(|_| call.operation == PUT);
-    offset.and_then(parse_u64)
 }
 
 pub(in crate::command) fn get(request: Call<'_>) -> Parsed<'_> {

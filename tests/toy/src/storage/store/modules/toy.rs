@@ -10,6 +10,8 @@ use crate::wire::reply::Reply;
 pub(super) const EFFECTS: Effects = Effects {
     of: &toy::TYPE,
     apply,
+    bytes_after,
+    ignores_other_types: &[],
     plan: None,
     text: None,
     save,
@@ -21,6 +23,11 @@ const ON_PUT: u8 = 0;
 const ON_ADD: u8 = 1;
 const ON_REM: u8 = 2;
 const VERSION: u16 = 1;
+
+fn bytes_after(_: Option<&[u8]>, call: ModuleCall<'_>) -> Option<usize> {
+    let offset = parse_u64(call.args.iter().next()?)?;
+    (call.operation == toy::PUT).then_some(offset as usize)
+}
 
 fn apply(
     key: ModuleKey<'_, '_, '_>,
