@@ -27,7 +27,7 @@ const REPORTED: &str = "appendonly save min-replicas-to-write cluster-enabled ha
 
 /// The settings without effect whose values are texts or choices. The others are numbers, sizes, `yes` or `no`.
 const TEXTS: &str = "appendfsync save dbfilename appendfilename appenddirname rdb-version-check sanitize-dump-payload \
-    shutdown-on-sigint shutdown-on-sigterm hash-seed replicaof masterauth masteruser primaryauth primaryuser \
+    bf-error-rate shutdown-on-sigint shutdown-on-sigterm hash-seed replicaof masterauth masteruser primaryauth primaryuser \
     repl-diskless-load propagation-error-behavior cluster-config-file cluster-config-save-behavior \
     cluster-preferred-endpoint-type cluster-slot-stats-enabled replica-announce-ip \
     cluster-announce-ip cluster-announce-hostname cluster-announce-human-nodename cluster-announce-client-ipv4 \
@@ -43,7 +43,7 @@ const TEXTS: &str = "appendfsync save dbfilename appendfilename appenddirname rd
 const REFUSED: [(&str, Option<&str>, &str); 7] = [
     ("replicaof", Some("no one"), "a node cannot be a replica of Redis: use join for a cluster, or marline import --follow"),
     ("rename-command", None, "commands cannot be renamed or removed: deny them with ACL rules, such as -flushall"),
-    ("loadmodule", None, "no modules can be loaded; JSON and search are built in"),
+    ("loadmodule", None, "no modules can be loaded; JSON, search and the probabilistic types are built in"),
     ("sentinel", None, "this is the configuration of a Sentinel: the nodes of a cluster elect their leader themselves"),
     ("tls-key-file-pass", Some(""), "encrypted keys are not supported: decrypt the key with openssl pkey"),
     ("tls-ca-cert-dir", Some(""), "put the certificates of the authorities into one file, and name it in tls-ca"),
@@ -144,6 +144,11 @@ pub(super) fn translate(name: &str, value: &str) -> Option<Result<Effect, String
             .is_some_and(|harmless| value.is_empty() || harmless.eq_ignore_ascii_case(value))
     {
         return Some(Err((*reason).to_owned()));
+    }
+    if let Some(fixed) =
+        unused::of_filters().find(|it| it.name == name && !it.is_default_number(value))
+    {
+        return Some(Err(fixed.reason.to_owned()));
     }
     let set = |option, value: &str| Effect {
         option: Some((option, value.to_owned())),

@@ -2,9 +2,13 @@
 
 use log::Level::{self, Info, Warn};
 
+/// Why the settings of filters may only have their defaults.
+const FIXED_FILTERS: &str =
+    "the defaults of filters are fixed: create them with BF.RESERVE or CF.RESERVE";
+
 /// What happens instead, the level of that message unless a setting has its default, and the settings.
 #[rustfmt::skip]
-const WITHOUT_EFFECT: [(&str, Level, &str); 23] = [
+const WITHOUT_EFFECT: [(&str, Level, &str); 24] = [
     ("the options data and sync determine durability; by default every write is synced before its reply", Info,
      "appendonly=no, appendfsync=everysec, save=3600 1 300 100 60 10000"),
     ("there are no RDB or append-only files", Info,
@@ -54,6 +58,9 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 23] = [
       dynamic-hz=yes, io-threads-do-reads=no, server-cpulist=, bio-cpulist=, bgsave-cpulist=, \
       aof-rewrite-cpulist=, lookahead=16, prefetch-batch-max-size=16, max-new-connections-per-cycle=10, \
       max-new-tls-connections-per-cycle=1, vset-force-single-threaded-execution=no"),
+    (FIXED_FILTERS, Info,
+     "bf-error-rate=0.01, bf-initial-size=100, bf-expansion-factor=2, cf-bucket-size=2, cf-initial-size=1024, \
+      cf-max-iterations=20, cf-expansion-factor=1, cf-max-expansions=32"),
     ("INFO has no histograms of the memory of keys", Warn,
      "key-memory-histograms=no"),
     ("all connections use tls-cert, and sessions are resumed as the TLS library decides", Info,
@@ -110,6 +117,13 @@ pub struct Unused {
     pub(super) level: Level,
 }
 
+impl Unused {
+    /// Whether a text has the number that is the default.
+    pub fn is_default_number(self, text: &str) -> bool {
+        text.parse::<f64>() == self.default.parse()
+    }
+}
+
 /// All settings without effect.
 pub fn all() -> impl Iterator<Item = Unused> {
     WITHOUT_EFFECT
@@ -123,6 +137,11 @@ pub fn all() -> impl Iterator<Item = Unused> {
                 level,
             })
         })
+}
+
+/// The settings of Bloom and cuckoo filters. Other values than their defaults are refused.
+pub fn of_filters() -> impl Iterator<Item = Unused> {
+    all().filter(|it| it.reason == FIXED_FILTERS)
 }
 
 /// The setting with this name.

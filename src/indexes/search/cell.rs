@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use super::words::number;
 use crate::command::geohash::Position;
 use crate::json::answer::Answer;
+use crate::wire::number::general;
 
 /// A value. Its order is that of sorting and grouping: null, numbers, texts, lists.
 #[derive(Debug, Clone)]
@@ -15,23 +16,6 @@ pub(super) enum Cell {
     List(Vec<Cell>),
     /// A value with which steps compute, and another one for the reply, such as all matches of a path.
     Matches(Box<(Cell, Answer)>),
-}
-
-/// A number as C's `%g` prints it with so many digits.
-pub(super) fn general(value: f64, digits: usize) -> String {
-    let scientific = format!("{value:.*e}", digits - 1);
-    let Some((mantissa, exponent)) = scientific.split_once('e') else {
-        return scientific.to_ascii_lowercase();
-    };
-    let trimmed = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
-    };
-    let exponent: isize = exponent.parse().unwrap_or(0);
-    match (digits - 1).checked_add_signed(-exponent) {
-        Some(decimals) if exponent >= -4 => trimmed(&format!("{value:.decimals$}")),
-        _ => format!("{}e{exponent:+03}", trimmed(mantissa)),
-    }
 }
 
 fn integer(value: f64) -> Option<i64> {

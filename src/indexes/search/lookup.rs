@@ -1,6 +1,6 @@
 //! FT.SEARCH.
 
-use super::cell::{self, Cell, answer_bytes, general};
+use super::cell::{self, Cell, answer_bytes};
 use super::clauses::bound;
 use super::error::{Error, Result, at_most, shown};
 use super::grammar;
@@ -14,6 +14,7 @@ use super::results::{COLUMNS, Entry, bulk, table};
 use super::schema::Flag;
 use super::words::{Words, keyword};
 use crate::json::answer::Answer;
+use crate::wire::number::general;
 
 /// Its arguments, besides the [`Options`].
 #[derive(Default)]

@@ -39,7 +39,7 @@ macro_rules! module_types {
     };
 }
 
-module_types! { [search] json }
+module_types! { [search] json bloom cuckoo }
 
 /// The facts of a module type that need no store.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ use super::spec::{CommandSpec, Group, flag};
 use crate::config::spelling;
 
 /// Slots of the name index: a power of two, sparse enough that a lookup rarely probes twice.
-const INDEX_SLOTS: usize = 2048;
+const INDEX_SLOTS: usize = 4096;
 const _: () = assert!(ROWS.len() * 4 <= INDEX_SLOTS);
 
 /// A hash table with open addressing: positions in the table, counted from 1; 0 is an empty slot. The names are

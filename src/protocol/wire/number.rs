@@ -81,6 +81,23 @@ pub fn format_f64(value: f64) -> String {
     }
 }
 
+/// A number as C's `%g` prints it with so many digits.
+pub fn general(value: f64, digits: usize) -> String {
+    let scientific = format!("{value:.*e}", digits - 1);
+    let Some((mantissa, exponent)) = scientific.split_once('e') else {
+        return scientific.to_ascii_lowercase();
+    };
+    let trimmed = |text: &str| match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        false => text.to_owned(),
+    };
+    let exponent: isize = exponent.parse().unwrap_or(0);
+    match (digits - 1).checked_add_signed(-exponent) {
+        Some(decimals) if exponent >= -4 => trimmed(&format!("{value:.decimals$}")),
+        _ => format!("{}e{exponent:+03}", trimmed(mantissa)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

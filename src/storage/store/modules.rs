@@ -3,6 +3,7 @@
 //! A type is a file or a folder in `modules/` and its name in the list below. It has `EFFECTS`, which change a key only
 //! through [`ModuleKey`]. Undo, snapshots, loans and moves treat its values like strings and lists.
 
+mod filters;
 pub mod key;
 
 use std::borrow::Cow;
@@ -24,7 +25,7 @@ macro_rules! module_effects {
     };
 }
 
-module_effects! { json }
+module_effects! { json bloom cuckoo }
 
 /// The error reply of a call.
 pub type Rejection = Cow<'static, str>;
@@ -152,7 +153,7 @@ pub(super) fn saved(entry: Entry<'_>) -> Value {
 }
 
 /// The encoding and the flat value of a value from a dump; `None` if it is invalid.
-pub(super) fn loaded(module: &Module) -> Option<(Encoding, Vec<u8>)> {
+pub fn loaded(module: &Module) -> Option<(Encoding, Vec<u8>)> {
     let effects = effects(ModuleType::named(&module.name)?.number)?;
     (effects.load)(module.version, &module.parts)?.flat(effects.of)
 }

@@ -515,7 +515,7 @@ impl<'d, 'k> Visit<'d, 'k> {
 
     /// The record of the use of the key after this operation.
     #[inline]
-    fn access(&self) -> u32 {
+    pub(super) fn access(&self) -> u32 {
         self.usage.next(|| self.last_access(), self.at_ms)
     }
 

@@ -35,6 +35,8 @@ const FIELD_EXPIRY: &str = "hash fields with an expiry have no common format: Re
 const NEW_STREAMS: &str = "streams have idempotent producers or released entries: Redis 8.8 and later load this file; \
     --format redis7 and --format valkey leave that state out";
 const DOCUMENTS: &str = "JSON documents need Redis 8, or the JSON module of Redis Stack or Valkey";
+const FILTERS: &str =
+    "filters and sketches need Redis 8 or Redis Stack: Valkey does not load this file";
 
 /// The note about a value that not all servers load in this format, or that loses state in it.
 fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
@@ -43,6 +45,7 @@ fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
         (Value::Stream(stream), Dialect::Redis) if stream.needs_redis_8_8() => Some(NEW_STREAMS),
         (Value::Stream(stream), _) if stream.needs_redis_8_8() => Some(REDUCED_STREAMS),
         (Value::Module(it), _) if it.name == json::TYPE.name => Some(DOCUMENTS),
+        (Value::Module(_), _) => Some(FILTERS),
         _ => None,
     }
 }

@@ -31,6 +31,9 @@ use crate::wire::request::{Args, OwnedArgs};
 
 const WHOLE_SCRIPT: &str = "the source has sent a script with an expiry instead of its effects, which would let keys \
     expire early: run CONFIG SET lua-replicate-commands yes there";
+/// The header alone would create a filter that has lost its items.
+const MISSING_CHUNKS: &str =
+    "Redis replicates only the first chunk of a cuckoo filter: import again once it is loaded";
 
 /// Why an import has ended early.
 pub(super) enum Stop {
@@ -141,6 +144,9 @@ impl<'o> Applier<'o> {
         };
         if is_script_with_expiry(command.args()) {
             return Err(Failure::error(WHOLE_SCRIPT).into());
+        }
+        if name == b"cf.loadchunk" {
+            return self.count(command.args(), &Value::Error(MISSING_CHUNKS.into()));
         }
         if let Some(command) = definition(command.args()) {
             self.execute()?;

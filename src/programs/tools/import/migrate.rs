@@ -19,10 +19,11 @@ use super::marker::{self, Marker};
 use super::masters::{self, SLOTS_MOVE};
 use super::replication::{self, BUFFER_HINT, Replication, Snapshot, Status};
 use crate::command::modules::ModuleType;
+use crate::config::unused;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Migration, Options};
-use crate::tools::output::{Progress, counted, print_error, progress_bar};
+use crate::tools::output::{Progress, counted, print_error, print_warning, progress_bar};
 use crate::tools::transfer::indexes;
 use crate::tools::transfer::link::{Link, REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::losses::{self, Losses};
@@ -128,6 +129,9 @@ fn sources(
     let report = Status::new(&source).report();
     report.map_err(|error| replication::failure(&source, &error))?;
     let mut link = open(&source)?;
+    if copying.follow {
+        check_filter_settings(&mut link)?;
+    }
     if is_cluster {
         return masters::all(&source, &mut link);
     }
@@ -136,6 +140,22 @@ fn sources(
         print_error(Tool::Import, ONE_MASTER);
     }
     Ok(vec![(source, slots)])
+}
+
+/// Warns if the commands of the source would create or expand filters differently in the target.
+fn check_filter_settings(source: &mut Link<'_>) -> Result<(), Failure> {
+    for fixed in unused::of_filters() {
+        let Some(value) = source.setting(fixed.name)? else {
+            break;
+        };
+        if !fixed.is_default_number(&value) {
+            print_warning(&format!(
+                "the source has {} {value}, but the target executes its commands with {}",
+                fixed.name, fixed.default
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// What the imports from the masters of a cluster share.

@@ -12,13 +12,13 @@ use indicatif::ProgressBar;
 use super::link::Link;
 use super::reader::{self, Name, Scan, Stored};
 use super::slots::Slots;
+use crate::store::modules;
 use crate::store::modules::json::text_of_dump;
 use crate::store::types::hyperloglog_ops;
 use crate::tools::failure::Failure;
 use crate::tools::output::{ErrorReplies, counted, print};
 use crate::tools::unix_ms;
 use crate::wire::quote::double_quoted;
-use crate::wire::rdb::value::Module;
 use crate::wire::rdb::value::{Id, Stream, Value};
 use crate::wire::request::OwnedArgs;
 
@@ -181,7 +181,8 @@ enum Content<'v> {
     Stream(&'v [(Id, OwnedArgs)], [Id; 2], u64, Vec<GroupContent<'v>>),
     /// The order of members does not count: Redis changes it when it deletes one.
     Document(serde_json::Value),
-    Module(&'v Module),
+    /// As it is stored: a dump may have another version, or addresses in the memory of Redis.
+    Module(Vec<u8>),
     Unreadable,
 }
 
@@ -204,7 +205,9 @@ fn content(value: &Value, now_ms: u64) -> Option<Content<'_>> {
         Value::Stream(stream) => stream_content(stream),
         Value::Module(module) => text_of_dump(module)
             .and_then(|text| serde_json::from_slice(&text).ok())
-            .map_or(Content::Module(module), Content::Document),
+            .map(Content::Document)
+            .or_else(|| Some(Content::Module(modules::loaded(module)?.1)))
+            .unwrap_or(Content::Unreadable),
         Value::Other(_) => Content::Unreadable,
     })
 }

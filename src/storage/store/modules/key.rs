@@ -13,9 +13,11 @@ use std::ops::Range;
 use crate::command::modules::ModuleType;
 use crate::command::op::{Encoding, Event, ValueType};
 use crate::config::VALUE_BYTES_MAX;
+use crate::shared::{SHARED_BYTES_MIN, Shared};
 use crate::store::structures::collection::{Collection, LIST_BYTES_MAX, View};
 use crate::store::structures::records;
 use crate::store::structures::sequence::Items;
+use crate::store::structures::table::Item;
 use crate::store::visit::Visit;
 use crate::store::{Entry, TOO_LONG};
 
@@ -229,10 +231,10 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
         self.visit.entry().map(Stored::of)
     }
 
-    /// The bytes of the value, if the key exists and has no records.
+    /// The bytes of the value, if the key exists. Records have none.
     #[inline]
     pub fn bytes(&self) -> Option<&[u8]> {
-        self.value()?.as_bytes()
+        Some(self.value()?.as_bytes().unwrap_or_default())
     }
 
     /// Changes bytes in place, without an event. The key is first created, or padded with zeros to `len`; it must not have
@@ -262,6 +264,25 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
         });
         self.visit.resume();
         result
+    }
+
+    /// Replaces the bytes by a copy of the first `len`, if there are more. It has no event.
+    pub fn truncate(&mut self, len: usize) {
+        let Some(bytes) = self.bytes().filter(|it| it.len() > len) else {
+            return;
+        };
+        let kept = Shared::from([&[self.of.number], &bytes[..len]].concat());
+        self.changed(NO_EVENT);
+        self.visit.store(&Item {
+            key: self.visit.key(),
+            value: &kept,
+            expire_at_ms: self.visit.expiry(),
+            encoding: Encoding::ModuleBytes,
+            access: self.visit.access(),
+            shared: (len >= SHARED_BYTES_MIN).then_some(&kept),
+            large: None,
+        });
+        self.visit.resume();
     }
 
     fn changed(&mut self, event: u8) {
