@@ -128,6 +128,7 @@ PLAIN = {
 
 # Commands without a case, with all their subcommands that have none.
 UNMEASURED = {
+    "the peers lack the module of sketches": "cms tdigest topk",
     "only Marline has them": "backup cas help key repl sql table",
     "the peers lack their modules; see scripts/bench search": "ft json",
     "they administer the server": "acl bgsave client cluster command config debug flushall function latency memory "

@@ -265,6 +265,7 @@ impl Interpreter<'_> {
         Many::Increment(ref increment) => self.increment(increment, reply)?,
         Many::ModuleReads { keys, call } => self.read_modules(keys, call, reply),
         Many::Planned(planned) => self.write_planned(planned, reply).unwrap_or_else(|text| reply.error(&text)),
+        Many::ModuleMerge(ref merge) => self.merge_modules(merge).map(|()| reply.ok())?,
         Many::Count { what, keys } => reply.count(self.count(what, keys)),
         Many::Rename { from, to, only_if_absent } => self.rename(from, to, only_if_absent, reply)?,
         Many::Copy { from, to, to_db, replace } => {

@@ -8,7 +8,7 @@ use super::combine::{Combine, CombineAnswer};
 use super::conditional::Conditional;
 use super::increment::Increment;
 use super::migrate::Migrate;
-use super::modules::{ModuleCall, Planned};
+use super::modules::{Merge, ModuleCall, Planned};
 use super::op::{Action, Op, SetCondition, SetExpiry};
 use super::operands::{End, GeoSearch, Page, SortedRange};
 use super::sort::Sort;
@@ -53,6 +53,8 @@ pub enum Many<'a> {
     },
     /// A write of a module type.
     Planned(Planned<'a>),
+    /// CMS.MERGE and TDIGEST.MERGE.
+    ModuleMerge(Box<Merge<'a>>),
     /// A command on indexes, with all its words.
     Search(SearchKind, Args<'a>),
     /// DEL, UNLINK, EXISTS and TOUCH: the sum over `keys`.
@@ -271,6 +273,7 @@ impl Many<'_> {
             | Many::If(_)
             | Many::Increment(_)
             | Many::Planned(_)
+            | Many::ModuleMerge(_)
             | Many::Count {
                 what: Counted::Del, ..
             }

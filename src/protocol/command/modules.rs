@@ -5,7 +5,7 @@
 //! - `TYPE`, its [`ModuleType`];
 //! - a macro with the name of the file, which has the [rows](super::rows) of its commands, with the group and the
 //!   feature `Module`;
-//! - their parsers, which return `Action::ModuleRead`, `Action::ModuleWrite` or a [`Planned`] write.
+//! - their parsers, which return `Action::ModuleRead`, `Action::ModuleWrite`, a [`Planned`] write or a [`Merge`].
 //!
 //! Its effects are in the storage crate, in `store/modules/`. `tests/toy` has an example.
 //!
@@ -39,7 +39,7 @@ macro_rules! module_types {
     };
 }
 
-module_types! { [search] json bloom cuckoo }
+module_types! { [search] json bloom cuckoo cms topk tdigest }
 
 /// The facts of a module type that need no store.
 #[derive(Debug)]
@@ -154,6 +154,18 @@ impl ModuleType {
         self.module == PROBABILISTIC_MODULE
     }
 
+    /// A call of the operation of a command, which the type must have.
+    pub fn call_named<'a>(&self, name: &str, args: Args<'a>) -> ModuleCall<'a> {
+        let operation = self
+            .operations
+            .iter()
+            .position(|it| it.eq_ignore_ascii_case(name));
+        self.call(
+            operation.expect("each command has an operation") as u8,
+            args,
+        )
+    }
+
     /// A call of one of its operations. `args`: the arguments after the key.
     pub fn call<'a>(&self, operation: u8, args: impl Into<Strings<'a>>) -> ModuleCall<'a> {
         assert!(usize::from(operation) < self.operations.len());
@@ -215,6 +227,29 @@ impl<'a> Planned<'a> {
             let args = self.args.skip(at + 1).take(width - 1);
             (self.args.at(at), self.of.call(self.operation, args))
         })
+    }
+}
+
+/// A write that reads other keys. The leader computes the result, and logs it like the plan of a [`Planned`] write.
+/// The reply is `OK`.
+#[derive(Debug, Clone, Copy)]
+pub struct Merge<'a> {
+    /// The key that changes. It may be a source too.
+    pub destination: &'a [u8],
+    /// The keys that are read.
+    pub sources: Args<'a>,
+    /// The operation, with the arguments after the sources.
+    pub call: ModuleCall<'a>,
+}
+
+impl<'a> Merge<'a> {
+    /// The merge of a request `NAME destination count source … option …`.
+    pub fn new(of: &ModuleType, operation: u8, request: Args<'a>, count: usize) -> Self {
+        Merge {
+            destination: request.at(1),
+            sources: request.skip(3).take(count),
+            call: of.call(operation, request.skip(3 + count)),
+        }
     }
 }
 

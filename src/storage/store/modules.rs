@@ -5,6 +5,7 @@
 
 mod filters;
 pub mod key;
+mod sketch;
 
 use std::borrow::Cow;
 
@@ -25,7 +26,7 @@ macro_rules! module_effects {
     };
 }
 
-module_effects! { json bloom cuckoo }
+module_effects! { json bloom cuckoo cms topk tdigest }
 
 /// The error reply of a call.
 pub type Rejection = Cow<'static, str>;
@@ -41,6 +42,12 @@ pub type Plan = fn(
     &mut Reply<'_>,
 ) -> Result<Option<Vec<u8>>, Rejection>;
 
+/// The bytes of a source of a merge, if it exists; an error if it has another type.
+pub type Source<'a> = Result<Option<&'a [u8]>, &'static str>;
+
+/// Computes the result of a [merge](crate::command::modules::Merge) from the bytes of its destination and its sources.
+pub type Merged = fn(Option<&[u8]>, &[Source<'_>], ModuleCall<'_>) -> Result<Vec<u8>, &'static str>;
+
 /// What a module type does with its values.
 pub struct Effects {
     /// The type.
@@ -55,6 +62,8 @@ pub struct Effects {
     pub ignores_other_types: &'static [u8],
     /// If the type has planned writes.
     pub plan: Option<Plan>,
+    /// If the type has a write that reads other keys.
+    pub merge: Option<Merged>,
     /// The value as SQL has it, if it has a text.
     pub text: Option<fn(Stored<'_>) -> Vec<u8>>,
     /// The version of the format of a value in a dump, and its parts.
@@ -101,6 +110,26 @@ pub fn plan(
         ),
         false => Err(WRONG_TYPE.into()),
     }
+}
+
+/// The [result](Merged) of a merge.
+///
+/// # Errors
+/// The reply of a merge that fails.
+pub fn merged<'a>(
+    destination: Option<Entry<'a>>,
+    sources: impl Iterator<Item = Option<Entry<'a>>>,
+    call: ModuleCall<'_>,
+) -> Result<Vec<u8>, &'static str> {
+    let bytes = |entry: Option<Entry<'a>>| match fits(entry, call) {
+        true => Ok(entry.and_then(|it| Stored::of(it).as_bytes())),
+        false => Err(WRONG_TYPE),
+    };
+    let (merge, sources) = (
+        effects(call.number).and_then(|it| it.merge),
+        Vec::from_iter(sources.map(bytes)),
+    );
+    merge.expect("the type has a merge")(bytes(destination)?, &sources, call)
 }
 
 /// The text of a whole value, if it has a module type with one.

@@ -9,7 +9,7 @@ use marline::engine::keyspace::{KeyChanges, Keyspace, View};
 use marline::shard::recovery::Recovery;
 use marline::shard::section;
 use marline::store::HashSeed;
-use marline::wire::reply::{Reply, ReplyFormat};
+use marline::wire::reply::{Reply, ReplyFormat, encoded};
 use marline::wire::request::{Limits, Parser};
 
 const SEED: HashSeed = HashSeed(1, 2);
@@ -72,23 +72,33 @@ fn fill(template: &str, rng: &mut fastrand::Rng) -> String {
 }
 
 fn run(keyspace: &mut Keyspace, (db, line): &(u8, String), at_ms: u64, view: View) -> Vec<u8> {
-    let words: Vec<_> = line
-        .split(' ')
-        .map(|word| format!("${}\r\n{word}\r\n", word.len()))
-        .collect();
-    let request = format!("*{}\r\n{}", words.len(), words.concat());
+    let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+    run_words(keyspace, (*db, &words), at_ms, view)
+}
+
+/// Executes a command, and returns its reply.
+pub(super) fn run_words(
+    keyspace: &mut Keyspace,
+    (db, words): (u8, &[&[u8]]),
+    at_ms: u64,
+    view: View,
+) -> Vec<u8> {
+    let request = encoded(ReplyFormat::Resp2, |out| {
+        out.array(words.len());
+        words.iter().for_each(|word| out.bulk(word));
+    });
     let (mut parser, mut out) = (Parser::default(), Vec::new());
     parser
-        .next(request.as_bytes(), &Limits::trusted(1 << 20), true)
+        .next(&request, &Limits::trusted(1 << 20), true)
         .unwrap();
-    let (args, time) = (parser.args(request.as_bytes()), Time::exact(at_ms));
+    let (args, time) = (parser.args(&request), Time::exact(at_ms));
     let spec = table::find(args.at(0)).unwrap();
     let spec = if spec.is_container() {
         table::find_sub(spec, args.at(1)).unwrap()
     } else {
         spec
     };
-    let command = parse::data(spec, args, time, *db).unwrap();
+    let command = parse::data(spec, args, time, db).unwrap();
     let scope = Scope {
         view,
         logs_transfers: true,
@@ -97,7 +107,7 @@ fn run(keyspace: &mut Keyspace, (db, line): &(u8, String), at_ms: u64, view: Vie
     let mut interpreter = Interpreter {
         keyspace,
         changes: &mut KeyChanges::default(),
-        db: *db,
+        db,
         time,
         scope,
     };
@@ -125,12 +135,13 @@ fn digest(keyspace: &Keyspace, at_ms: u64) -> u64 {
     keyspace.shard(0).store().digest(at_ms)
 }
 
-fn play(seed: u64) {
+/// Plays random commands from these templates.
+pub(super) fn play(seed: u64, writes: &[&str], reads: &[&str]) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let [mut leader, mut reference] = [0; 2].map(|_| Keyspace::new(1, SEED));
     let mut follower = Recovery::new(0, SEED);
     let mut command = |templates: &[&str]| {
-        let templates = if templates == WRITES && rng.u8(..200) == 0 {
+        let templates = if templates == writes && rng.u8(..200) == 0 {
             RARE_WRITES
         } else {
             templates
@@ -145,7 +156,7 @@ fn play(seed: u64) {
             leader.begin_unit();
             let before = pending.len();
             for _ in 0..rng.u8(1..4) {
-                let (write, read) = (command(WRITES), command(READS));
+                let (write, read) = (command(writes), command(reads));
                 pending.push((run(&mut leader, &write, at_ms, View::Latest), write));
                 let [got, expected] =
                     [&mut leader, &mut reference].map(|it| run(it, &read, at_ms, View::Committed));
@@ -196,7 +207,7 @@ fn play(seed: u64) {
 #[test]
 fn undone_and_uncommitted_writes_leave_no_trace() {
     let first = crate::settings::seed() * 1_000;
-    (first..first + 60).for_each(play);
+    (first..first + 60).for_each(|seed| play(seed, WRITES, READS));
 }
 
 /// A snapshot has the committed state, from which the log must reproduce the copy.

@@ -42,6 +42,9 @@ FILL = {
     "sorted-set": ["ZADD", 1, CANARY, 2, "STREAMS"],
     "geo": ["GEOADD", 1, 1, CANARY, 1, 1, "STREAMS"],
     "stream": ["XADD", "1-1", "STREAMS", CANARY],
+    "cms": ["CMS.INITBYDIM", 1, 1],
+    "topk": ["TOPK.RESERVE", 1],
+    "tdigest": ["TDIGEST.CREATE"],
     "hyperloglog": ["PFADD", CANARY],
     "json": ["JSON.SET", "$", json.dumps({CANARY: [CANARY]})],
 }
@@ -97,7 +100,7 @@ def requests(name, group, syntax):
         for form, index in itertools.product(forms(syntax), INDEXES):
             yield (name.upper(), *(index if it in ("index", "alias") else VALUES.get(it, it) for it in form)), True
         return
-    group = "json" if name.startswith("json.") else group
+    group = name.split(".")[0] if "." in name else group
     forbidden = f"{CANARY}:{group if group in FILL else 'string'}"
     # Only a polygon needs no centre.
     syntax = re.sub(r"\[(FROMMEMBER.*?)\]", r"<\1>", syntax)

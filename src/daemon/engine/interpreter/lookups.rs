@@ -55,6 +55,7 @@ impl Interpreter<'_> {
             Many::Sort(ref sort) => self.keyspace.touch(self.db, sort.key, self.time.at_ms),
             Many::Lcs { keys, .. } => self.count_lookups(keys),
             Many::Combine(ref combine) => self.count_lookups(combine.sources.iter()),
+            Many::ModuleMerge(ref merge) => self.count_lookups(merge.sources.iter()),
             // Once for the ids, and once for the entries.
             Many::ReadStreams { keys, .. } => self.count_lookups(keys.iter().chain(keys.iter())),
             Many::ReadGroup(ref read) => {

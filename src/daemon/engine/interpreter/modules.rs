@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::modules::{ModuleCall, Planned};
+use crate::command::modules::{Merge, ModuleCall, Planned};
 use crate::command::op::{Action, Op};
 use crate::store::modules::{self, Rejection};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
-use super::Interpreter;
+use super::{Failure, Interpreter};
 
 impl Interpreter<'_> {
     /// JSON.MGET.
@@ -27,6 +27,17 @@ impl Interpreter<'_> {
                 false => reply.nil(),
             }
         }
+    }
+
+    /// Computes the result of a merge, and stores it.
+    pub(super) fn merge_modules(&mut self, merge: &Merge<'_>) -> Result<(), Failure> {
+        let sources = merge.sources.iter().map(|key| self.lookup(key));
+        let result = modules::merged(self.lookup(merge.destination), sources, merge.call)?;
+        let whole = 0..result.len();
+        let args = Args::new(&result, std::slice::from_ref(&whole)).into();
+        let call = ModuleCall { args, ..merge.call };
+        self.change(merge.destination, Action::ModuleWrite { call });
+        Ok(())
     }
 
     /// Plans the writes to all keys, and then applies them.

@@ -33,6 +33,7 @@ pub(super) const EFFECTS: Effects = Effects {
     bytes_after: |_, _| None,
     ignores_other_types: &[],
     plan: Some(plan),
+    merge: None,
     text: Some(text),
     save: |value| (3, vec![Part::String(text(value))]),
     load,

@@ -201,7 +201,7 @@ impl RecordsMut<'_> {
     }
 }
 
-/// A key that is missing, or has a value of one module type. Each change keeps the expiry. The last one of an
+/// A key that is missing, or has a value of one module type. Changes keep the expiry. The last one of an
 /// operation may name the position of its event in [`ModuleType::events`].
 pub struct ModuleKey<'v, 'd, 'k> {
     visit: &'v mut Visit<'d, 'k>,
@@ -313,6 +313,16 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
         }
         self.changed(event);
         Ok(())
+    }
+
+    /// Replaces the value by bytes, without an event. This is the only change that removes the expiry.
+    pub fn recreate(mut self, bytes: &[u8]) {
+        self.visit.put_silently(
+            &[&[self.of.number], bytes].concat(),
+            None,
+            Encoding::ModuleBytes,
+        );
+        self.changed(NO_EVENT);
     }
 
     /// Deletes the key, without the event `del`.

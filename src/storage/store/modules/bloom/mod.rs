@@ -20,6 +20,7 @@ pub(super) const EFFECTS: Effects = Effects {
     bytes_after,
     ignores_other_types: &[bloom::EXISTS, bloom::MEXISTS],
     plan: None,
+    merge: None,
     text: None,
     save: dump::save,
     load: dump::load,

@@ -27,6 +27,7 @@ pub(super) const EFFECTS: Effects = Effects {
         cuckoo::COMPACT,
     ],
     plan: None,
+    merge: None,
     text: None,
     save: layout::save,
     load: layout::load,

@@ -13,6 +13,7 @@ pub(super) const EFFECTS: Effects = Effects {
     bytes_after,
     ignores_other_types: &[],
     plan: None,
+    merge: None,
     text: None,
     save,
     load,
