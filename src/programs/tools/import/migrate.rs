@@ -225,6 +225,7 @@ impl<'o> Migrator<'_, 'o> {
         }
         if self.copying.verify {
             let mut verifier = Verifier::new(link, self.bar);
+            verifier.has_followed = self.copying.follow;
             verifier.compare_server(&mut open(self.source)?, slots, self.control.interrupt)?;
             is_complete &= verifier.finish()?;
         }

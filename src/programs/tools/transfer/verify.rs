@@ -12,6 +12,7 @@ use indicatif::ProgressBar;
 use super::link::Link;
 use super::reader::{self, Name, Scan, Stored};
 use super::slots::Slots;
+use crate::command::modules::{tdigest, topk};
 use crate::store::modules;
 use crate::store::modules::json::text_of_dump;
 use crate::store::types::hyperloglog_ops;
@@ -19,7 +20,7 @@ use crate::tools::failure::Failure;
 use crate::tools::output::{ErrorReplies, counted, print};
 use crate::tools::unix_ms;
 use crate::wire::quote::double_quoted;
-use crate::wire::rdb::value::{Id, Stream, Value};
+use crate::wire::rdb::value::{Id, Part, Stream, Value};
 use crate::wire::request::OwnedArgs;
 
 /// Allows for the time between two reads, and for the clocks of the servers.
@@ -33,6 +34,8 @@ pub(in crate::tools) struct Verifier<'v, 'o> {
     differences: ErrorReplies,
     /// By how much the expiry of a key may differ.
     tolerance_ms: u64,
+    /// Whether the target has repeated commands of the source. Then only the [`repeatable`] parts of sketches count.
+    pub(in crate::tools) has_followed: bool,
 }
 
 impl<'v, 'o> Verifier<'v, 'o> {
@@ -43,6 +46,7 @@ impl<'v, 'o> Verifier<'v, 'o> {
             keys: 0,
             differences: ErrorReplies::default(),
             tolerance_ms: 0,
+            has_followed: false,
         }
     }
 
@@ -117,9 +121,13 @@ impl<'v, 'o> Verifier<'v, 'o> {
         reader::read(self.target, keys, &mut |keys, found| {
             let now_ms = unix_ms() + EXPIRY_MARGIN_MS;
             for (((db, key), found), expected) in keys.iter().zip(&found).zip(expected.by_ref()) {
-                if let Some(text) =
-                    difference(expected.as_ref(), found.as_ref(), now_ms, self.tolerance_ms)
-                {
+                if let Some(text) = difference(
+                    expected.as_ref(),
+                    found.as_ref(),
+                    now_ms,
+                    self.tolerance_ms,
+                    self.has_followed,
+                ) {
                     let mut label = format!("database {db}, key ").into_bytes();
                     double_quoted(key, &mut label);
                     differences.add(bar, &label, text.as_bytes());
@@ -145,13 +153,15 @@ fn difference(
     target: Option<&Stored>,
     now_ms: i64,
     tolerance_ms: u64,
+    has_followed: bool,
 ) -> Option<&'static str> {
     let [source, target] = [source, target].map(|stored| {
         let stored = stored.filter(|stored| stored.expires_ms.is_none_or(|at| at > now_ms))?;
-        Some((
-            content(&stored.value, now_ms.unsigned_abs())?,
-            stored.expires_ms,
-        ))
+        let content = match repeatable(&stored.value).filter(|_| has_followed) {
+            Some(parts) => Content::Sketch(parts),
+            None => content(&stored.value, now_ms.unsigned_abs())?,
+        };
+        Some((content, stored.expires_ms))
     });
     match (source, target) {
         (None, None) => None,
@@ -183,7 +193,24 @@ enum Content<'v> {
     Document(serde_json::Value),
     /// As it is stored: a dump may have another version, or addresses in the memory of Redis.
     Module(Vec<u8>),
+    Sketch(Vec<Part>),
     Unreadable,
+}
+
+/// What the same writes always make equal: the parameters of a top-k sketch, whose counts decay at random; and the
+/// compression, the extremes and the weight of a t-digest, whose centroids depend on when Redis has read it.
+fn repeatable(value: &Value) -> Option<Vec<Part>> {
+    let Value::Module(module) = value else {
+        return None;
+    };
+    let parts = &module.parts;
+    match parts.get(7..9) {
+        _ if module.name == topk::TYPE.name => parts.get(..4).map(<[Part]>::to_vec),
+        Some([Part::Double(merged), Part::Double(other)]) if module.name == tdigest::TYPE.name => {
+            Some([&parts[..3], &[Part::Double(merged + other)]].concat())
+        }
+        _ => None,
+    }
 }
 
 /// The content of a value; `None` if it has no elements at this time.
@@ -250,11 +277,38 @@ fn stream_content(stream: &Stream) -> Content<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::rdb::value::Module;
 
     fn words(text: &str) -> OwnedArgs {
         let mut all = OwnedArgs::default();
         text.split(' ').for_each(|word| all.push(word.as_bytes()));
         all
+    }
+
+    #[test]
+    fn after_following_only_the_repeatable_parts_of_sketches_count() {
+        for (of, compared) in [
+            (&topk::TYPE, &[0, 1, 2, 3][..]),
+            (&tdigest::TYPE, &[0, 1, 2, 7, 8]),
+        ] {
+            let key = |changed: u8| {
+                let parts = (0..11)
+                    .map(|at| Part::Double(f64::from(at == changed)))
+                    .collect();
+                let module = Module {
+                    name: of.name.to_owned(),
+                    version: 0,
+                    parts,
+                };
+                Stored {
+                    value: Value::Module(Box::new(module)),
+                    expires_ms: None,
+                }
+            };
+            let differs =
+                |at: &u8| difference(Some(&key(*at)), Some(&key(99)), 0, 0, true).is_some();
+            assert_eq!(Vec::from_iter((0..11).filter(differs)), compared);
+        }
     }
 
     #[test]
@@ -296,7 +350,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                difference(source.as_ref(), target.as_ref(), 100, 0),
+                difference(source.as_ref(), target.as_ref(), 100, 0, false),
                 expected,
                 "{source:?}"
             );
