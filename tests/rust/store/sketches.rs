@@ -72,7 +72,14 @@ fn undone_and_uncommitted_writes_to_sketches_leave_no_trace() {
 fn writes_to_sketches_give_the_same_bytes_in_every_release_and_on_every_platform() {
     let digests =
         TYPES.map(|(create, write, _)| filled(create, write, 3_000).shard(0).store().digest(AT_MS));
-    assert_eq!(digests, [0, 0, 0]);
+    assert_eq!(
+        digests,
+        [
+            8106095959780229616,
+            12586835700115556593,
+            9303618119695903222
+        ]
+    );
 }
 
 fn damage(rng: &mut fastrand::Rng, part: &mut Part) {

@@ -56,6 +56,15 @@ SIMILAR = {
         "_definitions", "_list", "aggregate", "cursor", "hybrid", "info", "search")},
     **{f"ft.{name}": ["FUNCTION", "FLUSH"] for name in ("aliasadd", "aliasdel", "aliasupdate", "alter", "create")},
     "ft.drop": ["FLUSHDB"], "ft.dropindex": ["FLUSHDB"], "ft.tagvals": ["KEYS", "1"],
+    **dict.fromkeys(("cms.initbydim", "cms.initbyprob", "topk.reserve", "tdigest.create"), ["HDEL", "KEY", "f"]),
+    **dict.fromkeys(("cms.incrby", "topk.add", "topk.incrby"), ["BLPOP", "KEY", "1"]),
+    **dict.fromkeys(("cms.merge", "tdigest.merge"), ["ZUNIONSTORE", 1, 2, 3]),
+    **dict.fromkeys(("cms.query", "topk.count", "topk.list", "topk.query"), ["LINDEX", "KEY", "1"]),
+    **dict.fromkeys(("cms.info", "topk.info"), ["HGET", "KEY", "f"]),
+    **{f"tdigest.{name}": ["HGET", "KEY", "f"] for name in (
+        "byrank", "byrevrank", "cdf", "info", "max", "min", "quantile", "rank", "revrank")},
+    "tdigest.add": ["LSET", "KEY", "1", "1"], "tdigest.reset": ["HDEL", "KEY", "f"],
+    "tdigest.trimmed_mean": ["LINDEX", "KEY", "1"],
 }
 # Arguments for commands that would otherwise change the test's own conditions.
 HARMLESS = {
