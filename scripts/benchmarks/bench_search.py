@@ -19,9 +19,9 @@ from collections.abc import Callable, Sequence
 
 from bench_applications import Command, send
 from bench_instructions import count
-from benchmark import CONNECTIONS, Benchmark, fill, key, load_command, load_result, main
+from benchmark import CONNECTIONS, Benchmark, fill, goal_row, key, load_command, load_result, main
 from callgrind import under_callgrind
-from growth import goal_row, new_cluster
+from growth import new_cluster
 from search_corpus import CREATE, QUERIES, SELECTIVE, Query, Tantivy, check_equivalent, documents, result_of, tantivy
 
 # isort: split

@@ -40,6 +40,8 @@ class Benchmark:
         self.options, self.rows = options, []
         # Tables with other columns: {title: rows}. The first row is the head.
         self.tables = {}
+        # Ends the servers that several cases share.
+        self.shared = contextlib.ExitStack()
 
     def row(self, load, peer, marline, ratio=NONE):
         self.rows.append([load, peer, marline, ratio])
@@ -83,6 +85,11 @@ class Benchmark:
         fastest = max(measure(server, few)[0] for server in servers.values())
         requests = max(few, int(fastest * self.options.seconds) // 1000 * 1000)
         return lambda server: measure(server, requests)
+
+
+def goal_row(benchmark: Benchmark, what: str, measured: str, goal: str, is_met: bool) -> None:
+    """Adds a row to the table of goals."""
+    benchmark.table_row("Goals", {"what": what, "measured": measured, "goal": goal, "met": "yes" if is_met else "NO"})
 
 
 def redis_benchmark_command(server, requests, pipeline, arguments, connections=CONNECTIONS):
@@ -213,7 +220,7 @@ def main(program, description, cases, peer="Redis", keys=10_000_000, programs=("
     signal.signal(signal.SIGTERM, interrupt)
     benchmark = Benchmark(options)
     try:
-        with tempfile.TemporaryDirectory(prefix="marline-bench-", dir=options.directory) as directory:
+        with tempfile.TemporaryDirectory(prefix="marline-bench-", dir=options.directory) as directory, benchmark.shared:
             tempfile.tempdir = directory
             lines = [" ".join([program, *sys.argv[1:]]),
                      f"{options.rounds} rounds of {options.seconds:g} s, medians",

@@ -47,8 +47,3 @@ def has_begun(node: Node) -> bool:
 def scaled(benchmark: Benchmark, size: int) -> int:
     """A number of keys or elements, after --scale and --quick."""
     return max(1, round(size * float(benchmark.options.scale) / (10 if benchmark.options.quick else 1)))
-
-
-def goal_row(benchmark: Benchmark, what: str, measured: str, goal: str, is_met: bool) -> None:
-    """Adds a row to the table of goals."""
-    benchmark.table_row("Goals", {"what": what, "measured": measured, "goal": goal, "met": "yes" if is_met else "NO"})

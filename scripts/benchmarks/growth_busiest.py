@@ -13,8 +13,8 @@ import subprocess
 from collections.abc import Iterator, Sequence
 
 from bench_applications import sleeping_sync
-from benchmark import Benchmark, key, load_command, load_result, running
-from growth import VALUE_BYTES, fill, goal_row, move, new_cluster, scaled
+from benchmark import Benchmark, goal_row, key, load_command, load_result, running
+from growth import VALUE_BYTES, fill, move, new_cluster, scaled
 from support.balancer import Balancer
 from support.harness import equal
 from support.server import REDIS, VALKEY, Server, eventually, free_port

@@ -6,8 +6,8 @@ import time
 from collections.abc import Sequence
 
 from bench_applications import peers
-from benchmark import Benchmark, key, running
-from growth import goal_row, move, new_cluster, scaled
+from benchmark import Benchmark, goal_row, key, running
+from growth import move, new_cluster, scaled
 from support.cluster import Cluster
 from support.deployment import info
 from support.harness import equal

@@ -6,8 +6,8 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 
-from benchmark import Benchmark, load_command, load_result
-from growth import BATCH, VALUE_BYTES, double, fill, goal_row, move, new_cluster, scaled
+from benchmark import Benchmark, goal_row, load_command, load_result
+from growth import BATCH, VALUE_BYTES, double, fill, move, new_cluster, scaled
 from support.cluster import Cluster, Node
 from support.harness import PROGRAMS, check, equal
 from support.moves import report

@@ -6,8 +6,8 @@ import itertools
 import time
 from collections.abc import Callable, Sequence
 
-from benchmark import Benchmark, key
-from growth import BATCH, VALUE_BYTES, double, fill, goal_row, move, new_cluster, scaled
+from benchmark import Benchmark, goal_row, key
+from growth import BATCH, VALUE_BYTES, double, fill, move, new_cluster, scaled
 from support.cluster import Cluster, Node
 from support.harness import equal
 from support.resp import ErrorReply, encode

@@ -80,9 +80,9 @@ def running_processes(*command, **options):
 
 
 @contextlib.contextmanager
-def postgresql():
+def postgresql(directory=None, settings=()):
     """Runs a PostgreSQL server with an empty database. Yields the environment of its clients."""
-    programs = sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin"))
+    programs = [directory] if directory else sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin"))
     if not programs:
         raise Skip("PostgreSQL is not installed")
     # PostgreSQL does not run as root.
@@ -108,6 +108,7 @@ def postgresql():
             "listen_addresses=",
             "-c",
             "fsync=off",
+            *(f"--{it}" for it in settings),
         ]
         environment = {"PGHOST": home, "PGUSER": "test", "PGDATABASE": "postgres"}
         with running_processes(*server, cwd=home, stderr=subprocess.DEVNULL):
