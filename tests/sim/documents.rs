@@ -350,5 +350,6 @@ impl Documents {
         world.wait_until_replicas_are_equal();
         replicas::check_indexes(world);
         replicas::check_definitions(world);
+        replicas::check_graphs(world);
     }
 }

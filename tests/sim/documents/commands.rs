@@ -1,6 +1,6 @@
 //! The commands of a client, and their texts.
 //!
-//! A hash has a number `n` and a text `t`. A JSON document also has an array `l`.
+//! A hash has a number `n`, a text `t` and a vector `v`. A JSON document also has an array `l`.
 
 use fastrand::Rng;
 
@@ -8,6 +8,8 @@ use fastrand::Rng;
 pub const KEYS: usize = 4;
 /// The prefixes of all hashes and of all documents. The operator of moves also spreads them by their first letters.
 pub const PREFIXES: [&str; 2] = ["book", "article"];
+/// The vector of all queries.
+pub const TARGET: &str = "ck";
 /// Each element of an array.
 const ITEM: &str = r#"{"item":[1,2.5,null]}"#;
 /// Runs the commands in its arguments, of which each ends with a semicolon. A rejection precedes the first write.
@@ -54,10 +56,29 @@ pub fn words(number: i64) -> String {
     format!("owl{}{}", ",owl".repeat(owls), ",fox".repeat(foxes))
 }
 
+/// The vector for a number: two letters, so that some keys have the same one.
+pub fn vector(number: i64) -> [u8; 2] {
+    [number % 5, number % 23].map(|it| b'a' + it as u8)
+}
+
+/// The squared distance of a vector from [`TARGET`].
+pub fn distance(vector: &[u8]) -> u32 {
+    vector
+        .iter()
+        .zip(TARGET.bytes())
+        .map(|(one, other)| u32::from(one.abs_diff(other)).pow(2))
+        .sum()
+}
+
+/// A query for so many neighbours of `$q`. It walks the whole graph, so it is exact.
+pub fn nearest(count: usize) -> String {
+    format!("*=>[KNN {count} @v $q EF_RUNTIME 999 HYBRID_POLICY BATCHES]")
+}
+
 /// A whole JSON document.
-pub fn json(number: i64, text: i64, items: usize) -> String {
+pub fn json(number: i64, text: i64, [x, y]: [u8; 2], items: usize) -> String {
     format!(
-        r#"{{"n":{number},"t":"{}","l":[{}]}}"#,
+        r#"{{"n":{number},"t":"{}","l":[{}],"v":[{x},{y}]}}"#,
         words(text),
         vec![ITEM; items].join(",")
     )
@@ -74,9 +95,33 @@ pub enum Query {
     Sum,
     /// The number of those with the field that [`Command::Alter`] adds.
     Count,
+    /// The two whose vectors are nearest, by their numbers.
+    Nearest,
 }
 
 impl Query {
+    fn text(self, own: &str, shared: &str) -> String {
+        match self {
+            Query::Scored => {
+                format!(
+                    "FT.SEARCH {shared} fox|(-fox) VERBATIM WITHSCORES RETURN 2 n t LIMIT 0 9999 DIALECT 2"
+                )
+            }
+            Query::Loaded => format!("FT.AGGREGATE {shared} * LOAD 3 @__key @n @t"),
+            Query::Page => {
+                format!("FT.SEARCH {own} * SORTBY n LIMIT 1 2 RETURN 2 n t")
+            }
+            Query::Sum => {
+                format!("FT.AGGREGATE {own} * GROUPBY 0 REDUCE SUM 1 @n AS sum")
+            }
+            Query::Count => format!("FT.SEARCH {own} '@m:[-inf +inf]' LIMIT 0 0"),
+            Query::Nearest => format!(
+                "FT.SEARCH {own} '{}' SORTBY n RETURN 2 n t PARAMS 2 q {TARGET} DIALECT 2",
+                nearest(2)
+            ),
+        }
+    }
+
     pub fn is_shared(self) -> bool {
         matches!(self, Query::Scored | Query::Loaded)
     }
@@ -137,6 +182,7 @@ impl Command {
                     Query::Page,
                     Query::Sum,
                     Query::Count,
+                    Query::Nearest,
                 ];
                 Command::Query(rng.choice(queries).unwrap())
             }
@@ -180,15 +226,27 @@ impl Command {
         } else {
             ("HASH", "")
         };
-        let whole = |at, number| format!("{} $ '{}'", key(at), json(number, number, 1));
+        let whole = |at, number| {
+            format!(
+                "{} $ '{}'",
+                key(at),
+                json(number, number, vector(number), 1)
+            )
+        };
         let create = |name: &str| {
             format!(
-                "FT.CREATE {name} ON {kind} PREFIX 1 {name} SCHEMA {root}n AS n NUMERIC {root}t AS t TEXT NOSTEM"
+                "FT.CREATE {name} ON {kind} PREFIX 1 {name} SCHEMA {root}n AS n NUMERIC {root}t AS t TEXT NOSTEM \
+                 {root}v AS v VECTOR HNSW 8 TYPE UINT8 DIM 2 DISTANCE_METRIC L2 M 4"
             )
         };
         match self {
             Command::Put(at, number) if is_json => format!("JSON.SET {}", whole(at, number)),
-            Command::Put(at, number) => format!("HSET {} n {number} t {}", key(at), words(number)),
+            Command::Put(at, number) => format!(
+                "HSET {} n {number} t {} v {}",
+                key(at),
+                words(number),
+                vector(number).escape_ascii()
+            ),
             Command::Add(at, amount) if is_json => {
                 format!("JSON.NUMINCRBY {} .n {amount}", key(at))
             }
@@ -209,19 +267,7 @@ impl Command {
             }
             Command::Append(at) => format!("JSON.ARRAPPEND {} .l '{ITEM}'", key(at)),
             Command::RemoveFirst(at) => format!("JSON.DEL {} $.l[0]", key(at)),
-            Command::Query(Query::Scored) => {
-                format!(
-                    "FT.SEARCH {shared} fox|(-fox) VERBATIM WITHSCORES RETURN 2 n t LIMIT 0 9999 DIALECT 2"
-                )
-            }
-            Command::Query(Query::Loaded) => format!("FT.AGGREGATE {shared} * LOAD 3 @__key @n @t"),
-            Command::Query(Query::Page) => {
-                format!("FT.SEARCH {own} * SORTBY n LIMIT 1 2 RETURN 2 n t")
-            }
-            Command::Query(Query::Sum) => {
-                format!("FT.AGGREGATE {own} * GROUPBY 0 REDUCE SUM 1 @n AS sum")
-            }
-            Command::Query(Query::Count) => format!("FT.SEARCH {own} '@m:[-inf +inf]' LIMIT 0 0"),
+            Command::Query(query) => query.text(&own, shared),
             Command::CreateShared => create(shared),
             Command::AlterShared(number) => {
                 format!("FT.ALTER {shared} SCHEMA ADD {root}f AS f{number} TAG")

@@ -17,6 +17,7 @@ pub struct Document {
     number: i64,
     /// The argument of [`commands::words`].
     text: Option<i64>,
+    vector: Option<[u8; 2]>,
     items: usize,
     pub expiry: Option<Span>,
     pub text_expiry: Option<Span>,
@@ -111,6 +112,14 @@ impl Database {
                 let page = Vec::from_iter(all.iter().skip(1).take(2).map(|it| shown(Some(*it))));
                 format!("{} {}", all.len(), page.join(" "))
             }
+            Query::Nearest => {
+                all.retain(|it| it.vector.is_some());
+                all.sort_by_key(|it| it.vector.map(|it| commands::distance(&it)));
+                all.truncate(2);
+                all.sort_by_key(|it| it.number);
+                let rows = Vec::from_iter(all.iter().map(|it| shown(Some(*it))));
+                format!("{} {}", all.len(), rows.join(" "))
+            }
             Query::Sum => all.iter().map(|it| it.number).sum::<i64>().to_string(),
             Query::Count => (all.len() * usize::from(self.is_altered)).to_string(),
         }
@@ -123,11 +132,14 @@ impl Database {
         self.keys[key] = Some(Document {
             number,
             text: Some(number),
+            vector: Some(commands::vector(number)),
             items: 1,
             expiry,
             text_expiry: None,
         });
-        old.map_or(2, |it| it.text.is_none().into())
+        old.map_or(3, |it| {
+            i64::from(it.text.is_none()) + i64::from(it.vector.is_none())
+        })
     }
 
     /// The result of a command on keys; `None`: the error for a missing key.
@@ -154,7 +166,9 @@ impl Database {
                 keys[key]?.number
             }
             Command::Get(key) if let Some(it) = keys[key].filter(|_| is_json) => {
-                return Some(commands::json(it.number, it.text?, it.items).replace('"', ""));
+                return Some(
+                    commands::json(it.number, it.text?, it.vector?, it.items).replace('"', ""),
+                );
             }
             Command::Get(key) => return Some(number(keys[key])),
             Command::GetBoth(one, other) => {

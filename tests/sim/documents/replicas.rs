@@ -15,9 +15,13 @@ use marline_indexes::search::request::{Request, Views};
 use marline_indexes::search::results::Outcome;
 
 use super::super::world::World;
+use super::commands::{self, TARGET};
 
 /// Time in which the last change of a definition reaches all replicas.
 const SPREAD: Duration = Duration::from_secs(10);
+
+/// The neighbours that each graph is searched for.
+const NEIGHBOURS: usize = 3;
 
 /// The fields of a hash with their values. A JSON document has its text in the field `$`.
 type Fields = BTreeMap<String, String>;
@@ -42,15 +46,30 @@ fn stored_fields(entry: Entry<'_>, at_ms: u64) -> Fields {
     }
 }
 
-/// All documents of an index, by key.
+/// The documents of an index that match a query, by key.
 fn indexed(
     store: &mut Databases,
     db: u8,
     definition: &Definition,
     at_ms: u64,
+    query: &str,
 ) -> BTreeMap<String, Fields> {
     let all = vec![store.latest_view(db, &definition.name).unwrap()];
-    let words = ["FT.SEARCH", "index", "@n:[-inf +inf]", "LIMIT", "0", "9999"].map(str::as_bytes);
+    let words = [
+        "FT.SEARCH",
+        "index",
+        query,
+        "LIMIT",
+        "0",
+        "9999",
+        "PARAMS",
+        "2",
+        "q",
+        TARGET,
+        "DIALECT",
+        "2",
+    ]
+    .map(str::as_bytes);
     let request = Request::parse(definition, &words, false).unwrap();
     let outcome = request.run(
         Views {
@@ -77,6 +96,26 @@ fn indexed(
         other => panic!("not fields: {other:?}"),
     };
     reply[1..].chunks(2).map(row).collect()
+}
+
+/// The distances of the nearest vectors among some documents.
+fn least_distances(documents: &BTreeMap<String, Fields>) -> Vec<u32> {
+    let vector = |fields: &Fields| match fields.get("$") {
+        Some(json) => {
+            let elements = json.rsplit_once('[')?.1.trim_end_matches("]}").split(',');
+            Some(Vec::from_iter(elements.map(|it| it.parse::<u8>().unwrap())))
+        }
+        None => Some(fields.get("v")?.clone().into_bytes()),
+    };
+    let mut all = Vec::from_iter(
+        documents
+            .values()
+            .filter_map(vector)
+            .map(|it| commands::distance(&it)),
+    );
+    all.sort_unstable();
+    all.truncate(NEIGHBOURS);
+    all
 }
 
 /// The shards of which a running node has a loaded replica.
@@ -107,10 +146,29 @@ pub fn check_indexes(world: &mut World) {
                     .map(move |it| (db, it.clone()))
             };
             for (db, definition) in Vec::from_iter((0..DATABASES).flat_map(of_db)) {
-                let mut indexed = indexed(store, db, &definition, at_ms);
+                let has_vectors = definition
+                    .fields
+                    .iter()
+                    .any(|it| it.identifier.ends_with(b"v"));
+                let nearest = has_vectors.then(|| {
+                    indexed(
+                        store,
+                        db,
+                        &definition,
+                        at_ms,
+                        &commands::nearest(NEIGHBOURS),
+                    )
+                });
+                let mut indexed = indexed(store, db, &definition, at_ms, "@n:[-inf +inf]");
                 let name = format!(
                     "index {} of node {node}, shard {shard}",
                     text(&definition.name)
+                );
+                assert!(
+                    nearest
+                        .as_ref()
+                        .is_none_or(|it| least_distances(it) == least_distances(&indexed)),
+                    "{name} has other neighbours: {nearest:?} among {indexed:?}"
                 );
                 store.for_each(at_ms, &mut |of, key, entry| {
                     if of == db && definition.covers(key) {
@@ -190,5 +248,22 @@ pub fn check_definitions(world: &mut World) {
         are_equal,
         "the shards have different definitions: {:?}",
         definitions(world)
+    );
+}
+
+/// Checks that all graphs get their vectors and their files, when all faults have ended.
+pub fn check_graphs(world: &mut World) {
+    let pending = |world: &World| {
+        Vec::from_iter(world.members().into_iter().map(|it| {
+            let node = world.node(it).unwrap();
+            let unsaved: usize = node.waiting.indexes.graph_files.unsaved.values().sum();
+            (node.index_report().vectors_waiting, unsaved)
+        }))
+    };
+    let is_done = world.run_within(3 * SPREAD, |it| pending(it).iter().all(|it| *it == (0, 0)));
+    assert!(
+        is_done,
+        "waiting vectors and unsaved graphs of each member: {:?}",
+        pending(world)
     );
 }

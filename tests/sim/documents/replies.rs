@@ -129,7 +129,7 @@ pub fn of_group(names: Names, rows: &[Row]) -> [String; KEYS] {
 pub fn result(query: Query, names: Names, words: &[String], rows: &[Row]) -> String {
     match query {
         Query::Scored | Query::Loaded => of_group(names, rows).join(" "),
-        Query::Page => format!(
+        Query::Page | Query::Nearest => format!(
             "{} {}",
             total(words),
             Vec::from_iter(rows.iter().map(|it| &*it.fields)).join(" ")

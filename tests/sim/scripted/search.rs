@@ -122,3 +122,34 @@ fn a_deletion_that_has_begun_never_drops_the_next_index_of_its_alias() {
     }
     assert_eq!(outcomes.len(), 2, "{outcomes:?}");
 }
+
+#[test]
+fn the_health_shows_a_graph_that_is_built_and_a_failover_prefers_a_ready_replica() {
+    for turn in 0..2 {
+        let (mut world, leader) = cluster(1);
+        let followers = Vec::from_iter(world.nodes().filter(|it| *it != leader));
+        let (slow, ready) = (followers[turn], followers[1 - turn]);
+        // Its graphs wait for their files, as on a disk that stalls.
+        world
+            .node_mut(slow)
+            .unwrap()
+            .waiting
+            .indexes
+            .graph_files
+            .is_running = true;
+        let field = "v VECTOR HNSW 8 TYPE UINT8 DIM 4 DISTANCE_METRIC L2 EF_CONSTRUCTION 10";
+        assert_eq!(
+            world.request(leader, &format!("FT.CREATE v SCHEMA {field}")),
+            "OK"
+        );
+        world.request(
+            leader,
+            "EVAL \"for n = 1000, 2200 do redis.call('HSET', n, 'v', n) end\" 0",
+        );
+        world.run_for(5 * SECOND);
+        let health = world.request(leader, "INFO NODES");
+        assert!(health.contains("has added 0 % of the vectors"), "{health}");
+        assert_eq!(world.request(leader, "FAILOVER"), "OK");
+        assert_eq!(world.leader(0), Some(ready));
+    }
+}
