@@ -55,6 +55,7 @@ struct Directory {
     /// Bytes of snapshots and log.
     bytes: u64,
     has_history: bool,
+    has_graphs: bool,
 }
 
 /// All shards after the log was replayed.
@@ -134,6 +135,9 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
         has_history: listed
             .iter()
             .any(|file| files::kind(&file.name) == Kind::History),
+        has_graphs: listed
+            .iter()
+            .any(|file| files::kind(&file.name) == Kind::Graph),
     })
 }
 
@@ -299,6 +303,7 @@ impl<T: Default + 'static> Engine<T> {
             map,
             bytes,
             has_history,
+            has_graphs,
         } = match directory {
             Ok(directory) => directory,
             Err(damage) => return self.fail_loading(damage),
@@ -312,6 +317,7 @@ impl<T: Default + 'static> Engine<T> {
         if has_history {
             self.history.on_found();
         }
+        self.snapshots.has_graphs = has_graphs;
         self.hash_seed = seed;
         (loading.options.identity, loading.map) = (identity, map);
         loading.progress.bytes_total.store(bytes, Ordering::Relaxed);
@@ -423,7 +429,11 @@ impl<T: Default + 'static> Engine<T> {
         let bytes = replayed.end.segments.iter().map(|segment| segment.bytes);
         self.log = LogWriter::new(files.clone(), sync, replayed.segments, bytes.sum());
         self.log.raise_version(version);
-        self.snapshots = Snapshots::new(files.clone(), &saved, &self.clock);
+        let earlier = std::mem::replace(
+            &mut self.snapshots,
+            Snapshots::new(files.clone(), &saved, &self.clock),
+        );
+        self.snapshots.has_graphs = earlier.has_graphs;
         self.write_first(FirstRecord {
             files,
             node,

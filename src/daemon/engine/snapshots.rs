@@ -180,6 +180,8 @@ pub struct Snapshots {
     pub saved_writes: u64,
     /// The result of the last snapshot or backup.
     pub last: LastSnapshot,
+    /// Whether the directory may have files of vector graphs.
+    pub has_graphs: bool,
 }
 
 impl Snapshots {
@@ -199,6 +201,7 @@ impl Snapshots {
             saved_ms: 0,
             saved_writes: 0,
             last: LastSnapshot::default(),
+            has_graphs: false,
         }
     }
 

@@ -59,6 +59,23 @@ pub struct Dropping {
     pub has_failed: bool,
 }
 
+/// The state of the rounds that load, save and remove the files of vector graphs.
+#[derive(Default)]
+pub struct GraphFiles {
+    /// When the next round is due.
+    pub next_at: Nanos,
+    /// Whether a round is running.
+    pub is_running: bool,
+    /// Whether the last round before a stop has begun.
+    pub is_final: bool,
+    /// Whether a save has failed since all files were last up to date.
+    pub has_failed: bool,
+    /// By shard: the last index of its log in its first round.
+    pub first_ends: BTreeMap<u16, u64>,
+    /// By shard: the indexes whose file is missing or outdated.
+    pub unsaved: BTreeMap<u16, usize>,
+}
+
 /// The state of all indexes of a node, besides that in the stores.
 #[derive(Default)]
 pub struct Indexes {
@@ -80,8 +97,10 @@ pub struct Indexes {
     pub tidy_at: Nanos,
     /// The shard whose indexes were first in the last turn.
     pub first_shard: u16,
-    /// The most bytes that the unfinished builds take, and the merges.
-    pub job_bytes: [usize; 2],
+    /// The most bytes that the unfinished jobs take: builds, merges, and changes of graphs.
+    pub job_bytes: [usize; 3],
+    /// The files of vector graphs.
+    pub graph_files: GraphFiles,
     /// Whether a job has ended since the last turn.
     pub has_more_room: bool,
     /// The bytes of dead documents and their postings.
@@ -100,7 +119,7 @@ impl Indexes {
 
     /// The bytes that no eviction frees sooner.
     pub fn working_bytes(&self) -> usize {
-        self.job_bytes[0] + self.job_bytes[1] + self.dead_bytes + self.freeing_bytes
+        self.job_bytes.iter().sum::<usize>() + self.dead_bytes + self.freeing_bytes
     }
 
     /// The bytes of the rows of all cursors.

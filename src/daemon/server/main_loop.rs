@@ -11,6 +11,7 @@ use crate::config::PASSWORDS_WITHOUT_SECRET;
 use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
+use crate::exec::search::graph_files;
 use crate::exec::{admit, eviction, release};
 use crate::node::catalog::renewal;
 use crate::node::clients::answer;
@@ -256,7 +257,9 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
     }
     if let Stopping::Draining(since) = cx.app.lifecycle.stopping
         && cx.net.now() - since < FORWARDED_MAX
-        && (has_pending_writes(cx.app) || !cx.app.waiting.searches.unanswered.is_empty())
+        && (graph_files::save_before_stop(cx)
+            || has_pending_writes(cx.app)
+            || !cx.app.waiting.searches.unanswered.is_empty())
     {
         return;
     }

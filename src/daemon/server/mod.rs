@@ -150,6 +150,7 @@ fn resolve_bind(backend: &mut impl Backend, options: &Options) -> io::Result<Soc
 /// Ten times a second: log, snapshots, expired keys, samples for INFO, and the cluster.
 fn tick(cx: &mut Cx<'_, Node>) {
     cx.net.call_later(TICK, tick);
+    crate::exec::search::graph_files::tick(cx);
     let now = cx.net.clock();
     let node = &mut *cx.app;
     let ticks = (cx.net.now() - node.lifecycle.started) / TICK_NANOS;

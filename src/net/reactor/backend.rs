@@ -44,6 +44,8 @@ pub enum Background {
     Upkeep,
     /// Nothing waits for the result.
     Compaction,
+    /// Short jobs that may follow each other for minutes. Requests are slower until they end.
+    Graphs,
 }
 
 impl Background {
@@ -51,7 +53,7 @@ impl Background {
     pub const fn threads(self) -> usize {
         match self {
             Background::Requests => 4,
-            Background::Upkeep | Background::Compaction => 1,
+            Background::Upkeep | Background::Compaction | Background::Graphs => 1,
         }
     }
 }

@@ -78,7 +78,7 @@ pub struct MioBackend {
     lookups: Pool,
     computations: Pool,
     /// By [`Background`].
-    background: [Pool; 3],
+    background: [Pool; 4],
     rng: fastrand::Rng,
 }
 
@@ -108,6 +108,7 @@ impl MioBackend {
                 ("request", Background::Requests),
                 ("upkeep", Background::Upkeep),
                 ("compact", Background::Compaction),
+                ("graph", Background::Graphs),
             ]
             .map(|(name, kind)| Pool::new(name, kind.threads()).with_low_priority()),
             rng: fastrand::Rng::with_seed(seed),

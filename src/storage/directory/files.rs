@@ -6,6 +6,7 @@
 //!   manifest                     how far the log is synced, and which files it needs
 //!   spare-<number>               preallocated segments
 //!   snapshot-<shard>-<index>     one per shard; older ones are removed
+//!   graph-<shard>-<db>-<hash>    the vector graphs of an index, as a cache
 //!   map                          the cluster map, if the node is a member of a cluster
 //!   catalog                      users, functions, tables and settings, if it is not
 //!   ballast                      removed when the disk is full, so that snapshots can be written and the log shortened
@@ -23,6 +24,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::disk::Disk;
+use crate::disk::cache::GraphName;
 use crate::disk::encryption::{Entropy, KEY_BYTES, Keyring};
 use crate::disk::history::{self, Reclaiming, Shortener};
 use crate::disk::publish::is_temporary;
@@ -77,6 +79,8 @@ pub enum Kind {
     Preallocated,
     /// A snapshot: shard and index of its last entry.
     Snapshot(u16, u64),
+    /// The vector graphs of an index.
+    Graph,
     /// A replaced segment or snapshot.
     History,
     /// Disk space to release when the disk is full.
@@ -182,6 +186,9 @@ pub fn kind(name: &str) -> Kind {
     if name.strip_prefix(PREALLOCATED).is_some_and(is_number) {
         return Kind::Preallocated;
     }
+    if GraphName::parse(name).is_some() {
+        return Kind::Graph;
+    }
     if history::parse(name).is_some() {
         return Kind::History;
     }
@@ -240,6 +247,9 @@ mod tests {
             ("wal-notes.txt", Kind::Unknown),
             ("snapshot-000a-0000000000000abc.bak", Kind::Unknown),
             ("snapshot-000a-+000000000000abc", Kind::Unknown),
+            ("graph-000a-01-0000000000000abc", Kind::Graph),
+            ("graph-000a-01-0000000000000abc.tmp", Kind::Temporary),
+            ("graph-a-1-abc", Kind::Unknown),
             ("notes.tmp", Kind::Unknown),
             (".tmp", Kind::Unknown),
         ] {

@@ -3,6 +3,7 @@
 //! - [`files`]: names, and the handles that jobs on other threads share.
 //! - [`identity`]: the node and the number of shards that the directory belongs to.
 //! - [`map_file`]: the last known cluster map; [`catalog_file`]: the catalog of a standalone node.
+//! - [`graph_file`]: the vector graphs of an index, as a cache.
 //! - [`loading`]: from files to shards.
 //! - [`backup`]: files with all shards of a node or cluster; [`restore`]: from a backup to a directory.
 //! - [`past`]: earlier states of a directory, from its log and its history.
@@ -16,6 +17,7 @@ pub mod backup;
 pub mod catalog_file;
 pub mod files;
 pub mod formats;
+pub mod graph_file;
 pub mod identity;
 pub mod loading;
 pub mod map_file;

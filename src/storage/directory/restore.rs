@@ -124,6 +124,7 @@ fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
             | Kind::Manifest
             | Kind::Preallocated
             | Kind::Snapshot(..)
+            | Kind::Graph
             | Kind::History
             | Kind::Ballast
             | Kind::Temporary => disk.remove(&file.name)?,

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::real::lacks_descriptors;
 use super::wal::is_full;
-use super::{Disk, FileInfo};
+use super::{Disk, FileInfo, cache};
 
 const PREFIX: &str = "history.";
 /// The original name in that of the file that marks a shortened history.
@@ -162,7 +162,7 @@ impl Shortener {
     }
 }
 
-/// A directory whose writes take the space of the history before they fail.
+/// A directory whose writes take the space of the [`cache`], and then that of the history, before they fail.
 pub struct Reclaiming {
     /// The directory that is written.
     pub disk: Arc<dyn Disk>,
@@ -171,21 +171,22 @@ pub struct Reclaiming {
 }
 
 impl Reclaiming {
-    fn with_space(&self, operation: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    fn with_space(&self, name: &str, operation: impl Fn() -> io::Result<()>) -> io::Result<()> {
         loop {
             match operation() {
-                Err(error) if self.reclaim(&error) => {}
+                Err(error) if self.reclaim(name, &error) => {}
                 result => return result,
             }
         }
     }
 
-    /// Removes the oldest file if `error` is one for lack of space. Returns false if nothing was removed.
-    fn reclaim(&self, error: &io::Error) -> bool {
+    /// Removes a file if the one with this name has lacked space. Returns false if nothing was removed.
+    fn reclaim(&self, name: &str, error: &io::Error) -> bool {
         is_full(error)
             && !lacks_descriptors(error)
             && self.disk.device() == self.history.disk.device()
-            && self.history.shorten(1)
+            && !cache::contains(name)
+            && (cache::shrink(&*self.history.disk) || self.history.shorten(1))
     }
 }
 
@@ -199,18 +200,18 @@ impl Disk for Reclaiming {
     }
 
     fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.with_space(|| self.disk.write(name, offset, bytes))
+        self.with_space(name, || self.disk.write(name, offset, bytes))
     }
 
     /// A failed sync is never repeated: it would succeed without the data.
     fn sync(&self, name: &str) -> io::Result<()> {
         self.disk.sync(name).inspect_err(|error| {
-            self.reclaim(error);
+            self.reclaim(name, error);
         })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.with_space(|| self.disk.rename(from, to))
+        self.with_space(to, || self.disk.rename(from, to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -246,7 +247,7 @@ mod tests {
         let disk = Reclaiming { disk, history };
         let files_left = [EMFILE, ENFILE, ENOSPC].map(|number| {
             let write = || Err(named("wal-2")(io::Error::from_raw_os_error(number)));
-            assert!(is_full(&disk.with_space(write).unwrap_err()));
+            assert!(is_full(&disk.with_space("wal-2", write).unwrap_err()));
             disk.list().unwrap().len()
         });
         std::fs::remove_dir_all(path).unwrap();

@@ -6,6 +6,7 @@
 //!   encryption     AES-256-GCM for both, with a keyring
 //!   header         the first 64 bytes of every file: kind, version, key, salt
 //!   history        replaced segments and snapshots, which are kept for a while
+//!   cache          the files of vector graphs, which give way to all others
 //!   owner          the user to whom new files belong, and errors about those of another one
 //!   publish        replaces a whole file atomically: temporary file, sync, rename
 //!   ───────────────────────────────────────────────────────────────────────────────────────────
@@ -22,6 +23,7 @@
 //! - A new name, a rename or a removal is durable after a sync of [`DIRECTORY`]. A sync of the file is not enough.
 //! - After a failed sync, the unsynced bytes may be lost for good even if later syncs succeed. The process must stop.
 
+pub mod cache;
 pub mod encryption;
 pub mod header;
 pub mod history;

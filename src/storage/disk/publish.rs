@@ -14,7 +14,7 @@ use std::io;
 use super::{DIRECTORY, Disk};
 use crate::testing::failpoint::{self, Point};
 
-const TEMPORARY: &str = ".tmp";
+pub(super) const TEMPORARY: &str = ".tmp";
 
 /// The name of a file while it is written.
 pub(super) fn temporary(name: &str) -> String {

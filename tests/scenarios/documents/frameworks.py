@@ -4,11 +4,12 @@ Their programs are in apps/, and run in the environments of `scripts/install fra
 """
 
 import random
+import re
 import tempfile
 
 from support import moves
 from support.balancer import balanced_cluster
-from support.harness import Skip, check, equal, run, scenario
+from support.harness import Skip, check, contains, equal, run, scenario
 from support.programs import worker
 from support.server import PEERS, ROOT, Server, eventually
 
@@ -79,6 +80,18 @@ def redis_om_for_python_finds_its_models():
 @scenario(only_marline=True, seconds=300)
 def redis_om_for_node_finds_its_entities():
     run_everywhere(["env", f"NODE_PATH={installed('node_modules')}", "node", APPS / "with_redis_om.cjs"])
+
+
+@scenario(only_marline=True, seconds=300)
+def the_example_of_the_guide_searches_the_manual_by_meaning(server):
+    """It downloads its model once, into the user's cache."""
+    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/documents.md").read_text(), re.DOTALL)
+    command = installed("vectors") / "bin/python", "-c", program.replace("8001", str(server.port))
+    for question, page in (
+        ("Can a thief read my stolen disk?", "encryption"),
+        ("Move to a newer version", "upgrading"),
+    ):
+        contains(run("env", "DO_NOT_TRACK=1", *command, question, cwd=ROOT, timeout=600), f"docs/{page}.md")
 
 
 @scenario(only_marline=True, counts_writes=True, seconds=600)

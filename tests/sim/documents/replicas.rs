@@ -10,6 +10,7 @@ use marline::store::{Entry, serialized};
 use marline::wire::rdb::value::{Part, Value};
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::definition::Definition;
+use marline_indexes::search::graph::Graph;
 use marline_indexes::search::limits::Allowance;
 use marline_indexes::search::request::{Request, Views};
 use marline_indexes::search::results::Outcome;
@@ -146,10 +147,7 @@ pub fn check_indexes(world: &mut World) {
                     .map(move |it| (db, it.clone()))
             };
             for (db, definition) in Vec::from_iter((0..DATABASES).flat_map(of_db)) {
-                let has_vectors = definition
-                    .fields
-                    .iter()
-                    .any(|it| it.identifier.ends_with(b"v"));
+                let has_vectors = !Graph::identities(&definition).is_empty();
                 let nearest = has_vectors.then(|| {
                     indexed(
                         store,

@@ -32,6 +32,7 @@ fn own(node: &Node, peers: &Peers) -> Condition {
         || incoming.any(|it| it.unloaded_bytes.is_some())
         || engine.keyspace.replicas().any(Shard::awaits_file);
     let log_bytes = engine.log.room_when_full();
+    let indexes = node.index_report();
     Condition {
         is_impaired: is_absent || engine.is_disk_impaired(),
         is_failing: is_absent || engine.is_disk_failing(),
@@ -39,6 +40,7 @@ fn own(node: &Node, peers: &Peers) -> Condition {
         spare_bytes: account.spare_bytes().min(PLENTY) / MEMORY_UNIT_BYTES * MEMORY_UNIT_BYTES,
         log_bytes: log_bytes.map_or(PLENTY, |it| it.saturating_sub(LOG_MARGIN_BYTES)),
         wants_snapshots: peers.conditions.critical_ticks > CRITICAL_TICKS_MAX,
+        is_indexing: indexes.scans + indexes.percent_waiting > 0,
     }
 }
 

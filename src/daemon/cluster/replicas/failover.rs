@@ -251,7 +251,12 @@ fn choose_others(
     for shard in shards.filter(|&shard| leader(node, map, shard) == source) {
         let others = map.voters(shard).iter().map(|replica| replica.node());
         let others = others.filter(|&other| other != source && can_lead(peers, map, other));
-        let least_busy = others.min_by_key(|other| counts.get(other).copied());
+        let is_indexing = |other| match other == peers.own.node {
+            true => peers.conditions.own.is_indexing,
+            false => peers.conditions.of(other).is_indexing,
+        };
+        let least_busy =
+            others.min_by_key(|&other| (is_indexing(other), counts.get(&other).copied()));
         let chosen = least_busy.ok_or(NO_REPLICAS)?;
         *counts.entry(chosen).or_default() += 1;
         leaders.insert(shard, chosen);

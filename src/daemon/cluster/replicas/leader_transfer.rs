@@ -130,10 +130,13 @@ fn next(node: &Node, map: &Map, lag_max: u64) -> Option<(u16, u64)> {
         let wanted = replicas
             .take(if gives_up_all { usize::MAX } else { 1 })
             .filter(|&id| id != shard.replica());
-        let is_impaired = |id: &u64| peers.conditions.of(ReplicaId(*id).node()).is_impaired;
+        let drawbacks = |id: &u64| {
+            let condition = peers.conditions.of(ReplicaId(*id).node());
+            (condition.is_impaired, condition.is_indexing)
+        };
         let transferee = wanted
             .filter(|id| has_log(id) && can_lead(id))
-            .min_by_key(is_impaired)?;
+            .min_by_key(drawbacks)?;
         Some((shard.number(), transferee))
     })
 }

@@ -9,6 +9,7 @@
 
 pub mod access;
 mod cursors;
+pub mod graph_files;
 mod in_unit;
 mod jobs;
 mod moments;

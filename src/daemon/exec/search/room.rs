@@ -25,10 +25,11 @@ fn maxmemory(node: &Node) -> usize {
 /// The room for builds and merges.
 pub(super) fn for_jobs(node: &Node) -> Room {
     let account = &node.memory.account;
+    let [builds, merges, _] = node.waiting.indexes.job_bytes;
     Room {
         spare: account.spare_bytes(),
         job_max: (account.bytes_max() / JOB_DIVISOR).min(maxmemory(node) / MAXMEMORY_DIVISOR),
-        taken: node.waiting.indexes.job_bytes,
+        taken: [builds, merges],
     }
 }
 
@@ -53,7 +54,7 @@ pub(super) fn may_scan(node: &Node) -> bool {
 /// Checks that a query would not wait for an index in vain.
 pub(super) fn check_index(node: &mut Node, (shard, db): (u16, u8), name: &[u8]) -> Result<()> {
     let (indexes, may_scan) = (&node.waiting.indexes, may_scan(node));
-    let is_final = indexes.job_bytes == [0; 2] && indexes.freeing_bytes == 0;
+    let is_final = indexes.job_bytes[..2] == [0; 2] && indexes.freeing_bytes == 0;
     let store = node.engine.keyspace.shard_mut(shard).store_mut();
     match is_final && store.is_starved(db, name, may_scan) {
         true => Err(NO_MEMORY),

@@ -49,6 +49,7 @@ pub(super) fn hasten(cx: &mut Cx<'_, Node>) {
 fn run(cx: &mut Cx<'_, Node>, mut upkeep: Upkeep) {
     let (keyspace, indexes) = (&mut cx.app.engine.keyspace, &mut cx.app.waiting.indexes);
     let first = indexes.first_shard.min(keyspace.count());
+    upkeep.graph_bytes = indexes.job_bytes[2];
     cx.net.keep_alive_during(|| {
         for number in (first..keyspace.count()).chain(0..first) {
             keyspace
@@ -59,6 +60,11 @@ fn run(cx: &mut Cx<'_, Node>, mut upkeep: Upkeep) {
     });
     let dead_before = std::mem::replace(&mut indexes.dead_bytes, upkeep.dead_bytes);
     let mut freed = upkeep.dropped_bytes + dead_before.saturating_sub(upkeep.dead_bytes);
+    let totals = [
+        upkeep.room.taken[0],
+        upkeep.room.taken[1],
+        upkeep.graph_bytes,
+    ];
     for (at, jobs) in upkeep
         .jobs
         .into_iter()
@@ -66,12 +72,16 @@ fn run(cx: &mut Cx<'_, Node>, mut upkeep: Upkeep) {
         .filter(|it| !it.1.is_empty())
     {
         let (taken, freed) = (
-            upkeep.room.taken[at] - indexes.job_bytes[at],
+            totals[at] - indexes.job_bytes[at],
             std::mem::take(&mut freed),
         );
         indexes.job_bytes[at] += taken;
         indexes.freeing_bytes += freed;
-        let lane = [Background::Upkeep, Background::Compaction][at];
+        let lane = [
+            Background::Upkeep,
+            Background::Compaction,
+            Background::Graphs,
+        ][at];
         let work = move || jobs.into_iter().for_each(|job| job());
         cx.net.defer_to_background(lane, work, move |cx, ()| {
             let indexes = &mut cx.app.waiting.indexes;

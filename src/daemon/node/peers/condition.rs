@@ -1,10 +1,10 @@
 //! The state of each node's disk and memory, which it announces to the others.
 //!
 //! ```text
-//!   DISK <ok|impaired> [is_failing lacks_memory spare_bytes log_bytes wants_snapshots]
+//!   DISK <ok|impaired> [is_failing lacks_memory spare_bytes log_bytes wants_snapshots is_indexing]
 //! ```
 //!
-//! Earlier versions know only the first word.
+//! Earlier versions ignore the words that they do not know. `is_indexing` is new in version 22.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +31,8 @@ pub struct Condition {
     pub log_bytes: usize,
     /// Whether it has had no memory for log entries for a while: a snapshot may be smaller than its data.
     pub wants_snapshots: bool,
+    /// Whether it builds an index or a vector graph, so that its queries would wait or be slow.
+    pub is_indexing: bool,
 }
 
 impl Default for Condition {
@@ -42,6 +44,7 @@ impl Default for Condition {
             spare_bytes: PLENTY,
             log_bytes: PLENTY,
             wants_snapshots: false,
+            is_indexing: false,
         }
     }
 }
@@ -56,7 +59,9 @@ impl Condition {
             self.log_bytes,
             u8::from(self.wants_snapshots),
         );
-        let text = format!("DISK {state} {is_failing} {lacks_memory} {spare} {log} {wants}");
+        let is_indexing = u8::from(self.is_indexing);
+        let text =
+            format!("DISK {state} {is_failing} {lacks_memory} {spare} {log} {wants} {is_indexing}");
         text.split(' ').map(str::as_bytes).collect()
     }
 
@@ -71,6 +76,7 @@ impl Condition {
             spare_bytes: number(4).unwrap_or(PLENTY),
             log_bytes: number(5).unwrap_or(PLENTY),
             wants_snapshots: number(6).is_some_and(|it| it > 0),
+            is_indexing: number(7).is_some_and(|it| it > 0),
         }
     }
 }
@@ -143,6 +149,7 @@ mod tests {
             is_impaired: true,
             lacks_memory: true,
             log_bytes: 0,
+            is_indexing: true,
             ..Condition::default()
         };
         assert_eq!(Condition::decode(condition.encode().args()), condition);

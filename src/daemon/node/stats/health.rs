@@ -249,6 +249,16 @@ impl Health {
                 text,
                 "its queries wait until the leaders have finished",
             );
+        } else if let Some((left, id)) = all("unlinked").max() {
+            let (name, percent) = (node.describe(id), 100_u64.saturating_sub(left));
+            let text = format!(
+                "a vector graph is being built: {name} has added {percent} % of the vectors"
+            );
+            self.add(
+                (Notice, "indexing", 0),
+                text,
+                "its queries scan the other vectors, and are slower until then",
+            );
         }
         if let Some(count) = all("unindexed").map(|it| it.0).reduce(u64::saturating_add) {
             let text =

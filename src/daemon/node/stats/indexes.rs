@@ -20,12 +20,13 @@ impl Node {
     }
 
     /// The fields of the [state](Node::state). Only leaders report failures, so that their sum has each key once.
-    pub(super) fn index_fields(&self) -> [(&'static str, Option<i64>); 2] {
+    pub(super) fn index_fields(&self) -> [(&'static str, Option<i64>); 3] {
         let keyspace = &self.engine.keyspace;
         let reports = (0..keyspace.count()).zip(&self.metrics.indexes);
         let led = reports.filter(|it| keyspace.is_leader(it.0));
         let fields = [
             ("unscanned", self.index_report().percent_left),
+            ("unlinked", self.index_report().percent_waiting),
             ("unindexed", led.map(|it| it.1.failures).sum()),
         ];
         fields.map(|(name, value)| (name, (value > 0).then_some(value.cast_signed())))

@@ -152,6 +152,11 @@ fn search(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_search_backlog", report.backlog);
     out.add("marline_search_scans", report.scans);
     out.add("marline_search_scanned_percent", 100 - report.percent_left);
+    out.add("marline_search_vectors", report.vectors);
+    out.add("marline_search_vectors_waiting", report.vectors_waiting);
+    out.add("marline_search_graph_bytes", report.graph_bytes);
+    let unsaved = it.node.waiting.indexes.graph_files.unsaved.values();
+    out.add("marline_search_graphs_unsaved", unsaved.sum::<usize>());
     out.add("marline_search_timeouts", searches.timeouts);
     out.add("marline_search_reruns", searches.repeated);
 }

@@ -30,7 +30,7 @@ use MetricType::{Counter, Gauge};
 type Field = (&'static str, &'static str, MetricType, f64, &'static str);
 
 #[rustfmt::skip]
-const FIELDS: [Field; 61] = [
+const FIELDS: [Field; 65] = [
     ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0, "Seconds since the start."),
     ("connected_clients", "redis_connected_clients", Gauge, 1.0, "Open connections."),
     ("maxclients", "redis_config_maxclients", Gauge, 1.0, "Limit of open connections."),
@@ -88,6 +88,10 @@ const FIELDS: [Field; 61] = [
     ("marline_search_backlog", "marline_search_backlog", Gauge, 1.0, "Changed keys that wait to be indexed."),
     ("marline_search_scans", "marline_search_scans", Gauge, 1.0, "Indexes that are being built, counted for each shard."),
     ("marline_search_scanned_percent", "marline_search_scanned_ratio", Gauge, 0.01, "Progress of the slowest build; complete if there is none."),
+    ("marline_search_vectors", "marline_search_vectors", Gauge, 1.0, "Indexed vectors of the replicas on this node."),
+    ("marline_search_vectors_waiting", "marline_search_vectors_waiting", Gauge, 1.0, "Vectors that queries scan until their graph has them."),
+    ("marline_search_graph_bytes", "marline_search_graph_bytes", Gauge, 1.0, "Memory of vector graphs."),
+    ("marline_search_graphs_unsaved", "marline_search_graphs_unsaved", Gauge, 1.0, "Indexes whose graph file is missing or outdated, counted for each shard."),
     ("search_total_queries_processed", "marline_search_queries", Counter, 1.0, "Queries of indexes."),
     ("marline_search_timeouts", "marline_search_timeouts", Counter, 1.0, "Queries that have timed out."),
     ("marline_search_reruns", "marline_search_reruns", Counter, 1.0, "Queries across shards that ran again because of a transaction or a move."),

@@ -139,6 +139,13 @@ impl Check {
                 }
                 Kind::Preallocated => findings.other_file(file, "space for the log"),
                 Kind::Ballast => findings.other_file(file, "space for when the disk is full"),
+                Kind::Graph => {
+                    let text = match read::verify(Arc::clone(&self.disk), &file.name, None) {
+                        Ok(_) => "vector graphs; a cache",
+                        Err(_) => "vector graphs; not valid, the next start builds them again",
+                    };
+                    findings.other_file(file, text);
+                }
                 Kind::History => {
                     findings.other_file(file, "history; marline history verifies its log");
                 }

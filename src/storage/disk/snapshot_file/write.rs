@@ -108,13 +108,30 @@ impl SnapshotWriter {
     /// The disk's. An earlier file is still there, unless the last step failed, the sync of the directory: then it is
     /// either the old or the new one.
     pub fn finish(mut self) -> io::Result<u64> {
-        let totals = self.totals.encode();
-        self.append(Kind::End, 0, &totals)?;
-        self.write()?;
+        self.end()?;
         publish(&*self.disk, &self.name)?;
         failpoint::reach(Point::FileNamed);
         self.is_published = true;
         Ok(self.written)
+    }
+
+    /// As [`finish`](Self::finish), but a power failure may bring back the earlier file. The directory is not synced,
+    /// because the process would have to stop if that failed.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn finish_as_cache(mut self) -> io::Result<()> {
+        self.end()?;
+        self.disk.sync(&temporary(&self.name))?;
+        self.disk.rename(&temporary(&self.name), &self.name)?;
+        self.is_published = true;
+        Ok(())
+    }
+
+    fn end(&mut self) -> io::Result<()> {
+        let totals = self.totals.encode();
+        self.append(Kind::End, 0, &totals)?;
+        self.write()
     }
 
     fn append(&mut self, kind: Kind, tag: u32, raw: &[u8]) -> io::Result<()> {

@@ -11,10 +11,11 @@
 
 mod captured;
 mod definitions;
+mod graphs;
 mod prefixes;
 mod pressure;
 mod purging;
 pub mod report;
 mod shards;
-pub(in crate::store) mod state;
+pub mod state;
 pub mod upkeep;

@@ -4,6 +4,9 @@ use std::iter::Sum;
 
 use crate::store::databases::Databases;
 
+/// A graph counts as ready while fewer vectors wait: steady writes always leave some.
+const WAITING_MIN: usize = 1_000;
+
 /// The totals of some indexes. A key counts once for each index that covers it.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct IndexReport {
@@ -17,6 +20,14 @@ pub struct IndexReport {
     pub scans: u64,
     /// The percentage of the keys that the slowest of them has not passed yet.
     pub percent_left: u64,
+    /// The vectors in segments.
+    pub vectors: u64,
+    /// Those of them that wait for their graph, so that queries scan them.
+    pub vectors_waiting: u64,
+    /// Their highest percentage in an index whose graphs are not ready.
+    pub percent_waiting: u64,
+    /// The memory of the graphs.
+    pub graph_bytes: u64,
 }
 
 impl Sum for IndexReport {
@@ -27,6 +38,10 @@ impl Sum for IndexReport {
             backlog: sum.backlog + it.backlog,
             scans: sum.scans + it.scans,
             percent_left: sum.percent_left.max(it.percent_left),
+            vectors: sum.vectors + it.vectors,
+            vectors_waiting: sum.vectors_waiting + it.vectors_waiting,
+            percent_waiting: sum.percent_waiting.max(it.percent_waiting),
+            graph_bytes: sum.graph_bytes + it.graph_bytes,
         })
     }
 }
@@ -45,12 +60,20 @@ impl Databases {
             .flat_map(|it| it.live.iter().map(move |live| (it, live)))
             .map(|(indexing, (name, live))| {
                 let (documents, failures) = live.index.counts();
+                let graphs = live.index.graph_progress();
                 IndexReport {
                     documents,
                     failures,
                     backlog: live.index.backlog() as u64,
                     scans: (!indexing.is_scanned(name)).into(),
                     percent_left: 100 - (100.0 * indexing.progress(name)) as u64,
+                    vectors: graphs.vectors as u64,
+                    vectors_waiting: graphs.waiting as u64,
+                    percent_waiting: match graphs.waiting {
+                        ..WAITING_MIN => 0,
+                        waiting => (100 * waiting / graphs.vectors.max(waiting)) as u64,
+                    },
+                    graph_bytes: graphs.bytes as u64,
                 }
             });
         reports.sum()

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use marline_indexes::search::catalog::Catalog;
 use marline_indexes::search::definition::Definition;
+use marline_indexes::search::graph::Graph;
 use marline_indexes::search::index::Index;
 use marline_indexes::search::memory::Footprint;
 
@@ -20,6 +21,32 @@ pub(super) struct Live {
     pub(super) is_wanted: bool,
     /// Its memory at its last visit.
     pub(super) footprint: Footprint,
+}
+
+/// The last file that was read or begun for the graphs of an index.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Saved {
+    /// The database in its name.
+    pub db: u8,
+    /// The id of its encryption key; 0: not encrypted.
+    pub key_id: u32,
+    /// The number of changes that its graphs had.
+    pub changes: u64,
+    /// When it was read or begun, in nanoseconds.
+    pub at: u64,
+    /// The time of the last snapshot that has found it up to date.
+    pub snapshot_ms: u64,
+}
+
+/// The state of the file with the graphs of an index.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Cache {
+    /// Whether the node has looked for the file. The graphs do not change before.
+    pub is_loaded: bool,
+    /// What the file has.
+    pub saved: Option<Saved>,
+    /// The number of changes that the graphs had when the node last examined them.
+    pub seen_changes: u64,
 }
 
 /// The indexes by what they wait for. A turn visits only the due ones.
@@ -53,6 +80,8 @@ pub(in crate::store) struct Indexing {
     /// Whether `live` has the committed definitions.
     pub(super) is_current: bool,
     pub(super) live: BTreeMap<Name, Live>,
+    /// For each index that has a field with a graph.
+    pub(super) caches: BTreeMap<Name, Cache>,
     /// The indexes that another thread has to drop.
     pub(super) outdated: Vec<Index>,
     pub(super) prefixes: Prefixes,
@@ -186,20 +215,43 @@ impl Indexing {
         }
         ended.extend(old.cloned());
         for definition in ended {
-            self.end(&definition);
+            if new
+                .binary_search_by(|it: &Arc<Definition>| it.name.cmp(&definition.name))
+                .is_err()
+            {
+                self.end(&definition);
+            }
         }
         for definition in new {
             self.begin(definition);
         }
     }
 
-    /// Adds an empty index, which waits for the next scan.
+    /// Adds an empty index, which waits for the next scan. It replaces one with the same name, and keeps its graphs.
     pub(super) fn begin(&mut self, definition: Arc<Definition>) {
         let name = Name::from(&definition.name[..]);
+        let (mut index, cache) = (
+            Index::new(Arc::clone(&definition)),
+            self.caches.remove(&name),
+        );
+        let mut cache = cache.unwrap_or_default();
+        if let Some(old) = self.live.get(&name).map(|it| &it.index) {
+            for graph in old.graphs() {
+                index.restore(graph);
+            }
+            let old = Arc::clone(old.definition());
+            cache
+                .saved
+                .take_if(|_| Graph::identities(&old) != Graph::identities(&definition));
+            self.end(&old);
+        }
+        if !Graph::identities(&definition).is_empty() {
+            self.caches.insert(Arc::clone(&name), cache);
+        }
         self.prefixes.add(&name, &definition);
         self.agenda.unscanned.insert(Arc::clone(&name));
         let live = Live {
-            index: Index::new(definition),
+            index,
             is_wanted: false,
             footprint: Footprint::default(),
         };
@@ -207,10 +259,11 @@ impl Indexing {
     }
 
     /// Removes an index.
-    pub(super) fn end(&mut self, definition: &Definition) {
+    fn end(&mut self, definition: &Definition) {
         let name = &definition.name[..];
         self.resize(name, Footprint::default());
         self.prefixes.remove(definition);
+        self.caches.remove(name);
         self.outdated
             .extend(self.live.remove(name).map(|it| it.index));
         let Agenda {

@@ -7,6 +7,7 @@ use std::sync::{Arc, PoisonError};
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::document::Changes;
 use marline_indexes::search::error::{NO_MEMORY, Result};
+use marline_indexes::search::graphs::Pace;
 use marline_indexes::search::index::{Index, Job, View};
 use marline_indexes::search::memory::{self, Room};
 
@@ -60,8 +61,10 @@ pub struct Upkeep {
     visits_left: usize,
     /// Whether work is left for the next turn.
     pub has_more: bool,
-    /// The builds and the merges that the caller has to run.
-    pub jobs: [Vec<Job>; 2],
+    /// The jobs that the caller has to run: builds, merges, and changes of graphs.
+    pub jobs: [Vec<Job>; 3],
+    /// The most bytes that the unfinished changes of graphs take.
+    pub graph_bytes: usize,
     /// The number of reasons for which writes wait.
     pub congestions: usize,
     /// The bytes of the indexes that do not count as data.
@@ -88,6 +91,24 @@ impl Upkeep {
             changes_left: size(SLICE_CHANGES),
             ..Upkeep::of_jobs(room)
         }
+    }
+
+    /// The next change of the graphs of an index. Queries do not need it, so it leaves memory for builds and merges.
+    fn graph_job(&mut self, index: &mut Index) -> Option<Job> {
+        let left = self.room.spare.saturating_sub(self.room.taken.iter().sum());
+        let mut room = Room {
+            spare: if self.is_full { 0 } else { left / 2 },
+            taken: [0, self.graph_bytes],
+            ..self.room
+        };
+        let Pace { vectors_min, steps } = Pace::default();
+        let pace = Pace {
+            vectors_min: size(4 * vectors_min).div_ceil(4),
+            steps: size(steps),
+        };
+        let job = index.advance_graphs(pace, &mut room);
+        self.graph_bytes = room.taken[1];
+        job
     }
 }
 
@@ -224,7 +245,6 @@ impl Indexing {
 
     /// Gives up an index that is too far behind. Followers and deletions do not wait for it.
     fn scan_again(&mut self, definition: Arc<Definition>) {
-        self.end(&definition);
         self.begin(definition);
     }
 
@@ -264,6 +284,8 @@ impl Indexing {
 
     /// Exchanges the work of an index with other threads, and notes what it waits for.
     fn visit(&mut self, upkeep: &mut Upkeep, name: &Name, lag_max: usize) {
+        // A graph drops the nodes of all vectors that its index lacks.
+        let may_link = self.is_scanned(name) && self.caches.get(name).is_none_or(|it| it.is_loaded);
         let Some(Live {
             index, is_wanted, ..
         }) = self.live.get_mut(name)
@@ -282,10 +304,11 @@ impl Indexing {
             () => size(TAIL_MIN),
         };
         let has_room = index.advance(tail_min, &mut upkeep.room, &mut jobs);
+        let linking = Vec::from_iter(may_link.then(|| upkeep.graph_job(index)).flatten());
         for (all, own) in upkeep
             .jobs
             .iter_mut()
-            .zip(jobs)
+            .zip(jobs.into_iter().chain([linking]))
             .filter(|it| !it.1.is_empty())
         {
             let (finished, name) = (Arc::clone(&agenda.finished), Arc::clone(name));

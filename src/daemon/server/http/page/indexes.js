@@ -14,12 +14,13 @@ async function describe(name, db) {
   if (isDenied(info.error)) denied.set(id, info);
   if (info.error) return [label(name), "", "", "", element("span", info.error, "faint"), ""];
   const { key_type: type, prefixes } = info.index_definition, errors = info["Index Errors"], failures = errors["indexing failures"];
-  const bar = Object.assign(element("progress"), { value: info.percent_indexed });
+  const share = info.indexing ? info.percent_indexed : info.percent_vectors_indexed ?? 1;
+  const bar = Object.assign(element("progress"), { value: share });
   const example = `${label(errors["last indexing error key"])}: ${label(errors["last indexing error"])}`;
   return [
     label(name), shortened(`${type} ${prefixes.map(it => `${label(it)}*`).join(" ")}`),
     shortened(info.attributes.map(it => `${label(it.attribute)} ${it.type}`).join(", ")), number(info.num_docs),
-    info.indexing ? [bar, ` ${Math.floor(100 * info.percent_indexed)} %`] : "ready",
+    info.indexing || share < 1 ? [bar, ` ${Math.floor(100 * share)} %${info.indexing ? "" : " of the graph"}`] : "ready",
     failures ? element("span", shortened(`${number(failures)}, such as ${example}`), "level1") : "0",
   ];
 }
