@@ -10,6 +10,9 @@ use crate::command::codec::Key;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 
+/// The error of a [`Dropping`] request that has failed.
+pub const INTERRUPTED: &str = "ERR the index has changed, or a shard is unavailable: it was not dropped, but some documents may be deleted";
+
 /// A cursor between two reads.
 pub struct OpenCursor {
     /// Its rows.

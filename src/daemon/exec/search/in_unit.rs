@@ -4,6 +4,7 @@
 //! the lenders about the others. Without their answers the unit is undone, and runs again when they have arrived.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::catalog::Revision;
@@ -12,11 +13,12 @@ use marline_indexes::search::limits::ROWS_MAX;
 use marline_indexes::search::request::{Next, Views};
 use marline_indexes::search::results::Outcome;
 
-use super::{jobs, parts, purge};
+use super::{jobs, parts};
 use crate::command::codec::Encoded;
 use crate::command::loan::{Claim, Extent};
 use crate::node::Node;
 use crate::node::context::{self, Context};
+use crate::node::indexes::INTERRUPTED;
 use crate::node::peers::search::{LockedKeys, Part, Question};
 use crate::reactor::net::Net;
 use crate::wire::reply::ReplyFormat;
@@ -164,7 +166,13 @@ pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()
     let revision = ctx.interpreter().0.catalog().check(args)?;
     let mut deleted = Vec::new();
     if let Revision::Drop(definition, true) = revision {
-        purge::check_purged(ctx, &definition)?;
+        // The name may have got another index while the request waited for its locks.
+        let purged = ctx.progress.as_ref().and_then(|it| it.dropping.as_ref());
+        if purged
+            .is_some_and(|it| it.has_begun && it.definition.as_ptr() != Arc::as_ptr(&definition))
+        {
+            return Err(Error(INTERRUPTED.into()));
+        }
         let most = ROWS_MAX.to_string();
         let words = [
             &b"FT.SEARCH"[..],

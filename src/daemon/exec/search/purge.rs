@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use marline_indexes::search::catalog::Revision;
 use marline_indexes::search::definition::Definition;
-use marline_indexes::search::error::Error;
 
 use super::{access, pressure, room};
 use crate::command::codec::Encoded;
@@ -27,7 +26,7 @@ use crate::exec::unit::{Unit, Work};
 use crate::exec::{admit, eviction, once, run};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::indexes::{Dropping, Purge};
+use crate::node::indexes::{Dropping, INTERRUPTED, Purge};
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Message;
 use crate::node::pubsub::notifications;
@@ -45,8 +44,6 @@ const RUN_NANOS: Nanos = 500_000_000;
 const KEPT_NANOS: Nanos = 5_000_000_000;
 /// The first byte of the response to PURGE. The token follows, or 0 if few documents are left.
 const ANSWERED: u8 = b'P';
-
-const INTERRUPTED: &str = "ERR the index has changed, or a shard is unavailable: it was not dropped, but some documents may be deleted";
 
 /// Lets a request that deletes many documents wait until few are left.
 #[cold]
@@ -97,19 +94,6 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
         None => _ = ctx.node.waiting.indexes.dropping.insert(ctx.conn, state),
     }
     flow
-}
-
-/// Checks that the last unit drops the index that was purged: its name may get another one while it waits for locks.
-pub(super) fn check_purged(
-    ctx: &Context<'_, '_, '_>,
-    dropped: &Arc<Definition>,
-) -> Result<(), Error> {
-    match ctx.progress.as_ref().and_then(|it| it.dropping.as_ref()) {
-        Some(it) if it.has_begun && it.definition.as_ptr() != Arc::as_ptr(dropped) => {
-            Err(Error(INTERRUPTED.into()))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// The index whose documents a request would delete, if it ran now.
