@@ -162,7 +162,9 @@ def sizes_and_work_beyond_the_limits_change_nothing(deployment):
     )
     deployment.configure("maxmemory", 100 << 20)
     for command in ("CMS.INITBYDIM k 10000000 5", "CMS.INITBYPROB k 1e-7 0.1", "TOPK.RESERVE k 1 5000000 5 0.9"):
-        expect(client, (command, Error("OOM")), (script("return redis.call(unpack(ARGV))", *command.split()), Error("OOM")))
+        expect(
+            client, (command, Error("OOM")), (script("return redis.call(unpack(ARGV))", *command.split()), Error("OOM"))
+        )
     deployment.configure("maxmemory", 1)
     expect(client, ("CMS.MERGE c 1 c", OOM), ("TDIGEST.CREATE k", OOM), ("CMS.QUERY c a", [0]), ("EXISTS k", 0))
 

@@ -118,7 +118,7 @@ fn apply(
             }
             let grid = requested(call)?;
             key.overwrite(stored_len(grid)?, [], |bytes| {
-                bytes[..HEAD_BYTES].copy_from_slice(&head(grid, 0))
+                bytes[..HEAD_BYTES].copy_from_slice(&head(grid, 0));
             });
             reply.ok();
         }
