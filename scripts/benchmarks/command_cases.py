@@ -130,7 +130,7 @@ PLAIN = {
 UNMEASURED = {
     "the peers lack the module of sketches": "cms tdigest topk",
     "only Marline has them": "backup cas help key repl sql table",
-    "the peers lack their modules; see scripts/bench search": "ft json",
+    "the peers lack their modules; see scripts/bench search and filters": "bf cf ft json",
     "they administer the server": "acl bgsave client cluster command config debug flushall function latency memory "
     "bgrewriteaof commandlog failover hotkeys module monitor replconf save script sentinel shutdown slowlog sync",
     "they need another configuration, or end the connection": "asking auth clusterscan migrate object|freq quit "

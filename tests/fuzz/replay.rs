@@ -30,8 +30,8 @@ macro_rules! targets {
 }
 
 targets! {
-    acl changes command durable frames handshake http json log peer quote rdb reply_decode request search session
-    snapshot tls token
+    acl changes command durable filters frames handshake http json log peer quote rdb reply_decode request search
+    session snapshot tls token
 }
 
 /// Returns the sorted entries of a directory of the corpus.

@@ -10,6 +10,7 @@ use super::models::ModelWorkload;
 use super::moves::{self, Operator};
 use super::order::Order;
 use super::pipelines::Pipelines;
+use super::probabilistic::Probabilistic;
 use super::rights::Rights;
 use super::scan;
 use super::swarm::{Losses, Swarm};
@@ -39,6 +40,7 @@ pub struct Clients {
     invalidations: Option<Invalidations>,
     models: Vec<ModelWorkload>,
     pipelines: Option<Pipelines>,
+    probabilistic: Option<Probabilistic>,
     rights: Option<Rights>,
 }
 
@@ -58,6 +60,7 @@ impl Clients {
         if swarm.has_search {
             return Clients {
                 documents: Some(Documents::new(swarm)),
+                probabilistic: keeps_all.then(|| Probabilistic::new(swarm)),
                 ..operators
             };
         }
@@ -88,6 +91,7 @@ impl Clients {
         self.invalidations.iter_mut().for_each(|it| it.run(world));
         self.models.iter_mut().for_each(|it| it.run(world));
         self.pipelines.iter_mut().for_each(|it| it.run(world));
+        self.probabilistic.iter_mut().for_each(|it| it.run(world));
         self.rights.iter_mut().for_each(|it| it.run(world));
     }
 
@@ -149,6 +153,9 @@ impl Clients {
         self.documents
             .iter_mut()
             .for_each(|it| it.disconnect_all(world));
+        self.probabilistic
+            .iter_mut()
+            .for_each(|it| it.disconnect_all(world));
         self.pipelines
             .iter_mut()
             .for_each(|it| it.disconnect_all(world));
@@ -191,6 +198,7 @@ impl Clients {
         assert!(
             of_order.is_none_or(|it| it >= COMMANDS_MIN)
                 && queries.is_none_or(|it| it >= QUERIES_MIN)
+                && self.probabilistic.as_ref().is_none_or(|it| it.checked > 0)
                 && counts.is_none_or(|it| it.ok >= COMMANDS_MIN)
                 && of_model.is_none_or(|it| it >= MODEL_COMMANDS_MIN),
             "nothing was tested: order {of_order:?}, workload {counts:?}, model {of_model:?}, queries {queries:?}"

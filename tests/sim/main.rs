@@ -41,6 +41,7 @@ mod nonces;
 mod order;
 mod past;
 mod pipelines;
+mod probabilistic;
 mod progress;
 mod rights;
 pub mod run;
@@ -169,7 +170,7 @@ fn grammar() -> getopts::Options {
         .optflag(
             "",
             "search",
-            "run the clients of documents and indexes instead of the others",
+            "run the clients of documents, indexes and filters instead of the others",
         )
         .optopt("", "clients", "number of clients", "N")
         .optopt(

@@ -36,8 +36,12 @@ def state(name, version, *parts):
     return b"\xf7" + saved(name, version, 1, *parts)
 
 
+def module_key(key, value):
+    return b"\x07" + length(len(key)) + key.encode() + value
+
+
 def document(key, version, *parts):
-    return b"\x07" + length(len(key)) + key.encode() + saved("ReJSON-RL", version, *parts)
+    return module_key(key, saved("ReJSON-RL", version, *parts))
 
 
 def dump(*items):

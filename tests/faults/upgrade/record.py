@@ -2,6 +2,7 @@
 
 python3 tests/faults/upgrade/record.py COMMIT [BINARY]
 python3 tests/faults/upgrade/record.py format-8 BINARY    only single/ and its backup, with documents and indexes
+python3 tests/faults/upgrade/record.py format-9 BINARY    the same with filters and sketches
 
 single/ encrypted/ node-1/ ...   data directories after kill -9: half of the keys in snapshots, half in the log
 *.backup, keyring                a backup of each; the keys of the encrypted one, which protect nothing else
@@ -73,6 +74,19 @@ DOCUMENTS = [
     (["FT.CREATE @i ON JSON PREFIX 1 @ SCHEMA $.n NUMERIC", "FT.ALTER @i SCHEMA ADD $.s TEXT"], ["FT._DEFINITIONS"]),
     (["FT.ALIASADD @a @i", "FT.CREATE @x SCHEMA t TAG", "FT.DROPINDEX @x"], ["FT.SEARCH @a é NOCONTENT"]),
 ]
+ITEMS, OTHERS = repeat("{}", 300), repeat("{}1", 60)
+PROBABILISTIC = [
+    ([f"BF.MADD @bf {ITEMS}", "BF.ADD @bf a", "BF.LOADCHUNK @bf 3 ab"], [f"BF.MEXISTS @bf {OTHERS}", "BF.DEBUG @bf"]),
+    (["BF.RESERVE @fixed 0.2 9 NONSCALING", "BF.INSERT @fixed NOCREATE ITEMS a b"], ["BF.INFO @fixed"]),
+    (["CF.RESERVE @cf 40 BUCKETSIZE 3 EXPANSION 2", f"CF.INSERT @cf ITEMS {ITEMS}"], [f"CF.MEXISTS @cf {OTHERS}"]),
+    (["CF.ADD @cf 1", "CF.ADDNX @cf a", "CF.DEL @cf 11", "CF.COMPACT @cf"], ["CF.INFO @cf", "CF.COUNT @cf 1"]),
+    (["CF.INSERTNX @new ITEMS a a", "CF.LOADCHUNK @new 3 ab"], ["CF.DEBUG @new"]),
+    (["CMS.INITBYPROB @c 0.1 0.1", f"CMS.INCRBY @c {ITEMS}", "CMS.MERGE @c 2 @c @c"], [f"CMS.QUERY @c {OTHERS}"]),
+    (["TOPK.RESERVE @t 5", f"TOPK.ADD @t {ITEMS}", f"TOPK.INCRBY @t {OTHERS}"], ["TOPK.LIST @t WITHCOUNT"]),
+    (["TDIGEST.CREATE @d COMPRESSION 20", f"TDIGEST.ADD @d {ITEMS}"], ["TDIGEST.QUANTILE @d 0 0.1 0.5 0.99"]),
+    (["TDIGEST.MERGE @d 1 @d"], ["TDIGEST.RANK @d 100"]),
+]
+FORMATS = {"format-8": DOCUMENTS, "format-9": PROBABILISTIC}
 
 
 def checked(reply):
@@ -204,8 +218,8 @@ class Recording:
         self.save()
         (self.folder / "names.txt").write_text("".join(f"{name}\n" for name in sorted(self.names)))
 
-    def record_documents(self):
-        self.cases = DOCUMENTS
+    def record_format(self):
+        self.cases = FORMATS[self.folder.name]
         self.standalone("single", [])
         self.save()
 
@@ -218,14 +232,14 @@ class Recording:
 
 
 def main():
-    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-8", sys.argv[1]):
+    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-[89]", sys.argv[1]):
         sys.exit(__doc__)
     commit = sys.argv[1]
     binary = str(pathlib.Path(sys.argv[2]).resolve()) if sys.argv[2:] else release.build(commit)
     folder = release.ROOT / "tests/golden/releases" / commit
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    record = Recording.record_documents if commit == "format-8" else Recording.record
+    record = Recording.record_format if commit in FORMATS else Recording.record
     record(Recording(binary, folder))
 
 

@@ -8,8 +8,8 @@ import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "marline/releases"
-# The releases whose clusters are upgraded under load: the first with clusters, and protocols 12, 13 and 16 to 20.
-UPGRADED = ("1480b58", "4d173b0", "b1d2e93", "d4206d9", "cb5b69d", "1bd6fb6e", "47c84916", "46a1e976")
+# The releases whose clusters are upgraded under load: the first with clusters, and protocols 12, 13 and 16 to 21.
+UPGRADED = ("1480b58", "4d173b0", "b1d2e93", "d4206d9", "cb5b69d", "1bd6fb6e", "47c84916", "46a1e976", "2693065e")
 
 
 def binary(commit: str) -> str:

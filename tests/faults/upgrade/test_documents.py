@@ -9,6 +9,7 @@ import subprocess
 import pytest
 
 from faults.upgrade import release
+from faults.upgrade.formats import NEWER, check_newer, format_of, log_format, restart
 from support import http, moves
 from support.balancer import Balancer
 from support.cluster import Cluster, Node
@@ -17,7 +18,7 @@ from support.deployment import Error, expect, script, transaction
 from support.server import Server, StartError, eventually, marline_binary
 
 OLD_BINARY = os.path.abspath(os.environ.get("MARLINE_OLD_BIN") or release.binary("46a1e976"))
-NEWER, REFUSED = "written by a newer version", Error("upgrade all nodes first")
+REFUSED = Error("upgrade all nodes first")
 SET, CREATE = "JSON.SET k $ [1]", "FT.CREATE i SCHEMA t TAG"
 USER = "ACL SETUSER app on nopass ~* +@json -json.del +@search -ft.dropindex -json.debug|memory"
 
@@ -27,27 +28,6 @@ def payload():
     with Server() as node:
         expect(node, (SET, "OK"))
         return node.call("DUMP", "k")
-
-
-def format_of(path):
-    with open(path, "rb") as file:
-        return file.read(12)[10]
-
-
-def log_format(node):
-    return format_of(max(node.data.glob("wal-" + "?" * 16)))
-
-
-def check_newer(*arguments):
-    result = subprocess.run([OLD_BINARY, *map(str, arguments)], capture_output=True, text=True, check=False)
-    assert result.returncode
-    assert NEWER in result.stdout + result.stderr
-
-
-def restart(node, binary):
-    node.kill()
-    node.binary = binary
-    node.start()
 
 
 def test_unused_features_leave_the_files_readable(tmp_path):
@@ -74,9 +54,9 @@ def test_every_file_is_newer_after_the_first_use(use, payload, tmp_path):
         restart(node, marline_binary())
         expect(node, (command, "OK"), ("SAVE", "OK"))
         tool("backup", node.address, tmp_path / "backup")
-        check_newer("backup", "--verify", tmp_path / "backup")
+        check_newer(OLD_BINARY, "backup", "--verify", tmp_path / "backup")
         expect(node, ("FLUSHALL", "OK"))
-        check_newer("unflush", node.address)
+        check_newer(OLD_BINARY, "unflush", node.address)
         flushed = tool("unflush", "--list", node.address).split()[-2]
         tool("restore", node.data, "--until", flushed, "--data", tmp_path / "earlier")
         tool("restore", tmp_path / "backup", "--data", tmp_path / "restored")
@@ -129,7 +109,7 @@ def test_a_cluster_refuses_them_until_its_last_node_is_upgraded(shards, payload)
             for node in (old, joining):
                 node.binary = OLD_BINARY
                 node.launch()
-                eventually(lambda it=node: "upgraded to version 21" in it.process_log(), "it is not refused", 60)
+                eventually(lambda it=node: "upgraded to version 22" in it.process_log(), "it is not refused", 60)
         finally:
             joining.close()
         assert log_format(old) < 8

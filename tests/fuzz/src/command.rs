@@ -9,6 +9,7 @@ use marline::command::data::ArgumentError;
 use marline::command::data::{Command, Time};
 
 use marline::command::id::CommandId;
+use marline::command::modules::ModuleType;
 use marline::command::parse;
 use marline::command::spec::CommandSpec;
 use marline::command::table;
@@ -120,12 +121,12 @@ fn execute(
     );
 }
 
-/// Whether a command may create a string of hundreds of megabytes. That is legal, and too slow for fuzzing.
+/// Whether a command may create a value of hundreds of megabytes. That is legal, and too slow for fuzzing.
 fn is_huge(spec: &CommandSpec, args: Args<'_>) -> bool {
     let grows = matches!(
         spec.id,
         CommandId::Setrange | CommandId::Setbit | CommandId::Bitfield
-    );
+    ) || ModuleType::of_command(args.at(0)).is_some_and(ModuleType::is_probabilistic);
     grows
         && args.iter().any(|argument| {
             let digits = argument.strip_prefix(b"#").unwrap_or(argument);

@@ -4,8 +4,11 @@ use std::fs;
 
 use super::sandbox::{RELEASES, Sandbox, golden};
 
-/// The recording with JSON documents and indexes.
-const DOCUMENTS: &str = "format-8";
+/// The recordings with documents and indexes, and with filters and sketches; what an import of each reports.
+const MODULES: [(&str, &str); 2] = [
+    ("format-8", "indexes created: 2"),
+    ("format-9", "imported: 14,"),
+];
 const KEYRING: &str = "--encryption-keys keyring";
 pub(super) const BACKUPS: [(&str, &str); 3] = [
     ("single.backup", ""),
@@ -18,7 +21,9 @@ fn every_recording_is_tested() {
     for entry in fs::read_dir(golden("")).unwrap().flatten() {
         let name = entry.file_name().into_string().unwrap();
         assert!(
-            entry.path().is_file() || RELEASES.contains(&&*name) || name == DOCUMENTS,
+            entry.path().is_file()
+                || RELEASES.contains(&&*name)
+                || MODULES.iter().any(|it| it.0 == name),
             "add {name} to RELEASES"
         );
     }
@@ -44,17 +49,19 @@ fn directories_are_checked_imported_and_opened() {
 }
 
 #[test]
-fn documents_and_indexes_are_checked_imported_restored_and_opened() {
-    let sandbox = Sandbox::of(DOCUMENTS);
-    sandbox.run("check single", 0, "\nok\n");
-    sandbox.run("restore single.backup --data restored", 0, "restored");
-    for directory in ["single", "restored"] {
-        sandbox.assert_has_all_data(&sandbox.node(&format!("--data {directory}")));
+fn module_types_and_indexes_are_checked_imported_restored_and_opened() {
+    for (name, report) in MODULES {
+        let sandbox = Sandbox::of(name);
+        sandbox.run("check single", 0, "\nok\n");
+        sandbox.run("restore single.backup --data restored", 0, "restored");
+        for directory in ["single", "restored"] {
+            sandbox.assert_has_all_data(&sandbox.node(&format!("--data {directory}")));
+        }
+        let empty = sandbox.node("--data none");
+        let import = format!("import {} single.backup", empty.address);
+        sandbox.run(&import, 0, report);
+        sandbox.assert_has_all_data(&empty);
     }
-    let empty = sandbox.node("--data none");
-    let import = format!("import {} single.backup", empty.address);
-    sandbox.run(&import, 0, "indexes created: 2");
-    sandbox.assert_has_all_data(&empty);
 }
 
 #[test]

@@ -36,6 +36,8 @@ VALUES = {"timeout": "0.001", "unit": "m", "encoding": "u8", "script": "return 1
 VALUES |= {"host": "127.0.0.1", "path": "$", "query": "*"}
 FILL = {
     "string": ["SET", CANARY],
+    "bf": ["BF.ADD", CANARY],
+    "cf": ["CF.ADD", CANARY],
     "hash": ["HSET", "STREAMS", CANARY],
     "list": ["RPUSH", CANARY, "STREAMS"],
     "set": ["SADD", CANARY, "STREAMS"],

@@ -85,8 +85,9 @@ Files are verified completely before anything is sent. Existing keys are overwri
 is given. Expired keys are left out. The tool continues after a change of leaders; if it was
 interrupted, run it again. The number of shards does not matter.
 
-JSON documents, search indexes and their aliases are imported, too. Arrays, vector sets, values of other
-modules and indexes that cannot be created are skipped and counted, and the exit code is then 1.
+JSON documents, filters, sketches, search indexes and their aliases are imported, too. Arrays, vector
+sets, values of other modules and indexes that cannot be created are skipped and counted, and the exit
+code is then 1.
 
 From a running server, the tool imports a snapshot of all databases, as a replica does. With --follow it
 then applies every write of the server, and reports how far it is behind, until Ctrl-C or until the server

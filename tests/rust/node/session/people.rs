@@ -213,7 +213,10 @@ fn introspection_answers_also_without_the_feature() {
     for (request, expected) in [
         (
             "MODULE LIST",
-            r#"[{"name":"ReJSON","ver":80800,"path":"","args":[]},{"name":"search","ver":80800,"path":"","args":[]}]"#,
+            concat!(
+                r#"[{"name":"ReJSON","ver":80800,"path":"","args":[]},{"name":"bf","ver":80800,"path":"","args":[]},"#,
+                r#"{"name":"search","ver":80800,"path":"","args":[]}]"#
+            ),
         ),
         ("SCRIPT EXISTS a b", "[0,0]"),
         ("SCRIPT FLUSH ASYNC", r#""OK""#),

@@ -106,8 +106,10 @@ export function unescaped(text) {
 export const label = value => isPlain(value) || !(typeof value === "string" || value?.base64) ? String(value) : escaped(value);
 export const shortened = value => label(value).length > CELL_CHARS ? `${label(value).slice(0, CELL_CHARS)}…` : label(value);
 
+const MODULE_TYPES = { "ReJSON-RL": "json", "MBbloom--": "bloom", MBbloomCF: "cuckoo", "CMSk-TYPE": "cms", "TopK-TYPE": "topk", "TDIS-TYPE": "tdigest" };
+
 // The name of a type, from the reply to TYPE.
-export const typeName = name => name === "ReJSON-RL" ? "json" : name;
+export const typeName = name => MODULE_TYPES[name] ?? name;
 
 // Formats
 
