@@ -27,9 +27,9 @@ const REPORTED: &str = "appendonly save min-replicas-to-write cluster-enabled ha
 
 /// The settings without effect whose values are texts or choices. The others are numbers, sizes, `yes` or `no`.
 const TEXTS: &str = "appendfsync save dbfilename appendfilename appenddirname rdb-version-check sanitize-dump-payload \
-    bf-error-rate shutdown-on-sigint shutdown-on-sigterm hash-seed replicaof masterauth masteruser primaryauth primaryuser \
+    shutdown-on-sigint shutdown-on-sigterm hash-seed replicaof masterauth masteruser primaryauth primaryuser \
     repl-diskless-load propagation-error-behavior cluster-config-file cluster-config-save-behavior \
-    cluster-preferred-endpoint-type cluster-slot-stats-enabled replica-announce-ip \
+    bf-error-rate cluster-preferred-endpoint-type cluster-slot-stats-enabled replica-announce-ip \
     cluster-announce-ip cluster-announce-hostname cluster-announce-human-nodename cluster-announce-client-ipv4 \
     cluster-announce-client-ipv6 supervised pidfile proc-title-template oom-score-adj oom-score-adj-values logfile \
     loglevel log-timestamp-format syslog-ident syslog-facility ignore-warnings server-cpulist bio-cpulist \

@@ -218,6 +218,20 @@ impl Change<'_> {
     }
 }
 
+impl Since {
+    /// The versions that a flat value needs, if it has a module type.
+    #[inline]
+    pub fn of_value(encoding: Encoding, flat: &[u8]) -> Option<Since> {
+        let number = match encoding {
+            Encoding::ModuleBytes => flat.first(),
+            // The first record has the number, after its length.
+            Encoding::ModuleFlat | Encoding::ModuleTree => flat.get(1),
+            _ => None,
+        };
+        Some(ModuleType::of(*number?)?.since)
+    }
+}
+
 impl Action<'_> {
     /// The versions that it needs, if it writes a value of a module type.
     #[inline]

@@ -16,7 +16,6 @@
 use super::binary::{Malformed, Reader};
 use super::feature::COMMANDS_VERSION;
 use super::field::{Field, Line};
-use super::op::Encoding;
 use super::strings::Strings;
 use crate::wire::request::Args;
 
@@ -84,18 +83,6 @@ impl Since {
         protocol: 22,
         format: 9,
     };
-
-    /// The versions that a flat value needs, if it has a module type.
-    #[inline]
-    pub fn of_value(encoding: Encoding, flat: &[u8]) -> Option<Since> {
-        let number = match encoding {
-            Encoding::ModuleBytes => flat.first(),
-            // The first record has the number, after its length.
-            Encoding::ModuleFlat | Encoding::ModuleTree => flat.get(1),
-            _ => None,
-        };
-        Some(ModuleType::of(*number?)?.since)
-    }
 }
 
 /// The module of Redis that has the filters and sketches.

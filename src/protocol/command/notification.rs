@@ -91,9 +91,19 @@ impl Effect {
     }
 
     /// Adds an event of a module type, by its position in [`ModuleType::events`]. An operation has at most one.
+    /// `u8::MAX` only records that the type has changed the key.
     pub fn add_module_event(&mut self, of: &ModuleType, event: u8) {
-        assert!(usize::from(event) < of.events.len() && self.module_event().is_none());
+        assert!(
+            (usize::from(event) < of.events.len() || event == u8::MAX)
+                && self.module_event().is_none()
+        );
+        self.0 &= !(u128::from(u16::MAX) << MODULE_EVENT);
         self.0 |= u128::from(u16::from_le_bytes([of.number, event])) << MODULE_EVENT;
+    }
+
+    /// Whether a module type has changed the key.
+    pub fn is_of_module(self) -> bool {
+        (self.0 >> MODULE_EVENT) as u8 != 0
     }
 
     /// The name of the event of a module type, if there is one.

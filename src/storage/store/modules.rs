@@ -55,7 +55,7 @@ pub struct Effects {
     /// Every replica repeats a write, so it may depend only on the key and the call. Its arguments may come from a
     /// disk or another node: invalid ones are an error.
     pub apply: Apply,
-    /// The length of a value after a write that may pad it, given its bytes. These are empty for a key in another shard.
+    /// The length of a value after a write that may pad it, given its bytes. These are empty for a remote key.
     /// A leader that lacks so much memory rejects the write.
     pub bytes_after: fn(Option<&[u8]>, ModuleCall<'_>) -> Option<usize>,
     /// The operations that treat a key of another type as missing. They never create a key.

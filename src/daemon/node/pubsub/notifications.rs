@@ -41,7 +41,7 @@ pub fn collect(node: &mut Node, writer: Writer) {
         node.waiting.blocked.queues.on_change(&key);
         // An expired key did not exist any more when it was found: EXEC checks for that itself.
         let has_existed = || {
-            effect.module_event().is_some()
+            effect.is_of_module()
                 || !effect
                     .events()
                     .all(|event| matches!(event, Event::Expired | Event::KeyMiss))

@@ -237,8 +237,8 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
         Some(self.value()?.as_bytes().unwrap_or_default())
     }
 
-    /// Changes bytes in place, without an event. The key is first created, or padded with zeros to `len`; it must not have
-    /// records. `change` may overwrite `ranges`, and the bytes that were added.
+    /// Changes bytes in place, without an event. The key is first created, or padded with zeros to `len`; it must not
+    /// have records. `change` may overwrite `ranges`, and the bytes that were added.
     #[inline]
     pub fn overwrite<R>(
         &mut self,
@@ -291,9 +291,7 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
             "a read is not logged, so it must change nothing"
         );
         self.visit.effect.set_modified();
-        if event != NO_EVENT {
-            self.visit.effect.add_module_event(self.of, event);
-        }
+        self.visit.effect.add_module_event(self.of, event);
     }
 
     /// Replaces the value, also by one of the other form. The key is deleted if that has no records.

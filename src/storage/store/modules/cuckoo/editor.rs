@@ -182,8 +182,8 @@ impl<'a> Editor<'a> {
         self.cursor = 0;
     }
 
-    /// Moves the item in a slot of the `nth` sub-filter to the oldest one that has a free slot for it. Returns the number
-    /// of searched sub-filters.
+    /// Moves the item in a slot of the `nth` sub-filter to the oldest one that has a free slot for it. Returns the
+    /// number of searched sub-filters.
     fn relocate(&mut self, nth: usize, slot: usize) -> usize {
         let fingerprint = self.slots.get(slot);
         if fingerprint == 0 {
