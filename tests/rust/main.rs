@@ -20,6 +20,7 @@ mod shard;
 #[expect(dead_code, reason = "the command line is for scripts/sim")]
 mod sim;
 mod store {
+    mod filters;
     mod sketches;
     mod streams;
     mod undo;

@@ -1,5 +1,5 @@
-//! A client with one key of each probabilistic type. Each key counts its additions: it has all acknowledged ones, and none
-//! twice. The comparison of the replicas checks its other bytes.
+//! A client with one key of each probabilistic type. Each key counts its additions: it has all acknowledged ones, and
+//! none twice. The comparison of the replicas checks its other bytes.
 
 use std::ops::RangeInclusive;
 

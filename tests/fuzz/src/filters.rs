@@ -1,5 +1,5 @@
-//! Fuzzes the dumps of the probabilistic types, and the chunks of filters. A value that is accepted answers the commands
-//! of its type.
+//! Fuzzes the dumps of the probabilistic types, and the chunks of filters. A value that is accepted answers the
+//! commands of its type.
 //!
 //! The first byte selects the type. Each further three are a position and a byte that damage its dump and its header.
 #![cfg_attr(not(test), no_main)]

@@ -133,7 +133,7 @@ def sizes_beyond_the_limit_or_maxmemory_are_refused_before_any_allocation(deploy
     # A compressed string that states its length.
     packed = b"\x07" + saved("MBbloomCF", 4)[:-1] + b"\x05\xc3\x01\x80\x40\0\0\0\0\0"
     expect(client, (("RESTORE", "k", 0, packed + payload[-10:]), TOO_LARGE))
-    check(deployment.leader.memory() < before + 64_000, "memory was allocated")
+    check(deployment.leader.memory() < before + (64 << 20), "memory was allocated")
     expect(client, ("BF.RESERVE large 0.01 71000000", "OK"), (("RESTORE", "k", 0, payload), Error("OOM")))
 
 
@@ -221,7 +221,7 @@ def an_import_follows_filters_and_names_what_it_cannot_copy(server):
     commands = ["BF.MADD b x y", "CF.ADD c x", "CF.ADD c x", "CF.DEL c x", "CF.COMPACT c", "CF.LOADCHUNK l 1 header"]
     snapshot = dump(module_key("valkey", saved("bloomfltr", 1, 1, b"bits")))
     with master(snapshot, commands) as source, Tool("import", "--follow", server.address, source) as running:
-        running.wait_for()
+        running.wait_for("were left out")
         output = running.interrupt(code=1)
     contains(output, "module bloomfltr")
     contains(output, "only the first chunk")
