@@ -7,7 +7,7 @@ use super::sandbox::{RELEASES, Sandbox, golden};
 /// The recordings with documents and indexes, and with filters and sketches; what an import of each reports.
 const MODULES: [(&str, &str); 2] = [
     ("format-8", "indexes created: 2"),
-    ("format-9", "imported: 14,"),
+    ("format-9", "imported: 15,"),
 ];
 const KEYRING: &str = "--encryption-keys keyring";
 pub(super) const BACKUPS: [(&str, &str); 3] = [

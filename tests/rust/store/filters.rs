@@ -57,5 +57,8 @@ fn writes_to_filters_give_the_same_bytes_in_every_release_and_on_every_platform(
         numbers(500)
     ));
     (0..100).for_each(|it| run(&format!("CF.DEL large {it}")));
-    assert_eq!(keyspace.shard(0).store().digest(AT_MS), 0);
+    assert_eq!(
+        keyspace.shard(0).store().digest(AT_MS),
+        7_174_007_668_065_300_812
+    );
 }
