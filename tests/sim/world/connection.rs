@@ -80,6 +80,7 @@ impl RespReader {
                 self.reply.push_str(&format!("*{count}"));
             }
             "+" | ":" | "," => self.reply.push_str(rest),
+            "#" => self.reply.push(if rest == "t" { '1' } else { '0' }),
             "-" => self.reply.push_str(line),
             _ => panic!("not RESP: {line}"),
         }
