@@ -50,8 +50,12 @@ def dump(*items):
 
 
 @contextlib.contextmanager
-def master(snapshot, commands=(), indexes=()):
-    """Yields the URL of a server that replicates this snapshot and these commands, and lists these indexes."""
+def master(snapshot, commands=(), indexes=(), more=None):
+    """Yields the URL of a server that replicates this snapshot and these commands, and lists these indexes.
+
+    `more` has further replies by the first word of their command. With `CLUSTER`, the server is in a cluster.
+    """
+    more = {} if more is None else more
     stream = b"".join(encode(command.split()) for command in commands)
     info = f"role:master\r\nmaster_replid:{STREAM_ID}\r\nmaster_repl_offset:{len(stream)}\r\n"
     replies = {
@@ -66,8 +70,10 @@ def master(snapshot, commands=(), indexes=()):
             with contextlib.suppress(OSError):
                 while line := self.rfile.readline():
                     words = [self.rfile.read(int(self.rfile.readline()[1:]) + 2)[:-2] for _ in range(int(line[1:]))]
-                    if words[:2] != [b"REPLCONF", b"ACK"]:
-                        self.wfile.write(replies.get(words[0], b"-ERR unknown command\r\n"))
+                    if words == [b"INFO", b"cluster"] and b"CLUSTER" in more:
+                        self.wfile.write(b"$17\r\ncluster_enabled:1\r\n")
+                    elif words[:2] != [b"REPLCONF", b"ACK"]:
+                        self.wfile.write((replies | more).get(words[0], b"-ERR unknown command\r\n"))
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         server.daemon_threads = True

@@ -18,6 +18,7 @@ use super::follow::{Control, End, Follower, interrupted};
 use super::marker::{self, Marker};
 use super::masters::{self, SLOTS_MOVE};
 use super::replication::{self, BUFFER_HINT, Replication, Snapshot, Status};
+use super::valkey_search;
 use crate::command::modules::ModuleType;
 use crate::config::unused;
 use crate::tools::connection::Target;
@@ -31,13 +32,12 @@ use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::verify::Verifier;
 use crate::tools::transfer::writer::Writer;
 use crate::tools::{Tool, exit_code, interrupt_flag, set_on_termination};
+use crate::wire::decode::Value;
 use crate::wire::rdb::error::{RdbError, UNREADABLE};
 use crate::wire::rdb::{Event, Rdb};
 
 const START_AGAIN: &str = "The import is incomplete. If the source is intact, start again with --replace, which \
     deletes the keys of the target.";
-/// The name of the state of valkey-search in a dump.
-const VALKEY_SEARCH: &str = "Vk-Search";
 const ONE_MASTER: &str =
     "the source is in a cluster: only its own slots are imported; --source-cluster imports all";
 
@@ -363,18 +363,32 @@ impl<'o> Migrator<'_, 'o> {
         }
     }
 
-    /// Reports the indexes of the source by name, if an event shows that they are lost. Returns whether it has any.
-    fn name_lost_indexes(&self, event: &Event, writer: &mut Writer<'o>) -> Result<bool, Failure> {
-        let is_of_valkey = matches!(event, Event::Module(name) if name == VALKEY_SEARCH);
+    /// If an event shows that the snapshot has indexes in an unknown format: converts those of valkey-search by their
+    /// `FT.INFO`, and reports any other as lost. Returns whether the source lists an index.
+    fn ask_for_indexes(&self, event: &Event, writer: &mut Writer<'o>) -> Result<bool, Failure> {
+        let is_of_valkey = matches!(event, Event::Module(name) if name == valkey_search::STATE);
         if !is_of_valkey && !matches!(event, Event::UnknownIndexes(_)) {
             return Ok(false);
         }
-        let names = indexes::names(&mut open(self.source)?)?;
-        for name in &names {
-            writer.lose(format!(
-                "index \"{}\", in an unknown format",
-                name.escape_ascii()
-            ));
+        let mut source = open(self.source)?;
+        let names = indexes::names(&mut source)?;
+        for (db, name) in &names {
+            let info = is_of_valkey
+                .then(|| source.call(*db, &[b"FT.INFO", name]))
+                .transpose()?;
+            let label = format!("index \"{}\"", name.escape_ascii());
+            match info {
+                Some(info) if let Some((index, lost)) = valkey_search::convert(*db, &info) => {
+                    if writer.define(&index)? && !lost.is_empty() {
+                        writer.lose(format!("{} of {label}", lost.join(" and ")));
+                    }
+                }
+                Some(Value::Error(text)) => writer.lose(format!(
+                    "{label}: FT.INFO: {}",
+                    String::from_utf8_lossy(&text)
+                )),
+                _ => writer.lose(format!("{label}, in an unknown format")),
+            }
         }
         Ok(!names.is_empty())
     }
@@ -396,7 +410,7 @@ impl<'o> Migrator<'_, 'o> {
                     .expiries
                     .postpone_all(&mut key.value, &mut key.expires_ms);
             }
-            if !self.name_lost_indexes(&event, &mut applier.writer)? {
+            if !self.ask_for_indexes(&event, &mut applier.writer)? {
                 applier.writer.handle(event)?;
             }
             if rdb.offset() >> 20 != shown {

@@ -27,3 +27,4 @@ mod replication;
 pub(super) mod restore;
 mod rewrite;
 pub(super) mod source;
+mod valkey_search;

@@ -114,12 +114,12 @@ pub(in crate::tools) fn definitions(
     Ok(Ok(Index::of_commands(commands)))
 }
 
-/// The names of the indexes in all databases of a server, as far as the user may list them.
-pub(in crate::tools) fn names(link: &mut Link<'_>) -> Result<BTreeSet<Vec<u8>>, Failure> {
+/// The database and the name of each index of a server, as far as the user may list them.
+pub(in crate::tools) fn names(link: &mut Link<'_>) -> Result<BTreeSet<(u8, Vec<u8>)>, Failure> {
     let mut names = BTreeSet::new();
     for db in 0..DATABASES {
         if link.has_database(db).unwrap_or(false) {
-            names.extend(strings(&link.call(db, &[b"FT._LIST"])?).map(Vec::from));
+            names.extend(strings(&link.call(db, &[b"FT._LIST"])?).map(|it| (db, it.to_vec())));
         }
     }
     Ok(names)
