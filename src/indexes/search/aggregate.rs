@@ -7,12 +7,9 @@ use super::options::Options;
 use super::pipeline::{Pipeline, Row};
 use super::plan::Plan;
 use super::ranking::{Demand, Search};
-use super::results::{Cursor, Outcome};
+use super::results::{Outcome, Paging};
 use super::steps::Steps;
 use super::words::{Words, keyword};
-
-const CURSOR_ROWS: usize = 1_000;
-const IDLE_MS_MAX: u64 = 300_000;
 
 /// Its arguments, besides the [`Options`].
 #[derive(Default)]
@@ -20,8 +17,7 @@ pub(super) struct Aggregation<'a> {
     query: &'a [u8],
     steps: Steps<'a>,
     has_scores: bool,
-    /// COUNT and MAXIDLE.
-    cursor: Option<(usize, u64)>,
+    paging: Paging,
 }
 
 impl<'a> Aggregation<'a> {
@@ -35,11 +31,9 @@ impl<'a> Aggregation<'a> {
         };
         while let Some(word) = words.take() {
             let option = &keyword(word)[..];
-            match (option, &mut own.cursor) {
-                ("ADDSCORES", _) => own.has_scores = true,
-                ("WITHCURSOR", cursor) => *cursor = Some((CURSOR_ROWS, IDLE_MS_MAX)),
-                ("COUNT", Some(cursor)) => cursor.0 = words.within(option, 1..)?,
-                ("MAXIDLE", Some(cursor)) => cursor.1 = IDLE_MS_MAX.min(words.within(option, 1..)?),
+            match option {
+                "ADDSCORES" => own.has_scores = true,
+                _ if own.paging.parse(option, &mut words)? => {}
                 _ if own.steps.parse(option, &mut words)? => {}
                 _ => options.parse(word, &mut words)?,
             }
@@ -69,18 +63,10 @@ impl<'a> Aggregation<'a> {
             origin: Some(it.0),
             cells: Vec::new(),
         });
-        let (total, rows) = Pipeline::run(search, &plan, rows.collect(), query.nearest.is_none())?;
-        let (count, idle_ms) = self.cursor.unwrap_or((usize::MAX, 0));
-        let mut cursor = Cursor {
-            total,
-            rows: rows.into(),
-            is_expanded: options.is_expanded,
-            count,
-            idle_ms,
-            bytes: 0,
-        };
-        Ok(match self.cursor {
-            Some(_) => Outcome::Cursor(cursor.measured()),
+        let rows = Pipeline::run(search, &plan, rows.collect(), query.nearest.is_none())?;
+        let mut cursor = self.paging.cursor(rows, options.is_expanded);
+        Ok(match self.paging.0 {
+            Some(_) => Outcome::Cursor(cursor),
             None => Outcome::Complete(cursor.read(options.is_resp3)),
         })
     }

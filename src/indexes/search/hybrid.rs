@@ -12,7 +12,7 @@ use super::pipeline::{Pipeline, Row};
 use super::plan::Plan;
 use super::query::{Probe, Query};
 use super::ranking::{Demand, Order, Ranking, Search};
-use super::results::Outcome;
+use super::results::{Outcome, Paging};
 use super::schema::Type;
 use super::steps::{Step, Steps};
 use super::vector::Hints;
@@ -44,6 +44,7 @@ pub(super) struct Hybrid<'a> {
     /// The columns with the score of the text, the similarity, and the fused score.
     names: [Option<&'a [u8]>; 3],
     steps: Steps<'a>,
+    paging: Paging,
 }
 
 fn prefixed<'a>(word: &'a [u8], sign: &[u8], reason: &str) -> Result<&'a [u8]> {
@@ -95,14 +96,17 @@ impl<'a> Hybrid<'a> {
             hints: Hints::default(),
             names: [name, None, None],
             steps: Steps::default(),
+            paging: Paging::default(),
         };
         own.parse_vector(&mut words)?;
-        let mut is_limited = true;
+        let (mut is_limited, is_load) = (true, |it: &Step<'_>| {
+            matches!(it, Step::Load(_) | Step::LoadAll)
+        });
         while let Some(word) = words.take() {
             match keyword(word).as_str() {
                 "COMBINE" => own.parse_fusion(&mut words)?,
                 "NOSORT" => is_limited = false,
-                "WITHCURSOR" => return Err(Error::unsupported("FT.HYBRID WITHCURSOR")),
+                option if own.paging.parse(option, &mut words)? => {}
                 "PARAMS" | "TIMEOUT" | "FORMAT" | "EXPLAINSCORE" => {
                     options.parse(word, &mut words)?;
                 }
@@ -110,12 +114,16 @@ impl<'a> Hybrid<'a> {
                 _ => return Err(Error::unknown(word)),
             }
         }
-        if is_limited {
-            own.steps.arrangement();
+        match own.paging.0 {
+            Some(_) if !own.steps.0.iter().all(is_load) => {
+                return Err(Error::unsupported(
+                    "FT.HYBRID WITHCURSOR with other steps than LOAD",
+                ));
+            }
+            None if is_limited => _ = own.steps.arrangement(),
+            _ => {}
         }
-        own.steps
-            .0
-            .sort_by_key(|it| !matches!(it, Step::Load(_) | Step::LoadAll));
+        own.steps.0.sort_by_key(|it| !is_load(it));
         Ok(own)
     }
 
@@ -214,6 +222,7 @@ impl<'a> Hybrid<'a> {
                     .entry(found.key().to_vec())
                     .or_insert((found, [None; 3]));
                 let share = match self.fusion {
+                    _ if self.paging.0.is_some() => score,
                     Fusion::Ranks(constant) => 1.0 / (constant + f64::from(rank)),
                     Fusion::Linear(factors) => factors[side] * score,
                 };
@@ -261,8 +270,19 @@ impl<'a> Hybrid<'a> {
             Demand::first(&query.root, Order::of(Loader::Score), self.window, true),
             Demand::nearest(&filter.root, &nearest, false),
         ];
-        let rows = self.fused(search.find(&demands, &plan.projection)?, is_euclidean);
-        let (total, rows) = Pipeline::run(search, &plan, rows, false)?;
+        let [best, nearest] = search.find(&demands, &plan.projection)?;
+        let rows_of = |lists| Pipeline::run(search, &plan, self.fused(lists, is_euclidean), false);
+        // As in Redis, each list gets a cursor with its own scores.
+        if self.paging.0.is_some() {
+            let sides = [
+                rows_of([best, Ranking::default()])?,
+                rows_of([Ranking::default(), nearest])?,
+            ];
+            return Ok(Outcome::Cursors(Box::new(
+                sides.map(|it| self.paging.cursor(it, search.options.is_expanded)),
+            )));
+        }
+        let (total, rows) = rows_of([best, nearest])?;
         Ok(Outcome::Timed(vec![
             Answer::Simple("total_results"),
             Answer::Integer(total as i64),

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use super::error::Result;
+use super::words::Words;
 use crate::json::answer::Answer;
 
 /// The names and the values of a row's parts, such as `id` and `score`. RESP2 has only the values.
@@ -9,6 +11,40 @@ pub(super) type Entry = Vec<(&'static str, Answer)>;
 
 /// The part of a row with its columns.
 pub(super) const COLUMNS: &str = "extra_attributes";
+
+const CURSOR_ROWS: usize = 1_000;
+const IDLE_MS_MAX: u64 = 300_000;
+
+/// `COUNT` and `MAXIDLE`, if a request has `WITHCURSOR`.
+#[derive(Default, Clone, Copy)]
+pub(super) struct Paging(pub(super) Option<(usize, u64)>);
+
+impl Paging {
+    /// Takes the argument of an option. Returns false if that is none of a cursor.
+    pub(super) fn parse(&mut self, option: &str, words: &mut Words<'_>) -> Result<bool> {
+        match (option, &mut self.0) {
+            ("WITHCURSOR", cursor) => *cursor = Some((CURSOR_ROWS, IDLE_MS_MAX)),
+            ("COUNT", Some(cursor)) => cursor.0 = words.within(option, 1..)?,
+            ("MAXIDLE", Some(cursor)) => cursor.1 = IDLE_MS_MAX.min(words.within(option, 1..)?),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// The cursor with some rows. Without `WITHCURSOR`, one read returns all.
+    pub(super) fn cursor(self, (total, rows): (usize, Vec<Answer>), is_expanded: bool) -> Cursor {
+        let (count, idle_ms) = self.0.unwrap_or((usize::MAX, 0));
+        let bytes = self.0.map_or(0, |_| rows.iter().map(bytes_of).sum());
+        Cursor {
+            total,
+            rows: rows.into(),
+            is_expanded,
+            count,
+            idle_ms,
+            bytes,
+        }
+    }
+}
 
 pub(super) fn map(entries: impl IntoIterator<Item = (&'static str, Answer)>) -> Answer {
     Answer::Map(
@@ -75,12 +111,6 @@ fn bytes_of(answer: &Answer) -> usize {
 }
 
 impl Cursor {
-    /// The same with its [`bytes`](Self::bytes).
-    pub(super) fn measured(mut self) -> Cursor {
-        self.bytes = self.rows.iter().map(bytes_of).sum();
-        self
-    }
-
     /// Whether all rows were read.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
@@ -114,4 +144,6 @@ pub enum Outcome {
     Timed(Vec<Answer>),
     /// `WITHCURSOR`: the reply has the first rows, and the id under which the caller keeps the others.
     Cursor(Cursor),
+    /// FT.HYBRID with `WITHCURSOR`: the reply has only the ids of the cursors for `SEARCH` and `VSIM`.
+    Cursors(Box<[Cursor; 2]>),
 }

@@ -150,6 +150,7 @@ fn reply(
             list(&all)
         }
         Ok(Outcome::Complete(other)) => panic!("{other:?} is no list"),
+        Ok(Outcome::Cursors(sides)) => list(&sides.map(|mut it| it.read(false))),
         Ok(Outcome::Cursor(mut cursor)) => list(&[cursor.read(false), cursor.read(false)]),
         Err(error) => error.0.into(),
     }

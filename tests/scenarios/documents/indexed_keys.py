@@ -197,3 +197,21 @@ def a_node_answers_its_queries_before_it_stops():
         eventually(lambda: b"queries_processed:2" in node.call("INFO", "search"), "the query has not begun")
         equal(node.terminate(), 0)
         check("SEARCH_TIMEOUT" in str(client.read_reply()), "the query has ended too early")
+
+
+@scenario()
+def a_hybrid_query_gives_each_of_its_lists_a_cursor(deployment):
+    client, query = deployment.connect(), "FT.HYBRID i SEARCH x VSIM @v $v PARAMS 2 v 0 WITHCURSOR COUNT 1"
+    create = "FT.CREATE i SCHEMA t TEXT v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2"
+    expect(client, (create, "OK"), ("HSET a t x v 1", 2), ("HSET b t y v 0", 2))
+    reply = client.call(*query.split())
+    equal(reply[::2], ["SEARCH", "VSIM", "warnings"])
+    loading = client.call(*query.split(), "LOAD", 1, "@t")
+    expect(
+        client,
+        (f"FT.CURSOR READ i {reply[3]}", [[2, [b"__key", b"b", b"__score", b"1"]], reply[3]]),
+        (f"FT.CURSOR READ i {reply[3]}", [[2, [b"__key", b"a", b"__score", b"0.5"]], 0]),
+        (f"FT.CURSOR DEL i {reply[1]}", "OK"),
+        (f"FT.CURSOR READ i {loading[1]}", [[1, [b"t", b"x"]], 0]),
+        (f"{query} LIMIT 0 1", Error("other steps than LOAD")),
+    )

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
-use marline_indexes::search::results::Outcome;
+use marline_indexes::search::results::{Cursor, Outcome};
 
 use super::{access, room};
 use crate::command::parse::is;
@@ -33,35 +33,64 @@ pub(super) fn conclude(
     (permit, definition): (&Permit, &Arc<Definition>),
     outcome: Outcome,
 ) -> Result<Answer> {
-    let cursors = &node.waiting.indexes.cursors;
     match outcome {
         Outcome::Complete(answer) => Ok(answer),
         Outcome::Timed(mut entries) => {
             entries.push(Answer::Double((net.clock() - since) as f64 / 1e6));
             Ok(Answer::Map(entries))
         }
-        Outcome::Cursor(_) if cursors.len() >= CURSORS_MAX => Err(Error(
-            format!("SEARCH_LIMIT_OVER The node has {CURSORS_MAX} cursors: read or delete some")
-                .into(),
-        )),
-        Outcome::Cursor(rows) if rows.bytes > room::for_cursor(node) => {
-            net.defer_to_thread(move || drop(rows), |_, ()| {});
-            Err(Error(NO_ROOM.into()))
-        }
         Outcome::Cursor(rows) => {
-            let cursor = OpenCursor {
-                rows,
-                definition: Arc::clone(definition),
-                user: permit.user.clone(),
-                read_at: net.now(),
-            };
-            let mut id = 0;
-            while id == 0 || cursors.contains_key(&(db, id)) {
-                id = net.random() >> (u64::BITS - ID_BITS);
-            }
+            let (id, cursor) = open(node, net, (db, permit, definition), rows)?;
             Ok(read(node, (db, id), cursor, is_resp3))
         }
+        Outcome::Cursors(sides) => {
+            let [text, vectors] = *sides;
+            let (first, cursor) = open(node, net, (db, permit, definition), text)?;
+            node.waiting.indexes.cursors.insert((db, first), cursor);
+            let (second, cursor) = open(node, net, (db, permit, definition), vectors)
+                .inspect_err(|_| _ = node.waiting.indexes.cursors.remove(&(db, first)))?;
+            node.waiting.indexes.cursors.insert((db, second), cursor);
+            Ok(Answer::Map(vec![
+                Answer::Simple("SEARCH"),
+                Answer::Integer(first.cast_signed()),
+                Answer::Simple("VSIM"),
+                Answer::Integer(second.cast_signed()),
+                Answer::Simple("warnings"),
+                Answer::Array(Vec::new()),
+            ]))
+        }
     }
+}
+
+/// A new cursor and its id, if the node has room for it.
+fn open(
+    node: &Node,
+    net: &mut Net<'_, Node>,
+    (db, permit, definition): (u8, &Permit, &Arc<Definition>),
+    rows: Cursor,
+) -> Result<(u64, OpenCursor)> {
+    let cursors = &node.waiting.indexes.cursors;
+    if cursors.len() >= CURSORS_MAX {
+        return Err(Error(
+            format!("SEARCH_LIMIT_OVER The node has {CURSORS_MAX} cursors: read or delete some")
+                .into(),
+        ));
+    }
+    if rows.bytes > room::for_cursor(node) {
+        net.defer_to_thread(move || drop(rows), |_, ()| {});
+        return Err(Error(NO_ROOM.into()));
+    }
+    let cursor = OpenCursor {
+        rows,
+        definition: Arc::clone(definition),
+        user: permit.user.clone(),
+        read_at: net.now(),
+    };
+    let mut id = 0;
+    while id == 0 || cursors.contains_key(&(db, id)) {
+        id = net.random() >> (u64::BITS - ID_BITS);
+    }
+    Ok((id, cursor))
 }
 
 /// The next rows, and the id or 0. A cursor with further rows is kept.

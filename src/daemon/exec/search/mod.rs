@@ -81,17 +81,18 @@ fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -
     let outcome = in_unit::query(ctx, args, format)?;
     let definition = ctx.interpreter().0.catalog().find(args.at(1)).cloned()?;
     let request = (ctx.db, format != ReplyFormat::Resp2, since);
-    let has_cursor = matches!(outcome, Outcome::Cursor(_));
+    let has_cursor = matches!(outcome, Outcome::Cursor(_) | Outcome::Cursors(_));
     let answer = cursors::conclude(ctx.node, ctx.net, request, (permit, &definition), outcome)?;
-    if has_cursor
-        && let Answer::Array(items) = &answer
-        && let Some(Answer::Integer(id)) = items.last()
-    {
-        ctx.node
-            .waiting
-            .indexes
-            .opened
-            .push((ctx.db, id.cast_unsigned()));
+    if has_cursor && let Answer::Array(items) | Answer::Map(items) = &answer {
+        for item in items {
+            if let Answer::Integer(id) = item {
+                ctx.node
+                    .waiting
+                    .indexes
+                    .opened
+                    .push((ctx.db, id.cast_unsigned()));
+            }
+        }
     }
     write_answer(&answer, &mut ctx.reply);
     Ok(())

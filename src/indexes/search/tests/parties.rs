@@ -125,6 +125,7 @@ fn answers(outcome: Outcome) -> Vec<Answer> {
     match outcome {
         Outcome::Complete(answer) => vec![answer],
         Outcome::Timed(all) => all,
+        Outcome::Cursors(sides) => sides.map(|mut it| it.read(true)).into(),
         Outcome::Cursor(mut cursor) => (0..30).map(|_| cursor.read(true)).collect(),
     }
 }
