@@ -317,7 +317,7 @@ impl Shard {
     }
 
     /// Bytes of the uncommitted entries and their undo records.
-    #[inline]
+    #[inline(always)]
     pub fn uncommitted_bytes(&self) -> usize {
         let sessions = match self.uncommitted.has_open() {
             true => self.store.sessions().unlogged_bytes(),

@@ -285,6 +285,14 @@ impl Databases {
     /// Bytes of memory that the commit of all writes frees.
     #[inline]
     pub fn undo_bytes(&self) -> usize {
+        match &self.stores[..] {
+            [only] if only.replaced.is_empty() => only.dict.undo_log.memory_bytes(),
+            _ => self.undo_bytes_of_all(),
+        }
+    }
+
+    #[inline(never)]
+    fn undo_bytes_of_all(&self) -> usize {
         self.stores.iter().map(Store::undo_bytes).sum()
     }
 
