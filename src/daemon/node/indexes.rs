@@ -98,6 +98,8 @@ pub struct Indexes {
     pub congestions: usize,
     /// When short tails are indexed next, and idle cursors removed.
     pub tidy_at: Nanos,
+    /// Until when scans pause.
+    pub scan_at: Nanos,
     /// The shard whose indexes were first in the last turn.
     pub first_shard: u16,
     /// The most bytes that the unfinished jobs take: builds, merges, and changes of graphs.

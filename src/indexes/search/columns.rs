@@ -52,7 +52,15 @@ impl<T: Copy> Lists<T> {
 
     /// In sorted lists: the position of the first one for which `is_before` is false.
     pub(super) fn partition_point(&self, is_before: impl Fn(&[T]) -> bool) -> usize {
-        let mut rest = 0..self.count;
+        self.partition_point_in(0..self.count, is_before)
+    }
+
+    /// As [`partition_point`](Self::partition_point), within a range of positions.
+    pub(super) fn partition_point_in(
+        &self,
+        mut rest: Range<usize>,
+        is_before: impl Fn(&[T]) -> bool,
+    ) -> usize {
         while !rest.is_empty() {
             let middle = rest.start.midpoint(rest.end);
             rest = if is_before(self.get(middle)) {

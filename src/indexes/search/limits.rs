@@ -49,6 +49,7 @@ impl<'a> Allowance<'a> {
 
     /// Checks that the query may continue, with so many bytes that it frees soon.
     pub(super) fn check(&self, bytes: usize) -> Result<()> {
+        crate::pulse::tick(crate::pulse::INTERVAL / 4);
         match (self.is_stopped)() {
             true => Err(TIMEOUT),
             false if bytes <= self.bytes.get() => Ok(()),

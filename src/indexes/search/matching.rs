@@ -386,6 +386,9 @@ impl<'m> Matcher<'m> {
             let Some(statistics) = statistics else {
                 return Ok(self.term(postings, fields, question, |_, _| 0.0));
             };
+            if question.among.is_none() {
+                segment.prefetch_lengths(postings.docs);
+            }
             let rarity = statistics.rarity(tags, dictionary.terms.get(term));
             let score = |doc, frequency| statistics.leaf(rarity, frequency, segment.length(doc));
             Ok(self.term(postings, fields, question, score))

@@ -34,6 +34,15 @@ pub(super) struct Part {
 
 impl Part {
     fn new(segment: Segment) -> Part {
+        let sizes = segment
+            .documents
+            .iter()
+            .map(|it| (it.bytes(), it.own_bytes()));
+        let sizes = sizes.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+        Part::with_sizes(segment, sizes)
+    }
+
+    fn with_sizes(segment: Segment, (value_bytes, own_bytes): (usize, usize)) -> Part {
         let documents = &segment.documents;
         let length = segment.measures.iter().map(|it| u64::from(it.length)).sum();
         let mut vectors = Vec::from_iter(segment.columns.iter().map(|it| it.vectors.entries.len()));
@@ -46,9 +55,9 @@ impl Part {
                 (documents.len() - segment.excluded.iter().count()) as u64,
                 length,
             ),
-            value_bytes: [documents.iter().map(|it| it.bytes()).sum(), 0],
+            value_bytes: [value_bytes, 0],
             failed: segment.failures.len() as u64,
-            own_bytes: documents.iter().map(|it| it.own_bytes()).sum(),
+            own_bytes,
             dead: Arc::default(),
             segment: Arc::new(segment),
         }
@@ -62,6 +71,25 @@ impl Part {
             .find(key)
             .filter(|&at| !self.dead.contains(at as u32));
         found.inspect(|&at| self.end(at)).is_some()
+    }
+
+    /// Ends the documents of ascending keys. The keys without a living one remain in the list.
+    fn remove_all(&mut self, keys: &mut Vec<&[u8]>) {
+        let (mut at, count) = (0, self.segment.keys.count());
+        let stride = 1 + count / keys.len().max(1);
+        keys.retain(|&key| {
+            crate::pulse::tick(1);
+            let own = &self.segment.keys;
+            while at + stride <= count && own.get(at + stride - 1) < key {
+                at += stride;
+            }
+            at = own.partition_point_in(at..count.min(at + stride - 1), |it| it < key);
+            let is_alive = at < count && own.get(at) == key && !self.dead.contains(at as u32);
+            if is_alive {
+                self.end(at);
+            }
+            !is_alive
+        });
     }
 
     /// Ends the documents whose keys pass a test.
@@ -151,9 +179,11 @@ pub(super) fn change(
     build: u64,
     changes: &Changes,
 ) {
-    for key in changes.keys() {
-        parts.iter_mut().rev().any(|part| part.remove(key));
-    }
+    let mut keys = Vec::from_iter(changes.keys().map(|it| &it[..]));
+    parts
+        .iter_mut()
+        .rev()
+        .for_each(|part| part.remove_all(&mut keys));
     let documents = Vec::from_iter(
         changes
             .iter()
@@ -193,8 +223,18 @@ pub(super) struct Merged {
 impl Merged {
     pub(super) fn new(sources: Vec<Part>) -> Merged {
         let segments = Vec::from_iter(sources.iter().map(|it| (&*it.segment, &*it.dead)));
+        let sizes = sources.iter().fold((0, 0), |sum, it| {
+            let dead = it
+                .dead
+                .iter()
+                .map(|doc| it.segment.documents[doc as usize].own_bytes());
+            (
+                sum.0 + it.value_bytes[0],
+                sum.1 + it.own_bytes - dead.sum::<usize>(),
+            )
+        });
         Merged {
-            result: Part::new(Segment::merged(&segments)),
+            result: Part::with_sizes(Segment::merged(&segments), sizes),
             sources,
         }
     }

@@ -201,6 +201,7 @@ impl Dictionary {
         }
         for &(_, mark, details) in postings {
             if self.marks.len().is_multiple_of(SKIP_POSTINGS) {
+                crate::pulse::tick(1);
                 self.skips.push(self.details.len());
             }
             self.marks.push(mark);
@@ -235,6 +236,7 @@ impl Dictionary {
         let mut rests = Vec::from_iter(sources.iter().map(|it| &it.details[..]));
         while let Some(Reverse((text, source, term))) = heads.pop() {
             let own = sources[source].postings(term);
+            crate::pulse::tick(own.docs.len() / SKIP_POSTINGS);
             for (at, &doc) in own.docs.iter().enumerate() {
                 let details = take_details(&mut rests[source]);
                 postings

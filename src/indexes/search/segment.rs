@@ -322,6 +322,7 @@ impl Segment {
 
     /// Appends a document of another segment to the lists that have an entry for each one.
     fn copy(&mut self, other: &Segment, doc: u32) {
+        crate::pulse::tick(1);
         let at = doc as usize;
         self.keys.push(other.key(doc));
         self.documents.push(Arc::clone(&other.documents[at]));
@@ -369,6 +370,14 @@ impl Segment {
         match self.lengths[doc as usize] {
             u16::MAX => self.measures[doc as usize].length,
             length => length.into(),
+        }
+    }
+
+    /// Fetches the lengths of documents side by side, if they are so far apart that each would miss the CPU cache.
+    pub(super) fn prefetch_lengths(&self, docs: &[u32]) {
+        if 64 * docs.len() < self.lengths.len() {
+            docs.iter()
+                .for_each(|&doc| prefetch_index::prefetch_index(&self.lengths, doc as usize));
         }
     }
 

@@ -12,13 +12,17 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use log::error;
+use marline_base::pulse;
 
 use super::backend::Job;
 
 /// What a low priority adds to the nice value.
 const LOW_PRIORITY: i32 = 5;
+/// How long a thread with a low priority runs before it yields.
+const SLICE: Duration = Duration::from_micros(700);
 
 /// A fixed number of threads and one queue.
 pub struct Pool {
@@ -83,6 +87,7 @@ impl Pool {
                     if has_low_priority {
                         // After a failure, the thread only competes with the reactor.
                         let _ = rustix::process::nice(LOW_PRIORITY);
+                        return shared.work_in_slices();
                     }
                     shared.work();
                 });
@@ -103,19 +108,38 @@ impl Drop for Pool {
     }
 }
 
+fn run(job: Job) {
+    if catch_unwind(AssertUnwindSafe(job)).is_err() {
+        error!(
+            "a job panicked on thread {}",
+            thread::current().name().unwrap_or("?")
+        );
+    }
+}
+
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// As [`work`](Self::work). Whatever its priority, a running thread keeps its processor until a tick of the
+    /// scheduler, often 4 ms later. So it yields, and the reactor waits for one slice at most.
+    fn work_in_slices(&self) {
+        while let Some(job) = self.next() {
+            let mut since = Instant::now();
+            let mut on_pulse = || {
+                if since.elapsed() >= SLICE {
+                    thread::yield_now();
+                    since = Instant::now();
+                }
+            };
+            pulse::scope(&mut on_pulse, || run(job));
+        }
+    }
+
     fn work(&self) {
         while let Some(job) = self.next() {
-            if catch_unwind(AssertUnwindSafe(job)).is_err() {
-                error!(
-                    "a job panicked on thread {}",
-                    thread::current().name().unwrap_or("?")
-                );
-            }
+            run(job);
         }
     }
 

@@ -6,9 +6,11 @@ use super::{cursors, parts, pressure, purge, room};
 use crate::node::Node;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Background;
+use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::indexing::upkeep::Upkeep;
 
+const SCAN_PAUSE_NANOS_MAX: Nanos = 1_000_000;
 const TIDY_NANOS: Nanos = 500_000_000;
 
 /// Gives captures, scans and purges their slices. It precedes the views of a turn.
@@ -46,10 +48,20 @@ pub(super) fn hasten(cx: &mut Cx<'_, Node>) {
     run(cx, Upkeep::of_jobs(room::for_jobs(cx.app)));
 }
 
+/// Begins the pause after a slice of a scan, and returns its end. The running build is slower than the scan anyway, and
+/// the scheduler would preempt a reactor that never sleeps.
+fn pause_scans(net: &mut Net<'_, Node>, slice_since: Nanos) -> Nanos {
+    let end = net.clock() + SCAN_PAUSE_NANOS_MAX.min(2 * (net.clock() - slice_since));
+    net.call_later(Duration::from_nanos(end - net.now()), |_| {});
+    end
+}
+
 fn run(cx: &mut Cx<'_, Node>, mut upkeep: Upkeep) {
     let (keyspace, indexes) = (&mut cx.app.engine.keyspace, &mut cx.app.waiting.indexes);
     let first = indexes.first_shard.min(keyspace.count());
     upkeep.graph_bytes = indexes.job_bytes[2];
+    upkeep.has_scan_left &= indexes.scan_at <= cx.net.now();
+    let scan_since = (upkeep.has_scan_left && indexes.job_bytes[0] > 0).then(|| cx.net.clock());
     cx.net.keep_alive_during(|| {
         for number in (first..keyspace.count()).chain(0..first) {
             keyspace
@@ -58,6 +70,9 @@ fn run(cx: &mut Cx<'_, Node>, mut upkeep: Upkeep) {
                 .keep_indexes(&mut upkeep);
         }
     });
+    if let Some(since) = scan_since.filter(|_| !upkeep.has_scan_left) {
+        indexes.scan_at = pause_scans(&mut cx.net, since);
+    }
     let dead_before = std::mem::replace(&mut indexes.dead_bytes, upkeep.dead_bytes);
     let mut freed = upkeep.dropped_bytes + dead_before.saturating_sub(upkeep.dead_bytes);
     let totals = [

@@ -26,7 +26,7 @@ use crate::testing::buggify::{self, Size};
 pub const LAGGING: f64 = 1.0 - f64::EPSILON;
 
 /// The keys that a scan examines in one turn: about half a millisecond.
-const SLICE_KEYS: usize = 500;
+const SLICE_KEYS: usize = 200;
 /// The changes that all tails get from marked keys in one turn: about a millisecond.
 const SLICE_CHANGES: usize = 1_500;
 /// The indexes that are visited in one turn.
@@ -56,7 +56,7 @@ pub struct Upkeep {
     /// Whether scans lack memory.
     is_full: bool,
     /// Whether a scan may still have its slice.
-    has_scan_left: bool,
+    pub has_scan_left: bool,
     changes_left: usize,
     visits_left: usize,
     /// Whether work is left for the next turn.
