@@ -12,7 +12,7 @@ use super::account::{self, Shown};
 use super::admit::{self, Needs, Space};
 use super::call::{self, Call};
 use super::loans::remote;
-use super::{blocking, later, migrate, script};
+use super::{blocking, documents, later, migrate, script};
 
 /// Runs a command that is neither on keys nor a script: the server layer passes its handlers.
 pub type Handle = fn(&mut Context<'_, '_, '_>, &'static CommandSpec, Args<'_>) -> Flow;
@@ -152,10 +152,15 @@ fn execute_data(
     args: Args<'_>,
     command: &Command<'_>,
 ) -> Flow {
-    if let Command::Many(Many::Search(kind, _)) = *command {
-        return super::search::execute(ctx, spec, kind, args);
-    }
     let is_borrowing = ctx.node.engine.keyspace.borrowed().is_some();
+    if spec.group == Group::Module {
+        if let Command::Many(Many::Search(kind, _)) = *command {
+            return super::search::execute(ctx, spec, kind, args);
+        }
+        if documents::is_json(command) && !ctx.in_transaction && !is_borrowing {
+            return documents::execute(ctx, command);
+        }
+    }
     if let Command::Many(many) = command
         && !ctx.in_transaction
         && let Some(flow) =

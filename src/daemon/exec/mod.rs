@@ -17,7 +17,7 @@
 //!   space, before the first write. [`eviction`]: keys are removed for `maxmemory`.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
 //! - [`call`], [`script`]: Lua. [`blocking`], [`wake`]: blocked clients. [`later`]: reads that take long.
-//!   [`migrate`]: transfers to other servers. [`loans`]: units across shards.
+//!   [`migrate`]: transfers to other servers. [`loans`]: units across shards. [`documents`]: long JSON commands.
 //! - [`hold`]: the end of a unit. [`release`]: the end of its batch.
 
 pub mod account;
@@ -25,6 +25,7 @@ pub mod admit;
 pub mod blocking;
 pub mod call;
 pub mod command;
+pub mod documents;
 pub mod eviction;
 pub mod hold;
 pub mod later;

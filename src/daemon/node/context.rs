@@ -309,6 +309,21 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         self.request.ticket.is_none() && self.client().pending.count > 0
     }
 
+    /// Whether the present request can wait without delaying other clients.
+    pub fn can_stall(&self) -> bool {
+        self.request.attempt == Attempt::Wait
+            && match &self.progress {
+                Some(progress) => {
+                    let shares = progress
+                        .sharing
+                        .as_ref()
+                        .is_some_and(|it| it.open.is_some());
+                    progress.unit.is_none() && progress.referral.is_none() && !shares
+                }
+                None => self.request.ticket.is_none(),
+            }
+    }
+
     /// The present client in the queues of blocked clients.
     pub fn watcher(&self) -> Watcher {
         Watcher {

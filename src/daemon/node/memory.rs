@@ -40,12 +40,12 @@ impl Node {
     }
 
     /// Bytes that eviction cannot free: the log that is kept for other nodes or waits for the disk or a link,
-    /// uncommitted work, the replies of client sessions, Lua's memory, the earlier states that a thread builds, and
-    /// the jobs and dead documents of indexes.
+    /// uncommitted work, the replies of client sessions, Lua's memory, the earlier states that a thread builds,
+    /// the jobs of JSON commands, and the jobs and dead documents of indexes.
     pub fn uncounted_bytes(&self) -> usize {
-        let past = (self.waiting.reading_past)
-            .map_or(0, |before| self.other_bytes().saturating_sub(before));
-        self.working_bytes() + past
+        let of_documents = self.waiting.documents.baseline.upgrade().map(|it| *it);
+        let before = self.waiting.reading_past.or(of_documents);
+        self.working_bytes() + before.map_or(0, |it| self.other_bytes().saturating_sub(it))
     }
 
     /// Bytes that neither the keys nor the work on them take.

@@ -19,6 +19,7 @@ pub mod auth;
 pub mod catalog;
 pub mod clients;
 pub mod context;
+pub mod documents;
 pub mod dump;
 pub mod eviction;
 pub mod functions;
@@ -209,6 +210,8 @@ pub struct Waiting {
     pub leaseless: BTreeMap<u16, Range<Nanos>>,
     /// Replies to be computed on another thread.
     pub jobs: Jobs,
+    /// JSON commands that wait for another thread.
+    pub documents: documents::Jobs,
     /// The present pause.
     pub pause: Option<Pause>,
     /// Sessions that it holds back.
@@ -683,6 +686,7 @@ impl Node {
         self.engine.reports_entries = !self.listeners.tails.is_empty();
         self.waiting.paused.retain(|&paused| paused != conn);
         self.waiting.failures.remove(conn);
+        self.waiting.documents.all.retain(|of, _| of.0 != conn);
     }
 }
 

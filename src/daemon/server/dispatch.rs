@@ -16,6 +16,7 @@ use crate::command::{parse, resolve, table};
 use crate::exec::account;
 use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
+use crate::exec::documents;
 use crate::node::catalog::admission;
 use crate::node::clients::answer;
 use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
@@ -51,6 +52,9 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
     let flow = check_and_run(ctx, args, request_bytes, has_lease);
     if !has_lease && !flow.is_retried() {
         admission::on_finished(ctx);
+    }
+    if !ctx.node.waiting.documents.all.is_empty() && !flow.is_retried() {
+        documents::remove(ctx.node, ctx.net, (ctx.conn, None));
     }
     flow
 }

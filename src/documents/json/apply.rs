@@ -30,6 +30,22 @@ impl Default for Sizes {
     }
 }
 
+impl Sizes {
+    /// Whether a document with this root has records.
+    pub fn is_large(self, root: Flat<'_>) -> bool {
+        root.is_container() && root.body.len() > self.document
+    }
+
+    fn is_large_child(self, value: Flat<'_>) -> bool {
+        let bytes_max = if value.tag == flat::PACKED {
+            self.document
+        } else {
+            self.child
+        };
+        value.is_container() && value.body.len() > bytes_max
+    }
+}
+
 /// A whole document, in the form in which it is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Document {
@@ -43,15 +59,11 @@ impl Document {
     /// The document with a flat value.
     pub fn new(sizes: Sizes, bytes: Vec<u8>) -> Document {
         let root = Flat::of(&bytes);
-        if !root.is_container() || root.body.len() <= sizes.document {
+        if !sizes.is_large(root) {
             return Document::Flat(bytes);
         }
         let mut records = Vec::new();
-        Editor {
-            records: &mut records,
-            sizes,
-        }
-        .append(root);
+        each_record(sizes, root, 0, &mut |it| records.push(it.to_vec()));
         Document::Large(records)
     }
 
@@ -204,7 +216,10 @@ impl Editor<'_> {
                         .and_then(|at| container.split(self.records.record(at)).0);
                     let member = (last.map_or(0, |(serial, _)| serial + 1), name);
                     let record = self.child_record(container, Some(member), Flat::of(value));
-                    self.records.insert(name_at, &container.name_record(member));
+                    self.records.insert(
+                        name_at,
+                        &build::built(|out| container.put_name_record(out, member)),
+                    );
                     self.records.insert(members.end, &record);
                 }
                 (Err(_), _) => {}
@@ -278,15 +293,6 @@ impl Editor<'_> {
         self.records.remove(container.all(self.records));
     }
 
-    fn is_large(&self, value: Flat<'_>) -> bool {
-        let bytes_max = if value.tag == flat::PACKED {
-            self.sizes.document
-        } else {
-            self.sizes.child
-        };
-        value.is_container() && value.body.len() > bytes_max
-    }
-
     /// The record of a child. A large one first gets its own records.
     fn child_record(
         &mut self,
@@ -294,43 +300,60 @@ impl Editor<'_> {
         member: Option<Member<'_>>,
         value: Flat<'_>,
     ) -> Vec<u8> {
-        match self.is_large(value) {
+        match self.sizes.is_large_child(value) {
             true => container.child_record(member, Slot::Large(self.append(value))),
             false => container.child_record(member, Slot::Flat(value)),
         }
     }
 
-    /// Appends the records of a container, and then those of its large descendants, level by level.
+    /// Appends the records of a container and of its large descendants.
     fn append(&mut self, value: Flat<'_>) -> Container {
-        let mut next = records::next_number(self.records);
-        let mut numbered = |value: Flat<'_>| {
-            next += 1;
-            Container {
-                number: next - 1,
-                is_object: value.tag == flat::OBJECT,
-            }
-        };
-        let first = numbered(value);
-        let mut queue = VecDeque::from([(first, value)]);
-        while let Some((container, value)) = queue.pop_front() {
-            self.push(&container.head_record());
-            let mut names = Vec::new();
-            for (serial, (step, child)) in (0..).zip(value.children()) {
-                let member = step.name().map(|name| (serial, name));
-                let large = self.is_large(child).then(|| numbered(child));
-                queue.extend(large.map(|it| (it, child)));
-                names.extend(member.map(|it| container.name_record(it)));
-                self.push(
-                    &container.child_record(member, large.map_or(Slot::Flat(child), Slot::Large)),
-                );
-            }
-            names.sort_unstable();
-            names.iter().for_each(|it| self.push(it));
-        }
-        first
+        let number = records::next_number(self.records);
+        each_record(self.sizes, value, number, &mut |it| {
+            self.records.insert(self.records.count(), it);
+        })
     }
+}
 
-    fn push(&mut self, record: &[u8]) {
-        self.records.insert(self.records.count(), record);
+/// Passes the records of a container to `push`, and then those of its large descendants, level by level. The container
+/// gets the number `next`, which is 0 for a root.
+pub fn each_record(
+    sizes: Sizes,
+    value: Flat<'_>,
+    mut next: u64,
+    push: &mut dyn FnMut(&[u8]),
+) -> Container {
+    let mut numbered = |value: Flat<'_>| {
+        next += 1;
+        Container {
+            number: next - 1,
+            is_object: value.tag == flat::OBJECT,
+        }
+    };
+    let (first, mut record) = (numbered(value), Vec::new());
+    let mut queue = VecDeque::from([(first, value)]);
+    while let Some((container, value)) = queue.pop_front() {
+        push(&container.head_record());
+        let (mut names, mut ranges) = (Vec::new(), Vec::new());
+        for (serial, (step, child)) in (0..).zip(value.children()) {
+            let member = step.name().map(|name| (serial, name));
+            let large = sizes.is_large_child(child).then(|| numbered(child));
+            queue.extend(large.map(|it| (it, child)));
+            if let Some(member) = member {
+                let start = names.len();
+                container.put_name_record(&mut names, member);
+                ranges.push(start..names.len());
+            }
+            record.clear();
+            container.put_child_record(
+                &mut record,
+                member,
+                large.map_or(Slot::Flat(child), Slot::Large),
+            );
+            push(&record);
+        }
+        ranges.sort_unstable_by_key(|it| &names[it.clone()]);
+        ranges.into_iter().for_each(|it| push(&names[it]));
     }
+    first
 }

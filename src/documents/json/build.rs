@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use half::{bf16, f16};
-use twox_hash::XxHash3_64;
 
 use super::flat::{self, Children, Flat, Kind, POWERS, Step};
 use super::number::{Number, Precision};
@@ -12,14 +11,21 @@ use super::number::{Number, Precision};
 const SHORT_HEAD_BYTES: usize = 3;
 /// A larger float is not a short decimal: its digits would exceed the 53 bits of a double.
 const DECIMAL_MAX: f64 = 1e8;
+/// The names of a larger object are sorted in order to find a repeated one.
+const COMPARED_NAMES_MAX: usize = 64;
 
 fn varint(value: usize) -> impl ExactSizeIterator<Item = u8> {
     let last = (value | 1).ilog2() / 7;
     (0..last + 1).map(move |at| (value >> (7 * at)) as u8 & 0x7F | u8::from(at < last) << 7)
 }
 
-pub(super) fn put_varint(out: &mut Vec<u8>, value: usize) {
-    out.extend(varint(value));
+#[inline]
+pub(super) fn put_varint(out: &mut Vec<u8>, mut value: usize) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
 }
 
 /// The bytes that `put` appends.
@@ -59,25 +65,38 @@ pub(super) fn put_number(out: &mut Vec<u8>, number: Number) {
             return put_float(out, tag, value);
         }
     };
+    put_bits(out, tag, bits);
+}
+
+/// Appends an integer or a short decimal. The tag lacks its width.
+#[inline(always)]
+pub(super) fn put_bits(out: &mut Vec<u8>, tag: u8, bits: u64) {
     let len = 8 - bits.leading_zeros() as usize / 8;
+    let end = out.len() + 1 + len;
     out.push(tag + len as u8);
-    out.extend_from_slice(&bits.to_le_bytes()[..len]);
+    // A copy of a fixed length needs no call.
+    out.extend_from_slice(&bits.to_le_bytes());
+    out.truncate(end);
 }
 
 /// The tag without its width, and the body, of a float with few decimal places.
 fn as_decimal(value: f64) -> Option<(u8, u64)> {
-    let (magnitude, mut places) = (value.abs(), POWERS.len() - 1);
-    let mut digits = (magnitude * POWERS[places] + 0.5) as u64;
-    if magnitude > DECIMAL_MAX || digits as f64 / POWERS[places] != magnitude {
-        return None;
-    }
+    let (magnitude, places) = (value.abs(), POWERS.len() - 1);
+    let digits = (magnitude * POWERS[places] + 0.5) as u64;
+    (magnitude <= DECIMAL_MAX && digits as f64 / POWERS[places] == magnitude)
+        .then(|| decimal(digits, places, value.is_sign_negative()))
+}
+
+/// The tag without its width, and the body, of a short decimal with so many of its digits after the point.
+#[inline(always)]
+pub(super) fn decimal(mut digits: u64, mut places: usize, is_negative: bool) -> (u8, u64) {
     while places > 0 && digits.is_multiple_of(10) {
         (digits, places) = (digits / 10, places - 1);
     }
-    Some((
+    (
         flat::DECIMAL + 8 * places as u8,
-        digits << 1 | value.to_bits() >> 63,
-    ))
+        digits << 1 | u64::from(is_negative),
+    )
 }
 
 fn float_tag(value: f64, precision: Precision) -> u8 {
@@ -129,14 +148,23 @@ fn packed(elements: &[u8], count: usize) -> Option<Vec<u8>> {
 pub(super) struct Open {
     start: usize,
     count: usize,
+    /// A Bloom filter of the names that a [`Builder`] has added.
+    names: u64,
+    may_repeat_name: bool,
 }
 
 impl Open {
     /// Begins a container with the tag of an array or an object.
+    #[inline]
     pub(super) fn new(out: &mut Vec<u8>, tag: u8) -> Open {
         let start = out.len();
         out.extend([tag; SHORT_HEAD_BYTES]);
-        Open { start, count: 0 }
+        Open {
+            start,
+            count: 0,
+            names: 0,
+            may_repeat_name: false,
+        }
     }
 
     /// Counts a child, and appends its name if it has one. The caller appends its value.
@@ -153,22 +181,62 @@ impl Open {
         self.count += 1;
     }
 
+    #[inline(always)]
     pub(super) fn close(self, out: &mut Vec<u8>) {
-        let begin = self.start + SHORT_HEAD_BYTES;
-        if out[self.start] == flat::ARRAY
-            && let Some(packed) = packed(&out[begin..], self.count)
-        {
-            out[self.start] = flat::PACKED;
-            out.truncate(begin);
-            out.extend_from_slice(&packed);
-        }
-        match varint(self.count).len() + out.len() - begin {
-            len @ ..0x80 => {
-                out[self.start + 1..begin].copy_from_slice(&[len as u8, self.count as u8]);
+        match &mut out[self.start..] {
+            [
+                flat::ARRAY,
+                _,
+                _,
+                flat::DOUBLE..=flat::BRAIN | flat::DECIMAL..,
+                ..,
+            ] => {}
+            [_, len, count, children @ ..] if children.len() < 0x7F => {
+                (*len, *count) = (children.len() as u8 + 1, self.count as u8);
+                return;
             }
-            len => drop(out.splice(self.start + 1..begin, varint(len).chain(varint(self.count)))),
+            _ => {}
         }
+        close_by_moving(out, self.start, self.count);
     }
+}
+
+/// Closes a container that may be packed, or need a longer head.
+#[inline(never)]
+fn close_by_moving(out: &mut Vec<u8>, start: usize, count: usize) {
+    let begin = start + SHORT_HEAD_BYTES;
+    if out[start] == flat::ARRAY
+        && let Some(packed) = packed(&out[begin..], count)
+    {
+        out[start] = flat::PACKED;
+        out.truncate(begin);
+        out.extend_from_slice(&packed);
+    }
+    let (len, end) = (varint(count).len() + out.len() - begin, out.len());
+    let moved = start + 1 + varint(len).len() + varint(count).len();
+    out.resize(end + moved - begin, 0);
+    out.copy_within(begin..end, moved);
+    for (at, byte) in (start + 1..).zip(varint(len).chain(varint(count))) {
+        out[at] = byte;
+    }
+}
+
+/// A digest after eight further bytes.
+#[inline(always)]
+pub(super) fn mixed(digest: u64, word: u64) -> u64 {
+    (digest ^ word)
+        .wrapping_mul(0x9E37_79B9_7F4A_7C15)
+        .rotate_left(26)
+}
+
+/// A hash of a name. A collision only costs an exact comparison of all names of its object.
+pub(super) fn digest(name: &[u8]) -> u64 {
+    let (words, rest) = name.as_chunks();
+    let digest = words
+        .iter()
+        .map(|it| u64::from_le_bytes(*it))
+        .fold(0, mixed);
+    mixed(digest, flat::little_endian(rest))
 }
 
 /// Builds a value from input whose objects may repeat a name. The last value counts, at the place of the first one.
@@ -182,28 +250,49 @@ impl Builder {
     pub(super) fn with_capacity(bytes: usize) -> Builder {
         Builder {
             out: Vec::with_capacity(bytes),
-            digests: Vec::with_capacity((bytes / 16).min(64)),
+            digests: Vec::with_capacity(if bytes < 64 { 0 } else { COMPARED_NAMES_MAX }),
         }
     }
 
     #[inline]
     pub(super) fn add_name(&mut self, object: &mut Open, name: &[u8]) {
-        self.digests.push(XxHash3_64::oneshot(name));
-        object.add(&mut self.out, Step::Name(name));
+        put_string(&mut self.out, name);
+        self.count_name(object, digest(name));
     }
 
+    /// Counts a member whose name, which has this [`digest`], the caller appends.
+    #[inline(always)]
+    pub(super) fn count_name(&mut self, object: &mut Open, digest: u64) {
+        let bit = 1 << (digest >> 20 & 63);
+        if object.names & bit != 0 {
+            let earlier = &self.digests[self.digests.len() - object.count..];
+            object.may_repeat_name |=
+                earlier.len() >= COMPARED_NAMES_MAX || earlier.contains(&digest);
+        }
+        (object.names, object.count) = (object.names | bit, object.count + 1);
+        self.digests.push(digest);
+    }
+
+    #[inline(always)]
     pub(super) fn close_object(&mut self, object: Open) {
-        let (start, first) = (object.start, self.digests.len() - object.count);
+        let (start, first, may_repeat) = (
+            object.start,
+            self.digests.len() - object.count,
+            object.may_repeat_name,
+        );
         object.close(&mut self.out);
-        self.digests[first..].sort_unstable();
-        if !self.digests[first..].is_sorted_by(|one, next| one < next) {
-            self.remove_repetitions(start);
+        if may_repeat {
+            self.remove_repetitions(start, first);
         }
         self.digests.truncate(first);
     }
 
     #[cold]
-    fn remove_repetitions(&mut self, start: usize) {
+    fn remove_repetitions(&mut self, start: usize, first_digest: usize) {
+        self.digests[first_digest..].sort_unstable();
+        if self.digests[first_digest..].is_sorted_by(|one, next| one < next) {
+            return;
+        }
         let old = self.out.split_off(start);
         let (members, mut last) = (Flat::of(&old).children(), BTreeMap::new());
         last.extend(members.clone());

@@ -91,36 +91,59 @@ pub struct Flat<'a> {
 }
 
 /// The length of the body, if the tag determines it.
-#[inline]
+#[inline(always)]
 pub(super) fn width(tag: u8) -> Option<usize> {
-    Some(usize::from(match tag {
-        ..STRING => tag,
-        NULL..=TRUE => 0,
-        DOUBLE => 8,
-        NARROW | SINGLE => 4,
-        HALF | BRAIN => 2,
-        POSITIVE..=0x98 | NEGATIVE..=0xA8 => tag & 0xF,
-        DECIMAL.. => tag & 7,
-        _ => return None,
-    }))
+    const WIDTHS: [u8; 256] = {
+        let (mut all, mut at) = ([0; 256], 0);
+        while at < all.len() {
+            let tag = at as u8;
+            all[at] = match tag {
+                ..STRING => tag,
+                NULL..=TRUE => 0,
+                DOUBLE => 8,
+                NARROW | SINGLE => 4,
+                HALF | BRAIN => 2,
+                POSITIVE..=0x98 | NEGATIVE..=0xA8 => tag & 0xF,
+                DECIMAL.. => tag & 7,
+                _ => u8::MAX,
+            };
+            at += 1;
+        }
+        all
+    };
+    Some(WIDTHS[usize::from(tag)].into()).filter(|&it| it != usize::from(u8::MAX))
 }
 
 /// Removes a varint from the start of `bytes`.
-#[inline]
+#[inline(always)]
 pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<usize> {
+    let value;
+    (value, *bytes) = match **bytes {
+        [byte @ ..0x80, ref rest @ ..] => (byte.into(), rest),
+        [low, high @ ..0x80, ref rest @ ..] => {
+            (usize::from(high) << 7 | usize::from(low & 0x7F), rest)
+        }
+        _ => split_long_varint(bytes)?,
+    };
+    Some(value)
+}
+
+#[cold]
+#[inline(never)]
+fn split_long_varint(mut bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut value = 0;
     for shift in (0..usize::BITS).step_by(7) {
         let byte = *bytes.split_off_first()?;
         value |= usize::from(byte & 0x7F) << shift;
         if byte < 0x80 {
-            return Some(value);
+            return Some((value, bytes));
         }
     }
     None
 }
 
 /// The number in up to eight bytes, the lowest one first.
-fn little_endian(bytes: &[u8]) -> u64 {
+pub(super) fn little_endian(bytes: &[u8]) -> u64 {
     (bytes.iter()).rfold(0, |value, &byte| value << 8 | u64::from(byte))
 }
 
@@ -132,12 +155,13 @@ impl<'a> Flat<'a> {
     }
 
     /// Removes a value from the start of `bytes`, without a check of its body.
-    #[inline]
+    #[inline(always)]
     pub fn take(bytes: &mut &'a [u8]) -> Option<Flat<'a>> {
         let tag = *bytes.split_off_first()?;
-        let len = match tag {
-            STRING..=PACKED => take_varint(bytes)?,
-            _ => width(tag)?,
+        let len = match (width(tag), tag) {
+            (Some(width), _) => width,
+            (None, STRING..=PACKED) => take_varint(bytes)?,
+            (None, _) => return None,
         };
         let body = bytes.split_off(..len)?;
         Some(Flat { tag, body })
@@ -216,8 +240,23 @@ impl<'a> Flat<'a> {
         usize::from(self.is_container()) + below.unwrap_or(0)
     }
 
-    /// Its members or elements. A scalar has none.
+    /// In an object: the member with a name, and the number of names that were compared.
     #[inline]
+    pub(super) fn member(self, name: &[u8]) -> Option<(Flat<'a>, usize)> {
+        let (mut rest, mut compared) = (self.body, 0);
+        take_varint(&mut rest)?;
+        loop {
+            let (own, value) = (Flat::take(&mut rest)?.body, Flat::take(&mut rest)?);
+            compared += 1;
+            // The last byte saves most calls of `memcmp`.
+            if own.len() == name.len() && own.last() == name.last() && own == name {
+                return Some((value, compared));
+            }
+        }
+    }
+
+    /// Its members or elements. A scalar has none.
+    #[inline(always)]
     pub(super) fn children(self) -> Children<'a> {
         let mut rest = if self.is_container() { self.body } else { &[] };
         take_varint(&mut rest);
@@ -237,7 +276,7 @@ impl<'a> Flat<'a> {
 }
 
 /// Whether the bytes are UTF-8.
-fn is_text(bytes: &[u8]) -> bool {
+pub(super) fn is_text(bytes: &[u8]) -> bool {
     bytes.is_ascii() || str::from_utf8(bytes).is_ok()
 }
 
@@ -264,7 +303,7 @@ impl<'a> Children<'a> {
 impl<'a> Iterator for Children<'a> {
     type Item = (Step<'a>, Flat<'a>);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         let (rest, step) = (&mut self.rest, Step::Index(self.index));
         self.index += 1;

@@ -27,6 +27,7 @@ mod patterns;
 pub mod print;
 pub mod reads;
 pub mod records;
+mod scan;
 pub mod select;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,5 @@
-//! From JSON text to a [flat](super::flat) value, without a tree in between. `serde_json` reads the text, as it does in
-//! Redis, so the errors and the limit of the depth are the same.
+//! From JSON text to a [flat](super::flat) value, without a tree in between. An invalid text, or one with `FPHA`, is
+//! read by `serde_json`, as in Redis. So the errors and the limit of the depth are the same.
 
 use std::fmt;
 
@@ -9,12 +9,20 @@ use super::build::{self, Builder, Open};
 use super::error::Error;
 use super::flat;
 use super::number::{Number, Precision};
+use super::scan::scan;
 
 /// The flat value of a text. The numbers with which an array begins become floats with the precision `of_arrays`.
 ///
 /// # Errors
 /// The text is not valid JSON, nests too deep, or has a number that is out of range. The error names the position.
 pub fn parse(text: &[u8], of_arrays: Option<Precision>) -> Result<Vec<u8>, Error> {
+    match of_arrays {
+        None if let Some(value) = scan(text) => Ok(value),
+        _ => deserialize(text, of_arrays),
+    }
+}
+
+pub(super) fn deserialize(text: &[u8], of_arrays: Option<Precision>) -> Result<Vec<u8>, Error> {
     let text = str::from_utf8(text).map_err(|it| Error::Invalid(it.to_string().into()))?;
     let (mut reader, mut builder) = (
         serde_json::Deserializer::from_str(text),

@@ -111,9 +111,9 @@ impl<'a> Patch<'a> {
         }
     }
 
-    /// Whether an encoded patch replaces the whole document by a value.
-    pub fn sets_root(bytes: &[u8]) -> bool {
-        bytes.first() == Some(&1)
+    /// The flat value by which a patch from [`run`](super::writes::run) replaces the whole document, if it does.
+    pub fn new_root(bytes: &[u8]) -> Option<&[u8]> {
+        bytes.strip_prefix(&[1])?.strip_suffix(&[0])
     }
 
     /// The patch in bytes from a disk or another node; `None` if they are malformed, or a value is not

@@ -22,6 +22,20 @@ pub const PATH_BYTES_MAX: usize = 64 << 10;
 /// How deep filters and parentheses nest.
 pub const NESTING_MAX: usize = 32;
 
+/// By byte: whether a name without quotes may have it.
+const IS_IN_NAME: [bool; 256] = {
+    let (mut all, mut byte) = ([true; 256], 0u8);
+    while byte.is_ascii() {
+        all[byte as usize] = byte.is_ascii_alphanumeric()
+            || matches!(
+                byte,
+                b'_' | b'-' | b':' | b'/' | b'$' | b'#' | b'%' | b'+' | b'^' | b'`' | b'~'
+            );
+        byte += 1;
+    }
+    all
+};
+
 /// A parsed path.
 #[derive(Debug)]
 pub struct Path<'a> {
@@ -86,7 +100,9 @@ impl<'a> Path<'a> {
                 &format!("a path has at most {PATH_BYTES_MAX} bytes"),
             ));
         }
-        str::from_utf8(text).map_err(|it| Error::at(it.valid_up_to(), "expected UTF-8"))?;
+        if !text.is_ascii() {
+            str::from_utf8(text).map_err(|it| Error::at(it.valid_up_to(), "expected UTF-8"))?;
+        }
         let is_legacy = !matches!(text, b"$" | [b'$', b'.' | b'[', ..]);
         let at = usize::from(!is_legacy || text == b".");
         let mut parser = Parser {
@@ -126,9 +142,12 @@ impl<'a> Parser<'a> {
     }
 
     /// Skips blanks, and returns the next byte.
+    #[inline]
     fn peek(&mut self) -> Option<u8> {
-        self.take_while(|&it| it == b' ');
-        self.text.get(self.at).copied()
+        while *self.text.get(self.at)? == b' ' {
+            self.at += 1;
+        }
+        Some(self.text[self.at])
     }
 
     /// Takes the token if it is the next one.
@@ -181,13 +200,12 @@ impl<'a> Parser<'a> {
         Ok(segments)
     }
 
+    #[inline(always)]
     fn unquoted(&mut self) -> Option<Segment<'a>> {
         if self.accept("*") {
             return Some(Segment::All);
         }
-        let name = self.take_while(|it| {
-            it.is_ascii_alphanumeric() || !it.is_ascii() || b"_-:/$#%+^`~".contains(it)
-        });
+        let name = self.take_while(|&it| IS_IN_NAME[usize::from(it)]);
         (!name.is_empty()).then(|| Segment::Name(name.into()))
     }
 

@@ -4,6 +4,7 @@ use super::budget::Budget;
 use super::error::Result;
 use super::flat::Kind;
 use super::number::{Number, Precision};
+use super::scan::plain_len;
 use super::value::Value;
 
 /// Five significant digits identify every float of 16 bits.
@@ -50,7 +51,7 @@ pub(super) struct Printer<'p> {
 impl<'p> Printer<'p> {
     pub(super) fn new(budget: &'p Budget, style: Style<'p>) -> Printer<'p> {
         Printer {
-            out: Vec::with_capacity(64),
+            out: Vec::with_capacity(128),
             budget,
             style,
             depth: 0,
@@ -89,6 +90,7 @@ impl<'p> Printer<'p> {
         Ok(())
     }
 
+    #[inline(always)]
     fn break_line(&mut self) -> Result<()> {
         let Style {
             indent,
@@ -146,10 +148,7 @@ impl<'p> Printer<'p> {
     fn string(&mut self, mut text: &[u8]) -> Result<()> {
         self.budget.spend_bytes(text.len())?;
         self.out.push(b'"');
-        while let Some(at) = text
-            .iter()
-            .position(|it| matches!(it, ..b' ' | b'"' | b'\\'))
-        {
+        while let Some(at) = Some(plain_len(text)).filter(|&it| it < text.len()) {
             self.budget.spend(1)?;
             self.out.extend_from_slice(&text[..at]);
             let digit = |bits: u8| b"0123456789abcdef"[usize::from(bits & 0xF)];

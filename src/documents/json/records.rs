@@ -200,29 +200,40 @@ impl Container {
     }
 
     pub(super) fn child_record(self, member: Option<Member<'_>>, slot: Slot<'_>) -> Vec<u8> {
-        let mut record = self.key(CHILDREN, member.map_or(0, |(_, name)| name.len()));
+        let mut record = Vec::with_capacity(128);
+        self.put_child_record(&mut record, member, slot);
+        record
+    }
+
+    pub(super) fn put_child_record(
+        self,
+        record: &mut Vec<u8>,
+        member: Option<Member<'_>>,
+        slot: Slot<'_>,
+    ) {
+        put_ordered(record, self.number);
+        record.push(CHILDREN);
         if let Some((serial, name)) = member {
-            put_ordered(&mut record, serial);
-            build::put_string(&mut record, name);
+            put_ordered(record, serial);
+            build::put_string(record, name);
         }
         match slot {
-            Slot::Flat(value) => build::put_flat(&mut record, value),
+            Slot::Flat(value) => build::put_flat(record, value),
             Slot::Large(child) => {
                 record.push(if child.is_object {
                     LARGE_OBJECT
                 } else {
                     LARGE_ARRAY
                 });
-                put_ordered(&mut record, child.number);
+                put_ordered(record, child.number);
             }
         }
-        record
     }
 
-    pub(super) fn name_record(self, (serial, name): Member<'_>) -> Vec<u8> {
-        let mut record = self.key(NAMES, name.len());
-        build::put_string(&mut record, name);
-        put_ordered(&mut record, serial);
-        record
+    pub(super) fn put_name_record(self, record: &mut Vec<u8>, (serial, name): Member<'_>) {
+        put_ordered(record, self.number);
+        record.push(NAMES);
+        build::put_string(record, name);
+        put_ordered(record, serial);
     }
 }

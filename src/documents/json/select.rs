@@ -145,6 +145,12 @@ impl<'b, 'a> Walker<'b, 'a> {
             }
             Segment::All | Segment::Descendants | Segment::Filter(_) => (0..usize::MAX, 1),
             _ if value.kind() != Kind::Array => return or_break(self.budget.spend(1)),
+            Segment::Index(index) if let Value::Flat(array) = value => {
+                let at = position(index, array.count());
+                let element = array.children().nth(at);
+                or_break(self.budget.spend(1 + at + usize::from(element.is_some())))?;
+                return element.map_or(Continue(()), |it| visit((it.0, Value::Flat(it.1))));
+            }
             Segment::Index(index) => {
                 let at = position(index, value.count());
                 (at..at + 1, 1)

@@ -4,6 +4,7 @@ mod forms;
 mod limits;
 mod model;
 mod replies;
+mod texts;
 
 use super::answer::Answer;
 use super::apply::{self, Document, Effect, Sizes};

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::budget::Budget;
+use super::budget::{Budget, UNIT_BYTES};
 use super::error::Result;
 use super::flat::{self, Flat, Kind, Step};
 use super::number::Number;
@@ -23,6 +23,7 @@ pub enum Value<'a> {
 
 impl<'a> Value<'a> {
     /// The root of a flat document.
+    #[inline]
     pub fn of_bytes(bytes: &'a [u8]) -> Value<'a> {
         Value::Flat(Flat::of(bytes))
     }
@@ -99,13 +100,10 @@ impl<'a> Value<'a> {
         budget.spend_bytes(name.len())?;
         Ok(match self {
             Value::Flat(value) if value.tag == flat::OBJECT => {
-                for (step, child) in value.children() {
-                    budget.spend_bytes(name.len())?;
-                    if step == Step::Name(name) {
-                        return Ok(Some(Value::Flat(child)));
-                    }
-                }
-                None
+                let found = value.member(name);
+                let compared = found.map_or_else(|| value.count(), |it| it.1);
+                budget.spend(compared * (1 + name.len() / UNIT_BYTES))?;
+                found.map(|it| Value::Flat(it.0))
             }
             Value::Large(records, container) if container.is_object => {
                 budget.spend(SEEK_COST)?;

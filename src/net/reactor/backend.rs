@@ -40,6 +40,8 @@ pub enum Lane {
 pub enum Background {
     /// A client waits for the result.
     Requests,
+    /// A client waits for the result, which may take all spare memory.
+    Documents,
     /// Requests may wait for the result.
     Upkeep,
     /// Nothing waits for the result.
@@ -53,7 +55,10 @@ impl Background {
     pub const fn threads(self) -> usize {
         match self {
             Background::Requests => 4,
-            Background::Upkeep | Background::Compaction | Background::Graphs => 1,
+            Background::Documents
+            | Background::Upkeep
+            | Background::Compaction
+            | Background::Graphs => 1,
         }
     }
 }

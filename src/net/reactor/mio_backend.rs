@@ -78,7 +78,7 @@ pub struct MioBackend {
     lookups: Pool,
     computations: Pool,
     /// By [`Background`].
-    background: [Pool; 4],
+    background: [Pool; 5],
     rng: fastrand::Rng,
 }
 
@@ -106,6 +106,7 @@ impl MioBackend {
             computations: Pool::new("compute", 1),
             background: [
                 ("request", Background::Requests),
+                ("json", Background::Documents),
                 ("upkeep", Background::Upkeep),
                 ("compact", Background::Compaction),
                 ("graph", Background::Graphs),

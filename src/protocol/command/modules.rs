@@ -130,10 +130,14 @@ impl ModuleType {
 
     /// The type that has a command, whose name may be in upper or lower case.
     pub fn of_command(name: &[u8]) -> Option<&'static ModuleType> {
-        ModuleType::find(|it| {
-            name.get(..it.prefix.len())
-                .is_some_and(|start| start.eq_ignore_ascii_case(it.prefix.as_bytes()))
-        })
+        ModuleType::find(|it| it.has_command(name))
+    }
+
+    /// Whether a command name, in upper or lower case, has its prefix.
+    #[inline]
+    pub fn has_command(&self, name: &[u8]) -> bool {
+        name.get(..self.prefix.len())
+            .is_some_and(|start| start.eq_ignore_ascii_case(self.prefix.as_bytes()))
     }
 
     /// Whether it is a filter or a sketch.

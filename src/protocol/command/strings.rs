@@ -34,6 +34,11 @@ impl<'a> Strings<'a> {
         self.len() == 0
     }
 
+    /// Whether they were decoded from a log or a message.
+    pub fn is_decoded(self) -> bool {
+        matches!(self.0, Source::Log { .. })
+    }
+
     /// The strings in order.
     #[inline]
     pub fn iter(self) -> impl Iterator<Item = &'a [u8]> {

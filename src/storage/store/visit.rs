@@ -575,6 +575,20 @@ impl<'d, 'k> Visit<'d, 'k> {
         self.at = None;
     }
 
+    /// Stores a large collection, and keeps the expiry. The caller reports the event.
+    pub(super) fn put_tree(&mut self, large: &Large, encoding: Encoding) {
+        self.store(&Item {
+            key: self.key,
+            value: &[],
+            expire_at_ms: self.expiry(),
+            encoding,
+            access: self.access(),
+            shared: None,
+            large: Some(large),
+        });
+        self.at = None;
+    }
+
     /// Records the events of replacing the value, if there is one, by a value with this encoding.
     #[inline]
     fn note_overwriting(&mut self, encoding: Encoding) {

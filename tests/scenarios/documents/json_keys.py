@@ -165,3 +165,12 @@ def http_stores_merges_and_returns_documents(server):
 def http_reports_another_type_to_a_user_without_json(server):
     expect(server, ("HSET h f v", 1), ("ACL SETUSER default -@json", "OK"))
     equal(Client(server).send("GET", "/v1/kv/h")[0], 409)
+
+
+@scenario()
+def a_write_that_returns_values_needs_the_permission_to_read(server):
+    client = server.connect()
+    expect(client, ("ACL SETUSER w on nopass %W~k +@json", "OK"), ("AUTH w any", "OK"), ("JSON.SET k $ [5]", "OK"))
+    for command in ("GET k", "ARRPOP k", "TOGGLE k $", "NUMINCRBY k $ 0", "NUMMULTBY k $ 1", "NUMPOWBY k $ 1"):
+        expect(client, (f"JSON.{command}", Error("NOPERM")))
+    expect(client, ("JSON.DEL k $[?(@>5)]", 0), ("JSON.DEL k $[?(@>4)]", 1))

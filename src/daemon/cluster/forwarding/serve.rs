@@ -12,6 +12,7 @@
 //! ```
 
 use crate::cluster::redirect::notices;
+use crate::command::modules::json;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
@@ -169,11 +170,15 @@ fn attempt(
     request: &Request<'_>,
     handle: Handle,
 ) -> bool {
-    // With one shard, only the requests that wait for an index are set aside.
+    // With one shard, only the requests that wait for an index or a large document are set aside.
     let may_wait = node.may_have_loans()
         || node.waiting.indexes.congestions > 0
         || !node.loans.aside.is_empty()
-        || messages::has_permit(request.args);
+        || messages::has_permit(request.args)
+        || request
+            .args
+            .get(0)
+            .is_some_and(|name| json::TYPE.has_command(name));
     if !may_wait || request.head.shard == META {
         return run(node, net, place, request, None, handle);
     }

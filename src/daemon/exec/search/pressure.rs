@@ -12,27 +12,11 @@ use crate::node::Node;
 use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Awaited;
-use crate::node::peers::messages::Attempt;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 
 /// The time after which a stalled command runs again at the latest.
 const PAUSE_NANOS: Nanos = 20_000_000;
-
-/// Whether the present request can wait without delaying other clients.
-pub(super) fn can_stall(ctx: &Context<'_, '_, '_>) -> bool {
-    ctx.request.attempt == Attempt::Wait
-        && match &ctx.progress {
-            Some(progress) => {
-                let shares = progress
-                    .sharing
-                    .as_ref()
-                    .is_some_and(|it| it.open.is_some());
-                progress.unit.is_none() && progress.referral.is_none() && !shares
-            }
-            None => ctx.request.ticket.is_none(),
-        }
-}
 
 /// Lets the present request wait until the next [`resume`].
 pub(super) fn stall(ctx: &mut Context<'_, '_, '_>) -> Flow {
@@ -77,7 +61,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     };
     let waits = may_add
         && !needs.is_due
-        && can_stall(ctx)
+        && ctx.can_stall()
         && unit
             .claim(Claim::of_command)
             .keys

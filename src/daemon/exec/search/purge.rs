@@ -51,7 +51,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     let Work::Command(args, _) = unit.work else {
         return None;
     };
-    if !pressure::can_stall(ctx) || ctx.progress.as_ref().is_some_and(|it| it.is_purged) {
+    if !ctx.can_stall() || ctx.progress.as_ref().is_some_and(|it| it.is_purged) {
         return None;
     } else if let Some(flow) = admit::wait(ctx, MAIN, unit.needs) {
         return Some(flow);

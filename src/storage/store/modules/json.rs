@@ -6,6 +6,9 @@
 //! | 3 | Redis up to 8.6, Valkey, Marline | the text |
 //! | 4 | Redis 8.8 | CBOR |
 
+pub mod detached;
+
+use std::cell::Cell;
 use std::ops::Range;
 
 use marline_documents::json::answer::Answer;
@@ -13,15 +16,19 @@ use marline_documents::json::apply::{self, Document, Effect, Sizes};
 use marline_documents::json::budget::{Budget, UNIT_BYTES};
 use marline_documents::json::command::Command;
 use marline_documents::json::error::Error;
+use marline_documents::json::flat::Flat;
 use marline_documents::json::patch::Patch;
 use marline_documents::json::value::Value;
 use marline_documents::json::{cbor, parse, print, reads, records, writes};
+use smallvec::SmallVec;
 
 use super::key::{Content, ModuleKey, Records, RecordsMut, Stored};
 use super::{Effects, Rejection};
 use crate::command::modules::{ModuleCall, json};
 use crate::store::memory::long::Long;
+use crate::store::structures::large::Large;
 use crate::store::structures::sequence::Items;
+use crate::store::structures::tree::TreeBuilder;
 use crate::store::working;
 use crate::testing::buggify::{self, Size};
 use crate::wire::rdb::value::{Module, Part};
@@ -49,6 +56,59 @@ const UNITS_MIN: usize = 1 << 15;
 const UNITS: (usize, usize) = (1 << 22, 8);
 /// A parsed value, its patch, its entry of the log and its records take up to so many times its text.
 const COPIES: usize = 32;
+
+/// How long the calls of the present command may take.
+#[derive(Clone, Copy, PartialEq)]
+enum Allowed {
+    /// As long as the budget of each permits.
+    Fully,
+    /// So many units together.
+    Units(usize),
+    /// They have needed more than that.
+    Exceeded,
+}
+
+thread_local! {
+    static ALLOWED: Cell<Allowed> = const { Cell::new(Allowed::Fully) };
+    /// The records of the document that the patch being applied sets, if another thread has built them.
+    static BUILT: Cell<Option<Large>> = const { Cell::new(None) };
+}
+
+/// Runs a command for about a millisecond at most. Returns false if it needs longer: its reply is then meaningless.
+#[inline]
+pub fn briefly(command: impl FnOnce()) -> bool {
+    ALLOWED.set(Allowed::Units(buggify::size(Size::Job, UNITS_MIN)));
+    command();
+    ALLOWED.replace(Allowed::Fully) != Allowed::Exceeded
+}
+
+/// Whether [`briefly`] will return false. The command must then change no key.
+#[inline]
+pub fn is_cut_short() -> bool {
+    ALLOWED.get() == Allowed::Exceeded
+}
+
+fn cut_short() -> writes::Outcome {
+    ALLOWED.set(Allowed::Exceeded);
+    writes::Outcome {
+        answer: Answer::Nil,
+        patch: None,
+    }
+}
+
+/// The records of a document with this flat value, if they are so many that they always form a tree.
+fn tree_of(value: &[u8]) -> Option<Large> {
+    let root = Some(Flat::of(value)).filter(|&it| Sizes::default().is_large(it))?;
+    BUILT.take().or_else(|| {
+        let mut items = TreeBuilder::default();
+        items.push(&[&[json::TYPE.number]]);
+        apply::each_record(sizes(), root, 0, &mut |record| items.push(&[record]));
+        Some(Large {
+            items: items.finish(),
+            ..Large::default()
+        })
+    })
+}
 
 /// The outermost value of a document.
 fn root<'s>(stored: &'s Stored<'_>) -> Value<'s> {
@@ -129,9 +189,14 @@ fn run(
         Error::Arity => format!("ERR wrong number of arguments for '{name}' command"),
         _ => error.to_string(),
     };
-    let args: Vec<&[u8]> = call.args.iter().collect();
+    let args: SmallVec<[&[u8]; 4]> = call.args.iter().collect();
     let bytes: usize = args.iter().map(|it| it.len()).sum();
     check_arguments(bytes)?;
+    let brief = match ALLOWED.get() {
+        Allowed::Fully => None,
+        Allowed::Units(units) if bytes / UNIT_BYTES <= units => Some(units - bytes / UNIT_BYTES),
+        Allowed::Units(_) | Allowed::Exceeded => return Ok(cut_short()),
+    };
     let short = &name[json::TYPE.prefix.len()..];
     let command = Command::parse(short, &args, format != ReplyFormat::Resp2).map_err(rejection)?;
     let attempt = |units| {
@@ -148,10 +213,16 @@ fn run(
             },
         };
         crate::pulse::tick(units - budget.left());
+        if brief.is_some() {
+            ALLOWED.set(Allowed::Units(budget.left()));
+        }
         outcome
     };
-    let mut outcome = attempt(UNITS_MIN);
+    let mut outcome = attempt(brief.unwrap_or(UNITS_MIN));
     if matches!(outcome, Err(Error::Budget)) {
+        if brief.is_some() {
+            return Ok(cut_short());
+        }
         let most = UNITS.0 + UNITS.1 * (bytes + stored.map_or(0, Stored::bytes));
         let mut units = most;
         // The text grows in a buffer that doubles.
@@ -166,6 +237,21 @@ fn run(
     Ok(outcome.map_err(rejection)?)
 }
 
+/// Checks that a document may get a patch, after earlier ones of so many bytes.
+fn check_patch(
+    (stored, planned_bytes): (Option<Stored<'_>>, usize),
+    call: ModuleCall<'_>,
+    patch: &[u8],
+) -> Result<(), &'static str> {
+    let kept = stored.filter(|_| Patch::new_root(patch).is_none());
+    if call.operation < json::GROWING
+        && kept.map_or(0, Stored::bytes) + planned_bytes + patch.len() > BYTES_MAX
+    {
+        return Err(TOO_LARGE);
+    }
+    working::ask(COPIES * patch.len())
+}
+
 fn plan(
     (stored, planned_bytes): (Option<Stored<'_>>, usize),
     call: ModuleCall<'_>,
@@ -173,13 +259,7 @@ fn plan(
 ) -> Result<Option<Vec<u8>>, Rejection> {
     let outcome = run(stored, call, reply.format())?;
     if let Some(patch) = &outcome.patch {
-        let kept = stored.filter(|_| !Patch::sets_root(patch));
-        if call.operation < json::GROWING
-            && kept.map_or(0, Stored::bytes) + planned_bytes + patch.len() > BYTES_MAX
-        {
-            return Err(TOO_LARGE.into());
-        }
-        working::ask(COPIES * patch.len())?;
+        check_patch((stored, planned_bytes), call, patch)?;
     }
     write_answer(&outcome.answer, reply);
     Ok(outcome.patch)
@@ -190,17 +270,31 @@ fn apply(
     call: ModuleCall<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), Rejection> {
-    let (stored, sizes) = (key.value(), sizes());
     if call.operation >= json::WRITES {
-        write_answer(&run(stored, call, reply.format())?.answer, reply);
+        write_answer(&run(key.value(), call, reply.format())?.answer, reply);
         return Ok(());
     }
-    let patch = call.args.iter().next().and_then(Patch::decode);
-    let patch = patch.ok_or("ERR the patch of a document is malformed")?;
-    match apply::effect(sizes, stored.as_ref().map(root), &patch) {
-        Effect::Replace(Some(document)) => key.replace(&content(document), call.operation)?,
-        Effect::Replace(None) => key.delete(call.operation),
-        Effect::Edit => key.edit(call.operation, |all| apply::edit(sizes, all, &patch))?,
+    let (bytes, sizes, event) = (
+        call.args.iter().next().unwrap_or_default(),
+        sizes(),
+        call.operation,
+    );
+    // A plan of this node is valid.
+    let is_valid = |mut value: &[u8]| {
+        !call.args.is_decoded()
+            || Flat::take(&mut value).is_some_and(|it| it.is_valid(0)) && value.is_empty()
+    };
+    match Patch::new_root(bytes).filter(|it| is_valid(it)) {
+        Some(value) if let Some(tree) = tree_of(value) => key.replace_tree(&tree, event),
+        Some(value) => key.replace(&content(Document::new(sizes, value.to_vec())), event)?,
+        None => {
+            let patch = Patch::decode(bytes).ok_or("ERR the patch of a document is malformed")?;
+            match apply::effect(sizes, key.value().as_ref().map(root), &patch) {
+                Effect::Replace(Some(document)) => key.replace(&content(document), event)?,
+                Effect::Replace(None) => key.delete(event),
+                Effect::Edit => key.edit(event, |all| apply::edit(sizes, all, &patch))?,
+            }
+        }
     }
     reply.ok();
     Ok(())

@@ -15,6 +15,7 @@ use crate::command::op::{Encoding, Event, ValueType};
 use crate::config::VALUE_BYTES_MAX;
 use crate::shared::{SHARED_BYTES_MIN, Shared};
 use crate::store::structures::collection::{Collection, LIST_BYTES_MAX, View};
+use crate::store::structures::large::Large;
 use crate::store::structures::records;
 use crate::store::structures::sequence::Items;
 use crate::store::structures::table::Item;
@@ -321,6 +322,12 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
             Encoding::ModuleBytes,
         );
         self.changed(NO_EVENT);
+    }
+
+    /// Replaces the value by records in a tree, the first of which is the number of the type.
+    pub(super) fn replace_tree(mut self, tree: &Large, event: u8) {
+        self.visit.put_tree(tree, Encoding::ModuleTree);
+        self.changed(event);
     }
 
     /// Deletes the key, without the event `del`.

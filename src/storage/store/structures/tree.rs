@@ -263,6 +263,12 @@ impl Tree {
         self.root.as_ref().is_none_or(is_shared)
     }
 
+    /// Whether one is a clone of the other, and neither has changed since.
+    pub(in crate::store) fn is_same(&self, other: &Tree) -> bool {
+        let root = |tree: &Tree| tree.root.as_ref().map(|it| Arc::as_ptr(&it.node));
+        root(self) == root(other)
+    }
+
     /// Removes records.
     pub(in crate::store) fn remove(&mut self, range: Range<usize>) {
         pulse::tick(1);
