@@ -18,6 +18,8 @@ use super::walk::{Near, Walk};
 /// The cost of a walk for each node of its width, and of an exact distance. That of a scanned code is 1.
 const WIDTH_COST: usize = 24;
 const EXACT_COST: usize = 8;
+/// A walk must save so much, because a scan is exact.
+const SAVING_MIN: usize = 2_000;
 /// The codes that a scan ranks at once, and the most nodes by which a walk widens between two checks of the time.
 const BATCH_NODES: usize = 1 << 15;
 /// The nodes by which a scan loads codes ahead.
@@ -95,7 +97,7 @@ impl Finder<'_> {
         match self.probe.hints.policy {
             _ if self.graph.linked() == 0 || self.graph.has_holes() => false,
             Policy::Cheapest => {
-                width.saturating_mul(WIDTH_COST)
+                width * WIDTH_COST + SAVING_MIN
                     < self
                         .graph
                         .linked()
@@ -113,12 +115,15 @@ impl Finder<'_> {
             .unwrap_or(WIDTH.max(2 * count))
             .max(count)
             .max(hints.batch);
-        let asked = asked.min(graph.nodes.len() as usize + 1);
+        // A walk does not pass through the nodes without a code.
+        let asked = asked.min(graph.nodes.len() as usize + 1)
+            << u8::from(32 * graph.blanks > graph.linked());
         let rarity = graph.alive() / self.collector.matches().max(1);
         if !self.is_walk_cheaper(asked + 2 * count * rarity.saturating_sub(1)) {
             return Ok(false);
         }
-        let (mut walk, mut width) = (Walk::new(graph, self.target, 0), asked.min(BATCH_NODES));
+        let mut width = asked.min(BATCH_NODES);
+        let mut walk = Walk::new(graph, self.target, 0, width);
         if let Some(same) = graph
             .find(name_of(&self.probe.vector))
             .filter(|&it| graph.is(it, State::Linked))

@@ -68,8 +68,6 @@ pub(super) enum Sweep {
     Mark(u32),
     /// From this node on, links to dead nodes are replaced.
     Relink(u32),
-    /// The graph is saved and loaded, which frees its unused rows and chooses a new centre.
-    Reload,
 }
 
 /// The graph of one field at one moment.
@@ -77,7 +75,7 @@ pub(super) enum Sweep {
 pub struct Graph {
     identity: u64,
     pub(super) coder: Coder,
-    /// The most links of a node in a higher layer; 0 for `FLAT`.
+    /// The links that a node gets at least, and half the width of a row; 0 for `FLAT`.
     pub(super) degree: usize,
     pub(super) nodes: Pages<Node>,
     pub(super) codes: Pages<i8>,
@@ -98,6 +96,10 @@ pub struct Graph {
     /// The dead nodes without a code, which mislead a walk.
     pub(super) blanks: usize,
     pub(super) sweep: Sweep,
+    /// Whether it should be saved and loaded, which frees its unused rows and chooses a new centre.
+    pub(super) needs_reload: bool,
+    /// By layer: the last inserted nodes.
+    pub(super) recent: Vec<Vec<u32>>,
     pub(super) changes: u64,
 }
 
@@ -170,7 +172,7 @@ impl Graph {
             codes: Pages::new(Coder::width(space), CODE_PAGE_BYTES),
             scales: Pages::new(1, 2 * PAGE_BYTES),
             base: Pages::new(2 * degree, PAGE_BYTES),
-            upper: Pages::new(degree + 1, PAGE_BYTES),
+            upper: Pages::new(2 * degree, PAGE_BYTES),
             table: (list(), 0),
             queue: list(),
             extremes: list(),
@@ -180,6 +182,8 @@ impl Graph {
             counts: [0; 6],
             blanks: 0,
             sweep: Sweep::Idle,
+            needs_reload: false,
+            recent: Vec::new(),
             changes: 0,
         }
     }
@@ -235,7 +239,7 @@ impl Graph {
 
     /// An upper bound of the average bytes of a node, without its code.
     pub(super) fn node_bytes(space: &Space) -> usize {
-        8 * space.degree() + size_of::<(Node, Scale, [u32; 10])>()
+        8 * space.degree() + size_of::<(Node, Scale, [u32; 12])>()
     }
 
     pub(super) fn count(&self, state: State) -> usize {
@@ -254,7 +258,7 @@ impl Graph {
 
     /// Whether so many nodes lack a code that a walk would miss neighbours.
     pub(super) fn has_holes(&self) -> bool {
-        16 * self.blanks > self.linked()
+        4 * self.blanks > self.linked()
     }
 
     pub(super) fn is(&self, node: u32, state: State) -> bool {
@@ -420,6 +424,7 @@ impl Graph {
             ));
         }
         self.blanks = 0;
+        self.recent.clear();
     }
 
     /// Writes the names and the links of its linked nodes.

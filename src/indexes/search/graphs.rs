@@ -163,7 +163,7 @@ impl<'a> Coded<'a> {
         let new = self.arrived() * (each + Coder::width(self.space));
         match self.attached.map(|it| &it.graph) {
             None => new.min(written_max),
-            Some(graph) if graph.sweep == Sweep::Reload => 3 * each * graph.linked(),
+
             Some(graph) => {
                 (new + graph.bytes()).min(written_max) + TABLE_BYTES * graph.nodes.len() as usize
             }
@@ -186,12 +186,16 @@ impl<'a> Coded<'a> {
         all
     }
 
+    /// The bytes that a reload takes, if one is due.
+    pub(super) fn reload_bytes(self) -> Option<usize> {
+        let graph = &self.attached?.graph;
+        (graph.needs_reload && graph.sweep == Sweep::Idle)
+            .then(|| 3 * Graph::node_bytes(self.space) * graph.linked())
+    }
+
     /// Runs one job, and returns the next graph.
     pub(super) fn work(self, definition: &Definition, pace: Pace, written_max: usize) -> Attached {
         let graph = match self.attached {
-            Some(it) if it.graph.sweep == Sweep::Reload => {
-                return Attached::new(Arc::new(reloaded(definition, &it.graph)));
-            }
             Some(it) => Graph::clone(&it.graph),
             None => Graph::new(
                 self.space,
@@ -217,7 +221,8 @@ impl<'a> Coded<'a> {
     }
 }
 
-fn reloaded(definition: &Definition, old: &Graph) -> Graph {
+/// The same graph without its unused rows, and without codes.
+pub(super) fn reloaded(definition: &Definition, old: &Graph) -> Graph {
     let mut bytes = Vec::new();
     let new = old
         .save(&mut bytes)
@@ -267,16 +272,16 @@ impl Work<'_> {
                 }
                 Sweep::Relink(_) => {
                     graph.free_removed();
-                    let is_poor = graph.count(State::Free) > graph.alive()
+                    graph.needs_reload = 2 * graph.count(State::Free) > graph.alive()
                         || graph.coder.has_drifted(&coded.sample());
-                    graph.sweep = if is_poor { Sweep::Reload } else { Sweep::Idle };
+                    graph.sweep = Sweep::Idle;
                 }
                 Sweep::Idle if let Some(node) = graph.queue.pop() => {
                     if graph.is(node, State::Unlinked) {
                         self.linker.insert(node);
                     }
                 }
-                Sweep::Idle | Sweep::Reload => return,
+                Sweep::Idle => return,
             }
         }
     }

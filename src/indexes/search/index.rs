@@ -13,7 +13,7 @@ use super::definition::Definition;
 use super::document::{Changes, Document};
 use super::extraction::Extractor;
 use super::graph::{self, Attached, Graph, Graphs};
-use super::graphs::{Coded, JOB_BYTES_MAX, Pace, Progress};
+use super::graphs::{Coded, JOB_BYTES_MAX, Pace, Progress, reloaded};
 use super::memory::{Footprint, Load, Room};
 use super::part::{self, Merged, Part};
 use super::vectors::PRIVATE_BUILD;
@@ -231,7 +231,10 @@ impl Index {
     pub fn is_tidy(&self) -> bool {
         self.tail.is_empty()
             && !self.may_merge
-            && (self.linking.1.is_some() || !self.coded().any(|it| it.has_work(self.pace)))
+            && (self.linking.1.is_some()
+                || !self
+                    .coded()
+                    .any(|it| it.has_work(self.pace) || it.reload_bytes().is_some()))
     }
 
     /// The number of changes that no build has begun with.
@@ -399,21 +402,26 @@ impl Index {
     /// The fields take turns.
     fn begin_linking(&mut self, room: &mut Room) -> Option<Job> {
         let (pace, written_max) = (self.pace, JOB_BYTES_MAX.min(room.job_max / 2));
-        let due = self
-            .coded()
-            .filter(|it| it.has_work(pace))
-            .map(|it| (it.field, it.job_bytes(written_max)));
-        let (field, bytes) = due
-            .filter(|it| it.1 <= room.left_for_merge())
-            .min_by_key(|it| it.0 <= self.linking.0)?;
+        let fits = |bytes: &usize| *bytes <= room.left_for_merge();
+        let due = self.coded().filter_map(|it| {
+            let reload = it.reload_bytes().filter(fits);
+            let other = it
+                .has_work(pace)
+                .then(|| it.job_bytes(written_max))
+                .filter(fits);
+            Some((it.field, reload.or(other)?, reload.is_some()))
+        });
+        let (field, bytes, is_reload) = due.min_by_key(|it| it.0 <= self.linking.0)?;
         room.taken[1] += bytes;
         let (definition, view) = (Arc::clone(&self.definition), self.view(false));
         let (slot, job) = Slot::new(move || {
             let coded =
                 Coded::all(&definition, &view.parts, &view.graphs).find(|it| it.field == field);
-            coded
-                .expect("the field has codes")
-                .work(&definition, pace, written_max)
+            let coded = coded.expect("the field has codes");
+            match coded.attached.filter(|_| is_reload) {
+                Some(old) => Attached::new(Arc::new(reloaded(&definition, &old.graph))),
+                None => coded.work(&definition, pace, written_max),
+            }
         });
         self.linking = (field, Some(slot));
         Some(job)

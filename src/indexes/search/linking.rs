@@ -3,6 +3,10 @@
 use super::graph::{Graph, NONE, State};
 use super::walk::{Near, Walk, measure};
 
+/// A link replaces none whose squared length is so many times its own. Otherwise a cluster loses its links to others.
+const CLUSTER_RATIO: f32 = 8.0;
+/// The last inserted nodes of a layer, at which the next insertion begins too.
+const RECENT_NODES: usize = 16;
 /// The nodes whose links show whether a loaded graph fits its vectors.
 const CHECKED_NODES: u32 = 256;
 
@@ -24,22 +28,30 @@ impl Linker {
     }
 
     /// Adds the nearest candidates to some links, except those that are nearer to a link than to the node itself.
-    fn choose(&mut self, mut links: Vec<u32>, candidates: &[Near], most: usize) -> Vec<u32> {
+    /// Those only fill the links up to the degree.
+    fn choose(&mut self, mut links: Vec<Near>, candidates: &[Near], most: usize) -> Vec<u32> {
         let graph = &self.graph;
         for near in candidates {
             if links.len() >= most {
                 break;
             }
             let target = graph.target(near.node());
-            let covers = |&link: &u32| {
+            let covers = |link: &Near| {
                 self.steps += 1;
-                graph.estimate(&target, link) < near.distance().max(f32::MIN_POSITIVE)
+                link.distance() * CLUSTER_RATIO >= near.distance()
+                    && graph.estimate(&target, link.node()) < near.distance().max(f32::MIN_POSITIVE)
             };
-            if !links.iter().any(covers) && graph.is(near.node(), State::Linked) {
-                links.push(near.node());
+            if !links.iter().any(covers) {
+                links.push(*near);
             }
         }
-        links
+        // Otherwise an outlier has only one link, to a hub that has no place for the link back.
+        for near in candidates {
+            if links.len() < graph.degree && !links.contains(near) {
+                links.push(*near);
+            }
+        }
+        links.into_iter().map(Near::node).collect()
     }
 
     /// Adds a link. If the node has too many then, it keeps the most useful ones.
@@ -53,7 +65,7 @@ impl Linker {
         self.graph.set_links(node, layer, &links);
     }
 
-    /// Links a node that has a code.
+    /// Links a node that has a code. No sweep is running, so it may get links to dead nodes.
     pub(super) fn insert(&mut self, node: u32) {
         let graph = &mut self.graph;
         graph.set_state(node, State::Linked);
@@ -63,15 +75,27 @@ impl Linker {
             return;
         }
         let top = graph.top(node).min(graph.top(graph.entry));
-        let (mut walk, mut layers) = (Walk::new(graph, graph.target(node), top), Vec::new());
+        let width = graph.coder.space.construction_width();
+        let (mut walk, mut layers) = (Walk::new(graph, graph.target(node), top, width), Vec::new());
         for layer in (0..=top).rev() {
-            layers.push((layer, walk.nearest(graph.coder.space.construction_width())));
+            // The first nodes of a new cluster are hard to reach, and it would split into islands.
+            for &other in graph.recent.get(layer as usize).into_iter().flatten() {
+                walk.begin_at(other);
+            }
+            layers.push((layer, walk.nearest(width)));
             walk.descend();
         }
         self.steps += walk.seen.len();
         drop(walk);
         let nearest = layers[top as usize].1[0].node();
         graph.base.row_mut(node)[0] = std::mem::replace(&mut graph.base.row_mut(nearest)[0], node);
+        graph
+            .recent
+            .resize(graph.recent.len().max(top as usize + 1), Vec::new());
+        for recent in &mut graph.recent[..=top as usize] {
+            recent.truncate(RECENT_NODES - 1);
+            recent.insert(0, node);
+        }
         if graph.top(node) > top {
             graph.entry = node;
         }
@@ -81,6 +105,7 @@ impl Linker {
                 &candidates,
                 self.graph.places(node, layer).len(),
             );
+
             self.graph.set_links(node, layer, &links);
             links
                 .into_iter()
@@ -119,6 +144,7 @@ impl Linker {
             others.sort_unstable();
             others.dedup();
             let (candidates, count) = (self.ranked(node, &others), kept.len());
+            let kept = self.ranked(node, &kept);
             let links = self.choose(kept, &candidates, count + lost);
             self.graph.set_links(node, layer, &links);
             for &other in &links[count..] {

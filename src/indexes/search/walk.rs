@@ -8,6 +8,9 @@ use super::codes::Target;
 use super::graph::{Graph, NONE};
 use super::simd::prefetch;
 
+/// The higher layers get this part of the width. A greedy descent often ends in the wrong cluster.
+const DESCENT_DIVISOR: usize = 16;
+
 thread_local! {
     /// A bit for each node, all zero. Walks reuse it, so that their cost does not grow with the graph.
     static VISITED: Cell<Vec<u64>> = const { Cell::new(Vec::new()) };
@@ -76,8 +79,8 @@ impl Drop for Walk<'_> {
 }
 
 impl<'g> Walk<'g> {
-    /// Descends from the entry to a layer.
-    pub(super) fn new(graph: &'g Graph, target: Target<'g>, layer: u32) -> Walk<'g> {
+    /// Descends from the entry to a layer, in which it will have this width.
+    pub(super) fn new(graph: &'g Graph, target: Target<'g>, layer: u32, width: usize) -> Walk<'g> {
         let mut visited = VISITED.take();
         visited.resize(visited.len().max(graph.nodes.len() as usize / 64 + 1), 0);
         let mut walk = Walk {
@@ -91,7 +94,7 @@ impl<'g> Walk<'g> {
         };
         walk.begin_at(graph.entry);
         while walk.layer > layer {
-            walk.nearest(1);
+            walk.nearest(width.div_ceil(DESCENT_DIVISOR));
             walk.descend();
         }
         walk

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use super::ask;
 use super::collection::{Collection, Shape, run};
 use crate::search::codes::{Coder, Target};
-use crate::search::graph::Graph;
+use crate::search::graph::{Graph, State};
 use crate::search::limits::DIMENSIONS_MAX;
 use crate::search::memory::Room;
 use crate::search::simd::Level;
@@ -224,9 +224,19 @@ fn large_graphs_of_unusual_data_have_a_high_recall() {
     for (name, shape) in SHAPES {
         for (metric, dimensions) in METRICS.into_iter().flat_map(|it| [(it, 2), (it, 24)]) {
             let arguments = format!("HASH HNSW FLOAT32 {dimensions} {metric} EF_CONSTRUCTION 64");
-            let recall = filled(&arguments, shape, 3_000).recall("*", 64);
-            println!("{name} {metric} {dimensions}: {recall}");
-            least = least.min(recall);
+
+            let mut all = filled(&arguments, shape, 3_000);
+            all.restart(all.load(&all.saved()).unwrap());
+            all.settle();
+            assert_eq!(all.graph().changes(), 0, "{name} {arguments}");
+            let fresh = all.recall("*", 64);
+            for round in 0..3 {
+                all.write((round..3_000).step_by(3));
+                all.settle();
+            }
+            let recall = all.recall("*", 64);
+            println!("{name} {metric} {dimensions}: {fresh}, replaced {recall}");
+            least = least.min(fresh).min(recall);
         }
     }
     assert!(least >= 0.95);
@@ -248,7 +258,8 @@ fn each_vector_is_found_while_other_threads_link() {
                 }
             }
         });
-        let line = "FT.SEARCH i `*=>[KNN 1 @v $q EF_RUNTIME 1]` NOCONTENT DIALECT 2";
+        let line =
+            "FT.SEARCH i `*=>[KNN 1 @v $q EF_RUNTIME 1 HYBRID_POLICY BATCHES]` NOCONTENT DIALECT 2";
         for (view, key, document) in views {
             assert_eq!(
                 run(&definition, (&view, 0), line, document.field(b"v").unwrap()),
@@ -311,6 +322,55 @@ fn a_loaded_graph_with_arbitrary_links_is_built_again() {
     all.restart(all.load(&bytes).unwrap());
     all.settle();
     assert_eq!(all.graph().changes(), 400);
+}
+
+#[test]
+fn a_loaded_graph_is_ready_before_its_dead_nodes_are_removed() {
+    let mut all = filled(SMALL, SHAPES[0].1, 1_000);
+    (0..150).for_each(|it| all.put(it, None));
+    all.restart(all.load(&all.saved()).unwrap());
+    all.pace.steps = 100;
+    while all.step() && (all.graph().lacks_codes() || all.index.graph_progress().waiting > 0) {}
+    assert_eq!(all.graph().count(State::Dead), 150);
+    assert!(all.recall("*", 24) >= 0.95);
+}
+
+#[test]
+fn a_node_among_dead_ones_gets_links() {
+    let mut all = filled(SMALL, SHAPES[0].1, 700);
+    all.shape = SHAPES[1].1;
+    all.write(700..740);
+    all.settle();
+    (700..740).for_each(|it| all.put(it, None));
+    all.restart(all.graph());
+    all.settle();
+    all.write([700]);
+    all.settle();
+    assert_eq!(all.graph().count(State::Dead), 40);
+    assert!(all.graph().links(740, 0).len() >= 6);
+}
+
+#[test]
+fn vectors_are_linked_while_a_reload_lacks_memory() {
+    let mut all = filled(SMALL, SHAPES[0].1, 300);
+    let mut graph = Graph::clone(&all.graph());
+    graph.needs_reload = true;
+    all.restart(Arc::new(graph));
+    all.write(300..310);
+    all.step();
+    all.index
+        .advance(1, &mut Room::default(), &mut Default::default());
+    let room = || Room {
+        spare: 50_000,
+        job_max: 20_000,
+        taken: [0; 2],
+    };
+    while let Some(job) = all.index.advance_graphs(all.pace, &mut room()) {
+        job();
+    }
+    assert!(all.graph().needs_reload && all.graph().linked() == 310);
+    all.settle();
+    assert!(!all.graph().needs_reload);
 }
 
 #[test]
