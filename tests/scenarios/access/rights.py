@@ -50,12 +50,12 @@ SIMILAR = {
     **{f"json.{name}": ["LSET", "KEY", "1", "1"] for name in (
         "arrappend", "arrinsert", "arrtrim", "clear", "del", "forget", "merge", "set", "strappend")},
     **{f"json.{name}": ["BLPOP", "KEY", "1"] for name in ("arrpop", "numincrby", "nummultby", "numpowby", "toggle")},
-    **{f"{kind}.{name}": ["GET", "KEY"] for kind in ("bf", "cf") for name in (
+    **{f"{kind}.{name}": ["HGET", "KEY", "f"] for kind in ("bf", "cf") for name in (
         "debug", "exists", "info", "mexists", "scandump")},
     **{f"{kind}.{name}": ["LSET", "KEY", "1", "1"] for kind in ("bf", "cf") for name in (
         "add", "insert", "loadchunk", "reserve")},
     **dict.fromkeys(("bf.madd", "cf.addnx", "cf.compact", "cf.insertnx"), ["LSET", "KEY", "1", "1"]),
-    "bf.card": ["GET", "KEY"], "cf.count": ["GET", "KEY"], "cf.del": ["HDEL", "KEY", "f"],
+    "bf.card": ["HGET", "KEY", "f"], "cf.count": ["HGET", "KEY", "f"], "cf.del": ["HDEL", "KEY", "f"],
     "json.mget": ["SUNION", 1, 2], "json.mset": ["DEL", 1, 4],
     "json.debug|memory": ["LINDEX", 2, "1"], "json.debug|help": ["MEMORY", "HELP"],
     **{f"ft.{name}": ["SCAN", "0"] for name in (
