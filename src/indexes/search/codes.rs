@@ -231,7 +231,7 @@ impl Coder {
         (3.0 / (self.space.dimensions as f32).sqrt()).min(1.0)
     }
 
-    /// A lower bound of the exact distance for the estimate of a query. It is certain if the `share` of the errors is 1.
+    /// A lower bound of the exact distance for a query's estimate. It is certain if the `share` of the errors is 1.
     #[inline]
     pub(super) fn least(&self, estimate: f32, [query, node]: [Scale; 2], share: f32) -> f64 {
         if estimate == f32::INFINITY {

@@ -91,7 +91,7 @@ impl View {
         for layer in &self.layers {
             match layer {
                 Layer::With(changes) => {
-                    part::change(definition, &mut self.parts, PRIVATE_BUILD, changes)
+                    part::change(definition, &mut self.parts, PRIVATE_BUILD, changes);
                 }
                 Layer::Without(hidden) => self.parts.iter_mut().for_each(|it| it.hide(&**hidden)),
             }

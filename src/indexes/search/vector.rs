@@ -250,7 +250,7 @@ impl Space {
                     space.hints.width = Some(own.number(option)?).filter(|&it| it > 0);
                 }
                 ("HNSW" | "SVS-VAMANA", "EPSILON") => {
-                    space.hints.epsilon = Some(own.within(option, 0.0..)?)
+                    space.hints.epsilon = Some(own.within(option, 0.0..)?);
                 }
                 ("HNSW", "RERANK") => _ = own.one_of(option, &["TRUE", "FALSE"])?,
                 ("SVS-VAMANA", "COMPRESSION") => _ = own.one_of(option, &COMPRESSIONS)?,
