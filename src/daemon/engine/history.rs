@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::directory::files::parse_snapshot_name;
 use crate::disk::wal::is_full;
-use crate::disk::{FileInfo, history};
+use crate::disk::{FileInfo, cache, history};
 use crate::reactor::timer::Nanos;
 
 use super::{Engine, Thread};
@@ -60,7 +60,8 @@ impl<T: Default + 'static> Engine<T> {
 }
 
 /// The space that the history leaves free: enough to restore its largest state, with a margin of a quarter. On a disk
-/// that is too small for that, the history keeps half of the space that other files leave.
+/// that is too small for that, the history keeps half of the space that other files leave. The [`cache`] counts
+/// as free space, so that it costs no history.
 fn headroom(files: &[FileInfo], keys_bytes: u64, free_bytes: u64) -> u64 {
     let mut largest: BTreeMap<u16, u64> = BTreeMap::new();
     for file in files {
@@ -72,9 +73,11 @@ fn headroom(files: &[FileInfo], keys_bytes: u64, free_bytes: u64) -> u64 {
     }
     let restored = keys_bytes.max(largest.values().sum());
     let wanted = restored + restored / 4 + LOG_HEADROOM_BYTES;
+    let free_bytes = free_bytes + cache::bytes(files);
     wanted
         .min(free_bytes.midpoint(history::bytes(files)))
         .min(free_bytes + expendable_bytes(files))
+        .saturating_sub(cache::bytes(files))
 }
 
 /// The bytes of the history before the snapshot that each shard has replaced last. That one may be the only copy of
@@ -113,5 +116,14 @@ mod tests {
         assert_eq!(headroom(&files, 0, 4 * GIB), 4 * GIB);
         files.insert(0, file(5, "wal-1", GIB / 2));
         assert_eq!(headroom(&files, 0, 4 * GIB), 4 * GIB + GIB / 2);
+        let name = format!("{}.tmp", cache::GraphName::of(0, 0, b"index").text());
+        files.push(FileInfo {
+            name,
+            bytes: 3 * GIB,
+        });
+        assert!(
+            headroom(&files, 0, 3 * GIB) < 3 * GIB,
+            "the cache shortens the history"
+        );
     }
 }

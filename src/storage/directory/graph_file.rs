@@ -10,6 +10,7 @@ use marline_indexes::search::definition::Definition;
 use marline_indexes::search::graph::Graph;
 
 use super::files::Files;
+use crate::disk::Damage;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::testing::buggify::{self, Size};
@@ -26,7 +27,10 @@ impl Write for BlockWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let reserve = 2 * self.files.segment_bytes + self.files.ballast_bytes;
         if self.files.disk.free_bytes().is_some_and(|it| it < reserve) {
-            return Err(io::Error::other("the log needs the remaining disk space"));
+            return Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                "the log needs the remaining disk space",
+            ));
         }
         let len = bytes
             .len()
@@ -137,4 +141,10 @@ pub fn load(
         0 => Ok((graphs, key_id)),
         _ => Err(io::Error::other("unexpected bytes after the last graph")),
     }
+}
+
+/// Whether a [`load`] that has failed with this error may succeed later.
+pub fn is_transient(error: &io::Error) -> bool {
+    let damage = error.get_ref().and_then(|it| it.downcast_ref::<Damage>());
+    error.kind() == io::ErrorKind::OutOfMemory || damage.is_some_and(Damage::is_unreadable)
 }

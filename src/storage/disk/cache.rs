@@ -1,6 +1,6 @@
 //! The names of the files with vector graphs. They are a cache: any of them may be removed at any time.
 
-use super::Disk;
+use super::{Disk, FileInfo};
 
 /// The name of the file with the graphs of one index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +43,15 @@ impl GraphName {
 /// Whether a file belongs to the cache. It may be incomplete.
 pub(super) fn contains(name: &str) -> bool {
     GraphName::parse(name.strip_suffix(super::publish::TEMPORARY).unwrap_or(name)).is_some()
+}
+
+/// The bytes of the cache among these files.
+pub fn bytes(files: &[FileInfo]) -> u64 {
+    files
+        .iter()
+        .filter(|it| contains(&it.name))
+        .map(|it| it.bytes)
+        .sum()
 }
 
 /// Removes the largest file of the cache. Returns false if nothing was removed.

@@ -203,6 +203,11 @@ impl Damage {
         self.reason.starts_with("encryption key ") || self.reason.starts_with("encrypted with key ")
     }
 
+    /// Whether a read has failed.
+    pub fn is_unreadable(&self) -> bool {
+        self.reason.starts_with("cannot be read")
+    }
+
     /// A failed read at a position in a file.
     pub fn unreadable(file: &str, offset: u64, error: &io::Error) -> Damage {
         Damage::new(file, offset, format!("cannot be read: {error}")).of_intact_file()

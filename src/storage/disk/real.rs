@@ -91,7 +91,7 @@ pub(super) fn named(name: impl fmt::Display) -> impl FnOnce(io::Error) -> io::Er
 }
 
 /// Whether a call has failed because too many files are open.
-pub(super) fn lacks_descriptors(error: &io::Error) -> bool {
+pub fn lacks_descriptors(error: &io::Error) -> bool {
     let named = error.get_ref().and_then(|it| it.downcast_ref::<Named>());
     named.is_some_and(|it| matches!(it.error.raw_os_error(), Some(ENFILE | EMFILE)))
 }

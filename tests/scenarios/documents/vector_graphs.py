@@ -230,15 +230,15 @@ def a_backup_has_no_graph_and_its_restore_builds_one(tmp_path):
 
 @scenario(only_marline=True, seconds=180)
 def a_graph_outlasts_a_failover_and_a_snapshot_from_the_leader():
-    with balanced_cluster() as (cluster, balancer):
+    with balanced_cluster() as (cluster, balancer), balancer.connect() as client:
         fill(balancer)
         for node in cluster.nodes:
             wait_until_saved(node)
         former = cluster.leader_of("0")
         former.kill()
         equal(info(cluster.leader_of("0"))["marline_search_vectors_waiting"], "0")
-        check_recall(balancer)
-        expect(balancer, ("SET missed 1", "OK"))
+        check_recall(client)
+        expect(client, ("SET missed 1", "OK"))
         # After a restart, these have no log entry from before their snapshots.
         for node in cluster.running():
             cluster.wait_until_caught_up()
@@ -249,7 +249,7 @@ def a_graph_outlasts_a_failover_and_a_snapshot_from_the_leader():
         cluster.wait_until_equal()
         wait_until_saved(former)
         check_loaded(former)
-        check_recall(balancer)
+        check_recall(client)
 
 
 @scenario(only_marline=True, seconds=240)
@@ -314,10 +314,13 @@ def a_file_that_cannot_be_written_is_skipped():
         obstacle.mkdir()
         fill(node, range(COUNT, 2 * COUNT), ())
         wait_for_log(node, "cannot save vector graphs")
+        equal(len(files(node)), 1, "former files")
         expect(node, ("SAVE", "OK"))
         check_recall(node, range(2 * COUNT))
         obstacle.rmdir()
         wait_until_saved(node, 2 * COUNT)
+        restart(node)
+        check_loaded(node, 2 * COUNT)
 
 
 @scenario(only_marline=True, seconds=120)

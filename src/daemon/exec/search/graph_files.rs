@@ -15,13 +15,15 @@ use marline_indexes::search::index::Index;
 use crate::directory::files::Files;
 use crate::directory::graph_file;
 use crate::disk::cache::GraphName;
+use crate::disk::real::lacks_descriptors;
+use crate::disk::wal::is_full;
 use crate::node::{Node, Stopping};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::store::indexing::state::{Cache, Saved};
 
 const ROUND_NANOS: Nanos = 500_000_000;
-/// Time between two attempts to write a file that is missing.
+/// Time between two attempts to write a file.
 const RETRY_NANOS: Nanos = 10_000_000_000;
 /// Time between two saves for each node of a graph: about 6 MB a second.
 const NODE_NANOS: Nanos = 20_000;
@@ -30,6 +32,9 @@ const BUSY_DIVISOR: u64 = 10;
 /// The same for a graph that has stopped changing.
 const QUIET_DIVISOR: u64 = 100;
 
+/// The rounds that try to load a file, while the process lacks memory or file descriptors.
+const LOADS_MAX: u8 = 20;
+
 /// An index that waits for its file.
 struct Load {
     db: u8,
@@ -37,6 +42,7 @@ struct Load {
     file: Option<GraphName>,
     graphs: Vec<Arc<Graph>>,
     saved: Option<Saved>,
+    may_retry: bool,
 }
 
 /// The work for one shard.
@@ -58,7 +64,8 @@ struct Plan {
 }
 
 impl Plan {
-    fn add_load(&mut self, name: GraphName, index: &Index) {
+    fn add_load(&mut self, name: GraphName, index: &Index, cache: &mut Cache) {
+        cache.loads = cache.loads.saturating_add(1);
         // A SWAPDB may have preceded the stop.
         let mut others = self.listed.range(
             GraphName { db: 0, ..name }..=GraphName {
@@ -74,6 +81,7 @@ impl Plan {
             file,
             graphs: Vec::new(),
             saved: None,
+            may_retry: cache.loads < LOADS_MAX,
         });
     }
 
@@ -99,7 +107,7 @@ impl Plan {
         self.kept.extend(saved.is_some().then_some(name));
         let (is_outdated, is_due) = match saved {
             None => (true, true),
-            Some(saved) if !self.listed.contains(&name) => (
+            Some(saved) if cache.has_failed || !self.listed.contains(&name) => (
                 true,
                 self.is_final || present.at >= saved.at + RETRY_NANOS + nodes * NODE_NANOS,
             ),
@@ -120,10 +128,9 @@ impl Plan {
                 (changed * QUIET_DIVISOR >= nodes, self.is_final || is_due)
             }
         };
-        self.unsaved += usize::from(is_outdated || !is_quiet);
+        self.unsaved += usize::from(is_outdated || !is_quiet || index.graph_progress().waiting > 0);
         if is_due && self.may_write {
-            cache.saved = Some(present);
-            self.kept.insert(name);
+            (cache.saved, cache.is_saving) = (Some(present), true);
             self.saves.push((name, graphs));
         }
     }
@@ -136,8 +143,8 @@ impl Plan {
 
     /// Runs on another thread. The loaded graphs may take `spare_bytes`.
     fn run(mut self, files: &Files, mut spare_bytes: usize) -> Plan {
-        for load in &mut self.loads {
-            let Some(file) = load.file else { continue };
+        self.loads.retain_mut(|load| {
+            let Some(file) = load.file else { return true };
             let name = file.text();
             match graph_file::load(files, &name, &load.definition, spare_bytes) {
                 Ok((graphs, key_id)) => {
@@ -154,17 +161,22 @@ impl Plan {
                         }),
                     );
                 }
+                Err(error) if load.may_retry && graph_file::is_transient(&error) => return false,
                 Err(error) => log::warn!(
                     "cannot use the cache {name} ({error}): its vector graphs are built again"
                 ),
             }
-        }
+            true
+        });
         for (name, graphs) in self.saves.drain(..) {
             if let Err(error) = graph_file::save(files, &name.text(), &graphs) {
-                // The former file may have a retired key, or the space that the next attempt needs.
-                self.kept.remove(&name);
-                self.listed.insert(name);
+                // The next attempt may need the space of the former file.
+                if is_full(&error) && !lacks_descriptors(&error) {
+                    self.kept.remove(&name);
+                }
                 self.failure = Some(error.to_string());
+            } else {
+                self.kept.insert(name);
             }
         }
         for name in self.listed.difference(&self.kept) {
@@ -289,7 +301,7 @@ fn plan(node: &mut Node, now: Nanos, shard: u16, listed: BTreeSet<GraphName>) ->
         replica.store_mut().for_each_cache(&mut |db, index, cache| {
             let name = GraphName::of(shard, db, &index.definition().name);
             if !cache.is_loaded {
-                plan.add_load(name, index);
+                plan.add_load(name, index, cache);
             } else if has_files {
                 plan.add_save(name, index, cache);
             }
@@ -305,6 +317,10 @@ fn conclude(node: &mut Node, plan: Plan) {
         &mut node.waiting.indexes.graph_files,
     );
     if plan.shard < keyspace.count() {
+        keyspace
+            .shard_mut(plan.shard)
+            .store_mut()
+            .end_graph_saves(plan.failure.is_some());
         for Load {
             db,
             definition,

@@ -28,6 +28,18 @@ impl Databases {
         }
     }
 
+    /// Lets the graphs change again that were being saved.
+    pub fn end_graph_saves(&mut self, has_failed: bool) {
+        for db in 0..self.stores.len() as u8 {
+            if let Some(indexing) = self.committed_dict(db).indexing.as_deref_mut() {
+                for (name, cache) in indexing.caches.iter_mut().filter(|it| it.1.is_saving) {
+                    (cache.is_saving, cache.has_failed) = (false, has_failed);
+                    indexing.agenda.due.insert(Arc::clone(name));
+                }
+            }
+        }
+    }
+
     /// Gives an index the graphs of its file, if it had one, and lets its graphs change from now on.
     pub fn restore_graphs(
         &mut self,

@@ -19,6 +19,8 @@ pub(super) struct Live {
     pub(super) index: Index,
     /// Whether its tail is indexed now, however short it is.
     pub(super) is_wanted: bool,
+    /// Whether its graphs have begun to follow its documents.
+    pub(super) is_linking: bool,
     /// Its memory at its last visit.
     pub(super) footprint: Footprint,
 }
@@ -43,6 +45,12 @@ pub struct Saved {
 pub struct Cache {
     /// Whether the node has looked for the file. The graphs do not change before.
     pub is_loaded: bool,
+    /// The attempts to load the file.
+    pub loads: u8,
+    /// Whether the file is being written. The graphs do not change meanwhile, which would copy their pages.
+    pub is_saving: bool,
+    /// Whether the last save has failed.
+    pub has_failed: bool,
     /// What the file has.
     pub saved: Option<Saved>,
     /// The number of changes that the graphs had when the node last examined them.
@@ -253,6 +261,7 @@ impl Indexing {
         let live = Live {
             index,
             is_wanted: false,
+            is_linking: false,
             footprint: Footprint::default(),
         };
         self.live.insert(name, live);

@@ -282,12 +282,26 @@ impl Indexing {
         }
     }
 
+    /// Whether the graphs of an index may change. They drop the nodes of all vectors that the index lacks.
+    fn may_link(&self, name: &Name) -> bool {
+        let is_complete = |it: &Live| {
+            it.is_linking || self.is_scanned(name) && !self.has_marked(it.index.definition())
+        };
+        self.live.get(name).is_some_and(is_complete)
+            && self
+                .caches
+                .get(name)
+                .is_none_or(|it| it.is_loaded && !it.is_saving)
+    }
+
     /// Exchanges the work of an index with other threads, and notes what it waits for.
     fn visit(&mut self, upkeep: &mut Upkeep, name: &Name, lag_max: usize) {
-        // A graph drops the nodes of all vectors that its index lacks.
-        let may_link = self.is_scanned(name) && self.caches.get(name).is_none_or(|it| it.is_loaded);
+        let may_link = self.may_link(name);
         let Some(Live {
-            index, is_wanted, ..
+            index,
+            is_wanted,
+            is_linking,
+            ..
         }) = self.live.get_mut(name)
         else {
             return;
@@ -304,6 +318,7 @@ impl Indexing {
             () => size(TAIL_MIN),
         };
         let has_room = index.advance(tail_min, &mut upkeep.room, &mut jobs);
+        *is_linking |= may_link;
         let linking = Vec::from_iter(may_link.then(|| upkeep.graph_job(index)).flatten());
         for (all, own) in upkeep
             .jobs
