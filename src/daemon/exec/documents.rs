@@ -9,7 +9,6 @@
 //! are unchanged; otherwise the command runs on this thread, as it does in a transaction or a script.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::command::data::{Command, Many};
 use crate::command::modules::{ModuleCall, json};
@@ -22,11 +21,12 @@ use crate::node::documents::{Job, Requester};
 use crate::node::loans::Awaited;
 use crate::reactor::backend::Background;
 use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
 use crate::store::modules::json::briefly;
 use crate::store::modules::json::detached::Detached;
 
 /// The time after which a result is dropped if its request has not run again.
-const UNCLAIMED: Duration = Duration::from_secs(10);
+const UNCLAIMED_NANOS: Nanos = 10_000_000_000;
 
 /// Whether a command is one on JSON documents.
 pub(super) fn is_json(command: &Command<'_>) -> bool {
@@ -125,6 +125,7 @@ fn start(ctx: &mut Context<'_, '_, '_>, command: &Command<'_>) {
         token: Arc::default(),
         read_in_term: (is_committed && !is_write && !may_be_cached).then(|| term(ctx)),
         result: None,
+        expires_at: Nanos::MAX,
     };
     let (token, format, bytes_max) = (
         Arc::downgrade(&job.token),
@@ -145,16 +146,11 @@ fn start(ctx: &mut Context<'_, '_, '_>, command: &Command<'_>) {
             else {
                 return cx.net.defer_to_thread(move || drop(result), |_, ()| {});
             };
-            job.result = result;
+            (job.result, job.expires_at) = (result, cx.net.now() + UNCLAIMED_NANOS);
             match requester {
                 (conn, None) => cx.net.post(conn, Message::Resume),
                 (_, Some(_)) => cx.app.loans.is_due = true,
             }
-            cx.net.call_later(UNCLAIMED, move |cx| {
-                if token.strong_count() > 0 {
-                    remove(cx.app, &mut cx.net, requester);
-                }
-            });
         });
 }
 
@@ -190,5 +186,13 @@ pub fn remove(node: &mut Node, net: &mut Net<'_, Node>, requester: Requester) {
         .and_then(|it| it.result)
     {
         net.defer_to_thread(move || drop(result), |_, ()| {});
+    }
+}
+
+/// Drops the results of requests that have not run again, such as those that a former leader has rejected.
+pub(super) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
+    let (jobs, now) = (&mut node.waiting.documents.all, net.now());
+    for job in jobs.extract_if(.., |_, it| it.expires_at <= now) {
+        net.defer_to_thread(move || drop(job), |_, ()| {});
     }
 }

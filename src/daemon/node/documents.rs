@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
 use crate::store::modules::Rejection;
 use crate::store::modules::json::detached::{Detached, Output};
 
@@ -22,6 +23,8 @@ pub struct Job {
     pub read_in_term: Option<u64>,
     /// Its result, when the other thread has ended.
     pub result: Option<Finished>,
+    /// When that result is dropped if the request has not run again.
+    pub expires_at: Nanos,
 }
 
 /// All jobs of a node.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{cursors, parts, pressure, purge, room};
+use crate::exec::documents;
 use crate::node::Node;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Background;
@@ -31,6 +32,7 @@ pub(super) fn advance(cx: &mut Cx<'_, Node>) {
         cx.app.waiting.indexes.tidy_at = now + TIDY_NANOS;
         cursors::expire(cx.app, &mut cx.net);
         parts::expire(cx);
+        documents::expire(cx.app, &mut cx.net);
     }
     let mut upkeep = Upkeep::of_turn(room::for_jobs(cx.app), room::may_scan(cx.app));
     upkeep.is_thorough = is_thorough;
