@@ -120,15 +120,15 @@ impl Probabilistic {
         let (kind, request) = pending.expect("a reply has a request");
         match (request, &mut self.counts[kind]) {
             (Request::Create, counts) if reply == "OK" || reply.contains("exists") => {
-                *counts = Some(0..=0)
+                *counts = Some(0..=0);
             }
             (Request::Add, Some(counts)) if !reply.starts_with('-') => {
-                *counts = counts.start() + 1..=*counts.end()
+                *counts = counts.start() + 1..=*counts.end();
             }
             (Request::Count, Some(counts))
                 if reply.parse().is_ok_and(|it: u64| counts.contains(&it)) =>
             {
-                self.checked += 1
+                self.checked += 1;
             }
             (_, counts) => panic!(
                 "{} has {counts:?} items, but the reply is {reply}",

@@ -100,7 +100,7 @@ fn damage(rng: &mut fastrand::Rng, part: &mut Part) {
         Part::Integer(it) => {
             *it = rng
                 .choice([0, 1, *it ^ 1, *it ^ 1 << 32, u64::MAX])
-                .unwrap()
+                .unwrap();
         }
         Part::Double(it) => *it = rng.choice(doubles).unwrap(),
         Part::String(it) => {

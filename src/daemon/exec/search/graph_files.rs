@@ -244,8 +244,8 @@ fn continue_round(cx: &mut Cx<'_, Node>, shard: u16, mut listed: BTreeSet<GraphN
         match later {
             Some(later) => {
                 _ = cx.net.call_later(Duration::ZERO, move |cx| {
-                    continue_round(cx, shard + 1, later)
-                })
+                    continue_round(cx, shard + 1, later);
+                });
             }
             None => cx.app.waiting.indexes.graph_files.is_running = false,
         }

@@ -57,7 +57,7 @@ fn both_parsers_accept_the_same_texts_and_return_the_same_bytes() {
             deserialize(text, None).ok(),
             "{}",
             text.escape_ascii()
-        )
+        );
     };
     let mut rng = Rng::with_seed(1);
     for _ in 0..10_000 {

@@ -231,15 +231,15 @@ impl Indexing {
             }
         }
         for definition in new {
-            self.begin(definition);
+            self.begin(&definition);
         }
     }
 
     /// Adds an empty index, which waits for the next scan. It replaces one with the same name, and keeps its graphs.
-    pub(super) fn begin(&mut self, definition: Arc<Definition>) {
+    pub(super) fn begin(&mut self, definition: &Arc<Definition>) {
         let name = Name::from(&definition.name[..]);
         let (mut index, cache) = (
-            Index::new(Arc::clone(&definition)),
+            Index::new(Arc::clone(definition)),
             self.caches.remove(&name),
         );
         let mut cache = cache.unwrap_or_default();
@@ -250,13 +250,13 @@ impl Indexing {
             let old = Arc::clone(old.definition());
             cache
                 .saved
-                .take_if(|_| Graph::identities(&old) != Graph::identities(&definition));
+                .take_if(|_| Graph::identities(&old) != Graph::identities(definition));
             self.end(&old);
         }
-        if !Graph::identities(&definition).is_empty() {
+        if !Graph::identities(definition).is_empty() {
             self.caches.insert(Arc::clone(&name), cache);
         }
-        self.prefixes.add(&name, &definition);
+        self.prefixes.add(&name, definition);
         self.agenda.unscanned.insert(Arc::clone(&name));
         let live = Live {
             index,

@@ -227,7 +227,7 @@ impl Indexing {
         if count > lag_max {
             let all = self.live.values().map(|it| it.index.definition());
             for definition in Vec::from_iter(all.filter(|it| self.has_marked(it)).cloned()) {
-                self.scan_again(definition);
+                self.scan_again(&definition);
             }
             let marked = std::mem::take(&mut self.marked);
             upkeep.jobs[0].push(Box::new(move || drop(marked)));
@@ -244,7 +244,7 @@ impl Indexing {
     }
 
     /// Gives up an index that is too far behind. Followers and deletions do not wait for it.
-    fn scan_again(&mut self, definition: Arc<Definition>) {
+    fn scan_again(&mut self, definition: &Arc<Definition>) {
         self.begin(definition);
     }
 
@@ -308,7 +308,7 @@ impl Indexing {
         };
         if index.tail_len() > lag_max {
             let definition = Arc::clone(index.definition());
-            return self.scan_again(definition);
+            return self.scan_again(&definition);
         }
         let (agenda, mut jobs) = (&mut self.agenda, [Vec::new(), Vec::new()]);
         let is_scanning = agenda.scanning.contains(name);

@@ -47,7 +47,7 @@ pub(super) fn reply_chunk(position: i64, rest: &[u8], reply: &mut Reply<'_>) {
 pub(super) fn put(key: &mut ModuleKey<'_, '_, '_>, len: usize, at: usize, bytes: &[u8]) {
     let range = at..at + bytes.len();
     key.overwrite(len, Some(range.clone()), |all| {
-        all[range].copy_from_slice(bytes)
+        all[range].copy_from_slice(bytes);
     });
 }
 

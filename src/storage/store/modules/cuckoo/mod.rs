@@ -138,7 +138,7 @@ fn write(
         }
         _ if editor.header.count >= EXPANSIONS_MAX => return Err(TOO_MANY),
         cuckoo::ADD | cuckoo::ADDNX => {
-            reply.boolean(add(&mut editor, items.next().ok_or(BAD_DATA)?)?)
+            reply.boolean(add(&mut editor, items.next().ok_or(BAD_DATA)?)?);
         }
         _ => {
             let has_booleans = matches!(reply.format(), ReplyFormat::Resp3 | ReplyFormat::Json);
