@@ -23,7 +23,8 @@ use crate::reactor::backend::Background;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::modules::json::briefly;
-use crate::store::modules::json::detached::Detached;
+use crate::store::modules::json::detached::{Detached, Part};
+use crate::store::working;
 
 /// The time after which a result is dropped if its request has not run again.
 const UNCLAIMED_NANOS: Nanos = 10_000_000_000;
@@ -58,6 +59,22 @@ fn calls<'a>(command: &Command<'a>) -> Vec<(&'a [u8], ModuleCall<'a>)> {
     }
 }
 
+/// The most bytes that the job of such a command takes before it runs.
+#[cold]
+fn job_bytes(command: &Command<'_>) -> usize {
+    let of_word = |word: &[u8]| 2 * (word.len() + size_of::<&[u8]>());
+    let of_call = |(key, call): (&[u8], ModuleCall<'_>)| {
+        Part::BYTES_MAX + key.len() + call.args.iter().map(of_word).sum::<usize>()
+    };
+    match *command {
+        Command::Many(Many::ModuleReads { keys, call }) => {
+            keys.iter().map(|key| of_call((key, call))).sum()
+        }
+        Command::Many(Many::Planned(planned)) => planned.calls().map(of_call).sum(),
+        _ => calls(command).into_iter().map(of_call).sum(),
+    }
+}
+
 fn requester(ctx: &Context<'_, '_, '_>) -> Requester {
     (ctx.conn, ctx.request.ticket.map(|it| it.number))
 }
@@ -77,8 +94,11 @@ pub(super) fn execute(ctx: &mut Context<'_, '_, '_>, command: &Command<'_>) -> F
         None if briefly(|| ctx.interpret(command)) => {}
         None => {
             ctx.reply.discard_from(before);
-            start(ctx, command);
-            return wait(ctx);
+            if working::ask(job_bytes(command)).is_ok() {
+                start(ctx, command);
+                return wait(ctx);
+            }
+            ctx.interpret(command);
         }
         Some(false) => return wait(ctx),
         Some(true) => finish(ctx, command),
@@ -189,7 +209,7 @@ pub fn remove(node: &mut Node, net: &mut Net<'_, Node>, requester: Requester) {
     }
 }
 
-/// Drops the results of requests that have not run again, such as those that a former leader has rejected.
+/// Drops the results of requests that have not run again, for example during `CLIENT PAUSE`.
 pub(super) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
     let (jobs, now) = (&mut node.waiting.documents.all, net.now());
     for job in jobs.extract_if(.., |_, it| it.expires_at <= now) {

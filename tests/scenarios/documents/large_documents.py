@@ -7,7 +7,7 @@ from support.deployment import Error, expect, has_reply, info, pipeline, transac
 from support.harness import check, equal, scenario
 from support.http import Client
 from support.resp import encode
-from support.server import eventually
+from support.server import Server, eventually
 
 NUMBERS = list(range(40_000))
 TEXT = json.dumps(NUMBERS, separators=(",", ":")).encode()
@@ -99,3 +99,20 @@ def the_memory_of_a_waiting_command_does_not_count_for_maxmemory(server):
     limit = int(info(server)["used_memory"]) + (28 << 20)
     expect(server, (f"CONFIG SET maxmemory {limit}", "OK"))
     expect(server, (("JSON.SET", "k", "$", json.dumps(["x" * 1000] * 10_000)), "OK"), ("JSON.ARRLEN k", 10_000))
+
+
+@scenario()
+def a_long_write_is_executed_although_its_reply_is_too_long():
+    with Server(options=["--client-output-limit", "1mb"]) as node:
+        expect(node, (("JSON.SET", "k", "$", b"[%s]" % STRING), "OK"))
+        expect(node, ("JSON.ARRPOP k $", Error("too long")), ("JSON.ARRLEN k", 0))
+
+
+@scenario(seconds=120)
+def reads_of_many_keys_stay_within_the_memory_of_the_process():
+    limit = ["prlimit", f"--data={400 << 20}"]
+    with Server(options=["--client-output-limit", "1gb"], prefix=limit) as node:
+        expect(node, (("JSON.MSET", "k", "$", json.dumps({"a": 1, "p": "x" * 490}), "long", "$", STRING), "OK"))
+        equal(node.call("JSON.MGET", *["k"] * 600_000, ".a", timeout=120), [b"1"] * 600_000)
+        equal(node.call("JSON.MGET", *["long"] * 300, ".", timeout=120), Error())
+        expect(node, ("JSON.GET k .a", b"1"))

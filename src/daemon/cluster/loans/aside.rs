@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use super::sharing;
 use crate::command::ranges::MAIN;
+use crate::exec::documents;
 use crate::exec::loans::sharing::{close, on_ended};
 use crate::loan::borrower::Status;
 use crate::node::Node;
@@ -110,6 +111,9 @@ fn step(
     node.metrics.stats.loans.waits += u64::from(!has_waited && is_lock(&progress.awaited));
     if has_ended {
         node.end_unit(progress);
+        if !node.waiting.documents.all.is_empty() {
+            documents::remove(node, net, (place.0.0, Some(request.head.id)));
+        }
     } else if progress.referral.is_some() {
         refer(node, net, &request, progress);
     }

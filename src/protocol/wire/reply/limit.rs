@@ -43,6 +43,13 @@ impl Reply<'_> {
         self.is_over_limit
     }
 
+    /// Records that a value was omitted because it exceeds the limit.
+    #[doc(hidden)]
+    pub fn omit(&mut self) {
+        self.is_over_limit = true;
+        self.nil();
+    }
+
     /// If a string was omitted, replaces everything after the first `len` bytes by an error.
     #[inline]
     pub fn fail_if_over_limit(&mut self, len: usize) {

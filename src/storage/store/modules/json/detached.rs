@@ -9,11 +9,12 @@ use super::{BUILT, check_patch, run, tree_of, write_answer};
 use crate::command::modules::json;
 use crate::command::op::Encoding;
 use crate::shared::{SHARED_BYTES_MIN, Shared, SharedSlice};
+use crate::store::memory::entry::INLINE_BYTES_MAX;
 use crate::store::modules::Rejection;
 use crate::store::modules::key::Stored;
 use crate::store::structures::large::Large;
 use crate::store::{Entry, WRONG_TYPE, working};
-use crate::wire::reply::{REPLY_TOO_LONG, Reply, ReplyFormat};
+use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::OwnedArgs;
 
 /// The value of a key at one moment. Later changes of the key copy what it shares with the store.
@@ -75,6 +76,9 @@ pub struct Part {
 }
 
 impl Part {
+    /// The most bytes that one takes besides its key and arguments: a short value is copied.
+    pub const BYTES_MAX: usize = size_of::<Part>() + 2 * INLINE_BYTES_MAX;
+
     /// A part that has not run.
     pub fn new(key: &[u8], version: Version) -> Part {
         Part {
@@ -111,6 +115,8 @@ pub enum Output {
     Text(Shared),
     /// Any other reply, encoded.
     Encoded(Vec<u8>),
+    /// It exceeds the limit of replies. The patches still count.
+    TooLong,
 }
 
 impl Detached {
@@ -137,8 +143,17 @@ impl Detached {
             let call = json::TYPE.call(self.operation, args.args());
             if name == "json.mget" {
                 match run(part.version.stored().unwrap_or(None), call, format) {
-                    Ok(outcome) => write_answer(&outcome.answer, &mut reply),
+                    Ok(outcome) => {
+                        if let Answer::Bulk(text) = &outcome.answer {
+                            // The buffer may double.
+                            working::ask(2 * (reply.len() + text.len()))?;
+                        }
+                        write_answer(&outcome.answer, &mut reply);
+                    }
                     Err(text) => reply.error(&text),
+                }
+                if reply.is_over_limit() {
+                    break;
                 }
                 continue;
             }
@@ -162,7 +177,7 @@ impl Detached {
             }
         }
         if reply.is_over_limit() {
-            return Err(REPLY_TOO_LONG.into());
+            return Ok(Output::TooLong);
         }
         working::ask(out.len())?;
         Ok(Output::Encoded(out))
@@ -196,7 +211,10 @@ impl Output {
                 reply.shared(SharedSlice::new(text.clone(), 0..text.len()));
             }
             Output::Text(text) => reply.bulk(text),
-            Output::Encoded(bytes) => reply.raw(bytes),
+            Output::Encoded(bytes) if reply.total_len() + bytes.len() <= reply.bytes_max() => {
+                reply.raw(bytes)
+            }
+            Output::Encoded(_) | Output::TooLong => reply.omit(),
         }
     }
 }
