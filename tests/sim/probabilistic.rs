@@ -122,6 +122,10 @@ impl Probabilistic {
             (Request::Create, counts) if reply == "OK" || reply.contains("exists") => {
                 *counts = Some(0..=0);
             }
+            // A Bloom filter does not count a false positive.
+            (Request::Add, Some(counts)) if kind == 0 && reply == "0" => {
+                *counts = *counts.start()..=counts.end() - 1;
+            }
             (Request::Add, Some(counts)) if !reply.starts_with('-') => {
                 *counts = counts.start() + 1..=*counts.end();
             }

@@ -212,7 +212,7 @@ impl Output {
             }
             Output::Text(text) => reply.bulk(text),
             Output::Encoded(bytes) if reply.total_len() + bytes.len() <= reply.bytes_max() => {
-                reply.raw(bytes)
+                reply.raw(bytes);
             }
             Output::Encoded(_) | Output::TooLong => reply.omit(),
         }
