@@ -10,19 +10,16 @@ CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/marline"
 SQL_TARGET="$CACHE/sql"
 # Recent versions of Redis and Valkey for benchmarks, each in a directory of its own.
 export MARLINE_PEERS="${MARLINE_PEERS:-$CACHE/peers}"
-# The Rust tests that start real clusters, and the longest simulations. They belong to scripts/verify.
+# The Rust tests that start real clusters, and the longest other ones. They belong to scripts/verify.
 SLOW_RUST_TESTS=(
+    date::tests::every_day_round_trips
     loan_model::unit_that_gives_up_a_shared_loan
     node::cluster::
-    search::tests::graphs::large_
-    scripted::bundles::a_copy_survives
-    scripted::bundles::a_reversal
-    scripted::bundles::a_tag_stays_if
-    scripted::bundles::the_keys_of_a_tag_have_one_owner
+    script::tests::a_script_that_takes_too_much
     scripted::bundles::
     scripted::clocks::a_cluster_works_while_monotonic_clocks_drift
-    scripted::disks::another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full
     scripted::disks::another_node_leads_within_10_s_if_the_disk_of_the_leader_is_slow
+    scripted::disks::another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full
     scripted::eviction::
     scripted::exactly_once::direct::a_failed_write_is_not_repeated
     scripted::exactly_once::rebalancing::
@@ -31,15 +28,25 @@ SLOW_RUST_TESTS=(
     scripted::loans::remote::random_members_and_new_ids
     scripted::loans::remote::small_units_copy_no_large_key
     scripted::machines::a_node_takes_part_3_s_after_its_network_is_back
+    scripted::membership::a_follower_gets_its_snapshot
     scripted::membership::a_follower_that_lags_behind_under_load
     scripted::membership::a_machine_leaves_and_rejoins_with_an_empty_directory
+    scripted::membership::a_member_that_is_paused
     scripted::membership::a_node_joins_under_load_without_client_errors
     scripted::membership::a_running_node_is_removed_under_load
+    scripted::membership::a_snapshot_is_sent_again
     scripted::membership::shards_with_one_replica_move_without_data_loss
+    scripted::readiness::a_restarted_node_is_ready
     scripted::recover_in_place::after_random_losses
     scripted::recover_in_place::recovery_is_repeated
     scripted::secrets::a_node_with_a_wrong_secret_stays_out_and_disturbs_nothing
     scripted::secrets::a_secret_is_replaced_under_load_without_closing_a_link
+    search::tests::graphs::large_
+    shard::plan::number_of_moves
+    shard::plan::plan_reaches_a_balanced_placement
+    shard::plan::replica_ids_are_never_reused
+    shard::target::steps_are_safe
+    store::fields::replicas_that_remove_expired_fields
     store::model::a_scan_returns_each_lasting_key_exactly_once
     tools::client::only_read_only_commands_are_repeated_after_a_missing_reply
 )
