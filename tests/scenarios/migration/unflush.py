@@ -7,7 +7,7 @@ import signal
 from support import moves
 from support.cluster import Cluster
 from support.copying import tool
-from support.deployment import Error, info
+from support.deployment import Deployment, Error, info
 from support.harness import check, contains, equal, run, scenario
 from support.server import Server, eventually
 
@@ -206,3 +206,15 @@ def a_user_without_info_gets_back_the_idempotent_producers_of_a_stream():
         equal([node.call("FLUSHALL"), node.call("ACL", "SETUSER", "default", "-info")], ["OK", "OK"])
         tool("unflush", "--allow-loss", node.address)
         equal([node.call(*add), node.call("XLEN", "events")], [first, 1])
+
+
+@scenario(only_marline=True, seconds=60)
+def a_flush_is_undone_that_not_all_shards_have_logged_yet():
+    with Deployment(is_cluster=True) as deployment:
+        node = deployment.front
+        moves.fill(node)
+        moves.move(node, "SPREAD", moves.PREFIX, "FORCE")
+        deployment.delay_syncs(200)
+        equal(node.call("FLUSHALL"), "OK")
+        tool("unflush", node.address)
+        moves.check_keys(node)

@@ -37,6 +37,11 @@ impl Holder<'_> {
 pub(in crate::tools) fn holders<'o>(source: &Source<'o>) -> Result<Vec<Holder<'o>>, Failure> {
     let targets = match source.is_cluster {
         true => {
+            // A flush is acknowledged before all shards have logged it. DBSIZE waits for them, if it is permitted.
+            let target = source.target.with_default_timeout(members::TIMEOUT);
+            _ = source
+                .open(&target)
+                .map(|mut it| it.call_words(&["DBSIZE"]));
             let map = members::map(&mut source.open(&source.target)?)?;
             let addresses = map.nodes.into_values().map(|it| it.address);
             addresses.map(|it| source.target.with_address(it)).collect()
