@@ -36,18 +36,38 @@ const TYPES: [(&str, &str); 5] = [
 ];
 
 fn run(keyspace: &mut Keyspace, name: &str, rest: &[&[u8]]) -> Value {
-    let words = OwnedArgs::from_iter([name.as_bytes(), b"k"].into_iter().chain(rest.iter().copied()));
-    let (spec, time) = (table::find(name.as_bytes()).expect("a command"), Time::exact(AT_MS));
-    let command = parse::data(spec, words.args(), time, 0).expect("a data command").expect("valid arguments");
+    let words = OwnedArgs::from_iter(
+        [name.as_bytes(), b"k"]
+            .into_iter()
+            .chain(rest.iter().copied()),
+    );
+    let (spec, time) = (
+        table::find(name.as_bytes()).expect("a command"),
+        Time::exact(AT_MS),
+    );
+    let command = parse::data(spec, words.args(), time, 0)
+        .expect("a data command")
+        .expect("valid arguments");
     if let Command::One(op) = &command
         && let Action::ModuleWrite { call } = op.action
         && modules::bytes_after(keyspace.outline(0, b"k", AT_MS), call) > Some(BYTES_MAX)
     {
         return Value::Nil;
     }
-    let scope = Scope { view: View::Latest, ..Scope::default() };
-    let mut interpreter = Interpreter { keyspace, changes: &mut KeyChanges::default(), db: 0, time, scope };
-    let mut replies = decoded(&encoded(ReplyFormat::Resp2, |it| interpreter.execute(&command, it)));
+    let scope = Scope {
+        view: View::Latest,
+        ..Scope::default()
+    };
+    let mut interpreter = Interpreter {
+        keyspace,
+        changes: &mut KeyChanges::default(),
+        db: 0,
+        time,
+        scope,
+    };
+    let mut replies = decoded(&encoded(ReplyFormat::Resp2, |it| {
+        interpreter.execute(&command, it);
+    }));
     assert_eq!(replies.len(), 1, "one reply");
     replies.remove(0)
 }
@@ -84,7 +104,10 @@ fuzz_target!(|data: &[u8]| {
     let Some((&first, rest)) = data.split_first() else {
         return;
     };
-    let (kind, edits) = (TYPES[usize::from(first) % TYPES.len()], rest.as_chunks::<3>().0);
+    let (kind, edits) = (
+        TYPES[usize::from(first) % TYPES.len()],
+        rest.as_chunks::<3>().0,
+    );
     let keyspace = &mut Keyspace::new(1, HashSeed(1, 2));
     run_all(keyspace, kind, 2);
     let mut dump = value_of(keyspace.outline(0, b"k", AT_MS).expect("a value"), AT_MS, 0);
@@ -92,7 +115,9 @@ fuzz_target!(|data: &[u8]| {
         && let Value::Array(mut pair) = run(keyspace, &format!("{}.SCANDUMP", kind.0), &[b"0"])
         && let Some(Value::Bulk(mut header)) = pair.pop()
     {
-        edits.iter().for_each(|&[_, at, byte]| damage(&mut header, at, byte));
+        edits
+            .iter()
+            .for_each(|&[_, at, byte]| damage(&mut header, at, byte));
         run(keyspace, "DEL", &[]);
         run(keyspace, &format!("{}.LOADCHUNK", kind.0), &[b"1", &header]);
         run_all(keyspace, kind, usize::MAX);
@@ -104,7 +129,10 @@ fuzz_target!(|data: &[u8]| {
         }
     }
     let reply = run(keyspace, "RESTORE", &[b"0", &payload(&dump), b"REPLACE"]);
-    assert!(!edits.is_empty() || !matches!(reply, Value::Error(_)), "an intact dump is rejected");
+    assert!(
+        !edits.is_empty() || !matches!(reply, Value::Error(_)),
+        "an intact dump is rejected"
+    );
     run_all(keyspace, kind, usize::MAX);
     run(keyspace, "DUMP", &[]);
 });
