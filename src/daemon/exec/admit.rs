@@ -299,9 +299,11 @@ fn maxmemory_error(node: &Node, old: usize, len: usize) -> Option<&'static str> 
     if memory.bytes_max == 0 || len <= old + UNCHECKED_GROWTH_BYTES_MAX {
         return None;
     }
+    let others = node.engine.keyspace.dataset_bytes().saturating_sub(old);
     let kept = match memory.eviction {
-        Some(_) => 0,
-        None => node.engine.keyspace.dataset_bytes().saturating_sub(old),
+        // No key is evicted during a transaction or a script.
+        Some(_) if others <= memory.bytes_max => 0,
+        _ => others,
     };
     (kept + len > memory.bytes_max).then_some(BEYOND_MAXMEMORY)
 }

@@ -12,7 +12,7 @@ from support.deployment import Error, expect, info, pipeline, script, transactio
 from support.dumps import document, dump, master, module_key, saved, state
 from support.harness import check, contains, equal, scenario
 from support.http import Client
-from support.server import Server
+from support.server import Server, eventually
 from support.sql import ask, rows, sql_cluster
 
 GOLDEN = pathlib.Path(__file__).parents[2] / "golden"
@@ -255,3 +255,25 @@ def a_data_set_of_redis_8_is_imported_queried_backed_up_restored_and_exported(de
         equal(target.call("DEL", *cases, "k:1", "k:2"), len(cases) + 2)
         tool("import", "--verify", target.address, tmp_path / "dump.rdb")
         query(target)
+
+
+@scenario()
+def an_import_fails_for_items_that_only_the_target_refuses(server):
+    in_both = ["BF.INSERT n CAPACITY 1 NONSCALING ITEMS a b c", "BF.ADD n z"]
+    items = " ".join(map(str, range(1300)))
+    too_many = ["CF.RESERVE c 4", f"CF.INSERT c ITEMS {items}"]
+    for commands, code in ((too_many, 1), (in_both, 0)):
+        with (
+            master(dump(), [*commands, "SET done 1"]) as source,
+            Tool("import", "--follow", server.address, source) as running,
+        ):
+            eventually(lambda: server.call("EXISTS", "done"), "the import does not follow")
+            running.wait_for(*["were left out"] * code)
+            equal("no room for some items" in running.interrupt(code=code), bool(code))
+        expect(server, ("FLUSHALL", "OK"))
+
+
+@scenario()
+def a_transaction_exceeds_maxmemory_by_at_most_one_filter():
+    with Server(options=["--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru"]) as node, node.connect() as client:
+        equal(transaction(client, *(f"CF.RESERVE {it} 30000000" for it in "abcd")), ["OK", "OK", NO_FIT, NO_FIT])

@@ -34,6 +34,29 @@ const WHOLE_SCRIPT: &str = "the source has sent a script with an expiry instead 
 /// The header alone would create a filter that has lost its items.
 const MISSING_CHUNKS: &str =
     "Redis replicates only the first chunk of a cuckoo filter: import again once it is loaded";
+/// Redis reports a filter that cannot expand with the same reply, so the source may lack these items too.
+const MISSING_ITEMS: &[u8] =
+    b"the target's filter had no room for some items: compare it with --verify";
+
+/// The error in the reply to a command of the source. Filters report one for each item.
+fn error_of<'a>(name: &[u8], reply: &'a Value) -> Option<&'a [u8]> {
+    let is_in = |group: &[u8]| {
+        name.get(..3)
+            .is_some_and(|it| it.eq_ignore_ascii_case(group))
+    };
+    match reply {
+        // Redis replicates an addition that it has refused for this reason.
+        Value::Error(text) if is_in(b"bf.") && text.ends_with(b"non scaling filter is full") => {
+            None
+        }
+        Value::Error(text) => Some(text),
+        Value::Array(items) if is_in(b"bf.") => items.iter().find_map(|it| error_of(name, it)),
+        Value::Array(items) if is_in(b"cf.") && items.contains(&Value::Int(-1)) => {
+            Some(MISSING_ITEMS)
+        }
+        _ => None,
+    }
+}
 
 /// Why an import has ended early.
 pub(super) enum Stop {
@@ -316,7 +339,7 @@ impl<'o> Applier<'o> {
 
     /// Counts a reply, and prints the first error of each command.
     fn count(&mut self, args: Args<'_>, reply: &Value) -> Result<(), Stop> {
-        let Value::Error(text) = reply else {
+        let Some(text) = error_of(args.at(0), reply) else {
             self.tally.executed += 1;
             return Ok(());
         };

@@ -27,6 +27,7 @@ const OTHER_FORM: &str = "ERR the value has another form than this operation nee
 /// The event of a change that has no notification.
 pub const NO_EVENT: u8 = u8::MAX;
 /// The most bytes of a filter or a sketch. Its dump fits into one argument.
+/// A logged write may have failed in part at this limit, which thus belongs to the format.
 const PADDED_BYTES_MAX: usize = 500 << 20;
 /// The smallest page of the supported systems.
 const PAGE_BYTES: usize = 4 << 10;

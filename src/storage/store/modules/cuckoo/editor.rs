@@ -96,6 +96,7 @@ impl<'a> Editor<'a> {
         }
         let (last, mut former) = (self.last(), Vec::new());
         for nth in 0..iterations {
+            pulse::tick(1);
             self.displacements += 1;
             let slot = last.bucket(item.hash).start + nth % usize::from(self.header.bucket_size);
             item.fingerprint = self.slots.replace(slot, item.fingerprint);
