@@ -3,10 +3,7 @@
 //! A unit that is not admitted yet has done nothing. Its session is [stalled](Stall) and retries it; a forwarded one is
 //! parked. `maxmemory` gates the start of a unit only. The [hard limits](limit_error) also end it, and undo all of it.
 
-use crate::command::data::{Command, Counted, Many};
 use crate::command::id::CommandId;
-use crate::command::modules::{ModuleCall, ModuleType};
-use crate::command::op::Action;
 use crate::command::spec::{CommandSpec, flag};
 use crate::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::disk::wal::PAYLOAD_BYTES_MAX;
@@ -22,14 +19,12 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::section::ENTRY_BYTES_MAX;
 use crate::slot;
-use crate::store::modules::key::checked_len;
-use crate::store::{modules, working};
-use crate::wire::rdb::write;
 use crate::wire::reply::{NO_MEMORY_LEFT, encoded};
 
 use super::eviction::{self, evict};
 use super::once;
-use super::overload::{COPIES, UNCOMMITTED_BYTES_MAX, is_overloaded};
+use super::overload::{UNCOMMITTED_BYTES_MAX, is_overloaded};
+use super::sizes::{LONG_BYTES, Limits, REPLICAS_LACK_MEMORY};
 
 /// Bytes that one unit may log: enough for the longest value, and for the units before it in the same record.
 const CHANGES_BYTES_MAX: usize = 640 << 20;
@@ -38,12 +33,7 @@ const _: () = assert!(
         <= PAYLOAD_BYTES_MAX
         && VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX < CHANGES_BYTES_MAX
 );
-/// Requests and changes of more bytes need memory for their copies before they are accepted.
-pub const LONG_BYTES: usize = 1 << 20;
-/// A value may grow by so many bytes beyond `maxmemory`, as by any short write.
-const UNCHECKED_GROWTH_BYTES_MAX: usize = 64 << 10;
-/// Keys that a full node always deletes with one command, and bytes that it always logs for one transaction.
-const DELETED_KEYS_MIN: usize = 64;
+/// Bytes that a full node always logs for one transaction.
 const LOGGED_BYTES_MIN: u64 = 4 << 10;
 /// How long reads wait for a lease.
 const LEASELESS_NANOS_MAX: Nanos = 10_000_000_000;
@@ -63,11 +53,7 @@ const DISK_FULL: &str = "NOSPACE the disk is full: writes are rejected until the
 const STORE_FULL: &str = "OOM a shard holds 31 GiB of keys and short values, which is the limit: delete keys, or use more shards";
 /// The error of writes that need memory while the node uses more than `maxmemory`, and can evict no key.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
-/// The error of a write whose value would be too large for `maxmemory`.
-const BEYOND_MAXMEMORY: &str = "OOM the value would not fit into 'maxmemory': nothing was changed";
-/// The errors of writes for which no majority of a shard's replicas has the memory, or the disk space.
-const REPLICAS_LACK_MEMORY: &str =
-    "OOM other nodes would exceed the memory of their processes: nothing was changed";
+/// The error of writes for which no majority of a shard's replicas has the disk space.
 const REPLICAS_LACK_SPACE: &str =
     "NOSPACE the disks of other nodes are full: writes are rejected until there is space";
 /// The error of a unit whose changes are too long.
@@ -209,134 +195,7 @@ fn lacks_memory(node: &Node) -> bool {
 
 /// The error of a request of so many bytes, if this node or another one lacks the memory for it.
 pub fn length_error(node: &Node, bytes: usize) -> Option<&'static str> {
-    let of_others = node.peers.as_ref().map(|it| it.conditions.spare_bytes());
-    match bytes.saturating_mul(COPIES) {
-        // This node has one of them already.
-        needed if needed - bytes > node.memory.account.spare_bytes() => Some(NO_MEMORY_LEFT),
-        needed => (needed > of_others?).then_some(REPLICAS_LACK_MEMORY),
-    }
-}
-
-/// The error of a short command that would create a long value for which the process lacks the memory.
-#[inline]
-pub fn growth_error(node: &Node, db: u8, command: &Command<'_>) -> Option<&'static str> {
-    let op = match command {
-        Command::One(op) => op,
-        Command::Many(Many::Planned(planned)) if planned.of.is_probabilistic() => {
-            return planned
-                .calls()
-                .find_map(|(key, call)| padding_error(node, (db, key), call));
-        }
-        Command::Many(Many::Restore { key, payload, .. }) => {
-            return payload_error(node, (db, key), payload);
-        }
-        Command::Many(_) => return None,
-    };
-    let (offset, added) = match &op.action {
-        Action::SetBit { offset, .. } => (Some(offset / 8), 1),
-        Action::SetRange { offset, value } => (Some(*offset), value.len()),
-        Action::BitField { ops } => (Some(ops.iter().map(|op| op.offset / 8).max()?), 1),
-        Action::Append { value } => (None, value.len()),
-        Action::ModuleWrite { call } => return padding_error(node, (db, op.key), *call),
-        _ => return None,
-    };
-    let (engine, spare) = (&node.engine, node.memory.account.spare_bytes());
-    let end = offset.map(|offset| (offset as usize).saturating_add(added));
-    if 3 * end.unwrap_or(VALUE_BYTES_MAX).min(VALUE_BYTES_MAX) <= spare {
-        return None;
-    }
-    let entry = engine.keyspace.outline(op.db, op.key, engine.at_ms());
-    let old = entry.map_or(0, |entry| entry.value.len());
-    let len = Some(end.unwrap_or(old + added)).filter(|&len| len <= VALUE_BYTES_MAX)?;
-    lengthening_error(node, old, len)
-}
-
-/// The error if the process lacks the memory to lengthen a value from `old` to `len` bytes.
-fn lengthening_error(node: &Node, old: usize, len: usize) -> Option<&'static str> {
-    let spare = node.memory.account.spare_bytes();
-    // The value moves to memory that is a quarter longer, and a snapshot copies it.
-    let needed = len + old / 4 + len.saturating_sub(node.memory.account.set_aside_bytes());
-    (len > old.max(LONG_BYTES) && needed > spare).then_some(NO_MEMORY_LEFT)
-}
-
-/// The error of a write that would pad the value of a module type beyond a limit on memory.
-fn padding_error(
-    node: &Node,
-    (db, key): (u8, &[u8]),
-    call: ModuleCall<'_>,
-) -> Option<&'static str> {
-    let of_others = node
-        .peers
-        .as_ref()
-        .map_or(usize::MAX, |it| it.conditions.spare_bytes());
-    let spare = node.memory.account.spare_bytes().min(of_others);
-    if node.config.options.memory.bytes_max == 0 && 3 * VALUE_BYTES_MAX <= spare {
-        return None;
-    }
-    let entry = node.engine.keyspace.outline(db, key, node.engine.at_ms());
-    let old = entry.map_or(0, |entry| entry.value.len());
-    let len = modules::bytes_after(entry, call).filter(|&len| len <= VALUE_BYTES_MAX)?;
-    maxmemory_error(node, old, len)
-        .or_else(|| lengthening_error(node, old, len))
-        .or((len > old.max(LONG_BYTES).max(of_others)).then_some(REPLICAS_LACK_MEMORY))
-}
-
-/// The error of RESTORE for a filter or a sketch that would exceed a limit on memory once it is decompressed.
-fn payload_error(node: &Node, (db, key): (u8, &[u8]), payload: &[u8]) -> Option<&'static str> {
-    ModuleType::named(&write::module_name(payload)?).filter(|it| it.is_probabilistic())?;
-    let len = match checked_len(write::module_bytes(payload)?.into()) {
-        Ok(len) => len,
-        Err(text) => return Some(text),
-    };
-    let entry = node.engine.keyspace.outline(db, key, node.engine.at_ms());
-    maxmemory_error(node, entry.map_or(0, |it| it.value.len()), len)
-        .or_else(|| length_error(node, len).filter(|_| len > LONG_BYTES))
-}
-
-/// The error if a value that grows from `old` to `len` bytes does not fit into `maxmemory`, even after evictions.
-fn maxmemory_error(node: &Node, old: usize, len: usize) -> Option<&'static str> {
-    let memory = &node.config.options.memory;
-    if memory.bytes_max == 0 || len <= old + UNCHECKED_GROWTH_BYTES_MAX {
-        return None;
-    }
-    let others = node.engine.keyspace.dataset_bytes().saturating_sub(old);
-    let kept = match memory.eviction {
-        // No key is evicted during a transaction or a script.
-        Some(_) if others <= memory.bytes_max => 0,
-        _ => others,
-    };
-    (kept + len > memory.bytes_max).then_some(BEYOND_MAXMEMORY)
-}
-
-/// The error of a command that would remove more than the process can keep for an undo.
-#[inline]
-pub fn removal_error(node: &Node, db: u8, command: &Command<'_>) -> Option<&'static str> {
-    let engine = &node.engine;
-    let bytes = |key: &[u8], action: &Action<'_>| {
-        let entry = engine.keyspace.outline(db, key, engine.at_ms());
-        entry.map_or(0, |entry| working::undo_bytes(entry, action))
-    };
-    let needed = match command {
-        Command::One(op) => match op.action {
-            Action::SPop { count, .. } | Action::ZPopMin { count } | Action::ZPopMax { count }
-                if count.most() > 1 =>
-            {
-                bytes(op.key, &op.action)
-            }
-            Action::ZRemRangeByRank { .. }
-            | Action::ZRemRangeByScore { .. }
-            | Action::ZRemRangeByLex { .. } => bytes(op.key, &op.action),
-            _ => return None,
-        },
-        Command::Many(Many::Count {
-            what: Counted::Del,
-            keys,
-        }) if keys.len() > DELETED_KEYS_MIN => {
-            keys.iter().map(|key| bytes(key, &Action::Del)).sum()
-        }
-        Command::Many(_) => return None,
-    };
-    working::ask(needed).err()
+    Limits::of(node).length_error(bytes)
 }
 
 /// The error that ends a transaction or a script: its last command has lacked memory, or the undo records of all its

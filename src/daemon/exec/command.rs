@@ -12,6 +12,7 @@ use super::account::{self, Shown};
 use super::admit::{self, Needs, Space};
 use super::call::{self, Call};
 use super::loans::remote;
+use super::sizes::Limits;
 use super::{blocking, documents, later, migrate, script};
 
 /// Runs a command that is neither on keys nor a script: the server layer passes its handlers.
@@ -181,9 +182,7 @@ fn execute_data(
     if is_borrowing && remote::forward(ctx, spec, args, command) {
         return Flow::Continue;
     }
-    if let Some(text) = admit::growth_error(ctx.node, ctx.db, command)
-        .or_else(|| admit::removal_error(ctx.node, ctx.db, command))
-    {
+    if let Some(text) = Limits::of(ctx.node).error(ctx.db, command) {
         return ctx.error(text);
     }
     ctx.interpret(command);

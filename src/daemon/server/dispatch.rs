@@ -17,6 +17,7 @@ use crate::exec::account;
 use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
 use crate::exec::documents;
+use crate::exec::sizes::LONG_BYTES;
 use crate::node::catalog::admission;
 use crate::node::clients::answer;
 use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
@@ -109,7 +110,7 @@ fn check_and_run(
     {
         return refuse(ctx, spec, Failure::refused(Refusal::Busy, text));
     }
-    if request_bytes > admit::LONG_BYTES
+    if request_bytes > LONG_BYTES
         && let Some(flow) = reject_long(ctx, spec, request_bytes)
     {
         return flow;
@@ -527,7 +528,7 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
         return refuse(ctx, spec, Failure::failed(OUT_OF_MEMORY));
     }
     let queued = ctx.client().transaction.as_ref().map_or(0, |it| it.bytes());
-    if queued > admit::LONG_BYTES
+    if queued > LONG_BYTES
         && let Some(flow) = reject_long(ctx, spec, queued + ctx.request.bytes)
     {
         return flow;

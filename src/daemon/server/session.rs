@@ -25,7 +25,7 @@ use std::time::Duration;
 use crate::cluster::peers::handshake;
 use crate::cluster::peers::links::INBOUND_TIMEOUT;
 use crate::cluster::{self, redirect::notices};
-use crate::exec::{admit, blocking};
+use crate::exec::{blocking, sizes};
 use crate::node::auth::login::Login;
 use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::{Client, ClientAddress};
@@ -388,7 +388,7 @@ impl Session {
         let client = cx.app.clients.get(cx.net.id());
         // The positions of many short arguments take memory as well.
         let needed = input.growth(data.len(), announced).max(len / 2);
-        if len > admit::LONG_BYTES
+        if len > sizes::LONG_BYTES
             && needed > cx.app.memory.account.spare_bytes()
             && client.is_some_and(|it| it.peer.is_none())
         {

@@ -277,3 +277,19 @@ def an_import_fails_for_items_that_only_the_target_refuses(server):
 def a_transaction_exceeds_maxmemory_by_at_most_one_filter():
     with Server(options=["--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru"]) as node, node.connect() as client:
         equal(transaction(client, *(f"CF.RESERVE {it} 30000000" for it in "abcd")), ["OK", "OK", NO_FIT, NO_FIT])
+
+
+@scenario()
+def a_filter_must_fit_beside_keys_that_cannot_be_evicted():
+    with Server(options=["--maxmemory", "50mb", "--maxmemory-policy", "volatile-lru"]) as node:
+        expect(node, ("CF.RESERVE a 30000000", "OK"), ("CF.RESERVE b 30000000", NO_FIT))
+        expect(node, ("EXPIRE a 999", 1), ("CF.RESERVE b 30000000", "OK"))
+
+
+@scenario()
+def a_transaction_across_shards_expands_no_filter_beyond_maxmemory():
+    with Cluster(["--maxmemory", "20mb"], shards=4) as cluster, cluster.nodes[0].connect() as client:
+        expect(client, ("CF.RESERVE a 100000 EXPANSION 1024", "OK"))
+        equal(transaction(client, "SET b 1", *["CF.ADD a x"] * 5), Error("OOM"))
+        expect(client, ("EXISTS b", 0), ("CF.COUNT a x", 0))
+        equal(transaction(client, "SET b 1", *["CF.ADD a x"] * 4), ["OK", 1, 1, 1, 1])

@@ -10,6 +10,7 @@ use crate::command::{parse, resolve};
 use crate::engine::interpreter::{Interpreter, Scope};
 use crate::engine::keyspace::{KeyChanges, Keyspace, View};
 use crate::exec::admit;
+use crate::exec::sizes::{LONG_BYTES, Limits};
 use crate::loan::BYTES_MAX;
 use crate::loan::message::{Demand, Refusal};
 use crate::node::Node;
@@ -48,7 +49,7 @@ pub(super) fn lent<'a>(node: &'a Node, shard: u16, demand: &'a Demand) -> Lent<'
 /// Why a lender does not grant images of so many bytes.
 pub(super) fn size_refusal(node: &Node, bytes: usize, bytes_max: usize) -> Option<Refusal> {
     match bytes {
-        ..=admit::LONG_BYTES => None,
+        ..=LONG_BYTES => None,
         bytes if bytes > bytes_max => Some(Refusal::TooLarge),
         bytes => admit::length_error(node, bytes).map(|_| Refusal::NoMemory),
     }
@@ -121,13 +122,6 @@ fn answer(
     for (place, calls) in &queries.calls {
         for call in calls.iter().filter(|_| answers.keys.contains_key(place)) {
             let command = parsed(call, place.0, time);
-            let lacks_memory = |it: &Command<'_>| {
-                admit::growth_error(node, place.0, it).is_some()
-                    || admit::removal_error(node, place.0, it).is_some()
-            };
-            if command.as_ref().is_some_and(lacks_memory) {
-                return Err(Refusal::NoMemory);
-            }
             if call.task == Task::Piece(0) {
                 size_refusal(node, answers.keys[place].bytes as usize, bytes_max)
                     .map_or(Ok(()), Err)?;
@@ -139,9 +133,32 @@ fn answer(
         return Ok(());
     }
     node.metrics.stats.loans.calls += tasks.len() as u64;
+    let (all, memory) = (&node.engine.keyspace, &node.config.options.memory);
+    let (other_bytes, others_expire) = match memory.bytes_max {
+        0 => (0, false),
+        _ => (
+            all.dataset_bytes() - all.shard_bytes(shard),
+            all.expiring() > 0,
+        ),
+    };
     node.engine.keyspace.try_out(shard, |keyspace| {
         let mut left = bytes_max;
         for (place, call, command) in tasks {
+            let limits = Limits {
+                memory,
+                account: &node.memory.account,
+                peers: node.peers.as_deref(),
+                keyspace,
+                at_ms: time.at_ms,
+                other_bytes,
+                others_expire,
+            };
+            if command
+                .as_ref()
+                .is_some_and(|it| limits.error(place.0, it).is_some())
+            {
+                return Err(Refusal::NoMemory);
+            }
             let task = (call, command.as_ref());
             let answer = execute(keyspace, time, (place.0, &place.1), task, left);
             let answer = answer.filter(|it| it.bytes() <= left);

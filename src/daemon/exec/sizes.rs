@@ -1,0 +1,202 @@
+//! Commands that need much more memory than their arguments take. They are refused before anything is allocated.
+
+use crate::command::data::{Command, Counted, Many};
+use crate::command::modules::{ModuleCall, ModuleType};
+use crate::command::op::Action;
+use crate::config::VALUE_BYTES_MAX;
+use crate::config::memory::MemoryLimit;
+use crate::engine::keyspace::Keyspace;
+use crate::machine::account::Account;
+use crate::node::Node;
+use crate::node::peers::Peers;
+use crate::store::modules::key::checked_len;
+use crate::store::{modules, working};
+use crate::wire::rdb::write;
+use crate::wire::reply::NO_MEMORY_LEFT;
+
+use super::overload::COPIES;
+
+/// Requests and changes of more bytes need memory for their copies before they are accepted.
+pub const LONG_BYTES: usize = 1 << 20;
+/// A value may grow by so many bytes beyond `maxmemory`, as by any short write.
+const UNCHECKED_GROWTH_BYTES_MAX: usize = 64 << 10;
+/// Keys that a full node always deletes with one command.
+const DELETED_KEYS_MIN: usize = 64;
+
+/// The error of a write whose value would be too large for `maxmemory`.
+const BEYOND_MAXMEMORY: &str = "OOM the value would not fit into 'maxmemory': nothing was changed";
+/// The error of writes for which no majority of a shard's replicas has the memory.
+pub(super) const REPLICAS_LACK_MEMORY: &str =
+    "OOM other nodes would exceed the memory of their processes: nothing was changed";
+
+/// The limits on the memory of a node, and the keys as the next command finds them.
+#[derive(Clone, Copy)]
+pub(super) struct Limits<'n> {
+    pub(super) memory: &'n MemoryLimit,
+    pub(super) account: &'n Account,
+    pub(super) peers: Option<&'n Peers>,
+    pub(super) keyspace: &'n Keyspace,
+    pub(super) at_ms: u64,
+    /// A lender tries commands out on one shard: the bytes of the node's other keys, and whether any has an expiry.
+    pub(super) other_bytes: usize,
+    pub(super) others_expire: bool,
+}
+
+impl<'n> Limits<'n> {
+    #[inline]
+    pub(super) fn of(node: &'n Node) -> Limits<'n> {
+        Limits {
+            memory: &node.config.options.memory,
+            account: &node.memory.account,
+            peers: node.peers.as_deref(),
+            keyspace: &node.engine.keyspace,
+            at_ms: node.engine.at_ms(),
+            other_bytes: 0,
+            others_expire: false,
+        }
+    }
+
+    /// Why a command is refused.
+    #[inline]
+    pub(super) fn error(self, db: u8, command: &Command<'_>) -> Option<&'static str> {
+        self.growth_error(db, command)
+            .or_else(|| self.removal_error(db, command))
+    }
+
+    fn spare_of_others(self) -> usize {
+        self.peers
+            .map_or(usize::MAX, |it| it.conditions.spare_bytes())
+    }
+
+    /// The error if this node or another one lacks the memory for the copies of so many bytes.
+    pub(super) fn length_error(self, bytes: usize) -> Option<&'static str> {
+        match bytes.saturating_mul(COPIES) {
+            // This node has one of them already.
+            needed if needed - bytes > self.account.spare_bytes() => Some(NO_MEMORY_LEFT),
+            needed => (needed > self.spare_of_others()).then_some(REPLICAS_LACK_MEMORY),
+        }
+    }
+
+    /// The error of a short command that would create a long value for which the process lacks the memory.
+    #[inline]
+    fn growth_error(self, db: u8, command: &Command<'_>) -> Option<&'static str> {
+        let op = match command {
+            Command::One(op) => op,
+            Command::Many(Many::Planned(planned)) if planned.of.is_probabilistic() => {
+                return planned
+                    .calls()
+                    .find_map(|(key, call)| self.padding_error((db, key), call));
+            }
+            Command::Many(Many::Restore { key, payload, .. }) => {
+                return self.payload_error((db, key), payload);
+            }
+            Command::Many(_) => return None,
+        };
+        let (offset, added) = match &op.action {
+            Action::SetBit { offset, .. } => (Some(offset / 8), 1),
+            Action::SetRange { offset, value } => (Some(*offset), value.len()),
+            Action::BitField { ops } => (Some(ops.iter().map(|op| op.offset / 8).max()?), 1),
+            Action::Append { value } => (None, value.len()),
+            Action::ModuleWrite { call } => return self.padding_error((db, op.key), *call),
+            _ => return None,
+        };
+        let spare = self.account.spare_bytes();
+        let end = offset.map(|offset| (offset as usize).saturating_add(added));
+        if 3 * end.unwrap_or(VALUE_BYTES_MAX).min(VALUE_BYTES_MAX) <= spare {
+            return None;
+        }
+        let entry = self.keyspace.outline(op.db, op.key, self.at_ms);
+        let old = entry.map_or(0, |entry| entry.value.len());
+        let len = Some(end.unwrap_or(old + added)).filter(|&len| len <= VALUE_BYTES_MAX)?;
+        self.lengthening_error(old, len)
+    }
+
+    /// The error if the process lacks the memory to lengthen a value from `old` to `len` bytes.
+    fn lengthening_error(self, old: usize, len: usize) -> Option<&'static str> {
+        let spare = self.account.spare_bytes();
+        // The value moves to memory that is a quarter longer, and a snapshot copies it.
+        let needed = len + old / 4 + len.saturating_sub(self.account.set_aside_bytes());
+        (len > old.max(LONG_BYTES) && needed > spare).then_some(NO_MEMORY_LEFT)
+    }
+
+    /// The error of a write that would pad the value of a module type beyond a limit on memory.
+    fn padding_error(self, (db, key): (u8, &[u8]), call: ModuleCall<'_>) -> Option<&'static str> {
+        let of_others = self.spare_of_others();
+        let spare = self.account.spare_bytes().min(of_others);
+        if self.memory.bytes_max == 0 && 3 * VALUE_BYTES_MAX <= spare {
+            return None;
+        }
+        let entry = self.keyspace.outline(db, key, self.at_ms);
+        let old = entry.map_or(0, |entry| entry.value.len());
+        let len = modules::bytes_after(entry, call).filter(|&len| len <= VALUE_BYTES_MAX)?;
+        self.maxmemory_error(old, len)
+            .or_else(|| self.lengthening_error(old, len))
+            .or((len > old.max(LONG_BYTES).max(of_others)).then_some(REPLICAS_LACK_MEMORY))
+    }
+
+    /// The error of RESTORE for a filter or a sketch that would exceed a limit on memory once it is decompressed.
+    fn payload_error(self, (db, key): (u8, &[u8]), payload: &[u8]) -> Option<&'static str> {
+        ModuleType::named(&write::module_name(payload)?).filter(|it| it.is_probabilistic())?;
+        let len = match checked_len(write::module_bytes(payload)?.into()) {
+            Ok(len) => len,
+            Err(text) => return Some(text),
+        };
+        let entry = self.keyspace.outline(db, key, self.at_ms);
+        self.maxmemory_error(entry.map_or(0, |it| it.value.len()), len)
+            .or_else(|| self.length_error(len).filter(|_| len > LONG_BYTES))
+    }
+
+    /// The error if a value that grows from `old` to `len` bytes does not fit into `maxmemory`, even after evictions.
+    fn maxmemory_error(self, old: usize, len: usize) -> Option<&'static str> {
+        let memory = self.memory;
+        if memory.bytes_max == 0 || len <= old + UNCHECKED_GROWTH_BYTES_MAX {
+            return None;
+        }
+        let others = (self.other_bytes + self.keyspace.dataset_bytes()).saturating_sub(old);
+        let kept = match memory.eviction {
+            // No key is evicted during a transaction or a script.
+            Some(policy)
+                if others <= memory.bytes_max
+                    && (!policy.only_expiring
+                        || self.keyspace.expiring() > 0
+                        || self.others_expire) =>
+            {
+                0
+            }
+            _ => others,
+        };
+        (kept + len > memory.bytes_max).then_some(BEYOND_MAXMEMORY)
+    }
+
+    /// The error of a command that would remove more than the process can keep for an undo.
+    #[inline]
+    fn removal_error(self, db: u8, command: &Command<'_>) -> Option<&'static str> {
+        let bytes = |key: &[u8], action: &Action<'_>| {
+            let entry = self.keyspace.outline(db, key, self.at_ms);
+            entry.map_or(0, |entry| working::undo_bytes(entry, action))
+        };
+        let needed = match command {
+            Command::One(op) => match op.action {
+                Action::SPop { count, .. }
+                | Action::ZPopMin { count }
+                | Action::ZPopMax { count }
+                    if count.most() > 1 =>
+                {
+                    bytes(op.key, &op.action)
+                }
+                Action::ZRemRangeByRank { .. }
+                | Action::ZRemRangeByScore { .. }
+                | Action::ZRemRangeByLex { .. } => bytes(op.key, &op.action),
+                _ => return None,
+            },
+            Command::Many(Many::Count {
+                what: Counted::Del,
+                keys,
+            }) if keys.len() > DELETED_KEYS_MIN => {
+                keys.iter().map(|key| bytes(key, &Action::Del)).sum()
+            }
+            Command::Many(_) => return None,
+        };
+        working::ask(needed).err()
+    }
+}
