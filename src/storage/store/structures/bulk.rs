@@ -3,7 +3,7 @@
 use super::collection::{Collection, hash_of, split_flat};
 use super::large::Large;
 use super::records::Records;
-use super::tree::TreeBuilder;
+use super::tree::{ONE_LEAF_RECORDS_MAX, TreeBuilder, is_one_leaf};
 use crate::command::op::{Encoding, ValueType};
 use crate::command::operands::{score_bytes, score_of};
 use crate::pulse;
@@ -55,7 +55,13 @@ impl Large {
             ValueType::List | ValueType::Module => {
                 Records(flat).for_each(|record| items.push(&[record]));
             }
-            ValueType::Set | ValueType::Hash if !encoding.has_expiring_fields() => {
+            ValueType::Set | ValueType::Hash
+                if !encoding.has_expiring_fields()
+                    && !is_one_leaf(
+                        Records(flat).take(ONE_LEAF_RECORDS_MAX + 1).count(),
+                        flat.len(),
+                    ) =>
+            {
                 for (hash, record) in by_hash(kind, flat) {
                     items.push(&[&hash.to_be_bytes(), record]);
                 }

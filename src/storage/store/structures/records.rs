@@ -143,7 +143,7 @@ pub(in crate::store) fn replace(
 }
 
 /// Gives the `old` bytes at `at` the length `new`. The capacity grows by an eighth. At either end, where more
-/// records will follow, it grows by half, but not beyond a full leaf: that would keep the unused memory.
+/// records will follow, it grows by half. Beyond a full leaf, it grows as needed: unused memory would be kept.
 fn resize(bytes: &mut Vec<u8>, at: usize, old: usize, new: usize) {
     let end = bytes.len();
     if new > old {
@@ -151,6 +151,7 @@ fn resize(bytes: &mut Vec<u8>, at: usize, old: usize, new: usize) {
         if bytes.capacity() - end < more {
             let growth = match (at == 0 || at == end) && end < LEAF_BYTES_MAX {
                 true => (end / 2).min(LEAF_BYTES_MAX - end),
+                false if end > LEAF_BYTES_MAX => 0,
                 false => end / 8,
             };
             bytes.reserve_exact(more.max(growth));

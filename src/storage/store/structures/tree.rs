@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! inner node: children, each with the number of its records and the first eight bytes of its first one
-//! leaf: up to 2 KiB of records, or a single longer one
+//! leaf: up to 2 KiB of records, or a single longer one; up to 16 KiB if the tree has only a few records
 //! ```
 //!
 //! A B+ tree in which each child knows how many records it has, so that a position is found as fast as a sorted record
@@ -30,6 +30,8 @@ use crate::pulse;
 const LEAF_UNITS: usize = 4;
 /// Capacity of a new leaf at an end of the tree, where more records will follow.
 const END_LEAF_BYTES: usize = LEAF_BYTES_MAX / 8;
+/// See [`is_one_leaf`].
+pub(super) const ONE_LEAF_RECORDS_MAX: usize = 8;
 /// Each level takes 32 times as many splits as the one below, so no tree outgrows the ten levels of a cursor.
 const CHILDREN_MAX: usize = 1 << LEVEL_BITS;
 /// Bytes that each record takes besides its own, estimated: free capacity, and its share of the nodes.
@@ -41,6 +43,12 @@ const NOTED_RECORDS_MAX: usize = 256;
 const NOTED_BYTES_MAX: usize = 1 << 20;
 /// Capacity that the buffer of edits keeps, in bytes.
 const NOTED_BYTES_KEPT: usize = 16 << 10;
+
+/// Whether so many records with so many bytes stay in one leaf. For a hash with an embedding or a text, further nodes
+/// would take 400 bytes.
+pub(super) fn is_one_leaf(len: usize, bytes: usize) -> bool {
+    len <= ONE_LEAF_RECORDS_MAX && bytes <= ONE_LEAF_RECORDS_MAX * LEAF_BYTES_MAX
+}
 
 /// A sequence of records in a B+ tree whose nodes are shared between clones.
 #[derive(Default)]

@@ -174,3 +174,15 @@ fn records_in_falling_order_after_a_full_leaf_share_leaves() {
     }
     assert!(leaves(tree.root.as_ref().unwrap()) <= 2 * tree.len() / full + 2);
 }
+
+#[test]
+fn a_few_records_share_a_leaf_with_a_long_one() {
+    for (bytes, most) in [(3_072, ONE_LEAF_RECORDS_MAX), (20_000, 1)] {
+        let mut tree = Tree::default();
+        tree.insert(0, &[&vec![7; bytes]]);
+        for len in 2..12 {
+            tree.insert([0, 1, len - 1][len % 3], &[&[7; 20]]);
+            assert_eq!(check(tree.root.as_ref().unwrap()) == 1, len <= most);
+        }
+    }
+}

@@ -4,7 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::{
-    CHILDREN_MAX, Child, END_LEAF_BYTES, Node, Tree, child_with, end_edit, first_bytes, note, noted,
+    CHILDREN_MAX, Child, END_LEAF_BYTES, Node, Tree, child_with, end_edit, first_bytes,
+    is_one_leaf, note, noted,
 };
 use crate::pulse;
 use crate::store::structures::cursor::{Cursor, LEVEL_BITS};
@@ -87,7 +88,8 @@ impl Tree {
             .root
             .get_or_insert_with(|| Child::new(Node::Leaf(Leaf::default())));
         let mut noted = noted(&mut self.edits);
-        let is_at_end = old.is_empty() && (at.index == 0 || at.index == root.len);
+        let may_split = !is_one_leaf(root.len + usize::from(old.is_empty()), self.bytes);
+        let is_at_end = may_split && old.is_empty() && (at.index == 0 || at.index == root.len);
         // At the ends of the tree, a full leaf stays as it is: records that arrive in order fill the leaves, and in a
         // queue the next removal may take the new leaf away again.
         let right = if is_at_end && root.len > 0 && at.leaf_bytes + added > LEAF_BYTES_MAX {
@@ -96,7 +98,7 @@ impl Tree {
             let first = (at.in_leaf == 0).then(|| first_of(record));
             let leaf = root.descend(at, old.is_empty().into(), first);
             note(&mut noted, &leaf.bytes()[old.clone()]);
-            match leaf.put(at.in_leaf, old.clone(), record) {
+            match leaf.put(at.in_leaf, old.clone(), record) && may_split {
                 true => root.add_leaf(at.path, 0, &Child::split_leaf),
                 false => None,
             }
