@@ -43,7 +43,7 @@ pub(super) trait Collector {
 struct Finder<'a> {
     graph: &'a Graph,
     probe: &'a Probe,
-    target: Target<'a>,
+    target: Target,
     collector: &'a mut dyn Collector,
     allowance: &'a Allowance<'a>,
 }
@@ -57,13 +57,8 @@ pub(super) fn find(
     collector: &mut dyn Collector,
     allowance: &Allowance<'_>,
 ) -> Result<bool> {
-    let Ok((code, scale)) = graph.coder.encode(&probe.vector) else {
+    let Ok(target) = graph.coder.query(&probe.vector) else {
         return Ok(false);
-    };
-    let target = Target {
-        code: &code,
-        scale,
-        is_product: graph.coder.is_product,
     };
     let mut finder = Finder {
         graph,
@@ -123,7 +118,7 @@ impl Finder<'_> {
             return Ok(false);
         }
         let mut width = asked.min(BATCH_NODES);
-        let mut walk = Walk::new(graph, self.target, 0, width);
+        let mut walk = Walk::new(graph, &self.target, 0, width);
         if let Some(same) = graph
             .find(name_of(&self.probe.vector))
             .filter(|&it| graph.is(it, State::Linked))
@@ -138,7 +133,8 @@ impl Finder<'_> {
         };
         loop {
             let (nearest, mut relevant, mut rejected) = (walk.nearest(width), 0usize, 0);
-            self.allowance.check(8 * size_of_val(&walk.seen[..]))?;
+            self.allowance
+                .check(8 * size_of::<Near>() * walk.visits())?;
             for near in &nearest {
                 let (node, bound) = (near.node(), self.collector.bound());
                 if self.least(near.distance(), node, share)

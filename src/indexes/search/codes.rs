@@ -2,6 +2,9 @@
 //!
 //! A code is the difference of a vector from a *centre*, with a scale of its own. Any centre is correct; one amid the
 //! vectors makes the bounds tighter. For the cosine, vectors are normalized first.
+//!
+//! An element of a code is `16 * high + low - ZERO`. A stored code has all high digits, and then all low ones. Memory
+//! bounds the speed of a walk, and the first half shows for most nodes that they are too far.
 
 use std::sync::Arc;
 
@@ -12,9 +15,20 @@ use super::vector::Space;
 const SQUARES: (f32, f32) = (1e-24, 1e30);
 /// After this is added to a small float, its low bits are the nearest integer.
 const ROUNDER: f32 = (3 << 22) as f32;
+/// The digits of zero, amid the values of its high digit, and the greatest element.
+pub(super) const ZERO: u8 = 0x88;
+const PEAK: f32 = (u8::MAX - ZERO) as f32;
+/// Twice the standard deviation of a low digit.
+const LOW_SPREAD: f32 = 9.2;
+/// With a greater share, a few elements dominate a code, and its low digits are the other elements, not noise.
+const LOW_SHARE_MAX: f32 = 0.05;
+/// The words of a cache line, and a word whose bytes are 1.
+const LINE_WORDS: usize = LINE_BYTES / 8;
+const EACH_BYTE: u64 = u64::MAX / 255;
 
-/// The numbers that belong to a code.
+/// The numbers that belong to a code. They are in one cache line.
 #[derive(Clone, Copy)]
+#[repr(align(32))]
 pub(super) struct Scale {
     /// The value of one unit.
     step: f32,
@@ -26,6 +40,10 @@ pub(super) struct Scale {
     bias: f32,
     /// For the inner product: the inverse of the vector's squared length. Otherwise 1.
     weight: f32,
+    /// The share of the low digits in `square`, or 0.
+    low_share: f32,
+    /// The sum of the elements.
+    sum: i32,
 }
 
 impl Scale {
@@ -36,6 +54,8 @@ impl Scale {
         error: 0.0,
         bias: f32::INFINITY,
         weight: 1.0,
+        low_share: 0.0,
+        sum: 0,
     };
 }
 
@@ -48,20 +68,108 @@ pub(super) enum Irregular {
     Extreme,
 }
 
-/// A code that is compared with others.
-#[derive(Clone, Copy)]
-pub(super) struct Target<'c> {
-    pub(super) code: &'c [i8],
-    pub(super) scale: Scale,
-    /// Whether estimates are inner products. Links never use these, because they are no metric.
-    pub(super) is_product: bool,
+/// The stored code whose elements have these digits.
+fn split(digits: &[u8]) -> Vec<u8> {
+    let (mut code, mask) = (vec![0; digits.len()], 15 * EACH_BYTE);
+    let (digits, words) = (digits.as_chunks().0, code.as_chunks_mut().0);
+    let half = words.len() / 2;
+    for at in 0..half {
+        let first = at + at / LINE_WORDS * LINE_WORDS;
+        let [one, other] = [first, first + LINE_WORDS].map(|it| u64::from_le_bytes(digits[it]));
+        words[at] = (one >> 4 & mask | other & !mask).to_le_bytes();
+        words[half + at] = (one & mask | (other & mask) << 4).to_le_bytes();
+    }
+    code
 }
 
-impl Target<'_> {
+/// The elements of a stored code, as signed bytes.
+#[inline(always)]
+fn join(code: &[u8], elements: &mut [u8]) {
+    let (high, low) = code
+        .as_chunks::<8>()
+        .0
+        .as_chunks::<LINE_WORDS>()
+        .0
+        .split_at(code.len() / LINE_BYTES / 2);
+    let lines = elements
+        .as_chunks_mut()
+        .0
+        .as_chunks_mut::<{ 2 * LINE_WORDS }>()
+        .0;
+    // No byte borrows from the next one.
+    let signed =
+        |digits: u64| (digits.wrapping_sub(8 * EACH_BYTE) ^ (0x80 * EACH_BYTE)).to_le_bytes();
+    let mask = 15 * EACH_BYTE;
+    for ((&high, &low), out) in high.iter().zip(low).zip(lines) {
+        for at in 0..LINE_WORDS {
+            let (high, low) = (u64::from_le_bytes(high[at]), u64::from_le_bytes(low[at]));
+            out[at] = signed((high & mask) << 4 | low & mask);
+            out[at + LINE_WORDS] = signed(high & !mask | low >> 4 & mask);
+        }
+    }
+}
+
+/// A code that is compared with others.
+pub(super) struct Target {
+    level: Level,
+    elements: Vec<u8>,
+    pub(super) scale: Scale,
+    /// Whether estimates are inner products. Links never use these, because they are no metric.
+    is_product: bool,
+}
+
+impl Target {
+    pub(super) fn new(level: Level, code: &[u8], scale: Scale) -> Target {
+        let mut elements = vec![0; code.len()];
+        level.run(
+            #[inline(always)]
+            || join(code, &mut elements),
+        );
+        Target {
+            level,
+            elements,
+            scale,
+            is_product: false,
+        }
+    }
+
+    /// The inner product with half of a stored code, in the units of its digits.
+    #[inline(always)]
+    fn dot(&self, digits: &[u8]) -> i32 {
+        self.level.dot(&self.elements, digits) - 8 * self.scale.sum
+    }
+
     /// A number in the order of the distances from other codes. It is never NaN.
     #[inline(always)]
-    pub(super) fn estimate(&self, level: Level, code: &[i8], scale: Scale) -> f32 {
-        let product = self.scale.step * scale.step * level.dot(self.code, code) as f32;
+    pub(super) fn estimate(&self, code: &[u8], scale: Scale) -> f32 {
+        let (high, low) = code.split_at(code.len() / 2);
+        self.distance(
+            self.scale.step * scale.step * (16 * self.dot(high) + self.dot(low)) as f32,
+            scale,
+        )
+    }
+
+    /// A likely lower bound of the estimate, from the high digits alone. The low digits may point in the direction of
+    /// their own code, but hardly in that of its difference from the target.
+    #[inline(always)]
+    pub(super) fn guess(&self, high: &[u8], scale: Scale) -> f32 {
+        if scale.low_share > LOW_SHARE_MAX {
+            return f32::NEG_INFINITY;
+        }
+        let (own, square) = (self.scale, scale.square.min(f32::MAX / 2.0));
+        let product = own.step * scale.step * (16 * self.dot(high)) as f32
+            + scale.low_share * square.max(own.square);
+        let difference = (own.square + square - 2.0 * product).max(0.0).sqrt();
+        // The mean of a low digit is half a unit below that of zero.
+        let offset = (scale.step * scale.sum as f32 - own.step * own.sum as f32).max(0.0) / 2.0;
+        self.distance(
+            product + scale.step * (LOW_SPREAD * difference + offset),
+            scale,
+        )
+    }
+
+    #[inline(always)]
+    fn distance(&self, product: f32, scale: Scale) -> f32 {
         match self.is_product {
             true => scale.bias - product,
             false => {
@@ -100,27 +208,28 @@ fn dot(level: Level, one: &[f32], other: &[f32]) -> f32 {
         .sum()
 }
 
-/// Writes the code of some values, and leaves its errors in them. Returns the value of one unit.
+/// Writes the digits of some values, and leaves their errors. Returns the value of one unit, and the sum of the units.
 #[inline(always)]
-fn quantize(values: &mut [f32], code: &mut [i8]) -> f32 {
+fn quantize(values: &mut [f32], code: &mut [u8]) -> (f32, i32) {
     let peak = values
         .iter()
         .fold(0, |peak, it| it.abs().to_bits().max(peak));
-    let step = (f32::from_bits(peak) / 127.0).max(1e-18);
-    let inverse = step.recip();
+    let step = (f32::from_bits(peak) / PEAK).max(1e-18);
+    let (inverse, mut sum) = (step.recip(), 0);
     for (value, unit) in values.iter_mut().zip(code) {
         let rounded = *value * inverse + ROUNDER;
-        *unit = rounded.to_bits() as i8;
+        *unit = (rounded.to_bits() as u8).wrapping_add(ZERO);
+        sum += i32::from(rounded.to_bits() as i8);
         *value -= (rounded - ROUNDER) * step;
     }
-    step
+    (step, sum)
 }
 
 /// Computes the codes of a field.
 #[derive(Clone)]
 pub(super) struct Coder {
     pub(super) space: Space,
-    pub(super) is_product: bool,
+    is_product: bool,
     is_cosine: bool,
     centre: Arc<[f32]>,
     centre_length: f64,
@@ -131,7 +240,7 @@ pub(super) struct Coder {
 impl Coder {
     /// The bytes of a code.
     pub(super) fn width(space: &Space) -> usize {
-        space.dimensions.next_multiple_of(LINE_BYTES)
+        space.dimensions.next_multiple_of(2 * LINE_BYTES)
     }
 
     /// A coder whose centre is the median of some vectors.
@@ -190,7 +299,7 @@ impl Coder {
         }
     }
 
-    pub(super) fn encode(&self, vector: &[u8]) -> Result<(Vec<i8>, Scale), Irregular> {
+    pub(super) fn encode(&self, vector: &[u8]) -> Result<(Vec<u8>, Scale), Irregular> {
         let ((mut values, whole), level) = (self.values(vector)?, self.space.level);
         values
             .iter_mut()
@@ -203,12 +312,24 @@ impl Coder {
             ),
             false => (0.0, 1.0),
         };
-        let mut code = vec![0; values.len()];
-        let step = level.run(
+        let mut digits = vec![0; values.len()];
+        let (step, sum) = level.run(
             #[inline(always)]
-            || quantize(&mut values, &mut code),
+            || quantize(&mut values, &mut digits),
         );
-        let square = step * step * level.dot(&code, &code) as f32;
+        let code = split(&digits);
+        let own = Target::new(
+            level,
+            &code,
+            Scale {
+                sum,
+                ..Scale::BLANK
+            },
+        );
+        let (high, low) = code.split_at(code.len() / 2);
+        let low = own.dot(low);
+        let units = (16 * own.dot(high) + low) as f32;
+        let square = step * step * units;
         // The further terms cover the rounding of an estimate, that of the elements, and underflow.
         let error = dot(level, &values, &values).sqrt()
             + 1e-3 * square.sqrt()
@@ -222,8 +343,19 @@ impl Coder {
                 error,
                 bias,
                 weight,
+                low_share: low.max(0) as f32 / units.max(1.0),
+                sum,
             },
         ))
+    }
+
+    /// The target for the vector of a query.
+    pub(super) fn query(&self, vector: &[u8]) -> Result<Target, Irregular> {
+        let (code, scale) = self.encode(vector)?;
+        Ok(Target {
+            is_product: self.is_product,
+            ..Target::new(self.space.level, &code, scale)
+        })
     }
 
     /// The share of the errors that a distance is unlikely to exceed: they have no common direction.

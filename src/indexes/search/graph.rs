@@ -18,7 +18,7 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 
-use super::codes::{Coder, Scale, Target};
+use super::codes::{Coder, Scale, Target, ZERO};
 use super::definition::Definition;
 use super::pages::Pages;
 use super::schema::{Field, Type};
@@ -78,7 +78,7 @@ pub struct Graph {
     /// The links that a node gets at least, and half the width of a row; 0 for `FLAT`.
     pub(super) degree: usize,
     pub(super) nodes: Pages<Node>,
-    pub(super) codes: Pages<i8>,
+    pub(super) codes: Pages<u8>,
     pub(super) scales: Pages<Scale>,
     pub(super) base: Pages<u32>,
     upper: Pages<u32>,
@@ -305,21 +305,17 @@ impl Graph {
 
     /// The code of a node, for the choice of links.
     #[inline]
-    pub(super) fn target(&self, node: u32) -> Target<'_> {
-        Target {
-            code: self.codes.row(node),
-            scale: self.scales.get(node),
-            is_product: false,
-        }
-    }
-
-    #[inline]
-    pub(super) fn estimate(&self, target: &Target<'_>, node: u32) -> f32 {
-        target.estimate(
+    pub(super) fn target(&self, node: u32) -> Target {
+        Target::new(
             self.coder.space.level,
             self.codes.row(node),
             self.scales.get(node),
         )
+    }
+
+    #[inline]
+    pub(super) fn estimate(&self, target: &Target, node: u32) -> f32 {
+        target.estimate(self.codes.row(node), self.scales.get(node))
     }
 
     /// The slot of the hash table with the living node of a name, or else a free one.
@@ -392,9 +388,9 @@ impl Graph {
         node
     }
 
-    pub(super) fn set_code(&mut self, node: u32, code: Option<&(Vec<i8>, Scale)>) {
+    pub(super) fn set_code(&mut self, node: u32, code: Option<&(Vec<u8>, Scale)>) {
         self.scales.set(node, code.map_or(Scale::BLANK, |it| it.1));
-        self.codes.set(node, 0);
+        self.codes.set(node, ZERO);
         if let Some((code, _)) = code {
             self.codes.row_mut(node).copy_from_slice(code);
         }

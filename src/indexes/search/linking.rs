@@ -76,7 +76,8 @@ impl Linker {
         }
         let top = graph.top(node).min(graph.top(graph.entry));
         let width = graph.coder.space.construction_width();
-        let (mut walk, mut layers) = (Walk::new(graph, graph.target(node), top, width), Vec::new());
+        let target = graph.target(node);
+        let (mut walk, mut layers) = (Walk::new(graph, &target, top, width), Vec::new());
         for layer in (0..=top).rev() {
             // The first nodes of a new cluster are hard to reach, and it would split into islands.
             for &other in graph.recent.get(layer as usize).into_iter().flatten() {
@@ -85,7 +86,7 @@ impl Linker {
             layers.push((layer, walk.nearest(width)));
             walk.descend();
         }
-        self.steps += walk.seen.len();
+        self.steps += walk.visits();
         drop(walk);
         let nearest = layers[top as usize].1[0].node();
         graph.base.row_mut(node)[0] = std::mem::replace(&mut graph.base.row_mut(nearest)[0], node);

@@ -1,12 +1,15 @@
 //! The vector instructions of the processor, chosen at run time. All levels compute the same bits.
 
 #[cfg(target_arch = "x86_64")]
+use std::arch::x86_64::{__m256i, __m512i};
+
+#[cfg(target_arch = "x86_64")]
 use pulp::{
     cast,
     x86::{V3, V4},
 };
 
-/// The bytes of a cache line. The length of a code is a multiple.
+/// The bytes of a cache line.
 pub(super) const LINE_BYTES: usize = 64;
 /// The partial sums of a sum of floats.
 pub(super) const LANES: usize = 16;
@@ -53,15 +56,22 @@ impl Level {
         }
     }
 
-    /// The inner product of two codes.
-    pub(super) fn dot(self, one: &[i8], other: &[i8]) -> i32 {
+    /// The inner product of signed bytes and of digits of four bits. A line of digits belongs to two lines of bytes:
+    /// its low bits to the first one.
+    pub(super) fn dot(self, one: &[u8], other: &[u8]) -> i32 {
         match self {
             Level::Baseline => {
-                let products = one
-                    .iter()
-                    .zip(other)
-                    .map(|(&a, &b)| i32::from(a) * i32::from(b));
-                products.fold(0, i32::wrapping_add)
+                let mut sum = 0;
+                let lines = one.as_chunks::<{ 2 * LINE_BYTES }>().0.iter();
+                for (bytes, digits) in lines.zip(other.as_chunks::<LINE_BYTES>().0) {
+                    for (at, pair) in digits.iter().enumerate() {
+                        let term = |at: usize, digit| {
+                            i16::from(bytes[at].cast_signed()) * i16::from(digit)
+                        };
+                        sum += i32::from(term(at, pair & 15) + term(at + LINE_BYTES, pair >> 4));
+                    }
+                }
+                sum
             }
             #[cfg(target_arch = "x86_64")]
             Level::Avx2(simd) => simd.vectorize(
@@ -77,16 +87,22 @@ impl Level {
     }
 }
 
-/// No element is -128, so the sum of two products fits into 16 bits.
 #[cfg(target_arch = "x86_64")]
 #[inline(always)]
-fn dot_avx2(V3 { avx, avx2, .. }: V3, mut one: &[i8], mut other: &[i8]) -> i32 {
-    let (mut sums, ones) = (avx._mm256_setzero_si256(), avx._mm256_set1_epi16(1));
-    while let (Some(a), Some(b)) = (one.first_chunk::<32>(), other.first_chunk::<32>()) {
-        let (a, b) = (cast!(*a), cast!(*b));
-        let pairs = avx2._mm256_maddubs_epi16(avx2._mm256_abs_epi8(a), avx2._mm256_sign_epi8(b, a));
-        sums = avx2._mm256_add_epi32(sums, avx2._mm256_madd_epi16(pairs, ones));
-        (one, other) = (&one[32..], &other[32..]);
+fn dot_avx2(V3 { avx, avx2, .. }: V3, mut one: &[u8], mut other: &[u8]) -> i32 {
+    let (ones, mask) = (avx._mm256_set1_epi16(1), avx._mm256_set1_epi8(15));
+    let mut sums = avx._mm256_setzero_si256();
+    while let (Some(a), Some(b)) = (one.first_chunk::<128>(), other.first_chunk::<64>()) {
+        let (a, b): ([__m256i; 4], [__m256i; 2]) = (cast!(*a), cast!(*b));
+        for at in 0..2 {
+            let second = avx2._mm256_srli_epi16::<4>(b[at]);
+            let pairs = avx2._mm256_add_epi16(
+                avx2._mm256_maddubs_epi16(avx2._mm256_and_si256(b[at], mask), a[at]),
+                avx2._mm256_maddubs_epi16(avx2._mm256_and_si256(second, mask), a[at + 2]),
+            );
+            sums = avx2._mm256_add_epi32(sums, avx2._mm256_madd_epi16(pairs, ones));
+        }
+        (one, other) = (&one[128..], &other[64..]);
     }
     let sums = avx2._mm256_hadd_epi32(sums, sums);
     let sums: [i32; 8] = cast!(avx2._mm256_hadd_epi32(sums, sums));
@@ -95,16 +111,19 @@ fn dot_avx2(V3 { avx, avx2, .. }: V3, mut one: &[i8], mut other: &[i8]) -> i32 {
 
 #[cfg(target_arch = "x86_64")]
 #[inline(always)]
-fn dot_avx512(simd: V4, mut one: &[i8], mut other: &[i8]) -> i32 {
+fn dot_avx512(simd: V4, mut one: &[u8], mut other: &[u8]) -> i32 {
     let (words, bytes) = (simd.avx512f, simd.avx512bw);
-    let (zero, ones) = (words._mm512_setzero_si512(), words._mm512_set1_epi16(1));
-    let mut sums = zero;
-    while let (Some(a), Some(b)) = (one.first_chunk::<64>(), other.first_chunk::<64>()) {
-        let (a, b) = (cast!(*a), cast!(*b));
-        let signed = bytes._mm512_mask_sub_epi8(b, bytes._mm512_movepi8_mask(a), zero, b);
-        let pairs = bytes._mm512_maddubs_epi16(bytes._mm512_abs_epi8(a), signed);
+    let (ones, mask) = (words._mm512_set1_epi16(1), words._mm512_set1_epi8(15));
+    let mut sums = words._mm512_setzero_si512();
+    while let (Some(a), Some(b)) = (one.first_chunk::<128>(), other.first_chunk::<64>()) {
+        let (a, b): ([__m512i; 2], __m512i) = (cast!(*a), cast!(*b));
+        let second = bytes._mm512_srli_epi16::<4>(b);
+        let pairs = bytes._mm512_add_epi16(
+            bytes._mm512_maddubs_epi16(words._mm512_and_si512(b, mask), a[0]),
+            bytes._mm512_maddubs_epi16(words._mm512_and_si512(second, mask), a[1]),
+        );
         sums = words._mm512_add_epi32(sums, bytes._mm512_madd_epi16(pairs, ones));
-        (one, other) = (&one[64..], &other[64..]);
+        (one, other) = (&one[128..], &other[64..]);
     }
     words._mm512_reduce_add_epi32(sums)
 }

@@ -75,7 +75,7 @@ fn all_instruction_sets_compute_the_same_bits() {
                 let least = coder.least(9.0, [one.1, other.1], 1.0);
                 (
                     space.distance(&vectors[0])(&vectors[1]),
-                    level.dot(&one.0, &other.0),
+                    Target::new(level, &one.0, one.1).estimate(&other.0, other.1),
                     least,
                     one.0,
                 )
@@ -85,8 +85,8 @@ fn all_instruction_sets_compute_the_same_bits() {
     }
     for level in Level::all() {
         assert_eq!(
-            level.dot(&[-127; DIMENSIONS_MAX], &[127; DIMENSIONS_MAX]),
-            -127 * 127 * DIMENSIONS_MAX as i32
+            level.dot(&[0x80; DIMENSIONS_MAX], &[0xFF; DIMENSIONS_MAX / 2]),
+            -128 * 15 * DIMENSIONS_MAX as i32
         );
     }
 }
@@ -109,21 +109,12 @@ fn no_distance_is_below_the_bound_of_its_codes() {
                     .iter()
                     .filter_map(|it| Some((it, coder.encode(it).ok()?))),
             );
-            for (query, (code, scale)) in &coded {
-                let (distance, target) = (
-                    all.space.distance(query),
-                    Target {
-                        code,
-                        scale: *scale,
-                        is_product: coder.is_product,
-                    },
-                );
+            for (query, (_, scale)) in &coded {
+                let (distance, target) =
+                    (all.space.distance(query), coder.query(query).ok().unwrap());
                 for (vector, other) in &coded {
-                    let least = coder.least(
-                        target.estimate(all.space.level, &other.0, other.1),
-                        [*scale, other.1],
-                        1.0,
-                    );
+                    let least =
+                        coder.least(target.estimate(&other.0, other.1), [*scale, other.1], 1.0);
                     assert!(
                         least <= distance(vector),
                         "{name} {kind} {metric}: {least} {}",
@@ -410,4 +401,64 @@ fn graphs_wait_for_memory_and_free_it() {
     assert!(all.index.footprint().living < 256);
     all.settle();
     assert_eq!(all.index.footprint().dead, 0);
+}
+
+#[test]
+fn a_guess_from_the_high_digits_is_rarely_above_the_estimate() {
+    for ((name, shape), metric) in SHAPES
+        .into_iter()
+        .flat_map(|it| METRICS.map(|metric| (it, metric)))
+    {
+        let mut all = filled(&format!("HASH HNSW FLOAT32 130 {metric}"), shape, 0);
+        let vectors = Vec::from_iter((0..40).map(|_| all.vector()));
+        let coder = Coder::new(
+            &all.space,
+            &Vec::from_iter(vectors.iter().map(Vec::as_slice)),
+        );
+        let codes = Vec::from_iter(vectors.iter().filter_map(|it| coder.encode(it).ok()));
+        let mut above = 0;
+        for target in vectors.iter().filter_map(|it| coder.query(it).ok()) {
+            for (code, scale) in &codes {
+                let guess = target.guess(&code[..code.len() / 2], *scale);
+                above += usize::from(guess.is_nan() || guess > target.estimate(code, *scale));
+            }
+        }
+        assert!(10 * above < codes.len().pow(2), "{name} {metric}: {above}");
+    }
+}
+
+#[test]
+fn a_guess_keeps_neighbours_that_only_the_low_digits_show() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let dense = Vec::from_iter((0..1536).map(|_| 238.0 * rng.f32() - 119.0));
+    let peaked = |peak: f32, size: f32| {
+        Vec::from_iter(
+            [peak]
+                .into_iter()
+                .chain(dense[1..].iter().map(|&it| size.copysign(it))),
+        )
+    };
+    for (metric, vectors) in [
+        ("IP", [peaked(119.0, 2.0), peaked(0.0, 4.0)]),
+        ("L2", [peaked(119.0, 2.0), peaked(119.0, 4.0)]),
+        (
+            "L2",
+            [dense.clone(), dense.iter().map(|it| it - 20.0).collect()],
+        ),
+    ] {
+        let coder = Coder::new(
+            &Collection::new(&format!("HASH HNSW FLOAT32 1536 {metric}")).space,
+            &[],
+        );
+        let [node, query] =
+            vectors.map(|it| Vec::from_iter(it.into_iter().flat_map(f32::to_le_bytes)));
+        let ((code, scale), target) = (
+            coder.encode(&node).ok().unwrap(),
+            coder.query(&query).ok().unwrap(),
+        );
+        assert!(
+            target.guess(&code[..768], scale) <= target.estimate(&code, scale),
+            "{metric}"
+        );
+    }
 }
