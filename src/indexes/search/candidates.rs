@@ -112,7 +112,8 @@ impl Finder<'_> {
             .max(hints.batch);
         // A walk does not pass through the nodes without a code.
         let asked = asked.min(graph.nodes.len() as usize + 1)
-            << u8::from(32 * graph.blanks > graph.linked());
+            << u8::from(32 * graph.blanks > graph.linked())
+            << u8::from(graph.coder.prefers_outliers);
         let rarity = graph.alive() / self.collector.matches().max(1);
         if !self.is_walk_cheaper(asked + 2 * count * rarity.saturating_sub(1)) {
             return Ok(false);

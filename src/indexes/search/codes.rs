@@ -22,6 +22,8 @@ const PEAK: f32 = (u8::MAX - ZERO) as f32;
 const LOW_SPREAD: f32 = 9.2;
 /// With a greater share, a few elements dominate a code, and its low digits are the other elements, not noise.
 const LOW_SHARE_MAX: f32 = 0.05;
+/// Two vectors count as equally long if their lengths differ by at most this share of their distance.
+const LENGTH_SHARE_MAX: f32 = 0.05;
 /// The words of a cache line, and a word whose bytes are 1.
 const LINE_WORDS: usize = LINE_BYTES / 8;
 const EACH_BYTE: u64 = u64::MAX / 255;
@@ -231,6 +233,8 @@ pub(super) struct Coder {
     pub(super) space: Space,
     is_product: bool,
     is_cosine: bool,
+    /// For the inner product of vectors with unequal lengths: the nearest ones are outliers, to which few links lead.
+    pub(super) prefers_outliers: bool,
     centre: Arc<[f32]>,
     centre_length: f64,
     /// An upper bound of the relative error of a sum over all dimensions.
@@ -249,6 +253,7 @@ impl Coder {
             space: space.clone(),
             is_product: space.metric == "IP",
             is_cosine: space.metric == "COSINE",
+            prefers_outliers: false,
             centre: Arc::default(),
             centre_length: 0.0,
             rounding: (space.dimensions / LANES + 2 * LANES) as f32 * f32::EPSILON,
@@ -266,6 +271,16 @@ impl Coder {
             .map(|&it| f64::from(it).powi(2))
             .sum::<f64>()
             .sqrt();
+        coder.prefers_outliers = coder.is_product
+            && sample.iter().any(|(values, square)| {
+                let (first, first_square) = &sample[0];
+                let gap: f32 = values
+                    .iter()
+                    .zip(first)
+                    .map(|(a, b)| (a - b) * (a - b))
+                    .sum();
+                (square.sqrt() - first_square.sqrt()).abs() > LENGTH_SHARE_MAX * gap.sqrt()
+            });
         coder
     }
 
