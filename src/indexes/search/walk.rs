@@ -132,7 +132,7 @@ impl<'g> Walk<'g> {
         }
     }
 
-    /// Measures the nodes that were not visited yet, and may be within a limit. Returns the first one's place in `seen`.
+    /// Measures the unvisited nodes that may be within a limit. Returns the first one's place in `seen`.
     fn visit(&mut self, nodes: &[u32], limit: f32) -> usize {
         let (start, mut count) = (self.seen.len(), 0);
         self.fresh.resize(nodes.len(), NONE);
