@@ -43,7 +43,7 @@ INTENDED = [
     (rb"((eval|fcall|fcall_ro) .*)?x(delex|ackdel) ", rb".*:-1", rb".*ERR Invalid stream ID", "Marline checks the ids before it looks for the key"),
     (rb"object encoding", rb"\$8\r\nlistpack\r", rb"\$9\r\nquicklist", "lists become compact again at other sizes"),
     (rb"((eval|fcall|fcall_ro) .*)?delex ", rb".*ERR Key should be of string", rb".*ERR Invalid condition", "the other of two errors"),
-    (rb"acl cat$", rb"\*22", rb"\*23", "Marline has no arrays, and the peer has neither JSON nor search"),
+    (rb"acl cat$", rb"\*22", rb"\*28", "Marline has no arrays, and the peer lacks the seven categories of modules"),
     (rb"(?i)object refcount ", rb":(1|2147483647)\r\n", rb":(1|2147483647)\r\n",
      "Marline shares no values; it reports all small integers as shared"),
     (rb"(?i)object refcount ", rb":2\r\n", rb":(1|2147483647)\r\n", "a transaction of Redis shares its arguments with keys"),
