@@ -92,6 +92,9 @@ class Pair:
                            f"{show(command.args)} is neither answered nor blocked", interval=0.001)
             # This read reaches the leader after the command.
             self.batch(Batch("a", [Command(False, (b"EXISTS", b"absent"))]))
+            if command.args[0] == b"XREADGROUP":
+                # Its new consumer is visible after the commit, for which only a write waits.
+                self.batch(Batch("a", [Command(False, (b"XACK", command.args[-2], b"g", b"0-0"))]))
             self.hear_from_leaders(self.connect("a")[1])
         self.batch(Batch("a", step.writes))
         for check in checks:
