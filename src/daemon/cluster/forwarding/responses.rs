@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::cluster::moves;
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
+use crate::command::spec::flag;
 use crate::command::{resolve, table};
 use crate::exec::once::{self, FENCED};
 use crate::node::Node;
@@ -326,6 +327,13 @@ fn fail_lost(cx: &mut Cx<'_, Node>, lost: Vec<ForwardedRequest>) {
     fail(cx, reads, LOST_TWICE);
 }
 
+/// Whether a command may take long on its leader: a query has a time limit, and a purge deletes any number of keys.
+fn has_own_time(command: CommandId) -> bool {
+    let spec = table::spec(command);
+    spec.is_search() && !spec.is(flag::WRITE)
+        || matches!(command, CommandId::FtDropindex | CommandId::FtDrop)
+}
+
 /// At every tick: fails requests that have waited too long, and sends those that have found a leader.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     across::tick(cx);
@@ -350,7 +358,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         .note_progress(now, |it| it.reply_to.client(&peers.gatherings));
     let silent = peers.requests.on_tick(&has_new_leader);
     peers.requests.prolong(now, |it| match it.reply_to {
-        ReplyTo::Client(ticket) => table::spec(ticket.command).is_search(),
+        ReplyTo::Client(ticket) => has_own_time(ticket.command),
         ReplyTo::Part(token, _) => {
             peers.gatherings.get(token).and_then(Gathering::topic) == Some(&Topic::Search)
         }
