@@ -243,6 +243,13 @@ impl Documents {
             self.has_expiry && world.plan().has_loans && unit.form != Form::Alone;
         let outcome = match reply {
             _ if is_rejection(reply) => Outcome::Rejected,
+            _ if reply.starts_with("-SEARCH_TIMEOUT The shards have not answered") => {
+                assert!(
+                    unit.form != Form::Alone && world.troubles.any_since(sent_at, |_| true),
+                    "an error without a cause, for {unit:?}: {reply}"
+                );
+                Outcome::Rejected
+            }
             _ if reply.starts_with("-UNKNOWN") => Outcome::Unknown,
             _ => {
                 let parts = replies::split(reply, &unit);
