@@ -149,6 +149,13 @@ def replace_and_verify_cover_function_libraries(server):
             compare(server, source)
 
 
+def is_promoted(replica):
+    try:
+        return info(replica)["role"] == "master"
+    except ConnectionError:  # Sentinel disconnects the clients of the replica that it promotes.
+        return False
+
+
 @scenario(only_marline=True)
 def import_fails_after_a_failover_by_sentinel(server):
     """The sentinel ends before it reconfigures the former master. A replica that only dies causes a warning."""
@@ -159,7 +166,7 @@ def import_fails_after_a_failover_by_sentinel(server):
             running.wait_for()
             with sentinel(master) as port, Connection(port) as asked:
                 eventually(lambda: asked.call("SENTINEL", "FAILOVER", "mymaster") == "OK", "there is no failover", 30)
-                eventually(lambda: info(replica)["role"] == "master", "the replica is not promoted", 30)
+                eventually(lambda: is_promoted(replica), "the replica is not promoted", 30)
             equal([replica.call("SET", "after", 1), info(master)["role"]], ["OK", "master"])
             contains(running.interrupt(1), f"{replica.address} has replaced {master.address} as the master")
         replicate(master, replica)
