@@ -50,7 +50,7 @@ pub fn submit(
     }
     if matches!(unit.spec.id, CommandId::FtDropindex | CommandId::FtDrop)
         && place == Place::Leader(MAIN)
-        && let Some(flow) = purge::wait(ctx, unit)
+        && let Some(flow) = wait_for_purge(ctx, unit, to)
     {
         return flow;
     }
@@ -78,6 +78,16 @@ pub fn submit(
         wake::serve(ctx.node, ctx.net, handle);
     }
     flow
+}
+
+/// A purge needs the number of its request, by which the next leader continues it. A request without one gets it when
+/// this node forwards it to itself.
+#[cold]
+fn wait_for_purge(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) -> Option<Flow> {
+    match ctx.node.peers.is_some() && ctx.request.id.is_none() && to != Destination::Here(MAIN) {
+        true => Some(route::forward(ctx, unit, MAIN)),
+        false => purge::wait(ctx, unit),
+    }
 }
 
 /// Runs a unit in a shard whose keys may be lent. If it has to wait for keys, this node forwards it to itself.

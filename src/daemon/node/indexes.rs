@@ -56,6 +56,8 @@ pub struct Dropping {
     pub tokens: Vec<u64>,
     /// When it has last continued the purges.
     pub asked_at: Nanos,
+    /// An entry of `main` that is not before the note of its index.
+    pub noted_by: Option<u64>,
     /// Whether documents may have been deleted.
     pub has_begun: bool,
     /// Whether the name has got another index, or a lender has failed.

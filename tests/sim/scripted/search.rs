@@ -124,6 +124,50 @@ fn a_deletion_that_has_begun_never_drops_the_next_index_of_its_alias() {
 }
 
 #[test]
+fn a_deletion_that_a_failover_repeats_continues_only_with_its_own_index() {
+    for (shards, tag, target) in [(1, "b", "new"), (3, "c", "new"), (3, "c", "old")] {
+        let (mut world, leader) = cluster(shards);
+        let (entrance, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let fill = format!("for n = 1, 300 do redis.call('HSET', '{{{tag}}}' .. n, 'n', n) end");
+        world.request(leader, &format!("EVAL \"{fill}\" 1 {tag}"));
+        assert_eq!(world.request(leader, "HSET kept n 1"), "1");
+        for command in [
+            "FT.CREATE new PREFIX 1 kept SCHEMA n TAG",
+            "FT.CREATE old PREFIX 1 { SCHEMA n TAG",
+            "FT.ALIASADD a old",
+        ] {
+            assert_eq!(world.request(leader, command), "OK");
+        }
+        let client = world.connect(entrance);
+        world.run_for(SECOND);
+        world.send(client, "FT.DROPINDEX a DD");
+        let has_deleted = |it: &World, node| it.node(node).unwrap().engine.keyspace.len() < 301;
+        assert!(world.run_within(5 * SECOND, |it| (1..=3).any(|node| has_deleted(it, node))));
+        // The first deletions reach the followers, and the last unit does not begin.
+        world.run_for(Duration::from_micros(500));
+        world.pause(leader);
+        world.run_for(Duration::from_millis(30));
+        world.pause(entrance);
+        world.kill(leader);
+        world.start(leader);
+        world.run_for(3 * SECOND);
+        assert_eq!(
+            world.request(other, &format!("FT.ALIASUPDATE a {target}")),
+            "OK"
+        );
+        world.resume(entrance);
+        let reply = world.wait_for_line(client, 10 * SECOND).unwrap();
+        assert_eq!(world.request(other, "EXISTS kept"), "1", "{shards} shards");
+        let expected = if target == "old" {
+            "OK"
+        } else {
+            "index has changed"
+        };
+        assert!(reply.contains(expected), "{shards} shards: {reply}");
+    }
+}
+
+#[test]
 fn the_health_shows_a_graph_that_is_built_and_a_failover_prefers_a_ready_replica() {
     for turn in 0..2 {
         let (mut world, leader) = cluster(1);

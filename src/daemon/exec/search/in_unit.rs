@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::catalog::Revision;
+use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::limits::ROWS_MAX;
 use marline_indexes::search::request::{Next, Views};
@@ -16,6 +17,8 @@ use marline_indexes::search::results::Outcome;
 use super::{jobs, parts};
 use crate::command::codec::Encoded;
 use crate::command::loan::{Claim, Extent};
+use crate::command::ranges::MAIN;
+use crate::exec::once;
 use crate::node::Node;
 use crate::node::context::{self, Context};
 use crate::node::indexes::INTERRUPTED;
@@ -161,6 +164,12 @@ fn send(
     Ok(parts::send(node, net, db, all))
 }
 
+/// Whether an attempt of the present request has begun to purge another index than this one.
+pub(super) fn has_begun_another(ctx: &Context<'_, '_, '_>, definition: &Definition) -> bool {
+    once::note(ctx, MAIN)
+        .is_some_and(|it| it.args().at(0) != definition.fingerprint().to_le_bytes())
+}
+
 /// FT.CREATE, FT.DROPINDEX and the like.
 pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()> {
     let revision = ctx.interpreter().0.catalog().check(args)?;
@@ -170,6 +179,7 @@ pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()
         let purged = ctx.progress.as_ref().and_then(|it| it.dropping.as_ref());
         if purged
             .is_some_and(|it| it.has_begun && it.definition.as_ptr() != Arc::as_ptr(&definition))
+            || has_begun_another(ctx, &definition)
         {
             return Err(Error(INTERRUPTED.into()));
         }

@@ -4,7 +4,8 @@
 //! as it evicts keys. When few are left, the request runs as in a transaction, and deletes these and the definition.
 //!
 //! The log has only ordinary deletions. A purge stops unless the request keeps asking for it, and the repetition of the
-//! request continues it after a failover.
+//! request continues it after a failover. A [note](once::keep_note) before the first deletion has the fingerprint of
+//! the index, so that a repetition never deletes the documents of another one.
 //!
 //! A late message must not purge a new index of the same name. So the first `PURGE` only returns a token for the
 //! current definition. `main` sends that back if it still has its lease, and the request has not ended.
@@ -15,6 +16,7 @@ use std::time::Duration;
 use marline_indexes::search::catalog::Revision;
 use marline_indexes::search::definition::Definition;
 
+use super::in_unit::has_begun_another;
 use super::{access, pressure, room};
 use crate::command::codec::Encoded;
 use crate::command::encode::Change;
@@ -32,7 +34,7 @@ use crate::node::peers::messages::Message;
 use crate::node::pubsub::notifications;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
-use crate::wire::request::Args;
+use crate::wire::request::{Args, OwnedArgs};
 
 /// The documents of a shard that are left to the last unit.
 const LEFT_MAX: usize = 256;
@@ -70,15 +72,16 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
             definition: Arc::downgrade(definition.as_ref()?),
             tokens: Vec::new(),
             asked_at: now,
+            noted_by: None,
             has_begun: false,
             has_failed: false,
         }),
     };
-    state.has_failed |= definition
-        .as_ref()
-        .is_some_and(|it| Arc::as_ptr(it) != state.definition.as_ptr());
+    state.has_failed |= definition.as_ref().is_some_and(|it| {
+        Arc::as_ptr(it) != state.definition.as_ptr() || has_begun_another(ctx, it)
+    });
     let flow = match definition.filter(|_| !state.has_failed) {
-        Some(definition) => ask_all(ctx, &mut state, &definition.name),
+        Some(definition) => ask_all(ctx, &mut state, &definition),
         // No key may be deleted after the error.
         None if now < state.asked_at + 2 * RUN_NANOS => Some(pressure::stall(ctx)),
         None if state.has_failed => {
@@ -109,8 +112,27 @@ fn subject(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, args: Args<'_>) -> Option
     runs.then_some(definition)
 }
 
+/// Notes the index of the present request. Returns whether that is committed.
+fn note(ctx: &mut Context<'_, '_, '_>, state: &mut Dropping, definition: &Definition) -> bool {
+    if ctx.request.id.is_some() && once::note(ctx, MAIN).is_none() {
+        let mut note = OwnedArgs::default();
+        note.push(&definition.fingerprint().to_le_bytes());
+        once::keep_note(ctx, MAIN, note.args());
+        state.noted_by = None;
+        return false;
+    }
+    let main = ctx.node.engine.keyspace.shard(MAIN);
+    let last = main.last_index() + u64::from(main.has_open_entry());
+    main.applied().index >= last.min(*state.noted_by.get_or_insert(last))
+}
+
 /// Continues the purges of all shards. `None`: they have few documents left.
-fn ask_all(ctx: &mut Context<'_, '_, '_>, state: &mut Dropping, name: &[u8]) -> Option<Flow> {
+fn ask_all(
+    ctx: &mut Context<'_, '_, '_>,
+    state: &mut Dropping,
+    definition: &Definition,
+) -> Option<Flow> {
+    let name = &definition.name;
     let (is_alone, mut is_done) = (ctx.node.peers.is_none(), true);
     let own_shards = if is_alone {
         ctx.node.engine.keyspace.count()
@@ -121,7 +143,12 @@ fn ask_all(ctx: &mut Context<'_, '_, '_>, state: &mut Dropping, name: &[u8]) -> 
     for shard in 0..own_shards {
         is_done &= request(ctx, shard, name, None) == 0;
     }
-    state.has_begun |= !is_done || state.tokens.iter().any(|&it| it != 0);
+    let has_lenders = state.tokens.iter().any(|&it| it != 0);
+    state.has_begun |= !is_done || has_lenders;
+    // The deletions of `main` follow the note in its log. Those of lenders wait for its commit.
+    if state.has_begun && !note(ctx, state, definition) && has_lenders {
+        return Some(pressure::stall(ctx));
+    }
     if !is_alone && ctx.node.owners().shards() > 1 && ctx.progress.is_some() {
         match ask_lenders(ctx, state, name) {
             Ok(are_done) => is_done &= are_done,
