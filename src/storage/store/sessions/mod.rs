@@ -443,6 +443,23 @@ mod tests {
     }
 
     #[test]
+    fn a_reply_replaces_the_note_of_its_request_and_no_other() {
+        let (mut leader, mut follower) = (Sessions::default(), Sessions::default());
+        for number in 2..=3 {
+            leader.keep(id(number), &[NOTE, 1], false, 0);
+        }
+        replicate(&mut leader, &mut follower, 1);
+        for number in 1..=2 {
+            leader.keep(id(number), b"+OK", false, 0);
+        }
+        replicate(&mut leader, &mut follower, 2);
+        for replica in [&leader, &follower] {
+            let found = [2, 3].map(|number| find(replica, number));
+            assert_eq!(found, [Found::Reply(b"+OK"), Found::Note(&[1])]);
+        }
+    }
+
+    #[test]
     fn an_acknowledged_request_frees_its_reply_and_is_never_executed_again() {
         let (mut leader, mut follower) = (Sessions::default(), Sessions::default());
         leader.keep(id(1), &[b'a'; 100_000], false, 0);

@@ -77,7 +77,7 @@ impl Run {
     #[inline]
     fn extend(&mut self, reply: &[u8]) -> bool {
         let last = &self.texts[self.texts.len() - self.last_len..];
-        if last == reply {
+        if last == reply && reply.first() != Some(&NOTE) {
             self.is_repeating = true;
         } else if self.is_repeating
             || self.texts.len() + reply.len() > RUN_BYTES_MAX
@@ -160,7 +160,8 @@ impl Session {
     /// Adds a reply that is not logged. Returns true if it begins a run.
     #[inline]
     pub(super) fn keep(&mut self, id: RequestId, reply: &[u8], is_settled: bool) -> bool {
-        if let Some((first, run)) = self.runs.range_mut(..id.number).next_back()
+        // A note with this number is no predecessor, and so is replaced.
+        if let Some((first, run)) = self.runs.range_mut(..=id.number).next_back()
             && !run.is_logged
             && (first + run.count, run.owner, run.is_settled) == (id.number, id.owner, is_settled)
         {
