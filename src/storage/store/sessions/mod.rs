@@ -201,7 +201,7 @@ impl Sessions {
     /// Removes the replies that are not logged: the writes before them are undone.
     pub fn discard_unlogged(&mut self) {
         for (id, first) in std::mem::take(&mut self.unlogged) {
-            self.edit(id, |session| session.remove(first));
+            self.edit(id, |session| session.undo(first));
         }
         self.acknowledged.clear();
         (self.unlogged_bytes, self.freed_bytes) = (0, 0);
@@ -282,7 +282,7 @@ impl Sessions {
     pub(super) fn undo(&mut self, mark: Mark) {
         self.uncommitted_acknowledged.retain(|it| it.0 < mark);
         while let Some((_, id, first)) = self.uncommitted.pop_back_if(|(of, ..)| *of >= mark) {
-            self.edit(id, |session| session.remove(first));
+            self.edit(id, |session| session.undo(first));
         }
     }
 
@@ -344,7 +344,10 @@ impl Sessions {
     /// use of a session before each change.
     pub(super) fn blocks(&self) -> Vec<Vec<u8>> {
         let uncommitted = self.uncommitted.iter().map(|&(_, id, first)| (id, first));
-        let uncommitted: BTreeSet<(u64, u64)> = uncommitted.collect();
+        let mut open: BTreeMap<(u64, u64), usize> = BTreeMap::new();
+        for run in uncommitted.chain(self.unlogged.iter().copied()) {
+            *open.entry(run).or_default() += 1;
+        }
         let mut blocks: Vec<Vec<u8>> = Vec::new();
         let mut add = |used_ms: u64, change: &Change<'_>| {
             if blocks.last().is_none_or(|block| block.len() > BLOCK_BYTES) {
@@ -358,8 +361,8 @@ impl Sessions {
         for (&id, session) in &self.by_id {
             let numbers = encode_numbers(session.finished());
             add(session.used_ms, &Change::Finished(id, &numbers));
-            let logged = session.logged(id);
-            for replies in logged.filter(|it| !uncommitted.contains(&(id, it.first.number))) {
+            let open = |first: u64| open.get(&(id, first)).copied().unwrap_or(0);
+            for replies in session.committed(id, open) {
                 add(session.used_ms, &Change::Replies(replies));
             }
         }
@@ -457,6 +460,44 @@ mod tests {
             let found = [2, 3].map(|number| find(replica, number));
             assert_eq!(found, [Found::Reply(b"+OK"), Found::Note(&[1])]);
         }
+    }
+
+    #[test]
+    fn a_note_holds_until_the_reply_that_replaces_it_is_committed() {
+        type Undo = fn(&mut Sessions);
+        let ways: [(bool, Undo); 4] = [
+            (false, Sessions::discard_unlogged),
+            (false, |it| it.undo_open(2)),
+            (true, |it| it.undo_open(2)),
+            (true, |it| it.undo(2)),
+        ];
+        for (is_logged, undo) in ways {
+            let mut leader = Sessions::default();
+            leader.keep(id(1), &[NOTE, 1], false, 0);
+            leader.log(1, &mut Vec::new());
+            leader.commit(1);
+            let bytes = leader.memory_bytes();
+            leader.keep(id(1), b"+OK", false, 0);
+            if is_logged {
+                leader.log(2, &mut Vec::new());
+            }
+            assert_eq!(find(&restored(&leader), 1), Found::Note(&[1]));
+            undo(&mut leader);
+            assert_eq!(find(&leader, 1), Found::Note(&[1]));
+            assert_eq!(leader.memory_bytes(), bytes);
+        }
+    }
+
+    #[test]
+    fn a_note_and_its_reply_in_one_entry_are_logged_once_and_undone_together() {
+        let (mut leader, mut follower) = (Sessions::default(), Sessions::default());
+        leader.keep(id(1), &[NOTE, 1], false, 0);
+        leader.keep(id(1), &[b'a'; 1_000], false, 0);
+        replicate(&mut leader, &mut follower, 1);
+        assert_eq!(find(&restored(&follower), 1), Found::Reply(&[b'a'; 1_000]));
+        assert_eq!(find(&restored(&leader), 1), Found::New);
+        leader.undo(1);
+        assert_eq!(find(&leader, 1), Found::New);
     }
 
     #[test]

@@ -50,6 +50,8 @@ struct Run {
     is_logged: bool,
     /// Whether the replies depend on no write of the open batch, and so may have been sent.
     is_settled: bool,
+    /// The note that this run has replaced. It holds again if this run is undone.
+    replaced: Option<Box<Run>>,
 }
 
 impl Run {
@@ -66,7 +68,7 @@ impl Run {
     }
 
     fn bytes(&self) -> usize {
-        OVERHEAD + self.texts.len()
+        OVERHEAD + self.texts.len() + self.replaced.as_ref().map_or(0, |it| it.bytes())
     }
 
     fn is_note(&self, number: u64) -> bool {
@@ -181,6 +183,7 @@ impl Session {
             is_repeating: false,
             is_logged: false,
             is_settled,
+            replaced: None,
         };
         self.insert(id.number, run);
         true
@@ -196,25 +199,39 @@ impl Session {
             is_repeating: false,
             is_logged: true,
             is_settled: false,
+            replaced: None,
         };
         self.insert(replies.first.number, run);
     }
 
-    fn insert(&mut self, first: u64, run: Run) {
-        self.remove(first);
+    fn insert(&mut self, first: u64, mut run: Run) {
         self.run_bytes += run.bytes();
+        run.replaced = self.runs.remove(&first).map(Box::new);
         self.runs.insert(first, run);
     }
 
+    /// Removes a run together with what it has replaced.
     pub(super) fn remove(&mut self, first: u64) {
         self.run_bytes -= self.runs.remove(&first).map_or(0, |run| run.bytes());
+    }
+
+    /// Undoes the latest addition of a run with this first number.
+    pub(super) fn undo(&mut self, first: u64) {
+        let Some(run) = self.runs.remove(&first) else {
+            return;
+        };
+        self.run_bytes -= run.bytes();
+        if let Some(replaced) = run.replaced {
+            self.run_bytes += replaced.bytes();
+            self.runs.insert(first, *replaced);
+        }
     }
 
     /// The open batch is undone. Removes a run, unless it is settled: up to `bytes_max`, it is then logged again.
     pub(super) fn undo_open(&mut self, first: u64, bytes_max: usize) -> Undone {
         match self.runs.get_mut(&first).filter(|run| run.is_settled) {
             None => {
-                self.remove(first);
+                self.undo(first);
                 Undone::Removed
             }
             Some(run) if run.bytes() <= bytes_max => {
@@ -225,16 +242,26 @@ impl Session {
         }
     }
 
-    /// Marks a run as logged and returns it, unless it is gone.
+    /// Marks a run as logged and returns it, unless it is gone. A note is logged before the run that replaces it.
     pub(super) fn log(&mut self, session: u64, first: u64) -> Option<Replies<'_>> {
-        let run = self.runs.get_mut(&first)?;
+        let mut run = self.runs.get_mut(&first)?;
+        while run.replaced.as_ref().is_some_and(|it| !it.is_logged) {
+            run = run.replaced.as_mut()?;
+        }
         run.is_logged = true;
         Some(run.replies(session, first))
     }
 
-    pub(super) fn logged(&self, session: u64) -> impl Iterator<Item = Replies<'_>> {
-        let logged = self.runs.iter().filter(|(_, run)| run.is_logged);
-        logged.map(move |(&first, run)| run.replies(session, first))
+    /// The committed runs. `open` tells for a first number how many additions are not committed.
+    pub(super) fn committed(
+        &self,
+        session: u64,
+        open: impl Fn(u64) -> usize,
+    ) -> impl Iterator<Item = Replies<'_>> {
+        self.runs.iter().filter_map(move |(&first, run)| {
+            let mut all = std::iter::successors(Some(run), |it| it.replaced.as_deref());
+            Some(all.nth(open(first))?.replies(session, first))
+        })
     }
 
     pub(super) fn replied_end(&self) -> u64 {
