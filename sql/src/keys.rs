@@ -164,7 +164,7 @@ impl TableProvider for Keys {
     async fn scan(
         &self,
         session: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
@@ -172,7 +172,7 @@ impl TableProvider for Keys {
         let all = || (0..self.schema.fields().len()).collect();
         let scan = Scan {
             table: self.table.clone(),
-            columns: projection.cloned().unwrap_or_else(all),
+            columns: projection.map_or_else(all, <[usize]>::to_vec),
             // Each of them holds for all rows: the longest selects the fewest.
             prefix: prefixes.max_by_key(String::len).unwrap_or_default(),
             key: self.key.clone(),

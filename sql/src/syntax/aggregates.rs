@@ -3,7 +3,7 @@
 use datafusion::common::{Result, plan_err};
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments,
-    Ident, OrderByExpr, OrderByOptions, SelectItem,
+    Ident, OrderByExpr, OrderByOptions, OrderBySort, SelectItem,
 };
 
 use super::tree;
@@ -51,7 +51,7 @@ pub fn rewrite(expr: &mut Expr) -> Result<()> {
         ("count_if", _) => return plan_err!("usage: count_if(condition)"),
         (_, [value, order]) if is_plain => {
             let options = OrderByOptions {
-                asc: Some(name == "arg_min"),
+                sort: (name == "arg_max").then_some(OrderBySort::Desc),
                 nulls_first: Some(false),
             };
             list.clauses

@@ -140,7 +140,6 @@ impl VisitorMut for Rewriter {
                     DIGITS_MAX.into(),
                     0,
                 )),
-                array: false,
                 format: None,
             };
         }

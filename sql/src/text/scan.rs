@@ -131,13 +131,13 @@ impl TableProvider for TextTable {
     async fn scan(
         &self,
         session: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _: &[Expr],
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let mut table = self.clone();
         let all = || (0..self.decoder.schema.fields().len()).collect();
-        table.decoder.columns = projection.cloned().unwrap_or_else(all);
+        table.decoder.columns = projection.map_or_else(all, <[usize]>::to_vec);
         let partitions = match self.text_bytes() < DIVIDED_BYTES_MIN {
             true => 1,
             false => session.config().target_partitions(),
