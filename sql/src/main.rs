@@ -20,6 +20,7 @@ mod channels;
 mod config;
 mod corrections;
 mod cut;
+mod definitions;
 mod documents;
 mod engine;
 mod errors;
@@ -51,6 +52,7 @@ mod syntax;
 mod tables;
 mod text;
 mod workers;
+mod zone;
 
 use std::error::Error;
 use std::process::exit;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
-use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::common::{Column, DataFusionError, Result, TableReference, plan_datafusion_err};
 use datafusion::execution::context::SQLOptions;
 use datafusion::physical_plan::ExecutionPlan;
@@ -40,6 +40,8 @@ pub struct Plan {
     pub sampled: Tables,
     /// Whether it has a table of keys.
     pub reads_keys: bool,
+    /// Where PostgreSQL would compute another result.
+    pub notices: Vec<String>,
 }
 
 impl Plan {
@@ -154,6 +156,7 @@ impl Plan {
             files,
             sampled: 0,
             reads_keys: false,
+            notices: Vec::new(),
         })
     }
 
@@ -176,6 +179,7 @@ impl Plan {
             files: Vec::new(),
             sampled: 0,
             reads_keys: false,
+            notices: Vec::new(),
         })
     }
 
@@ -183,21 +187,14 @@ impl Plan {
     ///
     /// # Errors
     /// An operation does not accept its types.
-    pub fn columns(&self) -> Result<Vec<(String, DataType)>> {
+    pub fn columns(&self) -> Result<Vec<Field>> {
         let (state, plan) = self.rows.clone().into_parts();
         let plan = state
             .analyzer()
             .execute_and_check(plan, state.config_options(), |_, _| {})?;
-        Ok(self
-            .names
-            .iter()
-            .cloned()
-            .zip(
-                plan.schema()
-                    .fields()
-                    .iter()
-                    .map(|it| it.data_type().clone()),
-            )
+        let fields = plan.schema().fields().iter().zip(&self.names);
+        Ok(fields
+            .map(|(it, name)| Field::clone(it).with_name(name))
             .collect())
     }
 
@@ -239,6 +236,7 @@ impl Plan {
             meanings,
             rows: with_json_as_text(rows)?,
             files: tables.iter().flat_map(|it| it.files.clone()).collect(),
+            notices: Vec::new(),
             reads_keys: tables.iter().any(|it| it.files.is_empty()),
             sampled: tables.iter().fold(0, |all, it| all | it.detection.sampled),
         };

@@ -24,7 +24,6 @@ use tokio::task::JoinSet;
 
 use crate::engine::Engine;
 use crate::files::InputFile;
-use crate::keys::TABLES;
 use crate::node::{self, Reply};
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
@@ -33,7 +32,7 @@ use crate::postgres::rows::Encoder;
 use crate::request::Request;
 use crate::session::{Cluster, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
-use crate::{errors, misfit, shares};
+use crate::{definitions, errors, misfit, shares};
 
 /// The error of a client that may only read.
 const NO_FILES: &str = "NOPERM INTO a file needs the permission for a command of @write";
@@ -130,17 +129,13 @@ async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Resu
 
 async fn run(engine: Arc<Engine>, request: Request, steps: Sender<Step>) -> Result<()> {
     let work = async {
-        match split_word(&request.text) {
-            (word, rest) if word.eq_ignore_ascii_case("TABLE") => {
-                define(&engine, &request, rest, &steps).boxed().await
-            }
-            _ => {
-                let statement = Statement::parse(&request.text)?;
-                attempt_until_done(&engine, &request, &statement, &steps)
-                    .boxed()
-                    .await
-            }
+        if definitions::tag(&request.text).is_some() {
+            return definitions::run(&engine, &request, &steps).boxed().await;
         }
+        let statement = Statement::parse(&request.text)?;
+        attempt_until_done(&engine, &request, &statement, &steps)
+            .boxed()
+            .await
     };
     match engine.config.timeout {
         None => work.await,
@@ -154,102 +149,9 @@ async fn run(engine: Arc<Engine>, request: Request, steps: Sender<Step>) -> Resu
     }
 }
 
-/// TABLE ADD, LIST, SCHEMA, DROP.
-async fn define(
-    engine: &Arc<Engine>,
-    request: &Request,
-    rest: &str,
-    steps: &Sender<Step>,
-) -> Result<()> {
-    let (action, rest) = split_word(rest);
-    let (name, definition) = split_word(rest.trim_end().trim_end_matches(';'));
-    // As names in a query.
-    let name = &*name.to_ascii_lowercase();
-    let sent = |_| exec_datafusion_err!("the client has left");
-    let is_known = request.tables.contains_key(name);
-    match action.to_ascii_uppercase().as_str() {
-        "LIST" if name.is_empty() => {
-            let lines = request
-                .tables
-                .iter()
-                .map(|(name, definition)| format!("{name} {definition}\n"));
-            let text: String = lines.collect();
-            let text = if text.is_empty() {
-                "no tables: TABLE ADD defines one\n"
-            } else {
-                &text
-            };
-            steps
-                .send(Step::Rows(output::text_reply(request.connection, text)))
-                .await
-                .map_err(sent)
-        }
-        "DROP" if !is_known => plan_err!("there is no table {name}"),
-        "DROP" => {
-            steps
-                .send(command(&["FUNCTION", "DELETE", name]))
-                .await
-                .map_err(sent)?;
-            steps
-                .send(Step::Rows(output::text_reply(request.connection, "OK")))
-                .await
-                .map_err(sent)
-        }
-        "ADD" if TABLES.contains(&name) || name.starts_with("stream:") => {
-            plan_err!("{name} is the name of a built-in table")
-        }
-        "ADD" | "SCHEMA" if !name.is_empty() => {
-            let definition = action
-                .eq_ignore_ascii_case("ADD")
-                .then_some(definition.trim());
-            describe(engine, request, name, definition, steps).await
-        }
-        _ => plan_err!(
-            "usage: TABLE <ADD name 'files' [(column type, ...)]|ADD name AS query|LIST|SCHEMA name|DROP name>"
-        ),
-    }
-}
-
-fn command(words: &[&str]) -> Step {
-    Step::Commands(vec![
-        words.iter().map(|word| word.as_bytes().to_vec()).collect(),
-    ])
-}
-
-/// Sends the columns of a table, after storing its `definition` if there is a new one.
-async fn describe(
-    engine: &Arc<Engine>,
-    request: &Request,
-    name: &str,
-    definition: Option<&str>,
-    steps: &Sender<Step>,
-) -> Result<()> {
-    let mut request = request.clone();
-    let statement = Statement {
-        rows: None,
-        target: Target::Client,
-        sql: format!("DESCRIBE {name}"),
-    };
-    if let Some(definition) = definition {
-        request
-            .tables
-            .insert(name.to_owned(), definition.to_owned());
-        // An invalid definition must not replace a valid one.
-        let (trial, mut unused) = channel(STEPS_AHEAD);
-        tokio::spawn(async move { while unused.recv().await.is_some() {} });
-        attempt_until_done(engine, &request, &statement, &trial).await?;
-        let code = format!("#!sql name={name}\n{definition}");
-        let sent = steps
-            .send(command(&["FUNCTION", "LOAD", "REPLACE", &code]))
-            .await;
-        sent.map_err(|_| exec_datafusion_err!("the client has left"))?;
-    }
-    attempt_until_done(engine, &request, &statement, steps).await
-}
-
 /// Runs a query. While the client has received nothing, it is repeated if an engine or a leader is lost, or if
 /// another [`Strategy`] may succeed.
-async fn attempt_until_done(
+pub async fn attempt_until_done(
     engine: &Arc<Engine>,
     request: &Request,
     statement: &Statement,
@@ -261,7 +163,7 @@ async fn attempt_until_done(
         if first_failure.is_some() {
             cluster.retain(engine.channels.answering(&cluster.members).await);
         }
-        let session = Session::new(engine, &cluster, strategy)?;
+        let session = Session::new(engine, &cluster, request, strategy)?;
         let mut has_sent = false;
         let Err(error) = execute(engine, request, statement, steps, &session, &mut has_sent).await
         else {
@@ -395,7 +297,11 @@ async fn send_rows(
         if statement.rows.is_some() {
             return plan_err!("AS cannot change the format of PostgreSQL's protocol");
         }
-        writer.postgres = Some(Encoder::new(plan.columns()?, &wanted.formats)?);
+        writer.postgres = Some(Encoder::new(
+            &plan.columns()?,
+            &wanted.formats,
+            request.dialect,
+        )?);
     }
     if request.postgres.as_ref().is_none_or(|it| it.needs_rows) {
         let mut batches = start(plan, &schema, request.connection == Connection::Line).await?;

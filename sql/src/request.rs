@@ -2,10 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::output::Connection;
 use crate::postgres::rows::Wanted;
+use crate::zone;
+
+/// Whose meanings operators, literals and casts have: the setting `sql-dialect`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Dialect {
+    #[default]
+    DataFusion,
+    Postgres,
+}
 
 /// A query as the node describes it.
 #[derive(Clone)]
@@ -14,6 +24,9 @@ pub struct Request {
     pub(super) connection: Connection,
     /// What a client of PostgreSQL's protocol needs.
     pub postgres: Option<Wanted>,
+    pub dialect: Dialect,
+    /// The time zone of the session, as Arrow names it.
+    pub zone: String,
     /// The database of the client.
     pub db: u64,
     /// Rules of the users who must be allowed to read a key.
@@ -29,10 +42,20 @@ impl Request {
         let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
         let tables = json["tables"].as_object().into_iter().flatten();
         let mut query = text(&json["text"]);
+        let postgres = (json["format"] == "resp2")
+            .then(|| Wanted::take(&mut query))
+            .flatten();
+        let shared = match json["dialect"].as_str() {
+            Some("postgresql") => Dialect::Postgres,
+            _ => Dialect::DataFusion,
+        };
+        let own = postgres.as_ref();
         Request {
-            postgres: (json["format"] == "resp2")
-                .then(|| Wanted::take(&mut query))
-                .flatten(),
+            dialect: own.and_then(|it| it.dialect).unwrap_or(shared),
+            zone: own
+                .and_then(|it| it.zone.clone())
+                .unwrap_or(zone::UTC.to_owned()),
+            postgres,
             text: query,
             connection: match json["format"].as_str() {
                 Some("line") => Connection::Line,

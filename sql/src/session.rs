@@ -207,7 +207,12 @@ impl Session {
     ///
     /// # Errors
     /// DataFusion rejects a setting.
-    pub fn new(engine: &Arc<Engine>, cluster: &Cluster, strategy: Strategy) -> Result<Session> {
+    pub fn new(
+        engine: &Arc<Engine>,
+        cluster: &Cluster,
+        _request: &Request,
+        strategy: Strategy,
+    ) -> Result<Session> {
         let local = || build(configure(engine, strategy));
         let distributed = || build(distribute(engine, cluster, configure(engine, strategy))?);
         let (context, gatherer) = match (cluster.members.len() > 1, strategy.is_local) {

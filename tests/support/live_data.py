@@ -80,8 +80,8 @@ def running_processes(*command, **options):
 
 
 @contextlib.contextmanager
-def postgresql(directory=None, settings=()):
-    """Runs a PostgreSQL server with an empty database. Yields the environment of its clients."""
+def postgresql(directory=None, settings=(), port=None):
+    """Runs a PostgreSQL server with an empty database, with `port` on loopback. Yields the environment of clients."""
     programs = [directory] if directory else sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin"))
     if not programs:
         raise Skip("PostgreSQL is not installed")
@@ -111,6 +111,9 @@ def postgresql(directory=None, settings=()):
             *(f"--{it}" for it in settings),
         ]
         environment = {"PGHOST": home, "PGUSER": "test", "PGDATABASE": "postgres"}
+        if port:
+            server += ["--listen_addresses=127.0.0.1", f"--port={port}"]
+            environment["PGPORT"] = str(port)
         with running_processes(*server, cwd=home, stderr=subprocess.DEVNULL):
 
             def answers():

@@ -15,7 +15,7 @@ use datafusion::logical_expr::{
 /// The type of intervals in these functions.
 pub const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 const LENGTH: DataType = DataType::Decimal128(38, 0);
-const DAY_NANOS: i64 = 86_400_000_000_000;
+pub const DAY_NANOS: i64 = 86_400_000_000_000;
 
 /// A function of an interval, a duration, or the text of an interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -48,7 +48,8 @@ pub fn has_whole_days(interval: IntervalMonthDayNano) -> bool {
     interval.nanoseconds % DAY_NANOS == 0
 }
 
-fn length(interval: IntervalMonthDayNano) -> i128 {
+/// The nanoseconds of an interval.
+pub fn length(interval: IntervalMonthDayNano) -> i128 {
     let days = i128::from(interval.months) * 30 + i128::from(interval.days);
     days * i128::from(DAY_NANOS) + i128::from(interval.nanoseconds)
 }
@@ -80,6 +81,19 @@ fn to_intervals(values: &ArrayRef) -> Result<IntervalMonthDayNanoArray> {
     let units = cast(values, &DataType::Int64)?;
     let convert = |it: i64| with_time(IntervalMonthDayNano::ZERO, i128::from(it) * unit_nanos);
     units.as_primitive::<Int64Type>().try_unary(convert)
+}
+
+/// Intervals as they are, and durations as days and a time below 24 hours, like PostgreSQL's difference of two times.
+///
+/// # Errors
+/// The values have another type.
+pub fn to_fields(values: &ArrayRef) -> Result<IntervalMonthDayNanoArray> {
+    match values.data_type() {
+        DataType::Duration(_) => {
+            to_intervals(values)?.try_unary(|it| with_time(it, it.nanoseconds.into()))
+        }
+        _ => to_intervals(values),
+    }
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]

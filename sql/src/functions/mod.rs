@@ -1,12 +1,18 @@
-//! Where Marline computes differently from DataFusion, which would return a wrong result or a needless error.
+//! The functions that DataFusion lacks, and those for which it would return a wrong result or a needless error.
 
 mod arithmetic;
 pub mod casts;
 mod common;
+pub mod declared;
 pub mod intervals;
+pub mod jsonb;
 mod objects;
+pub mod postgres;
+pub mod rowwise;
 pub mod sliding;
 mod sum;
+pub mod tag;
+pub mod templates;
 
 use std::sync::Arc;
 
@@ -37,9 +43,13 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
     for function in common::functions()
         .into_iter()
         .chain(intervals)
-        .chain([scalars::function()])
+        .chain([scalars::function(), declared::Column::function()])
     {
         registry.register_udf(Arc::new(function))?;
+    }
+    let others = [declared::OBJECT, templates::FORMAT, templates::PARSE];
+    for function in [jsonb::ALL, postgres::ALL, &others].concat() {
+        registry.register_udf(Arc::new(function.into()))?;
     }
     for function in sliding::functions() {
         registry.register_udaf(Arc::new(function))?;

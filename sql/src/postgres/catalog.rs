@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use datafusion::common::Result;
 
 use super::dialect::{self, NAME_END};
-use super::parameters::quote;
+use super::literals::quote;
 use super::types;
 use crate::config::Config;
 use crate::keys::TABLES;
@@ -67,11 +67,13 @@ pub async fn plan(
                 // A table whose files are missing must not hide the others.
                 own => own.unwrap_or_default(),
             };
-            columns.extend(
-                (1..)
-                    .zip(own)
-                    .map(|(at, it)| format!("{id}, {at}, {}, {}", quote(&it.0), types::of(&it.1))),
-            );
+            columns.extend((1..).zip(own).map(|(at, it)| {
+                format!(
+                    "{id}, {at}, {}, {}",
+                    quote(it.name()),
+                    types::of_column(&it, request.dialect).0
+                )
+            }));
         }
     }
     views::define(&mut statement, &definitions(request.db, tables, columns))?;
@@ -84,8 +86,9 @@ pub async fn plan(
 
 /// The catalogs as views. `tables`, `columns`: the values in each of their rows.
 fn definitions(db: u64, tables: Vec<String>, columns: Vec<String>) -> BTreeMap<String, String> {
-    let types =
-        types::ALL.map(|(id, name, title, bytes)| format!("{id}, '{name}', '{title}', {bytes}"));
+    let types = types::ALL
+        .iter()
+        .map(|it| format!("{}, '{}', '{}', {}", it.id, it.name, it.title, it.bytes));
     let definitions = include_str!("catalog.sql")
         .split("\n\n")
         .skip(1)
@@ -97,7 +100,7 @@ fn definitions(db: u64, tables: Vec<String>, columns: Vec<String>) -> BTreeMap<S
         ("database", "name", vec![format!("'{db}'")]),
         ("tables", "oid, name, kind", tables),
         ("columns", "oid, number, name, type", columns),
-        ("types", "oid, name, title, bytes", types.into()),
+        ("types", "oid, name, title, bytes", types.collect()),
     ] {
         definitions.insert(
             format!("marline_{name}"),

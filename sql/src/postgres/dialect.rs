@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 
-use super::parameters::quote;
+use super::literals::quote;
 use super::settings::VERSION;
 use super::types;
 use crate::request::Request;
@@ -140,9 +140,12 @@ impl Translator<'_> {
             "format_type" | "regtype" => format!(
                 "CASE {} {} END",
                 first?,
-                types::ALL
-                    .map(|it| format!("WHEN {} THEN '{}'", it.0, it.2))
-                    .join(" ")
+                Vec::from_iter(
+                    types::ALL
+                        .iter()
+                        .map(|it| format!("WHEN {} THEN '{}'", it.id, it.title))
+                )
+                .join(" ")
             ),
             _ => return None,
         };

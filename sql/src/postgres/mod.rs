@@ -7,14 +7,17 @@
 //! Each connection has an ordinary session on the node, with the address of its client. So the node decides logins,
 //! permissions and limits, and logs them. Parameters become literals before a query is sent there.
 
+pub mod arrays;
 pub mod catalog;
 mod dialect;
 mod link;
 pub mod listener;
+pub mod literals;
 mod parameters;
 mod relay;
 pub mod rows;
 mod session;
 mod settings;
 pub mod tls;
-mod types;
+pub mod types;
+pub mod values;

@@ -9,13 +9,9 @@ use chrono::{DateTime, NaiveDate};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::link::{Failure, LIMIT, MESSAGE_BYTES_MAX, Result, UNSUPPORTED, VIOLATION};
+use super::literals::quote;
 use super::types;
 use crate::syntax::dialect;
-
-/// A text as a literal.
-pub fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
 
 /// The index of each parameter in a statement, and its bytes.
 fn places(sql: &str) -> impl Iterator<Item = (usize, Range<usize>)> {
@@ -54,7 +50,7 @@ pub fn bind(sql: &str, kinds: &[u32], values: &[Option<Bytes>], formats: &[i16])
     let (mut bound, mut end) = (String::new(), 0);
     for (at, bytes) in places(sql) {
         let (kind, name) = (kinds[at], &sql[bytes.clone()]);
-        if kind != 0 && types::ALL.iter().all(|it| it.0 != kind) {
+        if kind != 0 && types::find(kind).is_none() {
             return Err(Failure::new(
                 UNSUPPORTED,
                 format!(

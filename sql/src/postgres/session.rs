@@ -241,7 +241,9 @@ impl<'a> Session<'a> {
                 ..,
             ] => Action::Control(words),
             ["show", rest @ ..] => Action::Query(match self.settings.show(rest) {
-                Some((name, value)) => format!("SELECT {} AS \"{name}\"", parameters::quote(value)),
+                Some((name, value)) => {
+                    format!("SELECT {} AS \"{name}\"", super::literals::quote(value))
+                }
                 None => sql,
             }),
             ["table", "list"] => Action::Query("SHOW TABLES".to_owned()),
@@ -364,6 +366,8 @@ impl<'a> Session<'a> {
             needs_rows,
             formats: portal.formats.clone(),
             user: self.settings.user.clone(),
+            dialect: None,
+            zone: None,
         };
         self.ask(&wanted.append_to(sql), &mut file).await?;
         file.rewind()?;
@@ -465,6 +469,8 @@ impl<'a> Session<'a> {
                         needs_rows: true,
                         formats: Vec::new(),
                         user: self.settings.user.clone(),
+                        dialect: None,
+                        zone: None,
                     }
                     .append_to(&sql),
                     &mut reply,

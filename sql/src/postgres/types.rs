@@ -1,16 +1,24 @@
 //! PostgreSQL's types, by their object ids.
 
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::datatypes::{DataType, Field};
+
+use crate::functions::tag;
+use crate::request::Dialect;
 
 pub const BOOL: u32 = 16;
 pub const BYTEA: u32 = 17;
+pub const CHAR: u32 = 18;
+pub const NAME: u32 = 19;
 pub const INT8: u32 = 20;
 pub const INT2: u32 = 21;
 pub const INT4: u32 = 23;
 pub const TEXT: u32 = 25;
+pub const OID: u32 = 26;
 pub const JSON: u32 = 114;
 pub const FLOAT4: u32 = 700;
 pub const FLOAT8: u32 = 701;
+pub const UNKNOWN: u32 = 705;
+pub const BPCHAR: u32 = 1042;
 pub const VARCHAR: u32 = 1043;
 pub const DATE: u32 = 1082;
 pub const TIME: u32 = 1083;
@@ -18,32 +26,111 @@ pub const TIMESTAMP: u32 = 1114;
 pub const TIMESTAMPTZ: u32 = 1184;
 pub const INTERVAL: u32 = 1186;
 pub const NUMERIC: u32 = 1700;
+pub const UUID: u32 = 2950;
+pub const JSONB: u32 = 3802;
 
-/// Id, internal name, name in SQL, and bytes of a value; -1 if they vary.
-pub const ALL: [(u32, &str, &str, i16); 16] = [
-    (BOOL, "bool", "boolean", 1),
-    (BYTEA, "bytea", "bytea", -1),
-    (INT8, "int8", "bigint", 8),
-    (INT2, "int2", "smallint", 2),
-    (INT4, "int4", "integer", 4),
-    (TEXT, "text", "text", -1),
-    (JSON, "json", "json", -1),
-    (FLOAT4, "float4", "real", 4),
-    (FLOAT8, "float8", "double precision", 8),
-    (VARCHAR, "varchar", "character varying", -1),
-    (DATE, "date", "date", 4),
-    (TIME, "time", "time without time zone", 8),
-    (TIMESTAMP, "timestamp", "timestamp without time zone", 8),
-    (TIMESTAMPTZ, "timestamptz", "timestamp with time zone", 8),
-    (INTERVAL, "interval", "interval", 16),
-    (NUMERIC, "numeric", "numeric", -1),
+/// A type other than an array.
+pub struct Type {
+    pub id: u32,
+    /// Its internal name, and that in SQL.
+    pub name: &'static str,
+    pub title: &'static str,
+    /// Bytes of a value; -1 if they vary.
+    pub bytes: i16,
+    /// The id of its arrays.
+    pub array: u32,
+    /// Its letter in `pg_type.typcategory`.
+    pub category: char,
+}
+
+const fn row(
+    id: u32,
+    name: &'static str,
+    title: &'static str,
+    bytes: i16,
+    array: u32,
+    category: char,
+) -> Type {
+    Type {
+        id,
+        name,
+        title,
+        bytes,
+        array,
+        category,
+    }
+}
+
+#[rustfmt::skip]
+pub const ALL: &[Type] = &[
+    row(BOOL, "bool", "boolean", 1, 1000, 'B'),
+    row(BYTEA, "bytea", "bytea", -1, 1001, 'U'),
+    row(CHAR, "char", "\"char\"", 1, 1002, 'Z'),
+    row(NAME, "name", "name", 64, 1003, 'S'),
+    row(INT8, "int8", "bigint", 8, 1016, 'N'),
+    row(INT2, "int2", "smallint", 2, 1005, 'N'),
+    row(INT4, "int4", "integer", 4, 1007, 'N'),
+    row(TEXT, "text", "text", -1, 1009, 'S'),
+    row(OID, "oid", "oid", 4, 1028, 'N'),
+    row(JSON, "json", "json", -1, 199, 'U'),
+    row(FLOAT4, "float4", "real", 4, 1021, 'N'),
+    row(FLOAT8, "float8", "double precision", 8, 1022, 'N'),
+    row(BPCHAR, "bpchar", "character", -1, 1014, 'S'),
+    row(VARCHAR, "varchar", "character varying", -1, 1015, 'S'),
+    row(DATE, "date", "date", 4, 1182, 'D'),
+    row(TIME, "time", "time without time zone", 8, 1183, 'D'),
+    row(TIMESTAMP, "timestamp", "timestamp without time zone", 8, 1115, 'D'),
+    row(TIMESTAMPTZ, "timestamptz", "timestamp with time zone", 8, 1185, 'D'),
+    row(INTERVAL, "interval", "interval", 16, 1187, 'T'),
+    row(NUMERIC, "numeric", "numeric", -1, 1231, 'N'),
+    row(UUID, "uuid", "uuid", 16, 2951, 'U'),
+    row(JSONB, "jsonb", "jsonb", -1, 3807, 'U'),
 ];
+
+/// Stands for `numeric` without a scale. In the dialect of PostgreSQL, its values have no zeros at their end.
+pub const ANY_NUMERIC: DataType = DataType::Decimal128(38, 18);
 
 /// Binary dates and times count from 2000-01-01, which is this long after 1970.
 pub const EPOCH_DAYS: i32 = 10_957;
 pub const EPOCH_MICROS: i64 = EPOCH_DAYS as i64 * 86_400_000_000;
 /// The sign of a negative `numeric`.
 const NEGATIVE: i16 = 0x4000;
+
+/// The type with an id.
+pub fn find(id: u32) -> Option<&'static Type> {
+    ALL.iter().find(|it| it.id == id)
+}
+
+/// The type of the elements, if `id` is that of an array.
+pub fn element(id: u32) -> Option<&'static Type> {
+    ALL.iter().find(|it| it.array == id)
+}
+
+/// As [`of`], but a list of plain values is an array.
+pub fn with_arrays(data_type: &DataType) -> u32 {
+    match data_type {
+        DataType::List(it) | DataType::LargeList(it) | DataType::FixedSizeList(it, _)
+            if !it.data_type().is_nested() =>
+        {
+            find(of(it.data_type())).map_or(JSON, |it| it.array)
+        }
+        _ => of(data_type),
+    }
+}
+
+/// The type of a column, and its modifier: the digits of a `numeric`, or -1.
+pub fn of_column(field: &Field, dialect: Dialect) -> (u32, i32) {
+    let kind = tag::of(field).unwrap_or_else(|| match dialect {
+        Dialect::Postgres => with_arrays(field.data_type()),
+        Dialect::DataFusion => of(field.data_type()),
+    });
+    match *field.data_type() {
+        ref own @ DataType::Decimal128(digits, scale @ 0..) if *own != ANY_NUMERIC => {
+            (kind, (i32::from(digits) << 16 | i32::from(scale)) + 4)
+        }
+        _ => (kind, -1),
+    }
+}
 
 /// The type that holds the values of one of Arrow.
 pub fn of(data_type: &DataType) -> u32 {

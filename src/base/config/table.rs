@@ -103,7 +103,7 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 122] = [
+pub static SETTINGS: [Setting; 123] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -203,6 +203,7 @@ pub static SETTINGS: [Setting; 122] = [
     row("sql-output", "", Text, Startup, "directory in which SQL may create files; empty: none"),
     row("sql-memory", "1gb", Bytes(SQL_BYTES_MIN, 1 << 50), Startup, "memory of the SQL engine of this node; what exceeds it is kept on disk, or ends the query; by default at most 1/4 of the available memory"),
     row("sql-timeout", "0", Integer(0, 31_536_000), Startup, "seconds after which a query is cancelled; 0: never"),
+    row("sql-dialect", "datafusion", Choice(&["datafusion", "postgresql"]), Shared, "whose meanings operators, literals and casts have in SQL; a session of PostgreSQL's protocol can set its own"),
     row("log-format", "text", Choice(&["text", "json"]), Startup, "format of the log: text, or a line of JSON for each message"),
     row("shutdown-timeout", "10", Integer(0, 3_600), Runtime, "seconds that a shutdown waits for clients to read their replies"),
     row("databases", "16", Integer(1, 16), Startup, "number of databases that clients can select; the same on all nodes"),

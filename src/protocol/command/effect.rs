@@ -177,6 +177,8 @@ pub(super) fn is_plain_statement(statement: Args<'_>) -> bool {
         [first, second, ..] if first.eq_ignore_ascii_case(b"TABLE") => {
             second.eq_ignore_ascii_case(b"LIST") || second.eq_ignore_ascii_case(b"SCHEMA")
         }
+        [first, ..] if first.eq_ignore_ascii_case(b"CREATE") => false,
+        [first, ..] if first.eq_ignore_ascii_case(b"DROP") => false,
         _ => !words.iter().any(|word| word.eq_ignore_ascii_case(b"INTO")),
     }
 }

@@ -162,7 +162,7 @@ def psql_lists_tables_and_columns_and_cancels_a_query(tmp_path):
 @scenario(only_marline=True, seconds=120)
 def jdbc_lists_prepares_fetches_and_cancels(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster:
-        node, program = cluster.nodes[0], pathlib.Path(__file__).with_name("Jdbc.java")
+        node, program = cluster.nodes[0], pathlib.Path(__file__).with_name("apps") / "Jdbc.java"
         add_users(node)
         address = f"jdbc:postgresql://{node.host}:{node.postgres_port}/0?user=default"
         printed = run(

@@ -60,6 +60,7 @@ pub fn submit(
         return ctx.error(NOT_INSTALLED);
     }
     let tables = json!(ctx.node.catalog.current.tables);
+    let dialect = json!(ctx.node.config.values.get("sql-dialect"));
     let format = match ctx.reply.format() {
         ReplyFormat::Resp2 => "resp2",
         ReplyFormat::Resp3 => "resp3",
@@ -75,6 +76,7 @@ pub fn submit(
         "readers": readers(&client.connection.login, spec, args),
         "may_write": client.connection.login.may_write(),
         "tables": tables,
+        "dialect": dialect,
     });
     let query = Query {
         client: ReplyTo {

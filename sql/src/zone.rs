@@ -1,0 +1,84 @@
+//! Time zones: their names in PostgreSQL and in Arrow, and times that end with one.
+
+use std::sync::{Arc, LazyLock};
+
+use chrono::{DateTime, NaiveDateTime, Utc};
+use datafusion::arrow::array::timezone::Tz;
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::ScalarValue;
+use regex::Regex;
+
+/// The zone of a session in UTC. Its spelling differs from those in files, whose times are written with their offset.
+pub const UTC: &str = "+0000";
+/// `timestamp`, with the precision and the range that PostgreSQL's clients expect.
+pub const LOCAL: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
+
+/// `timestamptz`, shown in a zone.
+pub fn instant_type(zone: &str) -> DataType {
+    DataType::Timestamp(TimeUnit::Microsecond, Some(zone.into()))
+}
+
+/// The spelling of a name of the time zone database.
+pub fn named(text: &str) -> Option<&'static str> {
+    let mut all = chrono_tz::TZ_VARIANTS.iter().map(|it| it.name());
+    all.find(|it| it.eq_ignore_ascii_case(text))
+}
+
+/// Arrow's name for a zone of PostgreSQL. As in POSIX, `UTC+2` and `+02:00` are west of Greenwich.
+pub fn parse(text: &str) -> Option<Arc<str>> {
+    static POSIX: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"^(?:[A-Za-z]{3,}|<[^>]*>)?([+-]?)([01]?[0-9])(?::([0-5][0-9]))?$")
+            .expect("it is valid")
+    });
+    match named(text) {
+        Some("UTC" | "Etc/UTC" | "GMT" | "Etc/GMT") => Some(UTC.into()),
+        Some(name) => Some(name.into()),
+        None => {
+            let parts = POSIX.captures(text)?;
+            let sign = if &parts[1] == "-" { '+' } else { '-' };
+            let minutes = parts.get(3).map_or("00", |it| it.as_str());
+            Some(format!("{sign}{:0>2}:{minutes}", &parts[2]).into())
+        }
+    }
+}
+
+/// A time in ISO 8601, whose seconds are optional, and its offset or zone for Arrow.
+pub fn split(text: &str) -> Option<(NaiveDateTime, Option<&str>)> {
+    static TIME: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(
+            r"^([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[ T]([0-9]{1,2}:[0-9]{2})(:[0-9.]+)?)? *(.+)?$",
+        )
+        .expect("it is valid")
+    });
+    let parts = TIME.captures(text.trim())?;
+    let part = |at: usize| parts.get(at).map(|it| it.as_str());
+    let (minutes, seconds) = (part(2).unwrap_or("00:00"), part(3).unwrap_or(":00"));
+    let zone = match part(4) {
+        None => None,
+        Some("Z" | "z") => Some(UTC),
+        Some(zone) if zone.parse::<Tz>().is_ok() => Some(zone),
+        Some(zone) => Some(named(zone)?),
+    };
+    Some((
+        format!("{}T{minutes}{seconds}", &parts[1]).parse().ok()?,
+        zone,
+    ))
+}
+
+/// The instant at which the clocks of a zone show a time. Arrow decides for the hours in which they are changed.
+pub fn instant(local: NaiveDateTime, zone: &str) -> Option<DateTime<Utc>> {
+    let micros = local.and_utc().timestamp_micros();
+    match ScalarValue::TimestampMicrosecond(Some(micros), None).cast_to(&instant_type(zone)) {
+        Ok(ScalarValue::TimestampMicrosecond(Some(it), _)) => DateTime::from_timestamp_micros(it),
+        _ => None,
+    }
+}
+
+/// The time that the clocks of a zone show at an instant.
+pub fn local(instant: DateTime<Utc>, zone: &str) -> Option<NaiveDateTime> {
+    Some(
+        instant
+            .with_timezone(&zone.parse::<Tz>().ok()?)
+            .naive_local(),
+    )
+}
