@@ -1,5 +1,7 @@
 //! Results as the messages `RowDescription` and `DataRow`, with values as text or binary.
 
+use std::collections::BTreeMap;
+
 use bytes::BytesMut;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::Field;
@@ -26,6 +28,8 @@ pub struct Wanted {
     /// The dialect and the time zone, if the session has set them.
     pub dialect: Option<Dialect>,
     pub zone: Option<String>,
+    /// The values of the session's settings, by their names in lower case.
+    pub settings: BTreeMap<String, String>,
 }
 
 impl Wanted {

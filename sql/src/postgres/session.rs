@@ -368,6 +368,7 @@ impl<'a> Session<'a> {
             user: self.settings.user.clone(),
             dialect: None,
             zone: None,
+            settings: self.settings.all(),
         };
         self.ask(&wanted.append_to(sql), &mut file).await?;
         file.rewind()?;
@@ -471,6 +472,7 @@ impl<'a> Session<'a> {
                         user: self.settings.user.clone(),
                         dialect: None,
                         zone: None,
+                        settings: self.settings.all(),
                     }
                     .append_to(&sql),
                     &mut reply,

@@ -107,6 +107,12 @@ impl Settings {
         Ok(settings)
     }
 
+    /// The values of all settings, by their names in lower case.
+    pub fn all(&self) -> BTreeMap<String, String> {
+        let names = ALL.iter().map(|it| it.0.to_lowercase());
+        names.zip(self.values.clone()).collect()
+    }
+
     /// The time after which a query is cancelled.
     pub fn timeout(&self) -> Duration {
         let time = self.show(&[TIMEOUT]).and_then(|it| duration(it.1));
