@@ -17,7 +17,7 @@ use url::Url;
 
 use crate::config::Config;
 
-/// The header with the secret.
+/// The header with the secret and the version.
 pub(super) const TOKEN: &str = "x-marline-token";
 
 /// Engines of other versions do not take part: their plans may have another meaning.
@@ -57,7 +57,7 @@ impl Channels {
     pub fn new(config: &Config) -> Result<Channels, Box<dyn Error>> {
         let channels = Channels {
             open: Arc::default(),
-            token: HeaderValue::from_str(&config.token)?,
+            token: HeaderValue::from_str(&format!("{} {VERSION}", config.token))?,
         };
         channels.trust(config)?;
         Ok(channels)

@@ -2,6 +2,7 @@
 //!
 //! A first scan finds the fields and their types, by the rules for files. The table is then a view of `hashes` or
 //! `keys`. If a value is changed between the two scans and does not fit, the query is [repeated](crate::misfit).
+//! A table with declared columns needs no first scan.
 
 use std::collections::HashMap;
 use std::str::Chars;
@@ -15,7 +16,7 @@ use datafusion::functions::expr_fn::{nullif, regexp_like, starts_with};
 use datafusion::functions_aggregate::expr_fn::max;
 use datafusion::logical_expr::{Expr, ExprFunctionExt, cast, ident, lit, when};
 use datafusion::prelude::DataFrame;
-use datafusion_functions_json::udfs::json_as_text_udf;
+use datafusion_functions_json::udfs::{json_as_text_udf, json_get_json_udf};
 use futures::TryStreamExt;
 use marline_reader::chooser::{Chooser, Circumstances};
 use marline_reader::kind::Kind;
@@ -25,7 +26,10 @@ use marline_reader::profile::Profile;
 use marline_reader::reading::Reading;
 use marline_reader::records::excerpt;
 
+use crate::functions::declared::{self, Column};
+use crate::functions::tag;
 use crate::misfit::Tables;
+use crate::postgres::types::JSONB;
 use crate::request::Request;
 use crate::rules::meant;
 use crate::schema::fold;
@@ -33,6 +37,7 @@ use crate::session::Session;
 use crate::syntax::mentions::Mentions;
 use crate::text::conversion::Conversion;
 use crate::text::table::Detection;
+use crate::zone;
 
 /// Different fields in all keys. With more, their names are data.
 const FIELDS_MAX: usize = 2000;
@@ -72,10 +77,10 @@ impl<'a> Documents<'a> {
         if let Some(reason) = mentions.find_twins(&fields, profile.count) {
             return plan_err!("{}: {reason}", self.name);
         }
-        let (format, layout) = if self.is_json {
-            (Format::Json, "JSON, a row per key")
+        let format = if self.is_json {
+            Format::Json
         } else {
-            (Format::Csv, "hashes, a row per key")
+            Format::Csv
         };
         let options = Options::default();
         let keys = Circumstances {
@@ -85,7 +90,8 @@ impl<'a> Documents<'a> {
             sampled: 0,
         };
         let chooser = Chooser::new(&options, keys, &fields);
-        let (rows, texts) = self.texts(self.rows(session, request)?, &fields)?;
+        let names = fields.iter().map(|it| (&*it.0, false));
+        let (rows, texts) = self.texts(self.rows(session, request)?, self.value()?, names)?;
         let (mut columns, mut notes) = (vec![ident("key")], HashMap::new());
         for ((field, profile), text) in fields.iter().zip(texts) {
             let (found, name) = (chooser.detect(field, profile), column_name(field, &fields));
@@ -107,11 +113,76 @@ impl<'a> Documents<'a> {
         Ok((
             rows.select(columns)?.into_view(),
             Detection {
-                layout: layout.to_owned(),
+                layout: self.layout().to_owned(),
                 notes,
+                instants: zone::with_offsets(&fields).collect(),
                 ..Detection::default()
             },
         ))
+    }
+
+    /// The table with these columns after `key`.
+    ///
+    /// # Errors
+    /// The keys cannot be read, or `key` is declared with another type than text.
+    pub fn declared(
+        &self,
+        session: &Session,
+        request: &Request,
+        all: &[Column],
+    ) -> Result<(Arc<dyn TableProvider>, Detection)> {
+        let (own, fields): (Vec<_>, Vec<_>) = all.iter().partition(|it| fold(&it.name) == "key");
+        if own
+            .iter()
+            .any(|it| it.is_json || !it.data_type.contains("Utf8"))
+        {
+            return plan_err!(
+                "{}: the column key has the name of the key, so it is text",
+                self.name
+            );
+        }
+        let key = match self.is_json {
+            true => when(matches(self.pattern), ident("key")).end()?,
+            false => ident("key"),
+        };
+        let (object, names) = (
+            declared::OBJECT.call([self.value()?, key.clone()]),
+            fields.iter().map(|it| (&*it.name, it.is_json)),
+        );
+        let (rows, texts) = self.texts(self.rows(session, request)?, object, names)?;
+        let column = |(column, text): (&Column, Expr)| {
+            let value = column.convert(text, key.clone());
+            if column.is_json {
+                tag::attach(value, Some(JSONB))
+            } else {
+                value
+            }
+            .alias(&column.name)
+        };
+        let columns = [ident("key")]
+            .into_iter()
+            .chain(fields.into_iter().zip(texts).map(column));
+        let layout = format!("{}, declared columns", self.layout());
+        Ok((
+            rows.select(Vec::from_iter(columns))?.into_view(),
+            Detection {
+                layout,
+                ..Detection::default()
+            },
+        ))
+    }
+
+    fn layout(&self) -> &'static str {
+        match self.is_json {
+            true => "JSON, a row per key",
+            false => "hashes, a row per key",
+        }
+    }
+
+    /// The value of a string. A condition of the query may be evaluated before the pattern, and must not convert
+    /// the values of other keys.
+    fn value(&self) -> Result<Expr> {
+        when(matches(self.pattern), ident("value")).end()
     }
 
     /// The key and the value of each string or field, and the name of the field.
@@ -180,25 +251,30 @@ impl<'a> Documents<'a> {
     }
 
     /// A row for each key, and the text of each field in it. An empty field of a hash is NULL, like an empty cell.
-    fn texts(
+    ///
+    /// `object`: the text of JSON. `fields`: each name, and whether a string of JSON keeps its quotes.
+    fn texts<'b>(
         &self,
         rows: DataFrame,
-        fields: &[(String, Profile)],
+        object: Expr,
+        fields: impl Iterator<Item = (&'b str, bool)>,
     ) -> Result<(DataFrame, Vec<Expr>)> {
-        let names = fields.iter().map(|it| lit(&it.0));
         if self.is_json {
-            // A condition of the query may be evaluated before the pattern, and must not convert other values.
-            let value = when(matches(self.pattern), ident("value")).end()?;
-            let text = |name| {
+            let text = |(name, is_json): (&str, bool)| {
+                let function = if is_json {
+                    json_get_json_udf()
+                } else {
+                    json_as_text_udf()
+                };
                 cast(
-                    json_as_text_udf().call(vec![value.clone(), name]),
+                    function.call(vec![object.clone(), lit(name)]),
                     DataType::Utf8,
                 )
             };
-            return Ok((rows, names.map(text).collect()));
+            return Ok((rows, fields.map(text).collect()));
         }
         let (mut values, mut texts) = (Vec::new(), Vec::new());
-        for (at, name) in names.enumerate() {
+        for (at, name) in fields.map(|it| lit(it.0)).enumerate() {
             let alias = format!("field {at}");
             values.push(
                 max(ident("value"))

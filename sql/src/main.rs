@@ -13,10 +13,12 @@
 //! - [`syntax`], [`plan`], [`misled`], [`sift`]: what happens to a query before and after DataFusion plans it.
 //!   [`rules`]: orders and conversions of columns. [`corrections`]: of wrong plans. [`errors`]: its messages.
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
+//! - [`typing`], [`zone`]: dialects and time zones. [`definitions`], [`columns`]: tables that users declare.
 //! - [`postgres`]: PostgreSQL's protocol.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
 
 mod channels;
+mod columns;
 mod config;
 mod corrections;
 mod cut;
@@ -28,6 +30,7 @@ mod files;
 mod functions;
 mod gathered;
 mod keys;
+mod laterals;
 mod limits;
 mod misfit;
 mod misled;
@@ -51,6 +54,7 @@ mod statement;
 mod syntax;
 mod tables;
 mod text;
+mod typing;
 mod workers;
 mod zone;
 

@@ -1,25 +1,27 @@
 //! From the text of a query to its logical plan, and the names in its result.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
-use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef};
 use datafusion::common::{Column, DataFusionError, Result, TableReference, plan_datafusion_err};
 use datafusion::execution::context::SQLOptions;
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::prelude::{DataFrame, Expr, SessionContext, ident};
+use datafusion::prelude::{DataFrame, Expr, SessionContext, cast, ident};
 use datafusion::sql::parser::Statement;
 use datafusion_functions_json::JSON_UNION_DATA_TYPE;
 use datafusion_functions_json::functions::json_union_to_text;
 use marline_reader::meaning::Meaning;
+use regex::Regex;
 
 use crate::config::Config;
 use crate::corrections::{self, aliases, common_columns, using::References};
 use crate::errors;
 use crate::files::InputFile;
+use crate::functions::tag;
 use crate::keys::TABLES;
 use crate::misfit::{self, Tables};
-use crate::request::Request;
+use crate::request::{Dialect, Request};
 use crate::rules::{self, postponed};
 use crate::session::Session;
 use crate::sift;
@@ -27,13 +29,15 @@ use crate::statement::split_word;
 use crate::syntax::names::Spellings;
 use crate::syntax::parse;
 use crate::tables::{self, Table};
+use crate::typing::{self, Typing};
+use crate::{laterals, zone};
 
 /// A query that can run.
 pub struct Plan {
     pub rows: DataFrame,
     /// The names of its columns.
     pub names: Vec<String>,
-    meanings: Vec<Meaning>,
+    traits: Traits,
     /// The files that it reads.
     pub files: Vec<InputFile>,
     /// The tables whose types follow from a sample.
@@ -42,6 +46,14 @@ pub struct Plan {
     pub reads_keys: bool,
     /// Where PostgreSQL would compute another result.
     pub notices: Vec<String>,
+}
+
+/// What the types of the columns in a result do not show.
+#[derive(Default)]
+struct Traits {
+    meanings: Vec<Meaning>,
+    /// The columns with their [tags](tag).
+    tagged: Fields,
 }
 
 impl Plan {
@@ -119,7 +131,7 @@ impl Plan {
             .fields()
             .iter()
             .zip(&self.names)
-            .zip(&self.meanings)
+            .zip(&self.traits.meanings)
             .map(describe)
             .collect();
         Plan::of_texts(
@@ -152,7 +164,7 @@ impl Plan {
         Ok(Plan {
             rows: context.read_batch(batch)?,
             names: names.map(str::to_owned).into(),
-            meanings: Vec::new(),
+            traits: Traits::default(),
             files,
             sampled: 0,
             reads_keys: false,
@@ -165,7 +177,7 @@ impl Plan {
     /// # Errors
     /// It is invalid.
     pub async fn of_statement(context: &SessionContext, statement: Statement) -> Result<Plan> {
-        let (rows, meanings) = to_rows(context, statement).await?;
+        let (rows, traits) = to_rows(context, statement).await?;
         let names = rows
             .schema()
             .fields()
@@ -175,7 +187,7 @@ impl Plan {
         Ok(Plan {
             rows,
             names,
-            meanings,
+            traits,
             files: Vec::new(),
             sampled: 0,
             reads_keys: false,
@@ -192,9 +204,17 @@ impl Plan {
         let plan = state
             .analyzer()
             .execute_and_check(plan, state.config_options(), |_, _| {})?;
-        let fields = plan.schema().fields().iter().zip(&self.names);
-        Ok(fields
-            .map(|(it, name)| Field::clone(it).with_name(name))
+        let column = |(at, (field, name)): (usize, (&Arc<Field>, &String))| {
+            let tagged = self.traits.tagged.get(at).unwrap_or(field);
+            tag::copy(Field::clone(field).with_name(name), tagged)
+        };
+        Ok(plan
+            .schema()
+            .fields()
+            .iter()
+            .zip(&self.names)
+            .enumerate()
+            .map(column)
             .collect())
     }
 
@@ -204,7 +224,10 @@ impl Plan {
         request: &Request,
         sql: &str,
     ) -> Result<(Plan, Vec<Table>)> {
-        let (context, query) = (&session.context, parse::parse(sql, &request.tables)?);
+        let (context, query) = (
+            &session.context,
+            parse::parse(sql, &request.tables, request.dialect)?,
+        );
         let tables = tables::find(config, session, request, &query).await?;
         let mut spellings = Spellings::default();
         tables
@@ -219,7 +242,7 @@ impl Plan {
         for table in &tables {
             register(context, table, &spellings)?;
         }
-        let ((rows, meanings), aliases) = match to_rows(context, statement).await {
+        let ((rows, traits), aliases) = match to_rows(context, statement).await {
             Ok(rows) => (rows, aliases),
             // An alias may differ from a column by its letter case alone.
             Err(error) => match to_rows(context, query.statement).await {
@@ -229,14 +252,16 @@ impl Plan {
         };
         let name = |field: &Arc<Field>| match aliases.iter().find(|it| it.0 == *field.name()) {
             Some((_, written)) => written.clone(),
-            None => without_paths(field.name(), &tables),
+            None => without_zones(&without_paths(field.name(), &tables)),
         };
+        let mut names: Vec<_> = rows.schema().fields().iter().map(name).collect();
+        query.titles.apply(&mut names);
         let plan = Plan {
-            names: rows.schema().fields().iter().map(name).collect(),
-            meanings,
-            rows: with_json_as_text(rows)?,
+            names,
+            traits,
+            rows: for_output(rows, request)?,
             files: tables.iter().flat_map(|it| it.files.clone()).collect(),
-            notices: Vec::new(),
+            notices: typing_of(context).take_notices(),
             reads_keys: tables.iter().any(|it| it.files.is_empty()),
             sampled: tables.iter().fold(0, |all, it| all | it.detection.sampled),
         };
@@ -269,14 +294,32 @@ impl Plan {
     }
 }
 
-/// Registers a table with the spellings that the query uses.
+/// Registers a table with the spellings that the query uses, and the time zone of the session.
 fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> Result<()> {
     let (mut provider, schema) = (Arc::clone(&table.provider), table.provider.schema());
-    let names = || schema.fields().iter().map(|it| it.name());
-    if names().any(|name| spellings.of_column(name) != name) {
-        let columns: Vec<_> = names()
-            .map(|name| ident(name).alias(spellings.of_column(name)))
-            .collect();
+    let typing = typing_of(context);
+    let column = |field: &Arc<Field>| {
+        let (name, mut value) = (spellings.of_column(field.name()), ident(field.name()));
+        if let DataType::Timestamp(unit, own) = field.data_type()
+            && typing.has_one_zone()
+            && own
+                .as_ref()
+                .map_or(table.detection.instants.contains(field.name()), |it| {
+                    **it != typing.zone
+                })
+        {
+            for zone in [zone::UTC, &typing.zone] {
+                value = cast(value, DataType::Timestamp(*unit, Some(zone.into())));
+            }
+        }
+        if value == ident(name) {
+            value
+        } else {
+            value.alias(name)
+        }
+    };
+    let columns: Vec<_> = schema.fields().iter().map(column).collect();
+    if columns.iter().any(|it| it.try_as_col().is_none()) {
         provider = context.read_table(provider)?.select(columns)?.into_view();
     }
     context.deregister_table(TableReference::bare(&*table.name))?;
@@ -285,15 +328,18 @@ fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> R
         .map(drop)
 }
 
-/// The rows of a statement, and the meanings of their columns.
+/// The rows of a statement, and the traits of their columns.
 async fn to_rows(
     context: &SessionContext,
     mut statement: Statement,
-) -> Result<(DataFrame, Vec<Meaning>)> {
+) -> Result<(DataFrame, Traits)> {
     corrections::clauses::correct(&mut statement)?;
     let (state, references) = (context.state(), References::of(&mut statement));
-    let to_plan =
-        |statement| state.statement_to_plan(aliases::mark(common_columns::mark(statement)));
+    let dialect = typing_of(context).dialect;
+    let to_plan = |statement| {
+        let marked = aliases::mark(common_columns::mark(statement));
+        state.statement_to_plan(typing::mark(marked, dialect))
+    };
     let plan = match to_plan(statement.clone()).await {
         Ok(plan) => plan,
         Err(_) => match to_plan(postponed::mark(statement.clone(), false)).await {
@@ -307,8 +353,17 @@ async fn to_rows(
         .with_allow_dml(false)
         .with_allow_statements(false);
     allowed.verify_plan(&plan)?;
-    let (plan, meanings) = rules::apply(references.correct(plan)?)?;
-    Ok((DataFrame::new(state, corrections::apply(plan)?), meanings))
+    let tagged = plan.schema().fields().clone();
+    let (plan, meanings) = rules::apply(laterals::inline(references.correct(plan)?)?)?;
+    Ok((
+        DataFrame::new(state, corrections::apply(plan)?),
+        Traits { meanings, tagged },
+    ))
+}
+
+fn typing_of(context: &SessionContext) -> Arc<Typing> {
+    let config = context.state_ref().read().config().get_extension();
+    config.expect("each session has a dialect")
 }
 
 /// The error for a query that cannot be planned, with what its files have to do with that.
@@ -341,21 +396,34 @@ fn without_paths(text: &str, tables: &[Table]) -> String {
         })
 }
 
-/// Converts the results of `->`, which are a union of Arrow, to JSON.
-fn with_json_as_text(rows: DataFrame) -> Result<DataFrame> {
-    let is_json = |field: &Arc<Field>| *field.data_type() == *JSON_UNION_DATA_TYPE;
-    if !rows.schema().fields().iter().any(is_json) {
+/// A name without `AT TIME ZONE`, which keeps the name of its operand.
+fn without_zones(name: &str) -> String {
+    static ZONE: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(" AT TIME ZONE '[^']*'").expect("it is valid"));
+    ZONE.replace_all(name, "").into_owned()
+}
+
+/// Converts the results of `->`, which are a union of Arrow, to JSON. Outside of PostgreSQL's protocol and dialect,
+/// a time in the zone of the session is written without an offset.
+fn for_output(rows: DataFrame, request: &Request) -> Result<DataFrame> {
+    let hides_zone = request.postgres.is_none() && request.dialect == Dialect::DataFusion;
+    let column = |(table, field): (Option<&TableReference>, &Arc<Field>)| {
+        let column = Expr::Column(Column::new(table.cloned(), field.name()));
+        match field.data_type() {
+            own if *own == *JSON_UNION_DATA_TYPE => json_union_to_text(column),
+            DataType::Timestamp(unit, Some(own)) if hides_zone && **own == *zone::UTC => {
+                cast(column, DataType::Timestamp(*unit, None))
+            }
+            _ => column,
+        }
+    };
+    let columns: Vec<_> = rows.schema().iter().map(column).collect();
+    if columns.iter().all(|it| it.try_as_col().is_some()) {
         return Ok(rows);
     }
-    let column = |(at, (table, field)): (usize, (Option<&TableReference>, &Arc<Field>))| {
-        let column = Expr::Column(Column::new(table.cloned(), field.name()));
-        if is_json(field) {
-            json_union_to_text(column)
-        } else {
-            column
-        }
-        .alias(at.to_string())
-    };
-    let columns: Vec<_> = rows.schema().iter().enumerate().map(column).collect();
-    rows.select(columns)
+    let numbered = columns
+        .into_iter()
+        .enumerate()
+        .map(|(at, it)| it.alias(at.to_string()));
+    rows.select(Vec::from_iter(numbered))
 }

@@ -29,10 +29,11 @@ use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
 use crate::misled::{PushDownSafely, RemoveMisledFilters};
 use crate::node;
-use crate::request::Request;
+use crate::request::{Dialect, Request};
 use crate::shards::{Local, Scans};
 use crate::shares;
 use crate::text::scan;
+use crate::typing::Typing;
 use crate::workers::{self, Codec, Members};
 
 /// Bytes of Parquet for each thread that are worth another node: less is read sooner than the parts are combined.
@@ -210,11 +211,13 @@ impl Session {
     pub fn new(
         engine: &Arc<Engine>,
         cluster: &Cluster,
-        _request: &Request,
+        request: &Request,
         strategy: Strategy,
     ) -> Result<Session> {
-        let local = || build(configure(engine, strategy));
-        let distributed = || build(distribute(engine, cluster, configure(engine, strategy))?);
+        let typing = Arc::new(Typing::new(request.dialect, &request.zone));
+        let configured = || with_typing(configure(engine, strategy), &typing);
+        let local = || build(configured());
+        let distributed = || build(distribute(engine, cluster, configured())?);
         let (context, gatherer) = match (cluster.members.len() > 1, strategy.is_local) {
             (false, _) => (local()?, None),
             (true, false) => (distributed()?, None),
@@ -335,6 +338,17 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
         .with_optimizer_rules(casts::optimizer_rules())
         .with_physical_optimizer_rules(physical_rules())
         .with_runtime_env(Arc::clone(&engine.runtime))
+}
+
+fn with_typing(mut builder: SessionStateBuilder, typing: &Arc<Typing>) -> SessionStateBuilder {
+    let config = builder.config().get_or_insert_default();
+    config.options_mut().sql_parser.parse_float_as_decimal = typing.dialect == Dialect::Postgres;
+    config.set_extension(Arc::clone(typing));
+    builder
+        .expr_planners()
+        .get_or_insert_default()
+        .insert(0, Arc::clone(typing) as _);
+    builder.with_type_planner(Arc::clone(typing) as _)
 }
 
 /// DataFusion's rules for the steps of a plan, with Marline's corrections.

@@ -1,6 +1,6 @@
 //! What the names in a query stand for: keys, files, and tables that `TABLE ADD` has defined.
 //!
-//! A definition is `'files' [(column type, ...)]`, a call such as `read_csv(…)`, or a view, which the parser has
+//! A definition is `'files or keys' [(column type, ...)]`, a call such as `read_csv(…)`, or a view, which the parser has
 //! replaced already. The node keeps definitions in its catalog, so that all nodes and backups have them.
 
 use std::sync::Arc;
@@ -8,8 +8,6 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use datafusion::common::{Result, TableReference, plan_datafusion_err, plan_err};
-use datafusion::logical_expr::{DdlStatement, LogicalPlan};
-use datafusion::prelude::SessionContext;
 use marline_reader::options::Format;
 use tokio::task::block_in_place;
 
@@ -22,7 +20,7 @@ use crate::session::Session;
 use crate::source::Source;
 use crate::syntax::parse::{self, Query};
 use crate::text::table::{Detection, Inputs};
-use crate::{parquet, text};
+use crate::{columns, parquet, text};
 
 /// Files of up to this many bytes in all are examined completely before a query is planned.
 const EXAMINED_BYTES_MAX: u64 = 1 << 20;
@@ -78,14 +76,12 @@ pub async fn find(
         let (source, id) = (source(request, query, reference)?, misfit::table(index));
         let is_call = source.is_parquet || source.options.format.is_some();
         let documents = Documents::named(&source.patterns[0]).filter(|_| !is_call);
-        if documents.is_some() && source.columns.is_some() {
-            return plan_err!(
-                "the columns of keys cannot be declared: cast them in TABLE ADD {name} AS SELECT …"
-            );
-        }
-        all.push(match documents {
-            Some(keys) => of_keys(keys.table(session, request, &query.mentions, id).await?),
-            None => of_files(config, session, query, name, &source, id).await?,
+        all.push(match (documents, &source.columns) {
+            (Some(keys), Some(text)) => {
+                of_keys(keys.declared(session, request, &columns::of_keys(text).await?)?)
+            }
+            (Some(keys), None) => of_keys(keys.table(session, request, &query.mentions, id).await?),
+            (None, _) => of_files(config, session, query, name, &source, id).await?,
         });
     }
     Ok(all)
@@ -127,7 +123,7 @@ async fn of_files(
     }
     let format = choose_format(source, &mut files)?;
     let context = &session.context;
-    let columns = parse_columns(context, source.columns.as_deref()).await?;
+    let columns = parse_columns(source.columns.as_deref()).await?;
     let (provider, detection) = match format {
         None => {
             let detection = Detection {
@@ -140,7 +136,7 @@ async fn of_files(
             )
         }
         Some(format) => {
-            let types = parse_columns(context, source.types.as_deref()).await?;
+            let types = parse_columns(source.types.as_deref()).await?;
             let is_small = files.iter().map(|it| it.file.bytes).sum::<u64>() <= EXAMINED_BYTES_MAX;
             let inputs = Inputs {
                 files: &files,
@@ -209,7 +205,11 @@ fn parse_definition(definition: &str) -> Result<Source> {
             .starts_with("read_")
             .then_some(definition)
             .ok_or_else(usage)?;
-        let query = parse::parse(&format!("SELECT * FROM {call}"), &Default::default())?;
+        let query = parse::parse(
+            &format!("SELECT * FROM {call}"),
+            &Default::default(),
+            Default::default(),
+        )?;
         let is_alone = |(name, _): &(String, Source)| {
             query.statement.to_string() == format!("SELECT * FROM \"{name}\"")
         };
@@ -233,21 +233,9 @@ fn parse_definition(definition: &str) -> Result<Source> {
 }
 
 /// Parses `(column type, ...)`.
-async fn parse_columns(
-    context: &SessionContext,
-    columns: Option<&str>,
-) -> Result<Option<SchemaRef>> {
-    let Some(columns) = columns else {
-        return Ok(None);
-    };
-    match context
-        .state()
-        .create_logical_plan(&format!("CREATE TABLE t {columns}"))
-        .await?
-    {
-        LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(table)) => {
-            Ok(Some(Arc::clone(table.input.schema().inner())))
-        }
-        _ => plan_err!("{columns} is not a list of columns with their types"),
+async fn parse_columns(text: Option<&str>) -> Result<Option<SchemaRef>> {
+    match text {
+        Some(text) => columns::of_files(text).await.map(Some),
+        None => Ok(None),
     }
 }

@@ -151,7 +151,7 @@ impl PhysicalExtensionCodec for Codec {
 /// The port is in use, or a file for TLS is invalid.
 pub async fn serve(engine: Arc<Engine>) -> Result<(), Box<dyn Error>> {
     let config = &engine.config;
-    let token = config.token.clone();
+    let token = engine.channels.token.clone();
     let check = move |request: Request<()>| {
         let given = request.metadata().get(TOKEN).map(|value| value.as_bytes());
         // Of equal length, and compared completely: the time says nothing about the secret.
@@ -166,7 +166,7 @@ pub async fn serve(engine: Arc<Engine>) -> Result<(), Box<dyn Error>> {
         match is_equal {
             true => Ok(request),
             false => Err(Status::unauthenticated(
-                "this engine belongs to another cluster",
+                "this engine belongs to another cluster or release",
             )),
         }
     };

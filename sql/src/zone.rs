@@ -6,6 +6,7 @@ use chrono::{DateTime, NaiveDateTime, Utc};
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::ScalarValue;
+use marline_reader::profile::Profile;
 use regex::Regex;
 
 /// The zone of a session in UTC. Its spelling differs from those in files, whose times are written with their offset.
@@ -63,6 +64,13 @@ pub fn split(text: &str) -> Option<(NaiveDateTime, Option<&str>)> {
         format!("{}T{minutes}{seconds}", &parts[1]).parse().ok()?,
         zone,
     ))
+}
+
+/// The names of the columns whose first value is a time with an offset.
+pub fn with_offsets(columns: &[(String, Profile)]) -> impl Iterator<Item = String> {
+    let has_offset =
+        |it: &&(String, Profile)| it.1.first.as_deref().and_then(|it| split(it)?.1).is_some();
+    columns.iter().filter(has_offset).map(|it| it.0.clone())
 }
 
 /// The instant at which the clocks of a zone show a time. Arrow decides for the hours in which they are changed.

@@ -259,3 +259,48 @@ SELECT t, t AT TIME ZONE 'Europe/Berlin'
   FROM generate_series(TIMESTAMPTZ '2026-10-24 23:00+00', '2026-10-25 03:00+00', '1 hour') AS t ORDER BY t;
 SELECT generate_series(1, 40) AS id EXCEPT SELECT order_id FROM items ORDER BY 1;
 """.lstrip().split(";\n")[:-1]
+
+# Rarer forms, and those in which the dialects differ.
+FURTHER = r"""
+SELECT (19.99 * 100)::int, 2.5::int, 2.5::float::int, (-2.5)::int, 0.1 + 0.2 = 0.3;
+SELECT 3 ^ 2, -2 ^ 2, 2 * 3 ^ 2, 2 ^ -1, 2 ^ 3 ^ 2;
+SELECT 'a' || 1 + 2, 7 / 2, -7 % 3, 7 / 2.0, 1e3 / 3, 0.1::float + 0.2;
+SELECT sum(id) / count(*), sum(age) / count(*), sum(CASE WHEN active THEN 1 ELSE 0 END) / count(*) FROM customers;
+SELECT sum(flag) / count(*) FROM (SELECT CASE WHEN active THEN 1 ELSE 0 END AS flag FROM customers) t;
+SELECT id, row_number() OVER (ORDER BY id) / 2, extract(year FROM born) / 10 FROM customers ORDER BY id;
+SELECT avg(id * 1000000000000000), avg(DISTINCT age), avg(age) FILTER (WHERE id > 99) FROM customers;
+SELECT id, (total / 3) * (total / 7), coalesce(weight, 0.5) / 3, weight * 1e20 > 1.5 FROM orders ORDER BY id;
+SELECT id FROM orders WHERE weight - 4.5 <> 0 AND 10 / (weight - 4.5) > 1 ORDER BY id;
+SELECT -age AS age FROM customers WHERE age > 0 ORDER BY age + 1;
+SELECT status, count(*) FROM orders GROUP BY status ORDER BY count DESC, status;
+SELECT max(day), sum(count) FROM (SELECT day::timestamp, count(*) FROM orders GROUP BY day::timestamp) t;
+SELECT name::varchar(3), 1.50::text, '1.50'::numeric::text, (age / 4.0)::numeric(5,1)::text FROM customers ORDER BY id;
+SELECT extract(second FROM TIMESTAMP '2026-01-01 10:00:01.5'), date_part('second', placed) FROM orders ORDER BY id;
+SELECT id, placed::timestamp, placed::date, placed::time, shipped::timestamptz, day::timestamptz FROM orders ORDER BY id;
+SELECT id, placed > day, placed > shipped, placed - day FROM orders ORDER BY id;
+SELECT count(*) FROM orders WHERE placed >= '2026-03-08 02:00-05' AND shipped < '2026-07-02 10:30+09';
+SELECT TIMESTAMPTZ '2026-03-08 02:30', TIMESTAMPTZ '2026-11-01 01:30', to_timestamp(1e9), to_timestamp(1.5);
+SELECT id, placed AT TIME ZONE (CASE WHEN id < 9 THEN 'asia/tokyo' ELSE 'UTC+3' END) FROM orders ORDER BY id;
+SELECT TIMESTAMPTZ '2026-01-01 12:00+00' AT TIME ZONE '+02:00', TIMESTAMP '2026-01-01 12:00' AT TIME ZONE 'CET';
+SELECT current_date = now()::date, localtimestamp = now()::timestamp, now() - INTERVAL '1 day' < now();
+SELECT id, to_char(placed, 'HH24 TZ OF'), age(placed, '2025-01-31') FROM orders ORDER BY id;
+SELECT INTERVAL '1 day 02:30' / 2, INTERVAL '1 month' * 0.5, '01:30'::interval, make_timestamp(2026, 1, 2, 3, 4, 5.5);
+SELECT d FROM generate_series(DATE '2026-01-01' + INTERVAL '12 hours', '2026-01-03', '1 day') d ORDER BY 1;
+SELECT d::date FROM generate_series((SELECT min(day) FROM orders), '2026-01-04', '1 day') d ORDER BY 1;
+SELECT id, n FROM customers, generate_series(1, age / 30) n ORDER BY 1, 2;
+SELECT id, t FROM customers LEFT JOIN LATERAL jsonb_array_elements_text(profile->'tags') t ON true ORDER BY 1, 2;
+SELECT c.id, t.* FROM customers c, unnest(string_to_array(name, ' ')) WITH ORDINALITY t(word, n) ORDER BY 1, 3;
+SELECT a.key, b.value FROM customers, jsonb_each(profile) a, jsonb_each_text(a.value) b WHERE a.key = 'address'
+  AND id = 0;
+SELECT id, coalesce(profile->'tags', '[]')->>-1, (profile->'score')::text, profile = '{ }' FROM customers ORDER BY id;
+SELECT jsonb_set('{"a": [1]}', '{a,0}', '2.50'), '{"b": 1, "a": 2}'::jsonb::text, to_jsonb('a'::text), '[1]'::jsonb - 0;
+SELECT json_build_array(1, 'a', NULL, ARRAY[1.5]), jsonb_extract_path_text('{"a": [1, 2]}', 'a', '1');
+SELECT 1 = ANY (ARRAY[2, NULL]), 1 = ANY ('{}'), 2 = ANY ('{1,2}'::int[]), '{a,"b c"}'::text[], ARRAY[1, 2]::text;
+SELECT mod(age, 7), ceiling(age / 7.0), power(age, -1), CASE WHEN age > 40 THEN '1' ELSE age END FROM customers ORDER BY id;
+WITH RECURSIVE r(n, x) AS (SELECT 0, 1.0 UNION ALL SELECT n + 1, x * 1.05 FROM r WHERE n < 3) SELECT * FROM r ORDER BY n;
+SELECT id, id IN (SELECT customer_id FROM orders), NOT EXISTS (SELECT 1 FROM orders WHERE customer_id = c.id)
+  FROM customers c ORDER BY id;
+SELECT sum(CASE WHEN EXISTS (SELECT 1 FROM orders WHERE customer_id = c.id) THEN 1 ELSE 0 END) FROM customers c;
+SELECT id, (SELECT day FROM orders WHERE customer_id = c.id ORDER BY day DESC NULLS LAST LIMIT 1) FROM customers c
+  ORDER BY id;
+""".lstrip().split(";\n")[:-1]

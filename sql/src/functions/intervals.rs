@@ -48,6 +48,29 @@ pub fn has_whole_days(interval: IntervalMonthDayNano) -> bool {
     interval.nanoseconds % DAY_NANOS == 0
 }
 
+/// The text of an interval as Arrow reads it: `1 hours 30 minutes` for `1:30`, and `-1 day` for `- 1 day`.
+pub fn with_units(text: &str) -> String {
+    let expand = |word: &str| {
+        let sign = if word.starts_with('-') { "-" } else { "" };
+        let parts = word
+            .trim_start_matches(['+', '-'])
+            .splitn(3, ':')
+            .zip(["hours", "minutes", "seconds"]);
+        match word.contains(':') {
+            true => Vec::from_iter(parts.map(|(amount, unit)| format!("{sign}{amount} {unit}")))
+                .join(" "),
+            false => word.to_owned(),
+        }
+    };
+    Vec::from_iter(
+        text.replace("- ", "-")
+            .replace("+ ", "")
+            .split(' ')
+            .map(expand),
+    )
+    .join(" ")
+}
+
 /// The nanoseconds of an interval.
 pub fn length(interval: IntervalMonthDayNano) -> i128 {
     let days = i128::from(interval.months) * 30 + i128::from(interval.days);

@@ -17,7 +17,7 @@ const DEPTH_MAX: usize = 128;
 const EXPONENT_MAX: u64 = 1000;
 
 /// The cast of a text.
-pub const PARSE: Function = function("jsonb", &[Text], Jsonb, |it| json(it, 0)?.result());
+pub const PARSE: Function = function("jsonb", &[Jsonb], Jsonb, |it| json(it, 0)?.result());
 pub const ENCODE: Function = function("to_jsonb", &[Encoded], Jsonb, |it| json(it, 0)?.result());
 /// `@>`
 pub const CONTAINS: Function = function("jsonb_contains", &[Jsonb, Jsonb], Boolean, |it| {
@@ -46,6 +46,28 @@ pub const DELETE: Function = function("jsonb_delete", &[Jsonb, Encoded], Jsonb, 
     value.delete(&json(it, 1)?)?;
     value.result()
 });
+/// `?`
+pub const HAS: Function = function("jsonb_exists", &[Jsonb, Text], Boolean, |it| {
+    Ok(json(it, 0)?.has(it.text(1)).into())
+});
+/// `?|`
+pub const HAS_ANY: Function = function("jsonb_exists_any", &[Jsonb, Texts], Boolean, |it| {
+    Ok(has_each(it)?.contains(&true).into())
+});
+/// `?&`
+pub const HAS_ALL: Function = function("jsonb_exists_all", &[Jsonb, Texts], Boolean, |it| {
+    Ok((!has_each(it)?.contains(&false)).into())
+});
+/// `#>`
+pub const PATH: Function = function("jsonb path", &[Jsonb, Texts], Jsonb, |it| {
+    Ok(ScalarValue::Utf8(
+        json(it, 0)?.find(&it.texts(1)).map(|it| it.to_string()),
+    ))
+});
+/// The result of `->>` for that of `->`.
+pub const TEXT: Function = function("jsonb text", &[Jsonb], Text, |it| {
+    Ok(ScalarValue::Utf8(json(it, 0)?.text()))
+});
 
 /// All of these functions. Those with blanks in their names are parts of [macros](crate::syntax::macros).
 pub const ALL: &[Function] = &[
@@ -60,15 +82,9 @@ pub const ALL: &[Function] = &[
     function("jsonb_array_length", &[Jsonb], Integer, |it| {
         Ok((json(it, 0)?.array()?.len() as i64).into())
     }),
-    function("jsonb_exists", &[Jsonb, Text], Boolean, |it| {
-        Ok(json(it, 0)?.has(it.text(1)).into())
-    }),
-    function("jsonb_exists_any", &[Jsonb, Texts], Boolean, |it| {
-        Ok(has_each(it)?.contains(&true).into())
-    }),
-    function("jsonb_exists_all", &[Jsonb, Texts], Boolean, |it| {
-        Ok((!has_each(it)?.contains(&false)).into())
-    }),
+    HAS,
+    HAS_ANY,
+    HAS_ALL,
     function("jsonb_strip_nulls", &[Jsonb], Jsonb, |it| {
         json(it, 0)?.without_nulls().result()
     }),
@@ -76,14 +92,8 @@ pub const ALL: &[Function] = &[
         Ok(json(it, 0)?.write(Some(0)).into())
     }),
     function("jsonb_set", &[Jsonb, Texts, Jsonb], Jsonb, set).and(Boolean, 1),
-    function("jsonb path", &[Jsonb, Texts], Jsonb, |it| {
-        Ok(ScalarValue::Utf8(
-            json(it, 0)?.find(&it.texts(1)).map(|it| it.to_string()),
-        ))
-    }),
-    function("jsonb text", &[Jsonb], Text, |it| {
-        Ok(ScalarValue::Utf8(json(it, 0)?.text()))
-    }),
+    PATH,
+    TEXT,
     function("jsonb elements", &[Jsonb], Texts, |it| {
         Ok(texts(
             json(it, 0)?.array()?.iter().map(|it| Some(it.to_string())),

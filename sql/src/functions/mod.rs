@@ -10,7 +10,7 @@ mod objects;
 pub mod postgres;
 pub mod rowwise;
 pub mod sliding;
-mod sum;
+pub mod sum;
 pub mod tag;
 pub mod templates;
 
@@ -32,7 +32,7 @@ use crate::text::conversion::Conversion;
 pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
     registry.register_expr_planner(Arc::new(objects::Arrows))?;
     datafusion_functions_json::register_all(registry)?;
-    registry.register_udaf(Arc::new(sum::CheckedSum::default().into()))?;
+    registry.register_udaf(sum::function())?;
     for conversion in [Conversion::Value, Conversion::SortKey, Conversion::KeyText] {
         registry.register_udf(Arc::new(conversion.function()))?;
     }

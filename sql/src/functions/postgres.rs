@@ -16,6 +16,7 @@ use super::rowwise::Type::{
 };
 use super::rowwise::{Function, Row, function, texts};
 use crate::postgres::{arrays, literals};
+use crate::zone;
 
 /// The cast to text.
 pub const SHOW: Function = function("as text", &[Shown], Text, |it| Ok(it.text(0).into()));
@@ -64,9 +65,14 @@ pub const MATCHED: Function = function("matched text", &[Text, Text], Text, |it|
 pub const ELEMENTS: Function = function("elements of text", &[Text], Texts, |it| {
     arrays::parse(it.text(0)).map(texts)
 });
-/// Stands for each element of a list, until [`laterals`](crate::typing::laterals) replaces it.
-pub const EACH: Function = function("each of", &[Any], Element, |_| {
-    exec_err!("a function that returns rows is not supported in this place")
+/// `AT TIME ZONE` with a computed zone: for a `timestamptz`, and for a `timestamp`, whose result is in UTC.
+pub const IN_ZONE: Function = function("time in zone", &[Timestamp, Text], Timestamp, |it| {
+    in_zone(it, |time, zone| zone::local(time.and_utc(), zone))
+});
+pub const FROM_ZONE: Function = function("time from zone", &[Timestamp, Text], Timestamp, |it| {
+    in_zone(it, |time, zone| {
+        Some(zone::instant(time, zone)?.naive_utc())
+    })
 });
 
 /// All of these functions. Those with blanks in their names are parts of operators or [macros](crate::syntax::macros).
@@ -77,7 +83,8 @@ pub const ALL: &[Function] = &[
     SCALE,
     MATCHED,
     ELEMENTS,
-    EACH,
+    IN_ZONE,
+    FROM_ZONE,
     function("age", &[Timestamp, Timestamp], Interval, |it| {
         age(it.timestamp(0)?, it.timestamp(1)?)
     }),
@@ -136,6 +143,20 @@ pub const ALL: &[Function] = &[
         },
     ),
 ];
+
+fn in_zone(
+    row: &Row,
+    convert: fn(NaiveDateTime, &str) -> Option<NaiveDateTime>,
+) -> Result<ScalarValue> {
+    let time = row.timestamp(0)?;
+    match zone::parse(row.text(1)).and_then(|it| convert(time, &it)) {
+        Some(time) => Ok(ScalarValue::TimestampMicrosecond(
+            Some(time.and_utc().timestamp_micros()),
+            None,
+        )),
+        None => exec_err!("there is no time zone {}", excerpt(row.text(1))),
+    }
+}
 
 fn list(row: &Row) -> Result<ArrayRef> {
     match row.any(0)? {

@@ -175,7 +175,7 @@ impl ScalarUDFImpl for Function {
         for (at, argument) in call.args.iter().enumerate() {
             let array = argument.to_array(call.number_rows)?;
             arguments.push(match self.argument(at) {
-                Type::Shown => Arc::new(values::texts(&array)?),
+                Type::Shown => Arc::new(values::texts(&array)?) as ArrayRef,
                 Type::Encoded => Arc::new(values::json(&array)?),
                 Type::Interval => Arc::new(intervals::to_fields(&array)?),
                 _ => array,

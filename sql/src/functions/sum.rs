@@ -13,8 +13,8 @@ use datafusion::functions_aggregate::sum::Sum;
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDFImpl, Documentation, EmitTo, GroupsAccumulator, ReversedUDAF,
-    Signature,
+    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, EmitTo, GroupsAccumulator,
+    ReversedUDAF, Signature,
 };
 use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_op::PrimitiveGroupsAccumulator;
 
@@ -61,9 +61,14 @@ fn for_each(array: &ArrayRef, visit: impl FnMut(i128)) {
     }
 }
 
+/// The function for DataFusion.
+pub fn function() -> Arc<AggregateUDF> {
+    Arc::new(CheckedSum::default().into())
+}
+
 /// DataFusion's function with other accumulators for integers. Their states are the same.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
-pub struct CheckedSum(Sum);
+struct CheckedSum(Sum);
 
 impl AggregateUDFImpl for CheckedSum {
     fn name(&self) -> &str {

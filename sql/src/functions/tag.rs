@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;
-use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
@@ -21,6 +20,21 @@ pub fn attach(expr: Expr, kind: Option<u32>) -> Expr {
 /// The type that [`attach`] has given to a field.
 pub fn of(field: &Field) -> Option<u32> {
     field.metadata().get(KEY)?.parse().ok()
+}
+
+/// The argument of [`attach`], if `expr` is its result.
+pub fn operand(expr: &Expr) -> Option<&Expr> {
+    match expr {
+        Expr::ScalarFunction(call) if call.func.inner().is::<Tag>() => call.args.first(),
+        _ => None,
+    }
+}
+
+/// The same field with the type of another one.
+pub fn copy(field: Field, other: &Field) -> Field {
+    field.with_metadata(HashMap::<_, _>::from_iter(
+        of(other).map(|it| (KEY.to_owned(), it.to_string())),
+    ))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -48,10 +62,6 @@ impl ScalarUDFImpl for Tag {
             HashMap::<_, _>::from_iter(self.0.map(|it| (KEY.to_owned(), it.to_string())));
         let field = Field::new(self.name(), args.arg_fields[0].data_type().clone(), true);
         Ok(Arc::new(field.with_metadata(metadata)))
-    }
-
-    fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
-        Ok(ExprSimplifyResult::Simplified(args.remove(0)))
     }
 
     fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {

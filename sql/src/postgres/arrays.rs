@@ -26,7 +26,7 @@ fn elements(text: &str) -> Option<Vec<Option<String>>> {
         }
         if let Some(quoted) = rest.strip_prefix('"') {
             let (mut letters, mut element) = (quoted.chars(), String::new());
-            while let letter @ (..'"' | '#'..) = letters.next()? {
+            while let Some(letter) = Some(letters.next()?).filter(|it| *it != '"') {
                 element.push(if letter == '\\' {
                     letters.next()?
                 } else {

@@ -76,7 +76,11 @@ pub async fn plan(
             }));
         }
     }
-    views::define(&mut statement, &definitions(request.db, tables, columns))?;
+    views::define(
+        &mut statement,
+        &definitions(request.db, tables, columns),
+        Default::default(),
+    )?;
     let mut plan = Plan::of_statement(&session.context, statement).await?;
     plan.names
         .iter_mut()

@@ -75,10 +75,8 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
         }
         (_, all) => fit_arguments(scope, &*call.func, all)?,
     }
-    match (name, &mut call.args[..]) {
-        ("date_part", [unit, value]) => times::fit_part(scope, unit, value)?,
-        ("to_char", [value, format]) => times::check_format(scope, value, format)?,
-        _ => {}
+    if let ("date_part", [unit, value]) = (name, &mut call.args[..]) {
+        times::fit_part(scope, unit, value)?;
     }
     Ok(Expr::ScalarFunction(call))
 }

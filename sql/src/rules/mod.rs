@@ -26,8 +26,9 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use marline_reader::meaning::Meaning;
 
-pub use scope::constant;
+use crate::functions::tag;
 use scope::{Relation, Scope};
+pub use scope::{constant, text_literal};
 
 /// Returns the rewritten plan, and the meanings of its columns.
 ///
@@ -86,7 +87,7 @@ fn rewrite_named(scope: &mut Scope, expr: Expr) -> Result<Transformed<Expr>> {
 
 fn rewrite_expr(scope: &mut Scope, expr: Expr) -> Result<Expr> {
     let rewritten = expr.transform_up(|mut expr| {
-        if let Some(operand) = postponed::operand(&expr) {
+        if let Some(operand) = postponed::operand(&expr).or(tag::operand(&expr)) {
             return Ok(Transformed::yes(operand.clone()));
         }
         if let Expr::ScalarSubquery(subquery)

@@ -113,16 +113,6 @@ pub fn fit_part(scope: &Scope, unit: &Expr, value: &mut Expr) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a format of PostgreSQL in `to_char`, which DataFusion would return as it is.
-pub fn check_format(scope: &Scope, value: &Expr, format: &Expr) -> Result<()> {
-    match constant(format).as_ref().and_then(|it| it.try_as_str()?) {
-        Some(text) if !text.contains('%') && !is_duration(scope, value) => {
-            plan_err!("to_char needs a format of strftime, such as '%Y-%m-%d'")
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Fits `RANGE` to rows that are ordered by a date. DataFusion would take a number for months, and ignore hours.
 pub fn fit_range(scope: &Scope, order: &mut Expr, frame: &mut WindowFrame) -> Result<()> {
     use WindowFrameBound::{Following, Preceding};

@@ -2,25 +2,50 @@
 //!
 //! The generic dialect reads `value->>'city' = 'Oslo'` as `value->>('city' = 'Oslo')`. It also takes the name `user`
 //! for a function, and `b AND c` for the operand in `a IS DISTINCT FROM b AND c`.
+//!
+//! In PostgreSQL's dialect, `^` is the power, and `||` binds less tightly than `+`.
 
 use std::any::TypeId;
 use std::ops::Range;
 
 use datafusion::common::{Result, plan_err};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
-use datafusion::sql::sqlparser::ast::Expr;
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Query, UnaryOperator};
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, Tokenizer};
 
-/// Parses one statement.
+use crate::request;
+
+const DEFAULT: Marline = Marline { is_postgres: false };
+
+/// Parses one statement of the default dialect.
 ///
 /// # Errors
 /// Its syntax is invalid, or there are several.
 pub fn parse(sql: &str) -> Result<Statement> {
+    parse_as(sql, request::Dialect::default())
+}
+
+/// Parses an expression that Marline has written itself.
+///
+/// # Errors
+/// Its syntax is invalid.
+pub fn parse_expr(sql: &str) -> Result<Expr> {
+    Ok(Parser::new(&DEFAULT).try_with_sql(sql)?.parse_expr()?)
+}
+
+/// As [`parse_expr`], for a query.
+pub fn parse_query(sql: &str) -> Result<Box<Query>> {
+    Ok(Parser::new(&DEFAULT).try_with_sql(sql)?.parse_query()?)
+}
+
+/// As [`parse`], in any dialect.
+pub fn parse_as(sql: &str, dialect: request::Dialect) -> Result<Statement> {
+    let is_postgres = dialect == request::Dialect::Postgres;
     let mut statements = DFParserBuilder::new(sql)
-        .with_dialect(&Marline)
+        .with_dialect(&Marline { is_postgres })
         .build()?
         .parse_statements()?;
     let (Some(statement), true) = (statements.pop_front(), statements.is_empty()) else {
@@ -33,7 +58,7 @@ pub fn parse(sql: &str) -> Result<Statement> {
 pub fn tokens(sql: &str) -> Vec<(Token, Range<usize>)> {
     let mut all = Vec::new();
     // The parser reports an error.
-    let _ = Tokenizer::new(&Marline, sql).tokenize_with_location_into_buf(&mut all);
+    let _ = Tokenizer::new(&DEFAULT, sql).tokenize_with_location_into_buf(&mut all);
     let (mut letters, mut place) = (sql.char_indices(), Location::new(1, 1));
     let mut offset = |target: Location| {
         while place < target
@@ -52,9 +77,31 @@ pub fn tokens(sql: &str) -> Vec<(Token, Range<usize>)> {
         .collect()
 }
 
-/// See the module.
 #[derive(Debug)]
-pub struct Marline;
+struct Marline {
+    is_postgres: bool,
+}
+
+impl Marline {
+    fn precedence_of_power(&self) -> u8 {
+        self.prec_value(Precedence::MulDivModOp) + 1
+    }
+
+    /// Reads an operator that the generic dialect lacks, or reads as another one.
+    fn take_operator(&self, parser: &mut Parser) -> Option<BinaryOperator> {
+        if self.is_postgres && parser.consume_token(&Token::Caret) {
+            Some(BinaryOperator::PGExp)
+        } else if !parser.consume_token(&Token::Placeholder("?".to_owned())) {
+            None
+        } else if parser.consume_token(&Token::Pipe) {
+            Some(BinaryOperator::QuestionPipe)
+        } else if parser.consume_token(&Token::Ampersand) {
+            Some(BinaryOperator::QuestionAnd)
+        } else {
+            Some(BinaryOperator::Question)
+        }
+    }
+}
 
 /// Forwards the questions that the generic dialect answers differently from the trait.
 macro_rules! as_generic {
@@ -71,6 +118,14 @@ impl Dialect for Marline {
     }
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        // `-2 ^ 2` is 4.
+        if self.is_postgres && parser.consume_token(&Token::Minus) {
+            let operand = parser.parse_subexpr(self.precedence_of_power());
+            return Some(operand.map(|it| Expr::UnaryOp {
+                op: UnaryOperator::Minus,
+                expr: it.into(),
+            }));
+        }
         let is_user = matches!(&parser.peek_token_ref().token, Token::Word(it) if it.keyword == Keyword::USER);
         is_user.then(|| parser.parse_identifier().map(Expr::Identifier))
     }
@@ -82,6 +137,14 @@ impl Dialect for Marline {
         precedence: u8,
     ) -> Option<Result<Expr, ParserError>> {
         use Keyword::{DISTINCT, FROM, IS, NOT};
+        if let Some(op) = self.take_operator(parser) {
+            let (left, right) = (left.clone().into(), parser.parse_subexpr(precedence));
+            return Some(right.map(|it| Expr::BinaryOp {
+                left,
+                op,
+                right: it.into(),
+            }));
+        }
         let compare = if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
             Expr::IsDistinctFrom
         } else if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) {
@@ -100,7 +163,14 @@ impl Dialect for Marline {
         // In `value->-1->>'a'`, the second operator must end the operand of the minus sign.
         let follows_negative = parser.get_previous_token().token == Token::Minus
             && matches!(parser.get_current_token().token, Token::Number(..));
-        match parser.peek_token_ref().token {
+        match &parser.peek_token_ref().token {
+            Token::Caret if self.is_postgres => Some(Ok(self.precedence_of_power())),
+            Token::StringConcat if self.is_postgres => {
+                Some(Ok(self.prec_value(Precedence::PgOther)))
+            }
+            Token::Placeholder(name) if name == "?" => {
+                Some(Ok(self.prec_value(Precedence::PgOther)))
+            }
             Token::Arrow | Token::LongArrow | Token::HashArrow | Token::HashLongArrow => {
                 Some(Ok(match follows_negative {
                     true => self.prec_value(Precedence::MulDivModOp),

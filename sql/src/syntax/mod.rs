@@ -2,10 +2,14 @@
 
 mod aggregates;
 pub mod dialect;
+mod macros;
 pub mod mentions;
 pub mod names;
 pub mod parse;
 mod paths;
+mod postgres;
+mod rows;
+pub mod titles;
 pub mod tree;
 pub mod views;
 pub mod walk;

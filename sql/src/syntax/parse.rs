@@ -13,7 +13,9 @@ use datafusion::sql::sqlparser::ast::{
 use marline_reader::values::DIGITS_MAX;
 
 use super::mentions::Mentions;
-use super::{aggregates, dialect, paths, tree, views, walk};
+use super::titles::Titles;
+use super::{aggregates, dialect, paths, postgres, tree, views, walk};
+use crate::request::Dialect;
 use crate::source::Source;
 
 /// Parts of dates that DuckDB has as functions.
@@ -29,17 +31,23 @@ pub struct Query {
     /// Names of tables that are in single quotes, as those of files are.
     pub quoted: BTreeSet<String>,
     pub mentions: Mentions,
+    pub titles: Titles,
 }
 
 /// Parses one statement, with the views among the definitions of `tables` that it reads.
 ///
 /// # Errors
 /// Its syntax is invalid, or an argument of a function that reads files.
-pub fn parse(sql: &str, tables: &BTreeMap<String, String>) -> Result<Query> {
-    let mut statement = dialect::parse(sql)?;
-    views::define(&mut statement, tables)?;
+pub fn parse(sql: &str, tables: &BTreeMap<String, String>, dialect: Dialect) -> Result<Query> {
+    let mut statement = dialect::parse_as(sql, dialect)?;
+    let titles = match dialect {
+        Dialect::Postgres => Titles::of(&statement),
+        Dialect::DataFusion => Titles::default(),
+    };
+    views::define(&mut statement, tables, dialect)?;
     let (mut rewriter, mut mentions) = (Rewriter::default(), Mentions::default());
     if let Statement::Statement(tree) = &mut statement {
+        postgres::rewrite(tree, dialect)?;
         walk::change(tree, &mut rewriter);
         walk::change(tree, &mut mentions);
     }
@@ -51,6 +59,7 @@ pub fn parse(sql: &str, tables: &BTreeMap<String, String>) -> Result<Query> {
         calls: rewriter.calls,
         quoted: rewriter.quoted,
         mentions,
+        titles,
     })
 }
 

@@ -2,7 +2,7 @@
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, Select, SetExpr, Value,
+    FunctionArguments, Ident, ObjectName, Select, SetExpr, TableAlias, Value,
 };
 
 /// The name of the column or field that an expression denotes.
@@ -79,4 +79,26 @@ pub fn wrap(expr: &mut Expr, operator: &str, right: Value) {
         op: BinaryOperator::Custom(operator.to_owned()),
         right: Box::new(Expr::value(right)),
     };
+}
+
+/// An expression without the operators of [`wrap`].
+pub fn unwrapped(expr: &Expr) -> &Expr {
+    match expr {
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Custom(_),
+            ..
+        } => unwrapped(left),
+        _ => expr,
+    }
+}
+
+/// An alias without names of columns.
+pub fn alias(name: Ident) -> TableAlias {
+    TableAlias {
+        explicit: false,
+        name,
+        columns: Vec::new(),
+        at: None,
+    }
 }

@@ -9,11 +9,12 @@ use datafusion::common::{Result, plan_err};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    self, Cte, Expr, Ident, LimitClause, Offset, OffsetRows, Query, TableAlias, TableFactor, Value,
-    VisitorMut, With,
+    self, Cte, Expr, Ident, LimitClause, Offset, OffsetRows, Query, TableFactor, Value, VisitorMut,
+    With,
 };
 
 use super::{dialect, tree, walk};
+use crate::request::Dialect;
 use crate::statement::split_word;
 
 /// Views that may be defined by one another.
@@ -29,8 +30,13 @@ pub fn query_of(definition: &str) -> Option<&str> {
 ///
 /// # Errors
 /// A view is no query, or reads itself.
-pub fn define(statement: &mut Statement, tables: &BTreeMap<String, String>) -> Result<()> {
+pub fn define(
+    statement: &mut Statement,
+    tables: &BTreeMap<String, String>,
+    dialect: Dialect,
+) -> Result<()> {
     let mut views = Views {
+        dialect,
         tables,
         found: Vec::new(),
     };
@@ -61,6 +67,7 @@ fn as_query(statement: &mut Statement) -> Option<&mut Query> {
 }
 
 struct Views<'a> {
+    dialect: Dialect,
     tables: &'a BTreeMap<String, String>,
     /// Each view after those that it reads.
     found: Vec<Cte>,
@@ -97,15 +104,6 @@ fn entry_name(view: &str) -> Ident {
     Ident::with_quote('"', format!("view {view}"))
 }
 
-fn alias_of(name: Ident) -> TableAlias {
-    TableAlias {
-        explicit: false,
-        name,
-        columns: Vec::new(),
-        at: None,
-    }
-}
-
 impl Views<'_> {
     fn collect(&mut self, statement: &mut Statement, depth: usize) -> Result<()> {
         let mut references = References {
@@ -129,14 +127,14 @@ impl Views<'_> {
                     "the view {name} reads itself, or more than {DEPTH_MAX} views are nested"
                 );
             }
-            let mut view = dialect::parse(text)?;
+            let mut view = dialect::parse_as(text, self.dialect)?;
             self.collect(&mut view, depth + 1)?;
             let Some(query) = as_query(&mut view) else {
                 return plan_err!("the view {name} must be a query");
             };
             keep_order(query);
             self.found.push(Cte {
-                alias: alias_of(entry_name(&name)),
+                alias: tree::alias(entry_name(&name)),
                 query: Box::new(in_parentheses(query)),
                 from: None,
                 materialized: None,
@@ -195,7 +193,7 @@ impl VisitorMut for References<'_> {
             _ => return ControlFlow::Continue(()),
         };
         if let Some(text) = self.tables.get(view).and_then(|it| query_of(it)) {
-            alias.get_or_insert_with(|| alias_of(Ident::with_quote('"', view)));
+            alias.get_or_insert_with(|| tree::alias(Ident::with_quote('"', view)));
             *name = vec![entry_name(view)].into();
             self.found.insert(view.clone(), text);
         }

@@ -1,6 +1,6 @@
 //! The columns of a table of text files: joined by name, with detected or declared types.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
@@ -25,6 +25,7 @@ use crate::partitions::Constants;
 use crate::schema::fold;
 use crate::source::Source;
 use crate::syntax::mentions::Mentions;
+use crate::zone;
 
 /// Rows of each file that decide the types at first.
 const SAMPLE_ROWS: u64 = 1000;
@@ -52,6 +53,8 @@ pub struct Detection {
     pub layout: String,
     /// A remark, which may be empty, on each column whose type is detected.
     pub notes: HashMap<String, String>,
+    /// The columns whose times are converted to UTC: their first value has an offset.
+    pub instants: HashSet<String>,
     /// The table if its types follow from a sample.
     pub sampled: Tables,
     /// Whether later rows could add a column.
@@ -107,6 +110,9 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
             .collect();
         let detection = Detection {
             layout: surveys[0].layout.describe() + if is_detected { SAMPLED } else { "" },
+            instants: zone::with_offsets(&columns.all)
+                .filter(|it| notes.contains_key(it))
+                .collect(),
             notes,
             sampled: if is_detected { inputs.id } else { 0 },
             may_lack_columns: format == Format::Json,

@@ -1,0 +1,181 @@
+//! Replaces the syntax of PostgreSQL that DataFusion lacks: [macros](super::macros), [functions with rows](super::rows),
+//! `FETCH FIRST`, `AT TIME ZONE` with any expression, arrays in quotes, and intervals such as `01:30`.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use datafusion::common::{DataFusionError, Result};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Ident, LimitClause, Query, Select, SelectItem, Statement, TableFactor,
+    Value, VisitorMut,
+};
+
+use super::{macros, rows, titles, tree, walk};
+use crate::functions::intervals;
+use crate::postgres::arrays;
+use crate::request::Dialect;
+use crate::source;
+
+/// Rewrites a statement.
+///
+/// # Errors
+/// A function has arguments or clauses that it does not take.
+pub fn rewrite(statement: &mut Statement, dialect: Dialect) -> Result<()> {
+    let mut names = Names::default();
+    walk::change(statement, &mut names);
+    let mut rewriter = Rewriter {
+        dialect,
+        names: names.0,
+        error: None,
+    };
+    walk::change(statement, &mut rewriter);
+    rewriter.error.map_or(Ok(()), Err)
+}
+
+/// Collects the names without a table.
+#[derive(Default)]
+struct Names(BTreeSet<String>);
+
+impl VisitorMut for Names {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if let Expr::Identifier(name) = expr {
+            self.0.insert(tree::normalized(name));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+struct Rewriter {
+    dialect: Dialect,
+    names: BTreeSet<String>,
+    error: Option<DataFusionError>,
+}
+
+impl Rewriter {
+    /// Ends the walk at an error.
+    fn flow(&mut self, result: Result<()>) -> ControlFlow<()> {
+        self.error = result.err();
+        if self.error.is_some() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+
+    /// `= ANY(array)` as `IN`, or `<> ALL(array)` as `NOT IN`, if the elements are written out.
+    fn as_list(&self, left: &Expr, array: &Expr, negated: bool) -> Result<Option<Expr>> {
+        let literal =
+            |it: Option<String>| Expr::value(it.map_or(Value::Null, Value::SingleQuotedString));
+        let list = match (array, source::text(array)) {
+            (Expr::Array(array), _) if self.dialect == Dialect::Postgres => array.elem.clone(),
+            (_, Some(text)) => arrays::parse(&text)?.into_iter().map(literal).collect(),
+            _ => return Ok(None),
+        };
+        Ok(Some(match list.is_empty() {
+            true => Expr::value(Value::Boolean(negated)),
+            false => Expr::InList {
+                expr: left.clone().into(),
+                list,
+                negated,
+            },
+        }))
+    }
+
+    fn replacement(&self, expr: &mut Expr) -> Result<Option<Expr>> {
+        match expr {
+            Expr::Function(call) => match macros::rewrite(call)? {
+                None => rows::rewrite_call(call, self.dialect),
+                found => Ok(found),
+            },
+            Expr::AtTimeZone {
+                timestamp,
+                time_zone,
+            } => Ok(Some(tree::call(
+                "timezone",
+                [(**time_zone).clone(), (**timestamp).clone()],
+            ))),
+            Expr::AnyOp {
+                left,
+                compare_op: BinaryOperator::Eq,
+                right,
+                ..
+            } => self.as_list(left, right, false),
+            Expr::AllOp {
+                left,
+                compare_op: BinaryOperator::NotEq,
+                right,
+            } => self.as_list(left, right, true),
+            Expr::Interval(interval) => {
+                if let Some(text) =
+                    source::text(&interval.value).filter(|_| interval.leading_field.is_none())
+                {
+                    *interval.value =
+                        Expr::value(Value::SingleQuotedString(intervals::with_units(&text)));
+                }
+                Ok(None)
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+impl VisitorMut for Rewriter {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        let offset = match &query.limit_clause {
+            Some(LimitClause::LimitOffset {
+                limit: None,
+                offset,
+                ..
+            }) => offset.clone(),
+            Some(_) => return ControlFlow::Continue(()),
+            None => None,
+        };
+        if let Some(fetch) = query.fetch.take_if(|it| !it.with_ties && !it.percent) {
+            let limit = fetch
+                .quantity
+                .or(Some(Expr::value(Value::Number("1".to_owned(), false))));
+            query.limit_clause = Some(LimitClause::LimitOffset {
+                limit,
+                offset,
+                limit_by: Vec::new(),
+            });
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// In the default dialect, a macro is named as it is written.
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        if self.dialect == Dialect::Postgres {
+            titles::add_aliases(select);
+            return ControlFlow::Continue(());
+        }
+        let mut names = BTreeSet::new();
+        for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(expr @ Expr::Function(_)) = item
+                && self.replacement(expr).is_ok_and(|it| it.is_some())
+                && names.insert(expr.to_string())
+            {
+                *item = SelectItem::ExprWithAlias {
+                    alias: Ident::with_quote('"', expr.to_string()),
+                    expr: expr.clone(),
+                };
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<()> {
+        self.flow(rows::rewrite_table(table, self.dialect, &self.names))
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        self.flow(
+            self.replacement(expr)
+                .map(|found| found.into_iter().for_each(|it| *expr = it)),
+        )
+    }
+}

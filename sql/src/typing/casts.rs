@@ -1,0 +1,98 @@
+//! Casts.
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::Result;
+use datafusion::functions::expr_fn::{left, round};
+use datafusion::logical_expr::{Cast, Expr, lit};
+
+use super::{Place, cast_to, change, json, numbers, times};
+use crate::functions::postgres::{DIGITS, ELEMENTS, ROUND_EVEN, SHOW};
+use crate::functions::{jsonb, tag};
+use crate::postgres::types::{ANY_NUMERIC, JSON};
+use crate::rules::text_literal;
+use crate::zone;
+
+/// Prepares a value for its conversion to text.
+pub fn to_text(place: &Place, value: &mut Expr) {
+    let own = place.data_type(value);
+    let has_other_text = match &own {
+        DataType::Timestamp(..) => place.differs("a timestamp as text has a T before its time"),
+        DataType::Interval(_) | DataType::Duration(_) => {
+            place.differs("an interval as text has units such as mins")
+        }
+        _ if own.is_floating() => {
+            place.differs("a whole floating-point number as text ends with .0")
+        }
+        _ if own.is_list() => place.differs("a list as text is in square brackets"),
+        _ => own == ANY_NUMERIC && place.is_postgres(),
+    };
+    match own {
+        _ if has_other_text => change(value, |it| SHOW.call([it])),
+        DataType::Timestamp(unit, Some(zone)) if *zone == *zone::UTC => {
+            cast_to(value, &DataType::Timestamp(unit, None))
+        }
+        _ => {}
+    }
+}
+
+/// Rewrites a cast to the type with this name.
+pub fn rewrite(place: &Place, mut cast: Cast, name: &str) -> Result<Expr> {
+    let (value, to) = (&mut *cast.expr, cast.field.data_type());
+    let (from, is_json) = (place.data_type(value), json::is_json(place, value));
+    let is_array = |text: &str| text.trim_start().starts_with('{');
+    match to {
+        _ if name == "jsonb" => return Ok(json::call(place, jsonb::PARSE, vec![value.clone()])),
+        _ if name == "json" => {
+            json::to_text(place, value);
+            return Ok(tag::attach(Expr::Cast(cast), Some(JSON)));
+        }
+        DataType::Timestamp(..) | DataType::Date32 | DataType::Interval(_) if from.is_string() => {
+            *value = times::literal(place, value, to).unwrap_or(value.clone());
+        }
+        DataType::Timestamp(_, None) | DataType::Time64(_) => times::to_local(place, value),
+        DataType::List(_)
+            if from.is_string()
+                && (place.is_postgres() || text_literal(value).is_some_and(is_array)) =>
+        {
+            change(value, |it| ELEMENTS.call([it]));
+        }
+        DataType::Float32 if name == "float" => drop(place.differs("FLOAT has 32 bits")),
+        _ if to.is_string() => to_text(place, value),
+        _ if to.is_integer()
+            && (from.is_decimal() || from.is_floating())
+            && place.differs("a cast to an integer truncates") =>
+        {
+            change(value, |it| {
+                if from.is_decimal() {
+                    round(vec![it])
+                } else {
+                    ROUND_EVEN.call([it])
+                }
+            });
+        }
+        _ if !to.is_decimal() || !place.is_postgres() => {}
+        _ if from.is_floating() => change(value, |it| DIGITS.call([it])),
+        // Without a scale, `numeric` keeps that of its value.
+        _ if name.contains('(') => {}
+        _ if from.is_decimal() => return Ok(*cast.expr),
+        _ => {
+            if let Some(text) = text_literal(value) {
+                return numbers::parse(text);
+            }
+        }
+    }
+    let length = name
+        .strip_suffix(')')
+        .and_then(|it| it.split_once('(')?.1.parse::<i64>().ok());
+    let length = length.filter(|_| {
+        to.is_string() && place.differs("a cast to a text with a length keeps all letters")
+    });
+    let result = length
+        .into_iter()
+        .fold(Expr::Cast(cast), |text, it| left(text, lit(it)));
+    Ok(if is_json {
+        tag::attach(result, None)
+    } else {
+        result
+    })
+}

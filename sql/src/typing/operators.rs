@@ -1,0 +1,57 @@
+//! Binary operators.
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::Result;
+use datafusion::functions::expr_fn::power;
+use datafusion::logical_expr::planner::{PlannerResult, RawBinaryExpr};
+use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
+
+use super::{Place, casts, json, numbers, times};
+
+/// Plans an operation, or converts its operands for the planners that follow.
+pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<RawBinaryExpr>> {
+    if matches!(expr.op, Operator::And | Operator::Or) {
+        return Ok(PlannerResult::Original(expr));
+    }
+    if let Some(result) = json::operate(place, &expr)? {
+        return Ok(PlannerResult::Planned(result));
+    }
+    let RawBinaryExpr { op, left, right } = &mut expr;
+    let result = match op {
+        Operator::Plus
+        | Operator::Minus
+        | Operator::Multiply
+        | Operator::Divide
+        | Operator::Modulo => match times::compute(place, left, op, right)? {
+            None => numbers::compute(place, left, op, right)?,
+            result => result,
+        },
+        Operator::Eq
+        | Operator::NotEq
+        | Operator::Lt
+        | Operator::LtEq
+        | Operator::Gt
+        | Operator::GtEq => place.unify(vec![left, right]).map(|()| None)?,
+        Operator::StringConcat
+            if ![&*left, right]
+                .iter()
+                .any(|it| place.data_type(it).is_nested()) =>
+        {
+            casts::to_text(place, left);
+            casts::to_text(place, right);
+            None
+        }
+        Operator::PGExp => {
+            place.convert(left, &DataType::Float64)?;
+            place.convert(right, &DataType::Float64)?;
+            Some(power(left.clone(), right.clone()))
+        }
+        // The parser of PostgreSQL's dialect has made it the power.
+        Operator::BitwiseXor => {
+            place.differs("^ is the exclusive or");
+            None
+        }
+        _ => None,
+    };
+    Ok(result.map_or(PlannerResult::Original(expr), PlannerResult::Planned))
+}

@@ -1,0 +1,309 @@
+//! Times with a zone, and arithmetic with dates and intervals.
+//!
+//! A `timestamptz` has the zone of the session in its type. DataFusion's own setting for that zone stays unset: it
+//! changes the functions of one engine, but not of those that run the tasks.
+
+use chrono::{DateTime, Utc};
+use datafusion::arrow::array::timezone::Tz;
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::{Result, ScalarValue, plan_datafusion_err};
+use datafusion::functions::datetime::expr_fn::{date_part, now, to_local_time};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
+use datafusion::logical_expr::{Expr, cast, lit};
+use marline_reader::records::excerpt;
+
+use super::{Place, cast_to, change};
+use crate::functions::intervals::{self, INTERVAL};
+use crate::functions::postgres::{FROM_ZONE, IN_ZONE, SCALE};
+use crate::functions::templates;
+use crate::rules::{constant, text_literal};
+use crate::zone;
+
+fn has_zone(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Timestamp(_, Some(_)))
+}
+
+fn is_span(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Interval(_) | DataType::Duration(_))
+}
+
+/// The type with which a function returns a time of this type as a `timestamptz`.
+fn instant_type(place: &Place, own: &DataType, zone: &str) -> DataType {
+    match own {
+        DataType::Timestamp(unit, _) if !place.is_postgres() => {
+            DataType::Timestamp(*unit, Some(zone.into()))
+        }
+        _ => zone::instant_type(zone),
+    }
+}
+
+/// The `timestamptz` for a time in UTC.
+fn from_utc(place: &Place, time: Expr) -> Expr {
+    let own = place.data_type(&time);
+    let [utc, shown] = [zone::UTC, &place.typing.zone].map(|it| instant_type(place, &own, it));
+    cast(cast(time, utc), shown)
+}
+
+/// The value of a literal as a time of this type. `None`: DataFusion reads it.
+pub fn literal(place: &Place, expr: &Expr, data_type: &DataType) -> Option<Expr> {
+    let text = text_literal(expr)?;
+    let (local, own) = match data_type {
+        DataType::Interval(_) => return Some(lit(intervals::with_units(text))),
+        DataType::Timestamp(..) | DataType::Date32 => zone::split(text)?,
+        _ => return None,
+    };
+    let time: DateTime<Utc> = match data_type {
+        DataType::Timestamp(_, Some(zone)) => zone::instant(local, own.unwrap_or(zone))?,
+        DataType::Date32 if place.is_postgres() => return Some(lit(local.date().to_string())),
+        DataType::Timestamp(..)
+            if own.is_none() || place.differs("a timestamp with an offset is converted to UTC") =>
+        {
+            local.and_utc()
+        }
+        _ => return None,
+    };
+    let value = ScalarValue::from(time.to_rfc3339());
+    value.cast_to(data_type).ok().map(lit)
+}
+
+/// Reads literals as the times beside them, and dates and local times in the zone of the session.
+pub fn unify(place: &Place, values: &mut [&mut Expr], types: &[DataType]) -> Result<()> {
+    let instant = zone::instant_type(&place.typing.zone);
+    let is_instant = |it: &DataType| matches!(it, DataType::Timestamp(_, Some(zone)) if **zone == place.typing.zone);
+    let common = match types.iter().find(|it| it.is_temporal()) {
+        _ if types.iter().any(is_instant) => instant,
+        Some(DataType::Timestamp(..)) if place.is_postgres() => zone::LOCAL,
+        Some(own) if is_span(own) && place.is_postgres() => INTERVAL,
+        Some(own) if place.is_postgres() => own.clone(),
+        _ => return Ok(()),
+    };
+    for (value, own) in values.iter_mut().zip(types) {
+        if let Some(time) = literal(place, value, &common) {
+            let name = value.schema_name().to_string();
+            **value = if place.is_postgres() {
+                time
+            } else {
+                time.alias(name)
+            };
+        } else if has_zone(&common) && *own == DataType::Date32 {
+            cast_to(value, &common);
+        }
+    }
+    Ok(())
+}
+
+/// An arithmetic operation with a time; `None` if DataFusion computes it from the converted operands.
+pub fn compute(
+    place: &Place,
+    left: &mut Expr,
+    operator: &Operator,
+    right: &mut Expr,
+) -> Result<Option<Expr>> {
+    let types = [place.data_type(left), place.data_type(right)];
+    let [one, other] = &types;
+    let scale = |span: &Expr, factor: &Expr, divisor: &Expr| {
+        Some(SCALE.call([span, factor, divisor].map(Expr::clone)))
+    };
+    match operator {
+        Operator::Multiply if is_span(one) && other.is_numeric() => {
+            return Ok(scale(left, right, &lit(1)));
+        }
+        Operator::Multiply if is_span(other) && one.is_numeric() => {
+            return Ok(scale(right, left, &lit(1)));
+        }
+        Operator::Divide if is_span(one) && other.is_numeric() => {
+            return Ok(scale(left, &lit(1), right));
+        }
+        Operator::Plus if place.is_postgres() && matches!(one, DataType::Timestamp(..)) => {
+            if let Some(text) = literal(place, right, &INTERVAL) {
+                *right = cast(text, INTERVAL);
+            }
+        }
+        Operator::Minus if !types.iter().any(is_span) => unify(place, &mut [left, right], &types)?,
+        _ => {}
+    }
+    for (date, span, own, beside) in [(0, &*right, one, other), (1, &*left, other, one)]
+        .map(|it| (it.0, constant(it.1), it.2, it.3))
+    {
+        let has_hours = matches!(span, Some(ScalarValue::IntervalMonthDayNano(Some(it))) if !intervals::has_whole_days(it));
+        if *own == DataType::Date32 && is_span(beside) && (has_hours || place.is_postgres()) {
+            cast_to(
+                if date == 0 { &mut *left } else { &mut *right },
+                &zone::LOCAL,
+            );
+        }
+    }
+    Ok(None)
+}
+
+/// Converts a `timestamptz` to the time that the clocks of the session show. A cast would return that in UTC.
+pub fn to_local(place: &Place, time: &mut Expr) {
+    if place.typing.zone != zone::UTC && has_zone(&place.data_type(time)) {
+        change(time, |it| to_local_time(vec![it]));
+    }
+}
+
+/// `time AT TIME ZONE zone`
+fn at_zone(place: &Place, name: Expr, mut time: Expr) -> Result<Expr> {
+    let mut own = place.data_type(&time);
+    if place.is_postgres() && (own == DataType::Date32 || own.is_string()) {
+        own = zone::instant_type(&place.typing.zone);
+        time = cast(literal(place, &time, &own).unwrap_or(time), own.clone());
+    }
+    let Some(text) = text_literal(&name) else {
+        return Ok(match has_zone(&own) {
+            true => IN_ZONE.call([time, name]),
+            false => from_utc(place, FROM_ZONE.call([time, name])),
+        });
+    };
+    let is_offset = text.starts_with(['+', '-']) && text.parse::<Tz>().is_ok();
+    let zone = match zone::named(text) {
+        Some(named) => Some(named.into()),
+        None if is_offset && !place.differs("AT TIME ZONE counts an offset to the east") => {
+            Some(text.into())
+        }
+        None => zone::parse(text),
+    };
+    let zone =
+        zone.ok_or_else(|| plan_datafusion_err!("there is no time zone {}", excerpt(text)))?;
+    let unit = match (&own, place.is_postgres()) {
+        (DataType::Timestamp(unit, _), false) if has_zone(&own) => *unit,
+        (_, false) => TimeUnit::Nanosecond,
+        (_, true) => TimeUnit::Microsecond,
+    };
+    let there = cast(time, DataType::Timestamp(unit, Some(zone)));
+    Ok(match own {
+        DataType::Timestamp(_, Some(own)) if *own == place.typing.zone => {
+            to_local_time(vec![there])
+        }
+        _ if place.typing.has_one_zone() => cast(
+            there,
+            DataType::Timestamp(unit, Some(place.typing.zone.as_str().into())),
+        ),
+        _ => there,
+    })
+}
+
+/// Whether a format is one of PostgreSQL's templates instead of one of `strftime`.
+fn is_template(place: &Place, format: &Expr) -> bool {
+    let format = constant(format);
+    place.is_postgres()
+        || format
+            .as_ref()
+            .and_then(|it| it.try_as_str()?)
+            .is_some_and(|it| !it.contains('%'))
+}
+
+/// A call of a function of times; `None` if DataFusion computes it from the converted arguments.
+pub fn call(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
+    let instant = zone::instant_type(&place.typing.zone);
+    let first = call
+        .args
+        .first()
+        .map_or(DataType::Null, |it| place.data_type(it));
+    let (whole, is_utc) = (
+        Expr::ScalarFunction(call.clone()),
+        place.typing.zone == zone::UTC,
+    );
+    let today = || to_local_time(vec![from_utc(place, now())]);
+    Ok(Some(match (call.func.name(), &mut call.args[..]) {
+        ("timezone", [name, time]) => at_zone(place, name.clone(), time.clone())?,
+        ("current_date" | "current_time", []) if !is_utc => cast(today(), place.data_type(&whole)),
+        ("to_char", [value, format])
+            if first.is_numeric()
+                || is_template(place, format)
+                    && (place.is_postgres() || !matches!(first, DataType::Duration(_))) =>
+        {
+            templates::FORMAT.call([value.clone(), format.clone()])
+        }
+        ("to_date", [text, format]) if is_template(place, format) => cast(
+            templates::PARSE.call([text.clone(), format.clone()]),
+            DataType::Date32,
+        ),
+        ("to_timestamp", [text, format]) if is_template(place, format) => cast(
+            templates::PARSE.call([text.clone(), format.clone()]),
+            instant,
+        ),
+        ("to_timestamp", [text]) if first.is_string() && !is_utc => cast(text.clone(), instant),
+        ("now", []) | ("from_unixtime", [_]) => from_utc(place, whole),
+        (name, _) if name.starts_with("to_timestamp") => from_utc(place, whole),
+        ("date_trunc", [_, time])
+            if place.is_postgres() && place.data_type(time) == DataType::Date32 =>
+        {
+            return place.convert(time, &instant).map(|()| None);
+        }
+        ("date_part", [_, _]) if place.is_postgres() => part(place, call.clone(), false)?,
+        ("age", all) => {
+            let mut values: Vec<_> = all.iter_mut().collect();
+            let types: Vec<_> = values.iter().map(|it| place.data_type(it)).collect();
+            unify(place, &mut values, &types)?;
+            values.into_iter().for_each(|it| to_local(place, it));
+            return Ok(None);
+        }
+        _ => return Ok(None),
+    }))
+}
+
+/// `EXTRACT(unit FROM time)`
+pub fn extract(place: &Place, call: ScalarFunction) -> Result<Expr> {
+    let unit = call.args.first().and_then(text_literal).unwrap_or_default();
+    if unit.eq_ignore_ascii_case("second") {
+        place.differs("the seconds of a time have no fraction");
+    }
+    match place.is_postgres() {
+        true => part(place, call, true),
+        false => Ok(Expr::ScalarFunction(call)),
+    }
+}
+
+/// A part of a time as a `numeric`, or else as a `double precision`.
+fn part(place: &Place, call: ScalarFunction, is_exact: bool) -> Result<Expr> {
+    let (Some(unit), Some(time)) = (call.args.first().and_then(text_literal), call.args.get(1))
+    else {
+        return Ok(Expr::ScalarFunction(call));
+    };
+    let micros = || match place.data_type(time) {
+        DataType::Duration(_) => date_part(lit("epoch"), time.clone()) % lit(60.0) * lit(1e6),
+        _ => cast(
+            date_part(lit("microsecond"), time.clone()),
+            DataType::Float64,
+        ),
+    };
+    let (mut value, scale) = match unit.to_ascii_lowercase().trim_end_matches('s') {
+        "second" => (micros() / lit(1e6), 6),
+        "millisecond" => (micros() / lit(1e3), 3),
+        "epoch" => (Expr::ScalarFunction(call), 6),
+        _ => (Expr::ScalarFunction(call), 0),
+    };
+    place.convert(
+        &mut value,
+        &if is_exact {
+            DataType::Decimal128(20, scale)
+        } else {
+            DataType::Float64
+        },
+    )?;
+    Ok(value)
+}
+
+/// A bound of `generate_series` in a type that DataFusion accepts. A series of dates has their midnights.
+pub fn bound_of_series(place: &Place, mut bound: Expr) -> Result<Expr> {
+    match place.data_type(&bound) {
+        DataType::Timestamp(_, zone) => {
+            cast_to(&mut bound, &DataType::Timestamp(TimeUnit::Nanosecond, zone))
+        }
+        DataType::Date32 => {
+            cast_to(
+                &mut bound,
+                &DataType::Timestamp(
+                    TimeUnit::Nanosecond,
+                    Some(place.typing.zone.as_str().into()),
+                ),
+            );
+        }
+        own if own.is_integer() => place.convert(&mut bound, &DataType::Int64)?,
+        _ => {}
+    }
+    Ok(bound)
+}

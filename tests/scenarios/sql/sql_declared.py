@@ -1,0 +1,90 @@
+"""Tables of keys with declared columns, and CREATE and DROP."""
+
+from support.harness import contains, equal, scenario
+from support.sql import ask, fails, sql_cluster
+from support.sql_cases import result
+
+
+@scenario(only_marline=True, seconds=120, quick=True)
+def declared_columns_do_not_depend_on_the_keys_that_exist(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        node = cluster.nodes[0]
+        ask(node, "TABLE ADD jobs 'hash:job:*' (n BIGINT, failure TEXT, startedAt TIMESTAMPTZ)")
+        equal(result(node, "SELECT count(*), count(failure), sum(n) FROM jobs"), [[0, 0, None]])
+        node.call("HSET", "job:1", "n", "7", "startedAt", "2026-01-01 13:00+01:00", "other", "x")
+        node.call("HSET", "job:2", "other", "y", "n", "")
+        equal(
+            result(node, "SELECT key, n / 2, failure, startedat FROM jobs ORDER BY key"),
+            [["job:1", 3, None, "2026-01-01T12:00:00"], ["job:2", None, None, None]],
+        )
+        node.call("HSET", "job:3", "n", "0.5")
+        fails(node, "SELECT n / 2 FROM jobs", "the key job:3 has 0.5 in its field n, which is declared as BIGINT")
+        equal(result(node, "SELECT count(*) FROM jobs"), [[3]])
+
+
+@scenario(only_marline=True, seconds=240)
+def declared_fields_of_json_are_converted_or_reported_with_their_key(tmp_path):
+    with sql_cluster(tmp_path) as cluster:
+        node, other = cluster.nodes[:2]
+        columns = "key TEXT, id INT NOT NULL, price NUMERIC(6,2), tags TEXT[], extra JSONB, born DATE"
+        ask(node, f"CREATE TABLE users ({columns}) LOCATION 'json:user:*'")
+        node.call("SET", "user:1", '{"id": 1, "price": "1.005", "tags": ["a", 2], "extra": {"b": 1, "a": "x"}}')
+        node.call("JSON.SET", "user:2", "$", '{"id": "2", "born": "1990-03-25", "extra": "text", "price": null}')
+        node.call("SET", "users", "no object")
+        equal(
+            result(other, "SELECT id, price, tags, extra, extra->>'a', born FROM users ORDER BY id"),
+            [[1, 1.01, ["a", "2"], '{"a": "x", "b": 1}', "x", None], [2, None, None, '"text"', None, "1990-03-25"]],
+        )
+        for value, column, error in [
+            ("{}", "id", "has no value in its field id, which is declared as NOT NULL"),
+            ('{"id": 3000000000}', "id", "has 3000000000 in its field id"),
+            ('{"price": 12345}', "price", "has 12345 in its field price"),
+            ('{"tags": 1}', "tags", "has 1 in its field tags"),
+            ('{"born": "soon"}', "born", "has soon in its field born"),
+            ("[1]", "born", "has no object of JSON"),
+        ]:
+            node.call("SET", "user:3", value)
+            fails(other, f"SELECT {column} FROM users", f"the key user:3 {error}")
+
+
+@scenario(only_marline=True, seconds=120)
+def create_and_drop_check_their_definitions_and_permissions(tmp_path):
+    (tmp_path / "a.csv").write_text("n\n1\n")
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        node = cluster.nodes[0]
+        node.call("HSET", "a:1", "n", "1")
+        node.call("HSET", "b:1", "n", "secret")
+        for statement in (
+            "CREATE TABLE public.Counts (n INT) LOCATION 'hash:?:*';",
+            "CREATE TABLE IF NOT EXISTS counts (m INT) LOCATION 'hash:c:*'",
+            "create external table files location 'a.csv'",
+            "CREATE VIEW total AS SELECT 1 AS n",
+            "CREATE OR REPLACE VIEW total AS SELECT sum(n) AS n FROM files",
+            "DROP TABLE IF EXISTS missing",
+        ):
+            ask(node, statement)
+        definitions = b"counts 'hash:?:*' (n INT)\nfiles 'a.csv'\ntotal AS SELECT sum(n) AS n FROM files\n"
+        for statement, error in {
+            "CREATE TABLE counts (n INT) LOCATION 'hash:a:*'": "exists already",
+            "CREATE TABLE t (n INT)": "usage: CREATE",
+            "CREATE TABLE t AS SELECT 1": "usage: CREATE",
+            "CREATE TABLE keys LOCATION 'hash:a:*'": "built-in table",
+            "CREATE OR REPLACE TABLE counts (n WHOLE) LOCATION 'hash:a:*'": "WHOLE",
+            "CREATE TABLE t (n INT DEFAULT 1) LOCATION 'hash:a:*'": "cannot have DEFAULT 1",
+            "CREATE TABLE t (n INT, PRIMARY KEY (n)) LOCATION 'hash:a:*'": "cannot have PRIMARY KEY",
+            "CREATE TABLE t (n INT, N TEXT) LOCATION 'hash:a:*'": "declared twice",
+            "CREATE TABLE t (key INT) LOCATION 'hash:a:*'": "so it is text",
+            "DROP TABLE counts, files": "usage: DROP",
+            "DROP VIEW missing": "there is no table missing",
+        }.items():
+            fails(node, statement, error)
+        node.call("ACL", "SETUSER", "analyst", "on", ">password", "~a:*", "+sql", "+@read")
+        with node.connect() as client:
+            client.call("AUTH", "analyst", "password")
+            equal(client.call("SQL", "AS CSV SELECT * FROM counts"), b"key,n\na:1,1\n")
+            for statement in ("DROP TABLE counts", "CREATE VIEW own AS SELECT 1"):
+                contains(str(client.call("SQL", statement)), "NOPERM")
+        equal(node.call("TABLE", "LIST"), definitions)
+        equal(result(node, "FROM total"), [[1]])
+        ask(node, "DROP VIEW total")
+        fails(node, "FROM total", "there is no table total")

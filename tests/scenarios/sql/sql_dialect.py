@@ -1,0 +1,127 @@
+"""The queries of analysts in both dialects and in several time zones, beside PostgreSQL and DuckDB."""
+
+import datetime as dt
+import decimal
+import json
+import math
+
+from support.analyst_queries import FURTHER, QUERIES, TABLES
+from support.harness import check, contains, equal, scenario
+from support.postgres import beside_postgresql, connect
+from support.sql import ask, fails, rows, sql_cluster
+
+# Parts of the queries that Marline refuses in PostgreSQL's dialect, each with a part of its error.
+REFUSED = {}
+
+
+def outcome(client, query):
+    """The rows of a query, or its error as a text."""
+    try:
+        return client.execute(query).fetchall()
+    except Exception as error:  # noqa: BLE001 - the errors of psycopg and DuckDB
+        return str(error)
+
+
+def is_equal(found, expected):
+    """Whether two values mean the same, whatever their types. Numbers agree in twelve digits."""
+    if isinstance(found, str) and isinstance(expected, list | dict):
+        found = json.loads(found) if found[:1] in "[{" else found
+    if isinstance(found, list | tuple) and isinstance(expected, list | tuple):
+        return len(found) == len(expected) and all(map(is_equal, found, expected))
+    if all(isinstance(it, int | float | decimal.Decimal) for it in (found, expected)):
+        return math.isclose(found, expected, rel_tol=1e-12, abs_tol=1e-15)
+    return found == expected
+
+
+def instants(value):
+    """A value in which dates and times without a zone are times in UTC."""
+    if isinstance(value, list | tuple):
+        return [instants(it) for it in value]
+    if isinstance(value, dt.date) and not getattr(value, "tzinfo", None):
+        return dt.datetime.fromisoformat(value.isoformat()).replace(tzinfo=dt.UTC)
+    return value
+
+
+def compare(client, reference, queries):
+    wrong = []
+    for query in queries:
+        expected, found = reference.execute(query).fetchall(), outcome(client, query)
+        errors = [error for part, error in REFUSED.items() if part in query]
+        if not (errors[0] in found if errors else is_equal(found, expected)):
+            pairs = zip(found, expected, strict=False) if isinstance(found, list) else ()
+            wrong.append(f"{query}\n  {next((it for it in pairs if not is_equal(*it)), str(found)[:300])}")
+    check(not wrong, "\n".join(wrong))
+
+
+def right_in_duckdb(reference):
+    import duckdb  # scripts/test collects this module without having it
+
+    with duckdb.connect() as duck:
+        duck.execute("SET TimeZone = 'UTC'")
+        for name, (declaration, values) in TABLES.items():
+            duck.execute(f"CREATE TABLE {name} (key TEXT, {declaration.replace('JSONB', 'JSON')})")
+            insert = f"INSERT INTO {name} VALUES (?{', ?' * len(values[0])})"
+            duck.executemany(insert, [(f"{name}:{it[0]}", *it) for it in values])
+        pairs = ((outcome(duck, it), reference.execute(it).fetchall()) for it in QUERIES)
+        return sum(is_equal(instants(found), instants(expected)) for found, expected in pairs)
+
+
+@scenario(only_marline=True, seconds=400)
+def the_dialect_of_postgresql_has_its_results_more_often_than_duckdb(tmp_path):
+    with beside_postgresql(tmp_path, "postgresql") as (node, peer), connect(node) as client:
+        with connect(peer, dbname="0") as reference:
+            compare(client, reference, QUERIES + FURTHER)
+            right, in_duckdb = sum(all(it not in query for it in REFUSED) for query in QUERIES), right_in_duckdb(reference)
+        print(f"of {len(QUERIES)} queries, {right} are right; in DuckDB {in_duckdb}")
+        check(right > in_duckdb, f"{right} right queries, and {in_duckdb} in DuckDB")
+
+
+@scenario(only_marline=True, seconds=600)
+def three_nodes_have_the_results_of_postgresql_in_the_time_zone_of_the_session(tmp_path):
+    options = {"options": "-c TimeZone=America/New_York -c sql_dialect=postgresql"}
+    with beside_postgresql(tmp_path, "datafusion", nodes=3) as (node, peer), connect(node, **options) as client:
+        with connect(peer, dbname="0", options="-c TimeZone=America/New_York") as reference:
+            compare(client, reference, QUERIES + FURTHER)
+
+
+@scenario(only_marline=True, seconds=400)
+def the_default_dialect_gives_a_notice_where_it_differs_from_postgresql(tmp_path):
+    with beside_postgresql(tmp_path, "datafusion") as (node, peer), connect(node) as client:
+        notices, silent = [], []
+        client.add_notice_handler(lambda it: notices.append(it.message_primary))
+        equal(client.execute("SELECT (19.99 * 100)::int, 3 ^ 2").fetchall(), [(1998, 1)])
+        contains(" ".join(notices), "^ is the exclusive or")
+        contains(" ".join(notices), "a cast to an integer truncates")
+        with connect(peer, dbname="0") as reference:
+            for query in QUERIES + FURTHER:
+                notices.clear()
+                found, expected = outcome(client, query), reference.execute(query).fetchall()
+                if isinstance(found, list) and not notices and not is_equal(instants(found), instants(expected)):
+                    silent.append(f"{query}\n  {str(found)[:150]}\n  {str(expected)[:150]}")
+        check(not silent, "\n".join(silent))
+        notices.clear()
+        client.execute("SELECT status, count(*), sum(total) FROM orders WHERE weight > 1.5 GROUP BY 1")
+        equal(notices, [])
+
+
+@scenario(only_marline=True, seconds=120, quick=True)
+def times_with_a_zone_are_converted_and_the_dialect_is_a_setting_of_the_cluster(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        node, tokyo = cluster.nodes[0], "AT TIME ZONE 'Asia/Tokyo'"
+        for value, expected in {
+            f"TIMESTAMPTZ '2026-01-01 12:00+00' {tokyo}": "2026-01-01T21:00:00",
+            f"to_timestamp(0) {tokyo}": "1970-01-01T09:00:00",
+            f"extract(epoch FROM (now() {tokyo}) - (now() AT TIME ZONE 'UTC'))::INT": "32400",
+            f"TIMESTAMP '2026-01-01 10:00' {tokyo}": "2026-01-01T10:00:00+09:00",
+            "to_timestamp(0)": "1970-01-01T00:00:00",
+            "to_timestamp(0)::VARCHAR || to_timestamp(1)": "1970-01-01T00:00:001970-01-01T00:00:01",
+        }.items():
+            equal(str(rows(ask(node, f"SELECT {value}"))[0][0]), expected, value)
+        equal(ask(node, f"SELECT to_timestamp(0) {tokyo}")[0], [b"to_timestamp(Int64(0))"])
+        fails(node, "SELECT now() AT TIME ZONE 'Mars'", "there is no time zone")
+        query = "AS CSV SELECT (19.99 * 100)::int AS a, 3 ^ 2 AS b"
+        equal(ask(node, query), b"a,b\n1998,1\n")
+        equal(node.call("CONFIG", "SET", "sql-dialect", "postgresql"), "OK")
+        equal(ask(node, query), b"a,b\n1999,9.0\n")
+        node.call("HSET", "event:1", "at", "2026-01-01T13:00:00+01:00")
+        equal(rows(ask(node, f"SELECT (at {tokyo})::TEXT FROM 'hash:event:*'")), [["2026-01-01 21:00:00"]])
