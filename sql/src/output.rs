@@ -148,7 +148,8 @@ impl Writer {
     /// Writes the names of the columns.
     fn begin(&mut self, first: Option<&RecordBatch>, out: &mut Vec<u8>) -> Result<()> {
         if let Some(encoder) = &self.postgres {
-            return encoder.write_columns(out);
+            out.extend_from_slice(encoder.head());
+            return Ok(());
         }
         if self.connection == Connection::Line {
             out.push(b'\n');

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
-use datafusion::common::{Result, exec_datafusion_err, exec_err, plan_err};
+use datafusion::common::{DataFusionError, Result, exec_datafusion_err, exec_err, plan_err};
 use datafusion::physical_plan::execute_stream;
 use datafusion_distributed::display_plan_ascii;
 use futures::stream::{self, BoxStream};
@@ -27,7 +27,7 @@ use crate::files::InputFile;
 use crate::node::{self, Reply};
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
-use crate::postgres::catalog;
+use crate::postgres::planner;
 use crate::postgres::rows::Encoder;
 use crate::request::Request;
 use crate::session::{Cluster, Session, Strategy};
@@ -188,7 +188,7 @@ pub async fn attempt_until_done(
         if has_sent {
             return Err(error);
         }
-        if is_lost || text.contains("TRYAGAIN") {
+        if is_temporary(&error) {
             if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_TIME && !is_lost {
                 return Err(error);
             }
@@ -197,6 +197,12 @@ pub async fn attempt_until_done(
             strategy = strategy.after(&error).ok_or(error)?;
         }
     }
+}
+
+/// Whether a query is repeated after an error, because an engine or a leader was lost.
+pub fn is_temporary(error: &DataFusionError) -> bool {
+    let text = error.to_string();
+    text.contains("TRYAGAIN") || CONNECTION_ERRORS.iter().any(|part| text.contains(part))
 }
 
 /// `has_sent`: set when the client receives a part of the result.
@@ -215,9 +221,12 @@ async fn execute(
     if matches!(statement.target, Target::File(_)) && !request.may_write {
         return plan_err!("{NO_FILES}");
     }
-    let mut plan = match catalog::plan(&engine.config, session, request, sql).await? {
-        Some(plan) => plan,
-        None => Plan::new(&engine.config, session, request, sql).await?,
+    let (mut plan, kinds) = match &request.postgres {
+        Some(wanted) => planner::plan(&engine.config, session, request, wanted, sql).await?,
+        None => (
+            Plan::new(&engine.config, session, request, sql).await?,
+            Vec::new(),
+        ),
     };
     let sent = |_| exec_datafusion_err!("the client has left");
     if is_explained {
@@ -230,10 +239,10 @@ async fn execute(
         }
         let lines: Vec<_> = text.lines().map(|it| [it.to_owned()]).collect();
         plan = Plan::of_texts(&session.context, ["QUERY PLAN"], &lines, Vec::new())?;
-        return send_rows(engine, request, statement, steps, &plan, has_sent).await;
+        return send_rows(engine, request, statement, steps, &plan, &kinds, has_sent).await;
     }
     if request.postgres.as_ref().is_some_and(|it| !it.needs_rows) {
-        return send_rows(engine, request, statement, steps, &plan, has_sent).await;
+        return send_rows(engine, request, statement, steps, &plan, &kinds, has_sent).await;
     }
     let check_files = || plan.files.iter().try_for_each(InputFile::check);
     let _scans = match plan.reads_keys {
@@ -242,7 +251,7 @@ async fn execute(
     };
     let count = match &statement.target {
         Target::Client => {
-            return send_rows(engine, request, statement, steps, &plan, has_sent).await;
+            return send_rows(engine, request, statement, steps, &plan, &kinds, has_sent).await;
         }
         Target::File(name) => {
             let Some(directory) = &engine.config.output else {
@@ -271,13 +280,14 @@ async fn execute(
         .map_err(sent)
 }
 
-/// Sends the result of a plan to the client.
+/// Sends the result of a plan to the client. `kinds`: the types of its parameters.
 async fn send_rows(
     engine: &Engine,
     request: &Request,
     statement: &Statement,
     steps: &Sender<Step>,
     plan: &Plan,
+    kinds: &[u32],
     has_sent: &mut bool,
 ) -> Result<()> {
     let has_objects = statement
@@ -297,11 +307,7 @@ async fn send_rows(
         if statement.rows.is_some() {
             return plan_err!("AS cannot change the format of PostgreSQL's protocol");
         }
-        writer.postgres = Some(Encoder::new(
-            &plan.columns()?,
-            &wanted.formats,
-            request.dialect,
-        )?);
+        writer.postgres = Some(Encoder::new(plan, kinds, request, wanted)?);
     }
     if request.postgres.as_ref().is_none_or(|it| it.needs_rows) {
         let mut batches = start(plan, &schema, request.connection == Connection::Line).await?;

@@ -17,6 +17,22 @@ pub enum Dialect {
     Postgres,
 }
 
+impl Dialect {
+    /// The dialect for a value of the setting.
+    pub fn named(name: &str) -> Option<Dialect> {
+        [Dialect::DataFusion, Dialect::Postgres]
+            .into_iter()
+            .find(|it| it.name() == name)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Dialect::DataFusion => "datafusion",
+            Dialect::Postgres => "postgresql",
+        }
+    }
+}
+
 /// A query as the node describes it.
 #[derive(Clone)]
 pub struct Request {
@@ -42,16 +58,17 @@ impl Request {
         let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
         let tables = json["tables"].as_object().into_iter().flatten();
         let mut query = text(&json["text"]);
-        let postgres = (json["format"] == "resp2")
+        let mut postgres = (json["format"] == "resp2")
             .then(|| Wanted::take(&mut query))
             .flatten();
-        let shared = match json["dialect"].as_str() {
-            Some("postgresql") => Dialect::Postgres,
-            _ => Dialect::DataFusion,
-        };
+        let shared = json["dialect"].as_str().and_then(Dialect::named);
+        let dialect = (postgres.as_ref().and_then(|it| it.dialect).or(shared)).unwrap_or_default();
+        if let Some(wanted) = &mut postgres {
+            (wanted.settings).insert("sql_dialect".to_owned(), dialect.name().to_owned());
+        }
         let own = postgres.as_ref();
         Request {
-            dialect: own.and_then(|it| it.dialect).unwrap_or(shared),
+            dialect,
             zone: own
                 .and_then(|it| it.zone.clone())
                 .unwrap_or(zone::UTC.to_owned()),

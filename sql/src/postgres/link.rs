@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::BytesMut;
 use pgwire::error::PgWireError;
-use pgwire::messages::response::ErrorResponse;
+use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 use pgwire::messages::{DecodeContext, Message, PgWireFrontendMessage, ProtocolVersion};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
@@ -17,11 +17,48 @@ pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
 pub const UNSUPPORTED: &str = "0A000";
 pub const VIOLATION: &str = "08P01";
 pub const LIMIT: &str = "54000";
+pub const SYNTAX: &str = "42601";
+
+/// The codes for the errors of queries, by a part of their text.
+const CODES: [(&str, &str); 15] = [
+    ("max number of clients", "53300"),
+    ("there is no table", "42P01"),
+    ("there is no column", "42703"),
+    ("there is no parameter", "42P02"),
+    ("Marline has no setting", "42704"),
+    ("already exists", "42P07"),
+    ("Invalid function", "42883"),
+    ("Expected: ", SYNTAX),
+    ("is not valid for its type", "22P02"),
+    ("Cannot cast string", "22P02"),
+    ("Divide by zero", "22012"),
+    ("division by zero", "22012"),
+    ("the statement is longer than", LIMIT),
+    ("needs more than sql-memory", "53200"),
+    ("took longer than sql-timeout", "57014"),
+];
+
+fn fields(severity: &str, code: &str, message: &str) -> Vec<(u8, String)> {
+    let all = [
+        (b'S', severity),
+        (b'V', severity),
+        (b'C', code),
+        (b'M', message),
+    ];
+    all.map(|it| (it.0, it.1.replace('\0', " "))).into()
+}
+
+/// A message that does not end the statement.
+pub fn notice(severity: &str, code: &str, message: &str) -> NoticeResponse {
+    NoticeResponse::new(fields(severity, code, message))
+}
 
 /// An error for the client.
 pub struct Failure {
     code: &'static str,
     message: String,
+    /// The function that reports this error in PostgreSQL, if drivers examine it.
+    routine: Option<&'static str>,
     /// Whether it ends the connection.
     pub is_fatal: bool,
 }
@@ -34,6 +71,7 @@ impl Failure {
         Failure {
             code,
             message: message.into(),
+            routine: None,
             is_fatal: false,
         }
     }
@@ -44,12 +82,18 @@ impl Failure {
             Some("WRONGPASS") => "28P01",
             Some("NOAUTH" | "DENIED") => "28000",
             Some("NOPERM") => "42501",
-            _ if text.starts_with("ERR max number of clients") => "53300",
-            _ if text.starts_with("ERR there is no table") => "42P01",
-            _ if text.starts_with("ERR there is no column") => "42703",
-            _ => "42000",
+            _ => (CODES.iter().find(|it| text.contains(it.0))).map_or("42000", |it| it.1),
         };
         Failure::new(code, text.strip_prefix("ERR ").unwrap_or(&text))
+    }
+
+    /// The error after which JDBC and asyncpg prepare a statement again.
+    pub fn of_changed_result() -> Failure {
+        let message = "the types of the result have changed: prepare the statement again";
+        Failure {
+            routine: Some("RevalidateCachedQuery"),
+            ..Failure::new(UNSUPPORTED, message)
+        }
     }
 
     /// The same error as the end of the connection.
@@ -63,13 +107,9 @@ impl Failure {
     /// The message for the client.
     pub fn response(&self) -> ErrorResponse {
         let severity = if self.is_fatal { "FATAL" } else { "ERROR" };
-        let fields = [
-            (b'S', severity),
-            (b'V', severity),
-            (b'C', self.code),
-            (b'M', &self.message),
-        ];
-        ErrorResponse::new(fields.map(|it| (it.0, it.1.replace('\0', " "))).into())
+        let mut fields = fields(severity, self.code, &self.message);
+        fields.extend(self.routine.map(|it| (b'R', it.to_owned())));
+        ErrorResponse::new(fields)
     }
 }
 

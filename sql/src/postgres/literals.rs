@@ -29,6 +29,15 @@ pub fn identifier(name: &str) -> String {
     }
 }
 
+/// The value of a word such as `on` or `false`.
+pub fn boolean(text: &str) -> Option<bool> {
+    match &*text.to_ascii_lowercase() {
+        "t" | "true" | "y" | "yes" | "on" | "1" => Some(true),
+        "f" | "false" | "n" | "no" | "off" | "0" => Some(false),
+        _ => None,
+    }
+}
+
 /// A token without its quotes; in lower case if it has none.
 pub fn word(token: Token) -> String {
     match token {

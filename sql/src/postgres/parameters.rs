@@ -2,130 +2,226 @@
 //!
 //! The engine's own tokenizer finds them, and each value is a parsed number or in quotes: it cannot become SQL.
 
-use std::ops::Range;
+use chrono::{NaiveTime, Timelike};
+use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
+use datafusion::common::{Result, plan_datafusion_err};
+use serde::{Deserialize, Serialize};
 
-use bytes::Bytes;
-use chrono::{DateTime, NaiveDate};
-use datafusion::sql::sqlparser::tokenizer::Token;
+use super::literals::{boolean, quote};
+use super::places::{self, Place, Role};
+use super::{arrays, types};
+use crate::request::Dialect;
+use crate::zone;
 
-use super::link::{Failure, LIMIT, MESSAGE_BYTES_MAX, Result, UNSUPPORTED, VIOLATION};
-use super::literals::quote;
-use super::types;
-use crate::syntax::dialect;
+/// Digits of a decimal number.
+const DIGITS_MAX: usize = 38;
 
-/// The index of each parameter in a statement, and its bytes.
-fn places(sql: &str) -> impl Iterator<Item = (usize, Range<usize>)> {
-    dialect::tokens(sql)
-        .into_iter()
-        .filter_map(|(token, bytes)| match token {
-            Token::Placeholder(name) => Some((
-                name.strip_prefix('$')?
-                    .parse::<u16>()
-                    .ok()?
-                    .checked_sub(1)?
-                    .into(),
-                bytes,
-            )),
-            _ => None,
+/// The value of a parameter.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Parameter {
+    /// The type; 0 if the client has named none.
+    pub kind: u32,
+    /// `None` for NULL.
+    pub text: Option<String>,
+}
+
+/// Writes the literals of a session.
+pub struct Binder<'a> {
+    pub zone: &'a str,
+    pub dialect: Dialect,
+}
+
+impl Binder<'_> {
+    /// The statement with its parameters. `inferred` has the types for those without one; the default is text.
+    ///
+    /// # Errors
+    /// A value does not have the type that the client has named, or the result is too long.
+    pub fn bind(
+        &self,
+        sql: &str,
+        places: &[Place],
+        parameters: &[Parameter],
+        inferred: &[u32],
+    ) -> Result<String> {
+        places::replace(sql, places, |place| {
+            let inferred = inferred.get(place.index).copied().unwrap_or(types::TEXT);
+            (self.literal(place.role, &parameters[place.index], inferred)).ok_or_else(|| {
+                let number = place.index + 1;
+                plan_datafusion_err!("the parameter ${number} is not valid for its type")
+            })
         })
-}
-
-/// The number of parameters that a statement needs.
-pub fn count(sql: &str) -> usize {
-    places(sql).map(|it| it.0 + 1).max().unwrap_or(0)
-}
-
-/// The statement with these values. `kinds`: their types, at least [`count`]; 0 if the client has named none.
-pub fn bind(sql: &str, kinds: &[u32], values: &[Option<Bytes>], formats: &[i16]) -> Result<String> {
-    if values.len() != kinds.len() {
-        return Err(Failure::new(
-            VIOLATION,
-            format!(
-                "the statement has {} parameters, not {}",
-                kinds.len(),
-                values.len()
-            ),
-        ));
     }
-    let (mut bound, mut end) = (String::new(), 0);
-    for (at, bytes) in places(sql) {
-        let (kind, name) = (kinds[at], &sql[bytes.clone()]);
-        if kind != 0 && types::find(kind).is_none() {
-            return Err(Failure::new(
-                UNSUPPORTED,
-                format!(
-                    "the type {kind} of the parameter {name} is not supported: send a text, a number or a time"
-                ),
-            ));
-        }
-        let literal = match &values[at] {
-            None => Some(typed(kind, "NULL")),
-            Some(value) if types::is_binary(formats, at) => {
-                as_text(kind, value).and_then(|it| literal(kind, &it))
+
+    fn literal(&self, role: Role, parameter: &Parameter, inferred: u32) -> Option<String> {
+        let kind = match (parameter.kind, role) {
+            (0, Role::Array(_)) if types::element(inferred).is_none() => types::TEXT_ARRAY,
+            // The cast reads the text, and reports an invalid one.
+            (0, Role::Cast(kind)) if types::find(kind).is_some_and(|it| it.category == 'N') => {
+                types::TEXT
             }
-            Some(value) => str::from_utf8(value).ok().and_then(|it| literal(kind, it)),
+            (0, _) => role.kind().unwrap_or(inferred),
+            (kind, _) => kind,
         };
-        let literal = literal.ok_or_else(|| {
-            Failure::new(
-                "22P02",
-                format!("the parameter {name} is not valid for its type"),
-            )
-        })?;
-        bound.extend([&sql[end..bytes.start], " ", &literal, " "]);
-        end = bytes.end;
-        if bound.len() > 2 * MESSAGE_BYTES_MAX {
-            return Err(Failure::new(
-                LIMIT,
-                format!(
-                    "with its parameters, the statement is longer than {} MiB",
-                    MESSAGE_BYTES_MAX >> 19
-                ),
-            ));
+        let Some(text) = &parameter.text else {
+            return Some(self.null(kind));
+        };
+        match (role, text.parse::<u64>()) {
+            (Role::Count, Ok(count)) => Some(count.to_string()),
+            _ if parameter.kind == 0 => Some(self.lenient(kind, text)),
+            _ => self.strict(kind, text),
         }
     }
-    Ok(bound + &sql[end..])
-}
 
-fn typed(kind: u32, literal: &str) -> String {
-    let name = match kind {
-        types::INT2 | types::INT4 | types::INT8 => "Int64",
-        types::BOOL => "Boolean",
-        types::BYTEA => "Binary",
-        types::FLOAT4 => "Float32",
-        types::FLOAT8 => "Float64",
-        types::NUMERIC => "Decimal128(38, 0)",
-        types::DATE => "Date32",
-        types::TIME => "Time64(Nanosecond)",
-        types::TIMESTAMP => "Timestamp(Microsecond, None)",
-        types::TIMESTAMPTZ => "Timestamp(Microsecond, Some(\"+00:00\"))",
-        types::INTERVAL => "Interval(MonthDayNano)",
-        _ => return literal.to_owned(),
-    };
-    format!("arrow_cast({literal}, '{name}')")
-}
+    /// NULL with a type.
+    pub fn null(&self, kind: u32) -> String {
+        self.typed(kind, "NULL")
+    }
 
-fn literal(kind: u32, text: &str) -> Option<String> {
-    Some(match kind {
-        types::INT2 | types::INT4 | types::INT8 => {
-            format!("({})", text.trim().parse::<i64>().ok()?)
+    /// The literal for a type that the client has named.
+    fn strict(&self, kind: u32, text: &str) -> Option<String> {
+        if let Some(element) = types::element(kind) {
+            return self.array(kind, text, |it| self.strict(element.id, it));
         }
-        types::NUMERIC if text.contains(char::is_alphabetic) => typed(types::FLOAT8, &quote(text)),
-        types::NUMERIC => format!(
-            "CAST({} AS DECIMAL(38, {}))",
-            quote(text),
-            text.split_once('.').map_or(0, |it| it.1.len())
-        ),
-        types::BYTEA => format!(
-            "X'{}'",
-            text.strip_prefix("\\x")
-                .filter(|it| it.bytes().all(|it| it.is_ascii_hexdigit()))?
-        ),
-        types::INTERVAL => typed(
-            kind,
-            &quote(&Vec::from_iter(text.split(' ').map(with_units)).join(" ")),
-        ),
-        _ => typed(kind, &quote(text)),
-    })
+        // Arrow reads further forms of times, and reports the invalid ones.
+        let is_time = types::find(kind).is_some_and(|it| matches!(it.category, 'D' | 'T'));
+        (self.parsed(kind, text)).or_else(|| is_time.then(|| self.typed(kind, &quote(text))))
+    }
+
+    /// The literal for an inferred type. A value that does not fit gets a wider type, or stays text: a detected column
+    /// can be compared with its own notation, such as `25.03.2026`.
+    fn lenient(&self, kind: u32, text: &str) -> String {
+        let widened = |kind: u32, text: &str| {
+            let wider: &[u32] = match kind {
+                types::INT2 | types::INT4 | types::INT8 | types::INTERVAL => {
+                    &[types::INT8, types::NUMERIC]
+                }
+                _ => &[],
+            };
+            (std::iter::once(&kind).chain(wider)).find_map(|it| self.parsed(*it, text))
+        };
+        let literal = match types::element(kind) {
+            Some(element) => self.array(kind, text, |it| widened(element.id, it)),
+            None => widened(kind, text),
+        };
+        literal.unwrap_or_else(|| quote(text))
+    }
+
+    fn array(
+        &self,
+        kind: u32,
+        text: &str,
+        literal: impl Fn(&str) -> Option<String>,
+    ) -> Option<String> {
+        let elements = arrays::parse(text).ok()?;
+        let literals =
+            (elements.iter()).map(|it| it.as_deref().map_or(Some("NULL".to_owned()), &literal));
+        let array = format!(
+            "ARRAY[{}]",
+            literals.collect::<Option<Vec<_>>>()?.join(", ")
+        );
+        Some(match elements.iter().any(Option::is_some) {
+            true => array,
+            false => self.typed(kind, &array),
+        })
+    }
+
+    /// The literal for a value in the usual notation of its type.
+    fn parsed(&self, kind: u32, text: &str) -> Option<String> {
+        let (trimmed, of) = (text.trim(), |text: &str| self.typed(kind, &quote(text)));
+        // A text keeps the nanoseconds.
+        let time = || zone::split(text).filter(|it| it.0.nanosecond().is_multiple_of(1000));
+        Some(match kind {
+            types::INT2 | types::INT4 | types::INT8 | types::OID => {
+                self.integer(kind, trimmed.parse().ok()?)?
+            }
+            types::NUMERIC => decimal(trimmed).or_else(|| self.parsed(types::FLOAT8, text))?,
+            types::FLOAT4 | types::FLOAT8 => trimmed.parse::<f64>().ok().map(|_| of(trimmed))?,
+            types::BOOL => of(&boolean(trimmed)?.to_string()),
+            types::BYTEA => {
+                let digits = text.strip_prefix("\\x");
+                let is_valid = |it: &&str| it.bytes().all(|it| it.is_ascii_hexdigit());
+                format!("X'{}'", digits.filter(is_valid)?)
+            }
+            // As in PostgreSQL, the types without a zone ignore an offset. JDBC always sends one.
+            types::DATE => of(&time()?.0.date().to_string()),
+            types::TIMESTAMP => of(&time()?.0.to_string()),
+            types::TIME => of(&(trimmed
+                .split(['+', '-'])
+                .next()?
+                .parse::<NaiveTime>()
+                .ok()?)
+            .to_string()),
+            types::TIMESTAMPTZ => {
+                let (local, own) = time()?;
+                let instant = zone::instant(local, own.unwrap_or(self.zone))?;
+                of(&format!("{}Z", instant.naive_utc()))
+            }
+            types::INTERVAL => {
+                let text = Vec::from_iter(trimmed.split(' ').map(with_units)).join(" ");
+                // Arrow would take a number without a unit for months.
+                let is_valid = text.contains(char::is_alphabetic)
+                    && parse_interval_month_day_nano(&text).is_ok();
+                is_valid.then(|| of(&text))?
+            }
+            _ => quote(text),
+        })
+    }
+
+    /// In DataFusion's dialect, a parameter has 64 bits like any other integer literal.
+    fn integer(&self, kind: u32, value: i64) -> Option<String> {
+        let name = match kind {
+            _ if self.dialect == Dialect::DataFusion => return Some(format!("({value})")),
+            types::INT2 => i16::try_from(value).ok().map(|_| "SMALLINT")?,
+            types::INT4 => i32::try_from(value).ok().map(|_| "INTEGER")?,
+            _ => "BIGINT",
+        };
+        Some(format!("CAST({value} AS {name})"))
+    }
+
+    fn typed(&self, kind: u32, literal: &str) -> String {
+        let name = match types::element(kind) {
+            Some(it) => Some(format!(
+                "List({})",
+                self.arrow_name(it.id).as_deref().unwrap_or("Utf8")
+            )),
+            None => self.arrow_name(kind),
+        };
+        name.map_or(literal.to_owned(), |it| {
+            format!("arrow_cast({literal}, '{it}')")
+        })
+    }
+
+    /// The type of Arrow for a type other than text.
+    fn arrow_name(&self, kind: u32) -> Option<String> {
+        let name = match kind {
+            types::INT2 if self.dialect == Dialect::Postgres => "Int16",
+            types::INT4 if self.dialect == Dialect::Postgres => "Int32",
+            types::INT2 | types::INT4 | types::INT8 | types::OID => "Int64",
+            types::BOOL => "Boolean",
+            types::BYTEA => "Binary",
+            types::FLOAT4 => "Float32",
+            types::FLOAT8 => "Float64",
+            types::NUMERIC => "Decimal128(38, 0)",
+            types::DATE => "Date32",
+            types::TIME => "Time64(Nanosecond)",
+            types::TIMESTAMP => "Timestamp(Microsecond, None)",
+            types::TIMESTAMPTZ => &format!("Timestamp(Microsecond, Some(\"{}\"))", self.zone),
+            types::INTERVAL => "Interval(MonthDayNano)",
+            _ => return None,
+        };
+        Some(name.to_owned())
+    }
+}
+
+/// The literal for a number without an exponent, if a decimal type can hold it.
+fn decimal(text: &str) -> Option<String> {
+    let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let scale = fraction.len();
+    let is_valid = whole.len() + scale > 0
+        && whole.trim_start_matches('0').len() + scale <= DIGITS_MAX
+        && (whole.bytes().chain(fraction.bytes())).all(|it| it.is_ascii_digit());
+    is_valid.then(|| format!("CAST('{text}' AS DECIMAL({DIGITS_MAX}, {scale}))"))
 }
 
 /// A word of an interval as Arrow reads it: `1 hours 30 minutes` for `1:30`.
@@ -139,42 +235,4 @@ fn with_units(word: &str) -> String {
         .splitn(3, ':')
         .zip(["hours", "minutes", "seconds"]);
     Vec::from_iter(parts.map(|(amount, unit)| format!("{sign}{amount} {unit}"))).join(" ")
-}
-
-/// The text of a binary value.
-fn as_text(kind: u32, bytes: &[u8]) -> Option<String> {
-    let integer = |bytes: &[u8]| {
-        (bytes.len() <= 8).then(|| {
-            let (first, rest) = bytes.split_first()?;
-            Some(rest.iter().fold(i64::from(first.cast_signed()), |sum, it| {
-                sum << 8 | i64::from(*it)
-            }))
-        })?
-    };
-    let time =
-        || DateTime::from_timestamp_micros(integer(bytes)?.checked_add(types::EPOCH_MICROS)?);
-    Some(match kind {
-        types::BOOL | types::INT2 | types::INT4 | types::INT8 => integer(bytes)?.to_string(),
-        types::FLOAT4 => f32::from_be_bytes(bytes.try_into().ok()?).to_string(),
-        types::FLOAT8 => f64::from_be_bytes(bytes.try_into().ok()?).to_string(),
-        types::NUMERIC => types::decode_numeric(bytes)?,
-        types::BYTEA => bytes
-            .iter()
-            .fold("\\x".to_owned(), |text, it| text + &format!("{it:02x}")),
-        types::DATE => NaiveDate::from_epoch_days(
-            i32::try_from(integer(bytes)?)
-                .ok()?
-                .checked_add(types::EPOCH_DAYS)?,
-        )?
-        .to_string(),
-        types::TIME => time()?.time().to_string(),
-        types::TIMESTAMP | types::TIMESTAMPTZ => time()?.naive_utc().to_string(),
-        types::INTERVAL => format!(
-            "{} months {} days {} microseconds",
-            integer(bytes.get(12..)?)?,
-            integer(&bytes[8..12])?,
-            integer(&bytes[..8])?
-        ),
-        _ => str::from_utf8(bytes).ok()?.to_owned(),
-    })
 }

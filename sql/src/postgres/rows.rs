@@ -4,14 +4,18 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::Field;
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{Result, exec_datafusion_err, plan_err};
 use pgwire::messages::Message;
-use pgwire::messages::data::{DataRow, FieldDescription, RowDescription};
+use pgwire::messages::data::{DataRow, FieldDescription, ParameterDescription, RowDescription};
 use serde::{Deserialize, Serialize};
 
-use super::{arrays, types, values};
-use crate::request::Dialect;
+use super::parameters::Parameter;
+use super::{arrays, link, types, values};
+use crate::plan::Plan;
+use crate::request::{Dialect, Request};
+use crate::zone;
 
 /// Begins the comment with [`Wanted`]. It follows the query, because the node examines the first words.
 const MARK: &str = "\n-- postgres ";
@@ -23,10 +27,12 @@ pub struct Wanted {
     pub needs_rows: bool,
     /// The format codes of the columns.
     pub formats: Vec<i16>,
+    pub parameters: Vec<Parameter>,
     /// The result of `current_user`. It grants no permissions.
     pub user: String,
-    /// The dialect and the time zone, if the session has set them.
+    /// The dialect, if the session has set one.
     pub dialect: Option<Dialect>,
+    /// The time zone, as Arrow names it.
     pub zone: Option<String>,
     /// The values of the session's settings, by their names in lower case.
     pub settings: BTreeMap<String, String>,
@@ -47,8 +53,16 @@ impl Wanted {
     }
 }
 
-/// Writes a result. It has the name and the type of each column, and whether it is binary.
-pub struct Encoder(Vec<(String, u32, bool)>, Dialect);
+/// Writes a result.
+pub struct Encoder {
+    /// The messages before the rows: notices, the types of the parameters, and the columns.
+    head: Vec<u8>,
+    /// The type of each column, and whether it is binary.
+    columns: Vec<(u32, bool)>,
+    dialect: Dialect,
+    /// `timestamptz` in the zone of the session.
+    instant_type: DataType,
+}
 
 fn put(message: &impl Message, out: &mut Vec<u8>) -> Result<()> {
     let mut bytes = BytesMut::with_capacity(message.message_length() + 1);
@@ -60,34 +74,52 @@ fn put(message: &impl Message, out: &mut Vec<u8>) -> Result<()> {
 }
 
 impl Encoder {
-    /// An encoder for these columns.
+    /// An encoder for the result of a plan whose parameters have the types `kinds`.
     ///
     /// # Errors
-    /// They are too many for the protocol.
-    pub fn new(columns: &[Field], formats: &[i16], dialect: Dialect) -> Result<Encoder> {
+    /// The columns are too many for the protocol.
+    pub fn new(plan: &Plan, kinds: &[u32], request: &Request, wanted: &Wanted) -> Result<Encoder> {
+        let (columns, mut head) = (plan.columns()?, Vec::new());
         if i16::try_from(columns.len()).is_err() {
             return plan_err!("a result may have {} columns", i16::MAX);
         }
-        let columns = columns.iter().enumerate().map(|(at, it)| {
-            (
-                it.name().replace('\0', "\u{fffd}"),
-                types::of_column(it, dialect).0,
-                types::is_binary(formats, at),
+        for text in &plan.notices {
+            put(&link::notice("NOTICE", "00000", text), &mut head)?;
+        }
+        if !wanted.needs_rows {
+            put(&ParameterDescription::new(kinds.to_vec()), &mut head)?;
+        }
+        // The client keeps the description for other values, which may have more digits.
+        let has_modifiers = !kinds.contains(&types::NUMERIC);
+        let field = |(at, column): (usize, &Field)| {
+            let (kind, modifier) = types::of_column(column, request.dialect);
+            FieldDescription::new(
+                column.name().replace('\0', "\u{fffd}"),
+                0,
+                0,
+                kind,
+                types::find(kind).map_or(-1, |it| it.bytes),
+                if has_modifiers { modifier } else { -1 },
+                types::is_binary(&wanted.formats, at).into(),
             )
-        });
-        Ok(Encoder(columns.collect(), dialect))
+        };
+        let fields: Vec<_> = columns.iter().enumerate().map(field).collect();
+        let columns = fields
+            .iter()
+            .map(|it| (it.type_id, it.format_code == 1))
+            .collect();
+        put(&RowDescription::new(fields), &mut head)?;
+        Ok(Encoder {
+            head,
+            columns,
+            dialect: request.dialect,
+            instant_type: zone::instant_type(&request.zone),
+        })
     }
 
-    /// Appends the description of the columns.
-    pub fn write_columns(&self, out: &mut Vec<u8>) -> Result<()> {
-        let field = |(name, kind, is_binary): &(String, u32, bool)| {
-            let bytes = types::find(*kind).map_or(-1, |it| it.bytes);
-            FieldDescription::new(name.clone(), 0, 0, *kind, bytes, -1, (*is_binary).into())
-        };
-        put(
-            &RowDescription::new(self.0.iter().map(field).collect()),
-            out,
-        )
+    /// The messages before the rows.
+    pub fn head(&self) -> &[u8] {
+        &self.head
     }
 
     /// Appends rows.
@@ -96,13 +128,20 @@ impl Encoder {
     /// A value is beyond the range of PostgreSQL's type.
     pub fn write_rows(&self, batch: &RecordBatch, out: &mut Vec<u8>) -> Result<()> {
         let mut rows = vec![BytesMut::new(); batch.num_rows()];
-        for (array, &(_, kind, is_binary)) in batch.columns().iter().zip(&self.0) {
-            let all = values::encode(array, kind, is_binary, self.1)?;
+        for (array, &(kind, is_binary)) in batch.columns().iter().zip(&self.columns) {
+            let array = match (kind, types::element(kind).map(|it| it.id)) {
+                (types::TIMESTAMPTZ, _) => &cast(array, &self.instant_type)?,
+                (_, Some(types::TIMESTAMPTZ)) => {
+                    &cast(array, &DataType::new_list(self.instant_type.clone(), true))?
+                }
+                _ => array,
+            };
+            let all = values::encode(array, kind, is_binary, self.dialect)?;
             for (row, value) in rows.iter_mut().zip(all) {
                 arrays::put_value(value.as_deref(), row);
             }
         }
         rows.into_iter()
-            .try_for_each(|it| put(&DataRow::new(it, self.0.len() as i16), out))
+            .try_for_each(|it| put(&DataRow::new(it, self.columns.len() as i16), out))
     }
 }

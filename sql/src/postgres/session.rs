@@ -1,29 +1,31 @@
 //! The simple and the extended query protocol: prepared statements, and portals with their results.
 
 use std::collections::HashMap;
-use std::io::{BufRead, BufReader, Read, Seek, Write};
+use std::io::Write;
 use std::path::Path;
 
-use datafusion::sql::sqlparser::tokenizer::Token;
-use pgwire::messages::Message;
 use pgwire::messages::PgWireFrontendMessage as Request;
-use pgwire::messages::data::{NoData, ParameterDescription, RowDescription};
+use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
+use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
     Bind, BindComplete, CloseComplete, Parse, ParseComplete, PortalSuspended,
 };
 use pgwire::messages::response::{
     CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus,
 };
-use tempfile::SpooledTempFile;
 use tokio::sync::Notify;
 
-use super::link::{Failure, LIMIT, Link, Result, UNSUPPORTED, VIOLATION};
+use super::action::{self, Action};
+use super::copy::Export;
+use super::cursors::{Declaration, Fetch};
+use super::link::{Failure, LIMIT, Link, Result, SYNTAX, UNSUPPORTED, VIOLATION};
+use super::parameters::{Binder, Parameter};
 use super::relay::Relay;
+use super::results::Rows;
 use super::rows::Wanted;
 use super::settings::Settings;
-use super::{parameters, types};
-use crate::statement::find_into;
-use crate::syntax::dialect;
+use super::{arguments, places, types};
+use crate::{definitions, errors};
 
 /// Bytes of a result that are kept in memory, and bytes of output that are sent at once.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -37,34 +39,33 @@ type Name = Option<String>;
 
 struct Prepared {
     sql: String,
+    /// The types of the parameters that the client has named, with 0 for the others.
     parameters: Vec<u32>,
-    /// The types of the columns that the client has last received.
-    columns: Option<Vec<u32>>,
+    /// The types of the parameters and of the columns that the client has last received.
+    described: Vec<u32>,
+    columns: Option<Vec<(u32, i16)>>,
 }
 
-/// What a statement does.
-enum Action {
-    Nothing,
-    /// It changes the session: its words.
-    Control(Vec<String>),
-    /// It changes tables, keys or files: its text.
-    Write(String),
-    Query(String),
+/// When a portal is closed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lifetime {
+    Transaction,
+    /// At a rollback: `WITH HOLD` before the commit.
+    Held,
+    Session,
 }
 
+/// A statement with its parameters, or a cursor.
 struct Portal {
     action: Action,
+    parameters: Vec<Parameter>,
     formats: Vec<i16>,
     /// Its statement, if the client relies on an earlier description of that.
     statement: Option<Name>,
     result: Option<Rows>,
-}
-
-/// A result: its description, the types in that, and the messages of the rows that are not sent yet.
-struct Rows {
-    description: Vec<u8>,
-    columns: Vec<u32>,
-    rest: BufReader<SpooledTempFile>,
+    lifetime: Lifetime,
+    /// Whether it is a `BINARY` cursor.
+    is_binary: bool,
 }
 
 /// A client that has logged in.
@@ -79,39 +80,9 @@ pub struct Session<'a> {
     portals: HashMap<Name, Portal>,
 }
 
-fn unknown(what: &str, name: &Name) -> Failure {
-    Failure::new(
-        "26000",
-        format!(
-            "there is no {what} '{}'",
-            name.as_deref().unwrap_or_default()
-        ),
-    )
-}
-
-fn read_message(input: &mut impl Read) -> Result<Vec<u8>> {
-    let mut head = [0; 5];
-    input.read_exact(&mut head)?;
-    let ([_, length @ ..], mut message) = (head, head.to_vec());
-    input
-        .take(u32::from_be_bytes(length).saturating_sub(4).into())
-        .read_to_end(&mut message)?;
-    Ok(message)
-}
-
-/// The statements in a text, without the comments around them. The last one has all from an invalid token on.
-fn split(sql: &str) -> Vec<String> {
-    let text = format!("{sql}\n;");
-    let (mut all, mut start, mut end) = (Vec::new(), None, 0);
-    for (token, bytes) in dialect::tokens(&text) {
-        match token {
-            Token::SemiColon => all.extend(start.take().map(|start| text[start..end].to_owned())),
-            _ => start = start.or(Some(bytes.start)),
-        }
-        end = bytes.end;
-    }
-    all.extend(sql.get(start.unwrap_or(end)..).map(str::to_owned));
-    all
+fn unknown(code: &'static str, what: &str, name: &Name) -> Failure {
+    let name = name.as_deref().unwrap_or_default();
+    Failure::new(code, format!("there is no {what} '{name}'"))
 }
 
 impl<'a> Session<'a> {
@@ -139,11 +110,13 @@ impl<'a> Session<'a> {
         let (mut is_ready, mut has_failed) = (true, false);
         loop {
             if is_ready {
-                let status = match self.settings.is_in_transaction {
+                let status = match self.settings.is_in_transaction() {
                     true => TransactionStatus::Transaction,
                     false => TransactionStatus::Idle,
                 };
-                self.portals.retain(|_, _| self.settings.is_in_transaction);
+                if !self.settings.is_in_transaction() {
+                    self.close_portals(true);
+                }
                 self.link.put(ReadyForQuery::new(status))?;
                 has_failed = false;
             }
@@ -181,21 +154,15 @@ impl<'a> Session<'a> {
                 self.describe_statement(it.name).await
             }
             Request::Describe(it) => {
-                let mut portal = self
-                    .portals
-                    .remove(&it.name)
-                    .ok_or_else(|| unknown("portal", &it.name))?;
+                let mut portal = self.take_portal(&it.name)?;
                 self.describe(&mut portal, true).await?;
                 self.portals.insert(it.name, portal);
                 Ok(())
             }
             Request::Execute(it) => {
-                let mut portal = self
-                    .portals
-                    .remove(&it.name)
-                    .ok_or_else(|| unknown("portal", &it.name))?;
+                let mut portal = self.take_portal(&it.name)?;
                 self.execute(&mut portal, it.max_rows.into()).await?;
-                self.portals.insert(it.name, portal);
+                self.portals.entry(it.name).or_insert(portal);
                 Ok(())
             }
             Request::Close(it) => {
@@ -206,67 +173,91 @@ impl<'a> Session<'a> {
                 self.link.put(CloseComplete::new())
             }
             Request::Flush(_) => self.flush(true).await,
-            Request::Sync(_) => Ok(()),
+            // rust-postgres and asyncpg send data before they learn that `COPY FROM` has failed.
+            Request::Sync(_)
+            | Request::CopyData(_)
+            | Request::CopyDone(_)
+            | Request::CopyFail(_) => Ok(()),
             _ => Err(Failure::new(VIOLATION, "only queries are expected").fatal()),
         }
     }
 
     async fn run_all(&mut self, text: &str) -> Result<()> {
-        let all = split(text);
+        let all = action::split(text);
         if all.is_empty() {
             self.link.put(EmptyQueryResponse::new())?;
         }
         for sql in all {
-            let mut portal = self.portal(sql, Vec::new(), None);
-            if matches!(portal.action, Action::Query(_)) {
-                self.describe(&mut portal, true).await?;
+            let mut portal = self.portal(sql, Vec::new())?;
+            match &portal.action {
+                Action::Query(_) => self.describe(&mut portal, true).await?,
+                Action::Fetch(fetch) if fetch.returns_rows => {
+                    let cursor = self.portals.get(&Some(fetch.name.clone()));
+                    portal.formats = vec![cursor.is_some_and(|it| it.is_binary).into()];
+                    self.describe(&mut portal, true).await?;
+                }
+                _ => {}
             }
             self.execute(&mut portal, 0).await?;
         }
         Ok(())
     }
 
-    fn portal(&self, sql: String, formats: Vec<i16>, statement: Option<Name>) -> Portal {
-        let word = |(token, _)| match token {
-            Token::Word(word) if word.quote_style.is_some() => word.value,
-            Token::SingleQuotedString(text) => text,
-            other => other.to_string().to_lowercase(),
-        };
-        let words: Vec<_> = dialect::tokens(&sql).into_iter().map(word).collect();
-        let action = match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-            _ if sql.is_empty() => Action::Nothing,
-            [
-                "set" | "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint"
-                | "release" | "deallocate" | "reset" | "discard",
-                ..,
-            ] => Action::Control(words),
-            ["show", rest @ ..] => Action::Query(match self.settings.show(rest) {
-                Some((name, value)) => {
-                    format!("SELECT {} AS \"{name}\"", super::literals::quote(value))
-                }
-                None => sql,
-            }),
-            ["table", "list"] => Action::Query("SHOW TABLES".to_owned()),
-            ["table", "add" | "drop", ..] => Action::Write(sql),
-            [first, ..] if !matches!(*first, "explain" | "insert") && find_into(&sql).is_some() => {
-                Action::Write(sql)
-            }
-            _ => Action::Query(sql),
-        };
-        Portal {
-            action,
-            formats,
-            statement,
-            result: None,
+    /// A portal whose result is text.
+    fn portal(&self, mut sql: String, mut parameters: Vec<Parameter>) -> Result<Portal> {
+        if !parameters.is_empty() && action::needs_literals(&sql) {
+            let binder = Binder {
+                zone: &self.settings.zone(),
+                dialect: Default::default(),
+            };
+            let bound = binder.bind(
+                &sql,
+                &places::find(&sql),
+                &std::mem::take(&mut parameters),
+                &[],
+            );
+            sql = bound.map_err(|it| Failure::of_node(errors::message(&it)))?;
         }
+        Ok(Portal {
+            action: Action::parse(sql)?,
+            parameters,
+            formats: Vec::new(),
+            statement: None,
+            result: None,
+            lifetime: Lifetime::Transaction,
+            is_binary: false,
+        })
+    }
+
+    fn take_portal(&mut self, name: &Name) -> Result<Portal> {
+        (self.portals.remove(name)).ok_or_else(|| unknown("34000", "cursor", name))
+    }
+
+    /// Fails if no further portal may have a name. The unnamed one is always possible: it runs `FETCH` and `CLOSE`.
+    fn check_portals(&self) -> Result<()> {
+        if self.portals.keys().flatten().count() < PORTALS_MAX {
+            return Ok(());
+        }
+        let message = format!("a session may have {PORTALS_MAX} open results");
+        Err(Failure::new(LIMIT, message))
+    }
+
+    /// Closes the portals that end with the transaction.
+    fn close_portals(&mut self, is_commit: bool) {
+        self.portals.retain(|_, it| {
+            if is_commit && it.lifetime == Lifetime::Held {
+                it.lifetime = Lifetime::Session;
+            }
+            it.lifetime == Lifetime::Session
+        });
     }
 
     fn prepare(&mut self, parse: Parse) -> Result<()> {
         self.statements.remove(&parse.name);
-        let mut all = split(&parse.query);
+        let mut all = action::split(&parse.query);
         if all.len() > 1 {
             return Err(Failure::new(
-                "42601",
+                SYNTAX,
                 "a prepared statement cannot have several commands",
             ));
         }
@@ -285,64 +276,84 @@ impl<'a> Session<'a> {
             ));
         }
         let (sql, mut parameters) = (all.pop().unwrap_or_default(), parse.type_oids);
-        parameters.resize(parameters.len().max(parameters::count(&sql)), 0);
+        let count = places::find(&sql).iter().map(|it| it.index + 1).max();
+        parameters.resize(parameters.len().max(count.unwrap_or(0)), 0);
+        (parameters.iter_mut().filter(|it| **it == types::UNKNOWN)).for_each(|it| *it = 0);
         self.statements.insert(
             parse.name,
             Prepared {
                 sql,
                 parameters,
+                described: Vec::new(),
                 columns: None,
             },
         );
         self.link.put(ParseComplete::new())
     }
 
+    fn prepared(&self, name: &Name) -> Result<&Prepared> {
+        (self.statements.get(name)).ok_or_else(|| unknown("26000", "statement", name))
+    }
+
     fn bind(&mut self, bind: Bind) -> Result<()> {
         self.portals.remove(&bind.portal_name);
-        if self.portals.len() >= PORTALS_MAX {
-            return Err(Failure::new(
-                LIMIT,
-                format!("a session may have {PORTALS_MAX} open results"),
-            ));
+        if bind.portal_name.is_some() {
+            self.check_portals()?;
         }
-        let name = bind.statement_name;
-        let prepared = self
-            .statements
-            .get(&name)
-            .ok_or_else(|| unknown("statement", &name))?;
-        let sql = parameters::bind(
-            &prepared.sql,
-            &prepared.parameters,
-            &bind.parameters,
-            &bind.parameter_format_codes,
-        )?;
-        self.portals.insert(
-            bind.portal_name,
-            self.portal(sql, bind.result_column_format_codes, Some(name)),
-        );
+        let prepared = self.prepared(&bind.statement_name)?;
+        let parameters = arguments::decode(&bind, &prepared.parameters, &prepared.described)?;
+        let portal = Portal {
+            formats: bind.result_column_format_codes,
+            statement: Some(bind.statement_name.clone()),
+            ..self.portal(prepared.sql.clone(), parameters)?
+        };
+        self.portals.insert(bind.portal_name, portal);
         self.link.put(BindComplete::new())
     }
 
     async fn describe_statement(&mut self, name: Name) -> Result<()> {
-        let Prepared {
-            sql, parameters, ..
-        } = self
-            .statements
-            .get(&name)
-            .ok_or_else(|| unknown("statement", &name))?;
-        let sql = parameters::bind(sql, parameters, &vec![None; parameters.len()], &[])?;
-        let known = parameters
+        let prepared = self.prepared(&name)?;
+        let null = |kind: &u32| Parameter {
+            kind: *kind,
+            text: None,
+        };
+        let mut portal = self.portal(
+            prepared.sql.clone(),
+            prepared.parameters.iter().map(null).collect(),
+        )?;
+        let known = prepared
+            .parameters
             .iter()
             .map(|it| if *it == 0 { types::TEXT } else { *it });
-        self.link.put(ParameterDescription::new(known.collect()))?;
-        let mut portal = self.portal(sql, Vec::new(), Some(name));
+        let mut kinds: Vec<_> = known.collect();
+        if portal.action.sql().is_some() && portal.parameters.iter().any(|it| it.kind == 0) {
+            let rows = self.query(&portal, false).await?;
+            kinds
+                .iter_mut()
+                .zip(&rows.parameters)
+                .for_each(|(kind, it)| *kind = *it);
+            portal.result = matches!(portal.action, Action::Query(_)).then_some(rows);
+        }
+        self.link.put(ParameterDescription::new(kinds.clone()))?;
+        self.statements
+            .entry(name.clone())
+            .and_modify(|it| it.described = kinds);
+        portal.statement = Some(name);
         self.describe(&mut portal, false).await
     }
 
     /// Sends the columns of a result. With `needs_rows` the query runs now, because a late row may change a type.
     async fn describe(&mut self, portal: &mut Portal, needs_rows: bool) -> Result<()> {
         self.compute(portal, needs_rows).await?;
-        let Some(rows) = &portal.result else {
+        let rows = match &portal.action {
+            Action::Fetch(fetch) if fetch.returns_rows => {
+                self.open_cursor(fetch, needs_rows.then_some(&portal.formats[..]))
+                    .await?;
+                self.portals[&Some(fetch.name.clone())].result.as_ref()
+            }
+            _ => portal.result.as_ref(),
+        };
+        let Some(rows) = rows else {
             return self.link.put(NoData::new());
         };
         if let Some(prepared) = portal
@@ -350,7 +361,7 @@ impl<'a> Session<'a> {
             .take()
             .and_then(|it| self.statements.get_mut(&it))
         {
-            prepared.columns = Some(rows.columns.clone());
+            prepared.columns = Some(rows.types());
         }
         self.link.output.extend_from_slice(&rows.description);
         Ok(())
@@ -358,37 +369,37 @@ impl<'a> Session<'a> {
 
     /// Gives the portal of a query its result.
     async fn compute(&mut self, portal: &mut Portal, needs_rows: bool) -> Result<()> {
-        let (Action::Query(sql), None) = (&portal.action, &portal.result) else {
-            return Ok(());
-        };
-        let mut file = tempfile::spooled_tempfile_in(BUFFER_BYTES, self.directory);
-        let wanted = Wanted {
-            needs_rows,
-            formats: portal.formats.clone(),
-            user: self.settings.user.clone(),
-            dialect: None,
-            zone: None,
-            settings: self.settings.all(),
-        };
-        self.ask(&wanted.append_to(sql), &mut file).await?;
-        file.rewind()?;
-        let description = read_message(&mut file)?;
-        let decoded = RowDescription::decode(&mut description[..].into(), &self.link.context)?;
-        let columns = decoded
-            .into_iter()
-            .flat_map(|it| it.fields)
-            .map(|it| it.type_id)
-            .collect();
-        portal.result = Some(Rows {
-            description,
-            columns,
-            rest: BufReader::new(file),
-        });
+        if let (Action::Query(_), None) = (&portal.action, &portal.result) {
+            portal.result = Some(self.query(portal, needs_rows).await?);
+        }
         Ok(())
     }
 
-    async fn ask(&mut self, sql: &str, out: &mut impl Write) -> Result<()> {
-        let command = ["SQL", sql];
+    /// Runs the query of a portal, and sends its notices.
+    async fn query(&mut self, portal: &Portal, needs_rows: bool) -> Result<Rows> {
+        let mut file = tempfile::spooled_tempfile_in(BUFFER_BYTES, self.directory);
+        self.ask(portal, needs_rows, &mut file).await?;
+        let rows = Rows::new(file, &self.link.context)?;
+        if needs_rows && self.settings.shows("notice") {
+            self.link.output.extend_from_slice(&rows.notices);
+        }
+        Ok(rows)
+    }
+
+    async fn ask(&mut self, portal: &Portal, needs_rows: bool, out: &mut impl Write) -> Result<()> {
+        let wanted = Wanted {
+            needs_rows,
+            formats: portal.formats.clone(),
+            parameters: portal.parameters.clone(),
+            user: self.settings.user().to_owned(),
+            dialect: self.settings.dialect(),
+            zone: Some(self.settings.zone().to_string()),
+            settings: self.settings.all(),
+        };
+        let command = [
+            "SQL",
+            &wanted.append_to(portal.action.sql().unwrap_or_default()),
+        ];
         let reason = tokio::select! {
             reply = self.relay.call(&command, out) => return reply?.map_err(Failure::of_node),
             failure = self.link.closed() => return Err(failure),
@@ -403,86 +414,212 @@ impl<'a> Session<'a> {
     async fn execute(&mut self, portal: &mut Portal, rows_max: i64) -> Result<()> {
         self.compute(portal, true).await?;
         let Some(rows) = &mut portal.result else {
-            return self
-                .perform(std::mem::replace(&mut portal.action, Action::Nothing))
-                .await;
+            let performed = self.perform(portal).await;
+            portal.action = Action::Nothing;
+            return performed;
         };
         let described = portal
             .statement
             .take()
             .and_then(|it| self.statements.get(&it)?.columns.as_ref());
-        if described.is_some_and(|it| *it != rows.columns) {
-            // With this code, JDBC prepares its statements again.
-            return Err(Failure::new(
-                "26000",
-                "the types of the result have changed: prepare the statement again",
-            ));
+        if described.is_some_and(|it| *it != rows.types()) {
+            return Err(Failure::of_changed_result());
         }
         let mut count = 0;
-        while !rows.rest.fill_buf()?.is_empty() {
-            if count == rows_max && count > 0 {
-                return self.link.put(PortalSuspended::new());
-            }
-            self.link
-                .output
-                .extend_from_slice(&read_message(&mut rows.rest)?);
+        while let Some(row) = rows.next()? {
+            self.link.output.extend_from_slice(&row);
             self.flush(false).await?;
             count += 1;
+            if count == rows_max && !rows.is_finished()? {
+                return self.link.put(PortalSuspended::new());
+            }
         }
         self.link
             .put(CommandComplete::new(format!("SELECT {count}")))
     }
 
-    /// Runs a statement that has no rows.
-    async fn perform(&mut self, action: Action) -> Result<()> {
-        let tag = match action {
+    /// Runs a statement other than a query.
+    async fn perform(&mut self, portal: &mut Portal) -> Result<()> {
+        let tag = match &portal.action {
             Action::Nothing | Action::Query(_) => return self.link.put(EmptyQueryResponse::new()),
             Action::Control(words) => {
-                match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-                    ["deallocate", .., name] => {
-                        self.statements
-                            .retain(|it, _| *name != "all" && it.as_deref() != Some(name));
-                        if *name == "all" {
-                            "DEALLOCATE ALL"
-                        } else {
-                            "DEALLOCATE"
-                        }
-                        .to_owned()
-                    }
-                    ["discard", "all"] => {
-                        self.statements.clear();
-                        self.settings.run(&["reset", "all"])?;
-                        "DISCARD ALL".to_owned()
-                    }
-                    words => self.settings.run(words)?.to_owned(),
-                }
+                let tag = self.control(&words.iter().map(String::as_str).collect::<Vec<_>>())?;
+                self.settings.report(self.link)?;
+                tag.to_owned()
             }
-            Action::Write(_) if self.settings.is_in_transaction => {
-                return Err(Failure::new(
-                    UNSUPPORTED,
-                    "INTO and TABLE cannot be rolled back: use autocommit",
-                ));
+            Action::Write(_) if self.settings.is_in_transaction() => {
+                let text = "INTO and definitions of tables cannot be rolled back: use autocommit";
+                return Err(Failure::new(UNSUPPORTED, text));
+            }
+            Action::Write(_) if self.settings.is_read_only() => {
+                let text = "the session is read-only: see default_transaction_read_only";
+                return Err(Failure::new("25006", text));
             }
             Action::Write(sql) => {
                 let mut reply = Vec::new();
-                self.ask(
-                    &Wanted {
-                        needs_rows: true,
-                        formats: Vec::new(),
-                        user: self.settings.user.clone(),
-                        dialect: None,
-                        zone: None,
-                        settings: self.settings.all(),
-                    }
-                    .append_to(&sql),
-                    &mut reply,
-                )
-                .await?;
-                String::from_utf8_lossy(&reply)
-                    .parse::<u64>()
-                    .map_or("TABLE".to_owned(), |it| format!("SELECT {it}"))
+                self.ask(portal, true, &mut reply).await?;
+                let count = || format!("SELECT {}", String::from_utf8_lossy(&reply));
+                definitions::tag(sql).map_or_else(count, str::to_owned)
             }
+            Action::Copy(export) => {
+                portal.formats = vec![export.is_binary().into()];
+                let rows = self.query(portal, true).await?;
+                self.copy(export, rows).await?
+            }
+            Action::Declare(declaration) => self.declare(declaration, portal).await?,
+            Action::Fetch(fetch) => self.fetch(fetch, &portal.formats).await?,
         };
         self.link.put(CommandComplete::new(tag))
+    }
+
+    /// Runs a statement that changes only the session, and returns its tag.
+    fn control(&mut self, words: &[&str]) -> Result<&'static str> {
+        Ok(match words {
+            ["deallocate", .., "all"] => {
+                self.statements.clear();
+                "DEALLOCATE ALL"
+            }
+            ["deallocate", .., name] => {
+                self.statements.remove(&Some(name.to_string()));
+                "DEALLOCATE"
+            }
+            ["close", "all"] => {
+                self.portals.clear();
+                "CLOSE CURSOR ALL"
+            }
+            ["close", name] => self
+                .take_portal(&Some(name.to_string()))
+                .map(|_| "CLOSE CURSOR")?,
+            ["discard", "all"] => {
+                self.statements.clear();
+                self.portals.clear();
+                self.settings
+                    .run(&["reset", "all"])
+                    .map(|_| "DISCARD ALL")?
+            }
+            // A session has none of these.
+            ["discard", "plans" | "sequences" | "temp" | "temporary"] => "DISCARD",
+            ["unlisten", _] => "UNLISTEN",
+            _ => {
+                let was_in_transaction = self.settings.is_in_transaction();
+                let tag = self.settings.run(words)?;
+                if was_in_transaction && !self.settings.is_in_transaction() {
+                    self.close_portals(tag == "COMMIT");
+                }
+                tag
+            }
+        })
+    }
+
+    /// Sends a result as the data of `COPY`, a row in each message.
+    async fn copy(&mut self, export: &Export, mut rows: Rows) -> Result<String> {
+        let (format, width) = (export.is_binary(), rows.columns.len());
+        let forced_quotes = export.forced_quotes(&rows.columns)?;
+        self.link.put(CopyOutResponse::new(
+            format.into(),
+            width as i16,
+            vec![format.into(); width],
+        ))?;
+        let mut data = export.head(&rows.columns);
+        // ADBC and rust-postgres expect the binary header in the message of the first row.
+        if !export.is_binary() && !data.is_empty() {
+            self.link
+                .put(CopyData::new(std::mem::take(&mut data).into()))?;
+        }
+        while let Some(row) = rows.next()? {
+            export.put_row(&row, &forced_quotes, &mut data);
+            self.link
+                .put(CopyData::new(std::mem::take(&mut data).into()))?;
+            self.flush(false).await?;
+        }
+        data.extend_from_slice(export.tail());
+        if !data.is_empty() {
+            self.link.put(CopyData::new(data.into()))?;
+        }
+        self.link.put(CopyDone::new())?;
+        Ok(format!("COPY {}", rows.position()))
+    }
+
+    async fn declare(&mut self, declaration: &Declaration, portal: &Portal) -> Result<String> {
+        let name = Some(declaration.name.clone());
+        if !declaration.is_held && !self.settings.is_in_transaction() {
+            return Err(Failure::new(
+                "25P01",
+                "a cursor needs a transaction, or WITH HOLD",
+            ));
+        }
+        if self.portals.contains_key(&name) {
+            let message = format!("the cursor '{}' already exists", declaration.name);
+            return Err(Failure::new("42P03", message));
+        }
+        self.check_portals()?;
+        let mut cursor = Portal {
+            action: Action::Query(declaration.sql.clone()),
+            parameters: portal.parameters.clone(),
+            // psycopg already names the format in which it will fetch.
+            formats: vec![(declaration.is_binary || portal.formats == [1]).into()],
+            statement: None,
+            result: None,
+            lifetime: match (declaration.is_held, self.settings.is_in_transaction()) {
+                (false, _) => Lifetime::Transaction,
+                (true, true) => Lifetime::Held,
+                (true, false) => Lifetime::Session,
+            },
+            is_binary: declaration.is_binary,
+        };
+        self.compute(&mut cursor, true).await?;
+        self.portals.insert(name, cursor);
+        Ok("DECLARE CURSOR".to_owned())
+    }
+
+    /// Gives a cursor its result. If that has other `formats` than these, and no row was read, the query runs again.
+    async fn open_cursor(&mut self, fetch: &Fetch, formats: Option<&[i16]>) -> Result<()> {
+        let name = Some(fetch.name.clone());
+        let mut cursor = self.take_portal(&name)?;
+        let (width, position) =
+            (cursor.result.as_ref()).map_or((1, 0), |it| (it.columns.len(), it.position()));
+        let differs = |new: &&[i16]| {
+            (0..width).any(|at| types::is_binary(new, at) != types::is_binary(&cursor.formats, at))
+        };
+        if let Some(formats) = formats.filter(differs) {
+            if position > 0 {
+                self.portals.insert(name, cursor);
+                let text = "a cursor cannot change between text and binary after it has moved";
+                return Err(Failure::new(UNSUPPORTED, text));
+            }
+            (cursor.formats, cursor.result) = (formats.to_vec(), None);
+        }
+        self.compute(&mut cursor, true).await?;
+        self.portals.insert(name, cursor);
+        Ok(())
+    }
+
+    async fn fetch(&mut self, fetch: &Fetch, formats: &[i16]) -> Result<String> {
+        self.open_cursor(fetch, fetch.returns_rows.then_some(formats))
+            .await?;
+        let name = Some(fetch.name.clone());
+        let mut cursor = self.take_portal(&name)?;
+        let rows = cursor
+            .result
+            .as_mut()
+            .ok_or_else(|| unknown("34000", "cursor", &name))?;
+        let route = fetch.route(rows.position(), rows.count()?);
+        let count = route.rows.end - route.rows.start;
+        for step in 0..if fetch.returns_rows { count } else { 0 } {
+            rows.seek(match route.is_backward {
+                true => route.rows.end - 1 - step,
+                false => route.rows.start + step,
+            })?;
+            self.link
+                .output
+                .extend_from_slice(&rows.next()?.unwrap_or_default());
+            self.flush(false).await?;
+        }
+        rows.seek(route.end)?;
+        self.portals.insert(name, cursor);
+        Ok(format!(
+            "{} {count}",
+            if fetch.returns_rows { "FETCH" } else { "MOVE" }
+        ))
     }
 }

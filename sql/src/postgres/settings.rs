@@ -1,223 +1,326 @@
-//! `SET`, `SHOW` and transactions, which drivers send by themselves.
+//! `SET`, `RESET` and transactions, which drivers send by themselves.
 //!
 //! A transaction only reads, and each of its queries sees its own moment. That is `READ COMMITTED`, and leaves nothing
-//! to commit or to roll back.
+//! but settings to commit or to roll back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pgwire::messages::startup::ParameterStatus;
 
-use super::link::{Failure, Link, Result, UNSUPPORTED};
+use super::link::{self, Failure, Link, Result, SYNTAX, UNSUPPORTED};
+use super::variables::{self, APPLICATION, DIALECT, MESSAGES, READ_ONLY, TIMEOUT, USER, ZONE};
+use crate::request::Dialect;
+use crate::zone;
 
 /// The version of PostgreSQL whose catalog clients may expect.
 pub const VERSION: &str = "15.0";
-const TIMEOUT: &str = "statement_timeout";
-/// Name, value, and other values with the same effect; `*`: any value is kept.
-const ALL: [(&str, &str, &[&str]); 16] = [
-    ("application_name", "", &["*"]),
-    (
-        "client_encoding",
-        "UTF8",
-        &["utf-8", "unicode", "sql_ascii"],
-    ),
-    ("client_min_messages", "notice", &["*"]),
-    ("DateStyle", "ISO, MDY", &["iso"]),
-    ("extra_float_digits", "1", &["2", "3"]),
-    ("integer_datetimes", "on", &[]),
-    ("IntervalStyle", "postgres", &[]),
-    ("max_identifier_length", "63", &[]),
-    ("search_path", "public", &["$user, public"]),
-    ("server_encoding", "UTF8", &[]),
-    ("server_version", VERSION, &[]),
-    ("server_version_num", "150000", &[]),
-    ("standard_conforming_strings", "on", &[]),
-    (TIMEOUT, "0", &["*"]),
-    ("TimeZone", "UTC", &["etc/utc", "gmt"]),
-    ("transaction_isolation", "read committed", &[]),
-];
+/// Savepoints whose settings are kept. JDBC can set one before each statement.
+const SAVEPOINTS_MAX: usize = 100;
+/// Words of a statement for transactions that need no action.
+const MODES: &str =
+    "transaction work isolation level read committed uncommitted only write not deferrable , as";
+
+/// The value of each setting, by its name.
+type Values = BTreeMap<&'static str, Arc<str>>;
+
+/// The values in effect, and those that a commit leaves: without `SET LOCAL`.
+#[derive(Clone)]
+struct State {
+    current: Values,
+    lasting: Values,
+}
 
 /// The state of a session.
 pub struct Settings {
-    values: [String; ALL.len()],
+    state: State,
     /// The values after the login, which `RESET` restores.
-    defaults: [String; ALL.len()],
-    /// The values that the end of the transaction restores: without `SET LOCAL` for a commit, and for a rollback.
-    committed: [String; ALL.len()],
-    begun: [String; ALL.len()],
-    pub user: String,
-    pub is_in_transaction: bool,
+    defaults: Values,
+    /// The state at the start of the open transaction, and at its savepoints.
+    begun: Option<State>,
+    savepoints: VecDeque<(String, State)>,
+    /// The values that the client has received, and the warnings that it has not.
+    reported: Values,
+    warnings: Vec<String>,
 }
 
-fn position(name: &str) -> Result<usize> {
-    let found = ALL.iter().position(|it| it.0.eq_ignore_ascii_case(name));
-    found.ok_or_else(|| Failure::new("42704", format!("Marline has no setting {name}")))
-}
-
-/// Parses a time such as `1500`, in milliseconds, or `2min`.
-fn duration(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let seconds = match unit {
-        "" | "ms" => 0.001,
-        "s" => 1.0,
-        "min" => 60.0,
-        "h" => 3600.0,
-        _ => return None,
+/// The names and values in the parameter `options`, such as `-c a=1 --b=x\ y`.
+fn options(text: &str) -> Vec<(String, String)> {
+    let text = text.replace("\\ ", "\0");
+    let pair = |option: &str| {
+        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+        let name = name
+            .strip_prefix("--")
+            .or(name.strip_prefix("-c"))
+            .unwrap_or(name);
+        (name.to_owned(), value.replace('\0', " "))
     };
-    Duration::try_from_secs_f64(number.trim().parse::<f64>().ok()? * seconds).ok()
+    text.split_whitespace()
+        .filter(|it| *it != "-c")
+        .map(pair)
+        .collect()
+}
+
+/// The zone in `SET TIME ZONE INTERVAL '-03:30'`, whose sign is that of ISO 8601.
+fn interval_zone(text: &str) -> Option<String> {
+    let (hours, minutes) = text.split_once(':')?;
+    let minutes =
+        i32::from(hours.parse::<i8>().ok()?).abs() * 60 + i32::from(minutes.parse::<u8>().ok()?);
+    let sign = if text.starts_with('-') { -1 } else { 1 };
+    Some(variables::offset_name(sign * minutes))
 }
 
 impl Settings {
     /// Applies the parameters of a new connection, and reports the settings to it.
     pub fn new(parameters: &BTreeMap<String, String>, link: &mut Link) -> Result<Settings> {
-        let values = ALL.map(|it| it.1.to_owned());
-        let mut settings = Settings {
-            defaults: values.clone(),
-            committed: values.clone(),
-            begun: values.clone(),
-            values,
-            user: parameters
+        let mut values: Values = variables::ALL
+            .iter()
+            .map(|it| (it.name, it.default.into()))
+            .collect();
+        values.insert(
+            USER,
+            parameters
                 .get("user")
                 .map_or("default", String::as_str)
-                .to_owned(),
-            is_in_transaction: false,
+                .into(),
+        );
+        let mut settings = Settings {
+            state: State {
+                current: values.clone(),
+                lasting: values.clone(),
+            },
+            defaults: values,
+            begun: None,
+            savepoints: VecDeque::new(),
+            reported: Values::new(),
+            warnings: Vec::new(),
         };
         for (name, value) in parameters {
             match &**name {
-                // JDBC always sends the zone of its machine, and uses the one that is reported.
-                "user" | "database" | "TimeZone" => {}
+                "user" | "database" | "options" => {}
                 _ if name.starts_with("_pq_.") || value.is_empty() => {}
-                "options" => {
-                    for option in value.split_whitespace().filter(|it| *it != "-c") {
-                        let (name, value) = option.split_once('=').unwrap_or((option, ""));
-                        settings.set(
-                            name.trim_start_matches("-c").trim_start_matches("--"),
-                            value,
-                        )?;
+                // JDBC always sends the zone of its machine, which may have a name that only Java knows.
+                ZONE => {
+                    if settings.set(name, value).is_err() {
+                        settings.warnings.push(format!(
+                            "there is no time zone {value}: the session uses UTC"
+                        ));
                     }
                 }
                 // asyncpg puts its encoding in quotes.
                 _ => settings.set(name, value.trim_matches('\''))?,
             }
         }
-        settings.defaults = settings.values.clone();
-        for ((name, ..), value) in ALL.iter().zip(&settings.values) {
-            link.put(ParameterStatus::new((*name).to_owned(), value.clone()))?;
+        // The options come last, so that the URL of JDBC can choose another zone.
+        for (name, value) in options(parameters.get("options").map_or("", String::as_str)) {
+            settings.set(&name, &value)?;
         }
+        settings.defaults = settings.state.current.clone();
+        settings.report(link)?;
         Ok(settings)
     }
 
-    /// The values of all settings, by their names in lower case.
-    pub fn all(&self) -> BTreeMap<String, String> {
-        let names = ALL.iter().map(|it| it.0.to_lowercase());
-        names.zip(self.values.clone()).collect()
-    }
-
-    /// The time after which a query is cancelled.
-    pub fn timeout(&self) -> Duration {
-        let time = self.show(&[TIMEOUT]).and_then(|it| duration(it.1));
-        time.filter(|it| !it.is_zero()).unwrap_or(Duration::MAX)
-    }
-
-    fn set(&mut self, name: &str, value: &str) -> Result<()> {
-        let at = position(name)?;
-        let (name, own, others) = ALL[at];
-        let value = if value == "default" {
-            self.defaults[at].as_str()
-        } else {
-            value
-        };
-        if name == TIMEOUT && duration(value).is_none() {
-            return Err(Failure::new(
-                "22023",
-                format!("{name} must be milliseconds, or a time such as '30s'"),
-            ));
+    /// Sends the warnings, and the values that have changed.
+    pub fn report(&mut self, link: &mut Link) -> Result<()> {
+        for warning in std::mem::take(&mut self.warnings) {
+            if self.shows("warning") {
+                link.put(link::notice("WARNING", "01000", &warning))?;
+            }
         }
-        if others == ["*"] {
-            value.clone_into(&mut self.values[at]);
-            value.clone_into(&mut self.committed[at]);
-        } else if ![own]
+        for name in variables::ALL
             .iter()
-            .chain(others)
-            .any(|it| it.eq_ignore_ascii_case(value))
+            .filter(|it| it.is_reported)
+            .map(|it| it.name)
         {
-            return Err(Failure::new(
-                UNSUPPORTED,
-                format!("the setting {name} is always '{own}'"),
-            ));
+            let value = &self.state.current[name];
+            if self.reported.insert(name, Arc::clone(value)).as_ref() != Some(value) {
+                link.put(ParameterStatus::new(name.to_owned(), value.to_string()))?;
+            }
         }
         Ok(())
     }
 
-    /// The name and the value of the setting in the words after `SHOW`, which are in lower case.
-    pub fn show(&self, words: &[&str]) -> Option<(&str, &str)> {
-        let at = match words {
-            ["transaction", "isolation", "level"] => position("transaction_isolation"),
-            _ => position(&words.concat()),
+    fn get(&self, name: &str) -> &str {
+        &self.state.current[name]
+    }
+
+    /// The values of all settings, by their names in lower case.
+    pub fn all(&self) -> BTreeMap<String, String> {
+        let pair = |(name, value): (&&str, &Arc<str>)| match *name {
+            "transaction_read_only" if self.is_read_only() => (name.to_string(), "on".to_owned()),
+            _ => (name.to_lowercase(), value.to_string()),
         };
-        at.ok().map(|at| (ALL[at].0, &*self.values[at]))
+        self.state.current.iter().map(pair).collect()
+    }
+
+    pub fn user(&self) -> &str {
+        self.get(USER)
+    }
+
+    /// The dialect, if the session has set one.
+    pub fn dialect(&self) -> Option<Dialect> {
+        Dialect::named(self.get(DIALECT))
+    }
+
+    /// The time zone, as Arrow names it.
+    pub fn zone(&self) -> Arc<str> {
+        zone::parse(self.get(ZONE)).unwrap_or_else(|| zone::UTC.into())
+    }
+
+    /// The time after which a query is cancelled.
+    pub fn timeout(&self) -> Duration {
+        let time = variables::duration(self.get(TIMEOUT));
+        time.filter(|it| !it.is_zero()).unwrap_or(Duration::MAX)
+    }
+
+    /// Whether the client receives messages of a level such as `notice`.
+    pub fn shows(&self, level: &str) -> bool {
+        let rank = |level: &str| variables::LEVELS.iter().position(|it| *it == level);
+        rank(level) >= rank(self.get(MESSAGES))
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.get(READ_ONLY) == "on"
+    }
+
+    pub fn is_in_transaction(&self) -> bool {
+        self.begun.is_some()
+    }
+
+    fn set(&mut self, name: &str, text: &str) -> Result<()> {
+        let variable = variables::find(name)
+            .ok_or_else(|| Failure::new("42704", format!("Marline has no setting {name}")))?;
+        let initial = &self.defaults[variable.name];
+        let value = match text {
+            "default" => Arc::clone(initial),
+            _ => variable.parse(text, initial)?.into(),
+        };
+        self.state.current.insert(variable.name, Arc::clone(&value));
+        self.state.lasting.insert(variable.name, value);
+        Ok(())
     }
 
     /// Runs `SET`, `RESET` or a statement for transactions, and returns its tag.
     pub fn run(&mut self, words: &[&str]) -> Result<&'static str> {
-        let check = |modes: &[&str]| match modes.iter().find(|it| {
-            !"transaction work isolation level read committed uncommitted only write , as"
-                .split(' ')
-                .any(|mode| mode == **it)
-        }) {
-            Some(mode) => Err(Failure::new(
-                UNSUPPORTED,
-                format!("a transaction cannot be {mode}: it is always READ COMMITTED"),
-            )),
-            None => Ok(()),
-        };
         let tag = match words {
-            ["set", extent @ ("session" | "local"), rest @ ..] if rest.len() < 16 => {
-                let committed = self.committed.clone();
-                self.run(&[&["set"], rest].concat())?;
-                if *extent == "local" {
-                    self.committed = committed;
-                }
+            ["set", "local", rest @ ..] => {
+                let lasting = self.state.lasting.clone();
+                self.run_set(rest)?;
+                self.state.lasting = lasting;
                 "SET"
             }
+            ["set", "session", rest @ ..] | ["set", rest @ ..] => {
+                self.run_set(rest).map(|()| "SET")?
+            }
             ["reset", "all"] => {
-                self.values = self.defaults.clone();
-                self.committed = self.defaults.clone();
+                self.state.current = self.defaults.clone();
+                self.state.lasting = self.defaults.clone();
                 "RESET"
             }
-            ["reset", name] => self.set(name, "default").map(|()| "RESET")?,
-            ["set", "transaction" | "characteristics", modes @ ..] => {
-                return check(modes).map(|()| "SET");
-            }
-            ["set", "time", "zone", value] => return self.set("TimeZone", value).map(|()| "SET"),
-            ["set", name, "=" | "to", value @ ..] => {
-                return self
-                    .set(name, &value.join(" ").replace(" ,", ","))
-                    .map(|()| "SET");
-            }
-            ["savepoint", _] => return Ok("SAVEPOINT"),
-            ["release", ..] => return Ok("RELEASE"),
-            ["rollback", "to", ..] => return Ok("ROLLBACK"),
-            ["begin" | "start", modes @ ..] => check(modes).map(|()| "BEGIN")?,
-            ["commit" | "end", modes @ ..] => check(modes).map(|()| "COMMIT")?,
-            ["rollback" | "abort", modes @ ..] => check(modes).map(|()| "ROLLBACK")?,
-            _ => {
-                return Err(Failure::new(
-                    "42601",
-                    format!("this form of {} is not supported", words[0].to_uppercase()),
-                ));
-            }
+            ["reset", name @ ..] => self.set(&name.concat(), "default").map(|()| "RESET")?,
+            _ => self.run_transaction(words)?,
         };
-        match (tag, self.is_in_transaction) {
-            ("BEGIN", false) => self.begun = self.values.clone(),
-            ("ROLLBACK", true) => self.committed = self.begun.clone(),
-            _ => {}
-        }
-        self.is_in_transaction =
-            tag == "BEGIN" || self.is_in_transaction && matches!(tag, "SET" | "RESET");
-        if !self.is_in_transaction {
-            self.values = self.committed.clone();
+        if !self.is_in_transaction() {
+            self.state.current = self.state.lasting.clone();
+            self.savepoints.clear();
         }
         Ok(tag)
     }
+
+    fn run_set(&mut self, words: &[&str]) -> Result<()> {
+        match words {
+            ["transaction", modes @ ..] => self.check_modes(modes),
+            ["characteristics", modes @ ..] => {
+                self.check_modes(modes)?;
+                match modes.iter().rfind(|it| matches!(**it, "only" | "write")) {
+                    Some(mode) => self.set(READ_ONLY, &(*mode == "only").to_string()),
+                    None => Ok(()),
+                }
+            }
+            ["time", "zone", "local"] => self.set(ZONE, "default"),
+            ["time", "zone", "interval", text, ..] => {
+                self.set(ZONE, &interval_zone(text).unwrap_or_default())
+            }
+            ["time", "zone", value @ ..] => self.set(ZONE, &value.concat()),
+            ["names", value] => self.set("client_encoding", value),
+            ["schema", value] => self.set("search_path", value),
+            ["role", value] => self.set("role", value),
+            ["authorization", value] => self.set(USER, value),
+            _ => {
+                let at = words.iter().position(|it| matches!(*it, "=" | "to"));
+                let at = at.ok_or_else(|| unknown_form("set"))?;
+                let value = words[at + 1..]
+                    .iter()
+                    .map(|it| if *it == "," { ", " } else { it });
+                self.set(&words[..at].concat(), &String::from_iter(value))
+            }
+        }
+    }
+
+    fn run_transaction(&mut self, words: &[&str]) -> Result<&'static str> {
+        let savepoint = |name: &str| self.savepoints.iter().rposition(|it| it.0 == name);
+        Ok(match words {
+            ["savepoint", name] => {
+                if self.savepoints.len() == SAVEPOINTS_MAX {
+                    self.savepoints.pop_front();
+                }
+                self.savepoints
+                    .push_back((name.to_string(), self.state.clone()));
+                "SAVEPOINT"
+            }
+            ["release", .., name] => {
+                self.savepoints
+                    .truncate(savepoint(name).unwrap_or(SAVEPOINTS_MAX));
+                "RELEASE"
+            }
+            ["rollback", "to", .., name] | ["rollback", _, "to", .., name] => {
+                if let Some(at) = savepoint(name) {
+                    self.savepoints.truncate(at + 1);
+                    self.state = self.savepoints[at].1.clone();
+                }
+                "ROLLBACK"
+            }
+            ["begin" | "start", modes @ ..] => {
+                self.check_modes(modes)?;
+                self.begun.get_or_insert_with(|| self.state.clone());
+                "BEGIN"
+            }
+            ["commit" | "end", modes @ ..] => {
+                self.check_modes(modes)?;
+                self.begun = None;
+                "COMMIT"
+            }
+            ["rollback" | "abort", modes @ ..] => {
+                self.check_modes(modes)?;
+                if let Some(begun) = self.begun.take() {
+                    self.state = begun;
+                }
+                "ROLLBACK"
+            }
+            _ => return Err(unknown_form(words.first().unwrap_or(&""))),
+        })
+    }
+
+    fn check_modes(&mut self, modes: &[&str]) -> Result<()> {
+        for mode in modes
+            .iter()
+            .filter(|it| !MODES.split(' ').any(|mode| mode == **it))
+        {
+            // It has no option for a lower level.
+            if *mode != "repeatable" || !self.get(APPLICATION).starts_with("postgres_fdw") {
+                let message =
+                    format!("a transaction cannot be {mode}: it is always READ COMMITTED");
+                return Err(Failure::new(UNSUPPORTED, message));
+            }
+            let warning = "this transaction of postgres_fdw is READ COMMITTED: each scan reads the current data";
+            self.warnings.push(warning.to_owned());
+        }
+        Ok(())
+    }
+}
+
+fn unknown_form(first: &str) -> Failure {
+    let message = format!("this form of {} is not supported", first.to_uppercase());
+    Failure::new(SYNTAX, message)
 }
