@@ -13,7 +13,6 @@ pub mod arrays;
 pub mod catalog;
 mod copy;
 mod cursors;
-mod dialect;
 mod inference;
 mod link;
 pub mod listener;
