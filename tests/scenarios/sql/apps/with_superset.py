@@ -1,4 +1,7 @@
-"""Lets Superset connect, list the tables, and compute a chart with a time filter; prints the results. Argument: the port."""
+"""Lets Superset connect, list the tables, and compute a chart with a time filter; prints the results.
+
+Arguments: the ports of the servers. The results of each are between the lines BEGIN and END.
+"""
 
 import json
 import os
@@ -33,22 +36,32 @@ def call(path, body=None):
     return response.json
 
 
+def show(port):
+    address = {"database_name": f"shop{port}", "sqlalchemy_uri": f"postgresql://default@127.0.0.1:{port}/0"}
+    call("database/test_connection/", address)
+    database = call("database/", address)["id"]
+    tables = call(f"database/{database}/tables/?q=(schema_name:public)")["result"]
+    print([(it["value"], it["type"]) for it in tables if it["value"] in ("orders", "items", "paid")])
+    print(call(f"database/{database}/table_metadata/?name=orders&schema=public")["columns"])
+    dataset = call("dataset/", {"database": database, "schema": "public", "table_name": "orders"})["id"]
+    query = {
+        "columns": [
+            {"columnType": "BASE_AXIS", "sqlExpression": "placed", "label": "placed", "timeGrain": "P1M"},
+            "status",
+        ],
+        "metrics": ["count", {"expressionType": "SIMPLE", "aggregate": "SUM", "column": {"column_name": "total"}}],
+        "filters": [{"col": it, "op": "TEMPORAL_RANGE", "val": "2026-03-01 : 2026-08-01"} for it in ("placed", "day")],
+        "series_columns": ["status"],
+        "series_limit": 10,
+    }
+    [chart] = call("chart/data", {"datasource": {"id": dataset, "type": "table"}, "queries": [query]})["result"]
+    assert chart["data"], chart
+    print(sorted(json.dumps(it) for it in chart["data"]))
+
+
 client = start().test_client()
 client.post("/login/", data={"username": "admin", "password": "admin"})
-address = {"database_name": "shop", "sqlalchemy_uri": f"postgresql://default@127.0.0.1:{sys.argv[1]}/0"}
-call("database/test_connection/", address)
-database = call("database/", address)["id"]
-tables = call(f"database/{database}/tables/?q=(schema_name:public)")["result"]
-print([(it["value"], it["type"]) for it in tables if it["value"] in ("orders", "items", "paid")])
-print(call(f"database/{database}/table_metadata/?name=orders&schema=public")["columns"])
-dataset = call("dataset/", {"database": database, "schema": "public", "table_name": "orders"})["id"]
-query = {
-    "columns": [{"columnType": "BASE_AXIS", "sqlExpression": "placed", "label": "placed", "timeGrain": "P1M"}, "status"],
-    "metrics": ["count", {"expressionType": "SIMPLE", "aggregate": "SUM", "column": {"column_name": "total"}}],
-    "filters": [{"col": it, "op": "TEMPORAL_RANGE", "val": "2026-03-01 : 2026-08-01"} for it in ("placed", "day")],
-    "series_columns": ["status"],
-    "series_limit": 10,
-}
-[chart] = call("chart/data", {"datasource": {"id": dataset, "type": "table"}, "queries": [query]})["result"]
-assert chart["data"], chart
-print(sorted(json.dumps(it) for it in chart["data"]))
+for port in sys.argv[1:]:
+    print("BEGIN")
+    show(port)
+    print("END")
