@@ -26,9 +26,12 @@ pub struct Parameter {
 }
 
 /// Writes the literals of a session.
+#[derive(Clone, Copy)]
 pub struct Binder<'a> {
     pub zone: &'a str,
     pub dialect: Dialect,
+    /// False: examples stand for the values, because only the types of a plan are needed.
+    pub has_values: bool,
 }
 
 impl Binder<'_> {
@@ -45,36 +48,43 @@ impl Binder<'_> {
     ) -> Result<String> {
         places::replace(sql, places, |place| {
             let inferred = inferred.get(place.index).copied().unwrap_or(types::TEXT);
-            (self.literal(place.role, &parameters[place.index], inferred)).ok_or_else(|| {
-                let number = place.index + 1;
-                plan_datafusion_err!("the parameter ${number} is not valid for its type")
-            })
+            self.literal(place, &parameters[place.index], inferred)
         })
     }
 
-    fn literal(&self, role: Role, parameter: &Parameter, inferred: u32) -> Option<String> {
+    /// The literal for a parameter in one place.
+    ///
+    /// # Errors
+    /// The value does not have the type that the client has named.
+    pub fn literal(&self, place: &Place, parameter: &Parameter, inferred: u32) -> Result<String> {
+        let (role, number) = (place.role, place.index + 1);
         let kind = match (parameter.kind, role) {
-            (0, Role::Array(_)) if types::element(inferred).is_none() => types::TEXT_ARRAY,
-            // The cast reads the text, and reports an invalid one.
-            (0, Role::Cast(kind)) if types::find(kind).is_some_and(|it| it.category == 'N') => {
-                types::TEXT
-            }
+            (0, Role::Array { .. }) if types::element(inferred).is_none() => types::TEXT_ARRAY,
             (0, _) => role.kind().unwrap_or(inferred),
             (kind, _) => kind,
         };
-        let Some(text) = &parameter.text else {
-            return Some(self.null(kind));
+        let text = match self.has_values {
+            true => parameter.text.clone(),
+            false => example(role, kind, number),
         };
+        let Some(text) = &text else {
+            return Ok(self.typed(kind, "NULL"));
+        };
+        let is_number = types::find(kind).is_some_and(|it| it.category == 'N');
+        let has_null = || arrays::parse(text).is_ok_and(|it| it.contains(&None));
         match (role, text.parse::<u64>()) {
-            (Role::Count, Ok(count)) => Some(count.to_string()),
-            _ if parameter.kind == 0 => Some(self.lenient(kind, text)),
-            _ => self.strict(kind, text),
+            (Role::Count, Ok(count)) => Ok(count.to_string()),
+            // The cast reads the text, and reports an invalid one.
+            (Role::Cast(_), _) if parameter.kind == 0 && is_number => Ok(quote(text)),
+            // In each dialect this becomes `IN`, which can select keys, and has SQL's rules for NULL.
+            (Role::Array { is_list: true, .. }, _) if kind == types::TEXT_ARRAY || has_null() => {
+                Ok(quote(text))
+            }
+            _ if parameter.kind == 0 => Ok(self.lenient(kind, text)),
+            _ => self.strict(kind, text).ok_or_else(|| {
+                plan_datafusion_err!("the parameter ${number} is not valid for its type")
+            }),
         }
-    }
-
-    /// NULL with a type.
-    pub fn null(&self, kind: u32) -> String {
-        self.typed(kind, "NULL")
     }
 
     /// The literal for a type that the client has named.
@@ -201,7 +211,7 @@ impl Binder<'_> {
             types::BYTEA => "Binary",
             types::FLOAT4 => "Float32",
             types::FLOAT8 => "Float64",
-            types::NUMERIC => "Decimal128(38, 0)",
+            types::NUMERIC => "Decimal128(1, 0)",
             types::DATE => "Date32",
             types::TIME => "Time64(Nanosecond)",
             types::TIMESTAMP => "Timestamp(Microsecond, None)",
@@ -213,15 +223,37 @@ impl Binder<'_> {
     }
 }
 
+/// A value for the parameter with this number. Some functions reject NULL, and DataFusion rejects two equal columns.
+fn example(role: Role, kind: u32, number: usize) -> Option<String> {
+    if let Some(element) = types::element(kind) {
+        return Some(arrays::write(
+            [example(role, element.id, number)].into_iter(),
+        ));
+    }
+    let small = number % 50;
+    Some(match (types::find(kind)?.category, role) {
+        ('S', Role::Word(word)) => word.to_owned(),
+        ('S' | 'U', Role::Cast(_)) if !matches!(kind, types::BYTEA | types::UUID) => {
+            small.to_string()
+        }
+        ('N', _) => small.to_string(),
+        ('D', _) if kind == types::TIME => format!("00:00:{small:02}"),
+        ('D', _) => format!("20{small:02}-01-01"),
+        ('T', _) => format!("{small} days"),
+        _ => return None,
+    })
+}
+
 /// The literal for a number without an exponent, if a decimal type can hold it.
 fn decimal(text: &str) -> Option<String> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let scale = fraction.len();
+    let precision = (whole.trim_start_matches('0').len() + scale).max(1);
     let is_valid = whole.len() + scale > 0
-        && whole.trim_start_matches('0').len() + scale <= DIGITS_MAX
+        && precision <= DIGITS_MAX
         && (whole.bytes().chain(fraction.bytes())).all(|it| it.is_ascii_digit());
-    is_valid.then(|| format!("CAST('{text}' AS DECIMAL({DIGITS_MAX}, {scale}))"))
+    is_valid.then(|| format!("CAST('{text}' AS DECIMAL({precision}, {scale}))"))
 }
 
 /// A word of an interval as Arrow reads it: `1 hours 30 minutes` for `1:30`.

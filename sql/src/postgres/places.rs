@@ -19,14 +19,17 @@ const TYPE_TOKENS_MAX: usize = 12;
 pub enum Role {
     /// The operand of a cast to this type.
     Cast(u32),
-    /// A number of rows.
+    /// A number of rows, or a bound of a series.
     Count,
     /// The factor of an interval.
     Factor,
     /// A text that the planner has to read, and an example that it accepts.
     Word(&'static str),
-    /// The array of `ANY` or `ALL`, and the offset of that keyword.
-    Array(usize),
+    /// The array of `ANY` or `ALL`, whose keyword begins at `start`. `is_list`: it means `IN` or `NOT IN`.
+    Array {
+        start: usize,
+        is_list: bool,
+    },
     /// An operand of `+` or `-`.
     Summand,
     Other,
@@ -49,7 +52,7 @@ impl Role {
             Role::Count => Some(types::INT8),
             Role::Factor => Some(types::FLOAT8),
             Role::Word(_) => Some(types::TEXT),
-            Role::Array(_) | Role::Summand | Role::Other => None,
+            Role::Array { .. } | Role::Summand | Role::Other => None,
         }
     }
 }
@@ -78,7 +81,15 @@ pub fn find(sql: &str) -> Vec<Place> {
         (_, ["::", ..]) | ([.., "cast" | "try_cast", "("], ["as", ..]) => {
             Role::Cast(named_type(&tokens[at + 2..]).unwrap_or(types::TEXT))
         }
-        ([.., "any" | "all" | "some", "("], [")", ..]) => Role::Array(tokens[at - 2].1.start),
+        ([.., "any" | "all" | "some", "("], [")", ..]) => Role::Array {
+            start: tokens[at - 2].1.start,
+            is_list: matches!(
+                words[..at],
+                [.., "=", "any" | "some", _] | [.., "<>", "all", _]
+            ),
+        },
+        ([.., "generate_series" | "range", "("], [",", ..])
+        | ([.., "generate_series" | "range", "(", _, ","], [")", ..]) => Role::Count,
         ([.., "limit" | "offset"] | [.., "fetch", "first" | "next"], _)
         | (_, ["preceding" | "following", ..]) => Role::Count,
         (_, ["*", "interval", ..]) | ([.., "interval", "'", "*"], _) => Role::Factor,

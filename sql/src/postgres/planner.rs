@@ -12,7 +12,6 @@ use datafusion::common::{DataFusionError, Result, plan_err};
 use datafusion::logical_expr::LogicalPlan;
 use futures::FutureExt;
 
-use super::literals::quote;
 use super::parameters::{Binder, Parameter};
 use super::places::{self, Place, Role};
 use super::rows::Wanted;
@@ -47,7 +46,7 @@ struct Planner<'a> {
     binder: Binder<'a>,
     sql: &'a str,
     places: Vec<Place>,
-    parameters: Vec<Parameter>,
+    parameters: &'a [Parameter],
 }
 
 /// Returns the plan of a query, and the types of its parameters.
@@ -64,15 +63,9 @@ pub async fn plan(
     if let Some(plan) = show::plan(session, wanted, sql)? {
         return Ok((plan, Vec::new()));
     }
-    let (places, mut parameters) = (places::find(sql), wanted.parameters.clone());
-    for place in &places {
-        match (parameters.get_mut(place.index), place.role) {
-            (None, _) => return plan_err!("there is no parameter ${}", place.index + 1),
-            (Some(it), Role::Word(example)) if !wanted.needs_rows && is_text(it) => {
-                it.text = Some(example.to_owned());
-            }
-            _ => {}
-        }
+    let (places, parameters) = (places::find(sql), &wanted.parameters[..]);
+    if let Some(place) = places.iter().find(|it| it.index >= parameters.len()) {
+        return plan_err!("there is no parameter ${}", place.index + 1);
     }
     let planner = Planner {
         config,
@@ -81,6 +74,7 @@ pub async fn plan(
         binder: Binder {
             zone: &request.zone,
             dialect: request.dialect,
+            has_values: wanted.needs_rows,
         },
         sql,
         places,
@@ -89,16 +83,16 @@ pub async fn plan(
     planner.plan().await
 }
 
-fn is_text(parameter: &Parameter) -> bool {
-    matches!(parameter.kind, 0 | types::TEXT | types::VARCHAR)
-}
-
 /// A hash of the names and types of the columns of all tables in a plan.
 fn hash_columns(plan: &Plan) -> Result<u64> {
     let mut all = Vec::new();
     plan.rows.logical_plan().apply_with_subqueries(|step| {
-        if let LogicalPlan::TableScan(scan) = step {
-            all.push(scan.source.schema().fields().clone());
+        // A table of keys is a view, which appears under its alias.
+        if matches!(
+            step,
+            LogicalPlan::TableScan(_) | LogicalPlan::SubqueryAlias(_)
+        ) {
+            all.push(step.schema().fields().clone());
         }
         Ok(TreeNodeRecursion::Continue)
     })?;
@@ -166,7 +160,7 @@ impl Planner<'_> {
         for place in self
             .places
             .iter()
-            .filter(|it| matches!(it.role, Role::Array(_)))
+            .filter(|it| matches!(it.role, Role::Array { .. }))
         {
             let kind = kinds[place.index].filter(|it| types::element(*it).is_some());
             kinds[place.index] = kind.or(Some(types::TEXT_ARRAY));
@@ -230,26 +224,23 @@ impl Planner<'_> {
     fn with_markers(&self, intervals: &BTreeSet<usize>) -> Result<String> {
         let mut places = self.places.clone();
         for place in &mut places {
-            if let (Role::Array(keyword), true) = (place.role, self.is_open(place)) {
-                place.bytes.start = keyword;
+            if let (Role::Array { start, .. }, true) = (place.role, self.is_open(place)) {
+                place.bytes.start = start;
             }
         }
-        places::replace(self.sql, &places, |place| {
-            let parameter = &self.parameters[place.index];
-            Ok(match (place.role, parameter.kind) {
-                (Role::Count, _) => "1".to_owned(),
-                (Role::Word(example), _) if is_text(parameter) => quote(example),
-                (Role::Array(_), 0) => {
-                    format!(
-                        "({}",
-                        inference::marker(self.parameters.len() + place.index)
-                    )
-                }
-                (_, 0) if intervals.contains(&place.index) => self.binder.null(types::INTERVAL),
-                (role, 0) => (role.kind())
-                    .map_or_else(|| inference::marker(place.index), |it| self.binder.null(it)),
-                (_, kind) => self.binder.null(kind),
-            })
+        let binder = Binder {
+            has_values: false,
+            ..self.binder
+        };
+        places::replace(self.sql, &places, |place| match place.role {
+            _ if !self.is_open(place) || intervals.contains(&place.index) => {
+                binder.literal(place, &self.parameters[place.index], types::INTERVAL)
+            }
+            Role::Array { .. } => {
+                let element = inference::marker(self.parameters.len() + place.index);
+                Ok(format!("({element}"))
+            }
+            _ => Ok(inference::marker(place.index)),
         })
     }
 }

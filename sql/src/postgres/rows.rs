@@ -89,8 +89,8 @@ impl Encoder {
         if !wanted.needs_rows {
             put(&ParameterDescription::new(kinds.to_vec()), &mut head)?;
         }
-        // The client keeps the description for other values, which may have more digits.
-        let has_modifiers = !kinds.contains(&types::NUMERIC);
+        // The client keeps the description for other values of the parameters, which may change the scale.
+        let has_modifiers = kinds.is_empty();
         let field = |(at, column): (usize, &Field)| {
             let (kind, modifier) = types::of_column(column, request.dialect);
             FieldDescription::new(

@@ -209,6 +209,7 @@ impl<'a> Session<'a> {
             let binder = Binder {
                 zone: &self.settings.zone(),
                 dialect: Default::default(),
+                has_values: true,
             };
             let bound = binder.bind(
                 &sql,
