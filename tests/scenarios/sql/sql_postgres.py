@@ -3,6 +3,7 @@
 import concurrent.futures
 import datetime as dt
 import decimal
+import ipaddress
 import pathlib
 import signal
 import socket
@@ -80,6 +81,69 @@ def parameters_and_results_keep_their_types_as_text_and_binary(tmp_path):
 
 
 @scenario(only_marline=True, seconds=120)
+def parameters_without_a_type_get_that_of_their_place_or_stay_text(tmp_path):
+    (tmp_path / "people.csv").write_text("zip,age,born\n01234,9,25.03.2017\n80331,70,26.03.1956\n99999,80,27.03.1946\n")
+    people = f"'{tmp_path}/people.csv'"
+    with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster, connect(cluster.nodes[0]) as client:
+        # psycopg names no type for a string.
+        for expected, query, *values in [
+            (70, "SELECT max(CASE WHEN age > 70 THEN %s ELSE age END) FROM @", "8"),
+            (70, "SELECT age FROM @ ORDER BY age LIMIT %s OFFSET %s", "1", "1"),
+            (13.5, "SELECT min(age * %s) FROM @", "1.5"),
+            (9, "SELECT min(age) FROM (SELECT age FROM @ UNION ALL SELECT %s)", "10"),
+            (2, "SELECT count(*) FROM @ WHERE age = ANY(%s)", ["9", "70"]),
+            (70, "SELECT lag(age, %s, %s) OVER (ORDER BY age) FROM @ ORDER BY age DESC", "1", "0"),
+            (1, "SELECT count(*) FROM @ WHERE born + %s > '2017-03-26'", "2 days"),
+            (2017, "SELECT max(date_part(%s, born)) FROM @ WHERE age * %s > 0", "year", "2"),
+            (9, "SELECT age FROM @ WHERE zip = %s", "01234"),
+            (0, "SELECT count(*) FROM @ WHERE zip = %s", "1234"),
+            (9, "SELECT age FROM @ WHERE zip = ANY(%s)", ["01234", "1"]),
+            (9, "SELECT age FROM @ WHERE born = %s", "25.03.2017"),
+            (9, "SELECT age FROM @ WHERE born = %s", "2017-03-25 +01"),
+            (0, "SELECT count(*) FROM @ WHERE age = %s", "n/a"),
+            ("007", "SELECT %s", "007"),
+            (3, "SELECT count(*) FROM %s LIMIT %s", people[1:-1], "1"),
+        ]:
+            equal(client.execute(query.replace("@", people), values).fetchone(), (expected,), query)
+        written = client.execute(f"SELECT zip, age * %s AS n INTO %s FROM {people}", [2, "twice.csv"])
+        equal(written.rowcount, 3)
+
+
+@scenario(only_marline=True, seconds=120)
+def the_type_of_a_parameter_changes_with_that_of_its_column(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster, connect(cluster.nodes[0]) as client:
+        for stored, expected in [("9", 10), ("8", 10), ("+large", "010"), ("9", 10)]:
+            cluster.nodes[0].call("HSET", "item:1", "size", stored)
+            found = client.execute("SELECT greatest(size, %s) FROM 'hash:item:*'", ["010"], prepare=False)
+            equal(found.fetchone(), (expected,), stored)
+
+
+@scenario(only_marline=True, seconds=120)
+def a_session_chooses_its_dialect_and_its_notices(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster:
+        node, notices = cluster.nodes[0], []
+        with connect(node, options="-c sql-dialect=postgresql") as client:
+            equal(client.execute("SELECT 3 ^ 2").fetchone(), (9,))
+        with connect(node) as client:
+            client.add_notice_handler(lambda it: notices.append(it.severity))
+            for command, dialect, result, expected in [
+                ("RESET ALL", "datafusion", 1, ["NOTICE"]),
+                ("SET client_min_messages = warning", "datafusion", 1, []),
+                ('RESET ALL; SET "sql-dialect" = postgresql', "postgresql", 9, []),
+                ("SET sql_dialect TO DEFAULT", "datafusion", 1, ["NOTICE"]),
+            ]:
+                notices.clear()
+                client.execute(command)
+                equal((client.execute("SELECT 3 ^ 2").fetchone(), notices), ((result,), expected), command)
+                equal(client.execute("SHOW sql_dialect").fetchone(), (dialect,), command)
+            equal(node.call("CONFIG", "SET", "sql-dialect", "postgresql"), "OK")
+            contains([it[:2] for it in client.execute("SHOW ALL")], ("sql_dialect", "postgresql"))
+            is_refused("22023", client.execute, "SET sql_dialect = mysql")
+            client.execute("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY")
+            is_refused("25006", client.execute, "SELECT 1 AS id, 2 AS n INTO key:a:")
+
+
+@scenario(only_marline=True, seconds=120)
 def a_session_continues_after_errors_and_writes_only_outside_of_transactions(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster:
         node, write = cluster.nodes[0], "SELECT 1 AS id, 2 AS n INTO key:a:"
@@ -92,10 +156,13 @@ def a_session_continues_after_errors_and_writes_only_outside_of_transactions(tmp
                 ("42P01", "FROM nothing"),
                 ("42703", "SELECT a + %s", [1]),
                 ("Unterminated", "SELECT 1; SELECT 'a"),
-                ("always 'UTC'", "SET TIME ZONE 'Asia/Tokyo'"),
+                ("always 'ISO, MDY'", "SET DateStyle = German"),
+                ("with public", "SET search_path = other"),
+                ("42601", "SELECT 1 +"),
+                ("42P02", "SELECT $1"),
                 ("no setting work_mem", "SET work_mem = 1"),
                 ("READ COMMITTED", "BEGIN ISOLATION LEVEL SERIALIZABLE"),
-                ("not supported", "SELECT %s", [[1, 2]]),
+                ("not supported", "SELECT %s", [ipaddress.ip_address("127.0.0.1")]),
                 ("AS cannot", "AS CSV SELECT 1"),
             ]:
                 is_refused(part, client.execute, *query)
