@@ -27,6 +27,8 @@ const APPENDICES: [&str; 5] = [
     " You might need to add explicit type casts",
 ];
 
+/// The message for a subquery that cannot be computed.
+pub const SUBQUERY: &str = "this subquery is not supported in this place, or with this reference to its outer query: write it as a join";
 /// Texts that show that DataFusion has failed to turn a subquery into a join.
 const SUBQUERIES: [&str; 4] = [
     "<subquery>",
@@ -44,7 +46,7 @@ pub fn message(error: &DataFusionError) -> String {
         cause @ (DataFusionError::NotImplemented(_) | DataFusionError::SchemaError(..))
             if SUBQUERIES.iter().any(|it| cause.to_string().contains(it)) =>
         {
-            "this subquery is not supported in this place: write it as a join".to_owned()
+            SUBQUERY.to_owned()
         }
         DataFusionError::SchemaError(cause, _) if lacks_column(error) => no_column(cause),
         cause => cause.to_string(),

@@ -10,7 +10,7 @@
 //! - [`node`]: the connection to the node. [`query`]: from the text of a query to its result.
 //! - [`tables`]: what the names in a query stand for. [`files`], [`text`], [`parquet`], [`keys`], [`shards`]: reading
 //!   them. [`shares`]: the replicas of a shard divide its keys. [`documents`]: fields as columns.
-//! - [`syntax`], [`plan`], [`misled`], [`sift`]: what happens to a query before and after DataFusion plans it.
+//! - [`syntax`], [`plan`], [`sift`]: what happens to a query before and after DataFusion plans it.
 //!   [`rules`]: orders and conversions of columns. [`corrections`]: of wrong plans. [`errors`]: its messages.
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
 //! - [`typing`], [`zone`]: dialects and time zones. [`definitions`], [`columns`]: tables that users declare.
@@ -33,7 +33,6 @@ mod keys;
 mod laterals;
 mod limits;
 mod misfit;
-mod misled;
 mod node;
 mod output;
 mod parquet;

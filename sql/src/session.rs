@@ -10,7 +10,6 @@ use datafusion::config::ConfigOptions;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
-use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
@@ -19,15 +18,12 @@ use datafusion_distributed::{DistributedExt, SessionStateBuilderExt};
 use serde_json::{Value as Json, json};
 use url::Url;
 
-use crate::corrections::padded::HidePadded;
-use crate::corrections::top_rows::SeparateLimits;
 use crate::cut;
 use crate::engine::Engine;
 use crate::functions::{self, casts};
 use crate::gathered::Gathered;
 use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
-use crate::misled::{PushDownSafely, RemoveMisledFilters};
 use crate::node;
 use crate::request::{Dialect, Request};
 use crate::shards::{Local, Scans};
@@ -336,7 +332,7 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
         .with_default_features()
         .with_config(config)
         .with_optimizer_rules(casts::optimizer_rules())
-        .with_physical_optimizer_rules(physical_rules())
+        .with_physical_optimizer_rule(Arc::new(CancellableJoins))
         .with_runtime_env(Arc::clone(&engine.runtime))
 }
 
@@ -349,22 +345,6 @@ fn with_typing(mut builder: SessionStateBuilder, typing: &Arc<Typing>) -> Sessio
         .get_or_insert_default()
         .insert(0, Arc::clone(typing) as _);
     builder.with_type_planner(Arc::clone(typing) as _)
-}
-
-/// DataFusion's rules for the steps of a plan, with Marline's corrections.
-fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
-    let mut rules = PhysicalOptimizer::new().rules;
-    for rule in rules
-        .iter_mut()
-        .filter(|it| it.name() == PushDownSafely.name())
-    {
-        *rule = Arc::new(PushDownSafely);
-    }
-    rules.insert(0, Arc::new(SeparateLimits));
-    rules.insert(0, Arc::new(HidePadded));
-    rules.push(Arc::new(RemoveMisledFilters));
-    rules.push(Arc::new(CancellableJoins));
-    rules
 }
 
 fn distribute(

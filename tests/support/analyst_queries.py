@@ -241,7 +241,7 @@ SELECT id, profile ? 'email', profile->'tags' ?| ARRAY['vip', 'sale'] FROM custo
 SELECT id, jsonb_array_length(profile->'tags'), jsonb_typeof(profile->'score') FROM customers ORDER BY id;
 SELECT tag, count(*) FROM customers, jsonb_array_elements_text(profile->'tags') AS tag GROUP BY 1 ORDER BY 1;
 SELECT DISTINCT jsonb_object_keys(profile) FROM customers ORDER BY 1;
-SELECT key, value FROM customers CROSS JOIN LATERAL jsonb_each_text(profile) WHERE id = 1 ORDER BY key;
+SELECT e.key, value FROM customers CROSS JOIN LATERAL jsonb_each_text(profile) e WHERE id = 1 ORDER BY e.key;
 SELECT v->>'page', (v->>'n')::int FROM customers, jsonb_array_elements(profile->'visits') AS v ORDER BY 1, 2;
 SELECT jsonb_agg(jsonb_build_object('name', name, 'born', born) ORDER BY id) FROM customers WHERE city = 'Berlin';
 SELECT jsonb_object_agg(product, n) FROM (SELECT product, sum(quantity) AS n FROM items GROUP BY 1) t;
@@ -271,6 +271,8 @@ SELECT id, row_number() OVER (ORDER BY id) / 2, extract(year FROM born) / 10 FRO
 SELECT avg(id * 1000000000000000), avg(DISTINCT age), avg(age) FILTER (WHERE id > 99) FROM customers;
 SELECT id, (total / 3) * (total / 7), coalesce(weight, 0.5) / 3, weight * 1e20 > 1.5 FROM orders ORDER BY id;
 SELECT id FROM orders WHERE weight - 4.5 <> 0 AND 10 / (weight - 4.5) > 1 ORDER BY id;
+SELECT city, sum(age) AS age FROM customers GROUP BY 1 HAVING sum(age) > 40 ORDER BY sum(age) DESC, 1;
+SELECT c.age::text FROM customers c ORDER BY c.age / 10, id;
 SELECT -age AS age FROM customers WHERE age > 0 ORDER BY age + 1;
 SELECT status, count(*) FROM orders GROUP BY status ORDER BY count DESC, status;
 SELECT max(day), sum(count) FROM (SELECT day::timestamp, count(*) FROM orders GROUP BY day::timestamp) t;

@@ -52,7 +52,7 @@ impl Clauses {
     }
 }
 
-/// The regular expression for a pattern of `SIMILAR TO`. DataFusion takes the pattern itself for one.
+/// The regular expression for a pattern of `SIMILAR TO`. DataFusion misreads escapes and classes in it.
 fn regular_expression(pattern: &str) -> String {
     let (mut text, mut letters, mut brackets) = (String::new(), pattern.chars(), 0);
     while let Some(letter) = letters.next() {
@@ -158,7 +158,13 @@ impl VisitorMut for Clauses {
         {
             // The frame of a window accepts only text.
             it.value = Value::SingleQuotedString(number.clone());
-        } else if let Expr::SimilarTo { pattern, .. } = expr {
+        } else if let Expr::SimilarTo {
+            expr: left,
+            pattern,
+            negated,
+            escape_char: None,
+        } = expr
+        {
             let text = match &**pattern {
                 Expr::Value(it) => it.clone().into_string(),
                 _ => None,
@@ -168,9 +174,16 @@ impl VisitorMut for Clauses {
                 "SIMILAR TO with a computed pattern",
                 "~ or LIKE",
             )?;
-            **pattern = Expr::value(Value::SingleQuotedString(regular_expression(
-                &text.unwrap_or_default(),
-            )));
+            let regex = Value::SingleQuotedString(regular_expression(&text.unwrap_or_default()));
+            *expr = Expr::BinaryOp {
+                left: left.clone(),
+                op: if *negated {
+                    BinaryOperator::PGRegexNotMatch
+                } else {
+                    BinaryOperator::PGRegexMatch
+                },
+                right: Expr::value(regex).into(),
+            };
         } else if let Expr::BinaryOp { left, op, right } = expr
             && let Some(compared) = compare_rows(left, op, right)
         {

@@ -1,18 +1,14 @@
-//! Rewrites or refuses the plans for which DataFusion 55 returns wrong results. Numbers are those of its issues.
+//! Rewrites or refuses the plans for which DataFusion 56 returns wrong results. Numbers are those of its issues.
 
 pub mod aliases;
 pub mod clauses;
 pub mod common_columns;
 mod correlated;
-mod extremes;
 pub mod join_keys;
-mod lists;
 mod multisets;
-pub mod padded;
 mod patterns;
 mod quantified;
 pub mod scalars;
-pub mod top_rows;
 pub mod using;
 
 use datafusion::common::Result;
@@ -26,12 +22,10 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 /// It has a subquery that DataFusion cannot compute.
 pub fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
     let corrections = [
-        lists::correct,
         multisets::correct,
         quantified::correct,
         correlated::correct,
         correct_operations,
-        extremes::correct,
     ];
     let correct = |step| corrections.iter().try_fold(step, |step, it| it(step));
     plan.transform_up_with_subqueries(|step| correct(step).map(Transformed::yes))
@@ -44,7 +38,6 @@ fn correct_operations(step: LogicalPlan) -> Result<LogicalPlan> {
         let name = names.save(&expr);
         let corrected = expr.transform_up(|mut operation| {
             patterns::correct(&mut operation);
-            extremes::hide_cast(&mut operation)?;
             scalars::correct(&mut operation)?;
             Ok(Transformed::yes(operation))
         });

@@ -1,6 +1,6 @@
-//! Literals beside regular expressions that DataFusion misreads.
+//! The replacement in `regexp_replace`, whose `$` DataFusion misreads.
 
-use datafusion::logical_expr::{BinaryExpr, Expr, Operator, lit};
+use datafusion::logical_expr::{Expr, lit};
 use regex::Regex;
 
 use crate::rules::constant;
@@ -11,31 +11,13 @@ fn text(expr: &Expr) -> Option<String> {
 
 /// Corrects one operation.
 pub fn correct(expr: &mut Expr) {
-    match expr {
-        Expr::BinaryExpr(BinaryExpr {
-            op: Operator::RegexMatch | Operator::RegexIMatch,
-            right,
-            ..
-        }) => keep_null(right),
-        Expr::ScalarFunction(call) => match (call.func.name(), &mut call.args[..]) {
-            ("regexp_like", [_, pattern, ..]) => keep_null(pattern),
-            ("regexp_replace", [_, pattern, replacement, ..]) => {
-                if let Some(written) = text(replacement).filter(|it| it.contains('$'))
-                    && let Some(Ok(pattern)) = text(pattern).map(|it| Regex::new(&it))
-                {
-                    *replacement = lit(with_dollars(&written, &pattern));
-                }
-            }
-            _ => {}
-        },
-        _ => {}
-    }
-}
-
-/// `x ~ '.*'` would become `x IS NOT NULL`.
-fn keep_null(pattern: &mut Expr) {
-    if text(pattern).is_some_and(|it| it == ".*") {
-        *pattern = lit(".*?");
+    if let Expr::ScalarFunction(call) = expr
+        && let ("regexp_replace", [_, pattern, replacement, ..]) =
+            (call.func.name(), &mut call.args[..])
+        && let Some(written) = text(replacement).filter(|it| it.contains('$'))
+        && let Some(Ok(pattern)) = text(pattern).map(|it| Regex::new(&it))
+    {
+        *replacement = lit(with_dollars(&written, &pattern));
     }
 }
 

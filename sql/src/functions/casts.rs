@@ -27,8 +27,6 @@ pub fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let at = rules.iter().position(|it| it.name() == "push_down_filter");
     rules.insert(at.map_or(rules.len(), |it| it + 1), Arc::new(GuardCasts));
     rules.insert(0, Arc::new(ComputeJoinKeys));
-    // It fails for `GROUP BY x, x::DATE`, whose groups have one name.
-    rules.retain(|it| it.name() != "eliminate_group_by_constant");
     rules
 }
 

@@ -125,6 +125,9 @@ impl VisitorMut for Rewriter {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        if self.dialect == Dialect::Postgres {
+            titles::add_aliases(query);
+        }
         let offset = match &query.limit_clause {
             Some(LimitClause::LimitOffset {
                 limit: None,
@@ -150,7 +153,6 @@ impl VisitorMut for Rewriter {
     /// In the default dialect, a macro is named as it is written.
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         if self.dialect == Dialect::Postgres {
-            titles::add_aliases(select);
             return ControlFlow::Continue(());
         }
         let mut names = BTreeSet::new();

@@ -1,7 +1,11 @@
 //! The names that PostgreSQL gives to the columns of a result, such as `count` and `?column?`.
 
+use std::ops::ControlFlow;
+
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{self, Expr, Ident, Select, SelectItem};
+use datafusion::sql::sqlparser::ast::{
+    self, Expr, Ident, OrderByKind, Query, SelectItem, SetExpr, visit_expressions,
+};
 
 use super::tree;
 
@@ -48,12 +52,33 @@ fn is_wildcard(item: &SelectItem) -> bool {
 }
 
 /// Makes each name that only one column has its alias, so that `ORDER BY` and outer queries can refer to it.
-pub fn add_aliases(select: &mut Select) {
+pub fn add_aliases(query: &mut Query) {
+    // DataFusion cannot order by a column that an alias hides.
+    let mut ordering = Vec::new();
+    if let Some(OrderByKind::Expressions(keys)) = query.order_by.as_ref().map(|it| &it.kind) {
+        for key in keys
+            .iter()
+            .filter(|it| !matches!(it.expr, Expr::Identifier(_)))
+        {
+            let _ = visit_expressions(&key.expr, |it| {
+                ordering.extend(tree::name(it).map(tree::normalized));
+                ControlFlow::<()>::Continue(())
+            });
+        }
+    }
+    let mut first = &mut *query.body;
+    while let SetExpr::SetOperation { left, .. } = first {
+        first = left;
+    }
+    let SetExpr::Select(select) = first else {
+        return;
+    };
     let names: Vec<_> = select.projection.iter().map(of_item).collect();
     let has_wildcard = select.projection.iter().any(is_wildcard);
     for (item, name) in select.projection.iter_mut().zip(&names) {
         if let (SelectItem::UnnamedExpr(expr), Some(own)) = (&*item, name)
             && tree::name(expr).is_none()
+            && !ordering.contains(own)
             && (!has_wildcard || matches!(expr, Expr::Function(_)))
             && names.iter().filter(|it| *it == name).count() == 1
         {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::Result;
+use datafusion::common::{Result, ScalarValue};
 use datafusion::functions_aggregate::count::count_udaf;
+use datafusion::functions_nested::expr_fn::array_compact;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition};
 
@@ -84,6 +85,12 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
         ("concat" | "concat_ws", all) => {
             let plain = all.iter_mut().filter(|it| !place.data_type(it).is_nested());
             plain.for_each(|it| casts::to_text(place, it));
+        }
+        ("array_remove", [list, value])
+            if value.as_literal().is_some_and(ScalarValue::is_null)
+                && place.differs("array_remove of NULL is NULL") =>
+        {
+            return Ok(Some(array_compact(list.clone())));
         }
         ("substr", [text, pattern]) if is_pattern(pattern) => {
             return Ok(Some(MATCHED.call([text.clone(), pattern.clone()])));

@@ -47,6 +47,9 @@ TIMES = [
     "SELECT count(*) OVER (ORDER BY ts RANGE 0 PRECEDING) FROM T ### SELECT 1 FROM T",
     "SELECT count(*) OVER (ORDER BY d RANGE BETWEEN interval '2 days' PRECEDING AND interval '12 hours' PRECEDING) "
     "FROM T ORDER BY id",
+    "SELECT to_char(d, 'YYYY-MM') FROM T ORDER BY id ### SELECT strftime(d, '%Y-%m') FROM T ORDER BY id",
+    f"SELECT strftime(value, '%d %H') FROM generate_series(date '2025-01-01' + interval '12 hours', {START} + "
+    "interval '2 days', interval '1 day') ### VALUES ('01 12'), ('02 12')",
     "SELECT id FROM T WHERE ts::TIME < '09:45:00'",
     "SELECT id FROM T WHERE d - date '2025-01-01' > 30 ORDER BY id",
 ]
@@ -69,6 +72,10 @@ SUBQUERIES = [
     "FROM T a ORDER BY id",
 ]
 GROUPS = [
+    "SELECT id FROM (SELECT id, x FROM T ORDER BY id LIMIT 2 OFFSET 2) ORDER BY id, x",
+    "SELECT g, round(corr(id + 1e9, x + 1e9), 6) FROM T GROUP BY g ORDER BY g",
+    "SELECT count(x ORDER BY name) FROM T",
+    "SELECT count(*) FROM T GROUP BY ts, ts::DATE",
     "SELECT g, id, sum(x) FROM T WHERE g = 10 GROUP BY ROLLUP (g, id) ORDER BY g, id",
     "SELECT rank() OVER (PARTITION BY g ORDER BY sum(x)) FROM T WHERE g = 10 GROUP BY ROLLUP (g, id) ORDER BY g, id",
     "SELECT g, x, count(*), grouping(g) n FROM T WHERE g = x GROUP BY CUBE (g, x) ORDER BY x, g",
@@ -137,10 +144,9 @@ REFUSED = {
     "SELECT d + (x || ' hours')::INTERVAL FROM T": "cast it to TIMESTAMP",
     "SELECT count(*) OVER (ORDER BY ts RANGE 7 PRECEDING) FROM T": "needs a unit",
     "WITH RECURSIVE r(d) AS (SELECT date '2025-01-01' UNION ALL SELECT d + interval '36 hours' FROM r "
-    "WHERE d < '2025-01-04') SELECT * FROM r": "needs a cast",
+    "WHERE d < '2025-01-04') SELECT * FROM r": "in the recursive term",
     "SELECT (SELECT count(*) FROM (SELECT * FROM T b WHERE b.ts::DATE = a.d) q) FROM T a": "write it as a join",
     "SELECT extract(millisecond FROM ts - d) FROM T": "use epoch",
-    "SELECT to_char(d, 'YYYY-MM') FROM T": "'%Y-%m-%d'",
 }
 
 

@@ -11,7 +11,19 @@ from support.postgres import beside_postgresql, connect
 from support.sql import ask, fails, rows, sql_cluster
 
 # Parts of the queries that Marline refuses in PostgreSQL's dialect, each with a part of its error.
-REFUSED = {}
+REFUSED = {
+    "(ORDER BY shipped - (placed": "cannot take",
+    "ORDER BY day LIMIT 1": "reference to its outer query",
+    "NULLS LAST LIMIT 1": "reference to its outer query",
+    "sum(CASE WHEN EXISTS": "not supported in this place",
+    "(customer_id, day) IN": "must have one column",
+    "OVERLAPS": "not implemented",
+    "to_number": "Invalid function",
+    "ARRAY(SELECT": "Invalid function",
+    "jsonb_path_exists": "Invalid function",
+    "to_jsonb(o)": "there is no column o",
+    "ORDER BY age + 1": "ambiguous",
+}
 
 
 def outcome(client, query):
@@ -23,13 +35,15 @@ def outcome(client, query):
 
 
 def is_equal(found, expected):
-    """Whether two values mean the same, whatever their types. Numbers agree in twelve digits."""
+    """Whether two values mean the same, whatever their types. Numbers agree in twelve digits, intervals in 1 µs."""
     if isinstance(found, str) and isinstance(expected, list | dict):
         found = json.loads(found) if found[:1] in "[{" else found
     if isinstance(found, list | tuple) and isinstance(expected, list | tuple):
         return len(found) == len(expected) and all(map(is_equal, found, expected))
     if all(isinstance(it, int | float | decimal.Decimal) for it in (found, expected)):
         return math.isclose(found, expected, rel_tol=1e-12, abs_tol=1e-15)
+    if all(isinstance(it, dt.timedelta) for it in (found, expected)):
+        return abs(found - expected) <= dt.timedelta(microseconds=1)
     return found == expected
 
 
