@@ -28,7 +28,7 @@ const APPENDICES: [&str; 5] = [
 ];
 
 /// The message for a subquery that cannot be computed.
-pub const SUBQUERY: &str = "this subquery is not supported in this place, or with this reference to its outer query: write it as a join";
+const SUBQUERY: &str = "this subquery is not supported in this place, or with this reference to its outer query: write it as a join";
 /// Texts that show that DataFusion has failed to turn a subquery into a join.
 const SUBQUERIES: [&str; 4] = [
     "<subquery>",
@@ -46,6 +46,13 @@ pub fn message(error: &DataFusionError) -> String {
         cause @ (DataFusionError::NotImplemented(_) | DataFusionError::SchemaError(..))
             if SUBQUERIES.iter().any(|it| cause.to_string().contains(it)) =>
         {
+            SUBQUERY.to_owned()
+        }
+        DataFusionError::Plan(text) if text.contains("subquery can only be used in") => {
+            SUBQUERY.to_owned()
+        }
+        // All names were resolved before. The optimizer has moved a subquery away from the columns of its outer query.
+        _ if lacks_column(error) && error.to_string().contains("Optimizer rule") => {
             SUBQUERY.to_owned()
         }
         DataFusionError::SchemaError(cause, _) if lacks_column(error) => no_column(cause),
@@ -108,6 +115,13 @@ fn no_column(error: &SchemaError) -> String {
     else {
         return error.to_string();
     };
+    let is_visible = valid_fields.iter().any(|it| it.relation == field.relation);
+    if let Some(table) = field.relation.as_ref().filter(|_| !is_visible) {
+        return format!(
+            "{} refers to no table in this place: a subquery in FROM sees a table {table} before it only with LATERAL",
+            field.flat_name()
+        );
+    }
     let mut names: Vec<&str> = Vec::new();
     for column in valid_fields {
         if !names.contains(&column.name.as_str()) {

@@ -1,5 +1,6 @@
 //! The replacement in `regexp_replace`, whose `$` DataFusion misreads.
 
+use datafusion::functions::expr_fn::replace;
 use datafusion::logical_expr::{Expr, lit};
 use regex::Regex;
 
@@ -14,10 +15,15 @@ pub fn correct(expr: &mut Expr) {
     if let Expr::ScalarFunction(call) = expr
         && let ("regexp_replace", [_, pattern, replacement, ..]) =
             (call.func.name(), &mut call.args[..])
-        && let Some(written) = text(replacement).filter(|it| it.contains('$'))
         && let Some(Ok(pattern)) = text(pattern).map(|it| Regex::new(&it))
     {
-        *replacement = lit(with_dollars(&written, &pattern));
+        match text(replacement) {
+            Some(written) => *replacement = lit(with_dollars(&written, &pattern)),
+            None if pattern.captures_len() == 1 => {
+                *replacement = replace(replacement.clone(), lit("$"), lit("$$"))
+            }
+            None => {}
+        }
     }
 }
 

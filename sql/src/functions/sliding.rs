@@ -1,9 +1,9 @@
-//! Sums, means and variances of floating-point numbers in a window that moves or grows.
+//! Sums, means, variances and regressions of floating-point numbers in a window that moves or grows.
 //!
 //! DataFusion subtracts the rows that leave the window. Their rounding errors stay, and so does an infinity. Here a
 //! result is computed from the rows of its window alone, in constant time on average: they are kept in two stacks.
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray};
+use datafusion::arrow::array::{ArrayRef, AsArray};
 use datafusion::arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::logical_expr::function::AccumulatorArgs;
@@ -15,20 +15,40 @@ use datafusion::logical_expr::{
 type Formula = fn(Moments) -> Option<f64>;
 
 /// The names are those of DataFusion's functions after [`PREFIX`].
-const FUNCTIONS: [(&str, Formula); 6] = [
+const FUNCTIONS: [(&str, Formula); 17] = [
     ("sliding sum", |it| Some(it.sum)),
     ("sliding avg", |it| Some(it.sum / it.count)),
     ("sliding var", |it| it.variance(1.0)),
     ("sliding var_pop", |it| it.variance(0.0)),
     ("sliding stddev", |it| it.variance(1.0).map(f64::sqrt)),
     ("sliding stddev_pop", |it| it.variance(0.0).map(f64::sqrt)),
+    ("sliding covar_samp", |it| {
+        (it.count > 1.0).then(|| it.products / (it.count - 1.0))
+    }),
+    ("sliding covar_pop", |it| Some(it.products / it.count)),
+    ("sliding corr", |it| it.correlation()),
+    ("sliding regr_r2", |it| {
+        it.slope().map(|_| it.correlation().unwrap_or(1.0).powi(2))
+    }),
+    ("sliding regr_slope", |it| it.slope()),
+    ("sliding regr_intercept", |it| {
+        Some(it.mean - it.slope()? * it.other_mean)
+    }),
+    ("sliding regr_avgy", |it| Some(it.mean)),
+    ("sliding regr_avgx", |it| Some(it.other_mean)),
+    ("sliding regr_syy", |it| Some(it.squares)),
+    ("sliding regr_sxx", |it| Some(it.other_squares)),
+    ("sliding regr_sxy", |it| Some(it.products)),
 ];
+/// The position of the first function with two arguments.
+const FIRST_OF_PAIRS: usize = 6;
 const PREFIX: &str = "sliding ";
 
 /// All of these functions.
 pub fn functions() -> impl Iterator<Item = AggregateUDF> {
-    let signature = || Signature::exact(vec![DataType::Float64], Volatility::Immutable);
-    (0..FUNCTIONS.len()).map(move |at| Sliding(at, signature()).into())
+    let types = |at: usize| vec![DataType::Float64; 1 + usize::from(at >= FIRST_OF_PAIRS)];
+    (0..FUNCTIONS.len())
+        .map(move |at| Sliding(at, Signature::exact(types(at), Volatility::Immutable)).into())
 }
 
 /// The function that replaces one of DataFusion, unless that computes exactly with this type.
@@ -51,15 +71,20 @@ struct Moments {
     mean: f64,
     /// The sum of the squared distances from the mean.
     squares: f64,
+    /// The same of the second arguments, and the sum of the products of both distances.
+    other_mean: f64,
+    other_squares: f64,
+    products: f64,
 }
 
 impl Moments {
-    fn of(number: f64) -> Moments {
+    fn of([number, other]: [f64; 2]) -> Moments {
         Moments {
             count: 1.0,
             sum: number,
             mean: number,
-            squares: 0.0,
+            other_mean: other,
+            ..Moments::default()
         }
     }
 
@@ -70,12 +95,28 @@ impl Moments {
         }
         let (count, distance) = (self.count + other.count, other.mean - self.mean);
         let shift = distance * other.count / count;
+        let other_distance = other.other_mean - self.other_mean;
+        let other_shift = other_distance * other.count / count;
         Moments {
+            other_mean: self.other_mean + other_shift,
+            other_squares: self.other_squares
+                + other.other_squares
+                + other_distance * other_shift * self.count,
+            products: self.products + other.products + distance * other_shift * self.count,
             count,
             sum: self.sum + other.sum,
             mean: self.mean + shift,
             squares: self.squares + other.squares + distance * shift * self.count,
         }
+    }
+
+    fn slope(self) -> Option<f64> {
+        (self.other_squares != 0.0).then(|| self.products / self.other_squares)
+    }
+
+    fn correlation(self) -> Option<f64> {
+        let spread = self.squares.sqrt() * self.other_squares.sqrt();
+        (spread != 0.0).then(|| self.products / spread)
     }
 
     fn variance(self, lost_degrees: f64) -> Option<f64> {
@@ -118,7 +159,7 @@ struct Window {
     /// The oldest is last. Each element covers its own number and those before it in this list.
     older: Vec<Moments>,
     /// The newest is last.
-    newer: Vec<f64>,
+    newer: Vec<[f64; 2]>,
     of_newer: Moments,
 }
 
@@ -138,9 +179,16 @@ impl Window {
     }
 }
 
+/// The first and the last argument in the rows in which neither is NULL.
+fn pairs(values: &[ArrayRef]) -> impl Iterator<Item = [f64; 2]> {
+    let [first, last] =
+        [0, values.len() - 1].map(|at| values[at].as_primitive::<Float64Type>().iter());
+    first.zip(last).filter_map(|it| Some([it.0?, it.1?]))
+}
+
 impl Accumulator for Window {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        for number in values[0].as_primitive::<Float64Type>().iter().flatten() {
+        for number in pairs(values) {
             self.newer.extend(self.is_sliding.then_some(number));
             self.of_newer = self.of_newer.merge(Moments::of(number));
         }
@@ -152,7 +200,7 @@ impl Accumulator for Window {
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        for _ in values[0].null_count()..values[0].len() {
+        for _ in pairs(values) {
             if self.older.is_empty() {
                 while let Some(number) = self.newer.pop() {
                     self.older.push(Moments::of(number).merge(self.of_older()));
@@ -175,7 +223,7 @@ impl Accumulator for Window {
     fn size(&self) -> usize {
         size_of::<Window>()
             + self.older.capacity() * size_of::<Moments>()
-            + self.newer.capacity() * size_of::<f64>()
+            + self.newer.capacity() * size_of::<[f64; 2]>()
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {

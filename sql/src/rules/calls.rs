@@ -120,6 +120,16 @@ pub fn unify(scope: &Scope, results: Vec<&mut Expr>) -> Result<()> {
 pub fn fit_aggregate(scope: &mut Scope, mut call: AggregateFunction) -> Result<Expr> {
     let (before, params) = (call.params.args.clone(), &mut call.params);
     let keys = fit_aggregated(scope, &call.func, &mut params.args)?;
+    if params.distinct && call.func.name() == "count" {
+        times::as_lengths(
+            scope,
+            params
+                .args
+                .iter_mut()
+                .filter(|it| times::is_interval(scope, it))
+                .take(1),
+        );
+    }
     params
         .filter
         .iter_mut()
@@ -211,14 +221,23 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
         }
         _ => {}
     }
-    if let [value] = &mut params.args[..]
+    if let [value, ..] = &params.args[..]
         && !params.distinct
         // DataFusion may reverse a growing frame.
         && !(params.window_frame.is_ever_expanding() && params.window_frame.end_bound.is_unbounded())
         && let Some(function) = sliding::replacement(call.fun.name(), &scope.data_type(value))
     {
-        *value = cast(std::mem::take(value), DataType::Float64);
+        for value in &mut params.args {
+            *value = cast(std::mem::take(value), DataType::Float64);
+        }
         call.fun = WindowFunctionDefinition::AggregateUDF(Arc::new(function));
+    }
+    for key in params
+        .partition_by
+        .iter_mut()
+        .filter(|it| times::is_interval(scope, it))
+    {
+        times::as_lengths(scope, [key]);
     }
     let frame = &params.window_frame;
     let is_distance =

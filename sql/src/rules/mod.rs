@@ -60,7 +60,7 @@ fn rewrite_step(scope: &mut Scope, step: LogicalPlan) -> Result<LogicalPlan> {
             | LogicalPlan::Distinct(_)
     );
     scope.enter(&step);
-    let step = step.map_expressions(|expr| match expr {
+    let mut rewrite = |expr| match expr {
         Expr::GroupingSet(_) => expr.map_children(|it| rewrite_named(scope, it)),
         // Its arguments must stay equal to the expressions of the groups.
         Expr::AggregateFunction(ref call) if call.func.name() == "grouping" => {
@@ -68,10 +68,12 @@ fn rewrite_step(scope: &mut Scope, step: LogicalPlan) -> Result<LogicalPlan> {
         }
         _ if has_names => rewrite_named(scope, expr),
         _ => rewrite_expr(scope, expr).map(Transformed::yes),
-    });
+    };
+    // After a change, DataFusion would check a projection at once, before its input has the added cells.
+    let step = step.map_expressions(|expr| rewrite(expr).map(|it| Transformed::no(it.data)));
     let step = steps::fit(scope, step?.data)?;
     let meanings = steps::meanings(scope, &step)?;
-    let step = steps::finish(scope.leave(step)?, columns)?;
+    let step = times::group_by_length(steps::finish(scope.leave(step)?, columns)?)?;
     scope.finished.push(Relation {
         schema: Arc::clone(step.schema()),
         meanings,

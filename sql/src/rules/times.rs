@@ -1,18 +1,26 @@
 //! Operations on dates and intervals, for which DataFusion loses a part of a value or misreads its unit.
 
+use std::sync::Arc;
+
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::functions::core::expr_fn::{get_field, named_struct};
+use datafusion::functions_aggregate::expr_fn::first_value;
 use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{Case, Expr, WindowFrame, WindowFrameBound, cast, lit, when};
+use datafusion::logical_expr::{
+    Aggregate, Case, Distinct, Expr, LogicalPlan, Projection, WindowFrame, WindowFrameBound, cast,
+    ident, lit, when,
+};
 
 use super::scope::{Scope, constant, text_literal};
+use super::written::all_columns;
 use crate::functions::intervals::{self, Function, INTERVAL};
 
 const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
-fn is_interval(scope: &Scope, expr: &Expr) -> bool {
+/// Whether an expression is an interval.
+pub fn is_interval(scope: &Scope, expr: &Expr) -> bool {
     matches!(scope.data_type(expr), DataType::Interval(_))
 }
 
@@ -38,6 +46,32 @@ pub fn as_lengths<'a>(scope: &Scope, values: impl IntoIterator<Item = &'a mut Ex
         *value = Function::Length.call(std::mem::take(value));
     }
     is_converted
+}
+
+/// Lets `GROUP BY` and `DISTINCT` compare intervals by their lengths. A group has the first of its intervals.
+pub fn group_by_length(step: LogicalPlan) -> Result<LogicalPlan> {
+    let (input, mut groups, mut calls) = match &step {
+        LogicalPlan::Aggregate(it) if !matches!(it.group_expr[..], [Expr::GroupingSet(_)]) => {
+            (&it.input, it.group_expr.clone(), it.aggr_expr.clone())
+        }
+        LogicalPlan::Distinct(Distinct::All(input)) => (input, all_columns(input), Vec::new()),
+        _ => return Ok(step),
+    };
+    let (mut columns, count) = (all_columns(&step), calls.len());
+    for (at, (group, (table, field))) in groups.iter_mut().zip(step.schema().iter()).enumerate() {
+        if matches!(field.data_type(), DataType::Interval(_)) {
+            let (value, name) = (std::mem::take(group).unalias(), format!("interval {at}"));
+            calls.push(first_value(value.clone(), Vec::new()).alias(&name));
+            *group = Function::Length.call(value).alias(format!("length {at}"));
+            columns[at] = ident(name).alias_qualified(table.cloned(), field.name());
+        }
+    }
+    if calls.len() == count {
+        return Ok(step);
+    }
+    let groups = Aggregate::try_new(Arc::clone(input), groups, calls)?;
+    Projection::try_new(columns, Arc::new(LogicalPlan::Aggregate(groups)))
+        .map(LogicalPlan::Projection)
 }
 
 /// `greatest` or `least` as a choice by length, if it has intervals.

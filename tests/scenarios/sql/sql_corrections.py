@@ -50,6 +50,15 @@ TIMES = [
     "SELECT to_char(d, 'YYYY-MM') FROM T ORDER BY id ### SELECT strftime(d, '%Y-%m') FROM T ORDER BY id",
     f"SELECT strftime(value, '%d %H') FROM generate_series(date '2025-01-01' + interval '12 hours', {START} + "
     "interval '2 days', interval '1 day') ### VALUES ('01 12'), ('02 12')",
+    *(
+        text.format("(SELECT CASE WHEN id < 3 THEN interval '24 hours' ELSE interval '1 day' END i FROM T)")
+        for text in (
+            "SELECT count(*) FROM {} GROUP BY i",
+            "SELECT count(*) FROM (SELECT DISTINCT i FROM {})",
+            "SELECT count(DISTINCT i) FROM {}",
+            "SELECT count(*) OVER (PARTITION BY i) FROM {}",
+        )
+    ),
     "SELECT id FROM T WHERE ts::TIME < '09:45:00'",
     "SELECT id FROM T WHERE d - date '2025-01-01' > 30 ORDER BY id",
 ]
@@ -103,6 +112,11 @@ OUTER_JOINS = [
     )
 ]
 NUMBERS = [
+    *(
+        f"SELECT round({name}(v, id * id) {SLIDING}, 6) FROM (SELECT id, CASE id WHEN 1 THEN 1e18 ELSE f END v FROM T) "
+        "ORDER BY id DESC LIMIT 1"
+        for name in ("corr", "covar_samp", "covar_pop", "regr_slope", "regr_intercept", "regr_r2", "regr_sxy")
+    ),
     "SELECT -rank() OVER (ORDER BY g) FROM T ORDER BY id",
     "SELECT strftime(d - (row_number() OVER (ORDER BY id) - 1), '%m-%d') FROM T ORDER BY id"
     " ### SELECT strftime(d - (id - 1)::INT, '%m-%d') FROM T ORDER BY id",
@@ -128,6 +142,9 @@ TEXTS = [
     r"SELECT regexp_replace('a 5', '(\d)', '$\1') a, regexp_replace('5 USD', 'USD', '$US') b",
     "SELECT regexp_replace('ab', '(a)(?P<n>b)', '$2$1$$$n') ### SELECT 'ba$b'",
     "SELECT id a, id::VARCHAR, id::DOUBLE b FROM T ORDER BY 1",
+    "SELECT regexp_replace('cost', 'cost', '$' || x) a, regexp_like(name, '.' || '*') b FROM T ORDER BY id"
+    " ### SELECT '$' || x, name = name FROM T ORDER BY id",
+    "SELECT g, max(id) id FROM (SELECT * FROM T) GROUP BY g HAVING min(id) < 2",
     "SELECT regexp_replace('cost', 'cost', '$5.00')",
     "SELECT x::VARCHAR FROM T ORDER BY id, x",
     "SELECT id::VARCHAR a, id b, count(*) FROM T GROUP BY 1, 2 ORDER BY 2",
@@ -141,6 +158,9 @@ REFUSED = {
     "SELECT (SELECT b.id FROM T b WHERE b.g = a.g) FROM T a": "has several rows",
     "SELECT * FROM T a, LATERAL (SELECT DISTINCT g FROM T b WHERE b.id < a.id) s": "only with =",
     "SELECT * FROM T a, LATERAL (SELECT g FROM T b WHERE b.id = a.x ORDER BY g LIMIT 1) s": "write it as a join",
+    "SELECT id FROM T a ORDER BY (SELECT count(*) FROM T b WHERE b.g = a.g)": "reference to its outer query",
+    "SELECT (SELECT count(*) FROM T b WHERE b.id < a.id) FROM T a": "reference to its outer query",
+    "SELECT a.id FROM T a, (SELECT * FROM T b WHERE b.g = a.g) s": "only with LATERAL",
     "SELECT d + (x || ' hours')::INTERVAL FROM T": "cast it to TIMESTAMP",
     "SELECT count(*) OVER (ORDER BY ts RANGE 7 PRECEDING) FROM T": "needs a unit",
     "WITH RECURSIVE r(d) AS (SELECT date '2025-01-01' UNION ALL SELECT d + interval '36 hours' FROM r "
