@@ -56,6 +56,9 @@ const HELD_BYTES_MAX: usize = 4 << 20;
 /// Keys that are written at a time.
 const KEYS_AT_ONCE: usize = 500;
 
+/// Creates a session for the current attempt to run a query.
+pub type Open<'a> = dyn Fn(&Request) -> Result<Session> + Sync + 'a;
+
 /// Runs one query after the other until the process ends.
 pub async fn serve(engine: Arc<Engine>) {
     loop {
@@ -163,9 +166,9 @@ pub async fn attempt_until_done(
         if first_failure.is_some() {
             cluster.retain(engine.channels.answering(&cluster.members).await);
         }
-        let session = Session::new(engine, &cluster, request, strategy)?;
+        let open = |request: &Request| Session::new(engine, &cluster, request, strategy);
         let mut has_sent = false;
-        let Err(error) = execute(engine, request, statement, steps, &session, &mut has_sent).await
+        let Err(error) = execute(engine, request, statement, steps, &open, &mut has_sent).await
         else {
             return Ok(());
         };
@@ -211,9 +214,10 @@ async fn execute(
     request: &Request,
     statement: &Statement,
     steps: &Sender<Step>,
-    session: &Session,
+    open: &Open<'_>,
     has_sent: &mut bool,
 ) -> Result<()> {
+    let session = &open(request)?;
     let (is_explained, sql) = match split_word(&statement.sql) {
         (first, rest) if first.eq_ignore_ascii_case("EXPLAIN") => (true, rest),
         _ => (false, &*statement.sql),
@@ -222,7 +226,7 @@ async fn execute(
         return plan_err!("{NO_FILES}");
     }
     let (mut plan, kinds) = match &request.postgres {
-        Some(wanted) => planner::plan(&engine.config, session, request, wanted, sql).await?,
+        Some(wanted) => planner::plan(&engine.config, session, open, request, wanted, sql).await?,
         None => (
             Plan::new(&engine.config, session, request, sql).await?,
             Vec::new(),
@@ -244,7 +248,6 @@ async fn execute(
     if request.postgres.as_ref().is_some_and(|it| !it.needs_rows) {
         return send_rows(engine, request, statement, steps, &plan, &kinds, has_sent).await;
     }
-    let check_files = || plan.files.iter().try_for_each(InputFile::check);
     let _scans = match plan.reads_keys {
         true => Some(session.begin_scans(request, &plan.rows).await?),
         false => None,
@@ -253,24 +256,10 @@ async fn execute(
         Target::Client => {
             return send_rows(engine, request, statement, steps, &plan, &kinds, has_sent).await;
         }
-        Target::File(name) => {
-            let Some(directory) = &engine.config.output else {
-                return plan_err!(
-                    "SQL may create no files: --sql-output names the directory for them"
-                );
-            };
-            let schema = plan.schema(!name.to_ascii_lowercase().ends_with(".csv"));
-            let mut writer = FileWriter::new(directory, name, statement.rows, &schema)?;
-            let mut batches = start(&plan, &schema, false).await?;
-            while let Some(batch) = batches.next().await {
-                writer.add(&batch?)?;
-            }
-            check_files()?;
-            writer.finish()?
-        }
+        Target::File(name) => write_file(engine, &plan, name, statement.rows).await?,
         Target::Keys(prefix) => {
             let count = write_keys(&plan, prefix, steps, has_sent).await?;
-            check_files()?;
+            plan.files.iter().try_for_each(InputFile::check)?;
             count
         }
     };
@@ -368,6 +357,21 @@ async fn start(
         held.push(Ok(batch));
     }
     Ok(stream::iter(held).boxed())
+}
+
+/// Writes the result to a new file, and returns the number of rows.
+async fn write_file(engine: &Engine, plan: &Plan, name: &str, rows: Option<Rows>) -> Result<usize> {
+    let Some(directory) = &engine.config.output else {
+        return plan_err!("SQL may create no files: --sql-output names the directory for them");
+    };
+    let schema = plan.schema(!name.to_ascii_lowercase().ends_with(".csv"));
+    let mut writer = FileWriter::new(directory, name, rows, &schema)?;
+    let mut batches = start(plan, &schema, false).await?;
+    while let Some(batch) = batches.next().await {
+        writer.add(&batch?)?;
+    }
+    plan.files.iter().try_for_each(InputFile::check)?;
+    writer.finish()
 }
 
 /// Writes each row to a hash: the first column is the name after the prefix, the others are fields.

@@ -83,7 +83,7 @@ impl Fetch {
     /// Parses a statement from its words.
     pub fn parse(words: &[&str]) -> Result<Fetch> {
         let usage = || {
-            let text = "usage: FETCH|MOVE [NEXT|PRIOR|FIRST|LAST|ABSOLUTE n|RELATIVE n|[FORWARD|BACKWARD] [n|ALL]] FROM name";
+            let text = "usage: FETCH [NEXT|PRIOR|FIRST|LAST|ABSOLUTE n|RELATIVE n|[BACKWARD] [n|ALL]] FROM name";
             Failure::new(SYNTAX, text)
         };
         let ([first, direction @ .., "from" | "in", name] | [first, direction @ .., name]) = words

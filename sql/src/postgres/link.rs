@@ -20,13 +20,14 @@ pub const LIMIT: &str = "54000";
 pub const SYNTAX: &str = "42601";
 
 /// The codes for the errors of queries, by a part of their text.
-const CODES: [(&str, &str); 15] = [
+const CODES: [(&str, &str); 16] = [
     ("max number of clients", "53300"),
     ("there is no table", "42P01"),
     ("there is no column", "42703"),
     ("there is no parameter", "42P02"),
     ("Marline has no setting", "42704"),
-    ("already exists", "42P07"),
+    ("exists already", "42P07"),
+    ("overflow of ", "22003"),
     ("Invalid function", "42883"),
     ("Expected: ", SYNTAX),
     ("is not valid for its type", "22P02"),

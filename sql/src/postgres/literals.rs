@@ -7,11 +7,11 @@ use marline_reader::records::excerpt;
 use crate::syntax::dialect;
 
 /// Words that a name can be only in quotes.
-pub const RESERVED: &str = "all and any array as asc between both case cast check collate column constraint create cross \
-    default desc distinct do else end except exists false fetch for foreign from full grant group having ilike in inner \
-    intersect interval into is join lateral leading left like limit natural not null offset on only or order outer \
-    position primary references right row select similar some table then time timestamp to trailing true union unique \
-    user using values when where window with";
+pub const RESERVED: &str = "all and any array as asc between both case cast check collate column constraint create \
+    cross default desc distinct do else end except exists false fetch for foreign from full grant group having ilike \
+    in inner intersect interval into is join lateral leading left like limit natural not null offset on only or order \
+    outer position primary references right row select similar some table then time timestamp to trailing true union \
+    unique user using values when where window with";
 
 /// A text as a literal.
 pub fn quote(text: &str) -> String {

@@ -18,9 +18,10 @@ use super::rows::Wanted;
 use super::{catalog, inference, show, types};
 use crate::config::Config;
 use crate::plan::Plan;
+use crate::query::{self, Open};
 use crate::request::Request;
 use crate::session::Session;
-use crate::{misfit, query};
+use crate::{misfit, zone};
 
 /// Statements in the cache, and the parameters that each may have.
 const CACHED_MAX: usize = 4096;
@@ -42,6 +43,7 @@ fn cache() -> MutexGuard<'static, Cache> {
 struct Planner<'a> {
     config: &'a Config,
     session: &'a Session,
+    open: &'a Open<'a>,
     request: &'a Request,
     binder: Binder<'a>,
     sql: &'a str,
@@ -56,6 +58,7 @@ struct Planner<'a> {
 pub async fn plan(
     config: &Config,
     session: &Session,
+    open: &Open<'_>,
     request: &Request,
     wanted: &Wanted,
     sql: &str,
@@ -70,6 +73,7 @@ pub async fn plan(
     let planner = Planner {
         config,
         session,
+        open,
         request,
         binder: Binder {
             zone: &request.zone,
@@ -113,6 +117,7 @@ impl Planner<'_> {
             open,
             request.db,
             dialect,
+            &request.zone,
             &request.tables,
         ));
         let cached = cache().get(&key).cloned();
@@ -173,14 +178,14 @@ impl Planner<'_> {
     }
 
     async fn bound(&self, kinds: Vec<u32>) -> Result<(Plan, Vec<u32>)> {
-        let sql = (self.binder).bind(self.sql, &self.places, &self.parameters, &kinds)?;
-        Ok((self.of_text(&sql).boxed().await?, kinds))
+        let sql = (self.binder).bind(self.sql, &self.places, self.parameters, &kinds)?;
+        Ok((self.of_text(self.session, &sql).boxed().await?, kinds))
     }
 
-    async fn of_text(&self, sql: &str) -> Result<Plan> {
-        match catalog::plan(self.config, self.session, self.request, sql).await? {
+    async fn of_text(&self, session: &Session, sql: &str) -> Result<Plan> {
+        match catalog::plan(self.config, session, self.request, sql).await? {
             Some(plan) => Ok(plan),
-            None => Plan::new(self.config, self.session, self.request, sql).await,
+            None => Plan::new(self.config, session, self.request, sql).await,
         }
     }
 
@@ -201,8 +206,19 @@ impl Planner<'_> {
                 .map(|it| BTreeSet::from([*it])),
         );
         attempts.extend((summands.len() > 1).then_some(summands));
+        // In the default zone, `now()` and detected times with offsets may have a type without a zone. A
+        // parameter beside them must still keep its offset, so the markers are planned with another name for UTC.
+        let mut request = self.request.clone();
+        if request.zone == zone::UTC {
+            "+00:00".clone_into(&mut request.zone);
+        }
+        let session = (self.open)(&request)?;
         for intervals in attempts {
-            let plan = match self.of_text(&self.with_markers(&intervals)?).boxed().await {
+            let plan = match self
+                .of_text(&session, &self.with_markers(&intervals)?)
+                .boxed()
+                .await
+            {
                 Ok(plan) => plan,
                 Err(error) if self.is_retried(&error) => return Err(error),
                 Err(_) => continue,

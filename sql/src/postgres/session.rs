@@ -173,7 +173,7 @@ impl<'a> Session<'a> {
                 self.link.put(CloseComplete::new())
             }
             Request::Flush(_) => self.flush(true).await,
-            // rust-postgres and asyncpg send data before they learn that `COPY FROM` has failed.
+            // A client may send data before it receives the error of `COPY FROM`.
             Request::Sync(_)
             | Request::CopyData(_)
             | Request::CopyDone(_)

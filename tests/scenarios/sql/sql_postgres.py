@@ -101,6 +101,8 @@ def parameters_without_a_type_get_that_of_their_place_or_stay_text(tmp_path):
             (9, "SELECT age FROM @ WHERE born = %s", "25.03.2017"),
             (9, "SELECT age FROM @ WHERE born = %s", "2017-03-25 +01"),
             (0, "SELECT count(*) FROM @ WHERE age = %s", "n/a"),
+            (True, "SELECT to_timestamp(0) = %s", "1970-01-01 02:00:00+02"),
+            (True, "SELECT TIMESTAMP '1970-01-01 02:00:00' = %s", "1970-01-01 02:00:00+02"),
             ("007", "SELECT %s", "007"),
             (3, "SELECT count(*) FROM %s LIMIT %s", people[1:-1], "1"),
         ]:
@@ -159,6 +161,8 @@ def a_session_continues_after_errors_and_writes_only_outside_of_transactions(tmp
                 ("always 'ISO, MDY'", "SET DateStyle = German"),
                 ("with public", "SET search_path = other"),
                 ("42601", "SELECT 1 +"),
+                ("22012", "SELECT 1 / 0"),
+                ("42P07", "CREATE VIEW twice AS SELECT 1; CREATE VIEW twice AS SELECT 2"),
                 ("42P02", "SELECT $1"),
                 ("no setting work_mem", "SET work_mem = 1"),
                 ("READ COMMITTED", "BEGIN ISOLATION LEVEL SERIALIZABLE"),

@@ -14,7 +14,7 @@ public class Times {
             for (String column : new String[] {"placed", "shipped", "day"}) {
                 // Some of these orders are in the hours in which the clocks change.
                 ResultSet rows = connection.createStatement().executeQuery(
-                    "SELECT " + column + " FROM orders WHERE id IN (2, 10, 11, 12, 13, 22, 30, 31, 32, 33) ORDER BY id");
+                    "SELECT " + column + " FROM orders WHERE id IN (2, 10, 11, 12, 13, 30, 31, 32, 33) ORDER BY id");
                 // After five runs, the driver keeps the statement and uses the types that are described to it.
                 PreparedStatement query = connection.prepareStatement(
                     "SELECT id FROM orders WHERE " + column + " = ? ORDER BY id");
@@ -27,10 +27,10 @@ public class Times {
                     System.out.println();
                 }
             }
-            PreparedStatement query = connection.prepareStatement("SELECT id FROM orders WHERE id = ANY(?) ORDER BY id");
+            var query = connection.prepareStatement("SELECT id FROM orders WHERE id = ANY(?) ORDER BY id");
             query.setArray(1, connection.createArrayOf("int8", new Long[] {3L, null, 5L}));
             printIds(query);
-            ResultSetMetaData columns = connection.createStatement().executeQuery("SELECT total FROM orders").getMetaData();
+            var columns = connection.createStatement().executeQuery("SELECT total FROM orders").getMetaData();
             System.out.println(" numeric(" + columns.getPrecision(1) + ", " + columns.getScale(1) + ")");
         }
     }

@@ -29,8 +29,15 @@ async def use_pool():
             print(await pool.fetch(query, *values))
         async with pool.acquire() as client, client.transaction(readonly=True):
             print([it["id"] async for it in client.cursor("SELECT id FROM items ORDER BY id", prefetch=7)])
+            cursor = await client.cursor("SELECT id FROM items WHERE id > $1 ORDER BY id", 2)
+            print(await cursor.forward(5), await cursor.fetch(2))
             copy = io.BytesIO()
             print(await client.copy_from_query(ORDERS, output=copy, format="csv", header=True), copy.getvalue())
+        async with pool.acquire() as client:
+            # The driver prepares its cached statement again after the type has changed.
+            for value in ("1", "'one'::text"):
+                await client.execute(f"DROP VIEW IF EXISTS latest; CREATE VIEW latest AS SELECT {value} AS a")
+                print(await client.fetch("SELECT a FROM latest"))
 
 
 def with_asyncpg():
