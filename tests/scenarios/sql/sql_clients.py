@@ -42,9 +42,9 @@ def same_lines(actual, expected, what):
     equal(actual, expected, what)
 
 
-def compare(home, *programs):
+def compare(home, *programs, dialect="postgresql"):
     """Runs each program with the port of Marline and with that of PostgreSQL."""
-    with beside_postgresql(home, "postgresql") as servers:
+    with beside_postgresql(home, dialect) as servers:
         for program in programs:
             same_lines(*(run(*program, it.postgres_port, timeout=150) for it in servers), " ".join(map(str, program)))
 
@@ -87,7 +87,9 @@ def node_postgres_sends_parameters_without_types(tmp_path):
 @scenario(only_marline=True, seconds=300)
 def jdbc_finds_the_rows_whose_times_it_has_read_in_berlin_and_new_york(tmp_path):
     java = ["-cp", "/usr/share/java/postgresql.jar", APPS / "Times.java"]
-    compare(tmp_path, *(["java", f"-Duser.timezone={it}", *java] for it in ("Europe/Berlin", "America/New_York")))
+    programs = [["java", f"-Duser.timezone={it}", *java] for it in ("Europe/Berlin", "America/New_York")]
+    for dialect in ("datafusion", "postgresql"):
+        compare(tmp_path, *programs, dialect=dialect)
 
 
 @scenario(only_marline=True, seconds=200)
