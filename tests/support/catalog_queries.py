@@ -23,6 +23,8 @@ GRAFANA = [
             ORDER BY ordinal_position"""
         for name in ("orders", "public.customers")
     ),
+    """SELECT (floor(extract(epoch FROM placed) / 86400) * 86400)::int8 AS "time", sum(total) AS total FROM orders
+        WHERE placed BETWEEN '2026-01-01T00:00:00Z' AND '2026-02-01T10:00:00.123Z' GROUP BY 1 ORDER BY 1""",
 ]
 
 METABASE = [
@@ -53,6 +55,8 @@ METABASE = [
         UNION ALL SELECT relname, attnum - 1, attname, typname, false, false, col_description(m.oid, attnum), false
         FROM pg_class m JOIN pg_attribute ON attrelid = m.oid JOIN pg_type t ON t.oid = atttypid WHERE relkind = 'm'
         ORDER BY 1, 2""",
+    'SELECT TRUE AS "_" FROM "public"."orders" WHERE 1 <> 1 LIMIT 0',
+    'SELECT "public"."paid"."id" AS "id" FROM "public"."paid" ORDER BY "public"."paid"."id" ASC LIMIT 2',
     "SELECT typname FROM pg_type WHERE oid IN (SELECT DISTINCT enumtypid FROM pg_enum)",
     """SELECT t.relname, a.attname FROM pg_constraint k JOIN pg_class t ON t.oid = k.conrelid
         JOIN pg_attribute a ON a.attrelid = t.oid WHERE k.contype = 'f'::char AND a.attnum = ANY(k.conkey)""",
@@ -118,6 +122,7 @@ OTHERS = [
     """SELECT unnest('{a,b}'::text[]), generate_series(5, 1, -2), (information_schema._pg_expandarray('{7}'::int[])).x
         FROM pg_namespace WHERE nspname = 'public'""",
     "SELECT to_regclass('missing'), to_regtype('decimal(4, 1)')::text, pg_size_pretty(123456789::int8)",
+    "SELECT version() IS NULL, current_user, current_user, upper(current_database())",
     # DataFusion computes these.
     f"SELECT column_name, lag(column_name) OVER (ORDER BY ordinal_position) {COLUMNS} ORDER BY 1",
     f"SELECT data_type, avg(ordinal_position)::float8 {COLUMNS} GROUP BY ROLLUP (data_type) ORDER BY 1",

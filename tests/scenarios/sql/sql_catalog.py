@@ -7,11 +7,13 @@ import os
 import pathlib
 import re
 import select
+import shlex
 
 from scenarios.documents.frameworks import installed
 from support import catalog_queries
 from support.harness import check, contains, equal, run, scenario
 from support.postgres import beside_postgresql, connect, is_refused
+from support.server import ROOT
 from support.sql import ask, sql_cluster
 
 APPS = pathlib.Path(__file__).with_name("apps")
@@ -48,7 +50,18 @@ def firsts(client, query):
 @scenario(only_marline=True, seconds=180)
 def psql_describes_tables_and_views_as_postgresql_does(tmp_path):
     with beside_postgresql(tmp_path, "postgresql") as (node, peer):
-        for command in (r"\d orders", r"\d+ customers", r"\d+ public.orders", r"\d paid", r"\dt public.*ers", r"\dv"):
+        declaration = "id INTEGER NOT NULL, price NUMERIC(6, 1) NOT NULL, tags JSONB, small SMALLINT, share REAL"
+        psql(node, f"CREATE TABLE offers ({declaration}) LOCATION 'hash:offer:*'")
+        psql(peer, f"CREATE TABLE offers (key TEXT, {declaration})")
+        for command in (
+            r"\d+ offers",
+            r"\d orders",
+            r"\d+ customers",
+            r"\d+ public.orders",
+            r"\d paid",
+            r"\dt public.*ers",
+            r"\dv",
+        ):
             same(psql(node, command), psql(peer, command))
         for command, expected in {
             r"\l": "0|default|UTF8|C.UTF-8|C.UTF-8||libc|\n",
@@ -79,6 +92,27 @@ def queries_of_bi_tools_have_the_results_of_postgresql(tmp_path):
             equal(node.call("CONFIG", "SET", "sql-dialect", dialect), "OK")
             for query in queries:
                 equal(result(ours, query), result(theirs, query), query)
+        ours.execute("SET sql_dialect = postgresql")
+        query = "SELECT (19.99 * 100)::int AS cents, 3 ^ 2 AS square, '2026-01-01'::timestamptz::text AS t FROM pg_user"
+        equal(result(ours, f"{query} LIMIT 1"), result(theirs, f"{query} LIMIT 1"))
+
+
+@scenario(only_marline=True, seconds=120)
+def the_steps_in_the_guide_give_a_reader_the_data_of_a_chart(tmp_path):
+    guide = (ROOT / "docs/reference/bi-tools.md").read_text()
+    options = ["--sql-dialect", "postgresql"]
+    with sql_cluster(tmp_path, nodes=1, shards=1, options=options, has_postgres=True) as cluster:
+        node = cluster.nodes[0]
+        for command in re.findall(r"redis-cli (.*)", guide):
+            check(node.call(*shlex.split(command)) in (3, "OK"), command)
+        psql(node, re.search(r'-c "(.*)"', guide)[1])
+        with connect(node, user="dashboard", password="dashboard-password") as client:
+            rows = client.execute(re.search(r"SELECT date_trunc.*", guide)[0]).fetchall()
+            equal(
+                [f"{day} {revenue}" for day, revenue in rows],
+                ["2026-03-01 00:00:00+00:00 19.99", "2026-03-02 00:00:00+00:00 250.00"],
+            )
+            is_refused("NOPERM", client.execute, "DROP TABLE orders")
 
 
 @scenario(only_marline=True, seconds=180)
@@ -137,7 +171,7 @@ def the_catalog_shows_a_restricted_user_only_what_describe_shows(tmp_path):
             equal(sorted(firsts(analyst, "SELECT relname FROM pg_class")), sorted(firsts(analyst, "SHOW TABLES")))
             equal(firsts(analyst, "SELECT has_table_privilege('secretary', 'staff', 'select')"), [None])
             equal(firsts(analyst, "SELECT n_live_tup FROM pg_stat_user_tables WHERE relname = 'keys'"), [None])
-            definitions = pathlib.Path(__file__).parents[3] / "sql/src/postgres/catalog"
+            definitions = ROOT / "sql/src/postgres/catalog"
             text = "".join((definitions / it).read_text() for it in ("views.sql", "empty.sql"))
             names = re.findall(r"\n\n(\w+) ", text)
             check(len(names) > 50, f"too few catalogs: {names}")

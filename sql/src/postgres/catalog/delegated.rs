@@ -6,15 +6,26 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Field, Schema};
-use datafusion::common::{DFSchema, DataFusionError, Result};
+use datafusion::common::{DFSchema, DataFusionError, Result, internal_err};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
-use datafusion::sql::sqlparser::ast::{self, Expr, ExprWithAlias, Ident, VisitorMut};
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::{self, Expr, ExprWithAlias, Ident, SetExpr, VisitorMut};
 
 use super::compiler::{Compiler, Typed};
+use super::definitions::parser;
 use super::values::{self, Type, Value};
 use crate::errors;
 use crate::syntax::walk;
+use crate::typing::{self, Typing};
+
+fn column(at: usize) -> Expr {
+    Expr::Identifier(Ident::new(format!("c{at}")))
+}
+
+fn unsupported(cause: DataFusionError) -> DataFusionError {
+    DataFusionError::NotImplemented(errors::message(&cause))
+}
 
 /// Replaces the operands of an expression by the columns `c0`, `c1` and so on. Literals stay.
 #[derive(Default)]
@@ -30,8 +41,8 @@ impl VisitorMut for Operands {
         let is_literal =
             matches!(expr, Expr::Value(it) if !matches!(it.value, ast::Value::Placeholder(_)));
         if self.depth == 1 && !is_literal {
-            let column = Expr::Identifier(Ident::new(format!("c{}", self.found.len())));
-            self.found.push(std::mem::replace(expr, column));
+            self.found
+                .push(std::mem::replace(expr, column(self.found.len())));
         }
         self.depth += 1;
         ControlFlow::Continue(())
@@ -49,8 +60,37 @@ impl Compiler<'_> {
         let (mut operation, mut operands) = (expr.clone(), Operands::default());
         walk::change_expr(&mut operation, &mut operands);
         let operands = self.exprs(&operands.found)?;
-        self.operation(operation, operands)
-            .map_err(|cause| DataFusionError::NotImplemented(errors::message(&cause)))
+        self.operation(operation, operands).map_err(unsupported)
+    }
+
+    /// Lets DataFusion compute a cast, whose operand is compiled already.
+    pub fn delegate_cast(&self, cast: &Expr, operand: Typed) -> Result<Typed> {
+        let mut cast = cast.clone();
+        if let Expr::Cast { expr, .. } = &mut cast {
+            **expr = column(0);
+        }
+        self.operation(cast, vec![operand]).map_err(unsupported)
+    }
+
+    /// An expression with the marks that give it the meaning of the session's dialect.
+    fn marked(&self, expr: Expr) -> Result<Expr> {
+        let mut query = parser("VALUES (NULL)")?.parse_query()?;
+        if let SetExpr::Values(all) = &mut *query.body {
+            all.rows[0].content = vec![expr];
+        }
+        let dialect = self
+            .state
+            .config()
+            .get_extension::<Typing>()
+            .map(|it| it.dialect);
+        let statement = Statement::Statement(Box::new(ast::Statement::Query(query)));
+        if let Statement::Statement(tree) = typing::mark(statement, dialect.unwrap_or_default())
+            && let ast::Statement::Query(query) = *tree
+            && let SetExpr::Values(mut all) = *query.body
+        {
+            return Ok(all.rows.remove(0).content.remove(0));
+        }
+        internal_err!("marks have changed the form of a query")
     }
 
     fn operation(&self, expr: Expr, operands: Vec<Typed>) -> Result<Typed> {
@@ -61,9 +101,13 @@ impl Compiler<'_> {
             kinds.iter().enumerate().map(field),
         )));
         let columns = Arc::new(DFSchema::try_from(Arc::clone(&schema))?);
-        let logical = self
-            .state
-            .create_logical_expr_from_sql_expr(ExprWithAlias { expr, alias: None }, &columns)?;
+        let logical = self.state.create_logical_expr_from_sql_expr(
+            ExprWithAlias {
+                expr: self.marked(expr)?,
+                alias: None,
+            },
+            &columns,
+        )?;
         let context = SimplifyContext::builder()
             .with_schema(Arc::clone(&columns))
             .with_config_options(Arc::clone(self.state.config_options()))

@@ -16,6 +16,7 @@ use super::queries::converted;
 use super::values::{self, Row, Type};
 use crate::config::Config;
 use crate::plan::Plan;
+use crate::query;
 use crate::request::Request;
 use crate::session::Session;
 
@@ -101,7 +102,7 @@ impl Catalog<'_> {
             .await
             .and_then(|it| it.columns())
         {
-            Err(error) if error.to_string().contains("TRYAGAIN") => Err(error),
+            Err(error) if query::is_temporary(&error) => Err(error),
             // A table whose files are missing must not hide the others.
             columns => Ok(columns.unwrap_or_default()),
         }

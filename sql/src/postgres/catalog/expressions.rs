@@ -4,7 +4,8 @@ use std::cmp::Ordering;
 
 use datafusion::common::{DataFusionError, Result, exec_datafusion_err, not_impl_err, plan_err};
 use datafusion::sql::sqlparser::ast::{
-    self, AccessExpr, BinaryOperator, CaseWhen, CastKind, Expr, Query, Subscript, UnaryOperator,
+    self, AccessExpr, BinaryOperator, CaseWhen, CastKind, Expr, Query, SelectItem, Subscript,
+    UnaryOperator,
 };
 
 use super::compiler::{Compiler, Typed};
@@ -103,8 +104,16 @@ pub fn plain_operator(operator: &BinaryOperator) -> BinaryOperator {
     found.unwrap_or_else(|| operator.clone())
 }
 
-/// The name that PostgreSQL gives to a column of a result.
-pub fn column_name(expr: &Expr) -> Option<String> {
+/// The name that PostgreSQL gives to a column of a result; `None` for `*`.
+pub fn item_name(item: &SelectItem) -> Option<String> {
+    match item {
+        SelectItem::UnnamedExpr(expr) => Some(column_name(expr).unwrap_or("?column?".to_owned())),
+        SelectItem::ExprWithAlias { alias, .. } => Some(tree::normalized(alias)),
+        _ => None,
+    }
+}
+
+fn column_name(expr: &Expr) -> Option<String> {
     match expr {
         Expr::Function(call) => Some(last_part(&call.name)),
         Expr::Cast { expr, .. } | Expr::Nested(expr) | Expr::Collate { expr, .. } => {
@@ -114,11 +123,10 @@ pub fn column_name(expr: &Expr) -> Option<String> {
             AccessExpr::Dot(field) => column_name(field),
             AccessExpr::Subscript(_) => column_name(root),
         },
-        Expr::Subquery(query) => match tree::selects(&query.body).first()?.projection.first()? {
-            ast::SelectItem::UnnamedExpr(expr) => column_name(expr),
-            ast::SelectItem::ExprWithAlias { alias, .. } => Some(tree::normalized(alias)),
-            _ => None,
-        },
+        Expr::Subquery(query) => item_name(tree::selects(&query.body).first()?.projection.first()?),
+        Expr::Extract { .. } => Some("extract".to_owned()),
+        Expr::Position { .. } => Some("position".to_owned()),
+        Expr::Substring { .. } => Some("substring".to_owned()),
         Expr::Case { .. } => Some("case".to_owned()),
         Expr::Exists { .. } => Some("exists".to_owned()),
         Expr::Array(_) => Some("array".to_owned()),
@@ -204,10 +212,7 @@ impl Compiler<'_> {
                 data_type,
                 kind: CastKind::Cast | CastKind::DoubleColon,
                 ..
-            } => match Type::named(&data_type.to_string()) {
-                Some(kind) => self.expr_as(value, &kind),
-                None => self.delegate(expr),
-            },
+            } => self.cast(expr, value, Type::named(&data_type.to_string())),
             Expr::Case {
                 operand,
                 conditions,
@@ -231,6 +236,24 @@ impl Compiler<'_> {
             }
             _ => self.predicate(expr),
         }
+    }
+
+    /// `kind`: the target, if the evaluator has that type.
+    fn cast(&mut self, whole: &Expr, operand: &Expr, kind: Option<Type>) -> Result<Typed> {
+        let Some(kind) = kind else {
+            return self.delegate(whole);
+        };
+        let mut value = self.expr(operand)?;
+        // The dialect decides how numbers are rounded, and how times are read and written.
+        if matches!(value.kind, Type::Other(_))
+            || matches!(kind, Type::Other(_)) && !self.is_internal
+        {
+            value = self.delegate_cast(whole, value)?;
+            if let Type::Other(_) = kind {
+                return Ok(value);
+            }
+        }
+        Ok(self.convert(value, &kind))
     }
 
     fn predicate(&mut self, expr: &Expr) -> Result<Typed> {

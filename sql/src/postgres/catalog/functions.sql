@@ -20,6 +20,10 @@ pg_operator_is_visible AS CASE WHEN first IS NOT NULL THEN true END
 
 pg_is_in_recovery pg_is_other_temp_schema pg_relation_is_publishable AS false
 
+-- A session has no process of its own. Superset calls this function before each query in SQL Lab.
+
+pg_backend_pid AS NULL::int4
+
 pg_my_temp_schema AS 0::oid
 
 pg_encoding_to_char AS CASE first::int4 WHEN 6 THEN 'UTF8'::name ELSE '' END

@@ -62,8 +62,22 @@ pub async fn plan(
     let objects = Arc::new(Objects::new(request, wanted));
     if uses.reads_data || uses.catalogs.is_empty() {
         let plain = constants::replace(sql, &session.context.state(), &objects)?;
-        if uses.reads_data || !Uses::of(&plain, request).has_system_functions {
+        if uses.reads_data || !uses.has_system_functions && plain == sql {
             return Plan::new(config, session, request, &plain).await.map(Some);
+        }
+        // A query without tables gets the functions of ordinary queries if its system functions were constants.
+        if !Uses::of(&plain, request).has_system_functions {
+            match Plan::new(config, session, request, &plain).await {
+                Ok(mut plan) => {
+                    plan.names = uses
+                        .names
+                        .filter(|it| it.len() == plan.names.len())
+                        .unwrap_or(plan.names);
+                    return Ok(Some(plan));
+                }
+                Err(error) if !uses.has_system_functions => return Err(error),
+                Err(_) => {}
+            }
         }
     }
     let mut catalog = Catalog {

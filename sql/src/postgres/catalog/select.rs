@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::aggregates::{self, Joined, Order};
 use super::compiler::{Compiler, Env, Outcome, Relation, Rows, Scope, Stop, Typed, evaluate};
 use super::definitions::last_part;
-use super::expressions::column_name;
+use super::expressions::item_name;
 use super::joins::{self, Joins};
 use super::values::{Row, Type, Value};
 use crate::syntax::tree;
@@ -215,13 +215,10 @@ impl Compiler<'_> {
 
     fn output(&mut self, item: &SelectItem) -> Result<Outputs> {
         match item {
-            SelectItem::UnnamedExpr(expr) => Ok(vec![(
-                column_name(expr).unwrap_or("?column?".to_owned()),
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Ok(vec![(
+                item_name(item).unwrap_or_default(),
                 self.expr(expr)?,
             )]),
-            SelectItem::ExprWithAlias { expr, alias } => {
-                Ok(vec![(tree::normalized(alias), self.expr(expr)?)])
-            }
             SelectItem::Wildcard(_) => self.all_columns(None),
             SelectItem::QualifiedWildcard(
                 SelectItemQualifiedWildcardKind::ObjectName(table),

@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::definitions::{SCHEMAS, last_part, parser, quoted};
-use super::expressions::{column_name, plain_operator};
+use super::expressions::{item_name, plain_operator};
 use super::objects::{Objects, REGCLASS, REGTYPE};
 use crate::plan::Plan;
 use crate::postgres::literals::quote;
@@ -74,12 +74,12 @@ impl VisitorMut for Translator<'_> {
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let mut names = Vec::new();
         for item in &mut select.projection {
-            let (expr, name) = match &*item {
-                SelectItem::UnnamedExpr(expr) => {
-                    (expr, column_name(expr).unwrap_or("?column?".to_owned()))
-                }
-                SelectItem::ExprWithAlias { expr, alias } => (expr, tree::normalized(alias)),
-                _ => continue,
+            let (
+                SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. },
+                Some(name),
+            ) = (&*item, item_name(item))
+            else {
+                continue;
             };
             let is_repeated = names.contains(&name);
             if is_repeated || tree::name(expr).is_none() {

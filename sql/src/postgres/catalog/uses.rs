@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::ast::{Expr, Query, Statement, TableFactor, Visit
 
 use super::calls::is_system_function;
 use super::definitions::{SCHEMAS, last_part, parser, qualifier};
+use super::expressions::item_name;
 use super::objects::REFERENCES;
 use super::values::Type;
 use crate::request::Request;
@@ -20,6 +21,8 @@ pub struct Uses {
     pub has_system_functions: bool,
     /// Whether it has other tables than catalogs, or is no query in PostgreSQL's syntax.
     pub reads_data: bool,
+    /// The names that PostgreSQL gives to its result columns; `None` if it has a `*`.
+    pub names: Option<Vec<String>>,
 }
 
 impl Uses {
@@ -28,6 +31,7 @@ impl Uses {
         let mut finder = Finder {
             request,
             own_tables: Vec::new(),
+            is_nested: false,
             uses: Uses::default(),
         };
         match parser(sql)
@@ -45,6 +49,8 @@ struct Finder<'a> {
     request: &'a Request,
     /// The names that `WITH` defines.
     own_tables: Vec<String>,
+    /// Whether further queries are subqueries.
+    is_nested: bool,
     uses: Uses,
 }
 
@@ -52,6 +58,12 @@ impl VisitorMut for Finder<'_> {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        if let (Some(select), false) = (
+            tree::selects(&query.body).first(),
+            std::mem::replace(&mut self.is_nested, true),
+        ) {
+            self.uses.names = select.projection.iter().map(item_name).collect();
+        }
         let own = query.with.iter().flat_map(|it| &it.cte_tables);
         self.own_tables
             .extend(own.map(|it| tree::normalized(&it.alias.name)));

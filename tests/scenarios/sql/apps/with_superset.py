@@ -57,6 +57,8 @@ def show(port):
     [chart] = call("chart/data", {"datasource": {"id": dataset, "type": "table"}, "queries": [query]})["result"]
     assert chart["data"], chart
     print(sorted(json.dumps(it) for it in chart["data"]))
+    sql = "SELECT status, count(*) AS n FROM orders GROUP BY 1 ORDER BY 1"
+    print(call("sqllab/execute/", {"database_id": database, "schema": "public", "sql": sql})["data"])
 
 
 client = start().test_client()
