@@ -111,14 +111,16 @@ OTHERS = [
     f"SELECT DISTINCT ON (data_type) data_type, column_name {COLUMNS} ORDER BY data_type, column_name DESC",
     f"""SELECT column_name, rank() OVER (ORDER BY udt_name), dense_rank() OVER (ORDER BY udt_name),
         row_number() OVER (PARTITION BY udt_name ORDER BY column_name) {COLUMNS} ORDER BY 1""",
-    f"SELECT column_name {COLUMNS} EXCEPT SELECT attname FROM pg_attribute WHERE attrelid = 'paid'::regclass ORDER BY 1",
+    f"""SELECT column_name {COLUMNS}
+        EXCEPT SELECT attname FROM pg_attribute WHERE attrelid = 'paid'::regclass ORDER BY 1""",
     f"SELECT count(*) {COLUMNS} AND numeric_scale NOT IN (1, NULL)",
     f"SELECT count(*) {COLUMNS} AND numeric_scale IS DISTINCT FROM 0 AND ordinal_position > 3",
     "SELECT count(*), max(indnatts), array_agg(indnatts) FROM pg_index WHERE indrelid = 'orders'::regclass",
     """WITH RECURSIVE chain(id, depth) AS (SELECT 'int8[]'::regtype::oid, 0
             UNION ALL SELECT typelem, depth + 1 FROM pg_type, chain WHERE oid = id AND typelem <> 0)
         SELECT id::regtype::text, depth FROM chain ORDER BY depth""",
-    "SELECT s, n FROM unnest(current_schemas(true)) WITH ORDINALITY AS t(s, n) JOIN pg_namespace ON nspname = s ORDER BY 2",
+    """SELECT s, n FROM unnest(current_schemas(true)) WITH ORDINALITY AS t(s, n)
+        JOIN pg_namespace ON nspname = s ORDER BY 2""",
     """SELECT unnest('{a,b}'::text[]), generate_series(5, 1, -2), (information_schema._pg_expandarray('{7}'::int[])).x
         FROM pg_namespace WHERE nspname = 'public'""",
     "SELECT to_regclass('missing'), to_regtype('decimal(4, 1)')::text, pg_size_pretty(123456789::int8)",
@@ -126,7 +128,8 @@ OTHERS = [
     # DataFusion computes these.
     f"SELECT column_name, lag(column_name) OVER (ORDER BY ordinal_position) {COLUMNS} ORDER BY 1",
     f"SELECT data_type, avg(ordinal_position)::float8 {COLUMNS} GROUP BY ROLLUP (data_type) ORDER BY 1",
-    f"""SELECT format_type(atttypid, NULL), t.typname FROM pg_catalog.pg_type t RIGHT JOIN pg_attribute ON atttypid = t.oid
+    f"""SELECT format_type(atttypid, NULL), t.typname FROM pg_catalog.pg_type t
+        RIGHT JOIN pg_attribute ON atttypid = t.oid
         WHERE attrelid = {ORDERS} AND attnum > 0 AND current_user = 'default' ORDER BY attnum""",
     # System functions beside keys.
     "SELECT current_user, id, pg_catalog.current_database(), current_schema FROM orders WHERE id = 1",

@@ -174,6 +174,14 @@ impl Compiler<'_> {
                         .into())
                 })
             }
+            _ => return self.general(name, arguments),
+        })
+    }
+
+    /// Compiles a call of one of the [`GENERAL`] functions.
+    fn general(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed> {
+        let count = arguments.len();
+        Ok(match (name, count) {
             ("pg_typeof", 1) => Typed::constant(Type::Int(REGTYPE), arguments[0].kind.id().into()),
             ("json_build_object", _) if count.is_multiple_of(2) => {
                 let sent = arguments.into_iter().map(|it| {

@@ -20,6 +20,9 @@ use super::values::{Row, Type, Value};
 /// Tables in one `FROM`: each has a bit in a mask.
 const TABLES_MAX: usize = 60;
 
+/// Rows by their keys; `None` for a pending key.
+type Index = HashMap<Option<Value>, Vec<Row>>;
+
 /// An operand of `AND`.
 struct Condition {
     test: Typed,
@@ -87,12 +90,8 @@ fn key(key: &Typed, env: &Env) -> Outcome<Option<Value>> {
 
 impl Step {
     /// The rows of its table that may satisfy their own conditions, by their keys.
-    fn index(
-        &self,
-        left: &[Row],
-        env: &Env,
-    ) -> Outcome<(Vec<Row>, HashMap<Option<Value>, Vec<Row>>)> {
-        let (mut all, mut index) = (Vec::new(), HashMap::<_, Vec<_>>::new());
+    fn index(&self, left: &[Row], env: &Env) -> Outcome<(Vec<Row>, Index)> {
+        let (mut all, mut index) = (Vec::new(), Index::new());
         let mut parts = vec![Row::default(); left.len() + 1];
         for row in (self.relation.rows)(&env.with(left))?.iter() {
             parts[left.len()] = Row::clone(row);

@@ -80,7 +80,7 @@ fn storage(id: u32) -> [Value; 6] {
         (1 | 64, true) => "c",
         (2, true) => "s",
         _ if id == types::UUID => "c",
-        (8 | 16, _) if id != types::find(types::UUID).map_or(0, |it| it.array) => "d",
+        (8 | 16, _) if plain.is_some_and(|it| it.id != types::UUID) => "d",
         _ => "i",
     };
     let storage = match bytes {
@@ -131,13 +131,13 @@ fn all_types(_: &Objects) -> Vec<Row> {
 
 /// The columns of all tables. A table that has not been surveyed has a single row, with pending values.
 fn columns(objects: &Objects) -> Vec<Row> {
-    let describe = |number: u32, field: &Field| {
+    let describe = |table: &Table, number: u32, field: &Field| {
         let (kind, modifier) = types::of_column(field, objects.dialect);
         let digits = objects::digits(modifier.into());
         let own = [
             number.into(),
             field.name().clone().into(),
-            (!field.is_nullable()).into(),
+            (table.query.is_none() && !field.is_nullable()).into(),
             Value::Int(modifier.into()),
             digits.map(|it| Value::Int(it.0)).into(),
             digits.map(|it| Value::Int(it.1)).into(),
@@ -149,7 +149,7 @@ fn columns(objects: &Objects) -> Vec<Row> {
         let all: Vec<_> = match &table.columns {
             Some(fields) => (1..)
                 .zip(fields)
-                .map(|(number, it)| describe(number, it))
+                .map(|(number, it)| describe(table, number, it))
                 .collect(),
             None => vec![[(); 2].map(|()| [(); 6].map(|()| Value::Pending(index)))],
         };

@@ -1,7 +1,7 @@
 //! Answers queries of `pg_catalog` and `information_schema`, with which clients list tables and columns.
 //!
 //! ```text
-//!   query ─▶ uses ─┬─ catalogs ─▶ compiler ─┬─▶ evaluation ⇄ surveys of the tables whose columns it needs
+//!   query ─▶ uses ─┬─ catalogs ─▶ compiler ─┬─▶ evaluation ⇄ surveys of tables
 //!                  │                        └─ unsupported ─▶ translation ─▶ DataFusion
 //!                  └─ keys or files ─▶ constants ─▶ DataFusion
 //! ```

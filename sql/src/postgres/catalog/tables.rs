@@ -39,7 +39,32 @@ pub fn rename(columns: &mut [(String, Type)], alias: &TableAlias) {
 impl Compiler<'_> {
     /// Compiles a table, and returns its names as well.
     pub fn table(&mut self, factor: &TableFactor) -> Result<(Part, Relation)> {
-        let (name, alias, mut relation) = match factor {
+        let (name, alias, mut relation) = self.factor(factor)?;
+        alias
+            .iter()
+            .for_each(|it| rename(&mut relation.columns, it));
+        let columns = relation
+            .columns
+            .iter()
+            .map(|it| (it.0.clone(), it.1.clone().known()))
+            .collect();
+        let name = alias.as_ref().map_or(name, |it| tree::normalized(&it.name));
+        Ok((
+            Part {
+                name,
+                columns,
+                hidden: Vec::new(),
+            },
+            relation,
+        ))
+    }
+
+    /// The own name of a table, its alias, and its rows.
+    fn factor<'f>(
+        &mut self,
+        factor: &'f TableFactor,
+    ) -> Result<(String, &'f Option<TableAlias>, Relation)> {
+        Ok(match factor {
             TableFactor::Table {
                 name,
                 alias,
@@ -100,24 +125,7 @@ impl Compiler<'_> {
                 (String::new(), alias, relation?)
             }
             _ => return not_impl_err!("{factor} is not supported in this query of the catalog"),
-        };
-        alias
-            .iter()
-            .for_each(|it| rename(&mut relation.columns, it));
-        let columns = relation
-            .columns
-            .iter()
-            .map(|it| (it.0.clone(), it.1.clone().known()))
-            .collect();
-        let name = alias.as_ref().map_or(name, |it| tree::normalized(&it.name));
-        Ok((
-            Part {
-                name,
-                columns,
-                hidden: Vec::new(),
-            },
-            relation,
-        ))
+        })
     }
 
     fn named_table(&mut self, whole: &ObjectName) -> Result<Relation> {

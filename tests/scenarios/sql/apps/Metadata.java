@@ -5,7 +5,9 @@ import java.sql.*;
 public class Metadata {
     static void print(ResultSet rows) throws SQLException {
         while (rows.next()) {
-            for (int at = 1; at <= rows.getMetaData().getColumnCount(); at++) System.out.print(rows.getString(at) + "|");
+            for (int at = 1; at <= rows.getMetaData().getColumnCount(); at++) {
+                System.out.print(rows.getString(at) + "|");
+            }
             System.out.println();
         }
     }
@@ -15,9 +17,11 @@ public class Metadata {
     }
 
     public static void main(String[] arguments) throws SQLException {
-        try (Connection connection = DriverManager.getConnection("jdbc:postgresql://127.0.0.1:" + arguments[0] + "/0?user=default")) {
+        String address = "jdbc:postgresql://127.0.0.1:" + arguments[0] + "/0?user=default";
+        try (Connection connection = DriverManager.getConnection(address)) {
             DatabaseMetaData catalog = connection.getMetaData();
-            System.out.println(connection.getSchema() + connection.getTransactionIsolation() + catalog.getMaxColumnNameLength());
+            System.out.println(connection.getSchema() + connection.getTransactionIsolation());
+            System.out.println(catalog.getMaxColumnNameLength());
             System.out.println(catalog.getDefaultTransactionIsolation() + " " + (catalog.getSQLKeywords() != null));
             find(catalog.getCatalogs(), 1, "0");
             find(catalog.getTypeInfo(), 1, "timestamptz");
@@ -37,8 +41,10 @@ public class Metadata {
             print(catalog.getUDTs(null, "public", "%", new int[] {Types.DISTINCT}));
 
             for (String column : new String[] {"placed", "shipped", "day"}) {
-                ResultSet rows = connection.createStatement().executeQuery("SELECT " + column + " FROM orders WHERE id IN (2, 11, 30, 31, 33) ORDER BY id");
-                PreparedStatement query = connection.prepareStatement("SELECT id FROM orders WHERE " + column + " = ? ORDER BY id");
+                ResultSet rows = connection.createStatement().executeQuery(
+                    "SELECT " + column + " FROM orders WHERE id IN (2, 11, 30, 31, 33) ORDER BY id");
+                PreparedStatement query = connection.prepareStatement(
+                    "SELECT id FROM orders WHERE " + column + " = ? ORDER BY id");
                 while (rows.next()) {
                     System.out.println(rows.getMetaData().getColumnTypeName(1) + " " + rows.getTimestamp(1));
                     query.setTimestamp(1, rows.getTimestamp(1));
@@ -47,7 +53,8 @@ public class Metadata {
                     print(query.executeQuery());
                 }
             }
-            PreparedStatement query = connection.prepareStatement("SELECT id, placed::date FROM orders WHERE id = ANY(?) ORDER BY id");
+            PreparedStatement query = connection.prepareStatement(
+                "SELECT id, placed::date FROM orders WHERE id = ANY(?) ORDER BY id");
             query.setArray(1, connection.createArrayOf("int8", new Long[] {2L, 3L}));
             print(query.executeQuery());
         }
