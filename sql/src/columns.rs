@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
-use datafusion::common::{Result, plan_datafusion_err, plan_err};
+use datafusion::common::{Result, plan_err};
 use datafusion::execution::SessionStateBuilder;
 use datafusion::logical_expr::{DdlStatement, LogicalPlan};
-use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{self, ColumnOption, DataType};
+use datafusion::sql::sqlparser::ast::{ColumnOption, DataType};
 
 use crate::functions::declared::Column;
 use crate::request::Dialect;
@@ -29,32 +28,18 @@ pub async fn of_files(text: &str) -> Result<SchemaRef> {
 /// # Errors
 /// The text is no list of columns with their types, or has a constraint that cannot be checked.
 pub async fn of_keys(text: &str) -> Result<Vec<Column>> {
-    let invalid = || plan_datafusion_err!("{text} is not a list of columns with their types");
-    let Statement::Statement(tree) = dialect::parse(&format!("CREATE TABLE t {text}"))? else {
-        return Err(invalid());
-    };
-    let ast::Statement::CreateTable(table) = *tree else {
-        return Err(invalid());
-    };
-    let options = table
-        .columns
+    let columns = dialect::parse_columns(text)?;
+    let options = columns
         .iter()
         .flat_map(|it| &it.options)
         .map(|it| &it.option);
-    let others = options
+    let mut others = options
         .filter(|it| !matches!(it, ColumnOption::Null | ColumnOption::NotNull))
         .map(ToString::to_string);
-    if let Some(other) = others
-        .chain(table.constraints.iter().map(ToString::to_string))
-        .next()
-    {
+    if let Some(other) = others.next() {
         return plan_err!("a column of keys may be NOT NULL, but cannot have {other}");
     }
-    if table.query.is_some() || table.columns.is_empty() {
-        return Err(invalid());
-    }
-    let numbered = table
-        .columns
+    let numbered = columns
         .iter()
         .enumerate()
         .map(|(at, it)| format!("c{at} {}", it.data_type));
@@ -64,7 +49,7 @@ pub async fn of_keys(text: &str) -> Result<Vec<Column>> {
     )
     .await?;
     let mut all: Vec<Column> = Vec::new();
-    for (column, field) in table.columns.iter().zip(types.fields()) {
+    for (column, field) in columns.iter().zip(types.fields()) {
         if all.iter().any(|it| {
             fold(&it.name) == fold(&column.name.value) && column.name.quote_style.is_none()
                 || it.name == column.name.value

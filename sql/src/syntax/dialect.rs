@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use datafusion::common::{Result, plan_err};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Query, UnaryOperator};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, ColumnDef, Expr, Query, UnaryOperator};
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
@@ -39,6 +39,19 @@ pub fn parse_expr(sql: &str) -> Result<Expr> {
 /// As [`parse_expr`], for a query.
 pub fn parse_query(sql: &str) -> Result<Box<Query>> {
     Ok(Parser::new(&DEFAULT).try_with_sql(sql)?.parse_query()?)
+}
+
+/// Parses `(name type, ...)`. Unlike in `CREATE TABLE`, a column may be named `key` or `index`.
+///
+/// # Errors
+/// Its syntax is invalid.
+pub fn parse_columns(sql: &str) -> Result<Vec<ColumnDef>> {
+    let mut parser = Parser::new(&DEFAULT).try_with_sql(sql)?;
+    parser.expect_token(&Token::LParen)?;
+    let columns = parser.parse_comma_separated(Parser::parse_column_def)?;
+    parser.expect_token(&Token::RParen)?;
+    parser.expect_token(&Token::EOF)?;
+    Ok(columns)
 }
 
 /// As [`parse`], in any dialect.

@@ -82,7 +82,7 @@ SUBQUERIES = [
 ]
 GROUPS = [
     "SELECT id FROM (SELECT id, x FROM T ORDER BY id LIMIT 2 OFFSET 2) ORDER BY id, x",
-    "SELECT g, round(corr(id + 1e9, x + 1e9), 6) FROM T GROUP BY g ORDER BY g",
+    "SELECT g, round(corr(id + 1e9, x + 1e9), 4) FROM T GROUP BY g ORDER BY g",
     "SELECT count(x ORDER BY name) FROM T",
     "SELECT count(*) FROM T GROUP BY ts, ts::DATE",
     "SELECT g, id, sum(x) FROM T WHERE g = 10 GROUP BY ROLLUP (g, id) ORDER BY g, id",

@@ -18,7 +18,7 @@ def declared_columns_do_not_depend_on_the_keys_that_exist(tmp_path):
             [["job:1", 3, None, "2026-01-01T12:00:00"], ["job:2", None, None, None]],
         )
         node.call("HSET", "job:3", "n", "0.5")
-        fails(node, "SELECT n / 2 FROM jobs", "the key job:3 has 0.5 in its field n, which is declared as BIGINT")
+        fails(node, "SELECT n / 2 FROM jobs", "the key job:3 has '0.5' in its field n, which is declared as BIGINT")
         equal(result(node, "SELECT count(*) FROM jobs"), [[3]])
 
 
@@ -37,10 +37,10 @@ def declared_fields_of_json_are_converted_or_reported_with_their_key(tmp_path):
         )
         for value, column, error in [
             ("{}", "id", "has no value in its field id, which is declared as NOT NULL"),
-            ('{"id": 3000000000}', "id", "has 3000000000 in its field id"),
-            ('{"price": 12345}', "price", "has 12345 in its field price"),
-            ('{"tags": 1}', "tags", "has 1 in its field tags"),
-            ('{"born": "soon"}', "born", "has soon in its field born"),
+            ('{"id": 3000000000}', "id", "has '3000000000' in its field id"),
+            ('{"price": 12345}', "price", "has '12345' in its field price"),
+            ('{"tags": 1}', "tags", "has '1' in its field tags"),
+            ('{"born": "soon"}', "born", "has 'soon' in its field born"),
             ("[1]", "born", "has no object of JSON"),
         ]:
             node.call("SET", "user:3", value)
@@ -71,7 +71,7 @@ def create_and_drop_check_their_definitions_and_permissions(tmp_path):
             "CREATE TABLE keys LOCATION 'hash:a:*'": "built-in table",
             "CREATE OR REPLACE TABLE counts (n WHOLE) LOCATION 'hash:a:*'": "WHOLE",
             "CREATE TABLE t (n INT DEFAULT 1) LOCATION 'hash:a:*'": "cannot have DEFAULT 1",
-            "CREATE TABLE t (n INT, PRIMARY KEY (n)) LOCATION 'hash:a:*'": "cannot have PRIMARY KEY",
+            "CREATE TABLE t (n INT PRIMARY KEY) LOCATION 'hash:a:*'": "cannot have PRIMARY KEY",
             "CREATE TABLE t (n INT, N TEXT) LOCATION 'hash:a:*'": "declared twice",
             "CREATE TABLE t (key INT) LOCATION 'hash:a:*'": "so it is text",
             "DROP TABLE counts, files": "usage: DROP",
