@@ -12,7 +12,7 @@ use crate::functions::declared::Column;
 use crate::request::Dialect;
 use crate::schema::fold;
 use crate::syntax::dialect;
-use crate::typing::Typing;
+use crate::typing::place::Typing;
 use crate::zone;
 
 /// The columns of files.

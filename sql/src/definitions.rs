@@ -104,7 +104,8 @@ impl<'a> Words<'a> {
                 views::query_of(&self.text[start..]).map(|it| format!("AS {}", it.trim()))
             }
             [.., (_, word), (Token::SingleQuotedString(pattern), _)]
-                if self.text[word.clone()].eq_ignore_ascii_case("location") =>
+                if self.text[word.clone()].eq_ignore_ascii_case("location")
+                    && (start == word.start || self.rest[0].0 == Token::LParen) =>
             {
                 Some(
                     format!(

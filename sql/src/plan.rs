@@ -29,7 +29,7 @@ use crate::statement::split_word;
 use crate::syntax::names::Spellings;
 use crate::syntax::parse;
 use crate::tables::{self, Table};
-use crate::typing::{self, Typing};
+use crate::typing::{marks, place::Typing};
 use crate::{laterals, zone};
 
 /// A query that can run.
@@ -338,7 +338,7 @@ async fn to_rows(
     let dialect = typing_of(context).dialect;
     let to_plan = |statement| {
         let marked = aliases::mark(common_columns::mark(statement));
-        state.statement_to_plan(typing::mark(marked, dialect))
+        state.statement_to_plan(marks::mark(marked, dialect))
     };
     let plan = match to_plan(statement.clone()).await {
         Ok(plan) => plan,

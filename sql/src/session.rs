@@ -29,7 +29,7 @@ use crate::request::{Dialect, Request};
 use crate::shards::{Local, Scans};
 use crate::shares;
 use crate::text::scan;
-use crate::typing::Typing;
+use crate::typing::place::Typing;
 use crate::workers::{self, Codec, Members};
 
 /// Bytes of Parquet for each thread that are worth another node: less is read sooner than the parts are combined.

@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::{dialect, macros, tree};
 use crate::request::Dialect;
 use crate::source;
-use crate::typing::Mark;
+use crate::typing::marks::Mark;
 
 /// A column of such a function: its name if it has one of its own, its list, and the function of each element.
 type Column = (Option<&'static str>, String, &'static str);

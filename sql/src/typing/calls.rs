@@ -9,7 +9,8 @@ use datafusion::functions_nested::expr_fn::array_compact;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition};
 
-use super::{Place, cast_to, casts, json, numbers, times};
+use super::place::{Place, cast_to};
+use super::{casts, common, json, numbers, times};
 use crate::functions::postgres::{MATCHED, ROUND_EVEN};
 use crate::functions::{sum, tag};
 use crate::postgres::types::JSONB;
@@ -23,10 +24,11 @@ pub fn rewrite(place: &Place, mut expr: Expr) -> Result<Expr> {
     match &mut expr {
         Expr::Alias(alias) => *alias.expr = rewrite(place, std::mem::take(&mut alias.expr))?,
         Expr::Literal(..) => numbers::narrow(place, &mut expr),
-        Expr::Between(it) => place.unify(vec![&mut it.expr, &mut it.low, &mut it.high])?,
-        Expr::InList(it) => {
-            place.unify([&mut *it.expr].into_iter().chain(&mut it.list).collect())?
-        }
+        Expr::Between(it) => common::unify(place, vec![&mut it.expr, &mut it.low, &mut it.high])?,
+        Expr::InList(it) => common::unify(
+            place,
+            [&mut *it.expr].into_iter().chain(&mut it.list).collect(),
+        )?,
         Expr::Case(case) => {
             let (tested, results): (Vec<_>, Vec<_>) = case
                 .when_then_expr
@@ -34,7 +36,7 @@ pub fn rewrite(place: &Place, mut expr: Expr) -> Result<Expr> {
                 .map(|it| (&mut *it.0, &mut *it.1))
                 .unzip();
             if let Some(operand) = &mut case.expr {
-                place.unify([&mut **operand].into_iter().chain(tested).collect())?;
+                common::unify(place, [&mut **operand].into_iter().chain(tested).collect())?;
             }
             let results: Vec<_> = results
                 .into_iter()
@@ -56,7 +58,7 @@ pub fn rewrite(place: &Place, mut expr: Expr) -> Result<Expr> {
 /// Converts the values among which an operation selects. Returns whether they are `jsonb`.
 fn select(place: &Place, values: Vec<&mut Expr>) -> Result<bool> {
     let is_json = values.iter().any(|it| json::is_json(place, it));
-    place.unify(values).map(|()| is_json)
+    common::unify(place, values).map(|()| is_json)
 }
 
 /// A call of a scalar function; `None` if DataFusion computes it from the converted arguments.
@@ -76,11 +78,11 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
                 is_json.then(|| tag::attach(Expr::ScalarFunction(call.clone()), Some(JSONB)))
             );
         }
-        ("greatest" | "least", all) => place.unify(all.iter_mut().collect())?,
+        ("greatest" | "least", all) => common::unify(place, all.iter_mut().collect())?,
         ("make_array", all)
             if place.is_postgres() && !all.iter().any(|it| json::is_json(place, it)) =>
         {
-            place.unify(all.iter_mut().collect())?;
+            common::unify(place, all.iter_mut().collect())?;
         }
         ("concat" | "concat_ws", all) => {
             let plain = all.iter_mut().filter(|it| !place.data_type(it).is_nested());

@@ -5,7 +5,8 @@ use datafusion::common::Result;
 use datafusion::functions::expr_fn::{left, round};
 use datafusion::logical_expr::{Cast, Expr, lit};
 
-use super::{Place, cast_to, change, json, numbers, times};
+use super::place::{Place, cast_to, change};
+use super::{json, numbers, times};
 use crate::functions::postgres::{DIGITS, ELEMENTS, ROUND_EVEN, SHOW};
 use crate::functions::{jsonb, tag};
 use crate::postgres::types::{ANY_NUMERIC, JSON};

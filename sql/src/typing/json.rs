@@ -10,7 +10,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable, cast};
 use datafusion_functions_json::JSON_UNION_DATA_TYPE;
 use datafusion_functions_json::functions::json_union_to_text;
 
-use super::{Place, change};
+use super::place::{Place, change};
 use crate::functions::postgres::ELEMENTS;
 use crate::functions::rowwise::{Function, Type};
 use crate::functions::{jsonb, tag};

@@ -1,4 +1,4 @@
-//! Adds the operators that let [`Typing`](super::Typing) see an operation with its types.
+//! Adds the operators that let [`Typing`](super::place::Typing) see an operation with its types.
 
 use std::ops::ControlFlow;
 

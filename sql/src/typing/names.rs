@@ -7,7 +7,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{DataType as Name, ExactNumberInfo, TimezoneInfo};
 
-use super::Typing;
+use super::place::Typing;
 use crate::postgres::types::ANY_NUMERIC;
 use crate::request::Dialect;
 

@@ -7,7 +7,7 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
 use datafusion::logical_expr::{Expr, cast, lit};
 
-use super::Place;
+use super::place::Place;
 use crate::postgres::types::ANY_NUMERIC;
 use crate::rules::text_literal;
 

@@ -6,7 +6,8 @@ use datafusion::functions::expr_fn::power;
 use datafusion::logical_expr::planner::{PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
 
-use super::{Place, casts, json, numbers, times};
+use super::place::Place;
+use super::{casts, common, json, numbers, times};
 
 /// Plans an operation, or converts its operands for the planners that follow.
 pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<RawBinaryExpr>> {
@@ -31,7 +32,7 @@ pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<R
         | Operator::Lt
         | Operator::LtEq
         | Operator::Gt
-        | Operator::GtEq => place.unify(vec![left, right]).map(|()| None)?,
+        | Operator::GtEq => common::unify(place, vec![left, right]).map(|()| None)?,
         Operator::StringConcat
             if ![&*left, right]
                 .iter()

@@ -13,7 +13,7 @@ use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
 use datafusion::logical_expr::{Expr, cast, lit};
 use marline_reader::records::excerpt;
 
-use super::{Place, cast_to, change};
+use super::place::{Place, cast_to, change};
 use crate::functions::intervals::{self, INTERVAL};
 use crate::functions::postgres::{FROM_ZONE, IN_ZONE, SCALE};
 use crate::functions::templates;

@@ -205,7 +205,8 @@ def check_files(node, home):
     fails(node, "SELECT * FROM '/etc/passwd'", "/etc/passwd is in no directory of --sql-directories")
     os.symlink("/etc/passwd", home / "link.txt")
     fails(node, "SELECT * FROM 'link.txt'", "is in no directory")
-    fails(node, "CREATE EXTERNAL TABLE t STORED AS CSV LOCATION '/etc/passwd'", "there is no table t")
+    fails(node, "CREATE EXTERNAL TABLE t STORED AS CSV LOCATION '/etc/passwd'", "usage: CREATE")
+    fails(node, "CREATE TABLE t LOCATION '/etc/passwd'", "is in no directory")
     fails(node, "COPY (SELECT 1) TO '/tmp/x.csv'", "DML not supported")
     fails(node, "SELEC 1", "SELEC")
 

@@ -135,7 +135,7 @@ def views_are_stored_like_tables(tmp_path):
         fails(node, "TABLE ADD north AS SELECT nothing FROM users", "there is no column nothing")
         fails(node, "TABLE ADD north AS DROP TABLE users", "must be a query")
         fails(node, "TABLE ADD keys AS SELECT 1", "built-in")
-        fails(node, "TABLE ADD users 'hash:*' (age INT)", "cannot be declared")
+        fails(node, "TABLE ADD users 'hash:*' (age INT DEFAULT 1)", "cannot have DEFAULT")
         node.call("HSET", "hash:0", "age", "19")
         equal(result(node, "SELECT count(*) FROM adults"), [[2]])
         ask(node, "TABLE DROP north")

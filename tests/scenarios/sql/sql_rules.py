@@ -15,7 +15,7 @@ TYPES = [
             "SELECT coalesce(nullif(t, 'NA'), 'none') FROM F ORDER BY t": [["4"], ["20"], ["none"]],
             "SELECT count(*) FROM F WHERE t IN (4, 'NA')": [[2]],
             "SELECT count(*) FROM F a WHERE EXISTS (SELECT 1 FROM F b WHERE a.t = 'NA' OR b.t < a.t)": [[2]],
-            "SELECT EXISTS (SELECT 1 FROM F)": Error("write it as a join"),
+            "SELECT EXISTS (SELECT 1 FROM F)": [[True]],
         },
     ),
     (

@@ -1,0 +1,15 @@
+//! The type of several values together.
+
+use datafusion::common::Result;
+use datafusion::logical_expr::Expr;
+
+use super::place::Place;
+use super::{json, numbers, times};
+
+/// Gives values that are compared, or are results of one expression, the common type that PostgreSQL would choose.
+pub fn unify(place: &Place, mut values: Vec<&mut Expr>) -> Result<()> {
+    let types: Vec<_> = values.iter().map(|it| place.data_type(it)).collect();
+    times::unify(place, &mut values, &types)?;
+    json::unify(place, &mut values)?;
+    numbers::unify(place, &mut values, &types)
+}

@@ -1,0 +1,107 @@
+//! The dialect and the time zone of a query, and the types of the operands in one of its places.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{Column, DFSchema, Result};
+use datafusion::functions::core::expr_fn::arrow_cast;
+use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
+
+use crate::request::Dialect;
+use crate::zone;
+
+/// The dialect and the time zone of a query, and its notices.
+#[derive(Debug)]
+pub struct Typing {
+    pub dialect: Dialect,
+    pub zone: String,
+    notices: Mutex<BTreeSet<&'static str>>,
+}
+
+impl Typing {
+    /// The state before a query is planned.
+    pub fn new(dialect: Dialect, zone: &str) -> Typing {
+        Typing {
+            dialect,
+            zone: zone.to_owned(),
+            notices: Mutex::default(),
+        }
+    }
+
+    fn notices(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns and forgets the places in which PostgreSQL would compute another result.
+    pub fn take_notices(&self) -> Vec<String> {
+        let all = std::mem::take(&mut *self.notices()).into_iter();
+        all.map(|it| format!("{it}, unlike in PostgreSQL: SET sql_dialect = postgresql"))
+            .collect()
+    }
+
+    /// Whether times with any zone are converted to that of the session. By default, those of files keep theirs.
+    pub fn has_one_zone(&self) -> bool {
+        self.dialect == Dialect::Postgres || self.zone != zone::UTC
+    }
+}
+
+/// What the operands of an operation can refer to.
+pub struct Place<'a> {
+    pub typing: &'a Typing,
+    pub schema: &'a DFSchema,
+}
+
+impl Place<'_> {
+    pub fn is_postgres(&self) -> bool {
+        self.typing.dialect == Dialect::Postgres
+    }
+
+    /// Whether PostgreSQL's meaning applies where the dialects differ. `notice` describes the other one.
+    pub fn differs(&self, notice: &'static str) -> bool {
+        if !self.is_postgres() {
+            self.typing.notices().insert(notice);
+        }
+        self.is_postgres()
+    }
+
+    /// The type of an expression; that of NULL if it is invalid, which DataFusion reports later.
+    pub fn data_type(&self, expr: &Expr) -> DataType {
+        match expr.get_type(self.schema) {
+            Ok(DataType::Dictionary(_, values)) => *values,
+            other => other.unwrap_or(DataType::Null),
+        }
+    }
+
+    /// Casts an expression. Unlike a plain cast, the result has another name than its operand.
+    pub fn convert(&self, expr: &mut Expr, to: &DataType) -> Result<()> {
+        *expr = match expr.as_literal() {
+            Some(value) => lit(value.cast_to(to)?),
+            None if self.data_type(expr) == *to => return Ok(()),
+            None => arrow_cast(std::mem::take(expr), lit(to.to_string())),
+        };
+        Ok(())
+    }
+
+    /// The column of a table that an alias hides, or else the alias.
+    pub fn column_of_table(&self, column: Column) -> Column {
+        let mut found = self
+            .schema
+            .qualified_fields_with_unqualified_name(&column.name);
+        found.retain(|it| it.0.is_some());
+        match found[..] {
+            [only] => only.into(),
+            _ => column,
+        }
+    }
+}
+
+/// Replaces an expression by a function of it.
+pub fn change(expr: &mut Expr, function: impl FnOnce(Expr) -> Expr) {
+    *expr = function(std::mem::take(expr));
+}
+
+/// Casts an expression, which keeps its name.
+pub fn cast_to(expr: &mut Expr, to: &DataType) {
+    change(expr, |it| cast(it, to.clone()));
+}
