@@ -8,8 +8,8 @@ use datafusion::execution::SessionStateBuilder;
 use datafusion::logical_expr::{DdlStatement, LogicalPlan};
 use datafusion::sql::sqlparser::ast::{ColumnOption, DataType};
 
+use crate::dialects::Dialect;
 use crate::functions::declared::Column;
-use crate::request::Dialect;
 use crate::schema::fold;
 use crate::syntax::dialect;
 use crate::typing::place::Typing;

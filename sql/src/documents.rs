@@ -152,12 +152,8 @@ impl<'a> Documents<'a> {
         let (rows, texts) = self.texts(self.rows(session, request)?, object, names)?;
         let column = |(column, text): (&Column, Expr)| {
             let value = column.convert(text, key.clone());
-            if column.is_json {
-                tag::attach(value, Some(JSONB))
-            } else {
-                value
-            }
-            .alias(&column.name)
+            tag::declare(value, column.is_json.then_some(JSONB), column.is_required)
+                .alias(&column.name)
         };
         let columns = [ident("key")]
             .into_iter()

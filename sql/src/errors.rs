@@ -37,6 +37,25 @@ const SUBQUERIES: [&str; 4] = [
     "__scalar_sq_",
 ];
 
+/// Parts of the messages of tonic if another engine cannot be reached or stops answering.
+const CONNECTION_ERRORS: [&str; 4] = [
+    "code: '",
+    "transport error",
+    "h2 protocol error",
+    "tcp connect error",
+];
+
+/// Whether another engine was lost. Errors of connections between engines arrive as text.
+pub fn is_lost(error: &DataFusionError) -> bool {
+    let text = error.to_string();
+    CONNECTION_ERRORS.iter().any(|part| text.contains(part))
+}
+
+/// Whether a query is repeated after an error, because an engine or a leader was lost.
+pub fn is_temporary(error: &DataFusionError) -> bool {
+    is_lost(error) || error.to_string().contains("TRYAGAIN")
+}
+
 /// The message for an error.
 pub fn message(error: &DataFusionError) -> String {
     let mut text = match error.find_root() {

@@ -7,7 +7,7 @@
 //! A node starts this program beside itself and gives it its queries. DataFusion plans them, `datafusion-distributed`
 //! spreads them over the engines of all nodes. Each reads the keys of the node beside it, and files that all nodes have.
 //!
-//! - [`node`]: the connection to the node. [`query`]: from the text of a query to its result.
+//! - [`node`], [`serving`]: the connection to the node. [`query`]: from the text of a query to its result.
 //! - [`tables`]: what the names in a query stand for. [`files`], [`text`], [`parquet`], [`keys`], [`shards`]: reading
 //!   them. [`shares`]: the replicas of a shard divide its keys. [`documents`]: fields as columns.
 //! - [`syntax`], [`plan`], [`sift`]: what happens to a query before and after DataFusion plans it.
@@ -23,6 +23,7 @@ mod config;
 mod corrections;
 mod cut;
 mod definitions;
+mod dialects;
 mod documents;
 mod engine;
 mod errors;
@@ -43,6 +44,7 @@ mod query;
 mod request;
 mod rules;
 mod schema;
+mod serving;
 mod session;
 mod shards;
 mod shares;
@@ -89,7 +91,7 @@ fn run() -> Result<(), Box<dyn Error>> {
         let engine = Arc::new(Engine::new(config)?);
         postgres::listener::start(&engine).await?;
         for _ in 0..QUERIES_MAX {
-            tokio::spawn(query::serve(Arc::clone(&engine)));
+            tokio::spawn(serving::serve(Arc::clone(&engine)));
         }
         workers::serve(engine).await
     })

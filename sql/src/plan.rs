@@ -16,12 +16,13 @@ use regex::Regex;
 
 use crate::config::Config;
 use crate::corrections::{self, aliases, common_columns, using::References};
+use crate::dialects::Dialect;
 use crate::errors;
 use crate::files::InputFile;
 use crate::functions::tag;
 use crate::keys::TABLES;
 use crate::misfit::{self, Tables};
-use crate::request::{Dialect, Request};
+use crate::request::Request;
 use crate::rules::{self, postponed};
 use crate::session::Session;
 use crate::sift;
@@ -111,12 +112,17 @@ impl Plan {
             .map(|it| it.detection.layout.as_str())
             .filter(|it| !it.is_empty())
             .collect();
-        let mut layout = layouts.join("; ");
+        let (mut layout, mut tagged) = (layouts.join("; "), self.traits.tagged.iter());
         let describe = |((field, name), meaning): ((&Arc<Field>, &String), &Meaning)| {
             let note = tables.iter().find_map(|it| it.detection.notes.get(name));
             let note = note.map(String::as_str).filter(|it| !it.is_empty());
             let note = Vec::from_iter(note.into_iter().chain(meaning.describe_order())).join("; ");
-            let is_nullable = if field.is_nullable() { "YES" } else { "NO" };
+            let is_nullable =
+                if tagged.next().is_none_or(|it| it.is_nullable()) && field.is_nullable() {
+                    "YES"
+                } else {
+                    "NO"
+                };
             [
                 name.clone(),
                 field.data_type().to_string(),

@@ -5,152 +5,42 @@
 //!                                        ▲                               │ an engine was lost, and the client
 //!                                        └───────────────────────────────┘ has received nothing
 //! ```
-//!
-//! The query ends as soon as the node closes the connection: the client has left.
 
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
-use datafusion::common::{DataFusionError, Result, exec_datafusion_err, exec_err, plan_err};
+use datafusion::common::{Result, exec_datafusion_err, exec_err, plan_err};
 use datafusion::physical_plan::execute_stream;
 use datafusion_distributed::display_plan_ascii;
+use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use futures::{FutureExt, StreamExt};
-use tokio::sync::mpsc::{Sender, channel};
-use tokio::task::JoinSet;
+use tokio::sync::mpsc::Sender;
 
 use crate::engine::Engine;
 use crate::files::InputFile;
-use crate::node::{self, Reply};
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
 use crate::postgres::planner;
 use crate::postgres::rows::Encoder;
 use crate::request::Request;
-use crate::session::{Cluster, Session, Strategy};
+use crate::session::{Cluster, Open, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
-use crate::{definitions, errors, misfit, shares};
+use crate::{errors, misfit, shares};
 
 /// The error of a client that may only read.
-const NO_FILES: &str = "NOPERM INTO a file needs the permission for a command of @write";
+pub const NO_FILES: &str = "NOPERM INTO a file needs the permission for a command of @write";
 /// Time for which a query is repeated after its first failure. A node replaces an engine that hangs after ten seconds.
 const RETRY_TIME: Duration = Duration::from_secs(15);
 /// Attempts during which an engine was lost: the query itself may be the cause.
 const LOSSES_MAX: usize = 3;
 /// Time before a connection to the node is tried again, and before a query without a leader is.
-const PAUSE: Duration = Duration::from_millis(300);
-/// Steps that may wait for the node.
-const STEPS_AHEAD: usize = 4;
-/// Parts of the messages of tonic if another engine cannot be reached or stops answering.
-const CONNECTION_ERRORS: [&str; 4] = [
-    "code: '",
-    "transport error",
-    "h2 protocol error",
-    "tcp connect error",
-];
+pub const PAUSE: Duration = Duration::from_millis(300);
 /// Bytes of a result that are held back while the types of its files follow from a sample.
 const HELD_BYTES_MAX: usize = 4 << 20;
 /// Keys that are written at a time.
 const KEYS_AT_ONCE: usize = 500;
-
-/// Creates a session for the current attempt to run a query.
-pub type Open<'a> = dyn Fn(&Request) -> Result<Session> + Sync + 'a;
-
-/// Runs one query after the other until the process ends.
-pub async fn serve(engine: Arc<Engine>) {
-    loop {
-        if let Ok(mut node) = node::Connection::open(&engine.config.socket).await {
-            while run_next(&engine, &mut node).await.is_ok() {}
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-}
-
-/// Waits for a query and runs it. An error: the connection is closed, and the query cancelled.
-async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Result<()> {
-    let text = node
-        .call(&[b"REPL", b"SQL", b"NEXT"])
-        .await?
-        .map_err(io::Error::other)?;
-    let request = Request::parse(&serde_json::from_slice(&text)?);
-    let is_text = request.connection == Connection::Line;
-    let (sender, mut steps) = channel(STEPS_AHEAD);
-    // Dropped with the query, which ends its tasks on all engines.
-    let mut job = JoinSet::new();
-    job.spawn(run(Arc::clone(engine), request, sender));
-    let (mut has_sent, mut error) = (false, None);
-    loop {
-        let step = tokio::select! {
-            step = steps.recv() => step,
-            () = node.closed() => return Err(io::ErrorKind::ConnectionAborted.into()),
-        };
-        match step {
-            None => break,
-            Some(Step::Rows(bytes)) => {
-                has_sent = true;
-                node.call(&[b"REPL", b"SQL", b"ROWS", &bytes])
-                    .await?
-                    .map_err(io::Error::other)?;
-            }
-            Some(Step::Commands(commands)) => {
-                let replies = node.call_all(&commands).await?;
-                error = replies.into_iter().find_map(Reply::err);
-                if error.is_some() {
-                    break;
-                }
-            }
-        }
-    }
-    steps.close();
-    if error.is_none() {
-        error = match job.join_next().await {
-            Some(Ok(Ok(()))) | None => None,
-            Some(Ok(Err(error))) => Some(match errors::message(&error) {
-                text if text == NO_FILES => text,
-                text => format!("ERR {text}"),
-            }),
-            Some(Err(panic)) => Some(format!("ERR the query has failed: {panic}")),
-        };
-    }
-    let reply = match &error {
-        None => node.call(&[b"REPL", b"SQL", b"END"]).await?,
-        Some(text) => {
-            if has_sent && is_text {
-                node.call(&[b"REPL", b"SQL", b"ROWS", b"\n"])
-                    .await?
-                    .map_err(io::Error::other)?;
-            }
-            node.call(&[b"REPL", b"SQL", b"END", text.as_bytes()])
-                .await?
-        }
-    };
-    reply.map(drop).map_err(io::Error::other)
-}
-
-async fn run(engine: Arc<Engine>, request: Request, steps: Sender<Step>) -> Result<()> {
-    let work = async {
-        if definitions::tag(&request.text).is_some() {
-            return definitions::run(&engine, &request, &steps).boxed().await;
-        }
-        let statement = Statement::parse(&request.text)?;
-        attempt_until_done(&engine, &request, &statement, &steps)
-            .boxed()
-            .await
-    };
-    match engine.config.timeout {
-        None => work.await,
-        Some(timeout) => match tokio::time::timeout(timeout, work).await {
-            Ok(result) => result,
-            Err(_) => exec_err!(
-                "the query took longer than sql-timeout, {} seconds",
-                timeout.as_secs()
-            ),
-        },
-    }
-}
 
 /// Runs a query. While the client has received nothing, it is repeated if an engine or a leader is lost, or if
 /// another [`Strategy`] may succeed.
@@ -172,9 +62,7 @@ pub async fn attempt_until_done(
         else {
             return Ok(());
         };
-        let text = error.to_string();
-        // Errors of connections between engines arrive as text.
-        let is_lost = CONNECTION_ERRORS.iter().any(|part| text.contains(part));
+        let is_lost = errors::is_lost(&error);
         if let Some(next) = strategy
             .after(&error)
             .filter(|_| shares::is_failure(&error) && !has_sent)
@@ -191,7 +79,7 @@ pub async fn attempt_until_done(
         if has_sent {
             return Err(error);
         }
-        if is_temporary(&error) {
+        if errors::is_temporary(&error) {
             if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_TIME && !is_lost {
                 return Err(error);
             }
@@ -200,12 +88,6 @@ pub async fn attempt_until_done(
             strategy = strategy.after(&error).ok_or(error)?;
         }
     }
-}
-
-/// Whether a query is repeated after an error, because an engine or a leader was lost.
-pub fn is_temporary(error: &DataFusionError) -> bool {
-    let text = error.to_string();
-    text.contains("TRYAGAIN") || CONNECTION_ERRORS.iter().any(|part| text.contains(part))
 }
 
 /// `has_sent`: set when the client receives a part of the result.
@@ -296,7 +178,13 @@ async fn send_rows(
         if statement.rows.is_some() {
             return plan_err!("AS cannot change the format of PostgreSQL's protocol");
         }
-        writer.postgres = Some(Encoder::new(plan, kinds, request, wanted)?);
+        writer.postgres = Some(Encoder::new(
+            &plan.columns()?,
+            &plan.notices,
+            kinds,
+            request.dialect,
+            wanted,
+        )?);
     }
     if request.postgres.as_ref().is_none_or(|it| it.needs_rows) {
         let mut batches = start(plan, &schema, request.connection == Connection::Line).await?;

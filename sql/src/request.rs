@@ -2,36 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use crate::dialects::Dialect;
 use crate::output::Connection;
-use crate::postgres::rows::Wanted;
+use crate::postgres::wanted::Wanted;
 use crate::zone;
-
-/// Whose meanings operators, literals and casts have: the setting `sql-dialect`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Dialect {
-    #[default]
-    DataFusion,
-    Postgres,
-}
-
-impl Dialect {
-    /// The dialect for a value of the setting.
-    pub fn named(name: &str) -> Option<Dialect> {
-        [Dialect::DataFusion, Dialect::Postgres]
-            .into_iter()
-            .find(|it| it.name() == name)
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Dialect::DataFusion => "datafusion",
-            Dialect::Postgres => "postgresql",
-        }
-    }
-}
 
 /// A query as the node describes it.
 #[derive(Clone)]

@@ -19,13 +19,14 @@ use serde_json::{Value as Json, json};
 use url::Url;
 
 use crate::cut;
+use crate::dialects::Dialect;
 use crate::engine::Engine;
 use crate::functions::{self, casts};
 use crate::gathered::Gathered;
 use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
 use crate::node;
-use crate::request::{Dialect, Request};
+use crate::request::Request;
 use crate::shards::{Local, Scans};
 use crate::shares;
 use crate::text::scan;
@@ -178,6 +179,9 @@ impl Strategy {
         (next != self).then_some(next)
     }
 }
+
+/// Creates a session for the current attempt to run a query.
+pub type Open<'a> = dyn Fn(&Request) -> Result<Session> + Sync + 'a;
 
 /// See the module.
 #[derive(Clone)]

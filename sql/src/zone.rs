@@ -68,8 +68,12 @@ pub fn split(text: &str) -> Option<(NaiveDateTime, Option<&str>)> {
 
 /// The names of the columns whose first value is a time with an offset.
 pub fn with_offsets(columns: &[(String, Profile)]) -> impl Iterator<Item = String> {
-    let has_offset =
-        |it: &&(String, Profile)| it.1.first.as_deref().and_then(|it| split(it)?.1).is_some();
+    let has_offset = |it: &&(String, Profile)| {
+        it.1.first
+            .as_deref()
+            .and_then(|it| split(it.trim_matches('\''))?.1)
+            .is_some()
+    };
     columns.iter().filter(has_offset).map(|it| it.0.clone())
 }
 

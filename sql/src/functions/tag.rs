@@ -14,7 +14,17 @@ const KEY: &str = "marline:type";
 
 /// The value of `expr` with the type of this object id; `None`: with its type in Arrow.
 pub fn attach(expr: Expr, kind: Option<u32>) -> Expr {
-    ScalarUDF::from(Tag(kind, Signature::any(1, Volatility::Immutable))).call(vec![expr])
+    declare(expr, kind, false)
+}
+
+/// As [`attach`], for a column that may be declared as `NOT NULL`. The optimizer does not rely on that.
+pub fn declare(expr: Expr, kind: Option<u32>, is_required: bool) -> Expr {
+    ScalarUDF::from(Tag(
+        kind,
+        Signature::any(1, Volatility::Immutable),
+        is_required,
+    ))
+    .call(vec![expr])
 }
 
 /// The type that [`attach`] has given to a field.
@@ -30,15 +40,18 @@ pub fn operand(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-/// The same field with the type of another one.
+/// The same field with the type and the `NOT NULL` of another one.
 pub fn copy(field: Field, other: &Field) -> Field {
-    field.with_metadata(HashMap::<_, _>::from_iter(
-        of(other).map(|it| (KEY.to_owned(), it.to_string())),
-    ))
+    let is_nullable = field.is_nullable() && other.is_nullable();
+    field
+        .with_nullable(is_nullable)
+        .with_metadata(HashMap::<_, _>::from_iter(
+            of(other).map(|it| (KEY.to_owned(), it.to_string())),
+        ))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Tag(Option<u32>, Signature);
+struct Tag(Option<u32>, Signature, bool);
 
 impl ScalarUDFImpl for Tag {
     fn name(&self) -> &str {
@@ -60,7 +73,7 @@ impl ScalarUDFImpl for Tag {
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
         let metadata =
             HashMap::<_, _>::from_iter(self.0.map(|it| (KEY.to_owned(), it.to_string())));
-        let field = Field::new(self.name(), args.arg_fields[0].data_type().clone(), true);
+        let field = Field::new(self.name(), args.arg_fields[0].data_type().clone(), !self.2);
         Ok(Arc::new(field.with_metadata(metadata)))
     }
 

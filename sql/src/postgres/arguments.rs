@@ -37,8 +37,10 @@ pub fn decode(bind: &Bind, declared: &[u32], described: &[u32]) -> Result<Vec<Pa
                 Failure::new("22P02", message)
             })
         });
+        // These descriptions stand for other types too, so the type is inferred again.
+        let is_open = declared[at] == 0 && matches!(kind, types::NUMERIC | types::TEXT);
         Ok(Parameter {
-            kind,
+            kind: if is_open { 0 } else { kind },
             text: text.transpose()?,
         })
     };

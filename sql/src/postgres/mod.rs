@@ -30,3 +30,4 @@ pub mod tls;
 pub mod types;
 pub mod values;
 mod variables;
+pub mod wanted;

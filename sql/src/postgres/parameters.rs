@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::literals::{boolean, quote};
 use super::places::{self, Place, Role};
 use super::{arrays, types};
-use crate::request::Dialect;
+use crate::dialects::Dialect;
+use crate::functions::intervals;
 use crate::zone;
 
 /// Digits of a decimal number.
@@ -167,7 +168,7 @@ impl Binder<'_> {
                 of(&format!("{}Z", instant.naive_utc()))
             }
             types::INTERVAL => {
-                let text = Vec::from_iter(trimmed.split(' ').map(with_units)).join(" ");
+                let text = intervals::with_units(trimmed);
                 // Arrow would take a number without a unit for months.
                 let is_valid = text.contains(char::is_alphabetic)
                     && parse_interval_month_day_nano(&text).is_ok();
@@ -254,17 +255,4 @@ fn decimal(text: &str) -> Option<String> {
         && precision <= DIGITS_MAX
         && (whole.bytes().chain(fraction.bytes())).all(|it| it.is_ascii_digit());
     is_valid.then(|| format!("CAST('{text}' AS DECIMAL({precision}, {scale}))"))
-}
-
-/// A word of an interval as Arrow reads it: `1 hours 30 minutes` for `1:30`.
-fn with_units(word: &str) -> String {
-    if !word.contains(':') {
-        return word.to_owned();
-    }
-    let sign = if word.starts_with('-') { "-" } else { "" };
-    let parts = word
-        .trim_start_matches(['+', '-'])
-        .splitn(3, ':')
-        .zip(["hours", "minutes", "seconds"]);
-    Vec::from_iter(parts.map(|(amount, unit)| format!("{sign}{amount} {unit}"))).join(" ")
 }

@@ -14,14 +14,13 @@ use futures::FutureExt;
 
 use super::parameters::{Binder, Parameter};
 use super::places::{self, Place, Role};
-use super::rows::Wanted;
+use super::wanted::Wanted;
 use super::{catalog, inference, show, types};
 use crate::config::Config;
 use crate::plan::Plan;
-use crate::query::{self, Open};
 use crate::request::Request;
-use crate::session::Session;
-use crate::{misfit, zone};
+use crate::session::{Open, Session};
+use crate::{errors, misfit, zone};
 
 /// Statements in the cache, and the parameters that each may have.
 const CACHED_MAX: usize = 4096;
@@ -152,7 +151,7 @@ impl Planner<'_> {
 
     /// Whether the query will be planned again after an error, and may succeed then.
     fn is_retried(&self, error: &DataFusionError) -> bool {
-        query::is_temporary(error) || misfit::tables(error) & !self.session.exact != 0
+        errors::is_temporary(error) || misfit::tables(error) & !self.session.exact != 0
     }
 
     /// The types of all parameters, from the client, their places, and these `inferred` ones.

@@ -1,7 +1,5 @@
 //! Results as the messages `RowDescription` and `DataRow`, with values as text or binary.
 
-use std::collections::BTreeMap;
-
 use bytes::BytesMut;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::cast;
@@ -9,49 +7,11 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{Result, exec_datafusion_err, plan_err};
 use pgwire::messages::Message;
 use pgwire::messages::data::{DataRow, FieldDescription, ParameterDescription, RowDescription};
-use serde::{Deserialize, Serialize};
 
-use super::parameters::Parameter;
+use super::wanted::Wanted;
 use super::{arrays, link, types, values};
-use crate::plan::Plan;
-use crate::request::{Dialect, Request};
+use crate::dialects::Dialect;
 use crate::zone;
-
-/// Begins the comment with [`Wanted`]. It follows the query, because the node examines the first words.
-const MARK: &str = "\n-- postgres ";
-
-/// What a session requests with a query.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Wanted {
-    /// False: only the columns.
-    pub needs_rows: bool,
-    /// The format codes of the columns.
-    pub formats: Vec<i16>,
-    pub parameters: Vec<Parameter>,
-    /// The result of `current_user`. It grants no permissions.
-    pub user: String,
-    /// The dialect, if the session has set one.
-    pub dialect: Option<Dialect>,
-    /// The time zone, as Arrow names it.
-    pub zone: Option<String>,
-    /// The values of the session's settings, by their names in lower case.
-    pub settings: BTreeMap<String, String>,
-}
-
-impl Wanted {
-    /// The text for the node.
-    pub fn append_to(&self, sql: &str) -> String {
-        format!("{sql}{MARK}{}", serde_json::json!(self))
-    }
-
-    /// The reverse of [`append_to`](Self::append_to).
-    pub fn take(text: &mut String) -> Option<Wanted> {
-        let (sql, json) = text.rsplit_once(MARK)?;
-        let wanted = serde_json::from_str(json).ok()?;
-        text.truncate(sql.len());
-        Some(wanted)
-    }
-}
 
 /// Writes a result.
 pub struct Encoder {
@@ -73,26 +33,47 @@ fn put(message: &impl Message, out: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
+/// The type with which an inferred parameter is described. asyncpg takes strings only for `text` and `numeric`, and its
+/// programs for the default dialect pass strings for all parameters. For `numeric` it takes any number too.
+fn described(kind: u32, dialect: Dialect) -> u32 {
+    match types::find(kind).filter(|_| dialect == Dialect::DataFusion) {
+        Some(it) if it.category == 'N' => types::NUMERIC,
+        Some(_) => types::TEXT,
+        None => kind,
+    }
+}
+
 impl Encoder {
-    /// An encoder for the result of a plan whose parameters have the types `kinds`.
+    /// An encoder for the result of a query whose parameters have the types `kinds`.
     ///
     /// # Errors
     /// The columns are too many for the protocol.
-    pub fn new(plan: &Plan, kinds: &[u32], request: &Request, wanted: &Wanted) -> Result<Encoder> {
-        let (columns, mut head) = (plan.columns()?, Vec::new());
+    pub fn new(
+        columns: &[Field],
+        notices: &[String],
+        kinds: &[u32],
+        dialect: Dialect,
+        wanted: &Wanted,
+    ) -> Result<Encoder> {
+        let mut head = Vec::new();
         if i16::try_from(columns.len()).is_err() {
             return plan_err!("a result may have {} columns", i16::MAX);
         }
-        for text in &plan.notices {
+        for text in notices {
             put(&link::notice("NOTICE", "00000", text), &mut head)?;
         }
         if !wanted.needs_rows {
-            put(&ParameterDescription::new(kinds.to_vec()), &mut head)?;
+            put(
+                &ParameterDescription::new(
+                    kinds.iter().map(|it| described(*it, dialect)).collect(),
+                ),
+                &mut head,
+            )?;
         }
         // The client keeps the description for other values of the parameters, which may change the scale.
         let has_modifiers = kinds.is_empty();
         let field = |(at, column): (usize, &Field)| {
-            let (kind, modifier) = types::of_column(column, request.dialect);
+            let (kind, modifier) = types::of_column(column, dialect);
             FieldDescription::new(
                 column.name().replace('\0', "\u{fffd}"),
                 0,
@@ -112,8 +93,8 @@ impl Encoder {
         Ok(Encoder {
             head,
             columns,
-            dialect: request.dialect,
-            instant_type: zone::instant_type(&request.zone),
+            dialect,
+            instant_type: zone::instant_type(wanted.zone.as_deref().unwrap_or(zone::UTC)),
         })
     }
 

@@ -22,8 +22,8 @@ use super::link::{Failure, LIMIT, Link, Result, SYNTAX, UNSUPPORTED, VIOLATION};
 use super::parameters::{Binder, Parameter};
 use super::relay::Relay;
 use super::results::Rows;
-use super::rows::Wanted;
 use super::settings::Settings;
+use super::wanted::Wanted;
 use super::{arguments, places, types};
 use crate::{definitions, errors};
 
@@ -332,7 +332,9 @@ impl<'a> Session<'a> {
             kinds
                 .iter_mut()
                 .zip(&rows.parameters)
-                .for_each(|(kind, it)| *kind = *it);
+                .zip(&portal.parameters)
+                .filter(|it| it.1.kind == 0)
+                .for_each(|((kind, it), _)| *kind = *it);
             portal.result = matches!(portal.action, Action::Query(_)).then_some(rows);
         }
         self.link.put(ParameterDescription::new(kinds.clone()))?;

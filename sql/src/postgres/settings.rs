@@ -11,11 +11,9 @@ use pgwire::messages::startup::ParameterStatus;
 
 use super::link::{self, Failure, Link, Result, SYNTAX, UNSUPPORTED};
 use super::variables::{self, APPLICATION, DIALECT, MESSAGES, READ_ONLY, TIMEOUT, USER, ZONE};
-use crate::request::Dialect;
+use crate::dialects::Dialect;
 use crate::zone;
 
-/// The version of PostgreSQL whose catalog clients may expect.
-pub const VERSION: &str = "15.0";
 /// Savepoints whose settings are kept. JDBC can set one before each statement.
 const SAVEPOINTS_MAX: usize = 100;
 /// Words of a statement for transactions that need no action.

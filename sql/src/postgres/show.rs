@@ -3,8 +3,8 @@
 use datafusion::common::{Result, plan_err};
 
 use super::literals::word;
-use super::rows::Wanted;
 use super::variables;
+use super::wanted::Wanted;
 use crate::plan::Plan;
 use crate::session::Session;
 use crate::statement::split_word;

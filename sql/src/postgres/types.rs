@@ -2,8 +2,8 @@
 
 use datafusion::arrow::datatypes::{DataType, Field};
 
+use crate::dialects::Dialect;
 use crate::functions::tag;
-use crate::request::Dialect;
 
 pub const BOOL: u32 = 16;
 pub const BYTEA: u32 = 17;

@@ -13,8 +13,8 @@ use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::common::Result;
 
 use super::{arrays, types};
+use crate::dialects::Dialect;
 use crate::functions::intervals;
-use crate::request::Dialect;
 use crate::zone;
 
 const TEXT_OPTIONS: FormatOptions =

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use super::link::{Failure, Result, UNSUPPORTED};
 use super::literals::boolean;
-use super::settings::VERSION;
 use crate::zone;
 
+/// The version of PostgreSQL whose catalog clients may expect.
+pub const VERSION: &str = "15.0";
 pub const APPLICATION: &str = "application_name";
 pub const DIALECT: &str = "sql_dialect";
 pub const MESSAGES: &str = "client_min_messages";

@@ -16,7 +16,7 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, Tokenizer};
 
-use crate::request;
+use crate::dialects;
 
 const DEFAULT: Marline = Marline { is_postgres: false };
 
@@ -25,7 +25,7 @@ const DEFAULT: Marline = Marline { is_postgres: false };
 /// # Errors
 /// Its syntax is invalid, or there are several.
 pub fn parse(sql: &str) -> Result<Statement> {
-    parse_as(sql, request::Dialect::default())
+    parse_as(sql, dialects::Dialect::default())
 }
 
 /// Parses an expression that Marline has written itself.
@@ -55,8 +55,8 @@ pub fn parse_columns(sql: &str) -> Result<Vec<ColumnDef>> {
 }
 
 /// As [`parse`], in any dialect.
-pub fn parse_as(sql: &str, dialect: request::Dialect) -> Result<Statement> {
-    let is_postgres = dialect == request::Dialect::Postgres;
+pub fn parse_as(sql: &str, dialect: dialects::Dialect) -> Result<Statement> {
+    let is_postgres = dialect == dialects::Dialect::Postgres;
     let mut statements = DFParserBuilder::new(sql)
         .with_dialect(&Marline { is_postgres })
         .build()?

@@ -15,7 +15,7 @@ use marline_reader::values::DIGITS_MAX;
 use super::mentions::Mentions;
 use super::titles::Titles;
 use super::{aggregates, dialect, paths, postgres, tree, views, walk};
-use crate::request::Dialect;
+use crate::dialects::Dialect;
 use crate::source::Source;
 
 /// Parts of dates that DuckDB has as functions.

@@ -11,9 +11,9 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::{macros, rows, titles, tree, walk};
+use crate::dialects::Dialect;
 use crate::functions::intervals;
 use crate::postgres::arrays;
-use crate::request::Dialect;
 use crate::source;
 
 /// Rewrites a statement.

@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::{dialect, macros, tree};
-use crate::request::Dialect;
+use crate::dialects::Dialect;
 use crate::source;
 use crate::typing::marks::Mark;
 

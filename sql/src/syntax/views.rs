@@ -14,7 +14,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::{dialect, tree, walk};
-use crate::request::Dialect;
+use crate::dialects::Dialect;
 use crate::statement::split_word;
 
 /// Views that may be defined by one another.

@@ -42,6 +42,13 @@ pub fn rewrite(place: &Place, mut expr: Expr) -> Result<Expr> {
                 .into_iter()
                 .chain(case.else_expr.as_deref_mut())
                 .collect();
+            let is_number =
+                |it: &&mut Expr| text_literal(it).is_some_and(|it| it.parse::<f64>().is_ok());
+            if results.iter().any(is_number)
+                && results.iter().any(|it| place.data_type(it).is_numeric())
+            {
+                place.differs("a number in quotes makes the result of CASE a text");
+            }
             if select(place, results)? {
                 return Ok(tag::attach(expr, Some(JSONB)));
             }

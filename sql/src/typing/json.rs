@@ -19,6 +19,10 @@ use crate::rules::text_literal;
 
 /// Whether an expression is a `jsonb` or a `json`.
 pub fn is_json(place: &Place, expr: &Expr) -> bool {
+    // The result of an operator has no tag, and its type takes long to compute.
+    if matches!(expr, Expr::BinaryExpr(_)) {
+        return false;
+    }
     let kind = expr
         .to_field(place.schema)
         .ok()

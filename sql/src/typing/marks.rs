@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::ast::{
     Expr, OrderByKind, Query, Select, SelectItem, SetExpr, Value, VisitorMut,
 };
 
-use crate::request::Dialect;
+use crate::dialects::Dialect;
 use crate::syntax::{tree, walk};
 
 /// What the operand of such an operator is.
@@ -81,20 +81,21 @@ impl VisitorMut for Marker {
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         if self.0 == Dialect::Postgres {
             values(select).for_each(mark_number);
-            let mut aliases = Aliases::of(select);
-            select
-                .having
-                .iter_mut()
-                .for_each(|it| walk::change_expr(it, &mut aliases));
         }
+        let mut aliases = Aliases::of(select, self.0);
+        select
+            .having
+            .iter_mut()
+            .for_each(|it| walk::change_expr(it, &mut aliases));
         ControlFlow::Continue(())
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
-        if self.0 != Dialect::Postgres {
-            return ControlFlow::Continue(());
-        }
-        let recursive = query.with.iter_mut().filter(|it| it.recursive);
+        let is_postgres = self.0 == Dialect::Postgres;
+        let recursive = query
+            .with
+            .iter_mut()
+            .filter(|it| it.recursive && is_postgres);
         for table in recursive.flat_map(|it| &mut it.cte_tables) {
             if let SetExpr::SetOperation { left, .. } = &mut *table.query.body
                 && let SetExpr::Select(first) = &mut **left
@@ -106,13 +107,13 @@ impl VisitorMut for Marker {
             &mut *query.body,
             query.order_by.as_mut().map(|it| &mut it.kind),
         ) {
-            (SetExpr::Values(all), _) => all
+            (SetExpr::Values(all), _) if is_postgres => all
                 .rows
                 .iter_mut()
                 .flat_map(|it| it.iter_mut())
                 .for_each(mark_number),
             (SetExpr::Select(select), Some(OrderByKind::Expressions(keys))) => {
-                let mut aliases = Aliases::of(select);
+                let mut aliases = Aliases::of(select, self.0);
                 for key in keys
                     .iter_mut()
                     .filter(|it| tree::name(tree::unwrapped(&it.expr)).is_none())
@@ -156,23 +157,53 @@ impl VisitorMut for Marker {
 }
 
 /// Marks the names in an expression that are also aliases of its `SELECT`.
-struct Aliases(Vec<String>);
+struct Aliases {
+    names: Vec<String>,
+    dialect: Dialect,
+    /// The enclosing expressions in which no name is marked.
+    depth: usize,
+}
 
 impl Aliases {
-    fn of(select: &Select) -> Aliases {
+    fn of(select: &Select, dialect: Dialect) -> Aliases {
         let alias = |item: &SelectItem| match item {
-            SelectItem::ExprWithAlias { alias, .. } => Some(tree::normalized(alias)),
+            SelectItem::ExprWithAlias { alias, expr } if tree::name(expr) != Some(alias) => {
+                Some(tree::normalized(alias))
+            }
             _ => None,
         };
-        Aliases(select.projection.iter().filter_map(alias).collect())
+        Aliases {
+            names: select.projection.iter().filter_map(alias).collect(),
+            dialect,
+            depth: 0,
+        }
+    }
+
+    /// DataFusion needs the names in a row or a path themselves. In the default dialect, an aggregate reads the column.
+    fn skips(&self, expr: &Expr) -> bool {
+        match expr {
+            Expr::Function(_) => self.dialect == Dialect::DataFusion,
+            _ => matches!(
+                expr,
+                Expr::Tuple(_) | Expr::CompoundFieldAccess { .. } | Expr::Subquery(_)
+            ),
+        }
     }
 }
 
 impl VisitorMut for Aliases {
     type Break = ();
 
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        self.depth += usize::from(self.skips(expr));
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if matches!(expr, Expr::Identifier(name) if self.0.contains(&tree::normalized(name))) {
+        self.depth -= usize::from(self.skips(expr));
+        if self.depth == 0
+            && matches!(expr, Expr::Identifier(name) if self.names.contains(&tree::normalized(name)))
+        {
             Mark::Column.add(expr);
         }
         ControlFlow::Continue(())

@@ -8,8 +8,8 @@ use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{DataType as Name, ExactNumberInfo, TimezoneInfo};
 
 use super::place::Typing;
+use crate::dialects::Dialect;
 use crate::postgres::types::ANY_NUMERIC;
-use crate::request::Dialect;
 
 impl Typing {
     fn data_type(&self, name: &Name) -> Option<DataType> {

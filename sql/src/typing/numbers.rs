@@ -77,8 +77,7 @@ pub fn unify(place: &Place, values: &mut [&mut Expr], types: &[DataType]) -> Res
 }
 
 /// Keeps the notices for an arithmetic operation in the default dialect.
-fn notice(place: &Place, operands: [&Expr; 2], is_division: bool) {
-    let types = operands.map(|it| place.data_type(it));
+fn notice(place: &Place, operands: [&Expr; 2], types: &[DataType; 2], is_division: bool) {
     let is_exact = |at: usize| {
         types[at].is_numeric() && (!types[at].is_floating() || operands[at].as_literal().is_some())
     };
@@ -112,14 +111,19 @@ pub fn compute(
     left: &mut Expr,
     operator: &Operator,
     right: &mut Expr,
+    mut types: [DataType; 2],
 ) -> Result<Option<Expr>> {
     if !place.is_postgres() {
-        notice(place, [left, right], *operator == Operator::Divide);
+        notice(place, [left, right], &types, *operator == Operator::Divide);
         return Ok(None);
     }
-    let types = [place.data_type(left), place.data_type(right)];
     unify(place, &mut [left, right], &types)?;
-    let types = [place.data_type(left), place.data_type(right)];
+    for (own, literal) in types
+        .iter_mut()
+        .zip([left.as_literal(), right.as_literal()])
+    {
+        *own = literal.map_or(own.clone(), ScalarValue::data_type);
+    }
     if !types.iter().all(DataType::is_numeric) {
         return Ok(None);
     }
@@ -130,13 +134,13 @@ pub fn compute(
     let [one, other] = types.each_ref().map(scale);
     Ok(match operator {
         Operator::Divide if has_float => Some(divide_floats(left.clone(), right.clone())),
-        Operator::Multiply | Operator::Divide if one.max(other) > SCALE_MAX => {
+        Operator::Multiply | Operator::Divide if !has_float && one.max(other) > SCALE_MAX => {
             place.convert(left, &DataType::Float64)?;
             place.convert(right, &DataType::Float64)?;
             None
         }
         Operator::Divide if has_decimal => Some(divide(place, left.clone(), right.clone())?),
-        Operator::Multiply if one + other > SCALE_MAX => {
+        Operator::Multiply if !has_float && one + other > SCALE_MAX => {
             place.convert(left, &DataType::Decimal256(WIDE_DIGITS / 2, one))?;
             place.convert(right, &DataType::Decimal256(WIDE_DIGITS / 2, other))?;
             Some(cast(left.clone() * right.clone(), ANY_NUMERIC))

@@ -23,10 +23,13 @@ pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<R
         | Operator::Minus
         | Operator::Multiply
         | Operator::Divide
-        | Operator::Modulo => match times::compute(place, left, op, right)? {
-            None => numbers::compute(place, left, op, right)?,
-            result => result,
-        },
+        | Operator::Modulo => {
+            let types = [place.data_type(left), place.data_type(right)];
+            match types.iter().any(DataType::is_temporal) {
+                true => times::compute(place, left, op, right, &types)?,
+                false => numbers::compute(place, left, op, right, types)?,
+            }
+        }
         Operator::Eq
         | Operator::NotEq
         | Operator::Lt

@@ -8,7 +8,7 @@ use datafusion::common::{Column, DFSchema, Result};
 use datafusion::functions::core::expr_fn::arrow_cast;
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
 
-use crate::request::Dialect;
+use crate::dialects::Dialect;
 use crate::zone;
 
 /// The dialect and the time zone of a query, and its notices.
@@ -90,7 +90,12 @@ impl Place<'_> {
             .qualified_fields_with_unqualified_name(&column.name);
         found.retain(|it| it.0.is_some());
         match found[..] {
-            [only] => only.into(),
+            [only]
+                if column.relation.is_none()
+                    && self.differs("an alias hides a column in HAVING and ORDER BY") =>
+            {
+                only.into()
+            }
             _ => column,
         }
     }

@@ -99,9 +99,9 @@ pub fn compute(
     left: &mut Expr,
     operator: &Operator,
     right: &mut Expr,
+    types: &[DataType; 2],
 ) -> Result<Option<Expr>> {
-    let types = [place.data_type(left), place.data_type(right)];
-    let [one, other] = &types;
+    let [one, other] = types;
     let scale = |span: &Expr, factor: &Expr, divisor: &Expr| {
         Some(SCALE.call([span, factor, divisor].map(Expr::clone)))
     };
@@ -120,21 +120,23 @@ pub fn compute(
                 *right = cast(text, INTERVAL);
             }
         }
-        Operator::Minus if !types.iter().any(is_span) => unify(place, &mut [left, right], &types)?,
+        Operator::Minus if !types.iter().any(is_span) => unify(place, &mut [left, right], types)?,
         _ => {}
     }
-    for (date, span, own, beside) in [(0, &*right, one, other), (1, &*left, other, one)]
-        .map(|it| (it.0, constant(it.1), it.2, it.3))
-    {
-        let has_hours = matches!(span, Some(ScalarValue::IntervalMonthDayNano(Some(it))) if !intervals::has_whole_days(it));
-        if *own == DataType::Date32 && is_span(beside) && (has_hours || place.is_postgres()) {
-            cast_to(
-                if date == 0 { &mut *left } else { &mut *right },
-                &zone::LOCAL,
-            );
-        }
+    match (one, other) {
+        (DataType::Date32, _) if is_span(other) => fit_date(place, left, right),
+        (_, DataType::Date32) if is_span(one) => fit_date(place, right, left),
+        _ => {}
     }
     Ok(None)
+}
+
+/// Makes a date a timestamp if its sum with an interval is one.
+fn fit_date(place: &Place, date: &mut Expr, span: &Expr) {
+    let has_hours = matches!(constant(span), Some(ScalarValue::IntervalMonthDayNano(Some(it))) if !intervals::has_whole_days(it));
+    if has_hours || place.is_postgres() {
+        cast_to(date, &zone::LOCAL);
+    }
 }
 
 /// Converts a `timestamptz` to the time that the clocks of the session show. A cast would return that in UTC.
@@ -174,9 +176,7 @@ fn at_zone(place: &Place, name: Expr, mut time: Expr) -> Result<Expr> {
     };
     let there = cast(time, DataType::Timestamp(unit, Some(zone)));
     Ok(match own {
-        DataType::Timestamp(_, Some(own)) if *own == place.typing.zone => {
-            to_local_time(vec![there])
-        }
+        DataType::Timestamp(_, Some(_)) => to_local_time(vec![there]),
         _ if place.typing.has_one_zone() => cast(
             there,
             DataType::Timestamp(unit, Some(place.typing.zone.as_str().into())),

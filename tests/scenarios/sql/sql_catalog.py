@@ -50,7 +50,7 @@ def firsts(client, query):
 @scenario(only_marline=True, seconds=180)
 def psql_describes_tables_and_views_as_postgresql_does(tmp_path):
     with beside_postgresql(tmp_path, "postgresql") as (node, peer):
-        declaration = "id INTEGER, price NUMERIC(6, 1), tags JSONB, small SMALLINT, share REAL"
+        declaration = "id INTEGER NOT NULL, price NUMERIC(6, 1), tags JSONB, small SMALLINT, share REAL"
         psql(node, f"CREATE TABLE offers ({declaration}) LOCATION 'hash:offer:*'")
         psql(peer, f"CREATE TABLE offers (key TEXT, {declaration})")
         for command in (

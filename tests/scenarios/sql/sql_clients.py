@@ -186,3 +186,18 @@ def postgres_fdw_reads_foreign_tables(tmp_path):
             contains(warnings[0], "WARNING this transaction of postgres_fdw is READ COMMITTED")
             is_refused("0A000", wrapper.execute, "BEGIN ISOLATION LEVEL SERIALIZABLE")
             is_refused("0A000", other.execute, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+
+
+@scenario(only_marline=True, seconds=200)
+def in_the_default_dialect_asyncpg_passes_numbers_and_still_strings(tmp_path):
+    with beside_postgresql(tmp_path, "datafusion") as (node, _):
+        found = run(*python("asyncpg_strings"), node.postgres_port)
+        equal(found.splitlines(), ["6 6", "[2, 4] [2, 4]", "70 70", "[22] [3, 6, 10]", "[1, 2]"])
+
+
+@scenario(only_marline=True, seconds=200)
+def detected_times_with_an_offset_are_shown_in_the_zone_of_the_session(tmp_path):
+    with beside_postgresql(tmp_path, "datafusion") as (node, _):
+        query = "SELECT placed, extract(hour FROM placed) FROM 'hash:orders:*' WHERE id = 1"
+        equal(run(*psql(node, query)), "2026-01-01 00:00:13|0\n")
+        equal(run(*psql(node, "SET TIME ZONE 'Europe/Berlin'", query)), "SET\n2026-01-01 01:00:13+01|1\n")

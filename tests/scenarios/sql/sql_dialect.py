@@ -85,7 +85,10 @@ def the_dialect_of_postgresql_has_its_results_more_often_than_duckdb(tmp_path):
     with beside_postgresql(tmp_path, "postgresql") as (node, peer), connect(node) as client:
         with connect(peer, dbname="0") as reference:
             compare(client, reference, QUERIES + FURTHER)
-            right, in_duckdb = sum(all(it not in query for it in REFUSED) for query in QUERIES), right_in_duckdb(reference)
+            right, in_duckdb = (
+                sum(all(it not in query for it in REFUSED) for query in QUERIES),
+                right_in_duckdb(reference),
+            )
         print(f"of {len(QUERIES)} queries, {right} are right; in DuckDB {in_duckdb}")
         check(right > in_duckdb, f"{right} right queries, and {in_duckdb} in DuckDB")
 

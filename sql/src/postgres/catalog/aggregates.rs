@@ -9,20 +9,12 @@ use datafusion::sql::sqlparser::ast::{
     OrderBySort, WindowType,
 };
 
-use super::compiler::{Compiler, Env, Outcome, Typed, evaluate};
+use super::compiler::{Aggregate, Compiler, Env, Fold, Order, Outcome, Typed, Window, evaluate};
 use super::values::{BIGINT, Row, TEXT, Type, Value};
 use crate::syntax::tree;
 
 /// The rows of the tables in `FROM` that belong together.
 pub type Joined = Vec<Row>;
-
-/// Expressions to sort by.
-#[derive(Default)]
-pub struct Order {
-    keys: Vec<Typed>,
-    /// Whether each key is descending, and whether its nulls are first.
-    directions: Vec<(bool, bool)>,
-}
 
 impl Order {
     /// The order that `items` describe. `keys`: their compiled expressions.
@@ -85,19 +77,6 @@ pub fn group(rows: Vec<Joined>, keys: &[Typed], env: &Env) -> Outcome<Vec<Vec<Jo
     Ok(groups)
 }
 
-/// Computes an aggregate from the arguments in each row.
-type Fold = fn(Vec<Vec<Value>>) -> Result<Value>;
-
-/// A call of an aggregate function.
-pub struct Aggregate {
-    fold: Fold,
-    arguments: Vec<Typed>,
-    filter: Option<Typed>,
-    order: Order,
-    is_distinct: bool,
-    keeps_nulls: bool,
-}
-
 impl Aggregate {
     /// Its result for a group.
     pub fn compute(&self, rows: &[Joined], env: &Env) -> Outcome<Value> {
@@ -150,13 +129,6 @@ fn join_texts(all: Vec<Vec<Value>>) -> Result<Value> {
     Ok((!all.is_empty())
         .then(|| pieces.filter_map(Value::text).collect::<String>())
         .into())
-}
-
-/// A call of `row_number`, `rank` or `dense_rank`.
-pub struct Window {
-    name: String,
-    partition: Vec<Typed>,
-    order: Order,
 }
 
 impl Window {

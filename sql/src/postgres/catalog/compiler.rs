@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use datafusion::common::{DataFusionError, Result, exec_datafusion_err, not_impl_err, plan_err};
 use datafusion::execution::SessionState;
 
-use super::aggregates::{Aggregate, Window};
 use super::objects::Objects;
 use super::values::{Row, Type, Value};
 
@@ -184,6 +183,34 @@ pub struct Part {
     pub columns: Vec<(String, Type)>,
     /// The columns in `USING`, which only qualified names denote.
     pub hidden: Vec<String>,
+}
+
+/// Expressions to sort by.
+#[derive(Default)]
+pub struct Order {
+    pub keys: Vec<Typed>,
+    /// Whether each key is descending, and whether its nulls are first.
+    pub directions: Vec<(bool, bool)>,
+}
+
+/// Computes an aggregate from the arguments in each row.
+pub type Fold = fn(Vec<Vec<Value>>) -> Result<Value>;
+
+/// A call of an aggregate function.
+pub struct Aggregate {
+    pub fold: Fold,
+    pub arguments: Vec<Typed>,
+    pub filter: Option<Typed>,
+    pub order: Order,
+    pub is_distinct: bool,
+    pub keeps_nulls: bool,
+}
+
+/// A call of `row_number`, `rank` or `dense_rank`.
+pub struct Window {
+    pub name: String,
+    pub partition: Vec<Typed>,
+    pub order: Order,
 }
 
 /// The names in a `SELECT`. At run time, three rows follow those of `parts`: the results of its aggregates, of its

@@ -2,6 +2,7 @@
 //!
 //! This works on tokens, so the rest of a query keeps its text, whatever its dialect.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 
@@ -117,6 +118,8 @@ pub fn replace(sql: &str, state: &SessionState, objects: &Objects) -> Result<Str
     let word = |at: usize| words.get(at).map_or(";", |it| &*it.0);
     // For each open parenthesis, whether its result columns are being listed.
     let (mut lists, mut text, mut copied, mut at) = (vec![false], String::new(), 0, 0);
+    // DataFusion rejects two columns with the same name.
+    let mut names = BTreeSet::new();
     while let Some((own, bytes)) = words.get(at) {
         let before = word(at.wrapping_sub(1));
         let is_qualified = own == "pg_catalog" && word(at + 1) == "." && at + 2 < words.len();
@@ -134,6 +137,7 @@ pub fn replace(sql: &str, state: &SessionState, objects: &Objects) -> Result<Str
             if lists.last() == Some(&true)
                 && ["select", "distinct", ","].contains(&before)
                 && is_last
+                && names.insert(word(name))
             {
                 text += &format!(" AS \"{}\"", word(name));
             }
@@ -149,6 +153,7 @@ pub fn replace(sql: &str, state: &SessionState, objects: &Objects) -> Result<Str
             _ if own == "select" || CLAUSES.contains(&&**own) => {
                 lists.pop();
                 lists.push(own == "select");
+                names.clear();
             }
             _ => {}
         }

@@ -17,7 +17,7 @@ use super::definitions::parser;
 use super::values::{self, Type, Value};
 use crate::errors;
 use crate::syntax::walk;
-use crate::typing::{self, Typing};
+use crate::typing::{marks, place::Typing};
 
 fn column(at: usize) -> Expr {
     Expr::Identifier(Ident::new(format!("c{at}")))
@@ -84,7 +84,7 @@ impl Compiler<'_> {
             .get_extension::<Typing>()
             .map(|it| it.dialect);
         let statement = Statement::Statement(Box::new(ast::Statement::Query(query)));
-        if let Statement::Statement(tree) = typing::mark(statement, dialect.unwrap_or_default())
+        if let Statement::Statement(tree) = marks::mark(statement, dialect.unwrap_or_default())
             && let ast::Statement::Query(query) = *tree
             && let SetExpr::Values(mut all) = *query.body
         {

@@ -15,8 +15,8 @@ use super::objects::Objects;
 use super::queries::converted;
 use super::values::{self, Row, Type};
 use crate::config::Config;
+use crate::errors;
 use crate::plan::Plan;
-use crate::query;
 use crate::request::Request;
 use crate::session::Session;
 
@@ -102,7 +102,7 @@ impl Catalog<'_> {
             .await
             .and_then(|it| it.columns())
         {
-            Err(error) if query::is_temporary(&error) => Err(error),
+            Err(error) if errors::is_temporary(&error) => Err(error),
             // A table whose files are missing must not hide the others.
             columns => Ok(columns.unwrap_or_default()),
         }

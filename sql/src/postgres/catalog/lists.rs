@@ -5,8 +5,8 @@ use datafusion::arrow::datatypes::Field;
 use super::objects::{self, Objects, Table};
 use super::values::{Row, Value};
 use crate::postgres::literals::RESERVED;
-use crate::postgres::settings::VERSION;
 use crate::postgres::types;
+use crate::postgres::variables::VERSION;
 
 /// The columns that [`storage`] adds to a row.
 macro_rules! with_storage {

@@ -6,11 +6,12 @@ use datafusion::arrow::datatypes::Field;
 use datafusion::common::{Result, plan_err};
 
 use super::definitions::RELATIONS;
+use crate::dialects::Dialect;
 use crate::keys::TABLES;
 use crate::postgres::literals::{identifier, name_parts};
-use crate::postgres::rows::Wanted;
 use crate::postgres::types;
-use crate::request::{Dialect, Request};
+use crate::postgres::wanted::Wanted;
+use crate::request::Request;
 use crate::syntax::views;
 
 pub const REGPROC: u32 = 24;

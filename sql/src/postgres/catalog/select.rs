@@ -8,8 +8,10 @@ use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, GroupByExpr, OrderByExpr, Select, SelectItem, SelectItemQualifiedWildcardKind,
 };
 
-use super::aggregates::{self, Joined, Order};
-use super::compiler::{Compiler, Env, Outcome, Relation, Rows, Scope, Stop, Typed, evaluate};
+use super::aggregates::{self, Joined};
+use super::compiler::{
+    Compiler, Env, Order, Outcome, Relation, Rows, Scope, Stop, Typed, evaluate,
+};
 use super::definitions::last_part;
 use super::expressions::item_name;
 use super::joins::{self, Joins};

@@ -44,6 +44,28 @@ def with_asyncpg():
     asyncio.run(use_pool())
 
 
+async def use_strings():
+    import asyncpg
+
+    async with asyncpg.create_pool(URL, min_size=1, max_size=1) as pool:
+
+        async def ids(query, *values):
+            return [it[0] for it in await pool.fetch(f"SELECT id FROM {query}", *values)]
+
+        print(*[await pool.fetchval("SELECT $1::int + 1", it) for it in (5, "5")])
+        print(*[await ids("customers WHERE age > $1 ORDER BY 1 LIMIT $2", it, 2) for it in (40.5, "40")])
+        capped = "SELECT max(CASE WHEN age > 60 THEN $1 ELSE age END) FROM customers"
+        print(*[await pool.fetchval(capped, it) for it in (70, "70")])
+        print(
+            await ids("orders WHERE day = $1", "2026-07-01"), await ids("customers WHERE active = $1 ORDER BY 1", "f")
+        )
+        print(await ids("customers WHERE id = ANY($1) ORDER BY 1", [1, 2]))
+
+
+def with_asyncpg_strings():
+    asyncio.run(use_strings())
+
+
 def with_psycopg():
     import psycopg
 

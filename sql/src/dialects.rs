@@ -1,0 +1,28 @@
+//! The dialects of SQL.
+
+use serde::{Deserialize, Serialize};
+
+/// Whose meanings operators, literals and casts have: the setting `sql-dialect`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Dialect {
+    #[default]
+    DataFusion,
+    Postgres,
+}
+
+impl Dialect {
+    /// The dialect for a value of the setting.
+    pub fn named(name: &str) -> Option<Dialect> {
+        [Dialect::DataFusion, Dialect::Postgres]
+            .into_iter()
+            .find(|it| it.name() == name)
+    }
+
+    /// The value of the setting.
+    pub fn name(self) -> &'static str {
+        match self {
+            Dialect::DataFusion => "datafusion",
+            Dialect::Postgres => "postgresql",
+        }
+    }
+}

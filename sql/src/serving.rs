@@ -1,0 +1,115 @@
+//! Takes statements from the node, and passes their results on.
+//!
+//! A statement ends as soon as the node closes the connection: the client has left.
+
+use std::io;
+use std::sync::Arc;
+
+use datafusion::common::{Result, exec_err};
+use futures::FutureExt;
+use tokio::sync::mpsc::{Sender, channel};
+use tokio::task::JoinSet;
+
+use crate::engine::Engine;
+use crate::node::{self, Reply};
+use crate::output::{Connection, Step};
+use crate::query::{NO_FILES, PAUSE, attempt_until_done};
+use crate::request::Request;
+use crate::statement::Statement;
+use crate::{definitions, errors};
+
+/// Steps that may wait for the node.
+const STEPS_AHEAD: usize = 4;
+
+/// Runs one query after the other until the process ends.
+pub async fn serve(engine: Arc<Engine>) {
+    loop {
+        if let Ok(mut node) = node::Connection::open(&engine.config.socket).await {
+            while run_next(&engine, &mut node).await.is_ok() {}
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Waits for a query and runs it. An error: the connection is closed, and the query cancelled.
+async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Result<()> {
+    let text = node
+        .call(&[b"REPL", b"SQL", b"NEXT"])
+        .await?
+        .map_err(io::Error::other)?;
+    let request = Request::parse(&serde_json::from_slice(&text)?);
+    let is_text = request.connection == Connection::Line;
+    let (sender, mut steps) = channel(STEPS_AHEAD);
+    // Dropped with the query, which ends its tasks on all engines.
+    let mut job = JoinSet::new();
+    job.spawn(run(Arc::clone(engine), request, sender));
+    let (mut has_sent, mut error) = (false, None);
+    loop {
+        let step = tokio::select! {
+            step = steps.recv() => step,
+            () = node.closed() => return Err(io::ErrorKind::ConnectionAborted.into()),
+        };
+        match step {
+            None => break,
+            Some(Step::Rows(bytes)) => {
+                has_sent = true;
+                node.call(&[b"REPL", b"SQL", b"ROWS", &bytes])
+                    .await?
+                    .map_err(io::Error::other)?;
+            }
+            Some(Step::Commands(commands)) => {
+                let replies = node.call_all(&commands).await?;
+                error = replies.into_iter().find_map(Reply::err);
+                if error.is_some() {
+                    break;
+                }
+            }
+        }
+    }
+    steps.close();
+    if error.is_none() {
+        error = match job.join_next().await {
+            Some(Ok(Ok(()))) | None => None,
+            Some(Ok(Err(error))) => Some(match errors::message(&error) {
+                text if text == NO_FILES => text,
+                text => format!("ERR {text}"),
+            }),
+            Some(Err(panic)) => Some(format!("ERR the query has failed: {panic}")),
+        };
+    }
+    let reply = match &error {
+        None => node.call(&[b"REPL", b"SQL", b"END"]).await?,
+        Some(text) => {
+            if has_sent && is_text {
+                node.call(&[b"REPL", b"SQL", b"ROWS", b"\n"])
+                    .await?
+                    .map_err(io::Error::other)?;
+            }
+            node.call(&[b"REPL", b"SQL", b"END", text.as_bytes()])
+                .await?
+        }
+    };
+    reply.map(drop).map_err(io::Error::other)
+}
+
+async fn run(engine: Arc<Engine>, request: Request, steps: Sender<Step>) -> Result<()> {
+    let work = async {
+        if definitions::tag(&request.text).is_some() {
+            return definitions::run(&engine, &request, &steps).boxed().await;
+        }
+        let statement = Statement::parse(&request.text)?;
+        attempt_until_done(&engine, &request, &statement, &steps)
+            .boxed()
+            .await
+    };
+    match engine.config.timeout {
+        None => work.await,
+        Some(timeout) => match tokio::time::timeout(timeout, work).await {
+            Ok(result) => result,
+            Err(_) => exec_err!(
+                "the query took longer than sql-timeout, {} seconds",
+                timeout.as_secs()
+            ),
+        },
+    }
+}
