@@ -20,14 +20,6 @@ use crate::dialects;
 
 const DEFAULT: Marline = Marline { is_postgres: false };
 
-/// Parses one statement of the default dialect.
-///
-/// # Errors
-/// Its syntax is invalid, or there are several.
-pub fn parse(sql: &str) -> Result<Statement> {
-    parse_as(sql, dialects::Dialect::default())
-}
-
 /// Parses an expression that Marline has written itself.
 ///
 /// # Errors
@@ -54,8 +46,11 @@ pub fn parse_columns(sql: &str) -> Result<Vec<ColumnDef>> {
     Ok(columns)
 }
 
-/// As [`parse`], in any dialect.
-pub fn parse_as(sql: &str, dialect: dialects::Dialect) -> Result<Statement> {
+/// Parses one statement.
+///
+/// # Errors
+/// Its syntax is invalid, or there are several.
+pub fn parse(sql: &str, dialect: dialects::Dialect) -> Result<Statement> {
     let is_postgres = dialect == dialects::Dialect::Postgres;
     let mut statements = DFParserBuilder::new(sql)
         .with_dialect(&Marline { is_postgres })

@@ -39,7 +39,7 @@ pub struct Query {
 /// # Errors
 /// Its syntax is invalid, or an argument of a function that reads files.
 pub fn parse(sql: &str, tables: &BTreeMap<String, String>, dialect: Dialect) -> Result<Query> {
-    let mut statement = dialect::parse_as(sql, dialect)?;
+    let mut statement = dialect::parse(sql, dialect)?;
     let titles = match dialect {
         Dialect::Postgres => Titles::of(&statement),
         Dialect::DataFusion => Titles::default(),

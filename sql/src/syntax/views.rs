@@ -127,7 +127,7 @@ impl Views<'_> {
                     "the view {name} reads itself, or more than {DEPTH_MAX} views are nested"
                 );
             }
-            let mut view = dialect::parse_as(text, self.dialect)?;
+            let mut view = dialect::parse(text, self.dialect)?;
             self.collect(&mut view, depth + 1)?;
             let Some(query) = as_query(&mut view) else {
                 return plan_err!("the view {name} must be a query");
