@@ -5,7 +5,8 @@ use std::sync::{Arc, LazyLock};
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
 use datafusion::arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef};
 use datafusion::common::{Column, DataFusionError, Result, TableReference, plan_datafusion_err};
-use datafusion::execution::context::SQLOptions;
+use datafusion::execution::context::{SQLOptions, SessionState};
+use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::{DataFrame, Expr, SessionContext, cast, ident};
 use datafusion::sql::parser::Statement;
@@ -28,9 +29,9 @@ use crate::session::Session;
 use crate::sift;
 use crate::statement::split_word;
 use crate::syntax::names::Spellings;
-use crate::syntax::parse;
+use crate::syntax::{ordinals, parse};
 use crate::tables::{self, Table};
-use crate::typing::{marks, place::Typing};
+use crate::typing::{json, marks, place::Typing};
 use crate::{laterals, zone};
 
 /// A query that can run.
@@ -342,16 +343,16 @@ async fn to_rows(
     corrections::clauses::correct(&mut statement)?;
     let (state, references) = (context.state(), References::of(&mut statement));
     let dialect = typing_of(context).dialect;
-    let to_plan = |statement| {
-        let marked = aliases::mark(common_columns::mark(statement));
-        state.statement_to_plan(marks::mark(marked, dialect))
-    };
-    let plan = match to_plan(statement.clone()).await {
+    let plan = match resolve(&state, &statement, dialect).await {
         Ok(plan) => plan,
-        Err(_) => match to_plan(postponed::mark(statement.clone(), false)).await {
-            Ok(plan) => plan,
-            Err(error) => (to_plan(postponed::mark(statement, true)).await).map_err(|_| error)?,
-        },
+        Err(error) => {
+            resolve(
+                &state,
+                &ordinals::with_aliases(&statement, &error).ok_or(error)?,
+                dialect,
+            )
+            .await?
+        }
     };
     // Only queries: no statement may read, write or configure anything else.
     let allowed = SQLOptions::new()
@@ -360,11 +361,32 @@ async fn to_rows(
         .with_allow_statements(false);
     allowed.verify_plan(&plan)?;
     let tagged = plan.schema().fields().clone();
-    let (plan, meanings) = rules::apply(laterals::inline(references.correct(plan)?)?)?;
+    let (plan, meanings) = rules::apply(json::sort(laterals::inline(references.correct(plan)?)?)?)?;
     Ok((
         DataFrame::new(state, corrections::apply(plan)?),
         Traits { meanings, tagged },
     ))
+}
+
+/// Lets DataFusion resolve the names in a statement. Checks of types that fail are [postponed].
+async fn resolve(
+    state: &SessionState,
+    statement: &Statement,
+    dialect: Dialect,
+) -> Result<LogicalPlan> {
+    let to_plan = |statement| {
+        let marked = aliases::mark(common_columns::mark(statement));
+        state.statement_to_plan(marks::mark(marked, dialect))
+    };
+    match to_plan(statement.clone()).await {
+        Ok(plan) => Ok(plan),
+        Err(_) => match to_plan(postponed::mark(statement.clone(), false)).await {
+            Ok(plan) => Ok(plan),
+            Err(error) => {
+                (to_plan(postponed::mark(statement.clone(), true)).await).map_err(|_| error)
+            }
+        },
+    }
 }
 
 fn typing_of(context: &SessionContext) -> Arc<Typing> {

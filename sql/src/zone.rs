@@ -2,10 +2,9 @@
 
 use std::sync::{Arc, LazyLock};
 
-use chrono::{DateTime, NaiveDateTime, Utc};
+use chrono::{DateTime, Months, NaiveDateTime, TimeDelta, Utc};
 use datafusion::arrow::array::timezone::Tz;
-use datafusion::arrow::datatypes::{DataType, TimeUnit};
-use datafusion::common::ScalarValue;
+use datafusion::arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
 use marline_reader::profile::Profile;
 use regex::Regex;
 
@@ -51,6 +50,9 @@ pub fn split(text: &str) -> Option<(NaiveDateTime, Option<&str>)> {
         )
         .expect("it is valid")
     });
+    if text.trim() == "epoch" {
+        return Some((NaiveDateTime::default(), Some(UTC)));
+    }
     let parts = TIME.captures(text.trim())?;
     let part = |at: usize| parts.get(at).map(|it| it.as_str());
     let (minutes, seconds) = (part(2).unwrap_or("00:00"), part(3).unwrap_or(":00"));
@@ -77,13 +79,33 @@ pub fn with_offsets(columns: &[(String, Profile)]) -> impl Iterator<Item = Strin
     columns.iter().filter(has_offset).map(|it| it.0.clone())
 }
 
-/// The instant at which the clocks of a zone show a time. Arrow decides for the hours in which they are changed.
+/// The instant at which the clocks of a zone show a time. In the hours in which they are changed, PostgreSQL reads a
+/// repeated time with the later offset, and a skipped one with the earlier.
 pub fn instant(local: NaiveDateTime, zone: &str) -> Option<DateTime<Utc>> {
-    let micros = local.and_utc().timestamp_micros();
-    match ScalarValue::TimestampMicrosecond(Some(micros), None).cast_to(&instant_type(zone)) {
-        Ok(ScalarValue::TimestampMicrosecond(Some(it), _)) => DateTime::from_timestamp_micros(it),
-        _ => None,
+    let (zone, day) = (zone.parse::<Tz>().ok()?, TimeDelta::days(1));
+    let find = |time: NaiveDateTime| Some(time.and_local_timezone(zone).latest()?.to_utc());
+    find(local).or_else(|| find(local.checked_sub_signed(day)?)?.checked_add_signed(day))
+}
+
+/// The sum of an instant and an interval, whose months and days are those of the calendar in a zone.
+pub fn add(
+    mut time: DateTime<Utc>,
+    span: IntervalMonthDayNano,
+    zone: &str,
+) -> Option<DateTime<Utc>> {
+    if span.months != 0 || span.days != 0 {
+        let (start, months) = (local(time, zone)?, Months::new(span.months.unsigned_abs()));
+        let moved = if span.months < 0 {
+            start.checked_sub_months(months)
+        } else {
+            start.checked_add_months(months)
+        };
+        time = instant(
+            moved?.checked_add_signed(TimeDelta::days(span.days.into()))?,
+            zone,
+        )?;
     }
+    time.checked_add_signed(TimeDelta::nanoseconds(span.nanoseconds))
 }
 
 /// The time that the clocks of a zone show at an instant.

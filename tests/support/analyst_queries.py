@@ -358,6 +358,19 @@ SELECT id, (total / 3) * (total / 7), coalesce(weight, 0.5) / 3, weight * 1e20 >
 SELECT id FROM orders WHERE weight - 4.5 <> 0 AND 10 / (weight - 4.5) > 1 ORDER BY id;
 SELECT city, sum(age) AS age FROM customers GROUP BY 1 HAVING sum(age) > 40 ORDER BY sum(age) DESC, 1;
 SELECT c.age::text FROM customers c ORDER BY c.age / 10, id;
+SELECT age + 1, count(*) FROM customers GROUP BY age ORDER BY 1;
+SELECT percentile_cont(0.95) WITHIN GROUP (ORDER BY id * 1000000), percentile_cont(0.1) WITHIN GROUP (ORDER BY weight DESC)
+  FROM orders;
+SELECT t FROM generate_series(TIMESTAMPTZ '2026-03-06 02:30', '2026-03-10', '1 day') t ORDER BY 1;
+SELECT TIMESTAMPTZ '2026-03-07 02:30' + INTERVAL '1 day', TIMESTAMPTZ '2026-11-02 01:30' - INTERVAL '1 day';
+SELECT -INTERVAL '1 day 2 hours', -INTERVAL '-1 day', '90'::interval, ('1 day ' || '02:00:00')::interval;
+SELECT t::date, t::timestamp FROM (VALUES ('2026-01-01T23:30:00-05:00'), ('2026-01-02')) v(t) ORDER BY 1;
+SELECT extract(epoch FROM INTERVAL '14 months'), date_bin('1 day', TIMESTAMPTZ '2026-01-10 12:00', '2026-01-01');
+SELECT '2026-01-01 23:59:59.9'::timestamp(0), TIMESTAMP 'epoch', round(5) / 2, concat(true), 'a' COLLATE "C";
+SELECT array_length('{}'::int[], 1), array_upper(ARRAY[1, 2], 1), ARRAY[1, 2] && ARRAY[2];
+SELECT id, profile#>>'{address,zip}', profile->'score' = '91.0' FROM customers ORDER BY (profile - 'a')->'score', id;
+SELECT v FROM jsonb_array_elements('[10, "b", 9, true, null]') v ORDER BY v;
+SELECT count(*) FROM orders WHERE shipped < DATE '9999-12-31' AND day < TIMESTAMP '9999-12-31 00:00';
 SELECT -age AS age FROM customers WHERE age > 0 ORDER BY age + 1;
 SELECT status, count(*) FROM orders GROUP BY status ORDER BY count DESC, status;
 SELECT max(day), sum(count) FROM (SELECT day::timestamp, count(*) FROM orders GROUP BY day::timestamp) t;

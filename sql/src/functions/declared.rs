@@ -15,8 +15,8 @@ use marline_reader::records::excerpt;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use super::jsonb;
 use super::rowwise::{Function, Type, function};
+use super::{intervals, jsonb};
 use crate::zone;
 
 /// Returns the value of a key, which is its second argument, if that is an object of JSON.
@@ -63,6 +63,16 @@ impl Column {
         column.ok_or_else(|| plan_datafusion_err!("this function is internal: use CAST"))
     }
 
+    /// The number in a type such as `VARCHAR(20)`.
+    fn length(&self) -> Option<usize> {
+        self.declaration
+            .strip_suffix(')')?
+            .split_once('(')?
+            .1
+            .parse()
+            .ok()
+    }
+
     /// Returns NULL for the texts that do not fit.
     fn values(&self, texts: &StringArray, data_type: &DataType) -> Result<ArrayRef> {
         let changed = |change: fn(&str) -> Option<String>| {
@@ -79,6 +89,20 @@ impl Column {
                 return Ok(concat(&Vec::from_iter(all.iter().map(AsRef::as_ref)))?);
             }
             _ if data_type.is_nested() => return Ok(new_null_array(data_type, 0)),
+            DataType::Interval(_) => {
+                return Ok(cast(
+                    &changed(|it| Some(intervals::with_units(it))),
+                    data_type,
+                )?);
+            }
+            _ if let Some(length) = self.length()
+                && data_type.is_string() =>
+            {
+                let fitting = texts
+                    .iter()
+                    .map(|it| it.filter(|it| it.chars().count() <= length));
+                return Ok(cast(&StringArray::from_iter(fitting), data_type)?);
+            }
             _ => cast(texts, data_type)?,
         };
         if values.null_count() == texts.null_count() {

@@ -48,7 +48,7 @@ pub fn has_whole_days(interval: IntervalMonthDayNano) -> bool {
     interval.nanoseconds % DAY_NANOS == 0
 }
 
-/// The text of an interval as Arrow reads it: `1 hours 30 minutes` for `1:30`, and `-1 day` for `- 1 day`.
+/// The text of an interval as Arrow reads it: `1 hours 30 minutes` for `1:30`, and `90 seconds` for `90`.
 pub fn with_units(text: &str) -> String {
     let expand = |word: &str| {
         let sign = if word.starts_with('-') { "-" } else { "" };
@@ -62,13 +62,13 @@ pub fn with_units(text: &str) -> String {
             false => word.to_owned(),
         }
     };
-    Vec::from_iter(
-        text.replace("- ", "-")
-            .replace("+ ", "")
-            .split(' ')
-            .map(expand),
-    )
-    .join(" ")
+    let words = text.replace("- ", "-").replace("+ ", "").replace(" +", " ");
+    let unit = if words.trim().parse::<f64>().is_ok() {
+        " seconds"
+    } else {
+        ""
+    };
+    Vec::from_iter(words.split(' ').map(expand)).join(" ") + unit
 }
 
 /// The nanoseconds of an interval.

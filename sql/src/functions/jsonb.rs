@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use bigdecimal::BigDecimal;
+use bigdecimal::{BigDecimal, ToPrimitive};
 use datafusion::common::{Result, ScalarValue, exec_datafusion_err, exec_err};
 use marline_reader::records::excerpt;
 use serde_json::value::RawValue;
 
-use super::rowwise::Type::{Boolean, Encoded, Integer, Jsonb, Text, Texts};
+use super::rowwise::Type::{Boolean, Encoded, Float, Integer, Jsonb, Text, Texts};
 use super::rowwise::{Function, Row, function, texts};
 
 /// Levels of arrays and objects in a value.
@@ -69,9 +69,33 @@ pub const TEXT: Function = function("jsonb text", &[Jsonb], Text, |it| {
     Ok(ScalarValue::Utf8(json(it, 0)?.text()))
 });
 
+/// `=`. The texts of `1` and `1.0` differ.
+pub const EQUALS: Function = function("jsonb_eq", &[Jsonb, Jsonb], Boolean, |it| {
+    Ok((json(it, 0)? == json(it, 1)?).into())
+});
+/// The keys by which values are sorted before their texts: the rank of the type, and a number or a length.
+pub const ORDER: [Function; 2] = [
+    function("jsonb rank", &[Jsonb], Integer, |it| {
+        let kind = json(it, 0)?.kind();
+        let kinds = ["null", "string", "number", "boolean", "array", "object"];
+        Ok((kinds.iter().take_while(|it| **it != kind).count() as i64).into())
+    }),
+    function("jsonb size", &[Jsonb], Float, |it| {
+        Ok(ScalarValue::from(match json(it, 0)? {
+            Json::Number(number) => number.to_f64().unwrap_or(f64::NAN),
+            Json::Array(all) => all.len() as f64,
+            Json::Object(all) => all.len() as f64,
+            _ => 0.0,
+        }))
+    }),
+];
+
 /// All of these functions. Those with blanks in their names are parts of [macros](crate::syntax::macros).
 pub const ALL: &[Function] = &[
     PARSE,
+    EQUALS,
+    ORDER[0],
+    ORDER[1],
     ENCODE,
     CONTAINS,
     CONCAT,

@@ -2,21 +2,24 @@
 
 use std::cell::RefCell;
 
-use chrono::{Datelike, NaiveDateTime};
-use datafusion::arrow::array::{Array, ArrayRef};
-use datafusion::arrow::compute::partition;
-use datafusion::arrow::datatypes::DataType;
+use chrono::{DateTime, Datelike, NaiveDateTime, Utc};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, ListArray};
+use datafusion::arrow::compute::{partition, sort};
+use datafusion::arrow::datatypes::{DataType, Float64Type, TimestampMicrosecondType};
 use datafusion::common::{Result, ScalarValue, exec_datafusion_err, exec_err};
 use marline_reader::records::excerpt;
 use regex::{Captures, Regex};
 
 use super::intervals::{self, DAY_NANOS};
 use super::rowwise::Type::{
-    Any, Element, Float, Integer, Interval, ListsOfTexts, Shown, Text, Texts, Timestamp,
+    Any, Element, Float, Integer, Interval, ListsOfTexts, Shown, Text, Texts, Timestamp, Timestamps,
 };
 use super::rowwise::{Function, Row, function, texts};
 use crate::postgres::{arrays, literals};
 use crate::zone;
+
+/// Times in a series, which is one list.
+const SERIES_MAX: usize = 2_000_000;
 
 /// The cast to text.
 pub const SHOW: Function = function("as text", &[Shown], Text, |it| Ok(it.text(0).into()));
@@ -75,6 +78,55 @@ pub const FROM_ZONE: Function = function("time from zone", &[Timestamp, Text], T
     })
 });
 
+/// The sum of a time in UTC and an interval in a zone, and a series of such sums.
+pub const SHIFT: Function = function(
+    "shifted time",
+    &[Timestamp, Interval, Text],
+    Timestamp,
+    |it| {
+        let time = zone::add(it.timestamp(0)?.and_utc(), it.interval(1), it.text(2));
+        time.map(micros)
+            .ok_or_else(|| exec_datafusion_err!("a time is out of range"))
+    },
+);
+pub const SERIES: Function = function(
+    "series of times",
+    &[Timestamp, Timestamp, Interval, Text],
+    Timestamps,
+    series,
+);
+/// The seconds of an interval, whose years have 365.25 days.
+pub const SECONDS: Function = function("seconds of interval", &[Interval], Float, |it| {
+    let excess = f64::from(it.interval(0).months / 12) * 5.25 * 86_400.0;
+    Ok((intervals::length(it.interval(0)) as f64 / 1e9 + excess).into())
+});
+/// The text of an interval as Arrow reads it.
+pub const WITH_UNITS: Function = function("text of interval", &[Text], Text, |it| {
+    Ok(intervals::with_units(it.text(0)).into())
+});
+/// `percentile_cont` of a list of numbers. DataFusion keeps only six digits of the position between two of them.
+pub const INTERPOLATE: Function = function("interpolated percentile", &[Any, Float], Float, |it| {
+    let (all, share) = (sort(&list(it)?, None)?, it.float(1));
+    if !(0.0..=1.0).contains(&share) {
+        return exec_err!("the percentile {share} is not between 0 and 1");
+    }
+    let known = all.slice(all.null_count(), all.len() - all.null_count());
+    let Some(numbers) = known
+        .as_primitive_opt::<Float64Type>()
+        .filter(|it| !it.is_empty())
+    else {
+        return Ok(ScalarValue::Null);
+    };
+    let position = share * (numbers.len() - 1) as f64;
+    let [low, high] = [position.floor(), position.ceil()].map(|it| numbers.value(it as usize));
+    Ok(if low == high {
+        low
+    } else {
+        low + (high - low) * position.fract()
+    }
+    .into())
+});
+
 /// All of these functions. Those with blanks in their names are parts of operators or [macros](crate::syntax::macros).
 pub const ALL: &[Function] = &[
     SHOW,
@@ -84,6 +136,11 @@ pub const ALL: &[Function] = &[
     MATCHED,
     ELEMENTS,
     IN_ZONE,
+    SHIFT,
+    SERIES,
+    SECONDS,
+    WITH_UNITS,
+    INTERPOLATE,
     FROM_ZONE,
     function("age", &[Timestamp, Timestamp], Interval, |it| {
         age(it.timestamp(0)?, it.timestamp(1)?)
@@ -144,16 +201,37 @@ pub const ALL: &[Function] = &[
     ),
 ];
 
+fn micros(time: DateTime<Utc>) -> ScalarValue {
+    ScalarValue::TimestampMicrosecond(Some(time.timestamp_micros()), None)
+}
+
+fn series(row: &Row) -> Result<ScalarValue> {
+    let (step, end) = (row.interval(2), row.timestamp(1)?.and_utc());
+    let direction = intervals::length(step).cmp(&0);
+    let all = std::iter::successors(Some(row.timestamp(0)?.and_utc()), |it| {
+        zone::add(*it, step, row.text(3))
+    });
+    let all = all
+        .take_while(|it| it.cmp(&end) != direction)
+        .take(SERIES_MAX + 1);
+    let all: Vec<_> = all.map(|it| Some(it.timestamp_micros())).collect();
+    if direction.is_eq() || all.len() > SERIES_MAX {
+        return exec_err!(
+            "a series of times needs a step other than 0, and has at most {SERIES_MAX} rows"
+        );
+    }
+    Ok(ScalarValue::List(
+        ListArray::from_iter_primitive::<TimestampMicrosecondType, _, _>([Some(all)]).into(),
+    ))
+}
+
 fn in_zone(
     row: &Row,
     convert: fn(NaiveDateTime, &str) -> Option<NaiveDateTime>,
 ) -> Result<ScalarValue> {
     let time = row.timestamp(0)?;
     match zone::parse(row.text(1)).and_then(|it| convert(time, &it)) {
-        Some(time) => Ok(ScalarValue::TimestampMicrosecond(
-            Some(time.and_utc().timestamp_micros()),
-            None,
-        )),
+        Some(time) => Ok(micros(time.and_utc())),
         None => exec_err!("there is no time zone {}", excerpt(row.text(1))),
     }
 }

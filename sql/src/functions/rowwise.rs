@@ -28,6 +28,7 @@ pub enum Type {
     Texts,
     ListsOfTexts,
     Timestamp,
+    Timestamps,
     Interval,
     Jsonb,
     /// An argument of any type; a result of the type of the first argument.
@@ -50,6 +51,7 @@ impl Type {
             Type::Texts => DataType::new_list(DataType::Utf8, true),
             Type::ListsOfTexts => DataType::new_list(Type::Texts.data_type(given), true),
             Type::Timestamp => zone::LOCAL,
+            Type::Timestamps => DataType::new_list(zone::LOCAL, true),
             Type::Interval if !matches!(given, DataType::Duration(_)) => INTERVAL,
             Type::Element => match given {
                 DataType::List(it) | DataType::LargeList(it) | DataType::FixedSizeList(it, _) => {

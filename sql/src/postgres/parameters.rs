@@ -169,9 +169,9 @@ impl Binder<'_> {
             }
             types::INTERVAL => {
                 let text = intervals::with_units(trimmed);
-                // Arrow would take a number without a unit for months.
-                let is_valid = text.contains(char::is_alphabetic)
-                    && parse_interval_month_day_nano(&text).is_ok();
+                // A number without a unit may be meant as days beside a date.
+                let is_valid =
+                    trimmed.parse::<f64>().is_err() && parse_interval_month_day_nano(&text).is_ok();
                 is_valid.then(|| of(&text))?
             }
             _ => quote(text),

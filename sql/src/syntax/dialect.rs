@@ -194,11 +194,11 @@ impl Dialect for Marline {
     }
 
     fn is_identifier_start(&self, character: char) -> bool {
-        GenericDialect.is_identifier_start(character)
+        GenericDialect.is_identifier_start(character) && !(self.is_postgres && character == '#')
     }
 
     fn is_identifier_part(&self, character: char) -> bool {
-        GenericDialect.is_identifier_part(character)
+        GenericDialect.is_identifier_part(character) && !(self.is_postgres && character == '#')
     }
 
     as_generic! {

@@ -43,7 +43,9 @@ fn definition(name: &str, count: usize) -> Option<String> {
     );
     Some(match (name.strip_prefix("json_").map_or(name.to_owned(), |it| format!("jsonb_{it}")).as_str(), count) {
         ("date", 1) => "$1::DATE".to_owned(),
-        ("mod", 2) => "$1 % $2".to_owned(),
+        ("array_upper", 2) => "nullif(array_length($1, $2), 0)".to_owned(),
+("make_timestamptz", 6) => format!("({})::TIMESTAMPTZ", definition("make_timestamp", 6)?),
+("mod", 2) => "$1 % $2".to_owned(),
         ("age", 1) => "age(current_date, $1)".to_owned(),
         ("localtimestamp", 0) => "now()::TIMESTAMP".to_owned(),
         ("date_trunc", 3) => "timezone($3, date_trunc($1, timezone($3, $2::TIMESTAMPTZ)))".to_owned(),

@@ -5,6 +5,7 @@ pub mod dialect;
 mod macros;
 pub mod mentions;
 pub mod names;
+pub mod ordinals;
 pub mod parse;
 mod paths;
 mod postgres;

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use datafusion::common::{DataFusionError, Result};
+use datafusion::common::{DataFusionError, Result, plan_err};
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, LimitClause, Query, Select, SelectItem, Statement, TableFactor,
-    Value, VisitorMut,
+    UnaryOperator, Value, VisitorMut,
 };
 
 use super::{macros, rows, titles, tree, walk};
@@ -107,6 +107,36 @@ impl Rewriter {
                 compare_op: BinaryOperator::NotEq,
                 right,
             } => self.as_list(left, right, true),
+            // DataFusion would negate only the first field.
+            Expr::UnaryOp {
+                op: UnaryOperator::Minus,
+                expr: operand,
+            } => {
+                if let Expr::Interval(it) = &**operand
+                    && source::text(&it.value)
+                        .is_some_and(|it| it.split(' ').count() > 2 || it.starts_with('-'))
+                {
+                    **operand = Expr::Nested(operand.clone());
+                }
+                Ok(None)
+            }
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::PGOverlap,
+                right,
+            } => Ok(Some(tree::call(
+                "array_has_any",
+                [(**left).clone(), (**right).clone()],
+            ))),
+            Expr::Collate {
+                expr: text,
+                collation,
+            } => match collation.to_string().trim_matches('"') {
+                "C" | "POSIX" | "default" => Ok(Some((**text).clone())),
+                _ => plan_err!(
+                    "the collation {collation} is not supported: texts are compared by their bytes"
+                ),
+            },
             Expr::Interval(interval) => {
                 if let Some(text) =
                     source::text(&interval.value).filter(|_| interval.leading_field.is_none())

@@ -167,9 +167,12 @@ pub fn rewrite_table(
     };
     let alias = alias.get_or_insert_with(|| tree::alias(Ident::new(&name)));
     if name == "generate_series" {
+        let has_times = arguments
+            .get(2)
+            .is_some_and(|it| it.to_string().parse::<i64>().is_err());
         fit_series(&mut arguments)?;
-        // The function of tables computes a long series in batches.
-        if !is_lateral && !is_numbered {
+        // The function of tables computes a long series in batches, but ends it where the clocks are changed.
+        if !is_lateral && !is_numbered && !has_times {
             places
                 .iter_mut()
                 .zip(arguments)
@@ -195,7 +198,7 @@ pub fn rewrite_table(
     if is_numbered {
         columns.push((
             Some("ordinality"),
-            format!("range(1, array_length({})::BIGINT + 1)", columns[0].1),
+            format!("range(1, cardinality({})::BIGINT + 1)", columns[0].1),
             "",
         ));
     }

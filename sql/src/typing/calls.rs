@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
+use datafusion::functions::expr_fn::{nullif, round};
+use datafusion::functions_aggregate::array_agg::array_agg_udaf;
 use datafusion::functions_aggregate::count::count_udaf;
 use datafusion::functions_nested::expr_fn::array_compact;
-use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition};
+use datafusion::logical_expr::expr::{AggregateFunction, ScalarFunction};
+use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition, cast, lit};
 
 use super::place::{Place, cast_to};
 use super::{casts, common, json, numbers, times};
-use crate::functions::postgres::{MATCHED, ROUND_EVEN};
+use crate::functions::postgres::{INTERPOLATE, MATCHED, ROUND_EVEN, SHOW};
 use crate::functions::{sum, tag};
 use crate::postgres::types::JSONB;
 use crate::rules::text_literal;
@@ -54,7 +56,10 @@ pub fn rewrite(place: &Place, mut expr: Expr) -> Result<Expr> {
             }
         }
         Expr::ScalarFunction(call) => return scalar(place, call).map(|it| it.unwrap_or(expr)),
-        Expr::AggregateFunction(_) | Expr::WindowFunction(_) if place.is_postgres() => {
+        Expr::AggregateFunction(call) if call.func.name() == "percentile_cont" => {
+            return percentile(place, call.clone()).map(|it| it.unwrap_or(expr));
+        }
+        Expr::AggregateFunction(_) | Expr::WindowFunction(_) => {
             return aggregate(place, expr);
         }
         _ => {}
@@ -93,7 +98,12 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
         }
         ("concat" | "concat_ws", all) => {
             let plain = all.iter_mut().filter(|it| !place.data_type(it).is_nested());
-            plain.for_each(|it| casts::to_text(place, it));
+            for value in plain {
+                match place.data_type(value) == DataType::Boolean && place.is_postgres() {
+                    true => *value = SHOW.call([value.clone()]),
+                    false => casts::to_text(place, value),
+                }
+            }
         }
         ("array_remove", [list, value])
             if value.as_literal().is_some_and(ScalarValue::is_null)
@@ -109,6 +119,15 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
                 && place.differs("round moves a half away from zero") =>
         {
             return Ok(Some(ROUND_EVEN.call([value.clone()])));
+        }
+        ("round", [value]) if place.data_type(value).is_integer() && place.is_postgres() => {
+            to_float(place, value)?
+        }
+        ("array_length", _) if place.differs("array_length of an empty list is 0") => {
+            return Ok(Some(nullif(
+                cast(Expr::ScalarFunction(call.clone()), DataType::Int32),
+                lit(0),
+            )));
         }
         ("power" | "log" | "signum", all) if place.is_postgres() => {
             all.iter_mut().try_for_each(|it| to_float(place, it))?;
@@ -135,6 +154,38 @@ fn to_signed(place: &Place, result: &mut Expr) -> bool {
     is_unsigned
 }
 
+/// `percentile_cont` of numbers or durations; `None` if DataFusion computes it.
+fn percentile(place: &Place, mut call: AggregateFunction) -> Result<Option<Expr>> {
+    let [value, share] = &mut call.params.args[..] else {
+        return Ok(None);
+    };
+    let (own, mut share) = (place.data_type(value), share.clone());
+    let is_duration = matches!(own, DataType::Duration(_));
+    if is_duration {
+        place.convert(value, &DataType::Int64)?;
+    } else if !(own.is_integer()
+        || own == DataType::Float64
+        || own.is_numeric() && place.is_postgres())
+    {
+        return Ok(None);
+    }
+    place.convert(value, &DataType::Float64)?;
+    if std::mem::take(&mut call.params.order_by)
+        .iter()
+        .any(|it| !it.asc)
+    {
+        share = lit(1) - share;
+    }
+    call.params.args.truncate(1);
+    call.func = array_agg_udaf();
+    let result = INTERPOLATE.call([Expr::AggregateFunction(call), share]);
+    Ok(Some(if is_duration {
+        cast(cast(round(vec![result]), DataType::Int64), own)
+    } else {
+        result
+    }))
+}
+
 /// The name and the arguments of an aggregate or of a window function.
 fn parts(call: &mut Expr) -> (String, &mut [Expr]) {
     match call {
@@ -158,6 +209,10 @@ fn with_function(mut call: Expr, function: Arc<AggregateUDF>) -> Expr {
 fn aggregate(place: &Place, mut call: Expr) -> Result<Expr> {
     let (name, arguments) = parts(&mut call);
     match (&*name, arguments) {
+        ("avg", [value])
+            if place.data_type(value).is_decimal()
+                && !place.differs("an average of decimals has four more digits") => {}
+        _ if !place.is_postgres() => {}
         ("sum", [value]) => {
             numbers::narrow(place, value);
             if place.data_type(value) == DataType::Int64 {

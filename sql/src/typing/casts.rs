@@ -1,13 +1,13 @@
 //! Casts.
 
-use datafusion::arrow::datatypes::DataType;
-use datafusion::common::Result;
-use datafusion::functions::expr_fn::{left, round};
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::functions::expr_fn::{left, regexp_replace, round};
 use datafusion::logical_expr::{Cast, Expr, lit};
 
 use super::place::{Place, cast_to, change};
 use super::{json, numbers, times};
-use crate::functions::postgres::{DIGITS, ELEMENTS, ROUND_EVEN, SHOW};
+use crate::functions::postgres::{DIGITS, ELEMENTS, ROUND_EVEN, SHOW, WITH_UNITS};
 use crate::functions::{jsonb, tag};
 use crate::postgres::types::{ANY_NUMERIC, JSON};
 use crate::rules::text_literal;
@@ -36,6 +36,43 @@ pub fn to_text(place: &Place, value: &mut Expr) {
     }
 }
 
+/// Prepares a value for its conversion to a time or an interval.
+fn to_time(place: &Place, value: &mut Expr, to: &DataType) -> Result<()> {
+    const OFFSET: &str = r"(:\d\d(\.\d+)?) ?(Z|[+-]\d[\d:]*)$";
+    let half_nanos = match to {
+        DataType::Timestamp(TimeUnit::Second, _) => 500_000_000,
+        DataType::Timestamp(TimeUnit::Millisecond, _) => 500_000,
+        _ => 0,
+    };
+    let is_rounded =
+        half_nanos > 0 && place.differs("a cast to fewer digits of a second truncates");
+    let exact = match to {
+        DataType::Timestamp(_, zone) if is_rounded => {
+            &DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
+        }
+        _ => to,
+    };
+    let is_text = place.is_postgres() && place.data_type(value).is_string();
+    match (times::literal(place, value, exact), to) {
+        (Some(time), _) => *value = time,
+        (None, DataType::Interval(_)) if is_text => change(value, |it| WITH_UNITS.call([it])),
+        (None, DataType::Timestamp(_, None) | DataType::Date32) if is_text => {
+            change(value, |it| {
+                regexp_replace(it, lit(OFFSET), lit(r"\1"), None)
+            });
+        }
+        (None, DataType::Timestamp(_, None) | DataType::Time64(_)) => times::to_local(place, value),
+        _ => {}
+    }
+    if is_rounded {
+        place.convert(value, exact)?;
+        change(value, |it| {
+            it + lit(ScalarValue::new_interval_mdn(0, 0, half_nanos))
+        });
+    }
+    Ok(())
+}
+
 /// Rewrites a cast to the type with this name.
 pub fn rewrite(place: &Place, mut cast: Cast, name: &str) -> Result<Expr> {
     let (value, to) = (&mut *cast.expr, cast.field.data_type());
@@ -47,10 +84,10 @@ pub fn rewrite(place: &Place, mut cast: Cast, name: &str) -> Result<Expr> {
             json::to_text(place, value);
             return Ok(tag::attach(Expr::Cast(cast), Some(JSON)));
         }
-        DataType::Timestamp(..) | DataType::Date32 | DataType::Interval(_) if from.is_string() => {
-            *value = times::literal(place, value, to).unwrap_or(value.clone());
-        }
-        DataType::Timestamp(_, None) | DataType::Time64(_) => times::to_local(place, value),
+        DataType::Timestamp(..)
+        | DataType::Date32
+        | DataType::Interval(_)
+        | DataType::Time64(_) => to_time(place, value, to)?,
         DataType::List(_)
             if from.is_string()
                 && (place.is_postgres() || text_literal(value).is_some_and(is_array)) =>
@@ -70,6 +107,13 @@ pub fn rewrite(place: &Place, mut cast: Cast, name: &str) -> Result<Expr> {
                     ROUND_EVEN.call([it])
                 }
             });
+        }
+        _ if to.is_decimal()
+            && from.is_floating()
+            && !name.contains('(')
+            && !place.is_postgres() =>
+        {
+            place.differs("NUMERIC without a scale has ten digits after the point");
         }
         _ if !to.is_decimal() || !place.is_postgres() => {}
         _ if from.is_floating() => change(value, |it| DIGITS.call([it])),

@@ -1,12 +1,13 @@
 //! The operators of `jsonb`, and the arguments and results of its [functions](crate::functions::jsonb).
 
 use datafusion::arrow::datatypes::DataType;
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Result, plan_err};
 use datafusion::functions_nested::expr_fn::make_array;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::planner::RawBinaryExpr;
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
-use datafusion::logical_expr::{Expr, ExprSchemable, cast};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, cast};
 use datafusion_functions_json::JSON_UNION_DATA_TYPE;
 use datafusion_functions_json::functions::json_union_to_text;
 
@@ -97,6 +98,7 @@ pub fn operate(
     let is_list = |it: &Expr| place.data_type(it).is_list();
     let may_be_json = |it: &Expr| text_literal(it).is_some() || is_json(place, it);
     let is_left = is_json(place, left);
+    let is_pair = || (is_left || is_json(place, right)) && may_be_json(left) && may_be_json(right);
     Ok(Some(match op {
         Operator::Arrow if is_left => member(),
         Operator::LongArrow if is_left => text(member()),
@@ -111,12 +113,10 @@ pub fn operate(
         Operator::Question => apply(jsonb::HAS, left, right),
         Operator::QuestionPipe => apply(jsonb::HAS_ANY, left, right),
         Operator::QuestionAnd => apply(jsonb::HAS_ALL, left, right),
+        Operator::Eq if is_pair() => apply(jsonb::EQUALS, left, right),
+        Operator::NotEq if is_pair() => !apply(jsonb::EQUALS, left, right),
         Operator::Minus if is_left => apply(jsonb::DELETE, left, right),
-        Operator::StringConcat
-            if (is_left || is_json(place, right)) && may_be_json(left) && may_be_json(right) =>
-        {
-            apply(jsonb::CONCAT, left, right)
-        }
+        Operator::StringConcat if is_pair() => apply(jsonb::CONCAT, left, right),
         Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq
             if is_left || is_json(place, right) =>
         {
@@ -124,4 +124,25 @@ pub fn operate(
         }
         _ => return Ok(None),
     }))
+}
+
+/// Lets `ORDER BY` sort a `jsonb` by its type and value, instead of its text.
+///
+/// # Errors
+/// The plan is invalid.
+pub fn sort(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let add_keys = |mut step: LogicalPlan| {
+        if let LogicalPlan::Sort(sort) = &mut step {
+            for key in std::mem::take(&mut sort.expr) {
+                let field = key.expr.to_field(sort.input.schema());
+                if field.is_ok_and(|it| tag::of(&it.1) == Some(JSONB)) {
+                    sort.expr
+                        .extend(jsonb::ORDER.map(|it| key.with_expr(it.call([key.expr.clone()]))));
+                }
+                sort.expr.push(key);
+            }
+        }
+        Ok(Transformed::yes(step))
+    };
+    plan.transform_up_with_subqueries(add_keys).data()
 }

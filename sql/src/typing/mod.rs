@@ -12,7 +12,7 @@
 mod calls;
 mod casts;
 mod common;
-mod json;
+pub mod json;
 pub mod marks;
 mod names;
 mod numbers;

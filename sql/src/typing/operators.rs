@@ -26,7 +26,17 @@ pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<R
         | Operator::Modulo => {
             let types = [place.data_type(left), place.data_type(right)];
             match types.iter().any(DataType::is_temporal) {
-                true => times::compute(place, left, op, right, &types)?,
+                true => {
+                    let name = format!("{} {op} {}", left.schema_name(), right.schema_name());
+                    let result = times::compute(place, left, op, right, &types)?;
+                    result.map(|it| {
+                        if place.is_postgres() {
+                            it
+                        } else {
+                            it.alias(name)
+                        }
+                    })
+                }
                 false => numbers::compute(place, left, op, right, types)?,
             }
         }

@@ -14,7 +14,7 @@ fn rewrite(place: &Place, expr: Expr, mark: Mark, detail: &str) -> Result<Expr> 
     match (mark, expr) {
         (Mark::Cast, Expr::Cast(it)) => casts::rewrite(place, it, detail),
         (Mark::Column, Expr::Column(column)) => Ok(place.column_of_table(column).into()),
-        (Mark::Extract, Expr::ScalarFunction(call)) => times::extract(place, call),
+        (Mark::Extract, Expr::ScalarFunction(call)) => times::part(place, call, true),
         (Mark::Series, bound) => times::bound_of_series(place, bound),
         (Mark::Recursive, value) => numbers::widen(place, value),
         (_, other) => calls::rewrite(place, other),

@@ -15,7 +15,7 @@ use marline_reader::records::excerpt;
 
 use super::place::{Place, cast_to, change};
 use crate::functions::intervals::{self, INTERVAL};
-use crate::functions::postgres::{FROM_ZONE, IN_ZONE, SCALE};
+use crate::functions::postgres::{FROM_ZONE, IN_ZONE, SCALE, SECONDS, SERIES, SHIFT};
 use crate::functions::templates;
 use crate::rules::{constant, text_literal};
 use crate::zone;
@@ -49,7 +49,12 @@ fn from_utc(place: &Place, time: Expr) -> Expr {
 pub fn literal(place: &Place, expr: &Expr, data_type: &DataType) -> Option<Expr> {
     let text = text_literal(expr)?;
     let (local, own) = match data_type {
-        DataType::Interval(_) => return Some(lit(intervals::with_units(text))),
+        DataType::Interval(_) => {
+            let has_unit = text.trim().parse::<f64>().is_err();
+            let is_read =
+                has_unit || place.differs("a number that is cast to an interval counts months");
+            return is_read.then(|| lit(intervals::with_units(text)));
+        }
         DataType::Timestamp(..) | DataType::Date32 => zone::split(text)?,
         _ => return None,
     };
@@ -73,7 +78,11 @@ pub fn unify(place: &Place, values: &mut [&mut Expr], types: &[DataType]) -> Res
     let is_instant = |it: &DataType| matches!(it, DataType::Timestamp(_, Some(zone)) if **zone == place.typing.zone);
     let common = match types.iter().find(|it| it.is_temporal()) {
         _ if types.iter().any(is_instant) => instant,
-        Some(DataType::Timestamp(..)) if place.is_postgres() => zone::LOCAL,
+        _ if place.is_postgres()
+            && types.iter().any(|it| matches!(it, DataType::Timestamp(..))) =>
+        {
+            zone::LOCAL
+        }
         Some(own) if is_span(own) && place.is_postgres() => INTERVAL,
         Some(own) if place.is_postgres() => own.clone(),
         _ => return Ok(()),
@@ -86,7 +95,7 @@ pub fn unify(place: &Place, values: &mut [&mut Expr], types: &[DataType]) -> Res
             } else {
                 time.alias(name)
             };
-        } else if has_zone(&common) && *own == DataType::Date32 {
+        } else if matches!(common, DataType::Timestamp(..)) && *own == DataType::Date32 {
             cast_to(value, &common);
         }
     }
@@ -123,7 +132,25 @@ pub fn compute(
         Operator::Minus if !types.iter().any(is_span) => unify(place, &mut [left, right], types)?,
         _ => {}
     }
+    let shift = |time: &Expr, span: Expr| {
+        Some(from_utc(
+            place,
+            SHIFT.call([time.clone(), span, lit(&place.typing.zone)]),
+        ))
+    };
+    // Arrow fails if the sum is in an hour in which the clocks are changed.
+    let is_local = |it: &DataType| has_zone(it) && place.typing.zone != zone::UTC;
     match (one, other) {
+        _ if is_local(one) && matches!(place.data_type(right), DataType::Interval(_)) => {
+            match operator {
+                Operator::Plus => return Ok(shift(left, right.clone())),
+                Operator::Minus => return Ok(shift(left, -right.clone())),
+                _ => {}
+            }
+        }
+        (DataType::Interval(_), _) if is_local(other) && *operator == Operator::Plus => {
+            return Ok(shift(right, left.clone()));
+        }
         (DataType::Date32, _) if is_span(other) => fit_date(place, left, right),
         (_, DataType::Date32) if is_span(one) => fit_date(place, right, left),
         _ => {}
@@ -233,7 +260,22 @@ pub fn call(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
         {
             return place.convert(time, &instant).map(|()| None);
         }
-        ("date_part", [_, _]) if place.is_postgres() => part(place, call.clone(), false)?,
+        ("date_part", [_, _]) => return part(place, call.clone(), false).map(Some),
+        ("generate_series", [start, end, step]) if has_zone(&first) && !is_utc => {
+            let times = SERIES.call([
+                start.clone(),
+                end.clone(),
+                step.clone(),
+                lit(&place.typing.zone),
+            ]);
+            let [utc, shown] =
+                [zone::instant_type(zone::UTC), instant].map(|it| DataType::new_list(it, true));
+            cast(cast(times, utc), shown)
+        }
+        ("date_bin", [_, time, origin]) => {
+            let types = [place.data_type(time), place.data_type(origin)];
+            return unify(place, &mut [time, origin], &types).map(|()| None);
+        }
         ("age", all) => {
             let mut values: Vec<_> = all.iter_mut().collect();
             let types: Vec<_> = values.iter().map(|it| place.data_type(it)).collect();
@@ -245,24 +287,24 @@ pub fn call(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
     }))
 }
 
-/// `EXTRACT(unit FROM time)`
-pub fn extract(place: &Place, call: ScalarFunction) -> Result<Expr> {
-    let unit = call.args.first().and_then(text_literal).unwrap_or_default();
-    if unit.eq_ignore_ascii_case("second") {
-        place.differs("the seconds of a time have no fraction");
-    }
-    match place.is_postgres() {
-        true => part(place, call, true),
-        false => Ok(Expr::ScalarFunction(call)),
-    }
-}
-
 /// A part of a time as a `numeric`, or else as a `double precision`.
-fn part(place: &Place, call: ScalarFunction, is_exact: bool) -> Result<Expr> {
+pub fn part(place: &Place, call: ScalarFunction, is_exact: bool) -> Result<Expr> {
     let (Some(unit), Some(time)) = (call.args.first().and_then(text_literal), call.args.get(1))
     else {
         return Ok(Expr::ScalarFunction(call));
     };
+    let (unit, is_interval) = (
+        unit.to_ascii_lowercase(),
+        matches!(place.data_type(time), DataType::Interval(_)),
+    );
+    let is_changed = match unit.trim_end_matches('s') {
+        "second" | "millisecond" => place.differs("the seconds of a time have no fraction"),
+        "epoch" if is_interval => place.differs("the epoch of an interval has years of 360 days"),
+        _ => place.is_postgres(),
+    };
+    if !is_changed {
+        return Ok(Expr::ScalarFunction(call));
+    }
     let micros = || match place.data_type(time) {
         DataType::Duration(_) => date_part(lit("epoch"), time.clone()) % lit(60.0) * lit(1e6),
         _ => cast(
@@ -270,9 +312,10 @@ fn part(place: &Place, call: ScalarFunction, is_exact: bool) -> Result<Expr> {
             DataType::Float64,
         ),
     };
-    let (mut value, scale) = match unit.to_ascii_lowercase().trim_end_matches('s') {
+    let (mut value, scale) = match unit.trim_end_matches('s') {
         "second" => (micros() / lit(1e6), 6),
         "millisecond" => (micros() / lit(1e3), 3),
+        "epoch" if is_interval => (SECONDS.call([time.clone()]), 6),
         "epoch" => (Expr::ScalarFunction(call), 6),
         _ => (Expr::ScalarFunction(call), 0),
     };

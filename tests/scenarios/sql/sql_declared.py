@@ -26,7 +26,7 @@ def declared_columns_do_not_depend_on_the_keys_that_exist(tmp_path):
 def declared_fields_of_json_are_converted_or_reported_with_their_key(tmp_path):
     with sql_cluster(tmp_path) as cluster:
         node, other = cluster.nodes[:2]
-        columns = "key TEXT, id INT NOT NULL, price NUMERIC(6,2), tags TEXT[], extra JSONB, born DATE"
+        columns = "key TEXT, id INT NOT NULL, price NUMERIC(6,2), tags TEXT[], extra JSONB, born DATE, code VARCHAR(2)"
         ask(node, f"CREATE TABLE users ({columns}) LOCATION 'json:user:*'")
         node.call("SET", "user:1", '{"id": 1, "price": "1.005", "tags": ["a", 2], "extra": {"b": 1, "a": "x"}}')
         node.call("JSON.SET", "user:2", "$", '{"id": "2", "born": "1990-03-25", "extra": "text", "price": null}')
@@ -41,6 +41,7 @@ def declared_fields_of_json_are_converted_or_reported_with_their_key(tmp_path):
             ('{"price": 12345}', "price", "has '12345' in its field price"),
             ('{"tags": 1}', "tags", "has '1' in its field tags"),
             ('{"born": "soon"}', "born", "has 'soon' in its field born"),
+            ('{"code": "abc"}', "code", "has 'abc' in its field code"),
             ("[1]", "born", "has no object of JSON"),
         ]:
             node.call("SET", "user:3", value)

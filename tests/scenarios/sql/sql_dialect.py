@@ -12,7 +12,6 @@ from support.sql import ask, fails, rows, sql_cluster
 
 # Parts of the queries that Marline refuses in PostgreSQL's dialect, each with a part of its error.
 REFUSED = {
-    "(ORDER BY shipped - (placed": "cannot take",
     "ORDER BY day LIMIT 1": "reference to its outer query",
     "NULLS LAST LIMIT 1": "reference to its outer query",
     "sum(CASE WHEN EXISTS": "not supported in this place",
