@@ -359,8 +359,8 @@ SELECT id FROM orders WHERE weight - 4.5 <> 0 AND 10 / (weight - 4.5) > 1 ORDER 
 SELECT city, sum(age) AS age FROM customers GROUP BY 1 HAVING sum(age) > 40 ORDER BY sum(age) DESC, 1;
 SELECT c.age::text FROM customers c ORDER BY c.age / 10, id;
 SELECT age + 1, count(*) FROM customers GROUP BY age ORDER BY 1;
-SELECT percentile_cont(0.95) WITHIN GROUP (ORDER BY id * 1000000), percentile_cont(0.1) WITHIN GROUP (ORDER BY weight DESC)
-  FROM orders;
+SELECT percentile_cont(0.95) WITHIN GROUP (ORDER BY id * 1000000),
+  percentile_cont(0.1) WITHIN GROUP (ORDER BY weight DESC) FROM orders;
 SELECT t FROM generate_series(TIMESTAMPTZ '2026-03-06 02:30', '2026-03-10', '1 day') t ORDER BY 1;
 SELECT TIMESTAMPTZ '2026-03-07 02:30' + INTERVAL '1 day', TIMESTAMPTZ '2026-11-02 01:30' - INTERVAL '1 day';
 SELECT -INTERVAL '1 day 2 hours', -INTERVAL '-1 day', '90'::interval, ('1 day ' || '02:00:00')::interval;
@@ -376,7 +376,8 @@ SELECT status, count(*) FROM orders GROUP BY status ORDER BY count DESC, status;
 SELECT max(day), sum(count) FROM (SELECT day::timestamp, count(*) FROM orders GROUP BY day::timestamp) t;
 SELECT name::varchar(3), 1.50::text, '1.50'::numeric::text, (age / 4.0)::numeric(5,1)::text FROM customers ORDER BY id;
 SELECT extract(second FROM TIMESTAMP '2026-01-01 10:00:01.5'), date_part('second', placed) FROM orders ORDER BY id;
-SELECT id, placed::timestamp, placed::date, placed::time, shipped::timestamptz, day::timestamptz FROM orders ORDER BY id;
+SELECT id, placed::timestamp, placed::date, placed::time, shipped::timestamptz, day::timestamptz
+  FROM orders ORDER BY id;
 SELECT id, placed > day, placed > shipped, placed - day FROM orders ORDER BY id;
 SELECT count(*) FROM orders WHERE placed >= '2026-03-08 02:00-05' AND shipped < '2026-07-02 10:30+09';
 SELECT TIMESTAMPTZ '2026-03-08 02:30', TIMESTAMPTZ '2026-11-01 01:30', to_timestamp(1e9), to_timestamp(1.5);
@@ -396,8 +397,10 @@ SELECT id, coalesce(profile->'tags', '[]')->>-1, (profile->'score')::text, profi
 SELECT jsonb_set('{"a": [1]}', '{a,0}', '2.50'), '{"b": 1, "a": 2}'::jsonb::text, to_jsonb('a'::text), '[1]'::jsonb - 0;
 SELECT json_build_array(1, 'a', NULL, ARRAY[1.5]), jsonb_extract_path_text('{"a": [1, 2]}', 'a', '1');
 SELECT 1 = ANY (ARRAY[2, NULL]), 1 = ANY ('{}'), 2 = ANY ('{1,2}'::int[]), '{a,"b c"}'::text[], ARRAY[1, 2]::text;
-SELECT mod(age, 7), ceiling(age / 7.0), power(age, -1), CASE WHEN age > 40 THEN '1' ELSE age END FROM customers ORDER BY id;
-WITH RECURSIVE r(n, x) AS (SELECT 0, 1.0 UNION ALL SELECT n + 1, x * 1.05 FROM r WHERE n < 3) SELECT * FROM r ORDER BY n;
+SELECT mod(age, 7), ceiling(age / 7.0), power(age, -1), CASE WHEN age > 40 THEN '1' ELSE age END
+  FROM customers ORDER BY id;
+WITH RECURSIVE r(n, x) AS (SELECT 0, 1.0 UNION ALL SELECT n + 1, x * 1.05 FROM r WHERE n < 3)
+  SELECT * FROM r ORDER BY n;
 SELECT id, id IN (SELECT customer_id FROM orders), NOT EXISTS (SELECT 1 FROM orders WHERE customer_id = c.id)
   FROM customers c ORDER BY id;
 SELECT sum(CASE WHEN EXISTS (SELECT 1 FROM orders WHERE customer_id = c.id) THEN 1 ELSE 0 END) FROM customers c;

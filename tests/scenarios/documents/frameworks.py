@@ -9,18 +9,13 @@ import tempfile
 
 from support import moves
 from support.balancer import balanced_cluster
-from support.harness import Skip, check, contains, equal, run, scenario
+from support.frameworks import installed
+from support.harness import check, contains, equal, run, scenario
 from support.programs import worker
-from support.server import PEERS, ROOT, Server, eventually
+from support.server import ROOT, Server, eventually
 
-APPS, INSTALLED = ROOT / "tests/scenarios/documents/apps", PEERS / "frameworks"
+APPS = ROOT / "tests/scenarios/documents/apps"
 NO_TELEMETRY = ("DO_NOT_TRACK=1", "HF_HUB_OFFLINE=1", "LANGSMITH_TRACING=false", "MEM0_TELEMETRY=False")
-
-
-def installed(name):
-    if not (INSTALLED / name / "installed").exists():
-        raise Skip("the libraries are missing: run scripts/install frameworks")
-    return INSTALLED / name
 
 
 def python(program, environment="current"):

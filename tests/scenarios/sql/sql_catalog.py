@@ -9,8 +9,8 @@ import re
 import select
 import shlex
 
-from scenarios.documents.frameworks import installed
 from support import catalog_queries
+from support.frameworks import installed
 from support.harness import check, contains, equal, run, scenario
 from support.postgres import beside_postgresql, connect, is_refused
 from support.server import ROOT
@@ -113,6 +113,19 @@ def the_steps_in_the_guide_give_a_reader_the_data_of_a_chart(tmp_path):
                 ["2026-03-01 00:00:00+00:00 19.99", "2026-03-02 00:00:00+00:00 250.00"],
             )
             is_refused("NOPERM", client.execute, "DROP TABLE orders")
+
+
+@scenario(only_marline=True, seconds=120)
+def system_functions_neither_hide_columns_nor_show_ids(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster, connect(cluster.nodes[0]) as client:
+        cluster.nodes[0].call("HSET", "step:1", "current_schema", "shop")
+        for query, expected in {
+            "SELECT current_schema FROM 'hash:step:*'": ("shop",),
+            "SELECT (ARRAY['a', current_user, 'b'])[2] FROM 'hash:step:*'": ("default",),
+            "SELECT current_setting('TimeZone'), current_setting('sql_dialect')": ("UTC", "datafusion"),
+            "SELECT concat(oid::regclass, '!') FROM pg_class WHERE relname = 'keys'": ("keys!",),
+        }.items():
+            equal(client.execute(query).fetchall(), [expected], query)
 
 
 @scenario(only_marline=True, seconds=180)

@@ -6,9 +6,9 @@ Their programs are in apps/, and run in the environments of `scripts/install fra
 import pathlib
 import subprocess
 
-from support.harness import Skip, check, contains, equal, run, scenario
+from support.frameworks import installed
+from support.harness import check, contains, equal, run, scenario
 from support.postgres import beside_postgresql, connect, is_refused
-from support.server import PEERS
 
 APPS = pathlib.Path(__file__).with_name("apps")
 NOTES = r"""SELECT id, name, city, born, active, CASE WHEN id = 1 THEN E'a\tb\\c\n"d",|' WHEN id = 2 THEN '' END AS note
@@ -27,12 +27,6 @@ MOTIONS = (
     "FETCH LAST; FETCH 2; FETCH PRIOR; FETCH ABSOLUTE -3; FETCH ALL; MOVE BACKWARD ALL; FETCH ABSOLUTE 129; "
     "FETCH -2; FETCH ABSOLUTE 999; FETCH BACKWARD ALL; FETCH FIRST; MOVE FORWARD ALL"
 )
-
-
-def installed(name):
-    if not (PEERS / "frameworks" / name / "installed").exists():
-        raise Skip("the clients are missing: run scripts/install frameworks")
-    return PEERS / "frameworks" / name
 
 
 def same_lines(actual, expected, what):

@@ -95,9 +95,12 @@ def the_dialect_of_postgresql_has_its_results_more_often_than_duckdb(tmp_path):
 @scenario(only_marline=True, seconds=600)
 def three_nodes_have_the_results_of_postgresql_in_the_time_zone_of_the_session(tmp_path):
     options = {"options": "-c TimeZone=America/New_York -c sql_dialect=postgresql"}
-    with beside_postgresql(tmp_path, "datafusion", nodes=3) as (node, peer), connect(node, **options) as client:
-        with connect(peer, dbname="0", options="-c TimeZone=America/New_York") as reference:
-            compare(client, reference, QUERIES + FURTHER)
+    with (
+        beside_postgresql(tmp_path, "datafusion", nodes=3) as (node, peer),
+        connect(node, **options) as client,
+        connect(peer, dbname="0", options="-c TimeZone=America/New_York") as reference,
+    ):
+        compare(client, reference, QUERIES + FURTHER)
 
 
 @scenario(only_marline=True, seconds=400)

@@ -9,7 +9,9 @@ use datafusion::sql::sqlparser::ast::{
     OrderBySort, WindowType,
 };
 
-use super::compiler::{Aggregate, Compiler, Env, Fold, Order, Outcome, Typed, Window, evaluate};
+use super::compiler::{
+    Aggregate, Compiler, Env, Fold, Order, Outcome, Typed, Window, evaluate_keys,
+};
 use super::values::{BIGINT, Row, TEXT, Type, Value};
 use crate::syntax::tree;
 
@@ -57,7 +59,7 @@ impl Order {
     pub fn sort(&self, rows: Vec<Joined>, env: &Env) -> Outcome<Vec<(Vec<Value>, Joined)>> {
         let keyed = rows
             .into_iter()
-            .map(|it| Ok((evaluate(&self.keys, &env.with(&it))?, it)));
+            .map(|it| Ok((evaluate_keys(&self.keys, &env.with(&it))?, it)));
         let mut keyed = keyed.collect::<Outcome<Vec<_>>>()?;
         keyed.sort_by(|one, other| self.compare(&one.0, &other.0));
         Ok(keyed)
@@ -69,7 +71,7 @@ pub fn group(rows: Vec<Joined>, keys: &[Typed], env: &Env) -> Outcome<Vec<Vec<Jo
     let (mut groups, mut places) = (Vec::new(), HashMap::new());
     for row in rows {
         let at = *places
-            .entry(evaluate(keys, &env.with(&row))?)
+            .entry(evaluate_keys(keys, &env.with(&row))?)
             .or_insert(groups.len());
         groups.resize(groups.len().max(at + 1), Vec::new());
         groups[at].push(row);
@@ -91,8 +93,7 @@ impl Aggregate {
             {
                 continue;
             }
-            let values = evaluate(&self.arguments, &env)?;
-            env.run.spend(values.iter().map(Value::bytes).sum())?;
+            let values = evaluate_keys(&self.arguments, &env)?;
             let is_counted = self.keeps_nulls || values.first() != Some(&Value::Null);
             if is_counted && (!self.is_distinct || seen.insert(values.clone())) {
                 all.push(values);
@@ -226,6 +227,9 @@ impl Compiler<'_> {
         let FunctionArguments::List(list) = &call.args else {
             return unsupported();
         };
+        if list.args.len() != arguments.len() && list.to_string() != "*" {
+            return unsupported();
+        }
         let order = match (&list.clauses[..], &call.within_group[..]) {
             ([], []) => Order::default(),
             ([FunctionArgumentClause::OrderBy(items)], []) => self.order(items)?,

@@ -13,6 +13,8 @@ use super::values::{Row, Type, Value};
 
 /// Expressions and queries that may be nested. Compiling and evaluating them is recursive.
 const DEPTH_MAX: usize = 150;
+/// Expressions and queries that may be compiled. Those in nested `WITH RECURSIVE` are compiled repeatedly.
+const COMPILED_MAX: usize = 500_000;
 
 /// Why an evaluation has no result.
 pub enum Stop {
@@ -136,7 +138,15 @@ impl Typed {
 
 /// The values of expressions.
 pub fn evaluate(all: &[Typed], env: &Env) -> Outcome<Vec<Value>> {
+    env.run.spend(0)?;
     all.iter().map(|it| (it.eval)(env)).collect()
+}
+
+/// As [`evaluate`], for keys that stay in memory.
+pub fn evaluate_keys(all: &[Typed], env: &Env) -> Outcome<Vec<Value>> {
+    let values = evaluate(all, env)?;
+    env.run.spend(values.iter().map(Value::bytes).sum())?;
+    Ok(values)
 }
 
 /// A compiled query or table.
@@ -244,6 +254,7 @@ pub struct Compiler<'a> {
     /// The types that parameters were converted to, by their names.
     pub parameters: BTreeMap<String, Type>,
     depth: usize,
+    compiled: usize,
 }
 
 impl<'a> Compiler<'a> {
@@ -257,6 +268,7 @@ impl<'a> Compiler<'a> {
             is_internal: false,
             parameters: BTreeMap::new(),
             depth: 0,
+            compiled: 0,
         }
     }
 
@@ -272,6 +284,10 @@ impl<'a> Compiler<'a> {
     pub fn nested<T>(&mut self, compile: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.depth == DEPTH_MAX {
             return not_impl_err!("a query of the catalog may be nested {DEPTH_MAX} levels deep");
+        }
+        self.compiled += 1;
+        if self.compiled > COMPILED_MAX {
+            return not_impl_err!("this query of the catalog is too complex");
         }
         let (scopes, named) = (self.scopes.len(), self.named.len());
         self.depth += 1;

@@ -38,6 +38,8 @@ const CLAUSES: [&str; 10] = [
     "union",
     "where",
 ];
+/// Tokens in the arguments of one call, whose evaluation cannot be cancelled.
+const CALL_TOKENS_MAX: usize = 64;
 /// Bytes of the catalog's rows that one call may read.
 const BYTES_MAX: usize = 16 << 20;
 
@@ -45,9 +47,13 @@ const BYTES_MAX: usize = 16 << 20;
 fn words(sql: &str) -> Vec<(String, Range<usize>)> {
     let word = |token| match token {
         Token::Word(word) if word.quote_style.is_none() => word.value.to_ascii_lowercase(),
-        Token::LParen | Token::RParen | Token::Comma | Token::Period | Token::SemiColon => {
-            token.to_string()
-        }
+        Token::LParen
+        | Token::RParen
+        | Token::LBracket
+        | Token::RBracket
+        | Token::Comma
+        | Token::Period
+        | Token::SemiColon => token.to_string(),
         _ => "?".to_owned(),
     };
     dialect::tokens(sql)
@@ -101,6 +107,7 @@ fn call_length(words: &[(String, Range<usize>)]) -> Option<usize> {
     let mut depth = 0;
     let mut arguments = words[1..]
         .iter()
+        .take(CALL_TOKENS_MAX)
         .take_while(|it| it.0 != "select" && !is_system_function(&it.0));
     let last = arguments.position(|it| {
         depth += i32::from(it.0 == "(") - i32::from(it.0 == ")");
@@ -148,8 +155,8 @@ pub fn replace(sql: &str, state: &SessionState, objects: &Objects) -> Result<Str
                 text += &sql[copied..bytes.start];
                 copied = words[name].1.start;
             }
-            "(" => lists.push(false),
-            ")" => _ = lists.pop(),
+            "(" | "[" => lists.push(false),
+            ")" | "]" => _ = lists.pop(),
             _ if own == "select" || CLAUSES.contains(&&**own) => {
                 lists.pop();
                 lists.push(own == "select");

@@ -59,7 +59,14 @@ impl Compiler<'_> {
     pub fn delegate(&mut self, expr: &Expr) -> Result<Typed> {
         let (mut operation, mut operands) = (expr.clone(), Operands::default());
         walk::change_expr(&mut operation, &mut operands);
-        let operands = self.exprs(&operands.found)?;
+        let mut operands = self.exprs(&operands.found)?;
+        // A function gets a `regclass` as its name.
+        for operand in operands
+            .iter_mut()
+            .filter(|it| matches!(expr, Expr::Function(_)) && it.kind.is_reference())
+        {
+            *operand = self.convert(operand.clone(), &operand.kind.sent());
+        }
         self.operation(operation, operands).map_err(unsupported)
     }
 

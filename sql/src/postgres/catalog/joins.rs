@@ -84,7 +84,11 @@ pub fn passes(conditions: &[Typed], env: &Env) -> Outcome<bool> {
 fn key(key: &Typed, env: &Env) -> Outcome<Option<Value>> {
     match (key.eval)(env) {
         Err(Stop::Pending(_)) => Ok(None),
-        value => value.map(Some),
+        value => {
+            let value = value?;
+            env.run.spend(value.bytes())?;
+            Ok(Some(value))
+        }
     }
 }
 

@@ -37,6 +37,7 @@ use self::evaluation::{Answer, Catalog};
 use self::objects::Objects;
 use self::uses::Uses;
 use crate::config::Config;
+use crate::errors;
 use crate::functions::tag;
 use crate::plan::Plan;
 use crate::request::Request;
@@ -60,6 +61,12 @@ pub async fn plan(
         return Ok(None);
     }
     let objects = Arc::new(Objects::new(request, wanted));
+    // A column may have a name such as `current_schema`.
+    if uses.reads_data
+        && let Ok(plan) = Plan::new(config, session, request, sql).await
+    {
+        return Ok(Some(plan));
+    }
     if uses.reads_data || uses.catalogs.is_empty() {
         let plain = constants::replace(sql, &session.context.state(), &objects)?;
         if uses.reads_data || !uses.has_system_functions && plain == sql {
@@ -75,7 +82,9 @@ pub async fn plan(
                         .unwrap_or(plan.names);
                     return Ok(Some(plan));
                 }
-                Err(error) if !uses.has_system_functions => return Err(error),
+                Err(error) if !uses.has_system_functions || errors::is_temporary(&error) => {
+                    return Err(error);
+                }
                 Err(_) => {}
             }
         }

@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::aggregates::{self, Joined};
 use super::compiler::{
-    Compiler, Env, Order, Outcome, Relation, Rows, Scope, Stop, Typed, evaluate,
+    Compiler, Env, Order, Outcome, Relation, Rows, Scope, Stop, Typed, evaluate, evaluate_keys,
 };
 use super::definitions::last_part;
 use super::expressions::item_name;
@@ -60,7 +60,7 @@ impl Steps {
         for (_, parts) in self.order.sort(self.expanded(rows, env)?, env)? {
             let env = env.with(&parts);
             if let Some(keys) = &self.distinct
-                && !seen.insert(evaluate(keys, &env)?)
+                && !seen.insert(evaluate_keys(keys, &env)?)
             {
                 continue;
             }

@@ -85,12 +85,13 @@ impl VisitorMut for Finder<'_> {
         }
         let is_catalog = match qualifier(whole) {
             Some(schema) => SCHEMAS.contains(&&*schema),
+            None if self.request.tables.contains_key(&name) => false,
             None if self.own_tables.contains(&name) => return ControlFlow::Continue(()),
             None => {
                 let is_file = whole.0[0]
                     .as_ident()
                     .is_some_and(|it| it.quote_style == Some('\''));
-                !is_file && name.starts_with("pg_") && !self.request.tables.contains_key(&name)
+                !is_file && name.starts_with("pg_")
             }
         };
         self.uses.reads_data |= !is_catalog;

@@ -119,7 +119,7 @@ impl Type {
         if self == Type::Unknown { TEXT } else { self }
     }
 
-    fn is_reference(&self) -> bool {
+    pub fn is_reference(&self) -> bool {
         REFERENCES.iter().any(|it| *self == Type::Int(it.0))
     }
 

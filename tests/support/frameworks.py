@@ -1,0 +1,9 @@
+"""The environments that `scripts/install frameworks` creates."""
+
+from support.harness import Skip
+
+
+def installed(name):
+    if not (INSTALLED / name / "installed").exists():
+        raise Skip("the libraries are missing: run scripts/install frameworks")
+    return INSTALLED / name
