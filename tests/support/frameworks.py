@@ -1,6 +1,9 @@
 """The environments that `scripts/install frameworks` creates."""
 
 from support.harness import Skip
+from support.server import PEERS
+
+INSTALLED = PEERS / "frameworks"
 
 
 def installed(name):

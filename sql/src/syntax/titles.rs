@@ -115,7 +115,7 @@ impl Titles {
             .map_or(&[][..], |it| &it.projection)
             .split(is_wildcard);
         Titles(
-            [items.clone().next(), items.last()]
+            [items.clone().next(), items.clone().next_back()]
                 .map(|it| it.into_iter().flatten().map(title).collect()),
         )
     }
