@@ -489,6 +489,19 @@ mod tests {
     }
 
     #[test]
+    fn an_undone_reply_does_not_restore_the_note_of_a_finished_request() {
+        let mut leader = Sessions::default();
+        leader.keep(id(1), &[NOTE, 1], false, 0);
+        leader.log(1, &mut Vec::new());
+        leader.commit(1);
+        leader.keep(id(1), b"+OK", false, 0);
+        leader.keep(id(2), b"+OK", false, 0);
+        leader.fence(7, &[1..2, 4..5], 0);
+        leader.discard_unlogged();
+        assert_eq!(find(&leader, 1), Found::Unknown);
+    }
+
+    #[test]
     fn a_note_and_its_reply_in_one_entry_are_logged_once_and_undone_together() {
         let (mut leader, mut follower) = (Sessions::default(), Sessions::default());
         leader.keep(id(1), &[NOTE, 1], false, 0);

@@ -221,7 +221,9 @@ impl Session {
             return;
         };
         self.run_bytes -= run.bytes();
-        if let Some(replaced) = run.replaced {
+        // A request that was finished meanwhile must not run again.
+        let is_open = !covers(&self.finished, first..first + 1);
+        if let Some(replaced) = run.replaced.filter(|_| is_open) {
             self.run_bytes += replaced.bytes();
             self.runs.insert(first, *replaced);
         }
