@@ -200,7 +200,14 @@ impl Client<'_> {
 
     async fn remove(&self, mut words: Words<'_>) -> Result<()> {
         let (kind, may_lack, name) = (words.kind(), words.take("if exists"), words.name());
+        let is_view = |name: &str| Some(views::query_of(self.request.tables.get(name)?).is_some());
         match (kind, name) {
+            (Some(kind), Some(name)) if is_view(&name) == Some(!kind) => {
+                plan_err!(
+                    "{name} is of another kind: use DROP {}",
+                    if kind { "TABLE" } else { "VIEW" }
+                )
+            }
             (Some(_), Some(name)) if words.rest.is_empty() => {
                 match may_lack && !self.request.tables.contains_key(&name) {
                     true => self.reply("OK").await,
@@ -223,6 +230,12 @@ impl Client<'_> {
     async fn store(&self, name: &str, definition: &str, replaces: bool) -> Result<Request> {
         if TABLES.contains(&name) || name.starts_with("stream:") {
             return plan_err!("{name} is the name of a built-in table");
+        }
+        if !name
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || it == '_')
+        {
+            return plan_err!("the name of a table has only letters, digits and underscores");
         }
         let mut request = self.request.clone();
         request

@@ -8,6 +8,9 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{Column, JoinType, NullHandling, Result};
 use datafusion::logical_expr::{Expr, Join, LogicalPlan, LogicalPlanBuilder, ident, lit};
 
+use crate::functions::rowwise::Function;
+use crate::functions::tag;
+
 /// Replaces those joins.
 ///
 /// # Errors
@@ -38,10 +41,14 @@ fn of_join(join: &Join) -> Result<Option<LogicalPlan>> {
         left: &join.left,
         is_optional,
         is_lateral: false,
+        has_list: false,
     };
     let Some((rows, values)) = side.compute(&join.right)?.filter(|_| side.is_lateral) else {
         return Ok(None);
     };
+    if is_optional && side.has_list && !values.iter().all(is_null_without_element) {
+        return Ok(None);
+    }
     let names = join.right.schema().iter();
     let values = values
         .into_iter()
@@ -54,12 +61,25 @@ fn of_join(join: &Join) -> Result<Option<LogicalPlan>> {
     rows.build().map(Some)
 }
 
+/// Whether a value is an element of a list, or is converted from one.
+fn is_null_without_element(value: &Expr) -> bool {
+    match value {
+        Expr::Column(it) => it.relation.is_none() && it.name.starts_with("lateral "),
+        Expr::Cast(it) => is_null_without_element(&it.expr),
+        Expr::ScalarFunction(call) if call.func.inner().is::<Function>() => {
+            call.args.first().is_some_and(is_null_without_element)
+        }
+        _ => tag::operand(value).is_some_and(is_null_without_element),
+    }
+}
+
 /// The right side of a join.
 struct Side<'a> {
     left: &'a Arc<LogicalPlan>,
     /// Whether a row with an empty list is kept.
     is_optional: bool,
     is_lateral: bool,
+    has_list: bool,
 }
 
 impl Side<'_> {
@@ -105,6 +125,10 @@ impl Side<'_> {
                 .map(|it| it.transform_up(replace).data());
             return Ok(Some((rows, all.collect::<Result<_>>()?)));
         };
+        self.has_list = true;
+        if self.is_optional && unnest.list_type_columns.len() < values.len() {
+            return Ok(None);
+        }
         let name = |at: usize| format!("lateral {at}");
         let named = values
             .into_iter()

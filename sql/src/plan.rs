@@ -439,8 +439,8 @@ fn for_output(rows: DataFrame, request: &Request) -> Result<DataFrame> {
         let column = Expr::Column(Column::new(table.cloned(), field.name()));
         match field.data_type() {
             own if *own == *JSON_UNION_DATA_TYPE => json_union_to_text(column),
-            DataType::Timestamp(unit, Some(own)) if hides_zone && **own == *zone::UTC => {
-                cast(column, DataType::Timestamp(*unit, None))
+            own if hides_zone && zone::without_utc(own) != *own => {
+                cast(column, zone::without_utc(own))
             }
             _ => column,
         }

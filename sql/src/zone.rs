@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use chrono::{DateTime, Months, NaiveDateTime, TimeDelta, Utc};
 use datafusion::arrow::array::timezone::Tz;
-use datafusion::arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, IntervalMonthDayNano, TimeUnit};
 use marline_reader::profile::Profile;
 use regex::Regex;
 
@@ -16,6 +16,18 @@ pub const LOCAL: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 /// `timestamptz`, shown in a zone.
 pub fn instant_type(zone: &str) -> DataType {
     DataType::Timestamp(TimeUnit::Microsecond, Some(zone.into()))
+}
+
+/// The same type without the zone [`UTC`], also in its lists and objects.
+pub fn without_utc(data_type: &DataType) -> DataType {
+    let field =
+        |it: &FieldRef| Arc::new(Field::clone(it).with_data_type(without_utc(it.data_type())));
+    match data_type {
+        DataType::Timestamp(unit, Some(zone)) if **zone == *UTC => DataType::Timestamp(*unit, None),
+        DataType::List(element) => DataType::List(field(element)),
+        DataType::Struct(all) => DataType::Struct(all.iter().map(field).collect()),
+        _ => data_type.clone(),
+    }
 }
 
 /// The spelling of a name of the time zone database.

@@ -218,6 +218,7 @@ fn format_number(number: &str, template: &str) -> Result<String> {
         .parse::<BigDecimal>()
         .ok()
         .filter(|it| it.fractional_digit_count().abs() < 400);
+    let number = number.filter(|_| template.len() < 1000);
     let Some(number) =
         number.filter(|_| consists(whole, "90,") && consists(fraction, "90") && !core.is_empty())
     else {

@@ -179,7 +179,7 @@ impl Settings {
     }
 
     pub fn is_read_only(&self) -> bool {
-        self.get(READ_ONLY) == "on"
+        self.get(READ_ONLY) == "on" || self.get("transaction_read_only") == "on"
     }
 
     pub fn is_in_transaction(&self) -> bool {
@@ -259,6 +259,12 @@ impl Settings {
     fn run_transaction(&mut self, words: &[&str]) -> Result<&'static str> {
         let savepoint = |name: &str| self.savepoints.iter().rposition(|it| it.0 == name);
         Ok(match words {
+            ["savepoint", name] if name.len() > variables::TEXT_BYTES_MAX => {
+                return Err(Failure::new(
+                    link::LIMIT,
+                    "the name of the savepoint is too long",
+                ));
+            }
             ["savepoint", name] => {
                 if self.savepoints.len() == SAVEPOINTS_MAX {
                     self.savepoints.pop_front();

@@ -8,6 +8,8 @@ use crate::zone;
 
 /// The version of PostgreSQL whose catalog clients may expect.
 pub const VERSION: &str = "15.0";
+/// The longest text of a setting, or name of a savepoint. A session keeps many copies of them.
+pub const TEXT_BYTES_MAX: usize = 1024;
 pub const APPLICATION: &str = "application_name";
 pub const DIALECT: &str = "sql_dialect";
 pub const MESSAGES: &str = "client_min_messages";
@@ -184,7 +186,9 @@ impl Variable {
                 }
                 Some(initial.to_owned())
             }
-            Values::Any => Some(text.replace('\0', " ")),
+            Values::Any => {
+                Some(text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace('\0', " "))
+            }
             Values::Boolean => boolean(text).map(|it| if it { "on" } else { "off" }.to_owned()),
             Values::Choice(all) => Some(folded(text)).filter(|it| all.contains(&&**it)),
             Values::Duration => duration(text).map(|_| text.to_owned()),

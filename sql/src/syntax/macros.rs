@@ -23,6 +23,8 @@ const ALIASES: [(&str, &str); 10] = [
     ("transaction_timestamp", "now"),
     ("statement_timestamp", "now"),
 ];
+/// The text of an argument. Expressions repeat their arguments, so nested ones grow exponentially.
+const ARGUMENT_BYTES_MAX: usize = 256 << 10;
 /// The arguments of `make_interval`.
 const UNITS: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
 /// The aggregates in the expressions, which get the clauses of the call.
@@ -73,6 +75,15 @@ pub fn fill(definition: &str, values: &[Expr]) -> Result<Expr> {
 }
 
 fn expand(definition: &str, values: &[Expr], call: Option<&Function>) -> Result<Expr> {
+    if values
+        .iter()
+        .any(|it| it.to_string().len() > ARGUMENT_BYTES_MAX)
+    {
+        return plan_err!(
+            "an argument is longer than {} KiB after its functions are expanded",
+            ARGUMENT_BYTES_MAX >> 10
+        );
+    }
     let mut expr = dialect::parse_expr(definition)?;
     let mut filler = Filler {
         values,

@@ -157,6 +157,7 @@ pub fn rewrite_table(
     let mut arguments = Vec::from_iter(places.iter().map(|it| Expr::clone(it)));
     let is_lateral = !is_constant(&arguments);
     let mut columns = match (&*name, columns(&name, arguments.len(), dialect)) {
+        ("unnest", _) if arguments.len() != 1 => return plan_err!("LATERAL unnest takes one list"),
         ("unnest", _) => vec![(None, "$1".to_owned(), "")],
         ("range", _) if dialect == Dialect::Postgres => {
             places.into_iter().for_each(|it| Mark::Series.add(it));

@@ -1,6 +1,7 @@
 //! The hook that DataFusion calls for each binary operator, and so for each [mark](super::marks).
 
-use datafusion::common::{DFSchema, Result};
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, Result, plan_err};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator;
 use datafusion::logical_expr::{Expr, ExprSchemable};
@@ -10,9 +11,31 @@ use super::place::{Place, Typing};
 use super::{calls, casts, numbers, operators, times};
 use crate::rules::text_literal;
 
+/// Operations in an operand that a rewrite may repeat.
+const REPEATED_MAX: usize = 20_000;
+
+/// Keeps nested quotients and averages from growing without a limit.
+fn check_size(expr: &Expr) -> Result<()> {
+    let mut count = 0;
+    expr.apply(|_| {
+        count += 1;
+        match count > REPEATED_MAX {
+            true => plan_err!(
+                "an expression has too many nested quotients or aggregates: compute it in steps"
+            ),
+            false => Ok(TreeNodeRecursion::Continue),
+        }
+    })
+    .map(drop)
+}
+
 fn rewrite(place: &Place, expr: Expr, mark: Mark, detail: &str) -> Result<Expr> {
     match (mark, expr) {
         (Mark::Cast, Expr::Cast(it)) => casts::rewrite(place, it, detail),
+        (Mark::Cast, Expr::TryCast(mut it)) if it.field.data_type().is_string() => {
+            casts::to_text(place, &mut it.expr);
+            Ok(Expr::TryCast(it))
+        }
         (Mark::Column, Expr::Column(column)) => Ok(place.column_of_table(column).into()),
         (Mark::Extract, Expr::ScalarFunction(call)) => times::part(place, call, true),
         (Mark::Series, bound) => times::bound_of_series(place, bound),
@@ -31,12 +54,23 @@ impl ExprPlanner for Typing {
             typing: self,
             schema,
         };
+        if place.is_postgres() && expr.op == BinaryOperator::Divide {
+            check_size(&expr.left).and(check_size(&expr.right))?;
+        }
         let BinaryOperator::Custom(operator) = &expr.op else {
             return operators::rewrite(&place, expr);
         };
         let Some(mark) = Mark::of(operator) else {
             return Ok(PlannerResult::Original(expr));
         };
+        if place.is_postgres()
+            && matches!(
+                &expr.left,
+                Expr::AggregateFunction(_) | Expr::WindowFunction(_)
+            )
+        {
+            check_size(&expr.left)?;
+        }
         // Programs may rely on the name of a result. An invalid operation never had one.
         let keeps_name = !place.is_postgres() && expr.left.get_type(schema).is_ok();
         let name = keeps_name.then(|| expr.left.schema_name().to_string());

@@ -276,7 +276,7 @@ pub fn call(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
             let types = [place.data_type(time), place.data_type(origin)];
             return unify(place, &mut [time, origin], &types).map(|()| None);
         }
-        ("age", all) => {
+        ("age", all) | ("date_diff", [_, all @ ..]) => {
             let mut values: Vec<_> = all.iter_mut().collect();
             let types: Vec<_> = values.iter().map(|it| place.data_type(it)).collect();
             unify(place, &mut values, &types)?;

@@ -76,6 +76,8 @@ def create_and_drop_check_their_definitions_and_permissions(tmp_path):
             "CREATE TABLE t (n INT, N TEXT) LOCATION 'hash:a:*'": "declared twice",
             "CREATE TABLE t (key INT) LOCATION 'hash:a:*'": "so it is text",
             "DROP TABLE counts, files": "usage: DROP",
+            "DROP VIEW counts": "use DROP TABLE",
+            'CREATE OR REPLACE VIEW "total\n--" AS nonsense': "only letters",
             "DROP VIEW missing": "there is no table missing",
         }.items():
             fails(node, statement, error)

@@ -133,11 +133,15 @@ def times_with_a_zone_are_converted_and_the_dialect_is_a_setting_of_the_cluster(
             f"extract(epoch FROM (now() {tokyo}) - (now() AT TIME ZONE 'UTC'))::INT": "32400",
             f"TIMESTAMP '2026-01-01 10:00' {tokyo}": "2026-01-01T10:00:00+09:00",
             "to_timestamp(0)": "1970-01-01T00:00:00",
+            "[to_timestamp(0)]": "[1970-01-01T00:00:00]",
+            "TRY_CAST(to_timestamp(0) AS VARCHAR)": "1970-01-01T00:00:00",
             "to_timestamp(0)::VARCHAR || to_timestamp(1)": "1970-01-01T00:00:001970-01-01T00:00:01",
         }.items():
             equal(str(rows(ask(node, f"SELECT {value}"))[0][0]), expected, value)
         equal(ask(node, f"SELECT to_timestamp(0) {tokyo}")[0], [b"to_timestamp(Int64(0))"])
         fails(node, "SELECT now() AT TIME ZONE 'Mars'", "there is no time zone")
+        fails(node, "SELECT " + "mode(" * 20 + "1" + ")" * 20, "after its functions are expanded")
+        fails(node, "SELECT * FROM LATERAL unnest([1], [2])", "takes one list")
         query = "AS CSV SELECT (19.99 * 100)::int AS a, 3 ^ 2 AS b"
         equal(ask(node, query), b"a,b\n1998,1\n")
         equal(node.call("CONFIG", "SET", "sql-dialect", "postgresql"), "OK")
