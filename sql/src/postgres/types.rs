@@ -216,9 +216,10 @@ pub fn decode_numeric(bytes: &[u8]) -> Option<String> {
         (0..=power.max(0)).rev().map(group).collect(),
         (-20..0).rev().map(group).collect(),
     );
-    Some(format!(
-        "{}{whole}.{}",
+    let (sign, whole) = (
         if sign == 0 { "" } else { "-" },
-        &fraction[..scale as usize]
-    ))
+        whole.trim_start_matches('0'),
+    );
+    let text = format!("{sign}{whole:0>1}.{}", &fraction[..scale as usize]);
+    Some(text.trim_end_matches('.').to_owned())
 }

@@ -52,11 +52,16 @@ fn to_time(place: &Place, value: &mut Expr, to: &DataType) -> Result<()> {
         }
         _ => to,
     };
-    let is_text = place.is_postgres() && place.data_type(value).is_string();
+    let is_text = place.data_type(value).is_string()
+        && (place.is_postgres() || text_literal(value).is_none());
     match (times::literal(place, value, exact), to) {
         (Some(time), _) => *value = time,
-        (None, DataType::Interval(_)) if is_text => change(value, |it| WITH_UNITS.call([it])),
-        (None, DataType::Timestamp(_, None) | DataType::Date32) if is_text => {
+        (None, DataType::Interval(_)) if is_text && place.is_postgres() => {
+            change(value, |it| WITH_UNITS.call([it]))
+        }
+        (None, DataType::Timestamp(_, None) | DataType::Date32)
+            if is_text && place.differs("a text with an offset is converted to UTC") =>
+        {
             change(value, |it| {
                 regexp_replace(it, lit(OFFSET), lit(r"\1"), None)
             });
