@@ -254,7 +254,7 @@ impl Session {
         Some(run.replies(session, first))
     }
 
-    /// The committed runs. `open` tells for a first number how many additions are not committed.
+    /// The committed runs. `open` returns the number of uncommitted additions for a first number.
     pub(super) fn committed(
         &self,
         session: u64,
