@@ -71,7 +71,7 @@ pub fn message(error: &DataFusionError) -> String {
             SUBQUERY.to_owned()
         }
         // All names were resolved before. The optimizer has moved a subquery away from the columns of its outer query.
-        _ if lacks_column(error) && error.to_string().contains("Optimizer rule") => {
+        DataFusionError::SchemaError(..) if error.to_string().contains("Optimizer rule") => {
             SUBQUERY.to_owned()
         }
         DataFusionError::SchemaError(cause, _) if lacks_column(error) => no_column(cause),
