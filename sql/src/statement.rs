@@ -74,12 +74,15 @@ fn take_target(text: &str) -> Result<(Target, String)> {
         return Ok((Target::Client, text.to_owned()));
     };
     let value = text[at + "INTO".len()..].trim_start();
-    let file = value
-        .strip_prefix('\'')
-        .and_then(|value| value.split_once('\''));
+    let file = match dialect::tokens(value).into_iter().next() {
+        Some((Token::SingleQuotedString(name), bytes)) if value.starts_with('\'') => {
+            Some((name, &value[bytes.end..]))
+        }
+        _ => None,
+    };
     let (word, after) = split_word(value);
     let (target, after) = match (file, word.strip_prefix("key:")) {
-        (Some((name, after)), _) => (Target::File(name.to_owned()), after),
+        (Some((name, after)), _) => (Target::File(name), after),
         (None, Some(prefix)) => (Target::Keys(prefix.to_owned()), after),
         (None, None) => return plan_err!("INTO must be followed by 'file' or key:prefix"),
     };

@@ -6,6 +6,7 @@ use super::copy::Export;
 use super::cursors::{Declaration, Fetch};
 use super::link::{Failure, Result, SYNTAX};
 use super::literals::word;
+use super::places::{self, Place};
 use crate::definitions;
 use crate::statement::{find_into, split_word};
 use crate::syntax::dialect;
@@ -56,12 +57,26 @@ pub fn split(sql: &str) -> Vec<String> {
     all
 }
 
-/// Whether the text of a statement is used without being planned, so that the session has to bind its parameters.
-pub fn needs_literals(sql: &str) -> bool {
-    let names_file = |at: usize| split_word(&sql[at..]).1.trim_start().starts_with('$');
-    CONTROLS.contains(&&*split_word(sql).0.to_lowercase())
-        || definitions::tag(sql).is_some()
-        || find_into(sql).is_some_and(names_file)
+/// The places whose parameters the session has to bind, because the engine does not plan that text: all of them, or the
+/// name of a file after `INTO`.
+pub fn unplanned_places(sql: &str) -> Result<Vec<Place>> {
+    let mut all = places::find(sql);
+    if CONTROLS.contains(&&*split_word(sql).0.to_lowercase()) || definitions::tag(sql).is_some() {
+        return Ok(all);
+    }
+    let target = find_into(sql).map_or("", |at| sql[at + "INTO".len()..].trim_start());
+    let (start, word) = (sql.len() - target.len(), split_word(target).0);
+    let is_prefix = word.starts_with("key:");
+    all.retain(|it| {
+        it.bytes.start == start
+            || is_prefix && (start..start + word.len()).contains(&it.bytes.start)
+    });
+    if is_prefix && !all.is_empty() {
+        let text =
+            "the prefix of INTO key: cannot have a parameter: make it a part of the first column";
+        return Err(Failure::new(SYNTAX, text));
+    }
+    Ok(all)
 }
 
 impl Action {

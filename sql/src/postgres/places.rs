@@ -94,6 +94,7 @@ pub fn find(sql: &str) -> Vec<Place> {
         | (_, ["preceding" | "following", ..]) => Role::Count,
         (_, ["*", "interval", ..]) | ([.., "interval", "'", "*"], _) => Role::Factor,
         ([.., "->" | "->>"] | [.., "date_part" | "date_trunc", "("], _) => Role::Word("day"),
+        ([.., "into"], _) => Role::Word("result.csv"),
         ([.., "time", "zone"] | [.., "timezone", "("], _) => Role::Word("UTC"),
         ([.., "+" | "-"], _) | (_, ["+" | "-", ..]) => Role::Summand,
         _ => Role::Other,

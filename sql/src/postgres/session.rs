@@ -20,11 +20,12 @@ use super::copy::Export;
 use super::cursors::{Declaration, Fetch};
 use super::link::{Failure, LIMIT, Link, Result, SYNTAX, UNSUPPORTED, VIOLATION};
 use super::parameters::{Binder, Parameter};
+use super::places::{self, Place};
 use super::relay::Relay;
 use super::results::Rows;
 use super::settings::Settings;
 use super::wanted::Wanted;
-use super::{arguments, places, types};
+use super::{arguments, types};
 use crate::{definitions, errors};
 
 /// Bytes of a result that are kept in memory, and bytes of output that are sent at once.
@@ -188,7 +189,7 @@ impl<'a> Session<'a> {
             self.link.put(EmptyQueryResponse::new())?;
         }
         for sql in all {
-            let mut portal = self.portal(sql, Vec::new())?;
+            let mut portal = self.portal(sql, Vec::new(), true)?;
             match &portal.action {
                 Action::Query(_) => self.describe(&mut portal, true).await?,
                 Action::Fetch(fetch) if fetch.returns_rows => {
@@ -203,20 +204,20 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// A portal whose result is text.
-    fn portal(&self, mut sql: String, mut parameters: Vec<Parameter>) -> Result<Portal> {
-        if !parameters.is_empty() && action::needs_literals(&sql) {
+    /// A portal whose result is text. Without `has_values`, it only describes a statement.
+    fn portal(
+        &self,
+        mut sql: String,
+        parameters: Vec<Parameter>,
+        has_values: bool,
+    ) -> Result<Portal> {
+        if !parameters.is_empty() {
             let binder = Binder {
                 zone: &self.settings.zone(),
                 dialect: Default::default(),
-                has_values: true,
+                has_values,
             };
-            let bound = binder.bind(
-                &sql,
-                &places::find(&sql),
-                &std::mem::take(&mut parameters),
-                &[],
-            );
+            let bound = binder.bind(&sql, &action::unplanned_places(&sql)?, &parameters, &[]);
             sql = bound.map_err(|it| Failure::of_node(errors::message(&it)))?;
         }
         Ok(Portal {
@@ -306,7 +307,7 @@ impl<'a> Session<'a> {
         let portal = Portal {
             formats: bind.result_column_format_codes,
             statement: Some(bind.statement_name.clone()),
-            ..self.portal(prepared.sql.clone(), parameters)?
+            ..self.portal(prepared.sql.clone(), parameters, true)?
         };
         self.portals.insert(bind.portal_name, portal);
         self.link.put(BindComplete::new())
@@ -321,13 +322,19 @@ impl<'a> Session<'a> {
         let mut portal = self.portal(
             prepared.sql.clone(),
             prepared.parameters.iter().map(null).collect(),
+            false,
         )?;
         let known = prepared
             .parameters
             .iter()
             .map(|it| if *it == 0 { types::TEXT } else { *it });
         let mut kinds: Vec<_> = known.collect();
-        if portal.action.sql().is_some() && portal.parameters.iter().any(|it| it.kind == 0) {
+        let is_open = |it: &Place| portal.parameters[it.index].kind == 0;
+        if portal
+            .action
+            .sql()
+            .is_some_and(|it| places::find(it).iter().any(is_open))
+        {
             let rows = self.query(&portal, false).await?;
             kinds
                 .iter_mut()
