@@ -35,6 +35,7 @@ mod laterals;
 mod limits;
 mod misfit;
 mod node;
+mod orders;
 mod output;
 mod parquet;
 mod partitions;

@@ -29,10 +29,10 @@ use crate::session::Session;
 use crate::sift;
 use crate::statement::split_word;
 use crate::syntax::names::Spellings;
-use crate::syntax::{ordinals, parse};
+use crate::syntax::{ordinals, parse, repeated};
 use crate::tables::{self, Table};
 use crate::typing::{json, marks, place::Typing};
-use crate::{laterals, zone};
+use crate::{laterals, orders, zone};
 
 /// A query that can run.
 pub struct Plan {
@@ -342,18 +342,18 @@ async fn to_rows(
 ) -> Result<(DataFrame, Traits)> {
     corrections::clauses::correct(&mut statement)?;
     let (state, references) = (context.state(), References::of(&mut statement));
-    let dialect = typing_of(context).dialect;
-    let plan = match resolve(&state, &statement, dialect).await {
-        Ok(plan) => plan,
-        Err(error) => {
-            resolve(
-                &state,
-                &ordinals::with_aliases(&statement, &error).ok_or(error)?,
-                dialect,
-            )
-            .await?
+    let typing = typing_of(context);
+    if orders::has_ignored(&mut statement) {
+        typing.differs("ORDER BY has no effect in a subquery without LIMIT");
+    }
+    let mut plan = resolve(&state, &statement, typing.dialect).await;
+    for remedy in [repeated::with_marks, ordinals::with_aliases] {
+        if let Some(changed) = plan.as_ref().err().and_then(|it| remedy(&statement, it)) {
+            statement = changed;
+            plan = resolve(&state, &statement, typing.dialect).await;
         }
-    };
+    }
+    let plan = plan?;
     // Only queries: no statement may read, write or configure anything else.
     let allowed = SQLOptions::new()
         .with_allow_ddl(false)
@@ -361,7 +361,8 @@ async fn to_rows(
         .with_allow_statements(false);
     allowed.verify_plan(&plan)?;
     let tagged = plan.schema().fields().clone();
-    let (plan, meanings) = rules::apply(json::sort(laterals::inline(references.correct(plan)?)?)?)?;
+    let plan = json::sort(laterals::inline(references.correct(plan)?)?)?;
+    let (plan, meanings) = rules::apply(orders::inherit(plan)?, &typing.zone)?;
     Ok((
         DataFrame::new(state, corrections::apply(plan)?),
         Traits { meanings, tagged },

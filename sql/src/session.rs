@@ -342,7 +342,9 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
 
 fn with_typing(mut builder: SessionStateBuilder, typing: &Arc<Typing>) -> SessionStateBuilder {
     let config = builder.config().get_or_insert_default();
-    config.options_mut().sql_parser.parse_float_as_decimal = typing.dialect == Dialect::Postgres;
+    let parser = &mut config.options_mut().sql_parser;
+    parser.parse_float_as_decimal = typing.dialect == Dialect::Postgres;
+    parser.enable_subquery_sort_elimination = typing.dialect != Dialect::Postgres;
     config.set_extension(Arc::clone(typing));
     builder
         .expr_planners()
@@ -379,6 +381,7 @@ fn distribute(
 fn build(builder: SessionStateBuilder) -> Result<SessionContext> {
     let mut context = SessionContext::new_with_state(builder.build());
     functions::register(&mut context)?;
+    functions::series::register(&context);
     Ok(context)
 }
 

@@ -406,4 +406,75 @@ SELECT id, id IN (SELECT customer_id FROM orders), NOT EXISTS (SELECT 1 FROM ord
 SELECT sum(CASE WHEN EXISTS (SELECT 1 FROM orders WHERE customer_id = c.id) THEN 1 ELSE 0 END) FROM customers c;
 SELECT id, (SELECT day FROM orders WHERE customer_id = c.id ORDER BY day DESC NULLS LAST LIMIT 1) FROM customers c
   ORDER BY id;
+SELECT count(*), max(t) FROM generate_series(TIMESTAMPTZ '2026-03-06 02:30', TIMESTAMPTZ '2026-03-10',
+  INTERVAL '1 day') g(t);
+SELECT t FROM generate_series(TIMESTAMPTZ '2026-12-01 01:30', '2026-09-01', '-1 month') g(t) ORDER BY 1;
+SELECT count(*) FROM generate_series(now() - INTERVAL '400 days', now(), INTERVAL '1 day');
+SELECT count(*) FROM generate_series(NULL::timestamptz, now(), INTERVAL '1 day');
+SELECT d, n FROM generate_series(TIMESTAMPTZ '2026-01-01', TIMESTAMPTZ '2026-01-09', INTERVAL '1 day') g(d)
+  LEFT JOIN (SELECT day AS d, count(*) AS n FROM orders GROUP BY 1) t USING (d) ORDER BY 1;
+SELECT count(*) FROM (SELECT date_trunc('day', placed) AS day FROM orders) a NATURAL JOIN (SELECT day FROM orders) b;
+SELECT id FROM orders WHERE date_trunc('day', placed) IN (SELECT day FROM orders) ORDER BY 1;
+SELECT id FROM orders WHERE day NOT IN (SELECT date_trunc('day', placed)
+  FROM orders WHERE placed IS NOT NULL) ORDER BY 1;
+SELECT date_trunc('day', placed) FROM orders EXCEPT SELECT day FROM orders ORDER BY 1;
+SELECT count(*) FROM (SELECT day FROM orders INTERSECT ALL SELECT date_trunc('day', placed) FROM orders) t;
+SELECT TIMESTAMPTZ '2026-03-08 12:00' UNION ALL SELECT DATE '2026-03-09' ORDER BY 1;
+SELECT DATE '2026-03-09' UNION ALL SELECT TIMESTAMPTZ '2026-03-08 12:00' ORDER BY 1;
+SELECT id, date_trunc('day', placed) IS DISTINCT FROM day FROM orders ORDER BY id;
+SELECT TIMESTAMPTZ '2026-11-01 01:30' IS NOT DISTINCT FROM '2026-11-01 01:30';
+SELECT TIMESTAMPTZ '2026-03-07 12:00' + (TIMESTAMPTZ '2026-01-03' - TIMESTAMPTZ '2026-01-01');
+SELECT TIMESTAMPTZ '2026-03-09 12:00' - (TIMESTAMPTZ '2026-01-03' - TIMESTAMPTZ '2026-01-01');
+SELECT id, day - '2026-01-01', placed + '1 day' FROM orders ORDER BY id;
+SELECT 'today'::date - 'yesterday'::date, DATE 'tomorrow' - current_date, 'now'::timestamptz = now();
+SELECT DATE '2026-01-31' AT TIME ZONE 'Asia/Tokyo';
+SELECT to_timestamp(1793484307105 / 1000.0), to_timestamp(-1.105::float8), to_timestamp(1793484307.105::float8);
+SELECT id, to_char(shipped - placed, 'DD HH24:MI') FROM orders ORDER BY id;
+SELECT status, to_char(sum(shipped - placed), 'DD HH24:MI'), to_char(avg(placed - shipped), 'DD HH24:MI:SS'),
+  extract(hour FROM sum(shipped - placed)), sum(shipped - placed) > INTERVAL '10 days' FROM orders GROUP BY 1
+  ORDER BY 1;
+SELECT id, extract(hour FROM sum(shipped - placed) OVER (ORDER BY id ROWS 3 PRECEDING)) FROM orders ORDER BY id;
+SELECT extract(epoch FROM avg(TIMESTAMP '2026-01-01 20:00' - TIMESTAMP '2026-01-01')), count(*),
+  extract(epoch FROM sum(TIMESTAMP '2026-01-01 20:00' - TIMESTAMP '2026-01-01')) FROM generate_series(1, 200000);
+SELECT avg(x) FROM (VALUES (INTERVAL '1 month'), (INTERVAL '2 days 3 hours'), (NULL)) t(x);
+SELECT string_agg(DISTINCT city, ','), string_agg(DISTINCT name, ''), array_agg(DISTINCT age) FROM customers;
+SELECT active, jsonb_agg(DISTINCT city) FILTER (WHERE city IS NOT NULL), string_agg(DISTINCT city, ',')
+  FILTER (WHERE id > 99) FROM customers GROUP BY 1 ORDER BY 1;
+SELECT string_agg(name, ',' ORDER BY name), string_agg(city, ',' ORDER BY id DESC) FROM customers;
+SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY x) FROM (VALUES (0.01::numeric(10,2)), (0.02::numeric(10,2))) v(x);
+SELECT (regexp_match('a.com', '(www\.)?(\w+)\.com'))[2], regexp_match('b', '(a)|(B)', 'i'), regexp_match('c', '(a)?b');
+SELECT regexp_replace('x 12', '(\d+)', '$1 \1'), regexp_replace('ab', 'a', '[\&]');
+SELECT substring('a123' FROM '123'), substr('a123', '3') AS b, substring('a123' FROM 2) AS c;
+SELECT id, substring(name FROM left(name, 1) || '.') FROM customers ORDER BY id;
+SELECT '{"0": 1}'::jsonb -> 0, '[1]'::jsonb -> '0', '{"0": 2}'::jsonb ->> '0', '[3]'::jsonb ->> 0,
+  '[4]'::jsonb #> '{0}';
+SELECT id FROM customers WHERE profile->'score' BETWEEN '9' AND '90' ORDER BY id;
+SELECT greatest('9'::jsonb, '10'::jsonb);
+SELECT id, active = 'true', active <> 'f', active IN ('yes') FROM customers ORDER BY id;
+SELECT city, c.id, * FROM customers c WHERE id < 4 ORDER BY c.id;
+SELECT 1 AS x, 2 AS x;
+SELECT * FROM (SELECT id FROM orders ORDER BY total DESC, id) t LIMIT 3;
+WITH t AS (SELECT * FROM orders ORDER BY total DESC, id) SELECT id + 1, status FROM t WHERE id > 9;
+SELECT * FROM (SELECT status, count(*) AS n FROM orders GROUP BY 1 ORDER BY 2 DESC, 1) t;
+SELECT status, string_agg(id::text, '>'), array_agg(id), count(*) FROM (SELECT id, status FROM orders
+  ORDER BY status, total DESC, id) t WHERE id > 3 GROUP BY 1 ORDER BY 1;
+WITH t AS (SELECT n % 2 AS rest, n FROM generate_series(1, 30000) g(n) ORDER BY 1, n % 7, n DESC)
+  SELECT rest, md5(string_agg(n::text, ',')), (array_agg(n))[9000] FROM t GROUP BY 1 ORDER BY 1;
+SELECT id, sum(id) OVER (ROWS 2 PRECEDING), first_value(id) OVER (), rank() OVER (), count(*) OVER ()
+  FROM (SELECT id FROM orders ORDER BY total, id) t ORDER BY id;
+SELECT jsonb_agg(name) FROM (SELECT name FROM customers ORDER BY age DESC, id LIMIT 9) t;
+SELECT *, row_number() OVER (), lag(id) OVER (PARTITION BY status) FROM (SELECT id, status FROM orders
+  ORDER BY status, total, id) t ORDER BY id;
+SELECT id, count(*) OVER (ORDER BY placed RANGE INTERVAL '10 days' PRECEDING),
+  count(*) OVER (ORDER BY placed RANGE INTERVAL '900 hours' PRECEDING), rank() OVER (ORDER BY placed)
+  FROM orders ORDER BY id;
+SELECT id, count(*) OVER (ORDER BY day RANGE INTERVAL '10 days' PRECEDING), rank() OVER (ORDER BY day)
+  FROM orders ORDER BY id;
+SELECT avg(shipped - placed), sum(shipped - placed) FROM orders WHERE id < 0;
+SELECT trunc(60.35, 1)::text, trunc(60.35)::text;
+SELECT status, customer_id % 2, count(*) FROM orders GROUP BY ROLLUP (1, 2) ORDER BY 1, 2, 3;
+SELECT status, count(*) FROM orders GROUP BY GROUPING SETS ((1), ()) ORDER BY 1, 2;
+SELECT ARRAY['a', 'b'] && '{b,c}', ARRAY[1, 2] @> '{2}', '{1,3}' <@ ARRAY[1, 2];
+SELECT 'a_b' LIKE 'a/_%' ESCAPE '/', 'axb' LIKE 'a/_%' ESCAPE '/', 'A\b' ILIKE 'a\b' ESCAPE '!',
+  '/' LIKE '//' ESCAPE '/';
 """.lstrip().split(";\n")[:-1]

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringArray, new_null_array};
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, Float64Array, StringArray, new_null_array,
+};
 use datafusion::arrow::compute::{cast, concat};
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float64Type};
 use datafusion::arrow::json::ReaderBuilder;
 use datafusion::common::{Result, ScalarValue, exec_err, internal_err, plan_datafusion_err};
 use datafusion::logical_expr::{
@@ -94,6 +96,28 @@ impl Column {
                     &changed(|it| Some(intervals::with_units(it))),
                     data_type,
                 )?);
+            }
+            _ if self.declaration == "UUID" => {
+                let is_valid = |text: &&str| {
+                    let digits = text.trim_matches(['{', '}']).replace('-', "");
+                    digits.len() == 32 && digits.bytes().all(|it| it.is_ascii_hexdigit())
+                };
+                return Ok(cast(
+                    &StringArray::from_iter(texts.iter().map(|it| it.filter(is_valid))),
+                    data_type,
+                )?);
+            }
+            _ if data_type.is_floating() => {
+                let trimmed = StringArray::from_iter(texts.iter().map(|it| it.map(str::trim)));
+                let numbers = cast(&cast(&trimmed, data_type)?, &DataType::Float64)?;
+                // Arrow reads a number that is too large as infinity.
+                let pairs = numbers.as_primitive::<Float64Type>().iter().zip(texts);
+                let fitting = pairs.map(|(number, text)| {
+                    number.filter(|it| {
+                        !it.is_infinite() || text.is_some_and(|it| it.contains(['i', 'I']))
+                    })
+                });
+                return Ok(cast(&Float64Array::from_iter(fitting), data_type)?);
             }
             _ if let Some(length) = self.length()
                 && data_type.is_string() =>

@@ -26,11 +26,20 @@ pub enum Function {
     Fields,
     /// The interval itself; an error unless it has whole days.
     WholeDays,
+    /// Its months, and its days. A duration has a day for each 24 hours.
+    Months,
+    Days,
 }
 
 impl Function {
     /// All of them.
-    pub const ALL: [Function; 3] = [Function::Length, Function::Fields, Function::WholeDays];
+    pub const ALL: [Function; 5] = [
+        Function::Length,
+        Function::Fields,
+        Function::WholeDays,
+        Function::Months,
+        Function::Days,
+    ];
 
     /// The function for DataFusion.
     pub fn function(self) -> ScalarUDF {
@@ -128,6 +137,8 @@ impl ScalarUDFImpl for Intervals {
             Function::Length => "length of interval",
             Function::Fields => "fields of interval",
             Function::WholeDays => "whole days",
+            Function::Months => "months of interval",
+            Function::Days => "days of interval",
         }
     }
 
@@ -138,12 +149,13 @@ impl ScalarUDFImpl for Intervals {
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
         Ok(match self.0 {
             Function::Length => LENGTH,
-            _ => INTERVAL,
+            Function::Months | Function::Days => DataType::Int64,
+            Function::Fields | Function::WholeDays => INTERVAL,
         })
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let all = to_intervals(&call.args[0].to_array(call.number_rows)?)?;
+        let all = to_fields(&call.args[0].to_array(call.number_rows)?)?;
         Ok(ColumnarValue::Array(match self.0 {
             Function::Length => {
                 let lengths: Decimal128Array = all.unary(length);
@@ -154,6 +166,8 @@ impl ScalarUDFImpl for Intervals {
                     with_time(it, it.nanoseconds.into())
                 })?)
             }
+            Function::Months => Arc::new(all.unary::<_, Int64Type>(|it| it.months.into())),
+            Function::Days => Arc::new(all.unary::<_, Int64Type>(|it| it.days.into())),
             Function::WholeDays if all.iter().flatten().all(has_whole_days) => Arc::new(all),
             Function::WholeDays => {
                 return exec_err!(

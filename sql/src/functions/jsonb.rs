@@ -58,6 +58,19 @@ pub const HAS_ANY: Function = function("jsonb_exists_any", &[Jsonb, Texts], Bool
 pub const HAS_ALL: Function = function("jsonb_exists_all", &[Jsonb, Texts], Boolean, |it| {
     Ok((!has_each(it)?.contains(&false)).into())
 });
+/// `->`. A text finds only a key, and a number only an element.
+pub const MEMBER: Function = function("jsonb member", &[Jsonb, Encoded], Jsonb, |it| {
+    let mut whole = json(it, 0)?;
+    let step = match (&whole, json(it, 1)?) {
+        (Json::Object(_), step @ Json::String(_)) | (Json::Array(_), step @ Json::Number(_)) => {
+            step.text()
+        }
+        _ => None,
+    };
+    Ok(ScalarValue::Utf8(
+        whole.find(&[step]).map(|it| it.to_string()),
+    ))
+});
 /// `#>`
 pub const PATH: Function = function("jsonb path", &[Jsonb, Texts], Jsonb, |it| {
     Ok(ScalarValue::Utf8(
@@ -116,6 +129,7 @@ pub const ALL: &[Function] = &[
         Ok(json(it, 0)?.write(Some(0)).into())
     }),
     function("jsonb_set", &[Jsonb, Texts, Jsonb], Jsonb, set).and(Boolean, 1),
+    MEMBER,
     PATH,
     TEXT,
     function("jsonb elements", &[Jsonb], Texts, |it| {

@@ -9,6 +9,7 @@ pub mod jsonb;
 mod objects;
 pub mod postgres;
 pub mod rowwise;
+pub mod series;
 pub mod sliding;
 pub mod sum;
 pub mod tag;

@@ -12,7 +12,8 @@ use regex::{Captures, Regex};
 
 use super::intervals::{self, DAY_NANOS};
 use super::rowwise::Type::{
-    Any, Element, Float, Integer, Interval, ListsOfTexts, Shown, Text, Texts, Timestamp, Timestamps,
+    Any, Boolean, Element, Float, Integer, Interval, ListsOfTexts, Shown, Text, Texts, Timestamp,
+    Timestamps,
 };
 use super::rowwise::{Function, Row, function, texts};
 use crate::postgres::{arrays, literals};
@@ -64,6 +65,38 @@ pub const MATCHED: Function = function("matched text", &[Text, Text], Text, |it|
         )
     })
 });
+/// `regexp_match`
+pub const FIRST_MATCH: Function = function("first match", &[Text, Text], Texts, |it| {
+    with_regex(it, |regex| {
+        regex
+            .captures(it.text(0))
+            .map_or(ScalarValue::Null, |it| texts(groups(&it)))
+    })
+})
+.and(Text, 1);
+/// A pattern of `LIKE` with another escape character, as one with backslashes.
+pub const ESCAPED: Function = function("pattern with backslashes", &[Text, Text], Text, |it| {
+    let (mut pattern, mut letters) = (String::new(), it.text(0).chars());
+    while let Some(letter) = letters.next() {
+        match (letter, it.text(1).starts_with(letter)) {
+            (_, true) => match letters.next() {
+                Some(next @ ('%' | '_' | '\\')) => pattern.extend(['\\', next]),
+                Some(next) => pattern.push(next),
+                None => return exec_err!("a pattern of LIKE cannot end with its escape character"),
+            },
+            ('\\', false) => pattern.push_str(r"\\"),
+            _ => pattern.push(letter),
+        }
+    }
+    Ok(pattern.into())
+});
+/// A sum of intervals divided by a count. The arguments are the sums of their lengths, months and days, and the count.
+pub const SHARE_OF_SUM: Function = function(
+    "share of sum",
+    &[Any, Integer, Integer, Integer],
+    Interval,
+    share_of_sum,
+);
 /// The cast of a text such as `{1,2}` to an array.
 pub const ELEMENTS: Function = function("elements of text", &[Text], Texts, |it| {
     arrays::parse(it.text(0)).map(texts)
@@ -78,7 +111,7 @@ pub const FROM_ZONE: Function = function("time from zone", &[Timestamp, Text], T
     })
 });
 
-/// The sum of a time in UTC and an interval in a zone, and a series of such sums.
+/// The sum of a time in UTC and an interval in a zone.
 pub const SHIFT: Function = function(
     "shifted time",
     &[Timestamp, Interval, Text],
@@ -89,6 +122,22 @@ pub const SHIFT: Function = function(
             .ok_or_else(|| exec_datafusion_err!("a time is out of range"))
     },
 );
+/// True if Arrow can compute that sum as the bound of a window; otherwise an error.
+pub const BOUND: Function = function("has bound", &[Timestamp, Interval, Text], Boolean, |it| {
+    let (time, zone) = (it.timestamp(0)?, it.text(2));
+    match TimestampMicrosecondType::add_month_day_nano(
+        time.and_utc().timestamp_micros(),
+        it.interval(1),
+        zone.parse()?,
+    ) {
+        Some(_) => Ok(true.into()),
+        None => exec_err!(
+            "the RANGE of the row at {time} UTC ends in an hour in which the clocks of {zone} are changed: \
+             order the window by a TIMESTAMP, or write the distance in hours"
+        ),
+    }
+});
+/// A series of such sums.
 pub const SERIES: Function = function(
     "series of times",
     &[Timestamp, Timestamp, Interval, Text],
@@ -134,9 +183,13 @@ pub const ALL: &[Function] = &[
     ROUND_EVEN,
     SCALE,
     MATCHED,
+    FIRST_MATCH,
+    ESCAPED,
+    SHARE_OF_SUM,
     ELEMENTS,
     IN_ZONE,
     SHIFT,
+    BOUND,
     SERIES,
     SECONDS,
     WITH_UNITS,
@@ -248,6 +301,22 @@ fn interval(months: i128, days: i128, nanos: i128) -> Result<ScalarValue> {
         (Ok(months), Ok(days), Ok(nanos)) => Ok(ScalarValue::new_interval_mdn(months, days, nanos)),
         _ => exec_err!("an interval is out of range"),
     }
+}
+
+fn share_of_sum(row: &Row) -> Result<ScalarValue> {
+    let ScalarValue::Decimal128(Some(length), ..) = row.any(0)? else {
+        return exec_err!("this function is internal: use sum");
+    };
+    let [months, days, count] = [1, 2, 3].map(|at| i128::from(row.integer(at)));
+    let (day, count) = (i128::from(DAY_NANOS), count.max(1));
+    // What remains of the months and the days passes to the next unit.
+    let (months, days) = (months / count, (days + months % count * 30) / count);
+    let mut nanos = length.saturating_sub((months * 30 + days) * count * day);
+    if count > 1 {
+        nanos = nanos.saturating_add(nanos.signum() * count * 500) / (count * 1000) * 1000;
+    }
+    // The time of an interval has at most 292 years.
+    interval(months, days, nanos).or_else(|_| interval(months, days + nanos / day, nanos % day))
 }
 
 /// The difference of each field. A borrowed month has the days of that of the earlier time.

@@ -166,7 +166,7 @@ impl Field<'_> {
         };
         Ok(format!(
             "{amount:0width$}",
-            width = width + usize::from(amount < 0)
+            width = width + usize::from(amount < 0 && self.name != "DD")
         ))
     }
 }

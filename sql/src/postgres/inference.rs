@@ -148,6 +148,12 @@ impl Walk<'_> {
         kind_of(&expr.get_type(&self.schema).ok()?)
     }
 
+    /// Whether an expression is a `timestamp`, and not a converted `timestamptz`.
+    fn is_local_time(&self, expr: &Expr) -> bool {
+        self.kind(expr) == Some(types::TIMESTAMP)
+            && !matches!(expr, Expr::ScalarFunction(call) if call.name() == "to_local_time")
+    }
+
     /// Lets expressions have the type of the others; `default` if all are parameters.
     fn alike<'e>(&mut self, all: impl IntoIterator<Item = &'e Expr>, default: Expected) {
         let all: Vec<_> = all.into_iter().collect();
@@ -188,6 +194,10 @@ impl Walk<'_> {
                 }
                 ("make_array", all) => {
                     self.alike(all, expected.and_then(types::element).map(|it| it.id));
+                }
+                ("array_has_any" | "array_has_all", all) => self.alike(all, None),
+                ("age", all) if !all.iter().any(|it| self.is_local_time(it)) => {
+                    self.operands(expr, Some(types::TIMESTAMPTZ));
                 }
                 ("to_timestamp", [seconds]) => self.expr(seconds, Some(types::FLOAT8)),
                 (_, all) => self.arguments(&*call.func, all),

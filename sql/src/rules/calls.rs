@@ -248,7 +248,7 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
         match has_distances {
             true => {
                 scope.as_value(&mut order.expr)?;
-                times::fit_range(scope, &mut order.expr, &mut params.window_frame)?;
+                times::fit_range(scope, order, &mut params.window_frame)?;
             }
             false => scope.as_sorted(&mut order.expr)?,
         }

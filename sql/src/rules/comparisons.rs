@@ -17,6 +17,7 @@ use marline_reader::values::{self, Notation, Precision};
 
 use super::scope::{self, Scope, text_literal};
 use super::times;
+use crate::postgres::literals;
 use crate::text::conversion::Conversion;
 
 /// Whether an operator is `<`, `<=`, `>` or `>=`.
@@ -44,6 +45,8 @@ pub fn fit(scope: &mut Scope, left: &mut Expr, operator: Operator, right: &mut E
     } else {
         Ok(())
     }?;
+    times::fit_date(scope, left, right);
+    times::fit_date(scope, right, left);
     keep_fraction(scope, left, right);
     keep_fraction(scope, right, left);
     Ok(())
@@ -161,6 +164,10 @@ fn with_literal(
             None if is_bound || plain.is_some() || values::is_iso(&text) => {}
             None => scope.as_written(column),
         }
+    } else if scope.data_type(column) == DataType::Boolean
+        && let Some(value) = literals::boolean(text.trim())
+    {
+        *literal = lit(value);
     }
     let Some(texts) = scope.texts(column) else {
         return Ok(());

@@ -29,13 +29,16 @@ use marline_reader::meaning::Meaning;
 use crate::functions::tag;
 use scope::{Relation, Scope};
 pub use scope::{constant, text_literal};
+pub use written::all_columns;
 
-/// Returns the rewritten plan, and the meanings of its columns.
+/// Returns the rewritten plan, and the meanings of its columns. `zone` is that of the session.
 ///
 /// # Errors
 /// An operand cannot be converted, a column has no order, or a sample is not enough to decide that.
-pub fn apply(plan: LogicalPlan) -> Result<(LogicalPlan, Vec<Meaning>)> {
-    rewrite_plan(&mut Scope::default(), plan)
+pub fn apply(plan: LogicalPlan, zone: &str) -> Result<(LogicalPlan, Vec<Meaning>)> {
+    let mut scope = Scope::default();
+    zone.clone_into(&mut scope.zone);
+    rewrite_plan(&mut scope, plan)
 }
 
 fn rewrite_plan(scope: &mut Scope, plan: LogicalPlan) -> Result<(LogicalPlan, Vec<Meaning>)> {

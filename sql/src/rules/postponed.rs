@@ -4,6 +4,7 @@
 //! So each operation becomes the operand of such an operator. If the operation is invalid, the hook hides the types of
 //! its operands: they count as NULL, which fits everywhere, until the rules convert them or report the error.
 
+use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use datafusion::arrow::datatypes::DataType;
@@ -58,8 +59,9 @@ pub fn without_marks(text: &str) -> String {
     [first].into_iter().chain(rest).collect()
 }
 
-fn cast_mark(data_type: &DataType) -> String {
-    format!("{}{data_type}{}", CAST_MARKS[0], CAST_MARKS[1])
+/// A mark that makes a name unique, and that [`without_marks`] removes.
+pub fn invisible(detail: impl Display) -> String {
+    format!("{}{detail}{}", CAST_MARKS[0], CAST_MARKS[1])
 }
 
 /// Adds the operators.
@@ -133,7 +135,7 @@ impl ExprPlanner for Postponer {
         let is_text = data_type.is_string();
         Ok(PlannerResult::Planned(match operator.as_str() {
             CAST => {
-                let mark = cast_mark(&data_type);
+                let mark = invisible(&data_type);
                 disguise(expr.left, data_type, mark)
             }
             OPERATION => postpone(expr.left, schema)?,
@@ -162,7 +164,7 @@ fn postpone(mut operation: Expr, schema: &DFSchema) -> Result<Expr> {
         let name = format!(
             "{}{}",
             cast.schema_name(),
-            cast_mark(&cast.get_type(schema)?)
+            invisible(&cast.get_type(schema)?)
         );
         *cast = cast.clone().alias(name);
     }

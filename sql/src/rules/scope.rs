@@ -56,6 +56,8 @@ pub struct Scope {
     /// Subqueries, each with the meaning of its first column.
     pub subqueries: Vec<(Arc<LogicalPlan>, Meaning)>,
     cells: Cells,
+    /// The time zone of the session.
+    pub zone: String,
 }
 
 fn find<'a>(

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::{Column, DFSchema, Result, plan_err};
+use datafusion::common::{Column, DFSchema, Result, TableReference, plan_err};
 use datafusion::datasource::source_as_provider;
-use datafusion::logical_expr::utils::grouping_set_to_exprlist;
+use datafusion::logical_expr::utils::{group_window_expr_by_sort_keys, grouping_set_to_exprlist};
 use datafusion::logical_expr::{
-    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, Operator, Projection, Union, Unnest, ident,
-    lit,
+    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, Operator, Projection, Union, Unnest,
+    Window, cast, ident, lit,
 };
 use datafusion::optimizer::analyzer::type_coercion::coerce_union_schema;
 use marline_reader::meaning::Meaning;
 
 use super::scope::Scope;
-use super::{comparisons, written};
+use super::{comparisons, times, written};
 use crate::text::conversion::Conversion;
 use crate::text::scan::TextTable;
 
@@ -96,9 +96,36 @@ fn admit_words(scope: &mut Scope, union: &Union) -> Result<()> {
     Ok(())
 }
 
+/// Converts dates where another part of a union has a `timestamptz`.
+fn admit_instants(scope: &mut Scope) -> Result<()> {
+    let schemas: Vec<_> = scope
+        .inputs()
+        .0
+        .iter()
+        .map(|it| Arc::clone(it.schema()))
+        .collect();
+    for (part, schema) in schemas.iter().enumerate() {
+        let column = |(at, (table, field)): (usize, (Option<&TableReference>, &FieldRef))| {
+            let mut types = schemas.iter().map(|it| it.field(at).data_type());
+            let column = Expr::from(Column::from((table, field)));
+            match types.find(|it| times::is_instant(scope, it)) {
+                Some(instant) if *field.data_type() == DataType::Date32 => {
+                    cast(column, instant.clone()).alias_qualified(table.cloned(), field.name())
+                }
+                _ => column,
+            }
+        };
+        let columns = schema.iter().enumerate().map(column).collect();
+        let input = &mut scope.inputs().0[part];
+        *input = project(input.clone(), columns)?;
+    }
+    Ok(())
+}
+
 /// Converts texts such as `1,5` where another part of a union has values, and gives the union its final types.
 fn fit_union(scope: &mut Scope, union: &mut Union) -> Result<()> {
     admit_words(scope, union)?;
+    admit_instants(scope)?;
     let (inputs, relations) = scope.inputs();
     let schemas: Vec<_> = inputs.iter().map(|it| Arc::clone(it.schema())).collect();
     let has_values = |at: usize| {
@@ -228,7 +255,7 @@ pub fn finish(mut step: LogicalPlan, columns: Vec<Column>) -> Result<LogicalPlan
             (*column, is_moved) = (around.alias(name), true);
         }
     }
-    let step = step.recompute_schema()?;
+    let step = split_window(step.recompute_schema()?)?;
     if !is_moved && step.schema().fields().len() == columns.len() {
         return Ok(step);
     }
@@ -239,6 +266,26 @@ pub fn finish(mut step: LogicalPlan, columns: Vec<Column>) -> Result<LogicalPlan
         .filter(|it| **it == ident(internal))
         .for_each(|it| *it = lit(0).alias(internal));
     project(step, columns)
+}
+
+/// Gives each call of a window a step of its own, if their keys are no longer the same.
+fn split_window(step: LogicalPlan) -> Result<LogicalPlan> {
+    let LogicalPlan::Window(window) = &step else {
+        return Ok(step);
+    };
+    if group_window_expr_by_sort_keys(window.window_expr.iter().map(|it| it.clone().unalias()))?
+        .len()
+        < 2
+    {
+        return Ok(step);
+    }
+    let add = |input: LogicalPlan, call: &Expr| {
+        Window::try_new(vec![call.clone()], input.into()).map(LogicalPlan::Window)
+    };
+    window
+        .window_expr
+        .iter()
+        .try_fold(LogicalPlan::clone(&window.input), add)
 }
 
 fn project(step: LogicalPlan, columns: Vec<Expr>) -> Result<LogicalPlan> {

@@ -9,13 +9,15 @@ use datafusion::functions::core::expr_fn::{get_field, named_struct};
 use datafusion::functions_aggregate::expr_fn::first_value;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
-    Aggregate, Case, Distinct, Expr, LogicalPlan, Projection, WindowFrame, WindowFrameBound, cast,
-    ident, lit, when,
+    Aggregate, Case, Distinct, Expr, LogicalPlan, Projection, SortExpr, WindowFrame,
+    WindowFrameBound, cast, ident, lit, when,
 };
 
 use super::scope::{Scope, constant, text_literal};
 use super::written::all_columns;
 use crate::functions::intervals::{self, Function, INTERVAL};
+use crate::functions::postgres::BOUND;
+use crate::zone;
 
 const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
@@ -46,6 +48,21 @@ pub fn as_lengths<'a>(scope: &Scope, values: impl IntoIterator<Item = &'a mut Ex
         *value = Function::Length.call(std::mem::take(value));
     }
     is_converted
+}
+
+/// Whether a type is the `timestamptz` of the session. DataFusion would read a date beside it in UTC.
+pub fn is_instant(scope: &Scope, data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Timestamp(_, Some(zone)) if **zone == scope.zone)
+}
+
+/// Converts a date that is compared with a `timestamptz` to its midnight in the zone of the session.
+pub fn fit_date(scope: &Scope, date: &mut Expr, other: &Expr) {
+    if scope.zone != zone::UTC
+        && scope.data_type(date) == DataType::Date32
+        && is_instant(scope, &scope.data_type(other))
+    {
+        *date = cast(std::mem::take(date), zone::instant_type(&scope.zone));
+    }
 }
 
 /// Lets `GROUP BY` and `DISTINCT` compare intervals by their lengths. A group has the first of its intervals.
@@ -147,8 +164,10 @@ pub fn fit_part(scope: &Scope, unit: &Expr, value: &mut Expr) -> Result<()> {
     Ok(())
 }
 
-/// Fits `RANGE` to rows that are ordered by a date. DataFusion would take a number for months, and ignore hours.
-pub fn fit_range(scope: &Scope, order: &mut Expr, frame: &mut WindowFrame) -> Result<()> {
+/// Fits `RANGE` to rows that are ordered by a time. DataFusion would take a number for months, and ignore hours beside a
+/// date. It would also drop a bound in the hour in which the clocks are changed, so such a row is refused.
+pub fn fit_range(scope: &Scope, key: &mut SortExpr, frame: &mut WindowFrame) -> Result<()> {
+    let (order, is_ascending) = (&mut key.expr, key.asc);
     use WindowFrameBound::{Following, Preceding};
     let data_type = scope.data_type(order);
     for bound in [&mut frame.start_bound, &mut frame.end_bound] {
@@ -165,6 +184,29 @@ pub fn fit_range(scope: &Scope, order: &mut Expr, frame: &mut WindowFrame) -> Re
     }
     if data_type == DataType::Date32 {
         *order = cast(std::mem::take(order), TIMESTAMP);
+    }
+    let DataType::Timestamp(_, Some(zone)) = &data_type else {
+        return Ok(());
+    };
+    let time = order.clone();
+    for bound in [&frame.start_bound, &frame.end_bound] {
+        if let Preceding(distance) | Following(distance) = bound
+            && let Ok(ScalarValue::IntervalMonthDayNano(Some(span))) = distance.cast_to(&INTERVAL)
+            && (span.months != 0 || span.days != 0)
+            && zone::named(zone).is_some()
+        {
+            let is_earlier = matches!(bound, Preceding(_)) == is_ascending;
+            let span = ScalarValue::IntervalMonthDayNano(Some(if is_earlier {
+                span.wrapping_neg()
+            } else {
+                span
+            }));
+            *order = when(
+                BOUND.call([time.clone(), lit(span), lit(&**zone)]),
+                std::mem::take(order),
+            )
+            .end()?;
+        }
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ pub mod ordinals;
 pub mod parse;
 mod paths;
 mod postgres;
+pub mod repeated;
 mod rows;
 pub mod titles;
 pub mod tree;

@@ -1,18 +1,20 @@
 //! Replaces the syntax of PostgreSQL that DataFusion lacks: [macros](super::macros), [functions with rows](super::rows),
-//! `FETCH FIRST`, `AT TIME ZONE` with any expression, arrays in quotes, and intervals such as `01:30`.
+//! `FETCH FIRST`, `AT TIME ZONE` with any expression, arrays in quotes, intervals such as `01:30`, `'today'`,
+//! `LIKE` with `ESCAPE`, and `ROLLUP (1)`.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use datafusion::common::{DataFusionError, Result, plan_err};
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Ident, LimitClause, Query, Select, SelectItem, Statement, TableFactor,
-    UnaryOperator, Value, VisitorMut,
+    BinaryOperator, DataType, Expr, GroupByExpr, Ident, LimitClause, Query, Select, SelectItem,
+    Statement, TableFactor, UnaryOperator, Value, VisitorMut,
 };
 
 use super::{macros, rows, titles, tree, walk};
 use crate::dialects::Dialect;
 use crate::functions::intervals;
+use crate::functions::postgres::ESCAPED;
 use crate::postgres::arrays;
 use crate::source;
 
@@ -68,8 +70,22 @@ impl Rewriter {
     fn as_list(&self, left: &Expr, array: &Expr, negated: bool) -> Result<Option<Expr>> {
         let literal =
             |it: Option<String>| Expr::value(it.map_or(Value::Null, Value::SingleQuotedString));
+        let is_decimal = |it: &Expr| {
+            matches!(
+                it,
+                Expr::Cast {
+                    data_type: DataType::Decimal(_),
+                    ..
+                }
+            )
+        };
         let list = match (array, source::text(array)) {
-            (Expr::Array(array), _) if self.dialect == Dialect::Postgres => array.elem.clone(),
+            // The casts of a parameter have different scales, for which DataFusion finds no common array.
+            (Expr::Array(array), _)
+                if self.dialect == Dialect::Postgres || array.elem.iter().any(is_decimal) =>
+            {
+                array.elem.clone()
+            }
             (_, Some(text)) => arrays::parse(&text)?.into_iter().map(literal).collect(),
             _ => return Ok(None),
         };
@@ -128,6 +144,30 @@ impl Rewriter {
                 "array_has_any",
                 [(**left).clone(), (**right).clone()],
             ))),
+            Expr::Like {
+                pattern,
+                escape_char,
+                ..
+            }
+            | Expr::ILike {
+                pattern,
+                escape_char,
+                ..
+            } => {
+                let is_other = |it: &mut Box<Expr>| {
+                    source::text(it).is_some_and(|it| it != "\\" && it.chars().count() < 2)
+                };
+                if let Some(escape) = escape_char.take_if(is_other) {
+                    **pattern = tree::call(ESCAPED.name, [(**pattern).clone(), *escape]);
+                }
+                Ok(None)
+            }
+            Expr::Cast {
+                expr: text,
+                data_type,
+                ..
+            } => relative_time(source::text(text), data_type),
+            Expr::TypedString(it) => relative_time(it.value.clone().into_string(), &it.data_type),
             Expr::Collate {
                 expr: text,
                 collation,
@@ -147,6 +187,44 @@ impl Rewriter {
                 Ok(None)
             }
             _ => Ok(None),
+        }
+    }
+}
+
+/// The cast of a word such as `'today'` to a time.
+fn relative_time(text: Option<String>, to: &DataType) -> Result<Option<Expr>> {
+    let time = match text.unwrap_or_default().trim().to_lowercase().as_str() {
+        _ if !matches!(to, DataType::Date | DataType::Timestamp(..)) => return Ok(None),
+        "now" => "now()",
+        "today" => "current_date",
+        "yesterday" => "current_date - 1",
+        "tomorrow" => "current_date + 1",
+        _ => return Ok(None),
+    };
+    macros::fill(&format!("CAST({time} AS {to})"), &[]).map(Some)
+}
+
+/// Replaces the positions in `ROLLUP (1, 2)`, `CUBE` and `GROUPING SETS` by their columns.
+fn resolve_positions(select: &mut Select) {
+    let GroupByExpr::Expressions(groups, _) = &mut select.group_by else {
+        return;
+    };
+    for group in groups {
+        let (Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets)) = group else {
+            continue;
+        };
+        for key in sets.iter_mut().flatten() {
+            let position = key.to_string().parse::<usize>().ok();
+            let items = position.and_then(|it| select.projection.get(..it));
+            let values = items.unwrap_or_default().iter().map(|item| match item {
+                SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
+                    Some(expr)
+                }
+                _ => None,
+            });
+            if let Some([.., value]) = values.collect::<Option<Vec<_>>>().as_deref() {
+                *key = Expr::clone(value);
+            }
         }
     }
 }
@@ -182,6 +260,7 @@ impl VisitorMut for Rewriter {
 
     /// In the default dialect, a macro is named as it is written.
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        resolve_positions(select);
         if self.dialect == Dialect::Postgres {
             return ControlFlow::Continue(());
         }

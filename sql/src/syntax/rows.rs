@@ -168,12 +168,9 @@ pub fn rewrite_table(
     };
     let alias = alias.get_or_insert_with(|| tree::alias(Ident::new(&name)));
     if name == "generate_series" {
-        let has_times = arguments
-            .get(2)
-            .is_some_and(|it| it.to_string().parse::<i64>().is_err());
         fit_series(&mut arguments)?;
-        // The function of tables computes a long series in batches, but ends it where the clocks are changed.
-        if !is_lateral && !is_numbered && !has_times {
+        // The function of tables computes a long series in batches.
+        if !is_lateral && !is_numbered {
             places
                 .iter_mut()
                 .zip(arguments)

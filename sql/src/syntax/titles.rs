@@ -44,7 +44,8 @@ fn of_item(item: &SelectItem) -> Option<String> {
     }
 }
 
-fn is_wildcard(item: &SelectItem) -> bool {
+/// Whether a column of `SELECT` is `*` or `table.*`.
+pub fn is_wildcard(item: &SelectItem) -> bool {
     matches!(
         item,
         SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..)

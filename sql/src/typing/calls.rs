@@ -1,32 +1,36 @@
 //! Calls of functions, and the other operations with several operands.
 
-use std::sync::Arc;
-
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
-use datafusion::functions::expr_fn::{nullif, round};
-use datafusion::functions_aggregate::array_agg::array_agg_udaf;
-use datafusion::functions_aggregate::count::count_udaf;
+use datafusion::functions::expr_fn::nullif;
 use datafusion::functions_nested::expr_fn::array_compact;
-use datafusion::logical_expr::expr::{AggregateFunction, ScalarFunction};
-use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition, cast, lit};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::{Expr, Operator, cast, lit};
 
 use super::place::{Place, cast_to};
-use super::{casts, common, json, numbers, times};
-use crate::functions::postgres::{INTERPOLATE, MATCHED, ROUND_EVEN, SHOW};
-use crate::functions::{sum, tag};
+use super::{aggregates, casts, common, json, numbers, texts, times};
+use crate::functions::postgres::{MATCHED, ROUND_EVEN, SHOW};
+use crate::functions::tag;
 use crate::postgres::types::JSONB;
-use crate::rules::text_literal;
-
-/// Holds a sum of `bigint`.
-const WHOLE_NUMERIC: DataType = DataType::Decimal128(38, 0);
+use crate::rules::{constant, text_literal};
 
 /// Rewrites an operation whose operands are rewritten.
 pub fn rewrite(place: &Place, mut expr: Expr) -> Result<Expr> {
     match &mut expr {
         Expr::Alias(alias) => *alias.expr = rewrite(place, std::mem::take(&mut alias.expr))?,
         Expr::Literal(..) => numbers::narrow(place, &mut expr),
-        Expr::Between(it) => common::unify(place, vec![&mut it.expr, &mut it.low, &mut it.high])?,
+        Expr::Between(it) => {
+            json::check_order(place, "BETWEEN", [&*it.expr, &it.low, &it.high])?;
+            common::unify(place, vec![&mut it.expr, &mut it.low, &mut it.high])?;
+        }
+        Expr::BinaryExpr(it)
+            if matches!(
+                it.op,
+                Operator::IsDistinctFrom | Operator::IsNotDistinctFrom
+            ) =>
+        {
+            common::unify(place, vec![&mut it.left, &mut it.right])?;
+        }
         Expr::InList(it) => common::unify(
             place,
             [&mut *it.expr].into_iter().chain(&mut it.list).collect(),
@@ -56,11 +60,8 @@ pub fn rewrite(place: &Place, mut expr: Expr) -> Result<Expr> {
             }
         }
         Expr::ScalarFunction(call) => return scalar(place, call).map(|it| it.unwrap_or(expr)),
-        Expr::AggregateFunction(call) if call.func.name() == "percentile_cont" => {
-            return percentile(place, call.clone()).map(|it| it.unwrap_or(expr));
-        }
         Expr::AggregateFunction(_) | Expr::WindowFunction(_) => {
-            return aggregate(place, expr);
+            return aggregates::rewrite(place, expr);
         }
         _ => {}
     }
@@ -81,8 +82,6 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
     if let Some(function) = json::function_of(call) {
         return Ok(Some(json::call(place, function, call.args.clone())));
     }
-    let is_pattern =
-        |it: &Expr| text_literal(it).is_some_and(|it| it.trim().parse::<i64>().is_err());
     match (call.func.name(), &mut call.args[..]) {
         ("coalesce" | "nullif", all) => {
             let is_json = select(place, all.iter_mut().collect())?;
@@ -90,7 +89,13 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
                 is_json.then(|| tag::attach(Expr::ScalarFunction(call.clone()), Some(JSONB)))
             );
         }
-        ("greatest" | "least", all) => common::unify(place, all.iter_mut().collect())?,
+        (name @ ("greatest" | "least"), all) => {
+            json::check_order(place, name, &*all)?;
+            common::unify(place, all.iter_mut().collect())?;
+        }
+        ("array_has_any" | "array_has_all", [one, other]) => texts::fit_arrays(place, one, other),
+        ("regexp_match", all) => return Ok(texts::first_match(place, all)),
+        ("regexp_replace", [_, _, replacement, ..]) => texts::fit_replacement(place, replacement),
         ("make_array", all)
             if place.is_postgres() && !all.iter().any(|it| json::is_json(place, it)) =>
         {
@@ -111,8 +116,11 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
         {
             return Ok(Some(array_compact(list.clone())));
         }
-        ("substr", [text, pattern]) if is_pattern(pattern) => {
-            return Ok(Some(MATCHED.call([text.clone(), pattern.clone()])));
+        ("substr", [text, start]) if let Some(written) = text_literal(start) => {
+            match written.trim().parse::<i64>() {
+                Ok(position) => *start = lit(position),
+                Err(_) => return Ok(Some(MATCHED.call([text.clone(), start.clone()]))),
+            }
         }
         ("round", [value])
             if place.data_type(value).is_floating()
@@ -122,6 +130,17 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
         }
         ("round", [value]) if place.data_type(value).is_integer() && place.is_postgres() => {
             to_float(place, value)?
+        }
+        ("trunc", [value, digits @ ..]) if place.is_postgres() => {
+            let digits = digits.first().map_or(Some(0_i8.into()), |it| {
+                constant(it)?.cast_to(&DataType::Int8).ok()
+            });
+            if let (DataType::Decimal128(precision, own), Some(ScalarValue::Int8(Some(scale)))) =
+                (place.data_type(value), digits)
+            {
+                let shorter = DataType::Decimal128(precision, scale.clamp(0, own.max(0)));
+                return Ok(Some(cast(Expr::ScalarFunction(call.clone()), shorter)));
+            }
         }
         ("array_length", _) if place.differs("array_length of an empty list is 0") => {
             return Ok(Some(nullif(
@@ -138,7 +157,8 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
     Ok(to_signed(place, &mut result).then_some(result))
 }
 
-fn to_float(place: &Place, value: &mut Expr) -> Result<()> {
+/// Converts a number to a `double precision`.
+pub(super) fn to_float(place: &Place, value: &mut Expr) -> Result<()> {
     match place.data_type(value).is_numeric() {
         true => place.convert(value, &DataType::Float64),
         false => Ok(()),
@@ -146,91 +166,10 @@ fn to_float(place: &Place, value: &mut Expr) -> Result<()> {
 }
 
 /// Casts an unsigned result, such as a row number or a length. Returns whether it was one.
-fn to_signed(place: &Place, result: &mut Expr) -> bool {
+pub(super) fn to_signed(place: &Place, result: &mut Expr) -> bool {
     let is_unsigned = place.is_postgres() && place.data_type(result).is_unsigned_integer();
     if is_unsigned {
         cast_to(result, &DataType::Int64);
     }
     is_unsigned
-}
-
-/// `percentile_cont` of numbers or durations; `None` if DataFusion computes it.
-fn percentile(place: &Place, mut call: AggregateFunction) -> Result<Option<Expr>> {
-    let [value, share] = &mut call.params.args[..] else {
-        return Ok(None);
-    };
-    let (own, mut share) = (place.data_type(value), share.clone());
-    let is_duration = matches!(own, DataType::Duration(_));
-    if is_duration {
-        place.convert(value, &DataType::Int64)?;
-    } else if !(own.is_integer()
-        || own == DataType::Float64
-        || own.is_numeric() && place.is_postgres())
-    {
-        return Ok(None);
-    }
-    place.convert(value, &DataType::Float64)?;
-    if std::mem::take(&mut call.params.order_by)
-        .iter()
-        .any(|it| !it.asc)
-    {
-        share = lit(1) - share;
-    }
-    call.params.args.truncate(1);
-    call.func = array_agg_udaf();
-    let result = INTERPOLATE.call([Expr::AggregateFunction(call), share]);
-    Ok(Some(if is_duration {
-        cast(cast(round(vec![result]), DataType::Int64), own)
-    } else {
-        result
-    }))
-}
-
-/// The name and the arguments of an aggregate or of a window function.
-fn parts(call: &mut Expr) -> (String, &mut [Expr]) {
-    match call {
-        Expr::AggregateFunction(it) => (it.func.name().to_owned(), &mut it.params.args),
-        Expr::WindowFunction(it) => (it.fun.name().to_owned(), &mut it.params.args),
-        _ => (String::new(), &mut []),
-    }
-}
-
-/// The same call of another aggregate.
-fn with_function(mut call: Expr, function: Arc<AggregateUDF>) -> Expr {
-    match &mut call {
-        Expr::AggregateFunction(it) => it.func = function,
-        Expr::WindowFunction(it) => it.fun = WindowFunctionDefinition::AggregateUDF(function),
-        _ => {}
-    }
-    call
-}
-
-/// An aggregate or a window function with the types that it has in PostgreSQL.
-fn aggregate(place: &Place, mut call: Expr) -> Result<Expr> {
-    let (name, arguments) = parts(&mut call);
-    match (&*name, arguments) {
-        ("avg", [value])
-            if place.data_type(value).is_decimal()
-                && !place.differs("an average of decimals has four more digits") => {}
-        _ if !place.is_postgres() => {}
-        ("sum", [value]) => {
-            numbers::narrow(place, value);
-            if place.data_type(value) == DataType::Int64 {
-                place.convert(value, &WHOLE_NUMERIC)?;
-            }
-        }
-        ("avg", [value])
-            if place.data_type(value).is_integer() || place.data_type(value).is_decimal() =>
-        {
-            if place.data_type(value).is_integer() {
-                place.convert(value, &WHOLE_NUMERIC)?;
-            }
-            let total = with_function(call.clone(), sum::function());
-            return numbers::divide(place, total, with_function(call, count_udaf()));
-        }
-        ("percentile_cont", all) => all.iter_mut().try_for_each(|it| to_float(place, it))?,
-        _ => {}
-    }
-    to_signed(place, &mut call);
-    Ok(call)
 }

@@ -1,13 +1,13 @@
 //! The operators of `jsonb`, and the arguments and results of its [functions](crate::functions::jsonb).
 
-use datafusion::arrow::datatypes::DataType;
+use std::fmt::Display;
+
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Result, plan_err};
-use datafusion::functions_nested::expr_fn::make_array;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::planner::RawBinaryExpr;
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, cast};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion_functions_json::JSON_UNION_DATA_TYPE;
 use datafusion_functions_json::functions::json_union_to_text;
 
@@ -79,6 +79,18 @@ pub fn unify(place: &Place, values: &mut [&mut Expr]) -> Result<()> {
     Ok(())
 }
 
+/// Fails if an operation would order a `jsonb` by its text.
+pub fn check_order<'a>(
+    place: &Place,
+    operation: impl Display,
+    values: impl IntoIterator<Item = &'a Expr>,
+) -> Result<()> {
+    match values.into_iter().any(|it| is_json(place, it)) {
+        true => plan_err!("{operation} cannot compare jsonb: use ->> and a cast"),
+        false => Ok(()),
+    }
+}
+
 /// An operation of `jsonb`; `None` for any other. Texts are read as JSON where the operator has no other meaning.
 pub fn operate(
     place: &Place,
@@ -88,13 +100,7 @@ pub fn operate(
         call(place, function, vec![one.clone(), other.clone()])
     };
     let text = |value| call(place, jsonb::TEXT, vec![value]);
-    let member = || {
-        apply(
-            jsonb::PATH,
-            left,
-            &make_array(vec![cast(right.clone(), DataType::Utf8)]),
-        )
-    };
+    let member = || apply(jsonb::MEMBER, left, right);
     let is_list = |it: &Expr| place.data_type(it).is_list();
     let may_be_json = |it: &Expr| text_literal(it).is_some() || is_json(place, it);
     let is_left = is_json(place, left);
@@ -117,10 +123,8 @@ pub fn operate(
         Operator::NotEq if is_pair() => !apply(jsonb::EQUALS, left, right),
         Operator::Minus if is_left => apply(jsonb::DELETE, left, right),
         Operator::StringConcat if is_pair() => apply(jsonb::CONCAT, left, right),
-        Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq
-            if is_left || is_json(place, right) =>
-        {
-            return plan_err!("{op} cannot compare jsonb: use ->> and a cast");
+        Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq => {
+            return check_order(place, op, [left, right]).map(|()| None);
         }
         _ => return Ok(None),
     }))

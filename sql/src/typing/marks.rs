@@ -13,7 +13,7 @@ use crate::syntax::{tree, walk};
 /// What the operand of such an operator is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
-    /// A call, `CASE`, `IN`, `BETWEEN` or a number.
+    /// A call, `CASE`, `IN`, `BETWEEN`, `IS DISTINCT FROM` or a number.
     Operation,
     /// A cast. The other operand is the name of its type.
     Cast,
@@ -21,6 +21,8 @@ pub enum Mark {
     Extract,
     /// A name that stands for the column of a table, even if an alias hides that.
     Column,
+    /// `SUBSTRING(text FROM x)`, whose `x` is a pattern if it is a text.
+    Substring,
     /// A bound of `generate_series`.
     Series,
     /// A column in the first part of a recursive query, which decides the type.
@@ -28,11 +30,12 @@ pub enum Mark {
 }
 
 impl Mark {
-    const ALL: [Mark; 6] = [
+    const ALL: [Mark; 7] = [
         Mark::Operation,
         Mark::Cast,
         Mark::Extract,
         Mark::Column,
+        Mark::Substring,
         Mark::Series,
         Mark::Recursive,
     ];
@@ -144,7 +147,14 @@ impl VisitorMut for Marker {
                 mark_cast(expr, name);
             }
             Expr::Extract { .. } => Mark::Extract.add(expr),
+            Expr::Substring {
+                substring_for: None,
+                shorthand: false,
+                ..
+            } => Mark::Substring.add(expr),
             Expr::Function(_)
+            | Expr::IsDistinctFrom(..)
+            | Expr::IsNotDistinctFrom(..)
             | Expr::Case { .. }
             | Expr::InList { .. }
             | Expr::Between { .. }

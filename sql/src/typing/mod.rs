@@ -5,10 +5,12 @@
 //!
 //! In the default dialect, a rewritten operation keeps its name. Where PostgreSQL has another meaning, a notice is kept.
 //!
-//! - [`operators`], [`casts`], [`calls`]: the rewrites. [`json`], [`times`], [`numbers`]: their parts for these types.
+//! - [`operators`], [`casts`], [`calls`], [`aggregates`]: the rewrites.
+//! - [`json`], [`times`], [`numbers`], [`texts`]: their parts for these types.
 //! - [`planner`]: the hook. [`place`]: what it knows. [`common`]: the type of several values together.
 //! - [`names`]: the types that names such as `TIMESTAMPTZ` stand for.
 
+mod aggregates;
 mod calls;
 mod casts;
 mod common;
@@ -19,4 +21,5 @@ mod numbers;
 mod operators;
 pub mod place;
 mod planner;
+mod texts;
 mod times;

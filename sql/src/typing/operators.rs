@@ -7,7 +7,7 @@ use datafusion::logical_expr::planner::{PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
 
 use super::place::Place;
-use super::{casts, common, json, numbers, times};
+use super::{casts, common, json, numbers, texts, times};
 
 /// Plans an operation, or converts its operands for the planners that follow.
 pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<RawBinaryExpr>> {
@@ -53,6 +53,10 @@ pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<R
         {
             casts::to_text(place, left);
             casts::to_text(place, right);
+            None
+        }
+        Operator::AtArrow | Operator::ArrowAt => {
+            texts::fit_arrays(place, left, right);
             None
         }
         Operator::PGExp => {

@@ -33,6 +33,14 @@ impl Typing {
         self.notices.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether PostgreSQL's meaning applies where the dialects differ. `notice` describes the other one.
+    pub fn differs(&self, notice: &'static str) -> bool {
+        if self.dialect != Dialect::Postgres {
+            self.notices().insert(notice);
+        }
+        self.dialect == Dialect::Postgres
+    }
+
     /// Returns and forgets the places in which PostgreSQL would compute another result.
     pub fn take_notices(&self) -> Vec<String> {
         let all = std::mem::take(&mut *self.notices()).into_iter();
@@ -57,12 +65,9 @@ impl Place<'_> {
         self.typing.dialect == Dialect::Postgres
     }
 
-    /// Whether PostgreSQL's meaning applies where the dialects differ. `notice` describes the other one.
+    /// Whether PostgreSQL's meaning applies. If not, the query gets this notice.
     pub fn differs(&self, notice: &'static str) -> bool {
-        if !self.is_postgres() {
-            self.typing.notices().insert(notice);
-        }
-        self.is_postgres()
+        self.typing.differs(notice)
     }
 
     /// The type of an expression; that of NULL if it is invalid, which DataFusion reports later.

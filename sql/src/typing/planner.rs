@@ -8,7 +8,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable};
 
 use super::marks::Mark;
 use super::place::{Place, Typing};
-use super::{calls, casts, numbers, operators, times};
+use super::{calls, casts, numbers, operators, texts, times};
 use crate::rules::text_literal;
 
 /// Operations in an operand that a rewrite may repeat.
@@ -38,6 +38,7 @@ fn rewrite(place: &Place, expr: Expr, mark: Mark, detail: &str) -> Result<Expr> 
         }
         (Mark::Column, Expr::Column(column)) => Ok(place.column_of_table(column).into()),
         (Mark::Extract, Expr::ScalarFunction(call)) => times::part(place, call, true),
+        (Mark::Substring, Expr::ScalarFunction(call)) => Ok(texts::substring(place, call)),
         (Mark::Series, bound) => times::bound_of_series(place, bound),
         (Mark::Recursive, value) => numbers::widen(place, value),
         (_, other) => calls::rewrite(place, other),

@@ -7,16 +7,19 @@ use chrono::{DateTime, Utc};
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{Result, ScalarValue, plan_datafusion_err};
-use datafusion::functions::datetime::expr_fn::{date_part, now, to_local_time};
+use datafusion::functions::datetime::expr_fn::{
+    date_part, now, to_local_time, to_timestamp_micros,
+};
+use datafusion::functions::expr_fn::round;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
 use datafusion::logical_expr::{Expr, cast, lit};
 use marline_reader::records::excerpt;
 
 use super::place::{Place, cast_to, change};
-use crate::functions::intervals::{self, INTERVAL};
-use crate::functions::postgres::{FROM_ZONE, IN_ZONE, SCALE, SECONDS, SERIES, SHIFT};
-use crate::functions::templates;
+use crate::functions::intervals::{self, Function, INTERVAL};
+use crate::functions::postgres::{FROM_ZONE, IN_ZONE, SCALE, SECONDS, SHIFT};
+use crate::functions::{series, templates};
 use crate::rules::{constant, text_literal};
 use crate::zone;
 
@@ -24,7 +27,8 @@ fn has_zone(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Timestamp(_, Some(_)))
 }
 
-fn is_span(data_type: &DataType) -> bool {
+/// Whether a type is an interval or the difference of two times.
+pub fn is_span(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Interval(_) | DataType::Duration(_))
 }
 
@@ -124,10 +128,13 @@ pub fn compute(
         Operator::Divide if is_span(one) && other.is_numeric() => {
             return Ok(scale(left, &lit(1), right));
         }
-        Operator::Plus if place.is_postgres() && matches!(one, DataType::Timestamp(..)) => {
+        Operator::Plus if matches!(one, DataType::Timestamp(..)) => {
             if let Some(text) = literal(place, right, &INTERVAL) {
                 *right = cast(text, INTERVAL);
             }
+        }
+        Operator::Minus if *one == DataType::Date32 && text_literal(right).is_some() => {
+            cast_to(right, one)
         }
         Operator::Minus if !types.iter().any(is_span) => unify(place, &mut [left, right], types)?,
         _ => {}
@@ -140,15 +147,20 @@ pub fn compute(
     };
     // Arrow fails if the sum is in an hour in which the clocks are changed.
     let is_local = |it: &DataType| has_zone(it) && place.typing.zone != zone::UTC;
+    let has_days = |span: &Expr| match place.data_type(span) {
+        DataType::Duration(_) => place.differs("each day in a difference of times has 24 hours"),
+        own => is_span(&own),
+    };
     match (one, other) {
-        _ if is_local(one) && matches!(place.data_type(right), DataType::Interval(_)) => {
-            match operator {
-                Operator::Plus => return Ok(shift(left, right.clone())),
-                Operator::Minus => return Ok(shift(left, -right.clone())),
-                _ => {}
+        _ if is_local(one) && has_days(right) => match operator {
+            Operator::Plus => return Ok(shift(left, right.clone())),
+            Operator::Minus if matches!(other, DataType::Duration(_)) => {
+                return Ok(shift(left, -Function::Fields.call(right.clone())));
             }
-        }
-        (DataType::Interval(_), _) if is_local(other) && *operator == Operator::Plus => {
+            Operator::Minus => return Ok(shift(left, -right.clone())),
+            _ => {}
+        },
+        _ if is_local(other) && *operator == Operator::Plus && has_days(left) => {
             return Ok(shift(right, left.clone()));
         }
         (DataType::Date32, _) if is_span(other) => fit_date(place, left, right),
@@ -176,7 +188,9 @@ pub fn to_local(place: &Place, time: &mut Expr) {
 /// `time AT TIME ZONE zone`
 fn at_zone(place: &Place, name: Expr, mut time: Expr) -> Result<Expr> {
     let mut own = place.data_type(&time);
-    if place.is_postgres() && (own == DataType::Date32 || own.is_string()) {
+    if (own == DataType::Date32 || own.is_string())
+        && place.differs("AT TIME ZONE reads a date or a text in that zone")
+    {
         own = zone::instant_type(&place.typing.zone);
         time = cast(literal(place, &time, &own).unwrap_or(time), own.clone());
     }
@@ -222,6 +236,12 @@ fn is_template(place: &Place, format: &Expr) -> bool {
             .is_some_and(|it| !it.contains('%'))
 }
 
+/// Whether the format of a value of this type names one of DataFusion's two notations of durations.
+fn is_style(data_type: &DataType, format: &Expr) -> bool {
+    matches!(data_type, DataType::Duration(_))
+        && matches!(text_literal(format), Some("pretty" | "ISO8601"))
+}
+
 /// A call of a function of times; `None` if DataFusion computes it from the converted arguments.
 pub fn call(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
     let instant = zone::instant_type(&place.typing.zone);
@@ -238,9 +258,7 @@ pub fn call(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
         ("timezone", [name, time]) => at_zone(place, name.clone(), time.clone())?,
         ("current_date" | "current_time", []) if !is_utc => cast(today(), place.data_type(&whole)),
         ("to_char", [value, format])
-            if first.is_numeric()
-                || is_template(place, format)
-                    && (place.is_postgres() || !matches!(first, DataType::Duration(_))) =>
+            if first.is_numeric() || is_template(place, format) && !is_style(&first, format) =>
         {
             templates::FORMAT.call([value.clone(), format.clone()])
         }
@@ -253,6 +271,16 @@ pub fn call(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
             instant,
         ),
         ("to_timestamp", [text]) if first.is_string() && !is_utc => cast(text.clone(), instant),
+        ("to_timestamp", [seconds])
+            if first.is_floating()
+                && place.differs("to_timestamp does not round to microseconds") =>
+        {
+            let micros = round(vec![cast(seconds.clone(), DataType::Float64) * lit(1e6)]);
+            from_utc(
+                place,
+                to_timestamp_micros(vec![cast(micros, DataType::Int64)]),
+            )
+        }
         ("now", []) | ("from_unixtime", [_]) => from_utc(place, whole),
         (name, _) if name.starts_with("to_timestamp") => from_utc(place, whole),
         ("date_trunc", [_, time])
@@ -261,16 +289,10 @@ pub fn call(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
             return place.convert(time, &instant).map(|()| None);
         }
         ("date_part", [_, _]) => return part(place, call.clone(), false).map(Some),
-        ("generate_series", [start, end, step]) if has_zone(&first) && !is_utc => {
-            let times = SERIES.call([
-                start.clone(),
-                end.clone(),
-                step.clone(),
-                lit(&place.typing.zone),
-            ]);
-            let [utc, shown] =
-                [zone::instant_type(zone::UTC), instant].map(|it| DataType::new_list(it, true));
-            cast(cast(times, utc), shown)
+        (name @ ("generate_series" | "range"), all) => {
+            return Ok(<&[Expr; 3]>::try_from(&*all)
+                .ok()
+                .and_then(|it| series::list(name, &first, it)));
         }
         ("date_bin", [_, time, origin]) => {
             let types = [place.data_type(time), place.data_type(origin)];

@@ -27,7 +27,7 @@ def declared_fields_of_json_are_converted_or_reported_with_their_key(tmp_path):
     with sql_cluster(tmp_path) as cluster:
         node, other = cluster.nodes[:2]
         columns = "key TEXT, id INT NOT NULL, price NUMERIC(6,2), tags TEXT[], extra JSONB, born DATE, code VARCHAR(2)"
-        ask(node, f"CREATE TABLE users ({columns}) LOCATION 'json:user:*'")
+        ask(node, f"CREATE TABLE users ({columns}, token UUID, share REAL) LOCATION 'json:user:*'")
         node.call("SET", "user:1", '{"id": 1, "price": "1.005", "tags": ["a", 2], "extra": {"b": 1, "a": "x"}}')
         node.call("JSON.SET", "user:2", "$", '{"id": "2", "born": "1990-03-25", "extra": "text", "price": null}')
         node.call("SET", "users", "no object")
@@ -35,6 +35,9 @@ def declared_fields_of_json_are_converted_or_reported_with_their_key(tmp_path):
             result(other, "SELECT id, price, tags, extra, extra->>'a', born FROM users ORDER BY id"),
             [[1, 1.01, ["a", "2"], '{"a": "x", "b": 1}', "x", None], [2, None, None, '"text"', None, "1990-03-25"]],
         )
+        token = "A0EEBC99-9c0b-4ef8-bb6d-6bb9bd380a11"
+        node.call("SET", "user:3", f'{{"token": "{token}", "share": " -Infinity"}}')
+        equal(result(other, "SELECT token FROM users WHERE share < 0"), [[token]])
         for value, column, error in [
             ("{}", "id", "has no value in its field id, which is declared as NOT NULL"),
             ('{"id": 3000000000}', "id", "has '3000000000' in its field id"),
@@ -42,6 +45,8 @@ def declared_fields_of_json_are_converted_or_reported_with_their_key(tmp_path):
             ('{"tags": 1}', "tags", "has '1' in its field tags"),
             ('{"born": "soon"}', "born", "has 'soon' in its field born"),
             ('{"code": "abc"}', "code", "has 'abc' in its field code"),
+            ('{"token": "x"}', "token", "has 'x' in its field token"),
+            ('{"share": "1e50"}', "share", "has '1e50' in its field share"),
             ("[1]", "born", "has no object of JSON"),
         ]:
             node.call("SET", "user:3", value)

@@ -4,6 +4,7 @@ import datetime as dt
 import decimal
 import json
 import math
+import zoneinfo
 
 from support.analyst_queries import FURTHER, QUERIES, TABLES
 from support.harness import check, contains, equal, scenario
@@ -22,6 +23,8 @@ REFUSED = {
     "jsonb_path_exists": "Invalid function",
     "to_jsonb(o)": "there is no column o",
     "ORDER BY age + 1": "ambiguous",
+    "->'score' BETWEEN": "cannot compare jsonb",
+    "greatest('9'::jsonb": "cannot compare jsonb",
 }
 
 
@@ -46,12 +49,12 @@ def is_equal(found, expected):
     return found == expected
 
 
-def instants(value):
-    """A value in which dates and times without a zone are times in UTC."""
+def instants(value, zone="UTC"):
+    """A value in which dates and times without a zone are times in this one."""
     if isinstance(value, list | tuple):
-        return [instants(it) for it in value]
+        return [instants(it, zone) for it in value]
     if isinstance(value, dt.date) and not getattr(value, "tzinfo", None):
-        return dt.datetime.fromisoformat(value.isoformat()).replace(tzinfo=dt.UTC)
+        return dt.datetime.fromisoformat(value.isoformat()).replace(tzinfo=zoneinfo.ZoneInfo(zone))
     return value
 
 
@@ -105,17 +108,27 @@ def three_nodes_have_the_results_of_postgresql_in_the_time_zone_of_the_session(t
 
 @scenario(only_marline=True, seconds=400)
 def the_default_dialect_gives_a_notice_where_it_differs_from_postgresql(tmp_path):
-    with beside_postgresql(tmp_path, "datafusion") as (node, peer), connect(node) as client:
+    check_notices(tmp_path, "UTC")
+
+
+@scenario(only_marline=True, seconds=400)
+def the_default_dialect_gives_a_notice_where_it_differs_in_another_time_zone(tmp_path):
+    check_notices(tmp_path, "America/New_York")
+
+
+def check_notices(home, zone):
+    options = f"-c TimeZone={zone}"
+    with beside_postgresql(home, "datafusion") as (node, peer), connect(node, options=options) as client:
         notices, silent = [], []
         client.add_notice_handler(lambda it: notices.append(it.message_primary))
         equal(client.execute("SELECT (19.99 * 100)::int, 3 ^ 2").fetchall(), [(1998, 1)])
         contains(" ".join(notices), "^ is the exclusive or")
         contains(" ".join(notices), "a cast to an integer truncates")
-        with connect(peer, dbname="0") as reference:
+        with connect(peer, dbname="0", options=options) as reference:
             for query in QUERIES + FURTHER:
                 notices.clear()
                 found, expected = outcome(client, query), reference.execute(query).fetchall()
-                if isinstance(found, list) and not notices and not is_equal(instants(found), instants(expected)):
+                if isinstance(found, list) and not notices and not is_equal(*instants([found, expected], zone)):
                     silent.append(f"{query}\n  {str(found)[:150]}\n  {str(expected)[:150]}")
         check(not silent, "\n".join(silent))
         notices.clear()
@@ -139,6 +152,23 @@ def times_with_a_zone_are_converted_and_the_dialect_is_a_setting_of_the_cluster(
         }.items():
             equal(str(rows(ask(node, f"SELECT {value}"))[0][0]), expected, value)
         equal(ask(node, f"SELECT to_timestamp(0) {tokyo}")[0], [b"to_timestamp(Int64(0))"])
+        days = ", ".join(f"TIMESTAMP '2026-03-{it} 02:30' AT TIME ZONE 'Europe/Berlin'" for it in (27, 31))
+        year = "TIMESTAMP '2026-01-01' - TIMESTAMP '2025-01-01'"
+        for query, expected in {
+            f"SELECT count(value) FROM generate_series({days}, INTERVAL '1 day')": 4,
+            f"SELECT count(value) FROM range({days}, '1 day')": 4,
+            f"SELECT cardinality(range({days}, INTERVAL '2 days'))": 2,
+            f"SELECT cardinality(range({days}, INTERVAL '4 days'))": 1,
+            f"SELECT cardinality(generate_series({days}, INTERVAL '4 days'))": 2,
+            f"SELECT extract(epoch FROM avg({year}))::INT FROM range(999)": 31536000,
+        }.items():
+            equal(rows(ask(node, query)), [[expected]], query)
+        window = "SELECT count(*) OVER (ORDER BY t {} RANGE INTERVAL '1 day' PRECEDING) FROM (VALUES ({})) v(t)"
+        for order, day in [("ASC", "03-30"), ("ASC", "10-26"), ("DESC", "03-28")]:
+            time = f"TIMESTAMP '2026-{day} 02:30' AT TIME ZONE 'Europe/Berlin'"
+            fails(node, window.format(order, time), "the clocks of Europe/Berlin are changed")
+            equal(rows(ask(node, window.format(order, time.replace("02:30", "03:30")))), [[1]])
+        fails(node, f"SELECT sum({year}) FROM range(999)", "out of range")
         fails(node, "SELECT now() AT TIME ZONE 'Mars'", "there is no time zone")
         fails(node, "SELECT " + "mode(" * 20 + "1" + ")" * 20, "after its functions are expanded")
         fails(node, "SELECT * FROM LATERAL unnest([1], [2])", "takes one list")

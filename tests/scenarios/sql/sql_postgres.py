@@ -103,12 +103,22 @@ def parameters_without_a_type_get_that_of_their_place_or_stay_text(tmp_path):
             (0, "SELECT count(*) FROM @ WHERE age = %s", "n/a"),
             (True, "SELECT to_timestamp(0) = %s", "1970-01-01 02:00:00+02"),
             (True, "SELECT TIMESTAMP '1970-01-01 02:00:00' = %s", "1970-01-01 02:00:00+02"),
+            (False, "SELECT 1.51::DECIMAL(10, 2) = ANY(%s)", "{1.505,7}"),
+            (True, "SELECT 1.51::DECIMAL(10, 2) = ANY(%s)", "{1.505,1.51}"),
             ("007", "SELECT %s", "007"),
             (3, "SELECT count(*) FROM %s LIMIT %s", people[1:-1], "1"),
         ]:
             equal(client.execute(query.replace("@", people), values).fetchone(), (expected,), query)
         written = client.execute(f"SELECT zip, age * %s AS n INTO %s FROM {people}", [2, "twice.csv"])
         equal(written.rowcount, 3)
+        greatest = f"SELECT max(CASE WHEN age > 70 THEN %s ELSE age END) AS n INTO %s FROM {people} LIMIT %s"
+        for name, is_prepared in [("it's.csv", False), ("prepared.csv", True)]:
+            equal(client.execute(greatest, ["8", name, "1"], prepare=is_prepared).rowcount, 1)
+            equal(next(tmp_path.rglob(name)).read_text(), "n\n70\n", name)
+        client.pgconn.prepare(b"into", b"SELECT 2 * $1 AS n INTO $2")
+        described = client.pgconn.describe_prepared(b"into")
+        equal([described.param_type(it) for it in range(described.nparams)], [1700, 25])
+        is_refused("cannot have a parameter", client.execute, "SELECT 1 AS id, 2 AS n INTO key:%s", ["a:"])
 
 
 @scenario(only_marline=True, seconds=120)

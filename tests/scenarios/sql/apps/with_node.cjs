@@ -14,6 +14,9 @@ const QUERIES = [
   ["SELECT round($1 * 1.5, $2) AS r", 3, 1],
   ["SELECT date_trunc($1, placed) AS p, placed + $2 AS q FROM orders WHERE id = 4", "month", "2 days"],
   ["SELECT id FROM customers WHERE id < 3 UNION SELECT $1 ORDER BY 1", 10],
+  ["SELECT age($1, born)::text AS a, age(placed, $1)::text AS b FROM customers c, orders o WHERE c.id = 1 AND o.id = 1",
+    "2026-03-08 06:30+09"],
+  ["SELECT ARRAY[id, 7] && $1 AS a, ARRAY[id, 7] @> $1 AS b FROM customers WHERE id < 3 ORDER BY id", [2, 7]],
   ["SELECT $1 AS a, $2 || name AS b FROM customers WHERE id = 1", "007", 5],
 ];
 
