@@ -8,10 +8,11 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
-    Expr, LogicalPlan, Projection, SortExpr, WindowFrameUnits, WindowFunctionDefinition, ident,
+    Distinct, Expr, LogicalPlan, Projection, SortExpr, WindowFrameUnits, WindowFunctionDefinition,
+    ident,
 };
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{Query, TableFactor, VisitorMut};
+use datafusion::sql::sqlparser::ast::{self, Query, TableFactor, VisitorMut};
 
 use crate::rules::all_columns;
 use crate::syntax::walk;
@@ -42,11 +43,10 @@ struct Ignored(bool);
 
 impl Ignored {
     fn check(&mut self, query: &Query) {
-        let has_distinct = query
-            .body
-            .as_select()
-            .is_some_and(|it| it.distinct.is_some());
-        self.0 |= query.order_by.is_some() && query.limit_clause.is_none() && !has_distinct;
+        let distinct = query.body.as_select().and_then(|it| it.distinct.as_ref());
+        self.0 |= query.order_by.is_some()
+            && query.limit_clause.is_none()
+            && !matches!(distinct, Some(ast::Distinct::On(_)));
     }
 }
 
@@ -83,7 +83,9 @@ pub fn inherit(plan: LogicalPlan) -> Result<LogicalPlan> {
             LogicalPlan::Window(it) => (&mut it.input, &mut it.window_expr),
             _ => return Ok(Transformed::no(step)),
         };
-        let is_needed = calls.iter_mut().any(|it| missing_order(it).is_some());
+        // DataFusion rejects some aggregates with different orders.
+        let is_needed = calls.iter_mut().any(|it| missing_order(it).is_some())
+            && !calls.iter().any(is_ordered_aggregate);
         count += 1;
         let Some(keys) = is_needed
             .then(|| add_keys(Arc::make_mut(input), count))
@@ -107,7 +109,29 @@ pub fn inherit(plan: LogicalPlan) -> Result<LogicalPlan> {
             _ => changed,
         }))
     };
-    plan.transform_up_with_subqueries(order).data()
+    let drop_orders = |mut step: LogicalPlan| {
+        if matches!(step, LogicalPlan::SubqueryAlias(_)) && !step.all_out_ref_exprs().is_empty() {
+            drop_order(&mut step);
+        }
+        Ok(Transformed::yes(step))
+    };
+    let plan = plan.transform_up_with_subqueries(order).data()?;
+    plan.transform_up_with_subqueries(drop_orders).data()
+}
+
+fn is_ordered_aggregate(call: &Expr) -> bool {
+    matches!(call.clone().unalias(), Expr::AggregateFunction(it) if !it.params.order_by.is_empty())
+}
+
+/// Removes the order of a subquery that refers to its outer query. DataFusion could not turn that into a join.
+fn drop_order(plan: &mut LogicalPlan) {
+    match plan {
+        LogicalPlan::Sort(it) if it.fetch.is_none() => *plan = LogicalPlan::clone(&it.input),
+        LogicalPlan::Projection(it) => drop_order(Arc::make_mut(&mut it.input)),
+        LogicalPlan::SubqueryAlias(it) => drop_order(Arc::make_mut(&mut it.input)),
+        LogicalPlan::Subquery(it) => drop_order(Arc::make_mut(&mut it.subquery)),
+        _ => {}
+    }
 }
 
 /// The empty order of a call whose result depends on one.
@@ -133,15 +157,22 @@ fn missing_order(call: &mut Expr) -> Option<&mut Vec<SortExpr>> {
 
 /// Adds the keys by which a plan is sorted to its columns, and returns them. `number` makes their names unique.
 fn add_keys(plan: &mut LogicalPlan, number: usize) -> Result<Option<Vec<SortExpr>>> {
+    let add = |order: &[SortExpr], columns: &mut Vec<Expr>| {
+        let name = |at: usize| format!("key {at} of order {number}");
+        let all = order.iter().enumerate();
+        columns.extend(all.clone().map(|(at, it)| it.expr.clone().alias(name(at))));
+        Vec::from_iter(all.map(|(at, it)| it.with_expr(ident(name(at)))))
+    };
     let input = match plan {
         LogicalPlan::Sort(sort) => {
-            let (mut columns, mut keys) = (all_columns(&sort.input), Vec::new());
-            for (at, key) in sort.expr.iter().enumerate() {
-                let name = format!("key {at} of order {number}");
-                columns.push(key.expr.clone().alias(&name));
-                keys.push(key.with_expr(ident(name)));
-            }
+            let mut columns = all_columns(&sort.input);
+            let keys = add(&sort.expr, &mut columns);
             *plan = LogicalPlan::Projection(Projection::try_new(columns, plan.clone().into())?);
+            return Ok(Some(keys));
+        }
+        LogicalPlan::Distinct(Distinct::On(it)) if let Some(order) = it.sort_expr.clone() => {
+            let keys = add(&order, &mut it.select_expr);
+            *plan = std::mem::take(plan).recompute_schema()?;
             return Ok(Some(keys));
         }
         LogicalPlan::Projection(it) => &mut it.input,

@@ -462,6 +462,18 @@ WITH t AS (SELECT n % 2 AS rest, n FROM generate_series(1, 30000) g(n) ORDER BY 
   SELECT rest, md5(string_agg(n::text, ',')), (array_agg(n))[9000] FROM t GROUP BY 1 ORDER BY 1;
 SELECT id, sum(id) OVER (ROWS 2 PRECEDING), first_value(id) OVER (), rank() OVER (), count(*) OVER ()
   FROM (SELECT id FROM orders ORDER BY total, id) t ORDER BY id;
+SELECT c.id, o.x FROM customers c, LATERAL (SELECT id AS x FROM orders WHERE customer_id = c.id ORDER BY total) o
+  ORDER BY 1, 2;
+SELECT id, (SELECT array_agg(id) FROM (SELECT id FROM orders WHERE customer_id = c.id ORDER BY total DESC, id) t)
+  FROM customers c ORDER BY 1;
+SELECT length(string_agg(status, ',')), string_agg(id::text, ';' ORDER BY id)
+  FROM (SELECT * FROM orders ORDER BY status, id LIMIT 5) t;
+SELECT array_agg(id) FROM (SELECT DISTINCT ON (status) status, id FROM orders ORDER BY status DESC, id) t;
+SELECT * FROM (SELECT DISTINCT status FROM orders ORDER BY status DESC) t;
+SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY wait) FROM (SELECT avg(shipped - placed) AS wait FROM orders
+  GROUP BY status) t;
+SELECT count(*) FROM generate_series(TIMESTAMPTZ '2026-01-07', DATE '2026-01-09', INTERVAL '1 day');
+SELECT count(*) FROM generate_series(TIMESTAMPTZ '2026-01-07', TIMESTAMP '2026-01-09', INTERVAL '1 hour');
 SELECT jsonb_agg(name) FROM (SELECT name FROM customers ORDER BY age DESC, id LIMIT 9) t;
 SELECT *, row_number() OVER (), lag(id) OVER (PARTITION BY status) FROM (SELECT id, status FROM orders
   ORDER BY status, total, id) t ORDER BY id;

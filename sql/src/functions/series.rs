@@ -13,7 +13,6 @@ use datafusion::prelude::SessionContext;
 
 use super::intervals::INTERVAL;
 use super::postgres::SERIES;
-use crate::rules::text_literal;
 use crate::zone;
 
 /// The list of a series; `None` if its first bound has the type `first`, whose clocks are never changed.
@@ -22,9 +21,10 @@ pub fn list(function: &str, first: &DataType, [start, end, step]: &[Expr; 3]) ->
         return None;
     };
     zone::named(zone)?;
+    let end = cast(end.clone(), zone::instant_type(zone));
     let mut times = SERIES.call([start.clone(), end.clone(), step.clone(), lit(&**zone)]);
     if function == "range" {
-        times = array_remove(times, cast(end.clone(), zone::LOCAL));
+        times = array_remove(times, cast(end, zone::LOCAL));
     }
     let types = [zone::UTC, zone].map(|it| DataType::new_list(zone::instant_type(it), true));
     Some(types.into_iter().fold(times, cast))
@@ -41,14 +41,27 @@ pub fn register(context: &SessionContext) {
 #[derive(Debug)]
 struct Series(Arc<TableFunction>);
 
+/// Whether a value is a date or a time without a zone.
+fn is_local(value: &ScalarValue) -> bool {
+    matches!(
+        value.data_type(),
+        DataType::Date32 | DataType::Timestamp(_, None)
+    )
+}
+
 impl TableFunctionImpl for Series {
     fn call_with_args(&self, call: TableFunctionArgs) -> Result<Arc<dyn TableProvider>> {
         let [Expr::Literal(start, _), end, step] = call.exprs() else {
             return self.0.function().call_with_args(call);
         };
         let first = start.data_type();
-        let fit = |argument: &Expr, to: &DataType| match text_literal(argument) {
-            Some(text) if first.is_temporal() => ScalarValue::from(text).cast_to(to).map(lit),
+        let fit = |argument: &Expr, to: &DataType| match argument.as_literal() {
+            Some(value) if first.is_temporal() && value.data_type().is_string() => {
+                value.cast_to(to).map(lit)
+            }
+            Some(value) if matches!(to, DataType::Timestamp(_, Some(_))) && is_local(value) => {
+                value.cast_to(to).map(lit)
+            }
             _ => Ok(argument.clone()),
         };
         let all = [lit(start.clone()), fit(end, &first)?, fit(step, &INTERVAL)?];

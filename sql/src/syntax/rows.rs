@@ -168,9 +168,12 @@ pub fn rewrite_table(
     };
     let alias = alias.get_or_insert_with(|| tree::alias(Ident::new(&name)));
     if name == "generate_series" {
+        let has_times = arguments
+            .get(2)
+            .is_some_and(|it| it.to_string().parse::<i64>().is_err());
         fit_series(&mut arguments)?;
-        // The function of tables computes a long series in batches.
-        if !is_lateral && !is_numbered {
+        // The function of tables computes a long series in batches, but cannot begin with a text.
+        if !is_lateral && !is_numbered && !has_times {
             places
                 .iter_mut()
                 .zip(arguments)

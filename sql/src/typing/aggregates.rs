@@ -92,6 +92,13 @@ fn percentile(place: &Place, mut call: AggregateFunction) -> Result<Option<Expr>
     let [value, share] = &mut call.params.args[..] else {
         return Ok(None);
     };
+    if matches!(place.data_type(value), DataType::Interval(_)) {
+        let micros = cast(
+            Function::Length.call(value.clone()) / lit(1000),
+            DataType::Int64,
+        );
+        *value = cast(micros, DataType::Duration(TimeUnit::Microsecond));
+    }
     let (own, mut share) = (place.data_type(value), share.clone());
     let is_duration = matches!(own, DataType::Duration(_));
     if is_duration {

@@ -2,12 +2,14 @@
 
 use std::fmt::Display;
 
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Result, plan_err};
+use datafusion::functions_nested::expr_fn::make_array;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::planner::RawBinaryExpr;
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, cast};
 use datafusion_functions_json::JSON_UNION_DATA_TYPE;
 use datafusion_functions_json::functions::json_union_to_text;
 
@@ -100,7 +102,19 @@ pub fn operate(
         call(place, function, vec![one.clone(), other.clone()])
     };
     let text = |value| call(place, jsonb::TEXT, vec![value]);
-    let member = || apply(jsonb::MEMBER, left, right);
+    let member = || {
+        if text_literal(right).is_some_and(|it| it.parse::<i64>().is_ok()) {
+            place.differs("-> takes a text for an index");
+        }
+        match place.is_postgres() {
+            true => apply(jsonb::MEMBER, left, right),
+            false => apply(
+                jsonb::PATH,
+                left,
+                &make_array(vec![cast(right.clone(), DataType::Utf8)]),
+            ),
+        }
+    };
     let is_list = |it: &Expr| place.data_type(it).is_list();
     let may_be_json = |it: &Expr| text_literal(it).is_some() || is_json(place, it);
     let is_left = is_json(place, left);

@@ -239,7 +239,8 @@ fn is_template(place: &Place, format: &Expr) -> bool {
 /// Whether the format of a value of this type names one of DataFusion's two notations of durations.
 fn is_style(data_type: &DataType, format: &Expr) -> bool {
     matches!(data_type, DataType::Duration(_))
-        && matches!(text_literal(format), Some("pretty" | "ISO8601"))
+        && text_literal(format)
+            .is_some_and(|it| matches!(&*it.to_lowercase(), "pretty" | "iso8601"))
 }
 
 /// A call of a function of times; `None` if DataFusion computes it from the converted arguments.

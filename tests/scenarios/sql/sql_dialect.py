@@ -145,6 +145,8 @@ def times_with_a_zone_are_converted_and_the_dialect_is_a_setting_of_the_cluster(
             f"to_timestamp(0) {tokyo}": "1970-01-01T09:00:00",
             f"extract(epoch FROM (now() {tokyo}) - (now() AT TIME ZONE 'UTC'))::INT": "32400",
             f"TIMESTAMP '2026-01-01 10:00' {tokyo}": "2026-01-01T10:00:00+09:00",
+            "to_char(to_timestamp(60) - to_timestamp(0), 'iso8601')": "PT60S",
+            "'[5, 6]'::jsonb ->> '1'": "6",
             "to_timestamp(0)": "1970-01-01T00:00:00",
             "[to_timestamp(0)]": "[1970-01-01T00:00:00]",
             "TRY_CAST(to_timestamp(0) AS VARCHAR)": "1970-01-01T00:00:00",
@@ -176,5 +178,6 @@ def times_with_a_zone_are_converted_and_the_dialect_is_a_setting_of_the_cluster(
         equal(ask(node, query), b"a,b\n1998,1\n")
         equal(node.call("CONFIG", "SET", "sql-dialect", "postgresql"), "OK")
         equal(ask(node, query), b"a,b\n1999,9.0\n")
+        equal(rows(ask(node, "SELECT count(*) FROM generate_series('2026-01-01', '2026-01-03', '1 day')")), [[3]])
         node.call("HSET", "event:1", "at", "2026-01-01T13:00:00+01:00")
         equal(rows(ask(node, f"SELECT (at {tokyo})::TEXT FROM 'hash:event:*'")), [["2026-01-01 21:00:00"]])

@@ -234,6 +234,7 @@ def psql_lists_tables_and_columns_and_cancels_a_query(tmp_path):
             "SELECT table_name, data_type FROM information_schema.columns WHERE column_name = 'age'": "users|bigint",
         }.items():
             equal(run(*psql(node, command)).strip(), expected, command)
+        eventually(lambda: b"cmd=sql" not in node.call("CLIENT", "LIST"), "an earlier client is still connected")
         with subprocess.Popen(psql(node, ENDLESS), stderr=subprocess.PIPE, text=True) as process:
             eventually(lambda: b"cmd=sql" in node.call("CLIENT", "LIST"), "the query has not begun")
             process.send_signal(signal.SIGINT)
