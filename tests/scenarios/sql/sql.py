@@ -232,6 +232,23 @@ def check_lost_engine(cluster, by_day, expected):
     eventually(lambda: engines(cluster)[1] not in (None, lost), "the engine is not started again")
 
 
+@scenario(only_marline=True, seconds=120, quick=True)
+def queries_are_answered_after_an_idle_engine_is_replaced(tmp_path):
+    def waiting():
+        clients = [it.split() for it in node.call("CLIENT", "LIST").splitlines()]
+        return {it[0] for it in clients if b"flags=bU" in it}
+
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        node = cluster.nodes[0]
+        eventually(lambda: len(waiting()) == 4, "the engine does not wait for four queries")
+        lost = waiting()
+        os.kill(engines(cluster)[0], signal.SIGKILL)
+        eventually(lambda: len(waiting() - lost) == 4, "the next engine does not wait for queries", 60)
+        equal(waiting() & lost, set(), "connections of the lost engine")
+        for number in range(5):
+            equal(rows(ask(node, f"SELECT {number}")), [[number]])
+
+
 @scenario(only_marline=True, options=("--sql-engine", "none"), quick=True)
 def without_an_engine_sql_names_what_is_missing(server):
     contains(str(server.call("SQL", "SELECT 1")), "scripts/install sql builds it")

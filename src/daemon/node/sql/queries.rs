@@ -191,6 +191,10 @@ pub fn on_drained(cx: &mut Cx<'_, Node>, client: ConnId) {
 /// with an empty line: that line is sent now, and ends the connection of a client that has left.
 pub fn on_end_of_input(cx: &mut Cx<'_, Node>, conn: ConnId) -> bool {
     let queries = &mut cx.app.waiting.queries;
+    // The engine has ended. A later query would be lost on this connection.
+    if matches!(queries.task(conn), Some(Task::Ready)) {
+        return true;
+    }
     let waiting = queries.waiting.iter_mut().map(|query| &mut query.client);
     let found = waiting.into_iter().find(|client| client.conn == conn);
     let (client, has_output) = match found {
