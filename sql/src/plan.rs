@@ -280,7 +280,14 @@ impl Plan {
     /// # Errors
     /// DataFusion cannot plan them.
     pub async fn steps(&self) -> Result<Arc<dyn ExecutionPlan>> {
-        sift::apply(self.rows.clone().create_physical_plan().await?)
+        let steps = self.rows.clone().create_physical_plan().await?;
+        if !sift::has_partial_filter(&steps)? {
+            return sift::apply(steps);
+        }
+        let (mut state, plan) = self.rows.clone().into_parts();
+        let options = &mut state.config_mut().options_mut().optimizer;
+        options.enable_join_dynamic_filter_pushdown = false;
+        state.create_physical_plan(&plan).await
     }
 
     /// The columns of the result. `is_unique`: a repeated name gets `_1` and so on, as objects and hashes need it.

@@ -18,7 +18,7 @@ use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::expressions::Column;
 use datafusion::physical_plan::filter::FilterExec;
-use datafusion::physical_plan::joins::HashJoinExec;
+use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::recursive_query::RecursiveQueryExec;
 use datafusion::physical_plan::repartition::RepartitionExec;
@@ -34,6 +34,22 @@ type Plan = Arc<dyn ExecutionPlan>;
 /// DataFusion rejects one.
 pub fn apply(plan: Plan) -> Result<Plan> {
     walk(plan, &[]).data()
+}
+
+/// Whether a distributed plan has a join whose filter has only the keys of one task. The tasks on this engine share their
+/// filters, so it would drop the rows for the other tasks in an earlier stage.
+///
+/// # Errors
+/// DataFusion cannot walk the plan.
+pub fn has_partial_filter(plan: &Plan) -> Result<bool> {
+    let is_partial = |step: &Plan| {
+        let join = step.downcast_ref::<HashJoinExec>();
+        Ok(
+            join.is_some_and(|it| *it.partition_mode() == PartitionMode::Partitioned)
+                && !step.dynamic_expressions_produced().is_empty(),
+        )
+    };
+    Ok(plan.is::<DistributedExec>() && plan.exists(is_partial)?)
 }
 
 /// `filters`: the ids of the dynamic filters that may be applied to the scans in `plan`.

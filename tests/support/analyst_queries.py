@@ -466,6 +466,10 @@ SELECT c.id, o.x FROM customers c, LATERAL (SELECT id AS x FROM orders WHERE cus
   ORDER BY 1, 2;
 SELECT id, (SELECT array_agg(id) FROM (SELECT id FROM orders WHERE customer_id = c.id ORDER BY total DESC, id) t)
   FROM customers c ORDER BY 1;
+SELECT c.id, o.ids FROM customers c JOIN (SELECT customer_id, array_agg(id ORDER BY total DESC, id) AS ids FROM orders
+  GROUP BY 1) o ON o.customer_id = c.id ORDER BY 1;
+SELECT c.id, o.id, n FROM customers c JOIN (SELECT id, customer_id, rank() OVER (PARTITION BY customer_id ORDER BY id)
+  AS n FROM orders) o ON o.customer_id = c.id ORDER BY 2;
 SELECT length(string_agg(status, ',')), string_agg(id::text, ';' ORDER BY id)
   FROM (SELECT * FROM orders ORDER BY status, id LIMIT 5) t;
 SELECT array_agg(id) FROM (SELECT DISTINCT ON (status) status, id FROM orders ORDER BY status DESC, id) t;
