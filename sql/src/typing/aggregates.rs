@@ -11,7 +11,7 @@ use datafusion::functions_nested::expr_fn::{array_sort, array_to_string};
 use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition, cast, lit};
 
-use super::calls::{to_float, to_signed};
+use super::numbers::{to_float, to_signed};
 use super::place::{Place, change};
 use super::{numbers, times};
 use crate::functions::intervals::Function;

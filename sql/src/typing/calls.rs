@@ -7,7 +7,8 @@ use datafusion::functions_nested::expr_fn::array_compact;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, Operator, cast, lit};
 
-use super::place::{Place, cast_to};
+use super::numbers::{to_float, to_signed};
+use super::place::Place;
 use super::{aggregates, casts, common, json, numbers, texts, times};
 use crate::functions::postgres::{MATCHED, ROUND_EVEN, SHOW};
 use crate::functions::tag;
@@ -155,21 +156,4 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
     }
     let mut result = Expr::ScalarFunction(call.clone());
     Ok(to_signed(place, &mut result).then_some(result))
-}
-
-/// Converts a number to a `double precision`.
-pub(super) fn to_float(place: &Place, value: &mut Expr) -> Result<()> {
-    match place.data_type(value).is_numeric() {
-        true => place.convert(value, &DataType::Float64),
-        false => Ok(()),
-    }
-}
-
-/// Casts an unsigned result, such as a row number or a length. Returns whether it was one.
-pub(super) fn to_signed(place: &Place, result: &mut Expr) -> bool {
-    let is_unsigned = place.is_postgres() && place.data_type(result).is_unsigned_integer();
-    if is_unsigned {
-        cast_to(result, &DataType::Int64);
-    }
-    is_unsigned
 }

@@ -7,7 +7,7 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
 use datafusion::logical_expr::{Expr, cast, lit};
 
-use super::place::Place;
+use super::place::{Place, cast_to};
 use crate::postgres::types::ANY_NUMERIC;
 use crate::rules::text_literal;
 
@@ -171,4 +171,21 @@ fn divide_floats(dividend: Expr, divisor: Expr) -> Expr {
         .not_eq(lit(0.0))
         .or(dividend.clone().is_null());
     dividend / divisor * (lit(1) / cast(is_valid, DataType::Int32))
+}
+
+/// Converts a number to a `double precision`.
+pub fn to_float(place: &Place, value: &mut Expr) -> Result<()> {
+    match place.data_type(value).is_numeric() {
+        true => place.convert(value, &DataType::Float64),
+        false => Ok(()),
+    }
+}
+
+/// Casts an unsigned result, such as a row number or a length. Returns whether it was one.
+pub fn to_signed(place: &Place, result: &mut Expr) -> bool {
+    let is_unsigned = place.is_postgres() && place.data_type(result).is_unsigned_integer();
+    if is_unsigned {
+        cast_to(result, &DataType::Int64);
+    }
+    is_unsigned
 }
