@@ -151,6 +151,30 @@ def backups_of_an_earlier_release_are_kept_if_the_source_cannot_show_that_they_a
 
 
 @scenario(only_marline=True)
+def backups_of_an_earlier_release_cause_a_warning_without_info_until_they_are_claimed(tmp_path):
+    (tmp_path / "password").write_text("secret")
+    directory = tmp_path / "backups"
+    directory.mkdir()
+    with Server(data="data") as node:
+        rules = ["+backup", "+cluster|map", "+cluster|myid", "+repl|status"]
+        equal(node.call("ACL", "SETUSER", "backup", "on", ">secret", *rules), "OK")
+        arguments = ["--user", "backup", "--password-file", tmp_path / "password", "--keep", 4, node.address, directory]
+        foreign, *old = (directory / f"marline-2020010{day}T000000Z.backup" for day in (1, 2, 3))
+        for path in old:
+            backup(node.address, path)
+        for _ in range(2):
+            output = backup(*arguments)
+            contains(output, "warning: --keep never removes 2 backups")
+            contains(output, "once with --claim-unmarked")
+        shutil.copy(old[0], foreign)
+        (directory / f".{foreign.name}.00c0ffee00c0ffee").touch()
+        for options, remaining in ((["--claim-unmarked"], [foreign, old[1]]), ([], [foreign])):
+            check("warning" not in backup(*options, *arguments), "the warning stays")
+            equal([it for it in (foreign, *old) if it.exists()], remaining)
+        contains(backup("--claim-unmarked", node.address, tmp_path / "single", code=2), "requires --keep")
+
+
+@scenario(only_marline=True)
 def hosts_of_two_clusters_are_refused_and_a_node_that_waits_to_join_is_skipped(tmp_path):
     joining = Server(data="data", options=["--join", f"127.0.0.1:{free_port()}"])
     with Server(data="data") as one, Server(data="data") as other, joining:

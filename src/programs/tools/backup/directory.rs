@@ -72,6 +72,11 @@ impl<'p> Directory<'p> {
         times.filter(|it| self.backups.contains(it)).collect()
     }
 
+    /// The backups without a mark.
+    pub(super) fn unmarked(&self) -> BTreeSet<i64> {
+        &self.backups - &self.marked(|_| true)
+    }
+
     /// The length of the newest backup that is not an empty file, and its time.
     pub(super) fn newest(&self) -> Option<(u64, i64)> {
         self.backups.iter().rev().find_map(|&at_s| {

@@ -117,7 +117,11 @@ fn add(
     // After `--keep` was lowered, this makes room on a full disk.
     let keep = backups.keep.unwrap_or(usize::MAX);
     directory.prune(&mut own, keep)?;
-    let unmarked = &own - &directory.marked(|_| true);
+    // Claimed backups are removed only after the new one is stored.
+    if backups.claims_unmarked {
+        own.extend(directory.unmarked());
+    }
+    let unmarked = &own & &directory.unmarked();
     let mark = || {
         let mut times = unmarked.iter().chain([&at_s]);
         id.map_or(Ok(()), |id| {
@@ -134,7 +138,7 @@ fn add(
         }
         _ => failure,
     })?;
-    let others = directory.backups.len() - own.len();
+    let others = &directory.backups - &own;
     own.insert(at_s);
     directory.prune(&mut own, keep)?;
     match id {
@@ -144,14 +148,30 @@ fn add(
             source.target
         )),
     }
-    if others > 0 && backups.keep.is_some() {
-        let others = counted(others as u64, "backup");
-        print_report(&format!(
-            "kept {others} of another or an unknown cluster, which --keep does not count or remove\n"
-        ));
+    if backups.keep.is_some() {
+        report_kept(&directory, &others);
     }
     *last_id = id;
     Ok(())
+}
+
+/// Reports the backups that `--keep` does not count, and warns of those that may be of the source nevertheless.
+fn report_kept(directory: &Directory<'_>, others: &BTreeSet<i64>) {
+    if !others.is_empty() {
+        let count = counted(others.len() as u64, "backup");
+        print_report(&format!(
+            "kept {count} of another or an unknown cluster, which --keep does not count or remove\n"
+        ));
+    }
+    let unmarked = others & &directory.unmarked();
+    if let Some(&newest_s) = unmarked.last() {
+        print_warning(&format!(
+            "--keep never removes {} without the mark of a cluster, up to {}: earlier releases wrote no marks. If all \
+             of them are of this cluster, run this command once with --claim-unmarked. Otherwise move or delete them",
+            counted(unmarked.len() as u64, "backup"),
+            directory.backup(newest_s).display()
+        ));
+    }
 }
 
 /// The backups of the source in a directory without marks, such as one of an earlier release: all if the latest

@@ -17,6 +17,8 @@ pub(in crate::tools) struct Backups {
     pub(in crate::tools) every_s: Option<u32>,
     /// Number of backups to keep; `None`: all.
     pub(in crate::tools) keep: Option<usize>,
+    /// Whether the backups without a mark are of the cluster that is saved.
+    pub(in crate::tools) claims_unmarked: bool,
 }
 
 pub(super) fn parse(
@@ -32,10 +34,15 @@ pub(super) fn parse(
         let count = text.parse().ok().filter(|&it| it > 0);
         count.ok_or_else(|| format!("--keep: '{text}' is not a positive number of backups"))
     };
+    let claims_unmarked = matches.opt_present("claim-unmarked");
+    if claims_unmarked && !matches.opt_present("keep") {
+        return Err("--claim-unmarked requires --keep".to_owned());
+    }
     Ok(Backups {
         path: PathBuf::from(path),
         keyrings,
         every_s: matches.opt_str("every").map(every_s).transpose()?,
         keep: matches.opt_str("keep").map(keep).transpose()?,
+        claims_unmarked,
     })
 }

@@ -71,6 +71,7 @@ const OPTIONS: &[Row] = &[
     ("gather",        "",  "force",         "",        "move a busy tag although its clients have to wait"),
     ("backup",        "",  "every",         "TIME",    "repeat at this interval, such as 6h, into a directory"),
     ("backup",        "",  "keep",          "N",       "keep only the newest N backups in that directory"),
+    ("backup",        "",  "claim-unmarked", "",       "with --keep: count the backups of earlier releases there as this cluster's"),
     ("unflush",       "",  "list",          "",        "only print the flushes that the nodes have, with their times"),
     ("unflush",       "",  "at",            "TIME",    "undo the flush with this time (default: the latest one)"),
     ("unflush",       "",  "allow-loss",    "",        "only warn if the nodes evict keys meanwhile"),
