@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 
+use crate::client::choice::{Choice, RESTARTED, Vote};
 use crate::client::cluster_id::{ClusterId, WrongCluster};
 use crate::client::identity::{self, Answer, Expected, Refusal};
 use crate::config::address::Address;
@@ -14,11 +15,16 @@ use crate::config::address::Address;
 /// The cluster of the balancer, and which nodes belong to it.
 #[derive(Debug, Default)]
 pub struct Admission {
-    expected: Expected,
-    /// The addresses of `--nodes` and their answers, until the cluster is chosen. They are the first nodes.
-    given: Vec<(String, Option<Answer>)>,
+    choice: Choice,
+    /// The last answer on the watch of each node.
+    answers: BTreeMap<usize, Answer>,
+    /// Whether no node is admitted yet, because a given address that has not answered may report a recovery.
+    is_surveying: bool,
+    /// The addresses of `--nodes`. They are the first nodes.
+    given: Vec<Address>,
     /// Why they select no cluster.
     ambiguity: Option<WrongCluster>,
+    logged_failure: Option<String>,
     /// The nodes whose watch is admitted. True: the node does not know `CLUSTER ID`, so its other connections cannot be
     /// checked before a login.
     admitted: BTreeMap<usize, bool>,
@@ -30,29 +36,36 @@ impl Admission {
     /// Leaves the choice of the cluster to these addresses.
     pub fn new(given: &[Address]) -> Admission {
         Admission {
-            given: given.iter().map(|it| (it.to_string(), None)).collect(),
+            given: given.to_vec(),
+            is_surveying: true,
             ..Admission::default()
         }
     }
 
     /// Takes the value of `--cluster-id`.
     pub(super) fn expect(&mut self, expected: Expected) {
-        self.expected = expected;
+        self.choice = Choice::new(expected);
+        self.choice.allow_restarts();
     }
 
     /// The id of the cluster, once it is known.
     pub fn cluster_id(&self) -> Option<ClusterId> {
-        self.expected.id()
+        self.choice.expected().id()
+    }
+
+    /// Whether a recovery has replaced the cluster. No node is admitted from then on.
+    pub fn is_replaced(&self) -> bool {
+        self.choice.replaced().is_some()
     }
 
     /// False with `--cluster-id any`.
     pub fn is_enabled(&self) -> bool {
-        self.expected != Expected::Any
+        self.choice.expected() != Expected::Any
     }
 
     /// Whether the given addresses have selected the cluster, or `--cluster-id` has.
     pub fn is_decided(&self) -> bool {
-        self.expected != Expected::Undecided
+        !self.is_surveying && self.choice.expected() != Expected::Undecided
     }
 
     /// Each address that leads to another cluster, and the reason of its refusal.
@@ -60,12 +73,23 @@ impl Admission {
         self.foreign.values()
     }
 
-    /// Why the given addresses select no cluster.
-    fn ambiguity(&self) -> Option<String> {
-        let ambiguity = self.ambiguity.as_ref()?;
-        Some(format!(
-            "{ambiguity}. Correct --nodes, or name one with --cluster-id"
-        ))
+    /// Why the balancer has no cluster, and the remedy.
+    fn failure(&self) -> Option<String> {
+        if let Some(replaced) = self.choice.replaced() {
+            return Some(format!(
+                "{replaced}. Restart the balancer with that --cluster-id"
+            ));
+        }
+        if let Some(ambiguity) = &self.ambiguity {
+            return Some(format!(
+                "{ambiguity}. Correct --nodes, or name one with --cluster-id"
+            ));
+        }
+        let mut ids = self.answers.values().filter_map(Answer::id);
+        let is_unconfirmed = !self.is_decided()
+            && self.answers.len() == self.given.len()
+            && ids.any(ClusterId::is_standalone);
+        is_unconfirmed.then(|| identity::UNCONFIRMED.to_owned())
     }
 
     /// Adds the id and the refused addresses to the health of the nodes.
@@ -75,7 +99,7 @@ impl Admission {
         });
         state["foreign"] = foreign.collect();
         state["cluster_id"] = json!(self.cluster_id().map(|id| id.to_string()));
-        if let Some(reason) = self.ambiguity() {
+        if let Some(reason) = self.failure() {
             state["verdict"] = json!(format!("Failing: {reason}"));
             return (false, state);
         }
@@ -97,6 +121,25 @@ impl Admission {
         self.check(node, address, answer)?;
         self.admitted.insert(node, is_old);
         Ok(())
+    }
+
+    /// Takes the id in the answer on the watch of `node`, if the whole cluster has restarted with `--data none`.
+    /// Returns whether it has. `members`: those before the restart.
+    pub(super) fn follow_restart<'a>(
+        &mut self,
+        members: impl Iterator<Item = (usize, &'a Address)>,
+        node: usize,
+        answer: &Answer,
+    ) -> bool {
+        self.vote(node, answer);
+        let given = self.votes(self.given.iter().enumerate());
+        let has_restarted = self
+            .choice
+            .follow_restart(answer, &given, &self.votes(members));
+        if has_restarted {
+            log::warn!("{RESTARTED}");
+        }
+        has_restarted
     }
 
     /// The watch of a node has no connection.
@@ -121,9 +164,12 @@ impl Admission {
     }
 
     fn check(&mut self, node: usize, address: &Address, answer: &Answer) -> Result<(), Refusal> {
-        let before = self.expected;
-        let result = self.expected.check(answer);
-        if let Some(id) = self.expected.id().filter(|_| self.expected != before) {
+        if self.is_surveying {
+            return Err(Refusal::NotReady(identity::UNDECIDED.into()));
+        }
+        let before = self.cluster_id();
+        let result = self.choice.check(answer);
+        if let Some(id) = self.cluster_id().filter(|&id| Some(id) != before) {
             log::info!("the cluster id is {id}");
         }
         let Err(Refusal::Wrong(wrong)) = &result else {
@@ -139,22 +185,35 @@ impl Admission {
         result
     }
 
-    /// Counts the answer of a given address, while the cluster is not chosen.
+    fn votes<'a>(&self, nodes: impl Iterator<Item = (usize, &'a Address)>) -> Vec<Vote> {
+        let votes =
+            nodes.map(|(node, address)| (address.to_string(), self.answers.get(&node).cloned()));
+        votes.collect()
+    }
+
+    /// Counts the answer on the watch of a node.
     fn vote(&mut self, node: usize, answer: &Answer) {
-        let is_open = self.expected == Expected::Undecided;
-        let Some((_, vote)) = self.given.get_mut(node).filter(|_| is_open) else {
-            return;
-        };
-        *vote = Some(answer.clone());
-        let (chosen, before) = (identity::choose(&self.given), self.ambiguity.take());
-        match chosen {
-            Ok(expected) => self.expected = expected,
-            Err(ambiguity) => self.ambiguity = Some(ambiguity),
+        self.answers.insert(node, answer.clone());
+        if !self.is_surveying || self.answers.len() == self.given.len() {
+            self.choose();
         }
-        if let Some(id) = self.expected.id() {
+    }
+
+    /// Chooses the cluster by the answers so far, unless one is chosen.
+    pub(super) fn choose(&mut self) {
+        self.is_surveying = false;
+        let before = self.cluster_id();
+        let given = self.votes(self.given.iter().enumerate());
+        self.ambiguity = self.choice.choose(&given).err();
+        if let Some(id) = self.cluster_id().filter(|&id| Some(id) != before) {
             log::info!("the cluster id is {id}");
-        } else if let Some(text) = self.ambiguity().filter(|_| self.ambiguity != before) {
+        }
+        let failure = self.failure();
+        if failure != self.logged_failure
+            && let Some(text) = &failure
+        {
             log::error!("{text}");
         }
+        self.logged_failure = failure;
     }
 }

@@ -165,6 +165,8 @@ pub struct Conversation {
     pub marks: Marks,
     /// Whether the client has asked for marks itself.
     wants_marks: bool,
+    /// Whether the client has sent CLUSTER ID.
+    pub has_read_cluster_id: bool,
     changes: u64,
 }
 
@@ -355,6 +357,7 @@ impl Conversation {
         if command == Some(CommandId::Quit) {
             return self.end_with(b"+OK\r\n");
         }
+        self.has_read_cluster_id |= command == Some(CommandId::ClusterId);
         let kind = kind::kind_of(spec, args);
         let kind = match self.queueing {
             Some(true) if kind == Some(Kind::Exec) => Some(Kind::ReadingExec),

@@ -45,6 +45,27 @@ pub(super) fn evacuate(cx: &mut Cx<'_, Balancer>, node: usize, is_forced: bool) 
     }
 }
 
+/// A recovery has replaced the cluster: closes all connections to its former members.
+pub(super) fn on_cluster_replaced(cx: &mut Cx<'_, Balancer>) {
+    for node in 0..cx.app.nodes.len() {
+        evacuate(cx, node, true);
+    }
+    for &watch in cx.app.watches.values() {
+        cx.net.abort(watch);
+    }
+}
+
+/// The balancer follows its cluster to a new id. A client that has read the id relies on it as long as its connection
+/// lasts, so it is disconnected: an export, for example, must not follow.
+pub(super) fn on_cluster_restarted(cx: &mut Cx<'_, Balancer>) {
+    let clients = cx.app.clients.iter();
+    let checking = clients.filter(|(_, it)| it.conversation.has_read_cluster_id);
+    let ids: Vec<ConnId> = checking.map(|(&id, _)| id).collect();
+    for id in ids {
+        close(cx, id, Closure::NewClusterId);
+    }
+}
+
 /// The connection to a node was closed, or could not be established.
 pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
     let now = cx.net.now();

@@ -293,7 +293,17 @@ impl Nodes {
                 _ => Health::Answering,
             };
         }
+        if self.admission.is_replaced() {
+            self.list.iter_mut().for_each(|it| it.is_refused = true);
+        }
         result
+    }
+
+    /// Returns true if this answer on the watch of a node shows a restart of the cluster, which the balancer follows.
+    pub(super) fn follow_restart(&mut self, node: usize, answer: &Answer) -> bool {
+        let members = self.list.iter().enumerate().filter(|(_, it)| it.is_member);
+        let members = members.map(|(number, it)| (number, &it.address));
+        self.admission.follow_restart(members, node, answer)
     }
 
     /// Checks the cluster id on a connection for clients; `None`: the server does not know the question.

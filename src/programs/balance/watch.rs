@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::client::identity::{self, Answer, Refusal};
+use crate::client::cluster_id::ClusterId;
+use crate::client::identity::{self, Answer, Details, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
@@ -26,6 +27,8 @@ const URGENT: Duration = Duration::from_millis(2);
 const RECONNECT: Duration = Duration::from_secs(1);
 /// A node that is silent for so long is not used any more, unless it is busy or the only one.
 const SILENCE: Duration = Duration::from_secs(3);
+/// How long a majority of the given addresses waits for the others at the start. One of them may report a recovery.
+const SURVEY: Duration = Duration::from_secs(1);
 /// The state of the node and its cluster, and the leaders of all slots.
 const QUESTIONS: &[u8] = b"INFO SERVER NODES ROUTES\r\nCLUSTER SLOTS\r\n";
 
@@ -36,6 +39,8 @@ const NO_ANSWER: Option<i64> = Some(-1);
 #[derive(Debug, Clone, Copy)]
 enum Question {
     Id,
+    /// For a member that has reported this id.
+    Details(ClusterId),
     /// In place of the id, for a node of an earlier release.
     Map,
     Login,
@@ -80,8 +85,12 @@ impl Watch {
     }
 
     fn on_id(&mut self, cx: &mut Cx<'_, Balancer>, answer: &Answer, is_old: bool) {
+        if cx.app.nodes.follow_restart(self.node, answer) {
+            failover::on_cluster_restarted(cx);
+        }
         match cx.app.nodes.on_id(self.node, answer, is_old) {
             Ok(()) => return self.begin(cx),
+            Err(_) if cx.app.nodes.admission.is_replaced() => failover::on_cluster_replaced(cx),
             // The machine that had the address may not have closed its connections.
             Err(Refusal::Wrong(_)) => failover::evacuate(cx, self.node, true),
             Err(Refusal::NotReady(_)) => {}
@@ -143,6 +152,10 @@ impl Watch {
     fn on_reply(&mut self, cx: &mut Cx<'_, Balancer>, reply: Value) {
         match (self.questions.pop_front(), reply) {
             (Some(Question::Id), reply) => match Answer::of_reply(&reply) {
+                Some(Answer::Id(id)) if !id.is_standalone() => {
+                    cx.net.write(identity::DETAILS_QUESTION);
+                    self.questions.push_back(Question::Details(id));
+                }
                 Some(answer) => self.on_id(cx, &answer, false),
                 None => {
                     self.log_in(cx);
@@ -150,6 +163,9 @@ impl Watch {
                     self.questions.push_back(Question::Map);
                 }
             },
+            (Some(Question::Details(id)), reply) => {
+                self.on_id(cx, &Answer::Member(id, Details::of_reply(&reply)), false);
+            }
             (Some(Question::Map), reply) => self.on_id(cx, &Answer::of_map(&reply), true),
             (Some(Question::Login), Value::Error(text)) => {
                 let address = &cx.app.nodes.get(self.node).address;
@@ -264,6 +280,8 @@ impl Protocol<Balancer> for Watch {
 /// Asks all nodes from now on.
 pub fn start(cx: &mut Cx<'_, Balancer>) {
     (0..cx.app.nodes.len()).for_each(|node| watch(cx, node));
+    cx.net
+        .call_later(SURVEY, |cx| cx.app.nodes.admission.choose());
     tick(cx);
     reconnect(cx);
 }

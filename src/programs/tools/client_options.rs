@@ -25,7 +25,10 @@ pub fn client(matches: &Matches) -> Result<Builder, (i32, String)> {
     let options = connection_options(matches, environment::variable, Mode::Session);
     let options = options.map_err(|reason| (EXIT_USAGE, reason))?;
     match Target::new(&options) {
-        Ok(target) => Ok(target.client()),
+        Ok(target) => {
+            target.cluster().allow_restarts();
+            Ok(target.client())
+        }
         Err(Failure::Exit(code, reason)) => Err((code, reason)),
         Err(_) => Err((EXIT_ERROR, "cannot read the options".to_owned())),
     }

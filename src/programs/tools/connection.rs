@@ -473,8 +473,8 @@ impl Connection {
             match Connection::connect(&node, interrupt) {
                 Ok(connection) => return Ok(connection),
                 Err(error) if !error.is_temporary() && !error.is_foreign() => return Err(error),
-                // Another cluster explains the failure better than a node that is down.
-                Err(_) if failure.is_foreign() => {}
+                // A refused node explains the failure better than a node that is down.
+                Err(_) if failure.is_foreign() || failure.is_unconfirmed() => {}
                 Err(error) => failure = error,
             }
         }

@@ -7,6 +7,7 @@ use super::options::Options;
 use super::{EXIT_CONNECT, EXIT_ERROR};
 use crate::client::cluster_id::WrongCluster;
 use crate::client::error::Cause;
+use crate::client::identity::UNCONFIRMED;
 use crate::client::stream::is_tls_error;
 
 /// Why a tool failed.
@@ -66,6 +67,7 @@ impl From<Cause> for ConnectionError {
 impl ConnectionError {
     pub(super) fn exit_code(&self) -> i32 {
         match self {
+            _ if self.is_unconfirmed() => EXIT_CONNECT,
             ConnectionError::Rejected(..)
             | ConnectionError::DataLost
             | ConnectionError::WrongCluster(_) => EXIT_ERROR,
@@ -73,12 +75,19 @@ impl ConnectionError {
         }
     }
 
-    /// Whether the address leads to another cluster than the one that the tool has chosen.
+    /// Whether the address leads to another cluster than the one that the tool has chosen, or to a replaced one.
     pub(super) fn is_foreign(&self) -> bool {
         matches!(
             self,
-            ConnectionError::WrongCluster(WrongCluster::Foreign { .. })
+            ConnectionError::WrongCluster(
+                WrongCluster::Foreign { .. } | WrongCluster::Replaced { .. }
+            )
         )
+    }
+
+    /// Whether the address leads to a standalone node that the other addresses do not confirm.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        matches!(self, ConnectionError::Rejected(_, text) if text == UNCONFIRMED.as_bytes())
     }
 
     /// Whether the node may be ready later: it starts, loads its data, or has no leader.
@@ -122,6 +131,9 @@ impl ConnectionError {
             }
             ConnectionError::WrongCluster(wrong @ WrongCluster::Ambiguous(_)) => {
                 format!("{wrong}. Correct the addresses, or name one cluster with --cluster-id")
+            }
+            ConnectionError::WrongCluster(wrong @ WrongCluster::Replaced { .. }) => {
+                format!("{address}: {wrong}. Stop the former members, and use the new id")
             }
             ConnectionError::WrongCluster(wrong) if self.is_temporary() => {
                 format!("{address}: {wrong}")

@@ -95,7 +95,7 @@ impl Builder {
     /// Maximum number of retries of a call after no node accepted a connection or a connection was lost; default 3.
     /// Only calls that are safe to repeat are retried. The pause between attempts grows from 10 ms to 1 s. An attempt
     /// takes at most the connect timeout of every node, and the reply timeout for each reply and each window sent.
-    /// Until the client knows its cluster, it also asks other nodes for their ids, each within the connect timeout.
+    /// When the client chooses its cluster, it also asks other nodes for their ids, each within the connect timeout.
     pub fn retries(mut self, retries: u32) -> Builder {
         self.retries = retries;
         self

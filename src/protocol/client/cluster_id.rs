@@ -108,6 +108,13 @@ pub enum WrongCluster {
     },
     /// The addresses that the client was given lead to different clusters. Has each address that has reported an id.
     Ambiguous(Vec<(String, ClusterId)>),
+    /// The server is a former member of a cluster that `marline recover` has replaced. Writes to it would be lost.
+    Replaced {
+        /// The id of the server.
+        former: ClusterId,
+        /// The id of the recovered cluster.
+        successor: ClusterId,
+    },
 }
 
 /// Writes `cluster ID` or `standalone node ID`.
@@ -127,6 +134,12 @@ impl fmt::Display for WrongCluster {
                     f,
                     "the address leads to {found}, not to {}",
                     describe(*expected)
+                )
+            }
+            WrongCluster::Replaced { former, successor } => {
+                write!(
+                    f,
+                    "a recovery has replaced cluster {former} by cluster {successor}"
                 )
             }
             WrongCluster::Ambiguous(ids) => {

@@ -11,7 +11,7 @@ use super::builder::Builder;
 use super::error::{Cause, ErrorClass, classify};
 use super::identity::{Answer, Expected, Refusal};
 use super::members::Members;
-use super::membership::Membership;
+use super::membership::{Membership, Probe};
 use super::stream::{IdleState, Stream, is_interrupted};
 use crate::order::mark;
 use crate::wire::decode::{DecodeError, Decoder, Limits, Value};
@@ -22,6 +22,8 @@ const READ_BYTES: usize = 64 * 1024;
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// That time for each member of a large cluster, whose list is long.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(100);
+/// Longest timeout of a [`Probe::Brief`].
+const BRIEF_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A connection of a [`Client`](super::Client).
 #[derive(Debug)]
@@ -58,7 +60,12 @@ impl Connection {
     }
 
     /// Asks `node` for its cluster id, on a connection of its own.
-    fn probe(node: &str, config: &Builder) -> Answer {
+    fn probe(node: &str, config: &Builder, probe: Probe) -> Answer {
+        let config = &mut config.clone();
+        if probe == Probe::Brief {
+            config.connect_timeout = config.connect_timeout.min(BRIEF_TIMEOUT);
+            config.login = None;
+        }
         let connection = Connection::connect(node, config).ok();
         let answer = connection.and_then(|mut it| it.ask(config, config.connect_timeout).ok());
         answer.unwrap_or(Answer::Unreachable)
@@ -74,6 +81,8 @@ impl Connection {
         config: &Builder,
         cluster: &Membership,
     ) -> Result<Option<Vec<u8>>, Cause> {
+        // Another client of the program may have met a recovered node.
+        self.is_checked &= !cluster.is_replaced();
         if self.is_checked || cluster.expected() == Expected::Any {
             self.is_checked = true;
             return Ok(None);
@@ -265,8 +274,10 @@ impl Connection {
 
 /// The nodes of `config`, and the function that asks one of them for its cluster id.
 #[doc(hidden)]
-pub fn given_nodes(config: &Builder) -> (&[String], impl Fn(&str) -> Answer) {
-    (&config.nodes, |node| Connection::probe(node, config))
+pub fn given_nodes(config: &Builder) -> (&[String], impl Fn(&str, Probe) -> Answer) {
+    (&config.nodes, |node, probe| {
+        Connection::probe(node, config, probe)
+    })
 }
 
 /// The rest of `timeout`, which is not zero.

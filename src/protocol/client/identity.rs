@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A running node never changes its cluster, so one answer holds as long as the connection. `CLUSTER ID` needs no
-//! login. A node of an earlier release lacks the command, and is asked for its map after the login.
+//! login. A node of an earlier release lacks the command, and is asked for its map after the login. A member of a
+//! cluster is also asked for its [`Details`], by which the [choice](super::choice) recognizes recoveries and restarts.
 
 use std::str::FromStr;
 
@@ -16,6 +17,8 @@ use crate::wire::decode::Value;
 
 /// The request for the id.
 pub const QUESTION: &[u8] = b"*2\r\n$7\r\nCLUSTER\r\n$2\r\nID\r\n";
+/// The request for the [`Details`].
+pub const DETAILS_QUESTION: &[u8] = b"*3\r\n$7\r\nCLUSTER\r\n$2\r\nID\r\n$7\r\nDETAILS\r\n";
 /// The request for the id of a node that does not know [`QUESTION`].
 pub const OLD_QUESTION: &[u8] = b"*2\r\n$7\r\nCLUSTER\r\n$3\r\nMAP\r\n";
 /// The header with the id in a node's response to `GET /healthz`; [`NO_ID`] while the node has none.
@@ -23,10 +26,43 @@ pub const HEADER: &str = "Marline-Cluster-Id";
 /// The value of [`HEADER`] while a node loads its data or waits for its cluster.
 pub const NO_ID: &str = "none";
 
+/// What a member reports beside its id.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Details {
+    /// The clusters that recoveries have replaced by its own.
+    pub former: Vec<ClusterId>,
+    /// Whether it runs with `--data none`.
+    pub is_in_memory: bool,
+}
+
+impl Details {
+    /// Reads the reply to [`DETAILS_QUESTION`]. A node of an earlier release returns an error, and so reports nothing.
+    pub fn of_reply(reply: &Value) -> Details {
+        let mut lines = reply.text().unwrap_or_default().lines();
+        let former = lines
+            .clone()
+            .filter_map(|line| line.strip_prefix("replaces ")?.parse().ok());
+        Details {
+            former: former.collect(),
+            is_in_memory: lines.any(|line| line == "data none"),
+        }
+    }
+
+    /// The reply to [`DETAILS_QUESTION`] of a node with this id.
+    pub fn text(&self, id: ClusterId) -> String {
+        let data = if self.is_in_memory { "none" } else { "disk" };
+        let mut text = format!("id {id}\ndata {data}\n");
+        text.extend(self.former.iter().map(|it| format!("replaces {it}\n")));
+        text
+    }
+}
+
 /// The result of asking an address for its id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
+    /// The id of a standalone node, or of a member that was not asked for more.
     Id(ClusterId),
+    Member(ClusterId, Details),
     /// The error of a node that has no id yet: it loads its data, or waits for its cluster.
     NotReady(Vec<u8>),
     /// A node of an earlier release whose map the user may not read. It cannot be checked, and is accepted.
@@ -38,6 +74,18 @@ pub enum Answer {
 }
 
 impl Answer {
+    pub fn id(&self) -> Option<ClusterId> {
+        match self {
+            Answer::Id(id) | Answer::Member(id, _) => Some(*id),
+            _ => None,
+        }
+    }
+
+    /// Whether it is from a member with `--data none`.
+    pub(super) fn is_in_memory(&self) -> bool {
+        matches!(self, Answer::Member(_, details) if details.is_in_memory)
+    }
+
     /// Reads the reply to [`QUESTION`]. `None`: the server does not know the command.
     pub fn of_reply(reply: &Value) -> Option<Answer> {
         match reply {
@@ -71,17 +119,23 @@ impl Answer {
         }
     }
 
-    /// Asks a server through `call`, which returns the reply to a request. `log_in` runs before the second one.
+    /// Asks a server through `call`, which returns the reply to a request. `log_in` runs before [`OLD_QUESTION`].
     pub fn ask<C, E>(
         connection: &mut C,
         call: impl Fn(&mut C, &[u8]) -> Result<Value, E>,
         log_in: impl FnOnce(&mut C) -> Result<(), E>,
     ) -> Result<Answer, E> {
-        if let Some(answer) = Answer::of_reply(&call(connection, QUESTION)?) {
-            return Ok(answer);
+        match Answer::of_reply(&call(connection, QUESTION)?) {
+            Some(Answer::Id(id)) if !id.is_standalone() => {
+                let details = Details::of_reply(&call(connection, DETAILS_QUESTION)?);
+                Ok(Answer::Member(id, details))
+            }
+            Some(answer) => Ok(answer),
+            None => {
+                log_in(connection)?;
+                Ok(Answer::of_map(&call(connection, OLD_QUESTION)?))
+            }
         }
-        log_in(connection)?;
-        Ok(Answer::of_map(&call(connection, OLD_QUESTION)?))
     }
 
     /// The error with which the server has refused the connection itself, and closes it.
@@ -140,14 +194,17 @@ impl Expected {
         match (*self, answer) {
             (Expected::Any, _) => {}
             (_, Answer::NotReady(error)) => return Err(Refusal::NotReady(error.clone())),
-            (Expected::Id(own), Answer::Id(id)) if !own.matches(*id) => {
+            (Expected::Id(own), Answer::Id(id) | Answer::Member(id, _)) if !own.matches(*id) => {
                 return Err(foreign(own, Some(*id)));
             }
             (Expected::Id(own), Answer::Anonymous) => return Err(foreign(own, None)),
+            (Expected::Undecided, Answer::Id(id)) if id.is_standalone() => {
+                return Err(Refusal::NotReady(UNCONFIRMED.into()));
+            }
             (Expected::Undecided, _) | (_, Answer::Unreachable) => {
                 return Err(Refusal::NotReady(UNDECIDED.into()));
             }
-            (_, Answer::Id(id)) => *self = Expected::Id(*id),
+            (_, Answer::Id(id) | Answer::Member(id, _)) => *self = Expected::Id(*id),
             (_, Answer::Hidden | Answer::Anonymous) => {}
         }
         Ok(())
@@ -162,7 +219,11 @@ impl Expected {
     }
 }
 
-const UNDECIDED: &str = "CLUSTERDOWN the other addresses have not reported their cluster yet";
+/// The error for a standalone node that lacks the majority which [`choose`] demands.
+pub const UNCONFIRMED: &str = "CLUSTERDOWN only a standalone node is ready among several addresses, and it may be a \
+    member that has lost its data: to use it, give only its address, or --cluster-id any";
+/// The error for any other node while no cluster is chosen.
+pub const UNDECIDED: &str = "CLUSTERDOWN the other addresses have not reported their cluster yet";
 
 /// Parses the value of `--cluster-id`.
 impl FromStr for Expected {
@@ -188,10 +249,9 @@ impl FromStr for Expected {
 /// # Errors
 /// All addresses have answered, and have reported several clusters without such a majority.
 pub fn choose(answers: &[(String, Option<Answer>)]) -> Result<Expected, WrongCluster> {
-    let ids = answers.iter().filter_map(|(address, answer)| match answer {
-        Some(Answer::Id(id)) => Some((address.clone(), *id)),
-        _ => None,
-    });
+    let ids = answers
+        .iter()
+        .filter_map(|(address, answer)| Some((address.clone(), answer.as_ref()?.id()?)));
     let ids: Vec<(String, ClusterId)> = ids.collect();
     // A node may have answered just before it has grown.
     let votes = |id: ClusterId| ids.iter().filter(|(_, it)| it.matches(id)).count();

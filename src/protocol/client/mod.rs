@@ -20,7 +20,7 @@
 //!
 //! - [`error`]: errors, which state whether the command was executed.
 //! - [`builder`]: nodes, timeouts, retries and limits.
-//! - [`cluster_id`]: the id of a cluster. `identity`, `membership`: its check on each connection.
+//! - [`cluster_id`]: the id of a cluster. `identity`, `choice`, `membership`: its check on each connection.
 //! - `members`: the other members of the cluster.
 //! - `calls`: common commands with Rust types; [`Client::call`] sends all others.
 //! - [`pipeline`]: pipelines and transactions.
@@ -54,6 +54,9 @@
 //! a node with another id. If no node is left, the cause is [`Cause::Connect`] with a [`WrongCluster`]. A new client
 //! accepts a cluster that has replaced the former one; see also [`Builder::cluster_id`] and [`Builder::any_cluster`].
 //!
+//! After a node has reported that a recovery has replaced its cluster, a client never uses the former members again. It
+//! follows a cluster with `--data none` through a restart of all nodes, unless it was given an id.
+//!
 //! # The members of the cluster
 //!
 //! At most once a second, a call begins with `CLUSTER NODES`. The client tries these members after the given nodes, so
@@ -68,6 +71,8 @@
 mod batch;
 pub mod builder;
 mod calls;
+#[doc(hidden)]
+pub mod choice;
 pub mod cluster_id;
 pub mod connection;
 pub mod error;
@@ -158,7 +163,11 @@ impl Client {
     fn new(config: Builder) -> Client {
         let seed = fastrand::u64(..);
         log::debug!("client: seed {seed} for the jitter of retries");
-        let own = || Membership::new(config.expected, |text| log::warn!("client: {text}"));
+        let own = || {
+            let cluster = Membership::new(config.expected, |text| log::warn!("client: {text}"));
+            cluster.allow_restarts();
+            cluster
+        };
         let cluster = config.shared.clone().unwrap_or_else(own);
         Client {
             nodes: with_members(&config, &cluster),

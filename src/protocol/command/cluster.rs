@@ -24,9 +24,9 @@ macro_rules! cluster_commands {
             {Read OwnNode Movable Base [] []} "O(1)"
             ""
             "Lists the subcommands.",
-        ClusterId "cluster|id" 2 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Cluster "7.0.15"
+        ClusterId "cluster|id" -2 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Cluster "7.0.15"
             {Read OwnNode Movable Base [] []} "O(1)"
-            ""
+            "[DETAILS]"
             "Returns the id of the cluster, or of a standalone node. Needs no login.",
         ClusterInfo "cluster|info" 2 [] NONE Cluster "3.0.0"
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of nodes and shards"

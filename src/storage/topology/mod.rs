@@ -3,6 +3,7 @@
 //! - [`map`]: the cluster map, the value that the meta shard replicates, and its encoding as text.
 //! - [`placement`]: the target placement: consistent hashing with bounded loads.
 //! - [`growth`]: shards that were added, and their weights.
+//! - [`lineage`]: the clusters that recoveries have replaced.
 //! - [`zones`]: the members that may fail together.
 //! - [`target`]: the target placement of a map, and the next safe step towards it.
 //! - [`plan`]: changes of the map: bootstrap, joining, leaving, and single steps towards the target placement.
@@ -14,6 +15,7 @@
 //! Deliberately absent: failure detection, whose result the caller passes in, and the time to start a step.
 
 pub mod growth;
+pub mod lineage;
 pub mod map;
 pub mod placement;
 pub mod plan;

@@ -218,7 +218,8 @@ pub fn continue_alone(
     replica_of: impl Fn(u16) -> ReplicaId,
 ) -> Result<Map, String> {
     let mut next = map.clone();
-    (next.cluster, next.has_chosen_leaders) = (cluster, false);
+    next.replace_cluster(cluster);
+    next.has_chosen_leaders = false;
     next.nodes.retain(|&id, _| id == node);
     next.growth.iter_mut().for_each(|it| it.unchanged.clear());
     for member in next.nodes.values_mut() {

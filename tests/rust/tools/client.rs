@@ -123,7 +123,7 @@ fn serve(
 ) {
     let mut input = BufReader::new(stream.try_clone().unwrap());
     while let Some(request) = request(&mut input) {
-        if request == "CLUSTER ID" {
+        if request.starts_with("CLUSTER ID") {
             let _ = stream.write_all(id.as_bytes());
             continue;
         }

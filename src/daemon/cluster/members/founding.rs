@@ -11,7 +11,9 @@
 
 use crate::catalog::settings::{self, MAXMEMORY};
 use crate::client::cluster_id::ClusterId;
+use crate::client::identity::Details;
 use crate::config::address::Address;
+use crate::directory::recover::FORMER_KEY;
 use crate::node::{Node, Stopping};
 use crate::reactor::app::Cx;
 use crate::topology::map::Map;
@@ -28,6 +30,29 @@ pub fn cluster_id(node: &Node) -> Option<ClusterId> {
         _ if node.is_loading() => None,
         Some((map, _)) => Some(ClusterId::of_cluster(map.cluster)),
         None => (!node.is_clustered()).then(|| standalone_id(node)),
+    }
+}
+
+/// The reply to `CLUSTER ID DETAILS`.
+pub fn details(node: &Node) -> Details {
+    // A recovery by an earlier release has listed the former id only in the meta shard.
+    let meta = node.engine.keyspace.meta();
+    let stored = meta.and_then(|meta| meta.lookup(0, FORMER_KEY, node.engine.at_ms()));
+    let stored = stored
+        .and_then(|it| String::from_utf8(it.value.to_vec()).ok())
+        .unwrap_or_default();
+    let mut former: Vec<ClusterId> = stored.lines().filter_map(|it| it.parse().ok()).collect();
+    let listed = node
+        .place()
+        .into_iter()
+        .flat_map(|(map, _)| map.former_clusters());
+    for id in listed.map(ClusterId::of_cluster) {
+        former.retain(|it| *it != id);
+        former.push(id);
+    }
+    Details {
+        former,
+        is_in_memory: node.config.options.data.is_none(),
     }
 }
 

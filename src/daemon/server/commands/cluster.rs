@@ -7,6 +7,7 @@ use crate::cluster::members::{bootstrap, founding, membership, repair};
 use crate::cluster::moves;
 use crate::cluster::redirect::masters;
 use crate::command::id::CommandId;
+use crate::command::parse::{self, SYNTAX};
 use crate::command::resolve;
 use crate::command::table;
 use crate::exec::command::NO_CLUSTER;
@@ -145,9 +146,12 @@ pub fn map(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     }
 }
 
-/// CLUSTER ID.
-pub fn id(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
+/// CLUSTER ID \[DETAILS\].
+pub fn id(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
+    let wants_details = args.len() == 3 && parse::is(args.at(2), "DETAILS");
     match founding::cluster_id(it.node) {
+        _ if args.len() > 2 && !wants_details => reply.error_bytes(&SYNTAX.text),
+        Some(id) if wants_details => reply.verbatim(&founding::details(it.node).text(id)),
         Some(id) => reply.bulk(id.to_string().as_bytes()),
         None if repair::pending(it.node).is_some() => reply.error(&repair::waiting_text(it.node)),
         None if it.node.is_loading() => {

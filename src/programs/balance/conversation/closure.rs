@@ -25,6 +25,8 @@ pub enum Closure {
     NoNode,
     /// Its node has sent something that is no reply.
     Malformed,
+    /// The cluster id that it has read is no longer that of the nodes.
+    NewClusterId,
 }
 
 impl fmt::Display for Closure {
@@ -39,6 +41,7 @@ impl fmt::Display for Closure {
             Closure::Denied => "its user has lost the permission for a write that may have been executed",
             Closure::Undecided => "the leader keeps changing, and its write may have been executed",
             Closure::NoNode => "no node has answered for ten seconds, and it has a transaction or a write that may have been executed",
+            Closure::NewClusterId => "the cluster has restarted, and no longer has the id that it has read",
             Closure::Malformed => "its node has sent a malformed reply",
         })
     }

@@ -51,6 +51,7 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
         has_lost_transaction: false,
         interrupt: interrupt_flag(),
     };
+    shell.target.cluster().allow_restarts();
     let terminal_error =
         |error: ReadlineError| Failure::error(format!("cannot use this terminal: {error}"));
     let (mut editor, mut history) = editor().map_err(terminal_error)?;

@@ -124,7 +124,7 @@ fn serve(
 ) {
     let mut out = Vec::new();
     while let Some(args) = request(input) {
-        if args == ["CLUSTER", "ID"] {
+        if args == ["CLUSTER", "ID"] || args == ["CLUSTER", "ID", "DETAILS"] {
             out.extend_from_slice(b"$16\r\n00c0ffee00c0ffee\r\n");
         } else if !args.is_empty() {
             let Some(reply) = respond(&args) else {
