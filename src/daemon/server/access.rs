@@ -120,12 +120,17 @@ pub fn authenticate(
     name: Option<&[u8]>,
     password: &[u8],
 ) -> Result<(), Flow> {
-    let (now, ip) = (
-        passwords::seconds(ctx.net.now()),
-        ctx.client().connection.peer.ip(),
-    );
-    let (failures, options) = (&ctx.node.access.failures, &ctx.node.config.options);
-    if let Some(seconds) = ip.and_then(|ip| failures.wait(ip, options.auth_failures_max, now)) {
+    let now = passwords::seconds(ctx.net.now());
+    let is_relogin = ctx.client().modes.is_relogin_next;
+    // Each client may have a token of its own, and all may expire at once. A signature cannot be guessed.
+    let ip = match is_relogin && is_token(ctx, password) {
+        true => None,
+        false => ctx.client().connection.peer.ip(),
+    };
+    let (lockout, options) = (&ctx.node.access.lockout, &ctx.node.config.options);
+    if let Some(seconds) =
+        ip.and_then(|ip| lockout.wait(now, options.auth_failures_max, ip, is_relogin))
+    {
         return Err(ctx.error(&format!(
             "ERR too many failed authentications from this address: try again in {seconds} seconds"
         )));
@@ -139,13 +144,21 @@ pub fn authenticate(
                 .ok_or_else(|| WRONG_PASSWORD.to_owned())
         }
     };
+    ctx.client().modes.is_relogin_next = false;
     let login = match login {
         Ok(login) => login,
         Err(text) => {
-            if let Some(ip) = ip {
-                ctx.node.access.failures.note(ip, now);
-            }
             let name = name.as_deref().unwrap_or(DEFAULT);
+            let access = &mut ctx.node.access;
+            match ip {
+                Some(ip) if is_relogin => {
+                    access
+                        .lockout
+                        .note_relogin(now, ip, access.passwords.id(name, password));
+                }
+                Some(ip) => access.lockout.note_login(now, ip),
+                None => {}
+            }
             audit::authentication(ctx, name, false);
             let denied = Denied {
                 reason: "auth",

@@ -254,6 +254,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplScript => Admin(|ctx, _| ctx.error("ERR REPL SCRIPT needs LOAD or EVAL, a script, and its call")),
         Id::ReplCommands => Connection(marks::note_commands),
         Id::ReplMarks => Connection(marks::begin),
+        Id::ReplRelogin => Connection(marks::note_relogin),
         Id::ReplRaw => Admin(|ctx, _| ctx.error("ERR REPL RAW needs an earlier REPL MARKS")),
         Id::ReplAck => Admin(sessions::receive),
         Id::ReplFence => Admin(fence::receive),

@@ -7,6 +7,9 @@ use crate::command::{parse, resolve};
 use crate::wire::encode::encode_request;
 use crate::wire::request::{Args, Limits, Parser, Progress};
 
+/// Precedes each stored login. Its password may have been changed since, and must not lock out its address then.
+pub const RELOGIN: &[u8] = b"REPL RELOGIN\r\n";
+
 /// Calls `read` with the arguments of a complete request.
 pub fn with_args<R>(text: &[u8], read: impl FnOnce(Args<'_>) -> R) -> Option<R> {
     let mut parser = Parser::default();

@@ -23,6 +23,7 @@ use super::conversation::closure::Closure;
 use super::conversation::marks::Received;
 use super::conversation::{Loss, Verdict};
 use super::relay::{self, OUTPUT, reject};
+use super::state::RELOGIN;
 use super::{eviction, failover, steering, watch};
 use crate::wire::replies::{self, Malformed};
 
@@ -61,11 +62,12 @@ struct UpstreamProtocol {
     has_received: bool,
 }
 
-/// A request with which a connection begins. A node of an earlier release may not know the first three.
+/// A request with which a connection begins. A node of an earlier release may not know the first four.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Setting {
     Marks,
     Commands,
+    Relogin,
     Guard,
     OfClient,
 }
@@ -187,7 +189,8 @@ impl UpstreamProtocol {
                 }
                 self.next = Setting::Commands;
             }
-            Setting::Commands => self.next = Setting::Guard,
+            Setting::Commands if has_login => self.next = Setting::Relogin,
+            Setting::Commands | Setting::Relogin => self.next = Setting::Guard,
             Setting::Guard => {
                 if is_accepted {
                     app.limits.learn(reply);
@@ -361,6 +364,10 @@ impl Protocol<Balancer> for UpstreamProtocol {
             cx.net.write(b"REPL MARKS\r\n");
             let commands = format!("REPL COMMANDS {COMMANDS_VERSION}\r\n");
             cx.net.write(commands.as_bytes());
+            if client.conversation.settings().has_login() {
+                cx.net.write(RELOGIN);
+                self.settings += 1;
+            }
             let pipeline = client.conversation.pipeline();
             cx.net.write(&app.fence.announcement(guard, &pipeline));
             cx.net.write(&requests);

@@ -15,6 +15,7 @@ use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::wire::decode::{Decoder, Limits, Value};
 
 use super::balancer::{Balancer, Client, Message};
+use super::state::RELOGIN;
 use super::{failover, rebalance, relay, steering};
 
 /// Time between two questions.
@@ -43,6 +44,7 @@ enum Question {
     Details(ClusterId),
     /// In place of the id, for a node of an earlier release.
     Map,
+    Relogin,
     Login,
     Acknowledgement,
     /// A part of a fence. The last one has its height.
@@ -71,8 +73,9 @@ struct Watch {
 impl Watch {
     fn log_in(&mut self, cx: &mut Cx<'_, Balancer>) {
         if !std::mem::replace(&mut self.has_logged_in, true) && !cx.app.login.is_empty() {
+            cx.net.write(RELOGIN);
             cx.net.write(&cx.app.login);
-            self.questions.push_back(Question::Login);
+            self.questions.extend([Question::Relogin, Question::Login]);
         }
     }
 

@@ -194,6 +194,10 @@ macro_rules! server_commands {
             {Protocol OwnNode Movable Base [] []} "O(1)"
             ""
             "From the balancer: ends the messages of REPL MARKS, because it passes the following bytes on without reading them.",
+        ReplRelogin "repl|relogin" 2 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Server "7.0.15"
+            {Read OwnNode Movable Base [] []} "O(1)"
+            ""
+            "From the balancer: the next login repeats a stored one, so its failure must not delay new logins.",
         ReplScript "repl|script" -6 [NOSCRIPT] NONE Server "7.0.15"
             {Write OwnNode Movable Base [] []} "That of the commands that it contains"
             "LOAD|EVAL script command arg [arg ...]"

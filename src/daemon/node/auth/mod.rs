@@ -1,5 +1,6 @@
 //! Users, passwords and logins.
 
+pub mod lockout;
 pub mod login;
 pub mod logins;
 pub mod passwords;

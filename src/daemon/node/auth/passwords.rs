@@ -66,11 +66,11 @@ pub fn hashes(
 fn run_next(node: &mut Node, net: &mut Net<'_, Node>) {
     let now = seconds(net.now());
     while let Some(conns) = node.access.passwords.next() {
-        let (failures, free) = (&node.access.failures, node.config.options.auth_failures_max);
+        let (lockout, free) = (&node.access.lockout, node.config.options.auth_failures_max);
         let is_needed = |conn: &ConnId| {
             let client = node.clients.get(*conn);
             client.is_some_and(|client| {
-                let wait = |ip| failures.wait(ip, free, now);
+                let wait = |ip| lockout.wait(now, free, ip, client.modes.is_relogin_next);
                 let connection = &client.connection;
                 connection.login.is_authenticated || connection.peer.ip().and_then(wait).is_none()
             })

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::access::failures::Failures;
 use crate::access::selector::Denial;
 use crate::access::token::TokenKeys;
 use crate::access::users::Users;
@@ -12,6 +11,7 @@ use crate::command::table;
 use crate::wire::request::Args;
 use crate::wire::request::OwnedArgs;
 
+use super::lockout::Lockout;
 use super::login::Login;
 use super::passwords::cache::Passwords;
 use crate::node::clients::client::{Client, Subscriptions};
@@ -84,7 +84,7 @@ pub struct Access {
     /// Hashes of their passwords.
     pub passwords: Passwords,
     /// Failed authentications.
-    pub failures: Failures,
+    pub lockout: Lockout,
     /// Keys of tokens.
     pub token_keys: TokenKeys,
     /// `ACL LOG`, latest first.
@@ -114,7 +114,7 @@ impl Access {
             admission: Admission::default(),
             users: Users::default(),
             passwords: Passwords::new(key),
-            failures: Failures::default(),
+            lockout: Lockout::default(),
             token_keys: TokenKeys::default(),
             log: VecDeque::new(),
             log_len_max: GROUPED_MAX,

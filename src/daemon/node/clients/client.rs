@@ -163,6 +163,8 @@ pub struct Modes {
     pub is_sentinel_client: bool,
     /// It has sent REPL FENCE: a balancer watches the node on this connection.
     pub is_watch: bool,
+    /// REPL RELOGIN: its next login is a stored one that a balancer repeats.
+    pub is_relogin_next: bool,
 }
 
 /// Keys that a client watches.

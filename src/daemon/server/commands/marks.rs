@@ -1,5 +1,5 @@
 //! REPL MARKS and REPL RAW: a connection begins and ceases to get [marks](crate::order::mark). REPL COMMANDS:
-//! the commands that its balancer knows.
+//! the commands that its balancer knows. REPL RELOGIN: its balancer repeats a stored login.
 
 use crate::node::clients::client::Client;
 use crate::node::clients::marks::Marks;
@@ -36,6 +36,17 @@ pub fn note_commands(client: &mut Client, args: Args<'_>, reply: &mut Reply<'_>)
             reply.ok();
         }
         None => reply.error("ERR REPL COMMANDS needs a version, and no earlier REPL GUARD"),
+    }
+    Flow::Continue
+}
+
+/// REPL RELOGIN. A balancer sends it before its guard, so that its client cannot.
+pub fn note_relogin(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
+    if client.connection.guard.is_some() {
+        reply.error("ERR REPL RELOGIN must precede REPL GUARD");
+    } else {
+        client.modes.is_relogin_next = true;
+        reply.ok();
     }
     Flow::Continue
 }

@@ -18,7 +18,7 @@ const RECENT_MAX: usize = 256;
 const VERIFIED_MAX: usize = 10_000;
 
 /// The HMAC of settings and a password.
-type Id = [u8; 32];
+pub type Id = [u8; 32];
 
 pub(super) struct Computation {
     pub(super) id: Id,
@@ -56,7 +56,8 @@ impl Passwords {
         password::settings(*id.first_chunk().unwrap_or(&[0; password::SALT_BYTES]))
     }
 
-    pub(super) fn id(&self, settings: &str, password: &[u8]) -> Id {
+    /// Identifies a password with its settings or its user, without revealing it.
+    pub fn id(&self, settings: &str, password: &[u8]) -> Id {
         let mut context = hmac::Context::with_key(&self.key);
         context.update(&(settings.len() as u64).to_be_bytes());
         context.update(settings.as_bytes());

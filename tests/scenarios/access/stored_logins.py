@@ -1,0 +1,102 @@
+"""The balancer repeats the logins of its clients. Outdated ones do not lock out their address, but guesses do."""
+
+import contextlib
+
+from support import moves
+from support.balancer import balanced_cluster
+from support.deployment import Error, expect, info
+from support.harness import check, equal, run, scenario
+from support.server import eventually, marline_binary
+
+LOCKED = Error("too many failed authentications")
+HEADERS = "only the node's own machine may name another address"
+
+
+def remote(server):
+    """A connection that names another machine as its client: loopback addresses are never locked out."""
+    client = server.connect()
+    client.send(b"PROXY TCP4 192.0.2.1 192.0.2.2 1000 8001\r\n")
+    return client
+
+
+def logged_in(server, password):
+    client = remote(server)
+    equal(client.call("AUTH", "app", password), "OK")
+    return client
+
+
+def set_password(node, password):
+    equal(node.call("ACL", "SETUSER", "app", "on", "resetpass", f">{password}", "~*", "+@all"), "OK")
+
+
+def rejections(cluster):
+    return sum(int(info(it, "stats")["acl_access_denied_auth"]) for it in cluster.running())
+
+
+@scenario(only_marline=True, loopback=HEADERS, seconds=180)
+def the_new_password_works_while_clients_with_the_old_one_are_rebalanced(_server):
+    with balanced_cluster(options=["--insecure"]) as (cluster, balancer):
+        set_password(cluster.nodes[0], "old")
+        clients = [logged_in(balancer, "old") for _ in range(300)]
+        set_password(cluster.nodes[0], "new")
+        moves.move(cluster.nodes[0], "SPREAD", "", "FORCE")
+
+        def are_many_rejected():
+            for client in clients:
+                equal(list(client.pipeline([("GET", number) for number in range(16)])), [None] * 16)
+            for server in (balancer, *cluster.nodes):
+                logged_in(server, "new").close()
+            return rejections(cluster) >= 100
+
+        eventually(are_many_rejected, "the clients are not moved", 120)
+
+
+@scenario(only_marline=True, loopback=HEADERS, seconds=120)
+def a_failover_disconnects_only_the_clients_with_the_old_password(_server):
+    with balanced_cluster(options=["--insecure"]) as (cluster, balancer):
+        leader = cluster.leader_of("0")
+        set_password(leader, "old")
+        outdated = [logged_in(balancer, "old") for _ in range(60)]
+        set_password(leader, "new")
+        current = [logged_in(balancer, "new") for _ in range(20)]
+        leader.kill()
+        for client in outdated:
+            equal(client.read_to_end(), b"")
+        current += [logged_in(it, "new") for it in (balancer, *cluster.running())]
+        equal([it.call("INCR", "n") for it in current], list(range(1, 24)))
+
+
+@scenario(only_marline=True, loopback=HEADERS, seconds=120)
+def tokens_that_expire_during_an_outage_do_not_lock_out_their_address(tmp_path):
+    keys = tmp_path / "keys"
+    keys.write_text(f"1 HS256 issuer {'s' * 40}\n")
+    keys.chmod(0o600)
+    command = [marline_binary(), "token", "--user", "app", "--scope", "all", "--key-file", keys, "--ttl"]
+    options = ["--insecure", "--token-keys", keys, "--auth-max-failures", 1]
+    with balanced_cluster(options=options) as (cluster, balancer):
+        set_password(cluster.nodes[0], "secret")
+        expiring = [logged_in(balancer, run(*command, "8s").strip()) for _ in range(8)]
+        lasting = logged_in(balancer, run(*command, "1h").strip())
+        for node in cluster.nodes:
+            node.kill()
+        # The balancer waits ten seconds for a node, which is longer than the tokens last.
+        expect(balancer.connect(), ("PING", Error("CLUSTERDOWN")))
+        for node in cluster.nodes:
+            node.launch()
+        for client in expiring:
+            with contextlib.suppress(ConnectionResetError):
+                equal(client.read_to_end(), b"")
+        equal([lasting.call("INCR", "n"), logged_in(balancer, "secret").call("INCR", "n")], [1, 2])
+        check(rejections(cluster) >= len(expiring), "the tokens were not repeated")
+
+
+@scenario(only_marline=True, loopback=HEADERS)
+def guesses_lock_out_an_address_also_if_they_claim_to_be_stored_logins(_server):
+    with balanced_cluster(options=["--insecure"]) as (cluster, balancer):
+        leader = cluster.leader_of("0")
+        set_password(leader, "secret")
+        for client, claim in ((logged_in(balancer, "secret"), Error("must precede")), (remote(leader), "OK")):
+            guesses = [it for number in range(20) for it in (("REPL", "RELOGIN"), ("AUTH", "app", number))]
+            replies = list(client.pipeline(guesses))
+            equal(replies[:20], [claim, Error("WRONGPASS")] * 10)
+            check(LOCKED in replies[20:], "the address is not locked out")
