@@ -16,10 +16,12 @@
 //! ioredis lacks a member. With `cluster-notices all`, a change of masters suffices.
 //!
 //! node-redis reports an error if a message names a master to which it is still connecting. So one node
-//! [introduces](introducer) new masters, and the others delay their messages.
+//! [introduces](introducer) new masters, and the others delay their messages. Some of its programs get
+//! [none](node_redis).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 use crate::cluster::peers::inbound;
 use crate::command::id::CommandId;
@@ -41,6 +43,7 @@ use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::masters::{self, NOTICES_VERSION};
+use super::node_redis;
 
 /// Least time between two changes, unless the node departs. Leaders often change in quick succession.
 const INTERVAL: Nanos = 1_000_000_000;
@@ -152,6 +155,23 @@ fn introducer(peers: &Peers, old: &Table, new: &Table) -> Option<NodeId> {
     former.min_by_key(|&it| (masters::stays(peers, it) && new.has_master(it), it))
 }
 
+/// The last slot of this node in `old`, if it is a master in `new`, but only of other shards.
+///
+/// Its message leaves that slot out. Otherwise node-redis would be removing this node while another message names it.
+fn kept_slot(own: NodeId, old: &Table, new: &Table) -> Option<u16> {
+    let leads = |table: &Table, shard: u16| table.masters.get(&shard) == Some(&own);
+    if !new.has_master(own)
+        || old
+            .masters
+            .keys()
+            .any(|&it| leads(old, it) && leads(new, it))
+    {
+        return None;
+    }
+    let former = old.slots.runs().filter(|(_, shard)| leads(old, *shard));
+    former.map(|(slots, _)| *slots.end()).max()
+}
+
 /// Compares the masters and members with those of the last comparison.
 fn compare(cx: &mut Cx<'_, Node>) {
     let (now, main) = (cx.net.now(), masters::master(cx.app, MAIN));
@@ -184,13 +204,16 @@ fn compare(cx: &mut Cx<'_, Node>) {
     let is_lost =
         |(shard, &master): (&u16, &NodeId)| master == own && new.masters.get(shard) != Some(&own);
     let has_lost = old.masters.iter().any(is_lost);
+    if has_lost {
+        notices.kept_slot = kept_slot(own, &old, &new);
+    }
     let introduces = introducer == Some(own);
     if introduces || new.is_departing {
         notices.delayed_until = 0;
     } else if introducer.is_some() {
         notices.delayed_until = now + INTRODUCTION;
     }
-    // With `useReplicas`, node-redis reports an error if slots go to a node that it knows as a replica.
+    // node-redis pauses its commands for each message. With one shard, its former master forwards them instead.
     let has_moved =
         departs || introduces || old.slots != new.slots || has_lost && new.masters.len() > 1;
     let has_changed = has_moved || has_lost || notices.members.len() > count;
@@ -206,29 +229,50 @@ fn compare(cx: &mut Cx<'_, Node>) {
 }
 
 /// The message that assigns all slots of other masters: `SMIGRATED sequence [[source, target, slots] …]`.
-fn message(peers: &Peers) -> Option<Vec<u8>> {
+fn message(peers: &Peers, is_for_node_redis: bool) -> Option<Vec<u8>> {
     let (table, map) = (peers.notices.table.as_ref()?, peers.map.as_ref()?);
     let text = |address: &Address| format!("{}:{}", address.host(), address.port());
-    let own = map.nodes.get(&peers.own.node).map(|it| &it.address);
-    let source = text(own.unwrap_or(&peers.own.address));
-    let mut targets: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (slots, shard) in table.slots.runs() {
+    let own = map
+        .nodes
+        .get(&peers.own.node)
+        .map_or(&peers.own.address, |it| &it.address);
+    let mut targets: BTreeMap<String, Vec<RangeInclusive<u16>>> = BTreeMap::new();
+    for (mut slots, shard) in table.slots.runs() {
+        if is_for_node_redis && peers.notices.kept_slot == Some(*slots.end()) && slots.len() > 1 {
+            slots.next_back();
+        }
         let master = table.masters.get(&shard);
         let other = master.filter(|&&it| it != peers.own.node);
         if let Some(member) = other.and_then(|it| map.nodes.get(it)) {
-            let range = format!("{}-{}", slots.start(), slots.end());
-            let ranges = targets.entry(text(&member.address)).or_default();
-            ranges.push(range);
+            targets
+                .entry(text(&member.address))
+                .or_default()
+                .push(slots);
         }
+    }
+    let mut entries = Vec::new();
+    // node-redis reports an error if earlier targets have taken all slots of a later one. So each first gets one of its
+    // new slots. The port has a leading zero there, because the library merges the entries of equal sources.
+    if is_for_node_redis && targets.len() > 1 {
+        for (target, ranges) in &targets {
+            let source = format!("{}:0{}", own.host(), own.port());
+            entries.push([source, target.clone(), ranges[0].start().to_string()]);
+        }
+    }
+    for (target, ranges) in targets {
+        let ranges = ranges
+            .iter()
+            .map(|it| format!("{}-{}", it.start(), it.end()));
+        entries.push([text(own), target, ranges.collect::<Vec<_>>().join(",")]);
     }
     Some(reply::encoded(ReplyFormat::Resp3, |push| {
         push.push(3);
         push.bulk(b"SMIGRATED");
         push.int(peers.notices.sequence);
-        push.array(targets.len());
-        for (target, ranges) in &targets {
-            push.array(3);
-            for word in [&source, target, &ranges.join(",")] {
+        push.array(entries.len());
+        for entry in &entries {
+            push.array(entry.len());
+            for word in entry {
                 push.bulk(word.as_bytes());
             }
         }
@@ -250,16 +294,24 @@ fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
     };
     let version = peers.notices.version;
     (peers.notices.listeners).extend(conns.iter().map(|&conn| (conn, version)));
-    let Some(message) = message(peers) else {
+    let Some((usual, for_node_redis)) = message(peers, false).zip(message(peers, true)) else {
         return;
     };
     // node-redis splits an address at its first colon.
     let mut members = peers.map.iter().flat_map(|map| map.nodes.values());
     let has_ipv6 = members.any(|it| it.address.host().contains(':'));
     for &conn in conns {
-        if !has_ipv6 || cx.app.clients.get(conn).is_some_and(is_redis_py) {
-            output::push(cx.app, &mut cx.net, conn, &message);
+        let (Some(peers), Some(client)) = (&cx.app.peers, cx.app.clients.get(conn)) else {
+            continue;
+        };
+        if has_ipv6 && !is_redis_py(client) || node_redis::may_be_harmed(&peers.notices, client) {
+            continue;
         }
+        let message = match has_library(client, b"node-redis") {
+            true => &for_node_redis,
+            false => &usual,
+        };
+        output::push(cx.app, &mut cx.net, conn, message);
     }
 }
 
@@ -270,13 +322,15 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     }
     masters::announce(cx.app);
     compare(cx);
+    let now = cx.net.now();
+    node_redis::tick(now, cx.app);
     let (clients, blocked) = (&cx.app.clients, &cx.app.waiting.blocked.commands);
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
     send_hosts(peers);
     let notices = &mut peers.notices;
-    if !notices.has_unsent || cx.net.now() < notices.delayed_until {
+    if !notices.has_unsent || now < notices.delayed_until {
         return;
     }
     let listeners = notices.listeners.iter();
@@ -286,8 +340,14 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         })
     });
     // node-redis fails the commands that have no reply five seconds after the message.
+    let must_wait = |conn: &ConnId| {
+        blocked.contains_key(conn)
+            || clients
+                .get(*conn)
+                .is_some_and(|it| node_redis::is_too_new(now, notices, it))
+    };
     let (waiting, ready): (Vec<ConnId>, Vec<ConnId>) =
-        (due.map(|(&conn, _)| conn)).partition(|conn| blocked.contains_key(conn));
+        (due.map(|(&conn, _)| conn)).partition(must_wait);
     notices.has_unsent = !waiting.is_empty();
     push(cx, &ready);
 }
@@ -381,6 +441,7 @@ fn accepts_ioredis(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool
 
 /// A connection has ended. ioredis reads the slots, and asks Sentinel, on one that it closes afterwards.
 pub fn on_closed(node: &mut Node, conn: ConnId) {
+    node_redis::on_closed(node, conn);
     let (Some(peers), Some(client)) = (&mut node.peers, node.clients.get(conn)) else {
         return;
     };
@@ -432,19 +493,22 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> bool {
             let sender = inbound::sender(ctx);
             masters::on_announced(ctx.node, sender, args);
         }
-        b"HOSTS" => on_hosts(ctx.node, args),
+        b"HOSTS" => on_hosts(ctx.net.now(), ctx.node, args),
         _ => return false,
     }
     true
 }
 
 /// HOSTS: adds the addresses that another member knows.
-fn on_hosts(node: &mut Node, args: Args<'_>) {
+fn on_hosts(now: Nanos, node: &mut Node, args: Args<'_>) {
     let Some(peers) = &mut node.peers else {
         return;
     };
     let parse = |word: &[u8]| str::from_utf8(word).ok()?.parse::<IpAddr>().ok();
     for address in args.skip(1).iter().filter_map(parse) {
         peers.notices.hosts.insert(address);
+    }
+    for report in args.skip(1).iter().filter_map(node_redis::parse_report) {
+        peers.notices.fragile.hosts.insert(report, now);
     }
 }

@@ -62,6 +62,24 @@ impl Hosts {
     }
 }
 
+/// When a program of node-redis may get `SMIGRATED`, if not always.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tolerance {
+    /// The message may end it.
+    Never,
+    /// The message interrupts its subscriptions, which is better only than the loss of their node.
+    Departure,
+}
+
+/// The programs of node-redis that `SMIGRATED` may harm.
+#[derive(Debug, Default)]
+pub struct FragilePrograms {
+    /// Their addresses, with the time at which a member has last reported each.
+    pub hosts: BTreeMap<(IpAddr, Tolerance), Nanos>,
+    /// The listeners whose program may have ended its sharded subscriptions on this node.
+    pub unsubscribed: BTreeSet<ConnId>,
+}
+
 /// The changes of masters and members, and the clients that have to learn of them.
 #[derive(Debug, Default)]
 pub struct Notices {
@@ -89,6 +107,10 @@ pub struct Notices {
     pub delayed_until: Nanos,
     /// Where ioredis reads the slots or asks for the master.
     pub hosts: Hosts,
+    /// Where node-redis gets fewer messages.
+    pub fragile: FragilePrograms,
+    /// One of the former slots of this node, if it has exchanged all of them for others.
+    pub kept_slot: Option<u16>,
 }
 
 impl Notices {

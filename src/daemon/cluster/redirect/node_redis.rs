@@ -1,0 +1,129 @@
+//! Which programs of node-redis survive `SMIGRATED`.
+//!
+//! Other libraries read the slots again after that message. node-redis edits its own table instead, and emits an
+//! `error` event if it cannot, which ends a program without a listener. In version 6.4:
+//!
+//! | the program | after the message | so it gets one |
+//! |---|---|---|
+//! | has `useReplicas` | an error if slots go to a replica; failed reads from a removed master | never |
+//! | has ended its last sharded subscription on the node | an error | never |
+//! | has a sharded subscription | subscribes again, and misses the messages in between | if the node departs |
+//!
+//! Without the message, it keeps using its nodes, which forward its commands.
+//!
+//! The connection that shows such a program may lead to another member, and only the IP address relates it to the
+//! others. So each member keeps sending the addresses that it finds: `HOSTS never=address departure=address …`. Earlier
+//! releases ignore these words.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::command::id::CommandId;
+use crate::node::Node;
+use crate::node::clients::client::Client;
+use crate::node::peers::frames::{self, Head};
+use crate::node::peers::notices::{Notices, Tolerance};
+use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
+use crate::wire::request::OwnedArgs;
+
+use super::masters::NOTICES_VERSION;
+
+/// Ticks between two searches for such programs.
+const SEARCH_TICKS: u64 = 5;
+/// The age of a connection by which the other members have reported its program.
+const REPORTED_AGE: Nanos = 700_000_000;
+/// How long a report holds. It outlasts a restart of its sender.
+const REPORT_LIFETIME: Nanos = 60_000_000_000;
+
+/// The address of a listener that may be node-redis: it has named no other library.
+fn host_of(client: &Client) -> Option<IpAddr> {
+    let labels = client.connection.labels.as_deref();
+    if labels.is_some_and(|it| !it.library.is_empty() && !it.library.starts_with(b"node-redis")) {
+        return None;
+    }
+    client.connection.peer.ip().map(|it| it.to_canonical())
+}
+
+/// Whether the message for a listener has to wait, because a report of its program may still arrive.
+pub(super) fn is_too_new(now: Nanos, notices: &Notices, client: &Client) -> bool {
+    !notices.is_departing()
+        && host_of(client).is_some()
+        && now - client.connection.since < REPORTED_AGE
+}
+
+/// Whether the current message may harm the program of a listener.
+pub(super) fn may_be_harmed(notices: &Notices, client: &Client) -> bool {
+    host_of(client).is_some_and(|host| {
+        let has = |tolerance| notices.fragile.hosts.contains_key(&(host, tolerance));
+        has(Tolerance::Never) || has(Tolerance::Departure) && !notices.is_departing()
+    })
+}
+
+/// A connection has ended. node-redis closes the one for sharded subscriptions after its last one.
+pub(super) fn on_closed(node: &mut Node, conn: ConnId) {
+    let (Some(peers), Some(client)) = (&mut node.peers, node.clients.get(conn)) else {
+        return;
+    };
+    let notices = &mut peers.notices;
+    if client.connection.last_command == Some(CommandId::Sunsubscribe)
+        && notices.listeners.contains_key(&conn)
+        && let Some(host) = host_of(client)
+    {
+        let is_there = |it: &&ConnId| node.clients.get(**it).and_then(host_of) == Some(host);
+        notices
+            .fragile
+            .unsubscribed
+            .extend(notices.listeners.keys().filter(is_there));
+    }
+    notices.fragile.unsubscribed.remove(&conn);
+}
+
+/// At every tick, before messages are sent: finds such programs among the listeners, and reports them.
+pub(super) fn tick(now: Nanos, node: &mut Node) {
+    let Some(peers) = &mut node.peers else {
+        return;
+    };
+    let notices = &mut peers.notices;
+    if !notices.has_unsent && !peers.ticks.is_multiple_of(SEARCH_TICKS) {
+        return;
+    }
+    let limit = |conn: &ConnId| {
+        let client = node.clients.get(*conn)?;
+        if client.modes.allow_stale_reads || notices.fragile.unsubscribed.contains(conn) {
+            return Some((host_of(client)?, Tolerance::Never));
+        }
+        client.subscriptions.as_deref()?.shard_channels.first()?;
+        Some((host_of(client)?, Tolerance::Departure))
+    };
+    let found: BTreeSet<(IpAddr, Tolerance)> = notices.listeners.keys().filter_map(limit).collect();
+    let hosts = &mut notices.fragile.hosts;
+    hosts.retain(|_, reported_at| now - *reported_at < REPORT_LIFETIME);
+    hosts.extend(found.iter().map(|&it| (it, now)));
+    if found.is_empty() {
+        return;
+    }
+    let mut request = OwnedArgs::default();
+    request.push(b"HOSTS");
+    for (host, tolerance) in found {
+        let word = match tolerance {
+            Tolerance::Never => format!("never={host}"),
+            Tolerance::Departure => format!("departure={host}"),
+        };
+        request.push(word.as_bytes());
+    }
+    for (_, link) in peers.other_links() {
+        if link.speaks(NOTICES_VERSION) {
+            frames::put_request(&mut link.requests, Head::of_node(0), request.args());
+        }
+    }
+}
+
+/// Reads a word of another member's `HOSTS`, if it reports such a program.
+pub(super) fn parse_report(word: &[u8]) -> Option<(IpAddr, Tolerance)> {
+    match str::from_utf8(word).ok()?.split_once('=')? {
+        ("never", host) => Some((host.parse().ok()?, Tolerance::Never)),
+        ("departure", host) => Some((host.parse().ok()?, Tolerance::Departure)),
+        _ => None,
+    }
+}

@@ -1,0 +1,30 @@
+// node notices.mjs KIND PORTS FILE: a cluster client of node-redis without an error listener, which any error ends.
+// Appends a line to the file after each round of commands. KIND is default, replicas, subscriber or unsubscribed.
+import { equal } from "node:assert/strict";
+import { appendFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { createCluster } from "redis";
+
+const [kind, ports, file] = process.argv.slice(2);
+const rootNodes = ports.split(",").map((port) => ({ socket: { host: "127.0.0.1", port: Number(port) } }));
+const client = await createCluster({ rootNodes, useReplicas: kind === "replicas" }).connect();
+const names = Array.from({ length: 12 }, (_, number) => `${kind}:${number}`);
+
+if (kind === "subscriber" || kind === "unsubscribed") {
+  for (const name of names) {
+    let received = 0;
+    await client.sSubscribe(name, (message) => equal(Number(message), ++received, `${name} has lost a message`));
+    if (kind === "unsubscribed") await client.sUnsubscribe(name);
+  }
+}
+
+for (let round = 1; ; round++) {
+  const use = async (name) => {
+    if (kind === "subscriber") return client.sPublish(name, String(round));
+    equal(await client.incr(name), round);
+    return client.get(name);
+  };
+  await Promise.all(names.map(use));
+  appendFileSync(file, "done\n");
+  await sleep(kind === "subscriber" ? 1 : 20);
+}

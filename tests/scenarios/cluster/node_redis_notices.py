@@ -1,0 +1,75 @@
+"""Programs of node-redis without an error listener survive changes of the masters, and lose no message."""
+
+import contextlib
+import time
+
+from support import moves
+from support.cluster import Cluster
+from support.harness import PROGRAMS, run, scenario
+from support.server import eventually, marline_binary
+from support.steady import Steady, make_progress, running
+
+PORTS_ONLY = "the client programs take only ports"
+# A node may delay its notice for four seconds.
+NOTICE_SECONDS = 5
+
+
+def program(cluster, kind):
+    it = Steady("node-redis", kind, cluster.ports)
+    it.program, it.after = ["node", PROGRAMS / "node/notices.mjs"], []
+    return it
+
+
+def outlast_notices(programs):
+    time.sleep(NOTICE_SECONDS)
+    make_progress(programs)
+
+
+def fail_over(node, *command):
+    eventually(lambda: node.call(*command) == "OK", f"{command} fails", 60, 0.5)
+
+
+@contextlib.contextmanager
+def several_masters():
+    with Cluster(["--cluster-masters", "all"]) as cluster:
+        moves.move(cluster.nodes[0], "RESHARD", 4)
+        moves.move(cluster.nodes[0], "SPREAD", "")
+        yield cluster
+
+
+def change_masters(directory, kind):
+    with several_masters() as cluster:
+        first, second, _ = cluster.nodes
+        fail_over(first, "CLUSTER", "FAILOVER")
+        with running(directory, [program(cluster, kind)]) as programs:
+            for command in ("FAILOVER BALANCE", "CLUSTER FAILOVER", "FAILOVER BALANCE", "FAILOVER", "FAILOVER BALANCE"):
+                fail_over(second, *command.split())
+                outlast_notices(programs)
+
+
+@scenario(only_marline=True, seconds=180, loopback=PORTS_ONLY)
+def node_redis_with_its_defaults_survives_changes_of_the_masters(tmp_path):
+    change_masters(tmp_path, "default")
+
+
+@scenario(only_marline=True, seconds=180, loopback=PORTS_ONLY)
+def node_redis_with_replicas_survives_changes_of_the_masters(tmp_path):
+    change_masters(tmp_path, "replicas")
+
+
+@scenario(only_marline=True, seconds=180, loopback=PORTS_ONLY)
+def a_sharded_subscriber_loses_no_message_in_changes_of_the_masters(tmp_path):
+    change_masters(tmp_path, "subscriber")
+
+
+@scenario(only_marline=True, seconds=180, loopback=PORTS_ONLY)
+def a_former_sharded_subscriber_survives_changes_of_the_masters(tmp_path):
+    change_masters(tmp_path, "unsubscribed")
+
+
+@scenario(only_marline=True, seconds=180, loopback=PORTS_ONLY)
+def node_redis_with_replicas_survives_while_its_only_master_leaves(tmp_path):
+    with Cluster() as cluster, running(tmp_path, [program(cluster, "replicas")]) as programs:
+        leader = cluster.leader_of("0")
+        run(marline_binary(), "leave", leader.address, timeout=180)
+        outlast_notices(programs)
