@@ -2,11 +2,12 @@
 //! stored.
 //!
 //! A program is [asked](line_buffered) to write each line at once. Not all do, so the worker also holds lines back for
-//! two [rounds](Rounds), or [notes](super::notes) them if it is silent for too long. A terminal is no alternative: many
-//! programs print other bytes to it.
+//! two [rounds](Rounds), or [notes](super::notes) them if it is silent for too long. A [terminal](super::terminal) is
+//! only an option: many programs print other bytes to it. The worker [warns](Silence) if results seem to be held back.
 
 use std::process::{Command, Stdio};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Once};
+use std::time::{Duration, Instant};
 
 /// Runs a program with a line-buffered stdout, if it uses the C library for that. Child processes inherit the setting.
 const STDBUF: [&str; 3] = ["stdbuf", "-oL", "--"];
@@ -20,6 +21,8 @@ const SHORT_OUTPUTS_MIN: u32 = 2;
 const ROUND_BYTES: u64 = 4096;
 /// Lines that end a round of any program. They bound the pending entries of one that prints nothing.
 const ROUND_LINES_MAX: usize = 5000;
+/// Time without output after which a program seems to hold its results back.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Whether [`STDBUF`] works on this machine.
 static HAS_STDBUF: LazyLock<bool> = LazyLock::new(|| {
@@ -60,6 +63,75 @@ impl Bursts {
         self.bytes = self.bytes.saturating_add(bytes);
         self.short_outputs >= SHORT_OUTPUTS_MIN
     }
+}
+
+/// The number of lines that a program has printed.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Printed {
+    lines: usize,
+    /// Those in outputs that are shorter than any buffer.
+    flushed_lines: usize,
+}
+
+impl Printed {
+    /// Counts the result of one read.
+    pub(super) fn add(&mut self, output: &[u8]) {
+        let count = memchr::memchr_iter(b'\n', output).count();
+        self.lines += count;
+        if output.len() < SHORT_BYTES {
+            self.flushed_lines += count;
+        }
+    }
+}
+
+/// Detects a program that prints nothing after its input, or only whole buffers. A filter without matches looks the
+/// same from outside, so the warning states its condition.
+#[derive(Debug, Default)]
+pub(super) struct Silence {
+    input_lines: usize,
+    printed: Printed,
+    /// The time of the first input that no flushed line has followed, or of the last buffer since then.
+    since: Option<Instant>,
+}
+
+impl Silence {
+    /// Counts lines that the program is about to get.
+    pub(super) fn on_input(&mut self, now: Instant, lines: usize) {
+        self.input_lines += lines;
+        if lines > 0 {
+            self.since.get_or_insert(now);
+        }
+    }
+
+    /// Notes the output so far. Returns whether the program seems to hold results back.
+    pub(super) fn observe(&mut self, now: Instant, printed: Printed) -> bool {
+        let before = std::mem::replace(&mut self.printed, printed);
+        // A single line may be a greeting.
+        let has_flushed = printed.flushed_lines > before.flushed_lines.max(1);
+        if has_flushed || printed.lines == self.input_lines {
+            self.since = None;
+        } else if printed.lines > before.lines {
+            self.since = self.since.map(|_| now);
+        }
+        self.since.is_some_and(|since| now - since >= SILENCE_MAX)
+    }
+}
+
+/// Warns of a [`Silence`], once for all slots and runs of the program.
+pub(super) fn warn_of_silence(has_terminal: bool) {
+    static WARNING: Once = Once::new();
+    let alternative = if has_terminal {
+        ""
+    } else {
+        ", or the worker needs --terminal"
+    };
+    WARNING.call_once(|| {
+        log::warn!(
+            "the program has read lines, but has been silent for {} s. If it holds results back, it must flush each line \
+             (python -u, rg --line-buffered, awk -W interactive, $stdout.sync = true in Ruby){alternative}",
+            SILENCE_MAX.as_secs()
+        );
+    });
 }
 
 /// How far a program has processed its input: a position that it has read beyond.

@@ -17,13 +17,14 @@ use std::time::{Duration, Instant};
 
 use super::Failure;
 use super::appender::{Appender, Target};
-use super::buffering::{Position, Rounds};
+use super::buffering::{Position, Rounds, Silence, warn_of_silence};
 use super::entries::{Entry, delivered, entries};
 use super::lines::{Splitter, print_lines};
 use super::notes::{Names, Notes};
 use super::program::{Input, Outcome, OutputMark};
 use super::retry::RetryingClient;
 use super::stream_worker::{Pause, StreamWorker};
+use super::terminal;
 use crate::client::error::Error;
 use crate::wire::decode::Value;
 
@@ -147,6 +148,8 @@ struct Feeder {
     removed: usize,
     /// `None`: the output does not go to a stream.
     rounds: Option<Rounds>,
+    silence: Silence,
+    has_terminal: bool,
     notes: Notes,
     /// The output at the beginning of the current round, unless that is the first one.
     round_mark: Option<OutputMark>,
@@ -172,6 +175,8 @@ impl Feeder {
             read: 0,
             removed: 0,
             rounds: worker.into.is_some().then(Rounds::default),
+            silence: Silence::default(),
+            has_terminal: worker.program.has_terminal,
             notes,
             round_mark: None,
             repeated: Some("0".to_owned()),
@@ -186,9 +191,20 @@ impl Feeder {
     fn feed(&mut self, stdin: &mut Input) -> io::Result<()> {
         while !self.stop.load(Ordering::Relaxed) && !stdin.is_closed() {
             let entries = self.receive().map_err(io::Error::other)?;
+            self.check_silence(stdin)?;
+            self.silence.on_input(Instant::now(), entries.len());
             self.write(entries, stdin)?;
         }
         self.wait_until_read(0, stdin)
+    }
+
+    /// Warns if the program seems to hold results back.
+    fn check_silence(&mut self, stdin: &Input) -> io::Result<()> {
+        let is_silent = self.silence.observe(Instant::now(), stdin.printed());
+        if is_silent && !stdin.flushes_lines() && stdin.unread()? < self.written {
+            warn_of_silence(self.has_terminal);
+        }
+        Ok(())
     }
 
     /// Returns the next entries, or none after half a second.
@@ -302,6 +318,7 @@ impl Feeder {
                 return Err(ErrorKind::BrokenPipe.into());
             }
             self.renew().map_err(io::Error::other)?;
+            self.check_silence(stdin)?;
             thread::sleep(pause);
             pause = (pause * 2).min(PIPE_PAUSE_MAX);
         }
@@ -364,6 +381,7 @@ struct Output {
     appender: Option<Appender>,
     /// Whether stdout gets the bytes unchanged: there is a zero in the first line.
     is_binary: bool,
+    has_terminal: bool,
     /// Why they cannot be written any more.
     failure: Option<Failure>,
 }
@@ -384,6 +402,7 @@ impl Output {
             splitter,
             appender: appender.transpose()?,
             is_binary: false,
+            has_terminal: worker.program.has_terminal,
             failure: None,
         })
     }
@@ -405,9 +424,13 @@ impl Output {
 
     fn write(&mut self, lines: &[u8]) -> Result<(), Failure> {
         let failed = |error| Failure::error(format!("cannot write to stdout: {error}"));
+        let lines = match self.has_terminal {
+            true => terminal::without_jq_colours(lines),
+            false => lines.into(),
+        };
         match &mut self.appender {
-            Some(appender) => appender.append_next(lines),
-            None => print_lines(lines).map_err(failed),
+            Some(appender) => appender.append_next(&lines),
+            None => print_lines(&lines).map_err(failed),
         }
     }
 

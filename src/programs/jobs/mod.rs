@@ -56,6 +56,7 @@ mod stream_worker;
 mod streams;
 pub mod subcommands;
 mod submit;
+mod terminal;
 mod texts;
 mod windows;
 mod work;

@@ -8,11 +8,13 @@
 //! A program runs in a process group of its own. The group is ended after the program, when it is stopped, when it
 //! makes no progress, and, by a small shell process, when this process dies: SIGTERM first, SIGKILL 5 s later.
 
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +26,8 @@ use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 
-use super::buffering::{self, Bursts};
+use super::buffering::{self, Bursts, Printed};
+use super::terminal;
 
 /// Length of the end of stderr that is kept.
 pub const STDERR_BYTES_MAX: usize = 64 << 10;
@@ -32,7 +35,7 @@ pub const STDERR_BYTES_MAX: usize = 64 << 10;
 const TERMINATION_TIME: Duration = Duration::from_secs(5);
 /// Interval at which limits and the request to stop are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Output that is read at once: more than a pipe holds.
+/// Output that is read at once: more than a pipe or a terminal holds.
 const READ_BYTES: usize = 128 << 10;
 /// Number of events, each with up to [`READ_BYTES`] of output, that may wait for the caller.
 const EVENTS_MAX: usize = 8;
@@ -64,6 +67,8 @@ pub struct Program {
     pub shows_messages: bool,
     /// Whether it is asked to flush each line of its output.
     pub is_line_buffered: bool,
+    /// Whether its stdout is a terminal instead of a pipe.
+    pub has_terminal: bool,
 }
 
 /// How a program ended.
@@ -111,6 +116,11 @@ impl Input {
     /// Whether the output so far shows that the program flushes its lines.
     pub fn flushes_lines(&self) -> bool {
         self.state.flushes_lines.load(Ordering::Relaxed)
+    }
+
+    /// The lines that the program has printed so far.
+    pub(super) fn printed(&self) -> Printed {
+        *lock(&self.state.printed)
     }
 
     /// Number of bytes that were written and that the program has not read yet.
@@ -162,6 +172,7 @@ struct State {
     /// The number of the last of those calls that has returned output, counted from 1.
     last_read_with_output: AtomicU64,
     flushes_lines: AtomicBool,
+    printed: Mutex<Printed>,
     stderr: Mutex<Vec<u8>>,
 }
 
@@ -211,8 +222,8 @@ impl Program {
         mut output: impl FnMut(&[u8]) -> Result<(), String>,
         stop: &AtomicBool,
     ) -> Finished {
-        let mut child = match self.start(environment) {
-            Ok(child) => child,
+        let (mut child, stdout) = match self.start(environment) {
+            Ok(started) => started,
             Err(error) => {
                 let reason = format!("cannot start '{}': {error}", self.args[0]);
                 return Finished {
@@ -224,7 +235,7 @@ impl Program {
         let group = Pid::from_raw(child.id().cast_signed());
         lock(&GUARD).add(group);
         let state = Arc::new(State::default());
-        let events = serve(&mut child, &state, self.shows_messages, input);
+        let events = serve(&mut child, stdout, &state, self.shows_messages, input);
         let mut run = Run {
             limit: self.stall_limit,
             group,
@@ -247,7 +258,10 @@ impl Program {
         Finished { outcome, stderr }
     }
 
-    fn start(&self, environment: &[(&str, String)]) -> io::Result<Child> {
+    /// Returns the process and its stdout.
+    fn start(&self, environment: &[(&str, String)]) -> io::Result<(Child, File)> {
+        // Neither another slot nor the guard starts a process while a terminal is opened.
+        let _guard = self.has_terminal.then(|| lock(&GUARD));
         let kib = self.memory_bytes_max.map(|it| (it / 1024).to_string());
         let limit = kib.iter().flat_map(|kib| ["sh", "-c", LIMIT_SCRIPT, kib]);
         let (prefix, variables) = self.is_line_buffered.then(buffering::line_buffered).unzip();
@@ -255,15 +269,24 @@ impl Program {
             .chain(prefix.unwrap_or_default().iter().copied())
             .chain(self.args.iter().map(String::as_str))
             .collect();
-        Command::new(words[0])
+        let mut command = Command::new(words[0]);
+        let stdout = if self.has_terminal {
+            let failed = |error| io::Error::other(format!("cannot open a terminal: {error}"));
+            terminal::attach(&mut command).map_err(failed)?
+        } else {
+            let (reader, writer) = io::pipe()?;
+            command.stdout(writer);
+            OwnedFd::from(reader).into()
+        };
+        command
             .args(&words[1..])
             .envs(variables.into_iter().flatten())
             .envs(environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .process_group(0)
             .spawn()
+            .map(|child| (child, stdout))
     }
 
     fn outcome(&self, status: ExitStatus) -> Outcome {
@@ -384,6 +407,7 @@ impl Run {
 /// Starts the threads that serve the pipes of a program and wait for its end.
 fn serve(
     child: &mut Child,
+    mut stdout: File,
     state: &Arc<State>,
     shows_messages: bool,
     input: impl FnOnce(&mut Input) -> io::Result<()> + Send + 'static,
@@ -400,20 +424,19 @@ fn serve(
             let _ = events.send(Event::InputEnd(result));
         });
     }
-    if let Some(mut pipe) = child.stdout.take() {
-        let state = Arc::clone(state);
-        report(&sender, move |events| {
-            let (mut buffer, mut bursts) = (vec![0; READ_BYTES], Bursts::default());
-            while let Some(bytes) = read_waiting(&mut pipe, &state, &mut buffer) {
-                let flushes_lines = bursts.add(bytes.len());
-                state.flushes_lines.store(flushes_lines, Ordering::Relaxed);
-                if events.send(Event::Output(bytes.to_vec())).is_err() {
-                    return;
-                }
+    let shared = Arc::clone(state);
+    report(&sender, move |events| {
+        let (mut buffer, mut bursts) = (vec![0; READ_BYTES], Bursts::default());
+        while let Some(bytes) = read_waiting(&mut stdout, &shared, &mut buffer) {
+            let flushes_lines = bursts.add(bytes.len());
+            shared.flushes_lines.store(flushes_lines, Ordering::Relaxed);
+            lock(&shared.printed).add(bytes);
+            if events.send(Event::Output(bytes.to_vec())).is_err() {
+                return;
             }
-            let _ = events.send(Event::OutputEnd);
-        });
-    }
+        }
+        let _ = events.send(Event::OutputEnd);
+    });
     if let Some(mut pipe) = child.stderr.take() {
         let state = Arc::clone(state);
         report(&sender, move |events| {
@@ -447,11 +470,7 @@ fn report(events: &SyncSender<Event>, task: impl FnOnce(&SyncSender<Event>) + Se
 
 /// Reads at least all output that was printed before the call; none if there is none within [`CHECK_INTERVAL`].
 /// `None` at its end.
-fn read_waiting<'a>(
-    stdout: &mut ChildStdout,
-    state: &State,
-    buffer: &'a mut [u8],
-) -> Option<&'a [u8]> {
+fn read_waiting<'a>(stdout: &mut File, state: &State, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
     let number = state.reads_begun.fetch_add(1, Ordering::SeqCst) + 1;
     let (mut len, mut patience) = (0, Timespec::try_from(CHECK_INTERVAL).unwrap_or_default());
     while len < buffer.len() {
@@ -462,6 +481,7 @@ fn read_waiting<'a>(
         match stdout.read(&mut buffer[len..]) {
             Ok(count @ 1..) => (len, patience) = (len + count, Timespec::default()),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            // A terminal ends with an error.
             _ => return (len > 0).then_some(&buffer[..len]),
         }
     }
@@ -540,6 +560,7 @@ mod tests {
             ok_exits: vec![0],
             shows_messages: false,
             is_line_buffered: false,
+            has_terminal: false,
         }
     }
 

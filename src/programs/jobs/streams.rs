@@ -20,12 +20,13 @@ pub(super) struct Source {
     into: Option<String>,
     /// Length of the windows; `None`: one program for all entries.
     window: Option<Duration>,
+    has_terminal: bool,
 }
 
 /// The options for streams, if `--stream` is given.
 pub(super) fn options(matches: &Matches) -> Result<Option<Source>, Failure> {
     let Some(stream) = matches.opt_str("stream") else {
-        let name = ["window", "into"]
+        let name = ["window", "into", "terminal"]
             .into_iter()
             .find(|name| matches.opt_present(name));
         return match name {
@@ -46,10 +47,17 @@ pub(super) fn options(matches: &Matches) -> Result<Option<Source>, Failure> {
             "--into: the output needs another stream than --stream",
         ));
     }
+    let has_terminal = matches.opt_present("terminal");
+    if has_terminal && window.is_some() {
+        return Err(Failure::usage(
+            "--terminal cannot be combined with --window",
+        ));
+    }
     Ok(Some(Source {
         stream,
         into: matches.opt_str("into"),
         window: window.transpose()?,
+        has_terminal,
     }))
 }
 
@@ -83,6 +91,7 @@ pub(super) fn run(
         // There may be no entries for any time.
         program.stall_limit = None;
         program.is_line_buffered = true;
+        program.has_terminal = source.has_terminal;
     }
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {

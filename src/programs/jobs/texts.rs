@@ -13,6 +13,7 @@ pub(super) const WORK: Help = Help {
         ("stream", "KEY", "run the program on the entries of this stream"),
         ("window", "TIME", "start a program for the entries of each period, such as 60s, 5m or 1h"),
         ("into", "KEY", "append the output to this stream (default: stdout)"),
+        ("terminal", "", "give the program of a stream a terminal as stdout, so that it prints each line at once"),
     ],
     usage: "\
 Usage: marline work NAME [options] -- PROGRAM [argument ...]

@@ -87,6 +87,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
             .map_err(|_| Failure::usage("--ok-exit: expected exit codes such as 0,1"))?,
         shows_messages: false,
         is_line_buffered: false,
+        has_terminal: false,
     };
     program.check().map_err(Failure::usage)?;
     let processors = thread::available_parallelism().map_or(1, usize::from) as u64;
