@@ -25,10 +25,10 @@ def peer(environment, *options):
 
 
 @contextlib.contextmanager
-def redis_cluster():
+def redis_cluster(*options):
     """Two masters. The first one has the slot of {b}, the second one that of {a}."""
     bus = [free_port(), free_port()]
-    first, second = (peer(REDIS_8, "--cluster-enabled", "yes", "--cluster-port", port) for port in bus)
+    first, second = (peer(REDIS_8, "--cluster-enabled", "yes", "--cluster-port", port, *options) for port in bus)
     with first, second:
         for epoch, (master, slots) in enumerate(((first, (0, 8191)), (second, (8192, 16383))), 1):
             equal(master.call("CLUSTER", "ADDSLOTSRANGE", *slots), "OK")

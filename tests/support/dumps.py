@@ -51,13 +51,14 @@ def dump(*items):
 
 @contextlib.contextmanager
 def master(snapshot, commands=(), indexes=(), more=None):
-    """Yields the URL of a server that replicates this snapshot and these commands, and lists these indexes.
+    """Yields the URL of a Redis 8.8 that replicates this snapshot and these commands, and lists these indexes.
 
     `more` has further replies by the first word of their command. With `CLUSTER`, the server is in a cluster.
     """
     more = {} if more is None else more
     stream = b"".join(encode(command.split()) for command in commands)
     info = f"role:master\r\nmaster_replid:{STREAM_ID}\r\nmaster_repl_offset:{len(stream)}\r\n"
+    info += "module:name=ReJSON,ver=80800,api=1\r\nmodule:name=bf,ver=80800,api=1\r\n"
     replies = {
         b"PSYNC": f"+FULLRESYNC {STREAM_ID} 0\r\n${len(snapshot)}\r\n".encode() + snapshot + stream,
         b"INFO": f"${len(info)}\r\n{info}\r\n".encode(),

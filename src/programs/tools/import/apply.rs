@@ -3,30 +3,36 @@
 //! The commands are pipelined, but not in transactions: those over several shards are slow, and one unknown
 //! command would void a whole one. If the target was not ready for the last commands of a batch, they are sent again.
 //! If an outcome is unknown, or a later command has overtaken one, their keys are [repaired](super::repair).
+//! So are those of a command that [may have another effect](super::modules) in the target.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::expiries::Expiries;
 use super::extra_keys::ExtraKeys;
+use super::fetch::PERMISSIONS;
 use super::marker::Marker;
 use super::masters::SLOTS_MOVE;
-use super::repair::{Repair, keys_of};
+use super::modules::Modules;
+use super::repair::{Reason, Repair, Repaired, keys_of};
 use super::rewrite::{definition, deletes_documents, is_script_with_expiry, rewrite};
 use crate::client::error::{ErrorClass, classify};
+use crate::command::modules::ModuleType;
 use crate::command::resolve;
-use crate::command::spec::CommandSpec;
 use crate::config::DATABASES;
 use crate::tools::Tool;
 use crate::tools::failure::Failure;
-use crate::tools::output::{print, print_error, print_error_line};
+use crate::tools::output::{print, print_error, print_error_line, print_warning};
 use crate::tools::transfer::indexes;
 use crate::tools::transfer::link::{Batch, Outcome};
 use crate::tools::transfer::losses::Losses;
+use crate::tools::transfer::reader::Name;
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::writer::Writer;
 use crate::wire::decode::Value;
 use crate::wire::number::parse_u64;
 use crate::wire::quote::double_quoted;
+use crate::wire::rdb::Key;
+use crate::wire::rdb::value::Value as Content;
 use crate::wire::request::{Args, OwnedArgs};
 
 const WHOLE_SCRIPT: &str = "the source has sent a script with an expiry instead of its effects, which would let keys \
@@ -58,6 +64,11 @@ fn error_of<'a>(name: &[u8], reply: &'a Value) -> Option<&'a [u8]> {
     }
 }
 
+/// Whether the arguments of a command name all keys that it changes.
+fn has_known_keys(args: Args<'_>) -> bool {
+    resolve::command(args).is_some_and(|spec| !spec.is_script())
+}
+
 /// Why an import has ended early.
 pub(super) enum Stop {
     Failed(Failure),
@@ -79,8 +90,14 @@ pub(super) struct Tally {
     failed: BTreeMap<String, u64>,
     /// Commands for databases that the target does not have.
     skipped: u64,
-    /// Keys that were copied again.
+    /// Keys that were copied again after missing replies.
     repaired: u64,
+    /// Copies of keys that have replaced commands of modules.
+    pub(super) copied: u64,
+    /// Commands that were executed although they may have another effect than on the source.
+    unverified: u64,
+    /// Keys whose copies have a type that the target lacks.
+    unsupported: BTreeSet<Name>,
 }
 
 impl Tally {
@@ -91,6 +108,18 @@ impl Tally {
                 "keys copied again after missing replies: {}\n",
                 self.repaired
             ));
+        }
+        for (label, count) in [
+            ("keys copied after commands of modules", self.copied),
+            (
+                "changed keys of unsupported types",
+                self.unsupported.len() as u64,
+            ),
+            ("commands that may have had another effect", self.unverified),
+        ] {
+            if count > 0 {
+                text.push_str(&format!("{label}: {count}\n"));
+            }
         }
         for (name, count) in &self.failed {
             text.push_str(&format!("failed {count}: {name}\n"));
@@ -113,6 +142,9 @@ pub(super) struct Applier<'o> {
     pub(super) marker: Marker,
     pub(super) losses: Losses,
     pub(super) repair: Repair,
+    pub(super) modules: Modules,
+    /// Whether the snapshot has keys whose changes can be neither repeated exactly nor copied.
+    pub(super) has_unverifiable_keys: bool,
     pub(super) tally: Tally,
     /// Commands that are not sent yet, and their encoding.
     commands: Vec<(u8, OwnedArgs)>,
@@ -129,15 +161,32 @@ impl<'o> Applier<'o> {
             marker,
             losses,
             repair: Repair::default(),
+            modules: Modules::default(),
+            has_unverifiable_keys: false,
             tally: Tally::default(),
             commands: Vec::new(),
             batch: Batch::default(),
         }
     }
 
-    /// Whether no key and no command was left out.
+    /// Whether no key and no command was left out, and each command is known to have had the right effect.
     pub(super) fn is_complete(&self) -> bool {
-        self.writer.tally.is_complete() && self.tally.failed.is_empty() && self.tally.skipped == 0
+        self.writer.tally.is_complete()
+            && self.tally.failed.is_empty()
+            && self.tally.skipped == 0
+            && self.tally.unverified == 0
+            && self.tally.unsupported.is_empty()
+    }
+
+    /// Prepares a key of the snapshot for the commands that follow it.
+    pub(super) fn prepare(&mut self, key: &mut Key) {
+        self.extra_keys.remove(key.db, &key.name);
+        self.expiries
+            .postpone_all(&mut key.value, &mut key.expires_ms);
+        if let Content::Module(value) = &key.value {
+            self.has_unverifiable_keys |=
+                !self.modules.can_copy() && !self.modules.is_same(&value.name);
+        }
     }
 
     /// Fails if the target has lost keys.
@@ -200,8 +249,14 @@ impl<'o> Applier<'o> {
             self.execute()?;
             return self.execute_alone(name, db, args);
         }
-        if self.repair.concerns(db, args) {
-            return self.drop_command(db, args);
+        if let Some(reason) = self.repair.inherited(db, args) {
+            return self.drop_command(db, args, reason);
+        }
+        if self.modules.may_differ(name, args) {
+            if self.can_replace(args) {
+                return self.drop_command(db, args, Reason::Module);
+            }
+            self.count_unverified(args);
         }
         self.batch.push(db, &args.iter().collect::<Vec<_>>());
         self.commands.push((db, command));
@@ -209,6 +264,47 @@ impl<'o> Applier<'o> {
             true => self.execute(),
             false => Ok(()),
         }
+    }
+
+    /// Whether copies of its keys can take the place of a command.
+    fn can_replace(&self, args: Args<'_>) -> bool {
+        self.modules.can_copy() && has_known_keys(args)
+    }
+
+    /// Counts a command that may have another effect in the target, and warns of the first one.
+    fn count_unverified(&mut self, args: Args<'_>) {
+        self.tally.unverified += 1;
+        if self.tally.unverified > 1 {
+            return;
+        }
+        let cause = match has_known_keys(args) {
+            true => {
+                format!("the source does not permit copying its keys, which needs {PERMISSIONS}")
+            }
+            false => "its keys are unknown".to_owned(),
+        };
+        let name = args.at(0).to_ascii_uppercase();
+        let text = format!(
+            "{} may have another effect in the target, and {cause}",
+            name.escape_ascii()
+        );
+        self.writer.bar.suspend(|| print_warning(&text));
+    }
+
+    /// Whether the reply of the target shows another effect than on the source, and a copy can correct that.
+    fn needs_copy(&self, args: Args<'_>, reply: &Value) -> bool {
+        let name = args.at(0);
+        let differs = match error_of(name, reply) {
+            Some(text) => {
+                ModuleType::of_command(name).is_some() && classify(text) == ErrorClass::Rejected
+            }
+            // A replica hides a key that has expired by its clock, although its master has extended it.
+            None => {
+                *reply == Value::Int(0)
+                    && (name == b"PEXPIREAT" || name.eq_ignore_ascii_case(b"PERSIST"))
+            }
+        };
+        differs && self.can_replace(args)
     }
 
     /// Executes a command that concerns no single keys.
@@ -281,14 +377,14 @@ impl<'o> Applier<'o> {
     }
 
     /// Leaves the effect of a command to the repair of its keys.
-    fn drop_command(&mut self, db: u8, args: Args<'_>) -> Result<(), Stop> {
-        if resolve::command(args).is_none_or(CommandSpec::is_script) {
+    fn drop_command(&mut self, db: u8, args: Args<'_>, reason: Reason) -> Result<(), Stop> {
+        if !has_known_keys(args) {
             let name = String::from_utf8_lossy(args.at(0));
             return Err(Stop::Diverged(format!(
                 "the keys that {name} has changed are unknown"
             )));
         }
-        self.repair.add(db, args);
+        self.repair.add(keys_of(db, args), reason);
         Ok(())
     }
 
@@ -307,11 +403,16 @@ impl<'o> Applier<'o> {
             let rest = missing.split_off(last.map_or(0, |at| at + 1));
             for (at, outcome) in missing.into_iter().zip(outcomes) {
                 let (db, args) = (commands[at].0, commands[at].1.args());
-                match outcome {
-                    Outcome::Reply(reply) if !self.repair.concerns(db, args) => {
-                        self.count(args, &reply)?;
+                let Outcome::Reply(reply) = outcome else {
+                    self.drop_command(db, args, Reason::MissingReply)?;
+                    continue;
+                };
+                match self.repair.inherited(db, args) {
+                    Some(reason) => self.drop_command(db, args, reason)?,
+                    None if self.needs_copy(args, &reply) => {
+                        self.drop_command(db, args, Reason::Module)?
                     }
-                    _ => self.drop_command(db, args)?,
+                    None => self.count(args, &reply)?,
                 }
             }
             missing = rest;
@@ -326,13 +427,31 @@ impl<'o> Applier<'o> {
             return Ok(());
         }
         self.execute()?;
-        for (name, mut stored) in self.repair.take(offset) {
+        for Repaired {
+            name,
+            mut stored,
+            reason,
+        } in self.repair.take(offset)
+        {
+            if let Some(Content::Other(kind)) = stored.as_ref().map(|it| &it.value) {
+                if self.tally.unsupported.is_empty() {
+                    let text = format!("left out: the key \"{}\", {kind}", name.1.escape_ascii());
+                    self.writer.bar.suspend(|| print_warning(&text));
+                }
+                // The target may still have an earlier value of another type.
+                self.writer.mirror(&name, None)?;
+                self.tally.unsupported.insert(name);
+                continue;
+            }
             if let Some(stored) = &mut stored {
                 self.expiries
                     .postpone_all(&mut stored.value, &mut stored.expires_ms);
             }
             self.writer.mirror(&name, stored.as_ref())?;
-            self.tally.repaired += 1;
+            match reason {
+                Reason::MissingReply => self.tally.repaired += 1,
+                Reason::Module | Reason::Transfer => self.tally.copied += 1,
+            }
         }
         Ok(self.writer.flush()?)
     }

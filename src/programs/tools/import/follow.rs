@@ -16,13 +16,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::apply::{Applier, Stop};
+use super::fetch::Fetcher;
+use super::modules::Modules;
 use super::replication::{BUFFER_HINT, Replication, Resumed, Status};
 use crate::client::error::Cause;
 use crate::tools::Tool;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::output::{Progress, counted};
-use crate::tools::transfer::link::{Link, RETRY_PAUSE, RETRY_TIME};
+use crate::tools::transfer::link::{RETRY_PAUSE, RETRY_TIME};
 use crate::wire::number::parse_u64;
 use crate::wire::request::OwnedArgs;
 
@@ -30,8 +32,9 @@ use crate::wire::request::OwnedArgs;
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const CAUGHT_UP: &str = "the target has all data. To move the application: stop it, press Ctrl-C here, wait for the end of \
     the import, and start the application with the address of the target";
-const INCOMPLETE: &str =
-    "the import has caught up with the source, but keys or commands were left out: see above";
+const INCOMPLETE: &str = "the import has caught up with the source, but keys or commands were left out, or may differ: see above";
+const UNVERIFIABLE: &str = "the import has caught up with the source, but cannot copy documents, filters or sketches that \
+    change: they may differ from then on";
 
 /// How an import that follows one source is controlled.
 #[derive(Clone, Copy)]
@@ -78,7 +81,7 @@ pub(super) struct Follower<'f, 'o> {
     transaction: Option<Vec<(u64, OwnedArgs)>>,
     /// The offset after the last command that was added to the applier.
     ready: u64,
-    /// The last offset at which the target was equal to the source.
+    /// The offset up to which the target has all writes.
     applied: u64,
     /// The offset that the source has reported last, and when it was asked.
     reported: Option<u64>,
@@ -86,6 +89,14 @@ pub(super) struct Follower<'f, 'o> {
     /// The last offset of a source that is shutting down.
     last_offset: Option<u64>,
     has_caught_up: bool,
+    /// Whether the source has left [`Control::behind`].
+    has_all_data: bool,
+    /// Whether [`INCOMPLETE`] was printed.
+    has_reported_loss: bool,
+    /// The connection that reads stale keys, once there were any.
+    fetcher: Option<Fetcher<'o>>,
+    /// Since when it has read none, although the source sends its commands.
+    fetch_failed_at: Option<Instant>,
 }
 
 pub(super) fn interrupted() -> Failure {
@@ -102,6 +113,7 @@ impl<'f, 'o> Follower<'f, 'o> {
         db: u64,
     ) -> Follower<'f, 'o> {
         let offset = replication.offset();
+        applier.repair.advance(offset);
         Follower {
             source,
             replication,
@@ -117,6 +129,10 @@ impl<'f, 'o> Follower<'f, 'o> {
             asked: Instant::now(),
             last_offset: None,
             has_caught_up: false,
+            has_all_data: false,
+            has_reported_loss: false,
+            fetcher: None,
+            fetch_failed_at: None,
         }
     }
 
@@ -125,7 +141,7 @@ impl<'f, 'o> Follower<'f, 'o> {
         // A source without a disk sends no commands before this.
         self.acknowledge(true);
         let result = self.follow();
-        if result.is_err() && self.has_caught_up {
+        if result.is_err() && self.has_all_data {
             self.control.behind.fetch_add(1, Ordering::Relaxed);
         }
         result
@@ -160,7 +176,8 @@ impl<'f, 'o> Follower<'f, 'o> {
                 self.applier.check_target()?;
                 self.measure();
             }
-            if until.is_some_and(|until| self.applied >= until) && self.applier.repair.is_done() {
+            if until.is_some_and(|until| self.applied >= until) && self.applier.repair.is_settled()
+            {
                 return Ok(End::Interrupt);
             }
         }
@@ -183,25 +200,49 @@ impl<'f, 'o> Follower<'f, 'o> {
             }
         }
         self.applier.execute()?;
-        if self.applier.repair.can_fetch() {
-            let Some(id) = self.replication.id() else {
-                return Err(Stop::Diverged(
-                    "replies of the target are missing".to_owned(),
-                ));
-            };
-            // The main connection reports a source that is unreachable.
-            if let Ok(mut link) = Link::open(self.source) {
-                self.applier
-                    .repair
-                    .fetch(&mut link, &self.applier.slots, id)?;
-                self.applier.repair_at(self.ready)?;
-            }
+        self.applier.repair.advance(self.ready);
+        // While the source has no writes, each batch of copies is due at once.
+        let begun = Instant::now();
+        while begun.elapsed() < STATUS_INTERVAL && self.fetch()? {
+            self.applier.repair_at(self.ready)?;
         }
-        if self.applier.repair.is_done() {
-            self.applied = self.ready;
-        }
+        self.applied = self.applier.repair.applied();
         self.acknowledge(is_asked);
         Ok(())
+    }
+
+    /// Reads a batch of stale keys from the source. Returns whether there was one.
+    fn fetch(&mut self) -> Result<bool, Stop> {
+        let names = self.applier.repair.wanted();
+        if names.is_empty() {
+            return Ok(false);
+        }
+        let Some(id) = self.replication.id() else {
+            return Err(Stop::Diverged(
+                "replies of the target are missing".to_owned(),
+            ));
+        };
+        // The main connection reports a source that is unreachable.
+        let open = || Fetcher::open(self.source, &self.applier.slots).ok();
+        if let Some(mut fetcher) = self.fetcher.take().or_else(open)
+            && let Some(fetched) = fetcher.fetch(id, &names)?
+        {
+            self.applier.expiries.has_estimates |= fetcher.has_relative_times;
+            self.applier.repair.on_fetched(fetched);
+            self.fetcher = Some(fetcher);
+            self.fetch_failed_at = None;
+            return Ok(true);
+        }
+        if self
+            .fetch_failed_at
+            .get_or_insert_with(Instant::now)
+            .elapsed()
+            >= self.patience()
+        {
+            let reason = "does not return changed keys: it accepts no connection, is not ready, or has lost its master";
+            return Err(Failure::error(format!("{} {reason}", self.source)).into());
+        }
+        Ok(false)
     }
 
     fn acknowledge(&self, now: bool) {
@@ -240,24 +281,40 @@ impl<'f, 'o> Follower<'f, 'o> {
         let offset = report.offset_of(id)?;
         self.last_offset = report.is_stopping.then_some(offset);
         let before = self.reported.replace(offset);
-        if !self.has_caught_up && before.is_some_and(|before| self.applied >= before) {
-            self.has_caught_up = true;
-            if !self.applier.is_complete() {
-                self.progress.print(INCOMPLETE);
-            }
-            if self.control.behind.fetch_sub(1, Ordering::Relaxed) == 1
-                && self.applier.is_complete()
-            {
-                self.progress.print(CAUGHT_UP);
-            }
+        if before.is_some_and(|before| self.applied >= before) {
+            self.on_caught_up();
         }
+        let copied = match self.applier.tally.copied {
+            0 => String::new(),
+            count => format!("{} copied, ", counted(count, "key")),
+        };
         let executed = counted(self.applier.tally.executed, "command");
         let behind = counted(offset.saturating_sub(self.applied), "byte");
         self.progress.show(format!(
-            "{}: {executed} executed, {behind} behind",
+            "{}: {executed} executed, {copied}{behind} behind",
             self.source
         ));
         Some(offset)
+    }
+
+    /// Reports once that the target has all data, and once that it does not, or no longer.
+    fn on_caught_up(&mut self) {
+        let is_first = !std::mem::replace(&mut self.has_caught_up, true);
+        if !self.applier.is_complete() {
+            if !std::mem::replace(&mut self.has_reported_loss, true) {
+                self.progress.print(INCOMPLETE);
+            }
+            if std::mem::take(&mut self.has_all_data) {
+                self.control.behind.fetch_add(1, Ordering::Relaxed);
+            }
+        } else if is_first && self.applier.has_unverifiable_keys {
+            self.progress.print(UNVERIFIABLE);
+        } else if is_first {
+            self.has_all_data = true;
+            if self.control.behind.fetch_sub(1, Ordering::Relaxed) == 1 {
+                self.progress.print(CAUGHT_UP);
+            }
+        }
     }
 
     /// Continues after the connection was lost. `is_ending`: Ctrl-C was pressed; returns whether it was by now.
@@ -271,6 +328,11 @@ impl<'f, 'o> Follower<'f, 'o> {
                 Ok(Resumed::Continued) => {
                     self.progress
                         .print("continuing after a lost connection to the source");
+                    self.fetch_failed_at = None;
+                    // The address may lead to another server now. If that is unreachable again, this is repeated.
+                    if let Ok(modules) = Modules::of(source, &self.applier.slots) {
+                        self.applier.modules = modules;
+                    }
                     return Ok(is_ending);
                 }
                 Ok(Resumed::Impossible) => {

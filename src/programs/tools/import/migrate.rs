@@ -17,10 +17,10 @@ use super::extra_keys::ExtraKeys;
 use super::follow::{Control, End, Follower, interrupted};
 use super::marker::{self, Marker};
 use super::masters::{self, SLOTS_MOVE};
+use super::modules::Modules;
 use super::replication::{self, BUFFER_HINT, Replication, Snapshot, Status};
 use super::valkey_search;
 use crate::command::modules::ModuleType;
-use crate::config::unused;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Migration, Options};
@@ -129,9 +129,6 @@ fn sources(
     let report = Status::new(&source).report();
     report.map_err(|error| replication::failure(&source, &error))?;
     let mut link = open(&source)?;
-    if copying.follow {
-        check_filter_settings(&mut link)?;
-    }
     if is_cluster {
         return masters::all(&source, &mut link);
     }
@@ -140,22 +137,6 @@ fn sources(
         print_error(Tool::Import, ONE_MASTER);
     }
     Ok(vec![(source, slots)])
-}
-
-/// Warns if the commands of the source would create or expand filters differently in the target.
-fn check_filter_settings(source: &mut Link<'_>) -> Result<(), Failure> {
-    for fixed in unused::of_filters() {
-        let Some(value) = source.setting(fixed.name)? else {
-            break;
-        };
-        if !fixed.is_default_number(&value) {
-            print_warning(&format!(
-                "the source has {} {value}, but the target executes its commands with {}",
-                fixed.name, fixed.default
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// What the imports from the masters of a cluster share.
@@ -203,6 +184,10 @@ impl<'o> Migrator<'_, 'o> {
             // Notes the replicas, because one may be promoted during the snapshot.
             let report = self.status.report();
             report.map_err(|error| replication::failure(self.source, &error))?;
+            applier.modules = Modules::of(self.source, slots)?;
+            if let Some(text) = applier.modules.warning(self.source) {
+                self.bar.suspend(|| print_warning(&text));
+            }
         }
         let replication = Replication::open(self.source)?;
         let copied = self.copy_until_complete(replication, &mut applier);
@@ -405,10 +390,7 @@ impl<'o> Migrator<'_, 'o> {
             if self.copying.follow
                 && let Event::Key(key) = &mut event
             {
-                applier.extra_keys.remove(key.db, &key.name);
-                applier
-                    .expiries
-                    .postpone_all(&mut key.value, &mut key.expires_ms);
+                applier.prepare(key);
             }
             if !self.ask_for_indexes(&event, &mut applier.writer)? {
                 applier.writer.handle(event)?;

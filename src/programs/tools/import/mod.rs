@@ -7,7 +7,8 @@
 //!   Redis Cluster.
 //! - `checks`: refuses such an import if it would destroy data, or could not become exact.
 //! - `follow`: receives the writes of such a server; `apply` executes them, after `rewrite` has adapted them.
-//! - `repair`: copies keys again if the outcome of a write is unknown.
+//! - `modules`: decides which commands of modules have the same effect in the target.
+//! - `repair`: copies the keys of the others, and of writes whose outcome is unknown; `fetch` reads them.
 //! - `expiries`: postpones the expiry of keys meanwhile.
 //! - `extra_keys`: protects the keys that only the target has.
 //! - `marker`: detects the remains of an interrupted import.
@@ -17,11 +18,13 @@ mod catalog;
 mod checks;
 mod expiries;
 mod extra_keys;
+mod fetch;
 mod follow;
 pub(super) mod importer;
 mod marker;
 mod masters;
 pub(super) mod migrate;
+mod modules;
 mod repair;
 mod replication;
 pub(super) mod restore;

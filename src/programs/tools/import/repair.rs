@@ -1,38 +1,58 @@
-//! Copies keys from the source again if the target may or may not have executed a command on them.
+//! Copies keys from the source again if the effect of a command on them is unknown: the target may or may not have
+//! executed it, or it [may mean something else](super::modules) there.
 //!
 //! ```text
-//!   unknown outcome ─▶ its keys are stale ─▶ MULTI, DUMP …, INFO, EXEC on the source: their values at offset X
+//!   unknown effect ──▶ its keys are stale ─▶ MULTI, DUMP …, INFO, EXEC on the source: their values at offset X
 //!                          ▲      │                                                        │
 //!   a command on a stale key is dropped, and all its keys are stale       the stream reaches X: they are written
 //! ```
 //!
-//! Invariant: at each offset, every key that is not stale has the value that it had on the source.
+//! Invariant: at each offset, every key that is not stale has the value that it had on the source. So no command is
+//! executed on a copy that is ahead of the stream.
+//!
+//! While documents keep changing, some keys are always stale. The oldest are copied first, and determine the lag.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::replication::Report;
+use super::fetch::Fetched;
 use crate::command::resolve;
-use crate::slot;
-use crate::tools::failure::Failure;
-use crate::tools::transfer::link::{Batch, Link};
-use crate::tools::transfer::reader::{self, BATCH_KEYS, Name, Stored};
-use crate::tools::transfer::slots::Slots;
-use crate::wire::decode::Value;
+use crate::tools::transfer::reader::{BATCH_KEYS, Name, Stored};
 use crate::wire::number::parse_u64;
 use crate::wire::request::Args;
 
-/// The values of keys at an offset of the source.
-struct Fetched {
-    offset: u64,
-    keys: Vec<(Name, Option<Stored>)>,
+/// Why a key is stale. Of several reasons, the last one in this list counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reason {
+    /// A command of a module was dropped. The target has an earlier value of the key.
+    Module,
+    /// A command such as `RENAME` was dropped. Until all its keys are copied, none of them may have the value.
+    Transfer,
+    MissingReply,
+}
+
+struct Stale {
+    /// An offset up to which the key has all its writes.
+    since: u64,
+    reason: Reason,
+}
+
+/// The value that a stale key gets; `stored` is `None` if it is deleted.
+pub(super) struct Repaired {
+    pub(super) name: Name,
+    pub(super) stored: Option<Stored>,
+    pub(super) reason: Reason,
 }
 
 /// The stale keys.
 #[derive(Default)]
 pub(super) struct Repair {
-    stale: BTreeSet<Name>,
+    stale: BTreeMap<Name, Stale>,
+    /// The same keys by [`Stale::since`].
+    by_age: BTreeSet<(u64, Name)>,
     /// In the order of their offsets.
     fetched: VecDeque<Fetched>,
+    /// The offset up to which each command is executed or dropped.
+    handled: u64,
 }
 
 /// The keys that a command reads or writes; none if the command is unknown.
@@ -61,22 +81,54 @@ pub(super) fn keys_of(db: u8, args: Args<'_>) -> Vec<Name> {
 }
 
 impl Repair {
-    /// Whether no key is stale.
-    pub(super) fn is_done(&self) -> bool {
-        self.stale.is_empty()
+    /// Notes that each command before `offset` is executed or dropped.
+    pub(super) fn advance(&mut self, offset: u64) {
+        self.handled = offset;
     }
 
-    /// Marks the keys of a command as stale.
-    pub(super) fn add(&mut self, db: u8, args: Args<'_>) {
-        self.stale.extend(keys_of(db, args));
+    /// The offset up to which every key has all its writes.
+    pub(super) fn applied(&self) -> u64 {
+        self.by_age
+            .first()
+            .map_or(self.handled, |(since, _)| *since)
     }
 
-    /// Whether a command depends on a stale key.
-    pub(super) fn concerns(&self, db: u8, args: Args<'_>) -> bool {
-        let reads_others =
-            || resolve::command(args).is_some_and(|it| it.is_script() || it.reads_other_keys(args));
-        !self.is_done()
-            && (reads_others() || keys_of(db, args).iter().any(|key| self.stale.contains(key)))
+    /// Whether the stale keys lack nothing but their own latest writes.
+    pub(super) fn is_settled(&self) -> bool {
+        self.stale.values().all(|it| it.reason == Reason::Module)
+    }
+
+    /// Marks keys as stale.
+    pub(super) fn add(&mut self, names: Vec<Name>, reason: Reason) {
+        let since = self.handled;
+        for name in names {
+            let stale = self.stale.entry(name).or_insert_with_key(|name| {
+                self.by_age.insert((since, name.clone()));
+                Stale { since, reason }
+            });
+            stale.reason = stale.reason.max(reason);
+        }
+    }
+
+    /// If a command depends on a stale key: the reason that all its keys get.
+    pub(super) fn inherited(&self, db: u8, args: Args<'_>) -> Option<Reason> {
+        if self.stale.is_empty() {
+            return None;
+        }
+        let spec = resolve::command(args)?;
+        if spec.is_script() || spec.reads_other_keys(args) {
+            return Some(Reason::Transfer);
+        }
+        let keys = keys_of(db, args);
+        let stale = keys.iter().filter_map(|key| self.stale.get(key));
+        let reason = stale.map(|it| it.reason).max()?;
+        let is_transfer =
+            keys.len() > 1 && !matches!(spec.name, "del" | "unlink" | "mset" | "json.mset");
+        Some(if is_transfer {
+            reason.max(Reason::Transfer)
+        } else {
+            reason
+        })
     }
 
     /// Follows `SWAPDB`.
@@ -87,68 +139,31 @@ impl Repair {
             _ => db,
         };
         let stale = std::mem::take(&mut self.stale).into_iter();
-        self.stale = stale.map(|(db, key)| (swapped(db), key)).collect();
+        self.stale = stale
+            .map(|((db, key), it)| ((swapped(db), key), it))
+            .collect();
+        self.by_age = self
+            .stale
+            .iter()
+            .map(|(name, it)| (it.since, name.clone()))
+            .collect();
     }
 
-    /// Whether stale keys wait for [`Repair::fetch`].
-    pub(super) fn can_fetch(&self) -> bool {
-        !self.is_done() && self.fetched.is_empty()
+    /// The keys to read next, the oldest first. There are none while values wait for their offset.
+    pub(super) fn wanted(&self) -> Vec<Name> {
+        if !self.fetched.is_empty() {
+            return Vec::new();
+        }
+        self.by_age
+            .iter()
+            .take(BATCH_KEYS)
+            .map(|(_, name)| name.clone())
+            .collect()
     }
 
-    /// Reads stale keys from the source, if its stream of commands still has this id.
-    pub(super) fn fetch(
-        &mut self,
-        source: &mut Link<'_>,
-        slots: &Slots,
-        id: &str,
-    ) -> Result<(), Failure> {
-        // A transaction of a cluster has one slot.
-        let mut groups: BTreeMap<(u8, u16), Vec<&Name>> = BTreeMap::new();
-        for name in self.stale.iter().take(BATCH_KEYS) {
-            let slot = if *slots == Slots::All {
-                0
-            } else {
-                slot::of_key(&name.1)
-            };
-            groups.entry((name.0, slot)).or_default().push(name);
-        }
-        for ((db, _), names) in groups {
-            let mut batch = Batch::default();
-            batch.push(db, &[b"MULTI"]);
-            for (_, key) in &names {
-                batch.push(db, &[b"DUMP", key]);
-                batch.push(db, &[b"PEXPIRETIME", key]);
-            }
-            batch.push(db, &[b"INFO", b"replication"]);
-            batch.push(db, &[b"EXEC"]);
-            let mut last = Value::Nil;
-            for reply in source.try_all(&batch)?.unwrap_or_default() {
-                last = source.checked("reading keys again (MULTI, DUMP, PEXPIRETIME)", reply)?;
-            }
-            let Value::Array(mut replies) = last else {
-                return Ok(());
-            };
-            let report = Report::parse(
-                replies
-                    .pop()
-                    .as_ref()
-                    .and_then(Value::text)
-                    .unwrap_or_default(),
-            );
-            let Some(offset) = report.offset_of(id) else {
-                return Ok(());
-            };
-            let (mut replies, mut keys) = (replies.into_iter(), Vec::new());
-            for name in names {
-                let mut next = || source.checked("DUMP", replies.next().unwrap_or(Value::Nil));
-                keys.push((
-                    name.clone(),
-                    reader::stored(reader::dumped(next()?), &next()?),
-                ));
-            }
-            self.fetched.push_back(Fetched { offset, keys });
-        }
-        Ok(())
+    /// Keeps values until the stream has reached their offsets.
+    pub(super) fn on_fetched(&mut self, fetched: Vec<Fetched>) {
+        self.fetched.extend(fetched);
     }
 
     /// Whether values are to be written before the command at `offset`.
@@ -159,14 +174,23 @@ impl Repair {
     }
 
     /// The values to write at `offset`. Their keys are no longer stale.
-    pub(super) fn take(&mut self, offset: u64) -> Vec<(Name, Option<Stored>)> {
+    pub(super) fn take(&mut self, offset: u64) -> Vec<Repaired> {
         let mut due = Vec::new();
         while let Some(fetched) = self.fetched.pop_front_if(|first| first.offset <= offset) {
             if fetched.offset == offset {
                 due.extend(fetched.keys);
             }
         }
-        due.retain(|(name, _)| self.stale.remove(name));
-        due
+        let repaired = due.into_iter().filter_map(|(name, stored)| {
+            let (key, Stale { since, reason }) = self.stale.remove_entry(&name)?;
+            let was_listed = self.by_age.remove(&(since, key));
+            assert!(was_listed, "each stale key is listed by its age");
+            Some(Repaired {
+                name,
+                stored,
+                reason,
+            })
+        });
+        repaired.collect()
     }
 }
