@@ -37,6 +37,7 @@ SLOW_RUST_TESTS=(
     scripted::membership::a_snapshot_is_sent_again
     scripted::membership::shards_with_one_replica_move_without_data_loss
     scripted::readiness::a_restarted_node_is_ready
+    scripted::recover_in_moves::
     scripted::recover_in_place::after_random_losses
     scripted::recover_in_place::recovery_is_repeated
     scripted::secrets::a_node_with_a_wrong_secret_stays_out_and_disturbs_nothing

@@ -53,6 +53,18 @@ impl Catalog {
             .chain(aliases)
     }
 
+    /// Adds the indexes and aliases of another catalog, in place of those with the same names.
+    pub fn extend(&mut self, other: &Catalog) {
+        self.aliases
+            .retain(|name, _| !other.indexes.contains_key(name));
+        self.indexes
+            .retain(|name, _| !other.aliases.contains_key(name));
+        self.indexes.extend(other.indexes.clone());
+        self.aliases.extend(other.aliases.clone());
+        self.aliases
+            .retain(|_, index| self.indexes.contains_key(index));
+    }
+
     /// Checks a command.
     ///
     /// # Errors

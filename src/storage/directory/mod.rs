@@ -9,12 +9,14 @@
 //! - [`past`]: earlier states of a directory, from its log and its history.
 //! - [`repair`]: a member with damaged files starts again; [`recover`]: the last member of a cluster continues alone.
 //! - [`settlement`]: completes the units across shards of such states; [`relocation`]: and the steps of a move.
+//! - `definitions`: the search indexes that such a state of `main` lacks.
 //! - [`opening`]: from paths to locked directories and keyrings.
 //!
 //! Both the running node and the offline tools use this module.
 
 pub mod backup;
 pub mod catalog_file;
+mod definitions;
 pub mod files;
 pub mod formats;
 pub mod graph_file;

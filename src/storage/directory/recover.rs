@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use super::relocation::Relocation;
 use super::settlement::Settlement;
 use crate::command::encode::encode_op;
 use crate::command::layout::Layout;
@@ -126,6 +127,8 @@ pub struct Survivor {
     pub taken: BTreeMap<u16, String>,
     /// The latest term that any of the members has seen in each shard.
     terms: BTreeMap<u16, u64>,
+    /// The replicas that a later one has replaced, if they may have keys that a move has taken from that one.
+    earlier: Vec<Recovery>,
 }
 
 impl Survivor {
@@ -149,6 +152,7 @@ impl Survivor {
             last_entries,
             taken: BTreeMap::new(),
             terms,
+            earlier: Vec::new(),
         })
     }
 
@@ -172,13 +176,18 @@ impl Survivor {
             let number = own.number();
             let term = self.terms.entry(number).or_default();
             *term = theirs.term().max(*term);
-            if let Some(entry) = other.last_entries.get(&number)
+            let earlier = if let Some(entry) = other.last_entries.get(&number)
                 && Some(entry) > self.last_entries.get(&number)
             {
-                // A shard with `NO_REPLICA` would count as missing, and its loans would not be settled.
-                own.replace_by(theirs, own_replica(own).unwrap_or(SOLE_REPLICA));
                 self.last_entries.insert(number, *entry);
                 self.taken.insert(number, name.clone());
+                // A shard with `NO_REPLICA` would count as missing, and its loans would not be settled.
+                own.replace_by(theirs, own_replica(own).unwrap_or(SOLE_REPLICA))
+            } else {
+                theirs
+            };
+            if has_data(&earlier) && relocation::may_have_moved_keys(&earlier, own) {
+                self.earlier.push(earlier);
             }
         }
         let has_later_meta = self.taken.get(&META) == Some(&name);
@@ -284,7 +293,8 @@ impl Survivor {
                 snapshot.1 = shard.applied().index;
             }
         }
-        settlement.complete(&mut stored.shards);
+        let relocation = Relocation::of(&stored.shards, &settlement.changes, &self.earlier);
+        settlement.complete(relocation, &mut stored.shards, &mut self.earlier);
         for shard in &stored.shards {
             let replica = replicas[&shard.number()];
             let mut changes = settlement

@@ -1,22 +1,46 @@
 //! Gives shards whose logs end at different steps of a move one layout, and puts each key into its owner.
 //!
-//! The latest layout decides. If a key is in two shards, the one that has seen more steps has the later value. A key
-//! that has left one shard and has not reached the log of the other is lost.
+//! The latest layout decides the owners. A shard that has missed a step gets each of its keys from the latest of its
+//! [holders], which may be an earlier replica of another shard.
+//!
+//! Invariants:
+//!
+//! - A shard that has seen all steps gets no key, and loses none of its own.
+//! - The partial copy of a large bundle never replaces a value that a holder has. If it is used, a warning names it.
 
-use std::collections::BTreeMap;
+pub(super) mod holders;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use self::holders::{Holders, LogEnd};
 use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
-use crate::command::layout::{Layout, POSITIONS};
+use crate::command::layout::Layout;
+use crate::command::layout::bundle::Bundle;
 use crate::command::loan::Record;
-use crate::command::ranges::MAIN;
 use crate::shard::recovery::Recovery;
 use crate::store::ledger::State;
-use crate::store::{Entry, images};
+use crate::store::{Entry, Stamp, images};
 
-fn state(shard: &Recovery) -> &State {
+/// Encoded changes, by shard.
+pub(super) type Changes = BTreeMap<u16, Vec<u8>>;
+
+/// The layout, the locks and the outbox of a shard.
+pub(super) fn state(shard: &Recovery) -> &State {
     shard.store().ledger().latest()
+}
+
+/// Whether a shard has no write, like one that replaces a lost shard. Its keys count as unknown, not as absent.
+pub(super) fn is_replacement(shard: &Recovery) -> bool {
+    shard.at_ms() == 0 && state(shard).layout().is_none()
+}
+
+/// Whether a replica may have keys that a move has taken from a later replica of its shard.
+pub(super) fn may_have_moved_keys(earlier: &Recovery, later: &Recovery) -> bool {
+    let mut returns = state(earlier).outbox().values();
+    state(earlier).steps() != state(later).steps()
+        || returns.any(|it| holders::steps_after(it).is_some())
 }
 
 /// The latest layout of these shards; `None` before the first move.
@@ -25,144 +49,255 @@ pub fn latest_layout(shards: &[Recovery]) -> Option<&Arc<Layout>> {
     layouts.max_by_key(|it| (it.boundary.steps, it.boundary.version))
 }
 
-/// The changes that give a shard this layout. Those that follow in their entry count as a step.
+/// The changes that give a shard this layout, and show its hidden keys. Those that follow in their entry count as a step.
 pub(super) fn layout_changes(layout: &Arc<Layout>) -> Vec<u8> {
-    changes_with(layout, false)
-}
-
-/// As [`layout_changes`]. With `shows_copy`, the hidden keys become keys of the shard.
-fn changes_with(layout: &Arc<Layout>, shows_copy: bool) -> Vec<u8> {
+    let mut records = vec![Record::Layout(Arc::clone(layout))];
+    if layout.extension.is_some() {
+        // No source has its copier after a restart, so a copy begins again.
+        records.push(Record::Mark(None));
+    }
+    records.push(Record::Step(layout.boundary));
     let mut out = Vec::new();
-    // A copy may lack pieces. No source has its copier after a restart, so it begins again.
-    let purge = (!shows_copy).then_some(Record::Purge(0, POSITIONS));
-    let unmarking = purge.into_iter().chain([Record::Mark(None)]);
-    for record in [Record::Layout(Arc::clone(layout))]
-        .into_iter()
-        .chain(unmarking.filter(|_| layout.extension.is_some()))
-        .chain([Record::Step(layout.boundary)])
-    {
+    for record in records {
         encode::encode(&Change::Loan(&record.encode()), &mut out);
     }
     out
 }
 
-/// The layouts at the ends of the logs, before the outbox of `main` is applied.
+/// Applies encoded changes to their shards.
+pub(super) fn apply_changes(changes: &Changes, shards: &mut [Recovery]) {
+    for shard in shards {
+        let own = changes.get(&shard.number());
+        let at = Stamp::committed(shard.at_ms());
+        for change in own.into_iter().flat_map(|it| encode::changes(it)) {
+            shard.store_mut().change(&change, at, &mut |_, _, _| {});
+        }
+    }
+}
+
+/// Shows the hidden keys of these replicas, so that a [`Relocation`] finds them.
+pub(super) fn show_hidden(replicas: &mut [Recovery]) {
+    let record = Record::Mark(None).encode();
+    for replica in replicas {
+        let at = Stamp::committed(replica.at_ms());
+        replica
+            .store_mut()
+            .change(&Change::Loan(&record), at, &mut |_, _, _| {});
+    }
+}
+
+/// The result of a relocation for one key of one replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// It is in its owner, or its owner is missing.
+    Stays,
+    /// Another holder has a later state.
+    Dropped,
+    /// Its owner needs this value.
+    Moves,
+    /// It belongs to a partial copy. Its owner needs it unless the latest holder, which is earlier, has the key.
+    Spare,
+}
+
+/// The keys of a large bundle that its target has received before a handover.
+struct PartialCopy {
+    bundle: Bundle,
+    /// The steps that the target has seen.
+    steps: u64,
+}
+
+/// The places of the keys, if a shard has missed a step.
 pub(super) struct Relocation {
-    latest: Arc<Layout>,
-    /// By shard: its own layout, and whether its log reaches a lock that the outbox ends.
-    ends: BTreeMap<u16, (Arc<Layout>, bool)>,
+    layout: Arc<Layout>,
+    /// The latest log of each shard that is present.
+    ends: BTreeMap<u16, LogEnd>,
+    /// The shards that have missed a step.
+    behind: BTreeSet<u16>,
+    holders: Holders,
+    copies: BTreeMap<LogEnd, PartialCopy>,
+    /// Whether partial copies are left out, because directories that were not read may have their keys whole.
+    omits_copies: bool,
 }
 
 impl Relocation {
-    /// That of these shards; `None` before the first move.
-    pub(super) fn of(shards: &[Recovery]) -> Option<Relocation> {
-        let latest = Arc::clone(latest_layout(shards)?);
-        let (first, main) = (
-            Arc::new(Layout::first(latest.first_shards)),
-            shards.iter().find(|it| it.number() == MAIN),
-        );
-        let end = |shard: &Recovery| {
-            let mut returns = main.into_iter().flat_map(|it| state(it).outbox().values());
-            let is_continued = returns
-                .any(|it| it.lender == shard.number() && state(shard).lock(it.lock).is_some());
-            (
-                shard.number(),
-                (
-                    Arc::clone(state(shard).layout().unwrap_or(&first)),
-                    is_continued,
-                ),
-            )
-        };
-        let ends = shards
-            .iter()
-            .filter(|it| it.has_replica() && it.number() < latest.shards)
-            .map(end)
-            .collect();
-        Some(Relocation { latest, ends })
-    }
-
-    /// After the outbox is applied: the shards that have missed a step.
-    pub(super) fn behind(&self, shards: &[Recovery]) -> Vec<u16> {
-        let steps = self.latest.boundary.steps;
-        let is_behind = |shard: &&Recovery| match self.ends.get(&shard.number()) {
-            Some((_, true)) => state(shard).steps() < steps,
-            Some((own, false)) => own.boundary.steps < steps,
-            None => false,
-        };
-        shards
-            .iter()
-            .filter(is_behind)
-            .map(Recovery::number)
-            .collect()
-    }
-
-    /// After the outbox is applied: the shards that are [behind](Self::behind), those with earlier values first.
-    pub(super) fn behind_by_age(&self, shards: &[Recovery]) -> Vec<u16> {
-        let mut behind = self.behind(shards);
-        behind.sort_by_key(|it| self.ends[it].0.boundary.steps);
-        behind
-    }
-
-    /// After the outbox is applied: the encoded changes that give each shard the latest layout.
-    pub(super) fn layouts(&self, shards: &[Recovery]) -> BTreeMap<u16, Vec<u8>> {
-        let present = || {
-            shards
-                .iter()
-                .filter(|it| self.ends.contains_key(&it.number()))
-        };
-        // True if the owner's log ends before the handover, and no other shard has the keys.
-        let is_last_copy = |shard: &Recovery| {
-            let marking = state(shard).marking().filter(|it| it.is_hidden);
-            marking.map(|it| it.bundle.name()).is_some_and(|name| {
-                let has_keys = |other: &Recovery| {
-                    let layout = state(other)
-                        .layout()
-                        .unwrap_or(&self.ends[&other.number()].0);
-                    layout.owner(name) == other.number()
-                };
-                self.latest.owner(name) == shard.number() && !present().any(has_keys)
-            })
-        };
-        present()
-            .map(|it| (it.number(), changes_with(&self.latest, is_last_copy(it))))
-            .collect()
-    }
-
-    /// After the outbox is applied: visits the keys of the shard `from` that have another owner. A key whose owner is
-    /// missing stays.
-    pub(super) fn for_each_misplaced(
-        &self,
+    /// That of the latest log of each shard, to which `settlement` is not applied yet, and of their `earlier` replicas.
+    /// Outlines suffice. `None` if all shards then have the same step.
+    pub(super) fn of(
         shards: &[Recovery],
-        from: u16,
-        visit: OnMisplaced<'_>,
-    ) {
-        let with_layout = shards
+        settlement: &Changes,
+        earlier: &[Recovery],
+    ) -> Option<Relocation> {
+        let layout = Arc::clone(latest_layout(shards)?);
+        let present = shards
             .iter()
-            .filter_map(|it| Some((it.number(), (it.store(), &self.ends.get(&it.number())?.0))));
-        let stores: BTreeMap<u16, _> = with_layout.collect();
-        let (store, own) = stores[&from];
-        store.for_each(0, &mut |db, key, entry| {
-            let to = self.latest.owner(key);
-            let Some((target, theirs)) = stores.get(&to).filter(|_| to != from) else {
-                return;
+            .filter(|it| it.has_replica() && it.number() < layout.shards);
+        let mut outlines: Vec<Recovery> = present.map(Recovery::outline).collect();
+        let mut holders = Holders::default();
+        holders.add_outboxes(&outlines, earlier);
+        apply_changes(settlement, &mut outlines);
+        let behind = outlines.iter().filter(|it| has_missed_step(it, &layout));
+        let behind: BTreeSet<u16> = behind.map(Recovery::number).collect();
+        if behind.is_empty() {
+            return None;
+        }
+        holders.add_replicas(
+            &outlines,
+            earlier,
+            &Arc::new(Layout::first(layout.first_shards)),
+        );
+        let copy = |it| Some((LogEnd::of(it), partial_copy(it)?));
+        Some(Relocation {
+            ends: outlines
+                .iter()
+                .map(|it| (it.number(), LogEnd::of(it)))
+                .collect(),
+            copies: outlines.iter().filter_map(copy).collect(),
+            omits_copies: false,
+            layout,
+            behind,
+            holders,
+        })
+    }
+
+    /// For a tool that reads only some directories: leaves the partial copies out unless `shards` are all shards.
+    pub(super) fn omit_copies_if_incomplete(&mut self, shards: &[Recovery]) {
+        let with_data = shards
+            .iter()
+            .filter(|it| self.ends.contains_key(&it.number()) && !is_replacement(it));
+        self.omits_copies = with_data.count() < self.layout.shards.into();
+    }
+
+    /// The keys that may be lost or incomplete, as sentences. The caller reports the shards that are `lost`.
+    pub(super) fn warnings(&self, lost: &[u16]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let behind = Vec::from_iter(self.behind.iter().filter(|it| !lost.contains(it)));
+        if !behind.is_empty() {
+            warnings.push(format!(
+                "the logs of the shards {behind:?} end at an earlier step of a move: keys that have moved into them since may be \
+                 missing or have earlier values"
+            ));
+        }
+        for PartialCopy { bundle, steps } in self.copies.values() {
+            let result = match self.holders.last_owner(bundle.name()) {
+                Some(holder) if holder.steps >= *steps => continue,
+                _ if self.omits_copies => "it is left out; marline recover keeps it",
+                Some(_) => {
+                    "an earlier, whole state is used; keys that only the copy has may be incomplete"
+                }
+                None => "its keys may be missing or be incomplete",
             };
-            let has_arrived = match theirs.owner(key) == to {
-                true => theirs.boundary.steps >= own.boundary.steps,
-                false => target.lookup(db, key, 0).is_some(),
+            let name = bundle.name().escape_ascii();
+            warnings.push(format!(
+                "the last copy of the key or tag \"{name}\" was interrupted: {result}"
+            ));
+        }
+        warnings
+    }
+
+    fn fate(&self, replica: LogEnd, db: u8, key: &[u8]) -> Fate {
+        let owner = self.layout.owner(key);
+        let is_latest_log = self.ends.get(&replica.shard) == Some(&replica);
+        let kept =
+            match is_latest_log && (replica.shard == owner || !self.ends.contains_key(&owner)) {
+                true => Fate::Stays,
+                false => Fate::Moves,
             };
-            visit(db, key, (!has_arrived).then_some((to, entry)));
+        if replica.shard == owner && is_latest_log && !self.behind.contains(&owner) {
+            return Fate::Stays;
+        }
+        let holder = self.holders.latest(db, key);
+        let copy = self
+            .copies
+            .get(&replica)
+            .filter(|it| it.bundle.contains(key));
+        let fate = match (copy, holder) {
+            (Some(_), _) if self.omits_copies => Fate::Dropped,
+            (Some(copy), Some(holder)) if holder.steps < copy.steps => Fate::Spare,
+            (None, Some(holder)) if holder.replica() == Some(replica) => kept,
+            (_, None) if is_latest_log => kept,
+            _ => Fate::Dropped,
+        };
+        match fate {
+            Fate::Moves | Fate::Spare if !self.behind.contains(&owner) => Fate::Dropped,
+            fate => fate,
+        }
+    }
+
+    /// Visits the keys with this fate, in a replica whose hidden keys are [shown](show_hidden).
+    pub(super) fn for_each(
+        &self,
+        replica: &Recovery,
+        fate: Fate,
+        visit: &mut dyn FnMut(u8, &[u8], Entry<'_>),
+    ) {
+        if !self.ends.contains_key(&replica.number()) {
+            return;
+        }
+        let end = LogEnd::of(replica);
+        replica.store().for_each(0, &mut |db, key, entry| {
+            if self.fate(end, db, key) == fate {
+                visit(db, key, entry);
+            }
         });
     }
 
-    /// After the outbox is applied: the encoded changes of each shard.
-    pub(super) fn changes(&self, shards: &[Recovery]) -> BTreeMap<u16, Vec<u8>> {
-        let mut changes = self.layouts(shards);
-        // Later values overwrite earlier ones.
-        for from in self.behind_by_age(shards) {
-            self.for_each_misplaced(shards, from, &mut |db, key, missing| {
-                images::put(db, key, None, changes.entry(from).or_default());
-                if let Some((to, entry)) = missing {
-                    images::put(db, key, Some(entry), changes.entry(to).or_default());
+    /// The changes that need no keys of other shards: the layout, the removal of the keys that do not stay, and the
+    /// images of the outboxes. `shards` are settled, and their hidden keys are [shown](show_hidden).
+    pub(super) fn local_changes(&self, shards: &[Recovery]) -> Changes {
+        let mut changes = Changes::new();
+        for shard in shards {
+            let Some(&end) = self.ends.get(&shard.number()) else {
+                continue;
+            };
+            let mut own = layout_changes(&self.layout);
+            shard.store().for_each(0, &mut |db, key, _| {
+                if self.fate(end, db, key) != Fate::Stays {
+                    images::put(db, key, None, &mut own);
+                }
+            });
+            changes.insert(shard.number(), own);
+        }
+        for (key, operation) in self.holders.latest_images() {
+            let owner = self.layout.owner(key);
+            if self.behind.contains(&owner) {
+                changes
+                    .entry(owner)
+                    .or_default()
+                    .extend_from_slice(operation);
+            }
+        }
+        changes
+    }
+
+    /// All changes, if the settled `shards` and their `earlier` replicas are in memory.
+    pub(super) fn changes(&self, shards: &mut [Recovery], earlier: &mut [Recovery]) -> Changes {
+        show_hidden(shards);
+        show_hidden(earlier);
+        let mut changes = self.local_changes(shards);
+        let mut put = |db: u8, key: &[u8], entry: Entry<'_>| {
+            images::put(
+                db,
+                key,
+                Some(entry),
+                changes.entry(self.layout.owner(key)).or_default(),
+            );
+        };
+        let replicas: BTreeMap<LogEnd, &Recovery> = earlier
+            .iter()
+            .chain(&*shards)
+            .map(|it| (LogEnd::of(it), it))
+            .collect();
+        for replica in replicas.values() {
+            self.for_each(replica, Fate::Moves, &mut put);
+        }
+        for end in self.copies.keys() {
+            self.for_each(replicas[end], Fate::Spare, &mut |db, key, entry| {
+                let holder = self
+                    .holders
+                    .latest(db, key)
+                    .and_then(holders::Holder::replica);
+                if holder.is_some_and(|it| replicas[&it].store().lookup(db, key, 0).is_none()) {
+                    put(db, key, entry);
                 }
             });
         }
@@ -170,13 +305,22 @@ impl Relocation {
     }
 }
 
-/// Receives a key with its database. If it has not arrived at its owner, that owner and the value follow.
-type OnMisplaced<'v> = &'v mut dyn FnMut(u8, &[u8], Option<(u16, Entry<'_>)>);
+/// Whether a log ends before the last step of a layout, or with another attempt of it: that of a deposed leader.
+fn has_missed_step(shard: &Recovery, layout: &Layout) -> bool {
+    let own = state(shard)
+        .layout()
+        .map(|it| it.boundary)
+        .unwrap_or_default();
+    let latest = layout.boundary;
+    own.steps < latest.steps || own.version == latest.version && own.start != latest.start
+}
 
-/// The warning about shards that are [behind](Relocation::behind).
-pub(super) fn warning(behind: &[u16]) -> String {
-    format!(
-        "the logs of the shards {behind:?} end at an earlier step of a move: keys that have moved into them since may be \
-         missing, be incomplete or have earlier values"
-    )
+/// The hidden keys of a shard, unless they are the rest of a bundle that it has handed over.
+fn partial_copy(shard: &Recovery) -> Option<PartialCopy> {
+    let marking = state(shard).marking().filter(|it| it.is_hidden)?;
+    let is_source = holders::purge_of(state(shard).layout()?, shard.number()).is_some();
+    (!is_source).then(|| PartialCopy {
+        bundle: marking.bundle.clone(),
+        steps: state(shard).steps(),
+    })
 }

@@ -7,14 +7,15 @@
 
 use std::collections::BTreeMap;
 
-use super::relocation::{self, Relocation};
+use super::definitions::MissingDefinitions;
+use super::relocation::holders::steps_after;
+use super::relocation::{self, Changes, Relocation, apply_changes};
 use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
 use crate::command::loan::{Lock, LockName, Record, Return};
 use crate::command::ranges::MAIN;
 use crate::command::remote::is_image;
 use crate::shard::recovery::Recovery;
-use crate::store::Stamp;
 use crate::store::ledger::State;
 
 /// Most keys that a warning names.
@@ -27,6 +28,8 @@ pub struct Settlement {
     pub changes: BTreeMap<u16, Vec<u8>>,
     /// The shards that may have a part of a unit, as sentences.
     pub warnings: Vec<String>,
+    /// Whether the shards are applied up to the same time.
+    is_one_moment: bool,
 }
 
 impl Settlement {
@@ -37,12 +40,21 @@ impl Settlement {
         let main = present()
             .find(|it| it.number() == MAIN)
             .map(|it| it.store().ledger().latest());
-        let mut all = Settlement::default();
+        let mut all = Settlement {
+            is_one_moment,
+            ..Settlement::default()
+        };
         for lender in present().filter(|it| it.number() != MAIN) {
             let (number, state) = (lender.number(), lender.store().ledger().latest());
+            let keeps_bundle = main.is_some_and(|main| is_handover_lost(main, lender, shards));
             all.changes.insert(
                 number,
-                changes(main.unwrap_or(&State::default()), number, state),
+                changes(
+                    main.unwrap_or(&State::default()),
+                    number,
+                    state,
+                    keeps_bundle,
+                ),
             );
             all.warnings.extend(main.map_or_else(
                 || undecided(number, state),
@@ -54,29 +66,40 @@ impl Settlement {
 
     /// Whether keys may have to change their shard, so that all of these shards are needed with their keys.
     pub fn moves_keys(shards: &[Recovery]) -> bool {
-        let mut outlines: Vec<Recovery> = shards.iter().map(Recovery::outline).collect();
-        let relocation = Relocation::of(&outlines);
-        apply_changes(&Settlement::of(&outlines, true).changes, &mut outlines);
-        relocation.is_some_and(|it| !it.behind(&outlines).is_empty())
+        Relocation::of(shards, &Settlement::of(shards, true).changes, &[]).is_some()
     }
 
-    /// Applies it to the same shards. Returns its warnings.
+    /// Applies it to the same shards, for a tool that only reads their directories. Returns its warnings.
     pub fn apply(mut self, shards: &mut [Recovery]) -> Vec<String> {
-        self.complete(shards);
+        let mut relocation = Relocation::of(shards, &self.changes, &[]);
+        if let Some(relocation) = &mut relocation {
+            relocation.omit_copies_if_incomplete(shards);
+        }
+        self.complete(relocation, shards, &mut []);
         self.warnings
     }
 
-    /// Applies it to the same shards, and extends it by what gives them one layout.
-    pub(super) fn complete(&mut self, shards: &mut [Recovery]) {
-        let relocation = Relocation::of(shards);
+    /// Applies it to the same shards, and extends it by their relocation and by the definitions that `main` lacks.
+    pub(super) fn complete(
+        &mut self,
+        relocation: Option<Relocation>,
+        shards: &mut [Recovery],
+        earlier: &mut [Recovery],
+    ) {
         apply_changes(&self.changes, shards);
-        let Some(relocation) = relocation else { return };
-        let behind = relocation.behind(shards);
-        if behind.is_empty() {
-            return;
+        let mut changes = Changes::new();
+        if let Some(relocation) = relocation {
+            self.warnings.extend(relocation.warnings(&[]));
+            changes = relocation.changes(shards, earlier);
         }
-        self.warnings.push(relocation::warning(&behind));
-        let changes = relocation.changes(shards);
+        let is_main_whole = self.is_one_moment
+            && shards
+                .iter()
+                .any(|it| it.number() == MAIN && !relocation::is_replacement(it));
+        if !is_main_whole && let Some(missing) = MissingDefinitions::of(shards) {
+            changes.entry(MAIN).or_default().extend(missing.changes);
+            self.warnings.push(missing.warning);
+        }
         apply_changes(&changes, shards);
         for (shard, more) in changes {
             self.changes.entry(shard).or_default().extend(more);
@@ -84,17 +107,23 @@ impl Settlement {
     }
 }
 
-/// Applies encoded changes, by shard.
-pub(super) fn apply_changes(changes: &BTreeMap<u16, Vec<u8>>, shards: &mut [Recovery]) {
-    for shard in shards {
-        let (own, at) = (
-            changes.get(&shard.number()),
-            Stamp::committed(shard.at_ms()),
-        );
-        for change in own.into_iter().flat_map(|it| encode::changes(it)) {
-            shard.store_mut().change(&change, at, &mut |_, _, _| {});
-        }
-    }
+/// Whether the outbox takes a large bundle from `source`, while the log of its target ends before the whole copy.
+fn is_handover_lost(main: &State, source: &Recovery, shards: &[Recovery]) -> bool {
+    let own = relocation::state(source);
+    let Some((marking, layout)) = own.marking().filter(|it| !it.is_hidden).zip(main.layout())
+    else {
+        return false;
+    };
+    let owner = layout.owner(marking.bundle.name());
+    let has_copy = |target: &State| {
+        let continued = returns_to(main, owner).filter(|it| target.lock(it.lock).is_some());
+        continued
+            .filter_map(steps_after)
+            .fold(target.steps(), u64::max)
+            > own.steps()
+    };
+    let target = shards.iter().find(|it| it.number() == owner);
+    owner != source.number() && !target.map(relocation::state).is_some_and(has_copy)
 }
 
 fn returns_to(main: &State, lender: u16) -> impl Iterator<Item = &Return> {
@@ -102,15 +131,20 @@ fn returns_to(main: &State, lender: u16) -> impl Iterator<Item = &Return> {
 }
 
 /// The changes that end the loans of one lender. It never uses a serial again that `main` knows.
-fn changes(main: &State, lender: u16, state: &State) -> Vec<u8> {
+/// `keeps_bundle`: it takes no step, because that would remove the only whole state of a large bundle.
+fn changes(main: &State, lender: u16, state: &State, keeps_bundle: bool) -> Vec<u8> {
     let mut missing: Vec<&Return> = returns_to(main, lender)
         .filter(|it| !state.has_ended(it.lock))
         .collect();
     missing.sort_by_key(|it| it.at_ms);
     let mut out = Vec::new();
     for it in &missing {
-        // Without the lock, a remote key may have an earlier value, on which operations would have other effects.
         let has_lock = state.lock(it.lock).is_some();
+        // A step continues only the one before it. Otherwise the relocation takes its images.
+        if (keeps_bundle || !has_lock) && steps_after(it).is_some() {
+            continue;
+        }
+        // Without the lock, a remote key may have an earlier value, on which operations would have other effects.
         let changes = encode::changes(&it.changes).filter(|it| has_lock || is_image(it));
         changes.for_each(|it| encode::encode(&it, &mut out));
     }
@@ -128,9 +162,7 @@ fn changes(main: &State, lender: u16, state: &State) -> Vec<u8> {
 /// The warning if one of the two logs ends before loans that the other has completed.
 pub(super) fn gap(main: &State, lender: u16, state: &State, is_one_moment: bool) -> Option<String> {
     let forgotten = main.last_forgotten(lender);
-    let known = returns_to(main, lender)
-        .map(|it| it.lock.serial)
-        .fold(forgotten, u64::max);
+    let known = main.last_returned(lender);
     let held = || state.locks().values().map(|lock| lock.name.serial);
     // Locks end in any order, so one before the last forgotten one may have ended or not.
     let may_have_ended = |serial| {

@@ -412,8 +412,8 @@ impl Recovery {
     }
 
     /// Replaces the contents by those of another node's replica, whose log is [applied](Self::apply_all). They end
-    /// after the log of this one, so that a snapshot of them supersedes it.
-    pub fn replace_by(&mut self, other: Recovery, replica: u64) {
+    /// after the log of this one, so that a snapshot of them supersedes it. Returns the former contents.
+    pub fn replace_by(&mut self, other: Recovery, replica: u64) -> Recovery {
         let applied = AppliedState {
             index: other.applied.index.max(self.log.last() + 1),
             ..other.applied
@@ -424,13 +424,14 @@ impl Recovery {
             commit: applied.index,
         };
         let log = Log::new(other.log.members().clone(), applied.index, applied.term);
-        *self = Recovery {
+        let new = Recovery {
             replica,
             applied,
             state,
             log,
             ..other
         };
+        std::mem::replace(self, new)
     }
 
     /// The description of a snapshot of the store, as that of `replica`.

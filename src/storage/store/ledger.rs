@@ -99,6 +99,14 @@ impl State {
         self.forgotten.get(&lender).copied().unwrap_or(0)
     }
 
+    /// The highest serial of a lender whose return is in the outbox, or has left it.
+    pub fn last_returned(&self, lender: u16) -> u64 {
+        let pending = self.outbox.keys().filter(|it| it.0 == lender);
+        pending
+            .map(|it| it.1.serial)
+            .fold(self.last_forgotten(lender), u64::max)
+    }
+
     /// Whether it includes the beginning and the end of a lock. A deposed leader may know of neither.
     pub fn has_ended(&self, name: LockName) -> bool {
         self.last_serial >= name.serial && self.lock(name).is_none()

@@ -261,3 +261,81 @@ def a_recovery_in_place_names_what_is_lost_and_saves_the_keys_of_a_move(tmp_path
         check(0 < main.call("DBSIZE") < len(moves.KEYS), "no key or every key is in its shard")
         tool(*re.search(r"marline (import .*)", outputs[0])[1].split())
         moves.check_keys(main)
+
+
+def recover_in_place(kept, reports, *options):
+    """Recovers and starts stopped nodes, and runs the printed imports. Returns the plan."""
+    for node in kept:
+        report(node, reports)
+    plan = tool("recover", "--plan", reports, *options)
+    output = "".join(tool("recover", "--apply", node.data, reports, *options) for node in kept)
+    for node in kept:
+        node.launch()
+    eventually(lambda: all(it.is_ready() for it in kept), "the recovered nodes are not ready", 60)
+    for command in re.findall(r"marline (import .*)", output):
+        tool(*command.split())
+    return plan
+
+
+def spread_over(cluster):
+    """Spreads the prefix of `moves`. Returns the nodes of each shard."""
+    first = cluster.nodes[0]
+    moves.move(first, "SPREAD", moves.PREFIX, "FORCE")
+    return nodes_of_shards(cluster)
+
+
+def nodes_of_shards(cluster):
+    wait_for_replicas(cluster.nodes[0])
+    numbered = {number_of(node): node for node in cluster.nodes}
+    return [{numbered[number] for number in it} for it in placements(cluster.nodes[0])]
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=240)
+def a_list_stays_whole_if_its_only_remaining_replica_has_failed_during_the_copy(tmp_path):
+    elements = [b"%d" % number + bytes(300) for number in range(12_000)]
+    with containers(5, LIMIT_MEBIBYTES) as places, Cluster((), places) as cluster:
+        shards, first = spread_over(cluster), cluster.nodes[0]
+        keys = (f"list:{number}" for number in range(1000))
+        # The 15 added shards divide the slots.
+        targets = ((key, shards[1 + first.call("CLUSTER", "KEYSLOT", key) * 15 // 16384]) for key in keys)
+        key, target = next(it for it in targets if 0 < len(it[1] & shards[0]) < 3)
+        failed, other = min(target & shards[0], key=number_of), min(shards[0] - target, key=number_of)
+        equal(other.call("RPUSH", key, *elements), len(elements))
+        moves.set_rate(other, 200_000)
+        before = int(re.search(rb"used_memory_dataset:(\d+)", failed.call("INFO", "memory"))[1])
+        moves.request(other, "SPREAD", "list:", "FORCE")
+
+        def has_a_part():
+            return int(re.search(rb"used_memory_dataset:(\d+)", failed.call("INFO", "memory"))[1]) > before + MEBIBYTE
+
+        eventually(has_a_part, "the list is not copied", 60)
+        failed.kill()
+        moves.finish(other)
+        for node in cluster.running():
+            node.kill()
+        recover_in_place([it for it in cluster.nodes if it is failed or it not in target], tmp_path / "reports")
+        equal(other.call("LLEN", key), len(elements))
+        check(other.call("LRANGE", key, 0, -1) == elements, "the list has other elements")
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=240)
+def indexes_users_and_functions_outlast_all_replicas_of_main(tmp_path):
+    with containers(5, LIMIT_MEBIBYTES) as places, Cluster((), places) as cluster:
+        lost = spread_over(cluster)[0]
+        kept = [it for it in cluster.nodes if it not in lost]
+        with kept[0].connect() as client:
+            equal(client.call("FUNCTION", "LOAD", LIBRARY.format(1, 7)), b"lib1")
+            equal(client.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+get"), "OK")
+            for words in ("SELECT 3", "FT.CREATE docs SCHEMA n TAG", "FT.ALIASADD alias docs"):
+                equal(client.call(*words.split()), "OK")
+            equal(set(client.pipeline([("HSET", key, "n", 1) for key in moves.KEYS])), {1})
+        for node in cluster.nodes:
+            node.kill()
+        plan = recover_in_place(kept, tmp_path / "reports", "--incomplete")
+        with kept[0].connect() as client:
+            equal(client.call("FCALL", "f1", 0), 7)
+            contains(client.call("ACL", "USERS"), b"app")
+            equal(client.call("SELECT", 3), "OK")
+            check(client.call("DBSIZE") > 0, "no key remains")
+            equal(client.call("FT.SEARCH", "alias", "@n:{1}", "LIMIT", 0, 0), [client.call("DBSIZE")])
+        contains(plan, 'shard 0 gets these indexes and aliases from other shards: "alias", "docs"')

@@ -39,6 +39,7 @@ mod power;
 mod races;
 mod readiness;
 mod recover;
+mod recover_in_moves;
 mod recover_in_place;
 mod repair;
 mod scale;

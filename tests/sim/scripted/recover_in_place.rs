@@ -26,7 +26,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 const OLD_KEYS: usize = 120;
 
 /// The files of the stopped members, by node.
-type Remaining = BTreeMap<usize, Files>;
+pub(super) type Remaining = BTreeMap<usize, Files>;
 
 /// Six nodes with the keys `old:N` in `main`, and three further shards. A move takes a dozen steps.
 fn cluster(seed: u64) -> World {
@@ -45,7 +45,7 @@ fn cluster(seed: u64) -> World {
     play_in(world, "rebalanced within 60 s\nreplicas are equal")
 }
 
-fn run_move(world: &mut World, node: usize, words: &str) {
+pub(super) fn run_move(world: &mut World, node: usize, words: &str) {
     assert_eq!(world.request(node, &format!("CLUSTER {words}")), "OK");
     moves::finish(world);
 }
@@ -95,7 +95,7 @@ fn shared(remaining: &Remaining) -> Option<&Arc<Keyring>> {
     Some(&remaining.values().next()?.keys.as_ref()?.keyring)
 }
 
-fn plan(remaining: &Remaining) -> Result<Recovery, String> {
+pub(super) fn plan(remaining: &Remaining) -> Result<Recovery, String> {
     let (keyrings, mut reports) = (Vec::from_iter(shared(remaining).cloned()), Vec::new());
     for files in remaining.values() {
         for name in report::create(files, shared(remaining))? {

@@ -12,6 +12,7 @@ use crate::directory::opening;
 use crate::directory::recover::apply::{self, Applied};
 use crate::directory::recover::plan::{Plan, Remains};
 use crate::directory::recover::report;
+use crate::directory::recover::strays::PARTIAL_PREFIX;
 use crate::disk::encryption::Keyring;
 use crate::disk::real::Lock;
 use crate::tools::history::time;
@@ -258,9 +259,16 @@ fn apply_plan(line: &CommandLine, shared: Option<&Arc<Keyring>>) -> Result<(), S
             .matches
             .opt_str("backup-keys")
             .or(line.matches.opt_str("encryption-keys"));
+        let (keys, moment) = match name.starts_with(PARTIAL_PREFIX) {
+            true => ("an interrupted copy of keys", "After all other imports"),
+            false => (
+                "keys that a move has given to other shards",
+                "When the cluster runs",
+            ),
+        };
         print(&format!(
-            "this node had keys that a move has given to other shards. When the cluster runs, and before the application \
-             does, import this file and remove it: marline import --no-overwrite{} {} {}",
+            "this node had {keys}. {moment}, and before the application starts, import this file and \
+             remove it: marline import --no-overwrite{} {} {}",
             keyring.map_or(String::new(), |it| format!(
                 " --encryption-keys {}",
                 word(&it)

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   recovering               exists since the report: no node starts here
+//!   backups/strays-…-earlier the keys that only an earlier replica has, which the next steps replace
 //!   map := the new one       from now on the recovery cannot be cancelled, and no other plan is applied
 //!   identity                 if the cluster has further shards
 //!   backups/strays-…         the keys that belong to other shards by the latest layout
@@ -18,14 +19,14 @@ use std::sync::Arc;
 
 use super::plan::{Plan, empty_shard};
 use super::report::{self, Report};
-use super::strays::Strays;
+use super::strays::{StrayFile, Strays};
 use super::{FORMER_KEY, add_shards, has_data, load_member, unchanged, write_snapshot};
 use crate::command::encode::encode_op;
 use crate::directory::files::{Files, RECOVERED, RECOVERING};
-use crate::directory::loading::Stored;
+use crate::directory::identity;
+use crate::directory::loading::{self, Stored};
 use crate::directory::map_file::{self, put_text};
-use crate::directory::relocation::Relocation;
-use crate::directory::{identity, settlement};
+use crate::directory::relocation::{self, Relocation};
 use crate::disk::DIRECTORY;
 use crate::disk::encryption::Keyring;
 use crate::shard::recovery::Recovery;
@@ -39,7 +40,8 @@ const CHANGES_BYTES_MAX: usize = 500 << 20;
 pub struct Applied {
     /// Its number.
     pub node: NodeId,
-    /// The names of its backups with [strays](super::strays), also that of the previous recovery.
+    /// The names of its backups with [strays](super::strays), also those of the previous recovery, in the order of
+    /// their imports.
     pub strays: Vec<String>,
     /// Whether it had applied the plan before and had a later report, which is now cancelled.
     pub has_cancelled: bool,
@@ -88,24 +90,51 @@ pub fn apply(plan: &Plan, files: &Files, shared: Option<&Arc<Keyring>>) -> Resul
             let mut takeover = Takeover::load(plan, files, node)?;
             if !(has_begun && takeover.is_logged()) {
                 takeover.check(own)?;
-                takeover.write(files, own, shared.map(|it| &**it))?;
+                let keyring = shared.map(|it| &**it);
+                let relocation = plan.relocation()?;
+                let strays = relocation
+                    .as_ref()
+                    .map(|it| strays_of(plan, it, files, keyring));
+                if let Some(strays) = &strays
+                    && own.replicas.values().any(|it| plan.is_earlier(it))
+                {
+                    takeover.save_earlier(own, strays)?;
+                    takeover = Takeover::load(plan, files, node)?;
+                }
+                takeover.write(files, own, keyring, strays)?;
             }
             takeover.log(files).map_err(failed)?;
             files.disk.rename(RECOVERING, RECOVERED).map_err(failed)?;
         }
     }
     files.disk.sync(DIRECTORY).map_err(failed)?;
-    let names = [plan.former.cluster, plan.map.cluster].map(Strays::name);
-    let backups = files.backups.list().map_err(failed)?.into_iter();
-    let strays = backups
-        .map(|it| it.name)
-        .filter(|it| names.contains(it))
+    let backups = files.backups.list().map_err(failed)?;
+    let names = StrayFile::ALL
+        .into_iter()
+        .flat_map(|it| [it.name(plan.map.cluster), it.name(plan.former.cluster)]);
+    let strays = names
+        .filter(|name| backups.iter().any(|it| it.name == *name))
         .collect();
     Ok(Applied {
         node,
         strays,
         has_cancelled,
     })
+}
+
+fn strays_of<'s>(
+    plan: &Plan,
+    relocation: &'s Relocation,
+    files: &'s Files,
+    keyring: Option<&'s Keyring>,
+) -> Strays<'s> {
+    Strays {
+        relocation,
+        files,
+        cluster: plan.map.cluster,
+        format: plan.format,
+        keyring,
+    }
 }
 
 impl<'p> Takeover<'p> {
@@ -151,6 +180,20 @@ impl<'p> Takeover<'p> {
             }
         }
         Ok(())
+    }
+
+    /// Saves the strays of the earlier replicas. That applies entries which the latest logs may have replaced, so the
+    /// directory has to be loaded again.
+    fn save_earlier(self, own: &Report, strays: &Strays<'_>) -> Result<(), String> {
+        let mut shards = self.stored.shards;
+        shards.retain(|it| {
+            own.replicas
+                .get(&it.number())
+                .is_some_and(|it| self.plan.is_earlier(it))
+        });
+        loading::apply_all(&mut shards).map_err(unchanged)?;
+        relocation::show_hidden(&mut shards);
+        strays.save(StrayFile::Earlier, &shards).map_err(failed)
     }
 
     /// Brings each replica to the last entry of its shard, or makes it an empty one.
@@ -211,15 +254,19 @@ impl<'p> Takeover<'p> {
         files: &Files,
         own: &Report,
         shared: Option<&Keyring>,
+        strays: Option<Strays<'_>>,
     ) -> Result<(), String> {
         let plan = self.plan;
         self.catch_up().map_err(unchanged)?;
         let (mut shards, mut changes) = (plan.outlines()?, plan.changes.clone());
         self.exchange(&mut shards);
-        let relocation = Relocation::of(&shards);
-        settlement::apply_changes(&changes, &mut shards);
-        let strays = relocation.as_ref().map(|it| Strays::of(it, &shards));
-        strays.iter().for_each(|it| it.add_changes(&mut changes));
+        relocation::apply_changes(&changes, &mut shards);
+        if let Some(strays) = &strays {
+            relocation::show_hidden(&mut shards);
+            for (shard, more) in strays.relocation.local_changes(&shards) {
+                changes.entry(shard).or_default().extend(more);
+            }
+        }
         changes.insert(META, self.meta_changes());
         changes.retain(|shard, _| self.replicas.contains_key(shard));
         if self.record.len() + changes.values().map(Vec::len).sum::<usize>() > CHANGES_BYTES_MAX {
@@ -230,11 +277,9 @@ impl<'p> Takeover<'p> {
         self.begin(files, own, shared).map_err(failed)?;
         if let Some(strays) = strays {
             // Every voter saves them: any other one may be lost before their import.
-            let is_own = |shard| self.replicas.contains_key(&shard);
-            let name = Strays::name(plan.map.cluster);
-            strays
-                .save(is_own, (files, &name), (plan.format, shared))
-                .map_err(failed)?;
+            for file in [StrayFile::Latest, StrayFile::Partial] {
+                strays.save(file, &shards).map_err(failed)?;
+            }
         }
         self.exchange(&mut shards);
         self.take_over(files, &changes).map_err(failed)

@@ -26,6 +26,7 @@ use super::unchanged;
 use crate::command::codec::Encoded;
 use crate::command::layout::Layout;
 use crate::command::ranges::MAIN;
+use crate::directory::definitions::MissingDefinitions;
 use crate::directory::relocation::{self, Relocation};
 use crate::directory::settlement::{self, Settlement};
 use crate::disk::header::MOVES_FORMAT;
@@ -35,6 +36,10 @@ use crate::shard::state::SOLE_REPLICA;
 use crate::store::HashSeed;
 use crate::topology::growth::Growth;
 use crate::topology::map::{META, Map, NodeId, Placement, ReplicaId};
+
+/// Version of the rules by which each node computes its part of a relocation. It is part of the cluster id, so that
+/// releases which would write different entries never form one cluster.
+const RELOCATION_RULES: u8 = 2;
 
 /// The remaining replicas of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,10 +76,12 @@ pub struct Plan {
     pub warnings: Vec<String>,
     /// The reports of the former cluster, by member.
     pub(super) reports: BTreeMap<NodeId, Report>,
-    /// By shard: the changes that end its loans.
+    /// By shard: the changes that end its loans, and the definitions that `main` lacks.
     pub(super) changes: BTreeMap<u16, Vec<u8>>,
     /// Format version of the logs.
     pub(super) format: u16,
+    /// Whether it has a [relocation](Self::relocation).
+    is_relocating: bool,
 }
 
 impl Plan {
@@ -107,6 +114,7 @@ impl Plan {
                 .map(|it| it.format)
                 .max()
                 .unwrap_or_default(),
+            is_relocating: false,
             former,
             reports,
         };
@@ -153,6 +161,37 @@ impl Plan {
             None => empty_shard(number, HashSeed(0, 0)),
         };
         self.groups.range(..META).map(outline).collect()
+    }
+
+    /// Whether a replica lacks entries of the latest log of its shard, which has keys.
+    pub(super) fn is_earlier(&self, replica: &Replica) -> bool {
+        let shard = replica.part.shard;
+        let source = self.groups.get(&shard).and_then(|it| it.source.as_ref());
+        shard != META && source.is_some_and(|it| it.part.applied != replica.part.applied)
+    }
+
+    /// The places of the keys, if a shard is lost or has missed a step of a move.
+    pub(super) fn relocation(&self) -> Result<Option<Relocation>, String> {
+        let replicas = self.reports.values().flat_map(|it| it.replicas.values());
+        let earlier = replicas
+            .filter(|it| self.is_earlier(it))
+            .map(Replica::outline);
+        let earlier = earlier.collect::<Result<Vec<_>, _>>()?;
+        Ok(Relocation::of(&self.outlines()?, &self.changes, &earlier))
+    }
+
+    /// The layout of the new cluster.
+    ///
+    /// # Errors
+    /// A ledger is malformed.
+    pub fn layout(&self) -> Result<Arc<Layout>, String> {
+        let first_shards = self
+            .map
+            .growth
+            .as_ref()
+            .map_or(self.map.shards, |it| it.first_shards);
+        let latest = relocation::latest_layout(&self.outlines()?).cloned();
+        Ok(latest.unwrap_or_else(|| Arc::new(Layout::first(first_shards))))
     }
 
     fn replicas(&self, shard: u16) -> impl Iterator<Item = &Replica> {
@@ -292,18 +331,25 @@ impl Plan {
         let mut shards = self.outlines()?;
         self.changes = Settlement::of(&shards, false).changes;
         self.warnings = self.partial_units(&shards);
-        let relocation = Relocation::of(&shards);
-        settlement::apply_changes(&self.changes, &mut shards);
-        if let Some(relocation) = relocation {
-            let mut behind = relocation.behind(&shards);
-            behind.retain(|it| self.groups[it].source.is_some());
+        if let Some(relocation) = self.relocation()? {
             self.warnings
-                .extend((!behind.is_empty()).then(|| relocation::warning(&behind)));
-        } else if let Some(growth) = &self.map.growth {
+                .extend(relocation.warnings(&self.lost_shards()));
+            self.is_relocating = true;
+        }
+        relocation::apply_changes(&self.changes, &mut shards);
+        if self.map.growth.is_some() && relocation::latest_layout(&shards).is_none() {
             // Only a layout shows in a backup that the added shards own no slots.
-            let layout = Arc::new(Layout::first(growth.first_shards));
             self.changes
-                .insert(MAIN, relocation::layout_changes(&layout));
+                .insert(MAIN, relocation::layout_changes(&self.layout()?));
+        }
+        if self.groups[&MAIN].remains != Remains::Majority
+            && let Some(missing) = MissingDefinitions::of(&shards)
+        {
+            self.changes
+                .entry(MAIN)
+                .or_default()
+                .extend(missing.changes);
+            self.warnings.push(missing.warning);
         }
         Ok(())
     }
@@ -337,6 +383,9 @@ impl Plan {
             .values()
             .for_each(|it| hasher.write(&it.encode()));
         self.changes.values().for_each(|it| hasher.write(it));
+        if self.is_relocating {
+            hasher.write_u8(RELOCATION_RULES);
+        }
         hasher.finish()
     }
 }

@@ -42,7 +42,7 @@ pub struct Replica {
     pub committed: u64,
     /// The end of its log.
     pub tail: Tail,
-    /// Its layout, locks and outbox, as blocks of a snapshot.
+    /// Its layout, locks, outbox and search indexes, as blocks of a snapshot.
     ledger: Vec<Key>,
 }
 
@@ -147,6 +147,7 @@ impl Report {
             }
             let (last, committed) = (shard.last_entry(), shard.applied().index);
             loading::apply_all(std::slice::from_mut(shard)).map_err(unchanged)?;
+            let definitions = shard.store_mut().index_blocks();
             let ledger = shard.store().ledger();
             let blocks = ledger.layout_block().into_iter().chain(ledger.blocks());
             let replica = Replica {
@@ -154,7 +155,7 @@ impl Report {
                 last,
                 committed,
                 tail: shard.tail(),
-                ledger: blocks.map(Key::from).collect(),
+                ledger: blocks.chain(definitions).map(Key::from).collect(),
             };
             replicas.insert(shard.number(), replica);
         }

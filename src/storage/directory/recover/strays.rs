@@ -1,14 +1,16 @@
-//! Strays: keys that a recovered shard has, although the latest layout gives them to a shard that lacks them.
+//! Strays: keys that a node has, although the latest layout gives them to a shard that lacks them.
 //!
-//! Both logs end before the step that has moved such a key. The two shards may be on different machines, so the key is
-//! removed from its former owner and saved in a backup, which the operator imports into the running cluster.
+//! The log of that shard is lost, or ends before the step that has moved such a key. The two replicas may be on
+//! different machines, so the key is saved in a backup, which the operator imports into the running cluster.
+//!
+//! Invariant: a key has the same value in the strays of all nodes, so they can be imported in any order. Only
+//! [`StrayFile::Partial`] has further values, and is imported last.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use crate::command::encode;
 use crate::directory::files::Files;
-use crate::directory::relocation::Relocation;
+use crate::directory::relocation::{Fate, Relocation};
 use crate::directory::{backup, restore};
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::write::SnapshotWriter;
@@ -18,70 +20,63 @@ use crate::shard::state::SOLE_REPLICA;
 use crate::store::databases::Databases;
 use crate::store::{HashSeed, Stamp, images};
 
+/// Prefix of the name of [`StrayFile::Partial`].
+pub const PARTIAL_PREFIX: &str = "partial-";
 /// Bytes of the keys that are copied at once.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The misplaced keys of the shards that are behind a move. Those on other nodes are only outlines, without keys.
-pub(super) struct Strays<'s> {
-    relocation: &'s Relocation,
-    shards: &'s [Recovery],
-    /// The shards with strays, the latest first: an import without overwriting keeps the first value of a key.
-    behind: Vec<u16>,
+/// A backup with strays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StrayFile {
+    /// From the latest logs of their shards.
+    Latest,
+    /// From replicas that lack the last entries of their shards.
+    Earlier,
+    /// From the interrupted copy of a large bundle, of which an earlier, whole state remains.
+    Partial,
 }
 
-impl<'s> Strays<'s> {
-    /// The strays of shards to which the outbox is applied.
-    pub(super) fn of(relocation: &'s Relocation, shards: &'s [Recovery]) -> Strays<'s> {
-        let behind = relocation.behind_by_age(shards).into_iter().rev().collect();
-        Strays {
-            relocation,
-            shards,
-            behind,
+impl StrayFile {
+    /// All of them, in the order of their imports.
+    pub const ALL: [StrayFile; 3] = [StrayFile::Latest, StrayFile::Earlier, StrayFile::Partial];
+
+    /// Its name in the recovery into the cluster with this id.
+    pub fn name(self, cluster: u64) -> String {
+        match self {
+            StrayFile::Latest => format!("strays-{cluster:016x}.backup"),
+            StrayFile::Earlier => format!("strays-{cluster:016x}-earlier.backup"),
+            StrayFile::Partial => format!("{PARTIAL_PREFIX}{cluster:016x}.backup"),
         }
     }
+}
 
-    /// The name of the backup for the new cluster with this id.
-    pub(super) fn name(cluster: u64) -> String {
-        format!("strays-{cluster:016x}.backup")
-    }
+/// Writes the backups with the strays of one node.
+pub(super) struct Strays<'s> {
+    pub(super) relocation: &'s Relocation,
+    pub(super) files: &'s Files,
+    /// The id of the new cluster.
+    pub(super) cluster: u64,
+    /// Format version of the logs.
+    pub(super) format: u16,
+    /// Encrypts the backups in place of the node's keyring.
+    pub(super) keyring: Option<&'s Keyring>,
+}
 
-    /// Adds the changes that give each shard the latest layout, and remove the keys of other shards from it.
-    pub(super) fn add_changes(&self, changes: &mut BTreeMap<u16, Vec<u8>>) {
-        if self.behind.is_empty() {
-            return;
-        }
-        for (shard, layout) in self.relocation.layouts(self.shards) {
-            changes.entry(shard).or_default().extend(layout);
-        }
-        for &from in &self.behind {
-            let own = changes.entry(from).or_default();
-            self.relocation
-                .for_each_misplaced(self.shards, from, &mut |db, key, _| {
-                    images::put(db, key, None, own);
-                });
-        }
-    }
-
-    /// Writes the backup with the strays of the chosen shards, unless there are none.
-    pub(super) fn save(
-        &self,
-        is_chosen: impl Fn(u16) -> bool,
-        (files, name): (&Files, &str),
-        (format, keyring): (u16, Option<&Keyring>),
-    ) -> io::Result<()> {
-        let chosen: Vec<u16> = self
-            .behind
-            .iter()
-            .copied()
-            .filter(|&it| is_chosen(it))
-            .collect();
+impl Strays<'_> {
+    /// Writes a backup with the strays of replicas whose hidden keys are shown, unless there are none.
+    pub(super) fn save(&self, file: StrayFile, replicas: &[Recovery]) -> io::Result<()> {
+        let fate = match file {
+            StrayFile::Latest | StrayFile::Earlier => Fate::Moves,
+            StrayFile::Partial => Fate::Spare,
+        };
         let mut part = Recovery::new(0, HashSeed(0, 0)).part(SOLE_REPLICA);
-        part.applied.at_ms = self.shards.iter().map(Recovery::at_ms).max().unwrap_or(0);
-        for &from in &chosen {
+        for replica in replicas {
+            let before = part.keys;
             self.relocation
-                .for_each_misplaced(self.shards, from, &mut |_, _, missing| {
-                    part.keys += u64::from(missing.is_some());
-                });
+                .for_each(replica, fate, &mut |_, _, _| part.keys += 1);
+            if part.keys > before {
+                part.applied.at_ms = part.applied.at_ms.max(replica.at_ms());
+            }
         }
         if part.keys == 0 {
             return Ok(());
@@ -90,13 +85,14 @@ impl<'s> Strays<'s> {
             shards: 1,
             parts: vec![part],
         };
-        let mut writer = backup::create(files, name, &meta, None, format, keyring)?;
-        for from in chosen {
+        let name = file.name(self.cluster);
+        let mut writer = backup::create(self.files, &name, &meta, None, self.format, self.keyring)?;
+        for replica in replicas {
             let (mut batch, mut written) = (Vec::new(), Ok(()));
-            let seed = self.shards[usize::from(from)].store().seed();
+            let seed = replica.store().seed();
             self.relocation
-                .for_each_misplaced(self.shards, from, &mut |db, key, missing| {
-                    if let Some((_, entry)) = missing.filter(|_| written.is_ok()) {
+                .for_each(replica, fate, &mut |db, key, entry| {
+                    if written.is_ok() {
                         images::put(db, key, Some(entry), &mut batch);
                     }
                     if batch.len() >= BATCH_BYTES {

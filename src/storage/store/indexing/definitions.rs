@@ -54,7 +54,7 @@ impl Databases {
     }
 
     /// The committed definitions as blocks of a snapshot.
-    pub(in crate::store) fn index_blocks(&mut self) -> Vec<Vec<u8>> {
+    pub(crate) fn index_blocks(&mut self) -> Vec<Vec<u8>> {
         let mut blocks = Vec::new();
         for db in 0..self.stores.len() as u8 {
             for command in self.committed_catalog(db).commands() {
