@@ -78,6 +78,8 @@ spec:
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: DOMAIN, value: marline-nodes.$(NAMESPACE).svc}
+            # "::" if the pods have IPv6 addresses.
+            - {name: MARLINE_BIND, value: 0.0.0.0}
             - {name: MARLINE_ANNOUNCE, value: "$(POD).$(DOMAIN):8001"}
             # Further pods join through these three.
             - {name: MARLINE_CLUSTER, value: "marline-0.$(DOMAIN):8001,marline-1.$(DOMAIN):8001,marline-2.$(DOMAIN):8001"}

@@ -21,6 +21,7 @@ import urllib.error
 import urllib.request
 
 from support.containers import IMAGE_ENVIRONMENT, Machine
+from support.harness import run
 from support.hosts import address
 
 # Seconds between two looks at the API server, and at a container.
@@ -46,9 +47,10 @@ class Pod:
         self.kubelet, self.api, self.manifest, self.spec = kubelet, kubelet.api, manifest, manifest["spec"]
         self.name, self.uid = manifest["metadata"]["name"], manifest["metadata"]["uid"]
         self.machine, self.prefix = machine, kubelet.hosts.prefix(machine)
+        self.ip = kubelet.assign_address(machine)
         self.home = kubelet.home / f"{self.name}.{machine}"
         self.home.mkdir()
-        self.process, self.status, self.secrets, self.is_deleted = None, None, {}, threading.Event()
+        self.process, self.status, self.projected, self.is_deleted = None, None, {}, threading.Event()
 
     def log(self):
         return "".join(file.read_text(errors="replace") for file in self.home.glob("log"))
@@ -68,21 +70,24 @@ class Pod:
     def group(self):
         return self.spec["securityContext"]["fsGroup"]
 
-    def project_secrets(self):
-        """Writes the volumes with Secrets. Their files are links, which change together."""
-        for volume in (it for it in self.spec["volumes"] if "projected" in it):
-            files = {}
-            for source in volume["projected"]["sources"]:
+    def project_volumes(self):
+        """Writes the volumes with Secrets and ConfigMaps. Their files are links, which change together."""
+        for volume in (it for it in self.spec["volumes"] if "projected" in it or "configMap" in it):
+            files, origin = {}, volume.get("projected") or volume["configMap"]
+            if "configMap" in volume:
+                data = self.api.get(f"configmaps/{origin['name']}").get("data", {})
+                files = {key: text.encode() for key, text in data.items()}
+            for source in origin.get("sources", []):
                 data = self.api.get(f"secrets/{source['secret']['name']}")["data"]
                 files |= {it["path"]: base64.b64decode(data[it["key"]]) for it in source["secret"]["items"]}
-            if self.secrets.get(volume["name"]) == files:
+            if self.projected.get(volume["name"]) == files:
                 continue
-            self.secrets[volume["name"]], root = files, self.volume(volume["name"])
+            self.projected[volume["name"]], root = files, self.volume(volume["name"])
             version = root / f"..{time.time_ns()}"
             version.mkdir(0o755)
             for name, data in files.items():
                 (version / name).write_bytes(data)
-                (version / name).chmod(volume["projected"]["defaultMode"])
+                (version / name).chmod(origin["defaultMode"])
                 with contextlib.suppress(FileExistsError):
                     (root / name).symlink_to(f"..data/{name}")
             (root / "..next").symlink_to(version.name)
@@ -113,7 +118,7 @@ class Pod:
     def report(self, phase, is_ready=False):
         if self.status == (phase, is_ready):
             return
-        self.status, ip = (phase, is_ready), address(self.machine)
+        self.status, ip = (phase, is_ready), self.ip
         ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now()}
         status = {"phase": phase, "podIP": ip, "podIPs": [{"ip": ip}], "conditions": [ready]}
         self.api.call("PATCH", f"pods/{self.name}/status", {"metadata": {"uid": self.uid}, "status": status})
@@ -121,7 +126,8 @@ class Pod:
     def passes(self, container, probe):
         target = probe["httpGet"]
         port = next(it["containerPort"] for it in container["ports"] if it["name"] == target["port"])
-        url = f"{target['scheme'].lower()}://{address(self.machine)}:{port}{target['path']}"
+        host = f"[{self.ip}]" if ":" in self.ip else self.ip
+        url = f"{target['scheme'].lower()}://{host}:{port}{target['path']}"
         try:
             OPENER.open(url, timeout=probe["timeoutSeconds"]).close()
         except OSError as error:
@@ -140,7 +146,7 @@ class Pod:
                 due["secrets"] = time.monotonic() + 5
                 # A pod keeps the files of a Secret that is deleted.
                 with contextlib.suppress(urllib.error.HTTPError):
-                    self.project_secrets()
+                    self.project_volumes()
             for kind, probe in probes.items():
                 if time.monotonic() < due[kind]:
                     continue
@@ -152,18 +158,32 @@ class Pod:
                 if kind == "readinessProbe" and (has_failed or not failures[kind]):
                     self.report("Running", not has_failed)
 
+    def initialize(self, container):
+        """Runs an init container until it ends or the pod is deleted."""
+        with self.kubelet.published(self, container, self.start(container)):
+            while self.process.poll() is None and not self.is_deleted.is_set():
+                try:
+                    self.process.wait(2 * INTERVAL)
+                except subprocess.TimeoutExpired:
+                    with contextlib.suppress(urllib.error.HTTPError):
+                        self.project_volumes()
+        self.process.terminate()
+        return self.process.wait(self.spec["terminationGracePeriodSeconds"])
+
     def run_containers(self):
         """Returns the exit code. A container is not restarted, because none is expected to end by itself."""
         self.report("Pending")
-        self.project_secrets()
+        self.project_volumes()
         for container in self.spec.get("initContainers", []):
-            self.start(container)
-            if self.process.wait():
-                return self.process.returncode
+            code = self.initialize(container)
+            if self.is_deleted.is_set():
+                return 0
+            if code:
+                return code
         (container,) = self.spec["containers"]
         prefix = self.start(container)
-        self.kubelet.publish(self, prefix)
-        self.watch(container)
+        with self.kubelet.published(self, container, prefix):
+            self.watch(container)
         if self.process.poll() is None and not self.kubelet.is_closed.is_set():
             if hook := container.get("lifecycle", {}).get("preStop"):
                 subprocess.run([*prefix, *hook["exec"]["command"]], check=True)
@@ -183,7 +203,8 @@ class Pod:
 class Kubelet:
     """Runs the pods that the scheduler has placed, except those whose names are in `held`."""
 
-    def __init__(self, api, hosts, home):
+    def __init__(self, api, hosts, home, has_ipv6):
+        self.has_ipv6, self.names = has_ipv6, None
         self.api, self.hosts, self.home, self.image = api, hosts, home, Machine(home, {})
         self.pods, self.held, self.faults, self.threads, self.is_closed = {}, set(), [], [], threading.Event()
         self.machines, self.volumes = itertools.count(1), set()
@@ -191,24 +212,39 @@ class Kubelet:
         self.spawn("kubelet", self.run)
 
     def spawn(self, name, function):
-        def run():
+        def guarded():
             try:
                 function()
             except Exception as error:
                 if not self.is_closed.is_set():
                     self.faults.append(f"{name}: {error!r}")
 
-        self.threads.append(threading.Thread(target=run))
+        self.threads.append(threading.Thread(target=guarded))
         self.threads[-1].start()
 
-    def publish(self, pod, prefix):
-        """Writes the programs that stand for `kubectl exec` of a pod, and of its Deployment."""
-        names = [pod.name]
-        if digest := pod.manifest["metadata"]["labels"].get("pod-template-hash"):
+    def assign_address(self, machine):
+        """Returns the address of the pod in this network namespace."""
+        if not self.has_ipv6:
+            return address(machine)
+        inside, own, hub = self.hosts.prefix(machine), f"fd77:{machine}::1", f"fd77:{machine}::2"
+        run("ip", "addr", "add", f"{hub}/64", "dev", f"node{machine}", "nodad")
+        run(*inside, "ip", "-4", "addr", "flush", "dev", "hub")
+        run(*inside, "ip", "addr", "add", f"{own}/64", "dev", "hub", "nodad")
+        run(*inside, "ip", "-6", "route", "add", "default", "via", hub)
+        return own
+
+    @contextlib.contextmanager
+    def published(self, pod, container, prefix):
+        """Provides the programs that stand for `kubectl exec` of a running container, and of its Deployment."""
+        is_default = container in pod.spec["containers"]
+        names = [pod.name if is_default else f"{pod.name}.{container['name']}"]
+        if is_default and (digest := pod.manifest["metadata"]["labels"].get("pod-template-hash")):
             names.append(f"deploy/{pod.name.partition(f'-{digest}')[0]}")
         for name in names:
             (pod.home / "exec").write_text(f'exec {shlex.join(prefix)} "$@"\n')
             os.rename(pod.home / "exec", self.home / "exec" / name)
+        yield
+        (self.home / "exec" / names[0]).unlink(missing_ok=True)
 
     def provision(self):
         for claim in self.api.get("persistentvolumeclaims")["items"]:
@@ -222,14 +258,17 @@ class Kubelet:
 
     def write_names(self):
         """Publishes the pods of the headless Services, as the control plane lists them."""
-        names = {}
+        names = {"localhost": "127.0.0.1"}
         for service, endpoint in self.api.endpoints():
             if "hostname" in endpoint:
                 name = f"{endpoint['hostname']}.{service}.{self.api.namespace}.svc"
-                names[name] = int(endpoint["addresses"][0].split(".")[2])
-        if names != self.hosts.names:
-            self.hosts.names = names
-            self.hosts.write_names()
+                names[name] = endpoint["addresses"][0]
+        if names != self.names:
+            self.names = names
+            # The file is not emptied first, because nodes read it at any time.
+            with open(self.hosts.home / "hosts", "r+") as file:
+                file.write("".join(f"{ip} {name}\n" for name, ip in names.items()))
+                file.truncate()
 
     def run(self):
         while not self.is_closed.wait(INTERVAL):

@@ -28,8 +28,17 @@ CONTROLLERS = (
 # The API server cannot pass kubectl exec on to the stand-in.
 KUBECTL = """#!/bin/bash
 [ "$1" = exec ] || exec {kubectl} "$@"
-if [ "$2" = -i ]; then shift; else exec < /dev/null; fi
-[ "$3" = -- ] && exec sh {home}/exec/"$2" "${{@:4}}"
+while shift && [ "$1" != -- ]; do
+    case "$1" in
+        -i) has_input=yes ;;
+        -c) container=".$2"; shift ;;
+        --namespace=shop) ;;
+        -*) exit 2 ;;
+        *) pod="$1" ;;
+    esac
+done
+[ "$has_input" ] || exec < /dev/null
+exec sh {home}/exec/"$pod$container" "${{@:2}}"
 """
 
 
@@ -91,13 +100,16 @@ class Kubernetes:
             streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
             self.processes.append(subprocess.Popen(command, cwd=self.home, **streams))
 
-    def start(self, zones, labels_pods):
+    def start(self, zones, labels_pods, has_ipv6):
+        own, services = ("fd77::1", "fd96::/112") if has_ipv6 else ("10.77.0.1", "10.96.0.0/16")
+        if has_ipv6:
+            pathlib.Path("/proc/sys/net/ipv6/conf/all/forwarding").write_text("1")
         run("openssl", "genrsa", "-out", self.home / "key", 2048)
         (self.home / "tokens").write_text(f"{TOKEN},admin,1,system:masters\n")
         self.launch(program("etcd"), "--unsafe-no-fsync")
         options = f"""--etcd-servers http://127.0.0.1:2379 --cert-dir . --token-auth-file tokens
-            --bind-address 127.0.0.1 --advertise-address 10.77.0.1 --endpoint-reconciler-type none
-            --service-cluster-ip-range 10.96.0.0/16 --service-account-issuer test --service-account-key-file key
+            --bind-address 127.0.0.1 --advertise-address {own} --endpoint-reconciler-type none
+            --service-cluster-ip-range {services} --service-account-issuer test --service-account-key-file key
             --service-account-signing-key-file key --disable-admission-plugins TaintNodesByCondition
             --feature-gates PodTopologyLabelsAdmission={labels_pods}"""
         self.launch(program("kube-apiserver"), *options.split())
@@ -114,7 +126,7 @@ class Kubernetes:
             node = {"metadata": {"name": f"machine-{number}", "labels": labels}, "status": status}
             self.api.call("POST", "/api/v1/nodes", node)
         (self.hosts.home / "pods").mkdir()
-        self.kubelet = Kubelet(self.api, self.hosts, self.hosts.home / "pods")
+        self.kubelet = Kubelet(self.api, self.hosts, self.hosts.home / "pods", has_ipv6)
 
     def shell(self, commands, fails=False):
         """Returns the output and the errors of commands. Ends early if a pod has failed."""
@@ -150,11 +162,11 @@ class Kubernetes:
 
 
 @contextlib.contextmanager
-def kubernetes(zones, labels_pods=True):
+def kubernetes(zones, labels_pods=True, has_ipv6=False):
     """One machine for each of the `zones`. `labels_pods`: pods get the zone of their machine, as from version 1.35."""
     with named_hosts(), contextlib.closing(Kubernetes(Hosts.current)) as it:
         try:
-            it.start(zones, labels_pods)
+            it.start(zones, labels_pods, has_ipv6)
             yield it
         except BaseException:
             for log in it.home.glob("*.log"):

@@ -6,6 +6,11 @@ imagePullPolicy: IfNotPresent
 # Names of Secrets.
 imagePullSecrets: []
 
+# Whether nodes and balancers also listen on IPv6 addresses.
+ipv6: false
+# An upgrade is refused while a member is down, unless it changes this value, for example to the current time.
+repair: ""
+
 nodes:
   # At least 3. Change it only with helm, which lets the surplus nodes leave first.
   count: 3

@@ -1,90 +1,32 @@
 """Runs the commands of docs/reference/kubernetes.md. `support.kubernetes` describes what is real."""
 
-import concurrent.futures
 import contextlib
 import json
 import re
-import ssl
-import threading
 import urllib.parse
 import urllib.request
 
+from support.chart import (
+    UPGRADE,
+    ZONES,
+    admin,
+    blocks,
+    connect,
+    counting,
+    members,
+    start_pods,
+    stop_pod,
+    wait_for_backup,
+    wait_for_pods,
+)
 from support.deployment import Error
 from support.harness import check, contains, equal, scenario
 from support.kubernetes import kubernetes
-from support.server import ROOT, Connection
-
-UPGRADE = "helm upgrade marline scripts/packaging/helm --reset-then-reuse-values --wait --timeout 1h"
-ZONES = ("a", "a", "b", "b", "c", "c")
-
-
-def blocks(title):
-    """The code blocks of a section."""
-    section = (ROOT / "docs/reference/kubernetes.md").read_text().split(f"\n## {title}\n")[1].split("\n## ")[0]
-    return re.findall(r"^```sh\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
-
-
-def connect(cluster, has_tls=True):
-    """A client of the Service, with the credentials that the page prints."""
-    password, authority = blocks("Installation")[1].splitlines()
-    cluster.wait(lambda: cluster.addresses("marline"), "the Service leads nowhere")
-    client = Connection(8001, 120, cluster.addresses("marline")[0])
-    if has_tls:
-        tls = ssl.create_default_context(cadata=cluster.shell(authority))
-        client.socket = tls.wrap_socket(client.socket, server_hostname="marline")
-    equal(client.call("PING"), Error("NOAUTH"))
-    equal(client.call("AUTH", "app", cluster.shell(password)), "OK")
-    return client
-
-
-@contextlib.contextmanager
-def counting(cluster):
-    """A client that never reconnects increments a counter. It must get every number once, and no error."""
-    is_done = threading.Event()
-
-    def count(client):
-        value = int(client.call("GET", "counter") or 0)
-        while not is_done.wait(0.05):
-            value += 1
-            equal(client.call("INCR", "counter"), value)
-        equal(client.call("INCR", "counter"), value + 1)
-
-    with connect(cluster) as client, concurrent.futures.ThreadPoolExecutor(1) as pool:
-        counter = pool.submit(count, client)
-        try:
-            yield
-        finally:
-            is_done.set()
-        counter.result()
-
-
-def admin(cluster, command, ordinal=0):
-    command = command.replace("cli ", "cli --timeout 60 ")
-    return cluster.shell(f"kubectl exec marline-{ordinal} -- marline {command}")
-
-
-def members(cluster):
-    """The name of the member in each pod, by ordinal."""
-    lines = re.findall(r"^node \d+ (\w+) marline-(\d+)\.", admin(cluster, "cli cluster map"), re.MULTILINE)
-    equal(len({ordinal for _, ordinal in lines}), len(lines), "number of addresses")
-    return {int(ordinal): name for name, ordinal in lines}
+from support.server import Connection
 
 
 def zones(cluster):
     return sorted(admin(cluster, "cli config get availability-zone", ordinal).split()[1] for ordinal in range(3))
-
-
-def wait_for_pods(cluster, count):
-    def is_settled():
-        pods = cluster.api.get("pods?labelSelector=app.kubernetes.io/name=marline-node")["items"]
-        return len(pods) == len(cluster.addresses("marline-nodes")) == count and all(map(is_ready, pods))
-
-    def is_ready(pod):
-        conditions = {it["type"]: it["status"] for it in pod["status"].get("conditions", [])}
-        return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
-
-    cluster.wait(is_settled, f"there are not {count} ready pods", 100)
-    admin(cluster, "cli --cluster --wait 600")
 
 
 def evict(cluster, pod):
@@ -96,17 +38,6 @@ def evict(cluster, pod):
         equal(error.code, 429, "status")
         return False
     return True
-
-
-def stop_pod(cluster, pod):
-    """Deletes a pod, and keeps its successor from starting."""
-    cluster.kubelet.held.add(pod)
-    cluster.shell(f"kubectl delete pod {pod}")
-
-
-def start_pods(cluster, count):
-    cluster.kubelet.held.clear()
-    wait_for_pods(cluster, count)
 
 
 def restart_nodes(cluster):
@@ -200,21 +131,6 @@ def surplus_nodes_leave_before_their_pods_are_deleted():
             equal(client.call("MGET", *keys), [key.encode() for key in keys])
 
 
-def wait_for_backup(cluster):
-    """Waits for a backup that has begun after this call."""
-
-    def names():
-        return set(re.findall(r"^marline-\w+\.backup$", cluster.shell(listing), re.MULTILINE))
-
-    listing = "kubectl exec deploy/marline-backup -- ls /backups"
-    cluster.shell("kubectl scale deployment marline-backup --replicas=0")
-    pod = cluster.kubelet.latest("marline-backup")
-    cluster.wait(lambda: pod.process.poll() is not None, "the backups do not stop")
-    before = names()
-    cluster.shell("kubectl scale deployment marline-backup --replicas=1")
-    cluster.wait(lambda: names() - before, "there is no new backup")
-
-
 def read_after_rollout(cluster, key):
     cluster.shell("kubectl rollout status deployment marline-balancer")
     wait_for_pods(cluster, 3)
@@ -235,12 +151,12 @@ def data_return_after_an_uninstall_a_lost_majority_and_a_lost_cluster():
         equal((cluster.api.get("secrets/marline-auth")["data"], cluster.api.secret("marline-tls", "ca.crt")), secrets)
         equal(read_after_rollout(cluster, "k"), b"v")
 
-        # Running nodes could get later entries, and the recovery would refuse to drop them.
         stop_pod(cluster, "marline-1")
         stop_pod(cluster, "marline-2")
-        cluster.shell(*blocks("A lost majority"))
+        plan, apply = blocks("A lost majority")
+        cluster.shell(f"{plan.strip()} --lost marline-1,marline-2")
+        cluster.shell(apply)
         start_pods(cluster, 3)
-        cluster.shell(*blocks("Accepting a new cluster"))
         equal(read_after_rollout(cluster, "k"), b"v")
         with connect(cluster) as client:
             equal(client.call("SET", "k", "after the recovery"), "OK")
@@ -248,7 +164,6 @@ def data_return_after_an_uninstall_a_lost_majority_and_a_lost_cluster():
 
         cluster.shell(*blocks("Restoring a backup"))
         wait_for_pods(cluster, 3)
-        cluster.shell(*blocks("Accepting a new cluster"))
         equal(read_after_rollout(cluster, "k"), b"after the recovery")
         wait_for_backup(cluster)
 

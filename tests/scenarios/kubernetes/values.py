@@ -23,6 +23,7 @@ BAD_VALUES = {
     "balancer.count=-1": "/balancer/count",
     "backup.every=daily": "/backup/every",
     "backup.keep=0": "/backup/keep",
+    "ipv6=yes": "/ipv6",
     "image=": "/image",
     "auth.appRules=+@all\nuser other on nopass": "/auth/appRules",
     "tls.enabled=no": "/tls/enabled",

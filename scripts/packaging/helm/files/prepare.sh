@@ -38,7 +38,34 @@ has_left() {
     return 1
 }
 
+# Keeps a former member from starting after a recovery or a restore. Its directory stays until `recover clean`.
+set_aside_if_former() {
+    [ -s /recovery/generation ] || return 0
+    generation="$(cat /recovery/generation)" own=0
+    if [ -s /data/generation ]; then own="$(cat /data/generation)"; fi
+    [ "$own" -lt "$generation" ] || return 0
+    if [ -e "$MARLINE_DATA" ]; then
+        echo "the cluster of this volume was replaced; its directory is now /data/former-$generation"
+        mv -T "$MARLINE_DATA" "/data/former-$generation"
+        sync /data
+    fi
+    echo "$generation" > /data/generation
+    sync /data/generation /data
+}
+
+# The first process of a container ignores signals without a handler.
+trap 'exit 143' TERM
+set_aside_if_former
+if [ -s /recovery/stopped ]; then
+    echo "the node is stopped until recover apply, recover restore or recover cancel"
+    touch /users/waiting
+    while [ -s /recovery/stopped ]; do sleep 1; done
+    rm /users/waiting
+    set_aside_if_former
+fi
+
 if [ -e /data/recover ]; then
+    # Scripts for version 1.0 of the chart request the recovery of a single node with this file.
     # If the recovery fails, the next attempt starts the unchanged node.
     rm /data/recover
     marline recover "$MARLINE_DATA"

@@ -116,6 +116,22 @@ securityContext:
       {{- end }}
 {{- end }}
 
+{{/* The volume `recovery`, with the keys that recovery.yaml describes. */}}
+{{- define "marline.recovery" -}}
+- name: recovery
+  configMap: {name: {{ include "marline.name" . }}-recovery}
+{{- end }}
+
+{{/* A line of a shell script that adds the pinned cluster id to its arguments. */}}
+{{- define "marline.pin" -}}
+if [ -s /recovery/cluster-id ]; then set -- "$@" --cluster-id "$(cat /recovery/cluster-id)"; fi
+{{- end }}
+
+{{/* The option to listen on all addresses. A socket for IPv6 also accepts IPv4. */}}
+{{- define "marline.bind" -}}
+"--bind={{ if .Values.ipv6 }}::{{ else }}0.0.0.0{{ end }}"
+{{- end }}
+
 {{/* The variables with which Marline's tools log in. Arguments: the context, the user. */}}
 {{- define "marline.login" -}}
 - {name: MARLINE_USER, value: {{ last . }}}

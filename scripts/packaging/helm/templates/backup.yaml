@@ -36,15 +36,25 @@ spec:
         - name: backup
           {{- include "marline.container" (list . .Values.backup) | nindent 10 }}
           # Kubernetes sends SIGTERM, and the tool ends cleanly on SIGINT. The signal interrupts the first wait.
-          command: [sh, -c, 'marline "$@" & trap "kill -INT $!" TERM; wait $! || wait $!', marline]
+          command:
+            - sh
+            - -c
+            - |
+              {{ include "marline.pin" . }}
+              marline "$@" & trap "kill -INT $!" TERM; wait $! || wait $!
+            - marline
           args: [backup, --every={{ .Values.backup.every }}, --keep={{ int .Values.backup.keep }}, /backups]
           env:
+            # For the script recover.
+            - {name: KEEP, value: {{ int .Values.backup.keep | quote }}}
             - {name: MARLINE_HOST, value: {{ include "marline.firstNodes" . | quote }}}
             {{- include "marline.login" (list . "backup") | nindent 12 }}
           volumeMounts:
             - {name: backups, mountPath: /backups}
             - {name: secrets, mountPath: /secrets, readOnly: true}
+            - {name: recovery, mountPath: /recovery, readOnly: true}
       volumes:
+        {{- include "marline.recovery" . | nindent 8 }}
         - name: backups
           persistentVolumeClaim: {claimName: {{ $name }}-backups}
         {{- include "marline.secrets" (list . (list "backup-password") (list "ca.crt")) | nindent 8 }}

@@ -9,6 +9,9 @@ metadata:
   labels: {{ $labels }}
 spec:
   clusterIP: None
+  {{- if .Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   publishNotReadyAddresses: true
   selector: {{ $labels }}
   ports:
@@ -35,12 +38,30 @@ spec:
       {{- include "marline.pod" (list . .Values.balancer) | nindent 6 }}
       topologySpreadConstraints:
         {{- include "marline.spread" (list . "balancer") | nindent 8 }}
+      initContainers:
+        - name: wait
+          {{- include "marline.container" (list . .Values.balancer) | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - |
+              trap 'exit 143' TERM
+              while [ -s /recovery/stopped ] || [ -s /recovery/unfinished ]; do sleep 1; done
+          volumeMounts:
+            - {name: recovery, mountPath: /recovery, readOnly: true}
       containers:
         - name: balancer
           {{- include "marline.container" (list . .Values.balancer) | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - |
+              {{ include "marline.pin" . }}
+              exec marline "$@"
+            - marline
           args:
             - balance
-            - --bind=0.0.0.0
+            - {{ include "marline.bind" . }}
             - --port=8001
             - --http-port=8101
             - --nodes={{ include "marline.firstNodes" . }}
@@ -61,6 +82,8 @@ spec:
               exec: {command: [sleep, "5"]}
           volumeMounts:
             - {name: secrets, mountPath: /secrets, readOnly: true}
+            - {name: recovery, mountPath: /recovery, readOnly: true}
       volumes:
+        {{- include "marline.recovery" . | nindent 8 }}
         {{- include "marline.secrets" (list . (list "monitor-password") (list "ca.crt" "tls.crt" "tls.key")) | nindent 8 }}
 {{- end }}

@@ -3,6 +3,7 @@
 {{- $labels := merge (include "marline.labels" (list . "monitoring") | fromYaml) .Values.monitoring.labels | toJson }}
 {{- $service := printf "%s.%s.svc" $name .Release.Namespace }}
 {{- $balancers := printf "%s-balancers.%s.svc" $name .Release.Namespace }}
+{{- $record := empty .Values.ipv6 | ternary "A" "AAAA" }}
 {{- /* The nodes are listed by name: discovery would drop a pod that cannot start, and no alert would fire. */}}
 {{- $targets := list }}
 {{- range until (int .Values.nodes.count) }}
@@ -46,7 +47,7 @@ spec:
     password: {name: {{ include "marline.authSecret" $ | quote }}, key: monitor-password}
   {{- else }}
   dnsSDConfigs:
-    - {names: [{{ $balancers }}], type: A, port: 8101}
+    - {names: [{{ $balancers }}], type: {{ $record }}, port: 8101}
   {{- end }}
   relabelings:
     - {targetLabel: job, replacement: {{ eq $component "node" | ternary $job (print $job "-balancer") | quote }}}
@@ -90,7 +91,7 @@ data:
       {{- if .Values.balancer.count }}
       - job_name: {{ $job }}-balancer
         dns_sd_configs:
-          - {names: [{{ $balancers }}], type: A, port: 8101}
+          - {names: [{{ $balancers }}], type: {{ $record }}, port: 8101}
         {{- if .Values.tls.enabled }}
         scheme: https
         tls_config: {ca_file: ca.crt, server_name: {{ $service }}}

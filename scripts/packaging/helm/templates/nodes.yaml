@@ -41,7 +41,7 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{ $labels }}
-  annotations: {marline/tls: {{ quote .Values.tls.enabled }}}
+  annotations: {marline/tls: {{ quote .Values.tls.enabled }}, marline/repair: {{ toJson .Values.repair | quote }}}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ int .Values.nodes.count }}
@@ -80,22 +80,28 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secrets, mountPath: /secrets, readOnly: true}
+            - {name: recovery, mountPath: /recovery, readOnly: true}
             - {name: users, mountPath: /users}
       containers:
         - name: node
           {{- include "marline.container" (list . .Values.nodes) | nindent 10 }}
-          # The login is for the tools of kubectl exec. The node would take it as the password of the default user.
           command:
             - sh
             - -c
-            - unset MARLINE_PASSWORD_FILE; exec marline --availability-zone "${ZONE:-$MACHINE}" "$@"
+            - |
+              # The login is for the tools of kubectl exec. The node would take it as the password of the default user.
+              unset MARLINE_PASSWORD_FILE
+              # Without a survivor in their list, three empty nodes would create another cluster.
+              if [ -s /recovery/seed ] && [ ! -e "$MARLINE_DATA/map" ]; then
+                  FIRST_NODES="$FIRST_NODES,$(cat /recovery/seed).${MARLINE_HOST#*.}:8001"
+              fi
+              exec marline --cluster "$FIRST_NODES" --availability-zone "${ZONE:-$MACHINE}" "$@"
             - marline
           args:
-            - --bind=0.0.0.0
+            - {{ include "marline.bind" . }}
             - --http-port=8101
             - --http-hosts={{ include "marline.hosts" . }}
             - --announce=$(MARLINE_HOST):8001
-            - --cluster=$(FIRST_NODES)
             - --cluster-secret-file=/secrets/cluster-secret
             - --users=/users/users
             {{- if .Values.tls.enabled }}
@@ -120,8 +126,10 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secrets, mountPath: /secrets, readOnly: true}
+            - {name: recovery, mountPath: /recovery, readOnly: true}
             - {name: users, mountPath: /users, readOnly: true}
       volumes:
+        {{- include "marline.recovery" . | nindent 8 }}
         - name: users
           emptyDir: {medium: Memory}
         {{- $keys := list "cluster-secret" "admin-password" "app-password" "backup-password" "monitor-password" }}

@@ -1,13 +1,20 @@
 {{- $name := include "marline.name" . }}
-# The pods of surplus nodes are deleted only after this job has succeeded. It runs before every upgrade, because a
-# rollback uses the job of the earlier revision.
+{{- /* Later upgrades reuse the values, so only the one that changes `repair` is a repair. */}}
+{{- $last := dig "metadata" "annotations" "marline/repair" "" (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
+{{- $upgrade := .Release.IsInstall | ternary "template" "upgrade" }}
+{{- if and .Values.repair (ne (toJson .Values.repair) $last) }}{{ $upgrade = "repair" }}{{ end }}
+{{- /* A rollback runs the job of the earlier revision, which must not count as a repair again. */}}
+{{- range $job, $change := dict "shrink" $upgrade "rollback" "rollback" }}
+{{- with $ }}
+---
+# No pod is replaced or deleted before this job has succeeded.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-shrink
+  name: {{ $name }}-{{ $job }}
   labels: {{ include "marline.labels" (list . "shrink") }}
   annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback
+    helm.sh/hook: {{ eq $job "rollback" | ternary "pre-rollback" "pre-upgrade" }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
@@ -26,6 +33,8 @@ spec:
             - |
               {{- .Files.Get "files/shrink.sh" | nindent 14 }}
           env:
+            - {name: CHANGE, value: {{ $change }}}
+            - {name: RELEASE, value: {{ quote .Release.Name }}}
             - {name: NAME, value: {{ $name }}}
             - {name: DOMAIN, value: {{ include "marline.domain" . }}}
             - {name: COUNT, value: {{ int .Values.nodes.count | quote }}}
@@ -35,3 +44,5 @@ spec:
             - {name: secrets, mountPath: /secrets, readOnly: true}
       volumes:
         {{- include "marline.secrets" (list . (list "admin-password") (list "ca.crt")) | nindent 8 }}
+{{- end }}
+{{- end }}
