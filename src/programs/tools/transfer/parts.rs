@@ -15,6 +15,8 @@ use crate::wire::request::{Args, OwnedArgs};
 
 /// Bytes of elements in one command, or one element more.
 const PART_BYTES: usize = 128 * 1024;
+/// The longest tag of a temporary key, which stays below the limit of keys.
+const TAG_BYTES_MAX: usize = 65_000;
 
 /// `RENAMENX`, which also replaces a stream that has never had an entry.
 const RENAME_OVER_UNUSED: &[u8] = br"
@@ -69,12 +71,17 @@ pub(super) fn write(
     Ok(reply)
 }
 
-/// A name in the slot of `key`. It is the same for each attempt, so that the next one removes what an earlier one left.
+/// A name in the slot of `key`, and if possible in its range: a large value cannot be renamed across shards. It is the
+/// same for each attempt, so that the next one removes what an earlier one left.
 fn temporary_name(key: &[u8]) -> Vec<u8> {
+    let hash = siphasher::sip::SipHasher13::new().hash(key);
+    let name = slot::hash_tag(key);
+    if (1..=TAG_BYTES_MAX).contains(&name.len()) && !name.contains(&b'}') {
+        return [b"marline:part:{", name, format!("}}{hash:016x}").as_bytes()].concat();
+    }
     let wanted = slot::of_key(key);
     let mut tags = (0u32..).map(|number| number.to_string());
     let tag = tags.find(|tag| slot::of_key(tag.as_bytes()) == wanted);
-    let hash = siphasher::sip::SipHasher13::new().hash(key);
     format!("marline:part:{{{}}}{hash:016x}", tag.unwrap_or_default()).into_bytes()
 }
 
