@@ -6,6 +6,7 @@
 //! marline backup [options] …   fetches a backup of a node or cluster, or verifies one
 //! marline import [options] …   imports a backup, a data directory or a Redis dump
 //! marline export [options] …   writes an RDB file, or keeps another server up to date
+//! marline standby [options] …  keeps a second cluster up to date, or promotes it
 //! marline restore FILE …       creates a data directory from a backup
 //! marline history DIR          lists the commands that have deleted keys
 //! marline unflush [options] …  undoes a FLUSHALL or FLUSHDB
@@ -79,6 +80,7 @@ fn main() {
         "export" => tools::subcommands::run(Tool::Export, rest),
         "backup" if rest.iter().any(|arg| arg == "--verify") => tools::backup::verify::run(rest),
         "backup" => tools::subcommands::run(Tool::Backup, rest),
+        "standby" => tools::subcommands::run(Tool::Standby, rest),
         "unflush" => tools::subcommands::run(Tool::Unflush, rest),
         "keys" => tools::subcommands::run(Tool::Keys, rest),
         "history" => tools::history::run(rest),

@@ -31,7 +31,7 @@ groups:
         annotations:
           summary: "The cluster has a failure of the kind {{ $labels.kind }}. marline doctor names the next step."
       - alert: MarlineWarning
-        expr: max by (job, kind) (marline_health{kind!="backup"}) > 0
+        expr: max by (job, kind) (marline_health{kind!~"backup|standby"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -42,6 +42,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "No backup is younger than backup-max-age. Read why marline backup fails in its output."
+      - alert: MarlineStandbyBehind
+        # The nodes of both clusters count the lag, also while the service is down.
+        expr: max by (job, kind) (marline_health{kind="standby"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby site does not keep up with its source. marline doctor on the standby names the cause."
       - alert: MarlineNodeDown
         expr: up{job="marline"} == 0
         for: 1m

@@ -69,6 +69,7 @@ Usage: marline [node] [options]               run a node
        marline backup --verify FILE           verify a backup
        marline import HOST:PORT PATH          restore a backup; import a data directory or a Redis dump
        marline export HOST:PORT DESTINATION   write an RDB file, or keep a Redis or another cluster up to date
+       marline standby HOST:PORT TARGET       keep a cluster at a second site up to date, or promote it
        marline restore FILE --data DIR        create the data directory of a standalone node from a backup
        marline restore DIR --until TIME …     the same, with the keys that a node had at an earlier time
        marline history DIR                    list the commands that have deleted keys, with their times

@@ -8,7 +8,7 @@ pub mod state;
 use std::borrow::Cow;
 
 use crate::access::users;
-use crate::catalog::{CATALOG_VERSION, Catalog, settings};
+use crate::catalog::{CATALOG_VERSION, Catalog, settings, standby};
 use crate::command::id::CommandId;
 use crate::command::table;
 use crate::config::values::Values;
@@ -34,13 +34,15 @@ pub fn is_change(command: CommandId) -> bool {
                 | CommandId::AclDeluser
                 | CommandId::ReplSetuser
                 | CommandId::ReplDeluser
+                | CommandId::ReplStandby
                 | CommandId::ConfigSet
                 | CommandId::Table
         )
 }
 
 /// The catalog after a request: `REPL SETUSER` with hashed passwords, `REPL DELUSER`, `CONFIG SET` with valid shared
-/// settings, `TABLE DROP`, or a command of `FUNCTION`. A library with the engine `sql` defines a table.
+/// settings, `REPL STANDBY SET`, `TABLE DROP`, or a command of `FUNCTION`. A library with the engine `sql` defines a
+/// table.
 ///
 /// # Errors
 /// The reply if the change cannot be made.
@@ -63,6 +65,11 @@ pub fn changed(
         for [name, value] in words.as_chunks().0 {
             settings::set(&mut catalog.settings, name, value);
         }
+    } else if command == CommandId::ReplStandby {
+        let [_, expected, next] = words.as_slice() else {
+            return Err("ERR syntax error".to_owned());
+        };
+        standby::replace(&mut catalog.settings, expected, next)?;
     } else if command == CommandId::Table {
         let dropped = catalog.tables.remove(name);
         dropped.ok_or_else(|| format!("ERR there is no table {}", name.escape_debug()))?;
@@ -118,6 +125,10 @@ impl Node {
             self.access.users.store(catalog.users);
             self.update_logins(net);
             self.drop_unverified_settings();
+        }
+        if before.settings != catalog.settings {
+            self.fence_standby_services(net);
+            self.expect_standby_reports(net.now());
         }
         if before.libraries != catalog.libraries {
             self.scripts.functions.replace(catalog.libraries);

@@ -59,6 +59,7 @@ pub fn command(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
 fn only_reports(spec: &CommandSpec, args: Args<'_>) -> bool {
     match spec.effect {
         Effect::AdminUnless(only_reads) => only_reads(args),
+        _ if spec.id == CommandId::ReplStandby => parse::is(args.at(2), "GET"),
         effect => effect.is_read(),
     }
 }
@@ -71,6 +72,7 @@ fn is_frequent(spec: &CommandSpec, args: Args<'_>) -> bool {
     };
     match spec.id {
         CommandId::Backup => is(1, &["CUT"]) && is(2, &["BEGIN", "STATE", "END"]),
+        CommandId::ReplStandby => is(2, &["SET", "LAG"]),
         CommandId::ReplTail => is(2, &["MARK", "VALUES"]),
         _ => false,
     }

@@ -18,12 +18,12 @@ use crate::node::stats::slowlog::LogType;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
-use super::commands::sync;
 use super::commands::{
     acl, backup, client, cluster, command, config, connection, function, help, hotkeys, info, key,
     latency, marks, modules, pubsub, repl, script, sentinel, server, slot_stats, slowlog, sql,
     tracking, transaction,
 };
+use super::commands::{standby, sync};
 
 /// The error of REPL ONCE with other arguments.
 const NOT_ONCE: &str =
@@ -145,7 +145,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ClientPause => Admin(client::pause),
         Id::ClientReply => Connection(client::reply),
         Id::ClientSetinfo => Connection(client::set_info),
-        Id::ClientSetname => Connection(client::set_name),
+        Id::ClientSetname => Admin(standby::set_name),
         Id::ClientTracking => Admin(tracking::tracking),
         Id::ClientTrackinginfo => Connection(tracking::info),
         Id::ClientUnblock => Survey,
@@ -233,6 +233,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ClusterSlotStats => Admin(slot_stats::slot_stats),
         Id::ClusterSlots => Report(cluster::slots),
         Id::ReplDigest => Admin(repl::digest),
+        Id::ReplStandby => Admin(standby::standby),
         Id::ReplStatus => Report(repl::status),
         Id::ReplTail => Admin(repl::tail),
         Id::Failover => Admin(failover::failover),

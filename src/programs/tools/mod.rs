@@ -5,6 +5,7 @@
 //! - `cli`: sends commands.
 //! - `import`: writes the keys of a dump, a backup, a data directory or a running server into a node or cluster.
 //! - `export`: writes keys into an RDB file, or keeps another server up to date.
+//! - `standby`: keeps a second cluster up to date without end, or promotes it.
 //! - [`backup`]: fetches a backup of a node or cluster into a file, or verifies one.
 //! - `unflush`: brings back the keys that a flush has deleted.
 //! - `keys`: rotates the encryption keys of a cluster, and creates those of backups.
@@ -66,6 +67,7 @@ mod prompt;
 pub mod recover;
 pub mod restore;
 mod spread;
+mod standby;
 mod streams;
 pub mod subcommands;
 pub mod tls;
@@ -112,6 +114,8 @@ pub enum Tool {
     Gather,
     /// `marline doctor`: reports what is open, weak or about to fail on a node.
     Doctor,
+    /// `marline standby`: keeps a second cluster up to date, or promotes it.
+    Standby,
 }
 
 impl fmt::Display for Tool {
@@ -126,6 +130,7 @@ impl fmt::Display for Tool {
             Tool::Leave => "leave",
             Tool::Spread => "spread",
             Tool::Gather => "gather",
+            Tool::Standby => "standby",
             Tool::Doctor => "doctor",
         })
     }

@@ -5,6 +5,7 @@
 
 pub(super) mod backups;
 pub(super) mod command;
+pub(super) mod standby;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
@@ -109,6 +110,8 @@ pub(super) enum Mode {
     Migrate(Migration, Copying),
     /// Export keys.
     Export(Export, Copying),
+    /// Keep or promote a standby.
+    Standby(standby::Standby),
     /// List the keys.
     Scan(Scan),
     /// Fetch backups.
@@ -249,6 +252,7 @@ pub(super) fn parse(
         }
         (Tool::Export, [path, to]) => (None, export_mode(&matches, Some(path), to)?),
         (Tool::Export, _) => return Err("expected arguments: [SOURCE] DESTINATION".to_owned()),
+        (Tool::Standby, _) => standby::parse(&matches)?,
         (Tool::Backup, [file]) => (None, backup_mode(&matches, file)?),
         (Tool::Backup, [node, file]) => (Some(node), backup_mode(&matches, file)?),
         (Tool::Backup, _) => return Err("expected arguments: [HOST:PORT] FILE".to_owned()),
@@ -263,8 +267,7 @@ pub(super) fn parse(
         (Tool::Leave, []) => (None, Mode::Leave(seconds(&matches, "wait")?)),
         (Tool::Leave, [node]) => (Some(node), Mode::Leave(seconds(&matches, "wait")?)),
         (Tool::Spread | Tool::Gather, _) => move_mode(tool, &matches)?,
-        (Tool::Doctor, []) => (None, Mode::Doctor),
-        (Tool::Doctor, [node]) => (Some(node), Mode::Doctor),
+        (Tool::Doctor, nodes @ ([] | [_])) => (nodes.first(), Mode::Doctor),
         (Tool::Unflush, nodes @ ([] | [_])) => {
             (nodes.first(), Mode::Unflush(unflush::parse(&matches)?))
         }

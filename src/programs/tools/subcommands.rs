@@ -12,7 +12,7 @@ use super::options::{Mode, Parsed};
 use super::output::{only_report, print, print_error};
 use super::{
     EXIT_ERROR, EXIT_OK, EXIT_USAGE, Tool, backup, doctor, export, keys, leave, options, spread,
-    unflush,
+    standby, unflush,
 };
 
 /// Runs a tool with the arguments after its name, and returns the exit code.
@@ -83,6 +83,7 @@ fn run_parsed(tool: Tool, parsed: Result<Parsed, String>) -> i32 {
         Mode::Import(import, copying) => importer::run(&options, import, *copying),
         Mode::Migrate(migration, copying) => migrate::run(&options, migration, *copying),
         Mode::Export(export, copying) => export::run(&options, export, *copying),
+        Mode::Standby(request) => standby::run(&options, request),
         Mode::Backup(backups) => backup::schedule::run(&options, backups),
         Mode::Unflush(request) => unflush::run(&options, request),
         Mode::RotateKeys => keys::rotate(&options),

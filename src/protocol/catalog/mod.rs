@@ -15,6 +15,7 @@
 //! forms.
 
 pub mod settings;
+pub mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -50,6 +50,8 @@ pub(super) struct Log {
     members: Members,
     base: u64,
     base_term: u64,
+    /// The first entry that is known to have `base_term`.
+    base_term_start: u64,
     entries: VecDeque<Entry>,
     /// Bytes of the applied entries.
     kept_bytes: usize,
@@ -70,6 +72,7 @@ impl Log {
             members,
             base,
             base_term,
+            base_term_start: base,
             entries: VecDeque::new(),
             kept_bytes: 0,
             budget: LogBudget::of_data(0),
@@ -166,6 +169,9 @@ impl Log {
                 .entries
                 .pop_front()
                 .expect("applied entries are in the log");
+            if entry.term != self.base_term {
+                self.base_term_start = entry.index;
+            }
             (self.base, self.base_term) = (entry.index, entry.term);
             self.kept_bytes -= entry.data.len() + ENTRY_BYTES;
         }
@@ -175,6 +181,7 @@ impl Log {
     pub(super) fn restart(&mut self, index: u64, term: u64, members: Members) {
         self.entries.clear();
         (self.base, self.base_term, self.applied) = (index, term, index);
+        self.base_term_start = index;
         (self.kept_bytes, self.receiver) = (0, None);
         self.members = members;
     }
@@ -210,6 +217,15 @@ impl Log {
     /// Index of the last entry.
     pub(super) fn last(&self) -> u64 {
         self.base + self.entries.len() as u64
+    }
+
+    /// Index of the first entry that is known to have the term of the last one.
+    pub(super) fn last_term_start(&self) -> u64 {
+        let term = self.last_term();
+        match term == self.base_term {
+            true => self.base_term_start,
+            false => self.base + 1 + self.entries.partition_point(|it| it.term < term) as u64,
+        }
     }
 
     /// Term of the last entry.

@@ -242,6 +242,11 @@ impl Shard {
         self.group.take_reverted()
     }
 
+    /// Index of the first entry that is known to have the term of the last one.
+    pub fn last_term_start(&self) -> u64 {
+        self.group.log().last_term_start()
+    }
+
     /// Term of the last entry of the log.
     pub fn last_term(&self) -> u64 {
         self.group.last_term()

@@ -26,7 +26,7 @@ SIMILAR = {
     "debug|help": ["DEBUG", "SLEEP", "0"], "debug|object": ["DEBUG", "OBJECT", "1"], "debug|sleep": ["DEBUG", "SLEEP", "0"], "key|help": ["MEMORY", "HELP"],
     "key|rotate": ["BGREWRITEAOF"], "key|status": ["SAVE"], "repl|digest": ["SAVE"], "repl|help": ["MEMORY", "HELP"],
     "repl|ack": ["SAVE"], "repl|fence": ["SAVE"], "repl|guard": ["SAVE"], "repl|marks": ["SAVE"], "repl|raw": ["SAVE"],
-    "repl|commands": ["SAVE"], "repl|relogin": ["SAVE"],
+    "repl|commands": ["SAVE"], "repl|standby": ["SAVE"], "repl|relogin": ["SAVE"],
     "repl|once": ["MEMORY", "HELP"], "repl|script": ["MEMORY", "HELP"], "repl|status": ["SAVE"], "repl|tail": ["SAVE"],
     **{f"sentinel|{name}": ["MEMORY", "HELP"] for name in (
         "ckquorum", "get-master-addr-by-name", "help", "master", "masters", "myid", "replicas", "sentinels", "slaves")},

@@ -146,6 +146,8 @@ ALERT_CASES = {
     "a warning": (finding("memory", 1), "Warning"),
     "a danger": (finding("memory", 2), "Warning Danger"),
     "no backup": (finding("backup", 1), "BackupOld"),
+    "a standby is behind": (finding("standby", 1), "StandbyBehind"),
+    "a standby refuses its source": (finding("standby", 2), "StandbyBehind Danger"),
     "a full disk": ([(of("marline_disk_full"), becomes(1))], "DiskFull"),
     "a follower of quiet shards is stuck": (behind(grows(3), 3), "ReplicaBehind"),
     "a follower of busy shards is seconds behind": (behind(becomes(200_000), 3_000_000), ""),
@@ -165,6 +167,7 @@ CRITICAL_CASES = (
     "no node is ready",
     "a majority is lost",
     "a danger",
+    "a standby refuses its source",
     "a full disk",
 )
 

@@ -65,26 +65,21 @@ def a_standby_site_follows_through_a_failover_and_takes_over():
         create, follow, switch = blocks(RUNBOOK, "Keep a standby site")
         operator.machine.run(create)
 
-        def start_export(command):
-            operator.machine.run(f": > export.log; {command.strip()} &>> export.log & export=$!")
-            log = operator.files / "export.log"
-            eventually(lambda: "the target has all data" in log.read_text(), "the export does not catch up", 60)
-
         def wait_for_copies(keys):
             eventually(lambda: operator.call("standby-2", "EXISTS", *keys) == len(keys), "keys are missing", 60, 0.5)
             return keys
 
         with Application(operator.login("app")) as application:
-            start_export(follow)
+            operator.machine.run(follow)
             wait_for_copies(application.acknowledged())
-            operator.machine.run("kill $export; wait $export || true")
-            start_export(follow.replace("--follow", "--follow --replace"))
+            operator.machine.run("systemctl restart marline-standby")
             equal(operator.call("node-1", "FAILOVER", "TO", "node-1", PORT), "OK")
             nodes.pop("node-1").kill_services()
             keys = wait_for_copies(application.acknowledged())
+            following = b"marline_standby_phase:following"
+            eventually(lambda: following in operator.call("standby-2", "INFO"), "the standby is incomplete", 60, 0.5)
         for node in nodes.values():
             node.kill_services()
-        operator.machine.run("kill $export; wait $export || true")
         operator.machine.run(switch)
         eventually(lambda: accepts(application), "the application cannot connect")
         check_keys(application, keys)

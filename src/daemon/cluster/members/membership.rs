@@ -28,6 +28,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::catalog::standby;
 use crate::command::encode;
 use crate::command::id::CommandId;
 use crate::command::ranges::SHARDS_MAX;
@@ -218,10 +219,16 @@ fn moved_members(peers: &Peers, map: &Map) -> Vec<(NodeId, Address)> {
 
 /// Proposes `next` as the map after `map`. No node reads it before it is committed.
 fn propose(node: &mut Node, map: &Map, next: &Map) {
-    log::info!(
-        "proposing the cluster map of epoch {}: {}",
-        next.epoch,
-        difference(map, next)
+    let change = difference(map, next);
+    // The service of a standby reports every few seconds.
+    let level = match change.strip_prefix("setting ") == Some(standby::RECORD) {
+        true => log::Level::Debug,
+        false => log::Level::Info,
+    };
+    log::log!(
+        level,
+        "proposing the cluster map of epoch {}: {change}",
+        next.epoch
     );
     failpoint::reach(Point::MapProposed);
     let text = next.encode();

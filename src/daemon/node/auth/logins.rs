@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::access::token::{Token, TokenKeys};
 use crate::access::user::{DEFAULT, User};
+use crate::catalog::standby;
 use crate::command::table;
 use crate::node::Node;
 use crate::node::clients::answer;
@@ -17,6 +18,23 @@ use super::login::Login;
 use super::users::may_receive;
 
 impl Node {
+    /// Closes the connections of each `marline standby` that may no longer write.
+    pub fn fence_standby_services(&mut self, net: &mut Net<'_, Node>) {
+        let settings = &self.catalog.current.settings;
+        let fenced = self
+            .clients
+            .iter()
+            .filter(|it| standby::is_fenced(settings, it.name()));
+        let conns: Vec<ConnId> = fenced.map(|client| client.conn).collect();
+        for conn in conns {
+            if let Some(client) = self.clients.get_mut(conn) {
+                let address = &client.connection.peer;
+                log::info!("closing client {address}: it is no longer the service of this standby");
+                end_login(client, net);
+            }
+        }
+    }
+
     /// Gives every connection the present rights of its user. Closes those of deleted users, and those that still
     /// wait for or receive what their user may no longer request.
     ///

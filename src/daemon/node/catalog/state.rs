@@ -62,6 +62,14 @@ pub struct MemberState {
     pub unconfirmed: Vec<UnconfirmedChange>,
 }
 
+/// The latest report on a standby of this cluster.
+pub struct StandbyReport {
+    /// When it has arrived, or since when the node expects the first one.
+    pub received: Nanos,
+    /// The lag at that time; `None` before the first report.
+    pub lag_s: Option<u64>,
+}
+
 /// The catalog in effect, and changes that are not durable yet.
 #[derive(Default)]
 pub struct CatalogState {
@@ -84,6 +92,8 @@ pub struct CatalogState {
     pub unverified: BTreeMap<String, Arc<User>>,
     /// Whether they are being stored.
     pub is_storing_deferred: bool,
+    /// By the name of the entry that lists the standby.
+    pub standby_reports: BTreeMap<String, StandbyReport>,
 }
 
 impl CatalogState {

@@ -3,7 +3,7 @@
 use crate::topology::map::NodeId;
 
 /// The subjects of findings, as `INFO` and the metrics name them.
-pub const KINDS: [&str; 15] = [
+pub const KINDS: [&str; 16] = [
     "majority",
     "unreachable",
     "memory",
@@ -19,6 +19,7 @@ pub const KINDS: [&str; 15] = [
     "history",
     "indexing",
     "unindexed",
+    "standby",
 ];
 
 /// How urgent a finding is. The numbers are the exit codes of `marline doctor`.

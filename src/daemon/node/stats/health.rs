@@ -72,6 +72,7 @@ impl Node {
             }
         };
         health.examine_backup(self);
+        health.findings.extend(self.standby_findings(now));
         health
             .findings
             .sort_by_key(|finding| Reverse(finding.level));
@@ -525,7 +526,7 @@ fn reshard_command(node: &Node, map: &Map, further: usize) -> Option<String> {
         .then(|| format!("{} cluster reshard {wanted}", node.command_line("cli")))
 }
 
-fn duration(seconds: u64) -> String {
+pub(super) fn duration(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),

@@ -15,6 +15,7 @@ pub mod overview;
 pub mod recording;
 pub mod slots;
 pub mod slowlog;
+mod standby;
 pub mod status;
 pub mod stopwatch;
 pub mod tally;

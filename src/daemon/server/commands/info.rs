@@ -5,6 +5,7 @@
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering;
 
+use crate::catalog::standby::Record;
 use crate::cluster::redirect::masters;
 use crate::cluster::replicas::sentinel;
 use crate::command::parse;
@@ -432,6 +433,12 @@ fn replication(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("master_replid", &it.node.lifecycle.run_id);
     out.add("master_replid2", "0".repeat(40));
     out.add("master_repl_offset", it.node.engine.keyspace.log_index());
+    if let Some(record) = Record::of(&it.node.catalog.current.settings) {
+        out.add("marline_standby_phase", record.phase.name());
+    }
+    if let Some(lag_s) = it.node.standby_lag_s(it.net.now()) {
+        out.add("marline_standby_lag_seconds", lag_s);
+    }
     out.add("second_repl_offset", -1);
     out.add("repl_backlog_active", 0);
     out.add("marline_leader_acked_writes_lost", lost);

@@ -27,6 +27,7 @@ pub mod server;
 pub mod slot_stats;
 pub mod slowlog;
 pub mod sql;
+pub mod standby;
 pub mod sync;
 pub mod tracking;
 pub mod transaction;

@@ -35,6 +35,11 @@ pub fn status(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
              applied={applied} keys={keys} last_term={}",
             shard.last_term()
         );
+        if shard.is_leader() {
+            let digits = it.node.lifecycle.run_id.get(..8).unwrap_or_default();
+            let run = u32::from_str_radix(digits, 16).unwrap_or(0);
+            let _ = write!(line, " term_start={} run={run}", shard.last_term_start());
+        }
         for follower in shard.followers() {
             let node = ReplicaId(follower.replica).node();
             let lag = index.saturating_sub(follower.matched);

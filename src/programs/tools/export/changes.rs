@@ -14,6 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::position::{Position, Positions};
 use crate::client::error::Cause;
 use crate::command::ranges::MAIN;
 use crate::tools::connection::{Connection, Reply, Target};
@@ -21,7 +22,7 @@ use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::members::{self, Replica};
 use crate::tools::transfer::data_id::DataId;
-use crate::tools::transfer::link::{REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
+use crate::tools::transfer::link::{Gate, REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::reader::Name;
 use crate::topology::map::Map;
 use crate::wire::decode::Value;
@@ -40,7 +41,7 @@ const HEAD_WORDS: usize = 4;
 
 /// Keys that have changed.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Changed {
+pub(in crate::tools) struct Changed {
     pub(super) keys: BTreeSet<Name>,
     /// Any other key may have changed as well.
     pub(super) is_all: bool,
@@ -116,23 +117,36 @@ struct State<'o> {
     confirmed: Vec<u64>,
     failure: Option<Failure>,
     is_stopped: bool,
+    /// The latest position of each shard, and whether a leader has lacked one.
+    positions: Positions,
+    has_lost_entries: bool,
+}
+
+impl State<'_> {
+    fn is_confirmed(&self) -> bool {
+        self.confirmed
+            .iter()
+            .all(|&number| number == self.requested)
+    }
 }
 
 /// The changes of all shards.
-pub(super) struct Changes<'o> {
+pub(in crate::tools) struct Changes<'o> {
     /// The members of the cluster, or the standalone node.
-    pub(super) nodes: Vec<Target<'o>>,
+    pub(in crate::tools) nodes: Vec<Target<'o>>,
     /// Number of shards at the start.
     first_shards: u16,
     is_cluster: bool,
+    /// Whether the timeout also applies while most addresses lead to another cluster.
+    outwaits_strangers: bool,
     /// `None`: the user may not read it.
-    pub(super) data_id: Option<DataId>,
+    pub(in crate::tools) data_id: Option<DataId>,
     state: Mutex<State<'o>>,
 }
 
 impl<'o> Changes<'o> {
     /// Finds the nodes and the shards of a source.
-    pub(super) fn new(source: &Target<'o>) -> Result<Changes<'o>, Failure> {
+    pub(in crate::tools) fn new(source: &Target<'o>) -> Result<Changes<'o>, Failure> {
         let mut connection = Connection::open(&source.with_default_timeout(REPLY_TIMEOUT), None)?;
         let (nodes, shards, is_cluster) = match members::map(&mut connection) {
             Ok(map) => {
@@ -160,6 +174,7 @@ impl<'o> Changes<'o> {
             nodes,
             first_shards: shards,
             is_cluster,
+            outwaits_strangers: true,
             data_id: DataId::read(&mut connection)?,
             state: Mutex::new(state),
         })
@@ -167,6 +182,29 @@ impl<'o> Changes<'o> {
 
     fn state(&self) -> MutexGuard<'_, State<'o>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// For a standby: fails unless the source still has these positions, and at once if it is replaced.
+    pub(in crate::tools) fn continue_after(&mut self, positions: Positions) {
+        self.state().positions = positions;
+        self.outwaits_strangers = false;
+    }
+
+    /// The latest position of each shard.
+    pub(in crate::tools) fn positions(&self) -> Positions {
+        self.state().positions.clone()
+    }
+
+    /// Whether the source has turned out to lack entries that it had before.
+    pub(in crate::tools) fn has_lost_entries(&self) -> bool {
+        self.state().has_lost_entries
+    }
+
+    /// Ends the threads, and lets [`Changes::take`] return the first failure.
+    pub(in crate::tools) fn fail(&self, failure: Failure) {
+        let mut state = self.state();
+        state.failure.get_or_insert(failure);
+        state.is_stopped = true;
     }
 
     /// The last known leaders, by address.
@@ -194,12 +232,9 @@ impl<'o> Changes<'o> {
     }
 
     /// Removes the changed keys. Returns whether they include those up to the latest request.
-    pub(super) fn take(&self) -> Result<(Changed, bool), Failure> {
+    pub(in crate::tools) fn take(&self) -> Result<(Changed, bool), Failure> {
         let mut state = self.state();
-        let is_confirmed = state
-            .confirmed
-            .iter()
-            .all(|&number| number == state.requested);
+        let is_confirmed = state.is_confirmed();
         let changed = std::mem::take(&mut state.changed);
         state
             .failure
@@ -208,12 +243,12 @@ impl<'o> Changes<'o> {
     }
 
     /// Ends the threads.
-    pub(super) fn stop(&self) {
+    pub(in crate::tools) fn stop(&self) {
         self.state().is_stopped = true;
     }
 
     /// Collects the changes of all shards until [`Changes::stop`].
-    pub(super) fn collect_all(&self) {
+    pub(in crate::tools) fn collect_all(&self) {
         thread::scope(|scope| {
             let mut followed = 0;
             while !self.state().is_stopped {
@@ -232,27 +267,48 @@ impl<'o> Changes<'o> {
             shard,
             // A group begins after the entry 1.
             position: (shard >= self.first_shards).then_some(1),
-            reached: 0,
             confirmed_at: Instant::now(),
         };
         let (mut nodes, mut at) = (self.nodes.clone(), 0);
         nodes.extend(self.leaders().into_values());
+        let mut strangers = 0;
         while !self.state().is_stopped {
             let node = nodes[at % nodes.len()].clone();
             let Err(error) = tail.follow(&node, &mut nodes) else {
                 return;
             };
             let is_over = tail.confirmed_at.elapsed() >= node.given_timeout().unwrap_or(RETRY_TIME);
-            if is_over || !error.is_temporary() {
+            strangers += usize::from(error.is_foreign());
+            let is_replaced = !self.outwaits_strangers && strangers > nodes.len() / 2;
+            if is_over || is_replaced || !error.is_temporary() {
                 let message = format!("cannot follow shard {shard}: {}", error.message(&node));
-                self.state().failure = Some(Failure::Exit(error.exit_code(), message));
-                return;
+                return self.fail(Failure::Exit(error.exit_code(), message));
             }
             at += 1;
             if at % nodes.len() == 0 {
+                strangers = 0;
                 thread::sleep(RETRY_PAUSE);
             }
         }
+    }
+}
+
+/// The gate of a link to the source. A new connection may lead to a node that has returned with a shorter log, so it
+/// is used only after all shards have confirmed their positions.
+impl Gate for Changes<'_> {
+    fn admit(&self, _: &mut Connection) -> Result<(), ConnectionError> {
+        self.request();
+        while !self.is_closed() {
+            if self.state().is_confirmed() {
+                return Ok(());
+            }
+            thread::sleep(SPAWN_INTERVAL);
+        }
+        Err(ConnectionError::Interrupted)
+    }
+
+    fn is_closed(&self) -> bool {
+        self.state().is_stopped
     }
 }
 
@@ -262,8 +318,6 @@ struct Tail<'c, 'o> {
     shard: u16,
     /// The changes of all entries up to this index are collected.
     position: Option<u64>,
-    /// The last position, also if it is no longer valid.
-    reached: u64,
     confirmed_at: Instant,
 }
 
@@ -288,15 +342,13 @@ impl<'o> Tail<'_, 'o> {
             // Fails until the node has loaded its log.
             self.call(connection, "DBSIZE")?.checked("DBSIZE")?;
         }
-        let leader = self.status(connection, None)?;
+        let (leader, _) = self.status(connection, None)?;
         self.changes
             .state()
             .leaders
             .insert(self.shard, node.clone());
-        // In a cluster, a leader that was replaced has fewer entries, too.
-        if !self.changes.is_cluster && leader.index < self.reached {
-            return Err(ConnectionError::DataLost);
-        }
+        // Before any key counts as changed.
+        self.check_position(connection, leader.term)?;
         // A standalone node may have restarted with less data, and have written other entries since.
         let position = self
             .position
@@ -326,22 +378,41 @@ impl<'o> Tail<'_, 'o> {
 
     /// Returns when the changes of all writes that were acknowledged before are collected.
     fn confirm(&mut self, connection: &mut Connection, term: u64) -> Result<(), ConnectionError> {
+        let applied = self.check_position(connection, term)?;
+        // The lines of an entry precede the reply to every later request.
+        self.status(connection, Some(term))?;
+        (self.position, self.confirmed_at) = (Some(applied), Instant::now());
+        Ok(())
+    }
+
+    /// Waits until the leader has applied its entries, and returns the last index. Fails if it lacks earlier ones.
+    fn check_position(
+        &self,
+        connection: &mut Connection,
+        term: u64,
+    ) -> Result<u64, ConnectionError> {
         // A leader that was replaced without noticing it cannot answer this.
         self.call(connection, "DBSIZE")?.checked("DBSIZE")?;
         if self.changes.is_cluster && self.shard == MAIN {
             self.find_added_shards(connection)?;
         }
-        let mut replica = self.status(connection, Some(term))?;
+        let (mut replica, mut line) = self.status(connection, Some(term))?;
         let last = replica.index;
         while replica.applied < last {
             self.read_lines(connection)?;
-            replica = self.status(connection, Some(term))?;
+            (replica, line) = self.status(connection, Some(term))?;
         }
-        // The lines of an entry precede the reply to every later request.
-        self.status(connection, Some(term))?;
-        (self.position, self.confirmed_at) = (Some(replica.applied), Instant::now());
-        self.reached = replica.applied;
-        Ok(())
+        let mut state = self.changes.state();
+        if state
+            .positions
+            .get(&self.shard)
+            .is_some_and(|it| !it.is_kept_by(&line))
+        {
+            state.has_lost_entries = true;
+            return Err(ConnectionError::DataLost);
+        }
+        state.positions.insert(self.shard, Position::of(&line));
+        Ok(replica.applied)
     }
 
     /// Adds the shards of the current map, which have confirmed no request yet.
@@ -359,12 +430,12 @@ impl<'o> Tail<'_, 'o> {
         Ok(())
     }
 
-    /// The replica of the shard, if it leads, and in this term.
+    /// The replica of the shard with its line, if it leads, and in this term.
     fn status(
         &self,
         connection: &mut Connection,
         term: Option<u64>,
-    ) -> Result<Replica, ConnectionError> {
+    ) -> Result<(Replica, String), ConnectionError> {
         let reply = self
             .call(connection, "REPL STATUS")?
             .checked("REPL STATUS")?;
@@ -372,8 +443,11 @@ impl<'o> Tail<'_, 'o> {
             Reply::Value(Value::Array(lines)) => lines.as_slice(),
             _ => &[],
         };
-        let mut replicas = lines.iter().filter_map(|line| Replica::parse(line.text()?));
-        let leads = |it: &Replica| {
+        let mut replicas = lines
+            .iter()
+            .filter_map(Value::text)
+            .filter_map(|line| Some((Replica::parse(line)?, line.to_owned())));
+        let leads = |(it, _): &(Replica, String)| {
             it.shard == self.shard && it.is_leader && term.is_none_or(|term| term == it.term)
         };
         let other = || {

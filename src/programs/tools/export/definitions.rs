@@ -22,6 +22,19 @@ pub(super) struct Definitions {
 }
 
 impl Definitions {
+    /// Takes the indexes of a standby as copied, so that equal ones are not built again, and dropped ones are removed.
+    pub(super) fn of_standby(target: &mut Link<'_>) -> Result<Definitions, Failure> {
+        let all = indexes::definitions(target)?
+            .unwrap_or_default()
+            .into_iter();
+        Ok(Definitions {
+            copied: all
+                .map(|it| ((it.db, it.name.clone()), (it, true)))
+                .collect(),
+            ..Definitions::default()
+        })
+    }
+
     /// Copies the changes. An index with other fields is created again.
     pub(super) fn copy(
         &mut self,

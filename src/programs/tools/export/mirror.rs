@@ -11,12 +11,17 @@
 //!
 //! Invariant: a key differs only if it has changed since it was read, or if the current pass has yet to reach it.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use indicatif::ProgressBar;
+
 use super::changes::Changes;
 use super::definitions::Definitions;
+use super::keeper::{Keeper, Round};
+use super::layout::LayoutCopy;
 use super::moment::Marks;
 use super::replica::Replica;
 use crate::tools::connection::Target;
@@ -41,6 +46,9 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a cut as a multiple of its duration, and its limit.
 const REST_FACTOR: u32 = 10;
 const REST_MAX: Duration = Duration::from_secs(15);
+/// How often a standby gets the later spreads of its source.
+const LAYOUT_INTERVAL: Duration = Duration::from_secs(15);
+const STANDBY_CAUGHT_UP: &str = "the target has all data, and follows the source";
 const CAUGHT_UP: &str = "the target has all data. To move the application: stop it, press Ctrl-C here, wait for the end of \
     the export, and start the application with the address of the target";
 const START_AGAIN: &str =
@@ -68,18 +76,7 @@ pub(super) fn run(
         guards::refuse_emptying(&mut target, &Slots::All)?;
     }
     let bar = progress_bar(None, "{spinner} {msg}");
-    let mut mirror = Mirror {
-        source: link,
-        losses: Losses::begin(&mut target, copying.allows_loss)?,
-        allows_loss: copying.allows_loss,
-        target: Replica::new(Writer::new(target, copying, &bar)),
-        progress: Progress::new(Tool::Export, &bar),
-        marks: Ok(Marks::default()),
-        next_round: Instant::now(),
-        pass: None,
-        libraries: None,
-        definitions: Definitions::default(),
-    };
+    let mut mirror = Mirror::new(None, &changes, link, target, copying, &bar)?;
     let interrupt = interrupt_flag();
     let result = thread::scope(|scope| {
         let changes = &changes;
@@ -101,6 +98,33 @@ pub(super) fn run(
     Ok(is_complete)
 }
 
+/// Keeps a standby equal to its source until a failure. The caller collects the `changes`.
+pub(in crate::tools) fn keep<'t>(
+    keeper: &'t dyn Keeper,
+    changes: &Changes<'_>,
+    mut source: Link<'_>,
+    target: Link<'t>,
+    copying: Copying,
+) -> Result<Infallible, Failure> {
+    // The gate of the link checks the positions, which must precede every change of the target.
+    source.execute(0, "DBSIZE", &[])?;
+    let copying = Copying {
+        replace: true,
+        ..copying
+    };
+    let mut mirror = Mirror::new(
+        Some(keeper),
+        changes,
+        source,
+        target,
+        copying,
+        &ProgressBar::hidden(),
+    )?;
+    mirror.definitions = Definitions::of_standby(&mut mirror.target.writer.link)?;
+    mirror.follow(changes, &AtomicBool::new(false), true)?;
+    unreachable!("only an interrupt ends a mirror that follows")
+}
+
 /// Whether both are one node, or members of one cluster.
 fn is_same(source: &mut Link<'_>, target: &mut Link<'_>) -> Result<bool, Failure> {
     let identity = |link: &mut Link<'_>| -> Result<_, Failure> {
@@ -114,7 +138,7 @@ fn is_same(source: &mut Link<'_>, target: &mut Link<'_>) -> Result<bool, Failure
     })
 }
 
-/// A pass over all keys: first those that only the target has, then those of the source.
+/// A pass over all keys: those that only the target has, and those of the source.
 #[derive(Default)]
 struct Pass {
     target: Scan,
@@ -131,13 +155,50 @@ struct Mirror<'s, 't> {
     marks: Result<Marks, String>,
     /// The earliest beginning of the next round.
     next_round: Instant,
+    /// Whether no key was read since the last round. The earlier values then form a state of the source.
+    is_quiet: bool,
     pass: Option<Pass>,
     /// The function libraries that were copied last.
     libraries: Option<Vec<Vec<u8>>>,
     definitions: Definitions,
+    layout: LayoutCopy,
+    layout_copied_at: Instant,
 }
 
-impl Mirror<'_, '_> {
+impl<'s, 't> Mirror<'s, 't> {
+    /// Prepares the target for the first key.
+    fn new(
+        keeper: Option<&'t dyn Keeper>,
+        changes: &Changes<'_>,
+        mut source: Link<'s>,
+        mut target: Link<'t>,
+        copying: Copying,
+        bar: &ProgressBar,
+    ) -> Result<Self, Failure> {
+        let mut layout = LayoutCopy::default();
+        if copying.follow && changes.needs_cuts() {
+            let is_empty = !Slots::All.has_keys(&mut target)?;
+            if is_empty || keeper.is_some() {
+                layout.update(&mut source, &mut target, is_empty);
+            }
+        }
+        Ok(Mirror {
+            source,
+            losses: Losses::begin(&mut target, copying.allows_loss)?,
+            allows_loss: copying.allows_loss,
+            target: Replica::new(Writer::new(target, copying, bar), keeper),
+            progress: Progress::new(keeper.map_or(Tool::Export, |_| Tool::Standby), bar),
+            marks: Ok(Marks::default()),
+            next_round: Instant::now(),
+            is_quiet: false,
+            pass: None,
+            libraries: None,
+            definitions: Definitions::default(),
+            layout,
+            layout_copied_at: Instant::now(),
+        })
+    }
+
     /// Copies until the target has all writes before Ctrl-C; without `follows`, those before the end of the first pass.
     fn follow(
         &mut self,
@@ -147,6 +208,7 @@ impl Mirror<'_, '_> {
     ) -> Result<(), Failure> {
         let (mut has_started, mut has_caught_up, mut is_ending) = (false, false, false);
         let mut is_announced = false;
+        let caught_up = self.target.keeper.map_or(CAUGHT_UP, |_| STANDBY_CAUGHT_UP);
         // When the unconfirmed request was made, and the last one that the target has reached.
         let (mut requested, mut reached) = (Some(Instant::now()), Instant::now());
         changes.request();
@@ -179,11 +241,12 @@ impl Mirror<'_, '_> {
                         return Ok(());
                     }
                     reached = since;
+                    self.report_round(changes, since)?;
                     if self.target.writer.tally.has_all_keys()
                         && !std::mem::replace(&mut is_announced, true)
                     {
                         has_caught_up = true;
-                        self.progress.print(CAUGHT_UP);
+                        self.progress.print(caught_up);
                     }
                 }
             } else {
@@ -203,6 +266,24 @@ impl Mirror<'_, '_> {
             }
             self.show(count, reached.elapsed().as_secs() + 1);
         }
+    }
+
+    /// A standby has all writes before `begun`.
+    fn report_round(&mut self, changes: &Changes<'_>, begun: Instant) -> Result<(), Failure> {
+        let Some(keeper) = self.target.keeper else {
+            return Ok(());
+        };
+        keeper.on_round(Round {
+            begun,
+            is_whole: self.target.is_whole(),
+            has_indexes: self.target.writer.tally.is_complete(),
+        })?;
+        if changes.needs_cuts() && self.layout_copied_at.elapsed() >= LAYOUT_INTERVAL {
+            self.layout
+                .update(&mut self.source, &mut self.target.writer.link, false);
+            self.layout_copied_at = Instant::now();
+        }
+        Ok(())
     }
 
     fn show(&mut self, changed: u64, lag_s: u64) {
@@ -260,6 +341,7 @@ impl Mirror<'_, '_> {
         if changes.needs_cuts() {
             self.next_round = Instant::now() + REST_MAX.min(REST_FACTOR * begun.elapsed());
         }
+        let is_quiet = std::mem::replace(&mut self.is_quiet, true);
         match values {
             Ok(values) => {
                 self.target.put(values)?;
@@ -267,7 +349,10 @@ impl Mirror<'_, '_> {
             }
             Err(reason) => {
                 self.marks = Ok(Marks::default());
-                self.target.fail(&reason)
+                match is_quiet && self.target.keeper.is_some() {
+                    true => self.target.commit(),
+                    false => self.target.fail(&reason),
+                }
             }
         }
     }
@@ -277,14 +362,25 @@ impl Mirror<'_, '_> {
         let Some(pass) = &mut self.pass else {
             return Ok(());
         };
-        let keys = match pass.target.next(&mut self.target.writer.link)? {
-            Some(keys) => Some(reader::absent(&mut self.source, keys)?),
-            None => pass.source.next(&mut self.source)?,
-        };
+        self.is_quiet = false;
+        let mut keys = None;
+        if !self.target.deletes_first() {
+            keys = pass.source.next(&mut self.source)?;
+        }
+        if keys.is_none() {
+            keys = match pass.target.next(&mut self.target.writer.link)? {
+                Some(keys) => Some(reader::absent(&mut self.source, keys)?),
+                None => pass.source.next(&mut self.source)?,
+            };
+        }
         if keys.is_none() {
             self.pass = None;
         }
-        self.copy(&keys.unwrap_or_default())
+        reader::read(
+            &mut self.source,
+            &keys.unwrap_or_default(),
+            &mut |keys, values| self.target.put_differing(keys, values),
+        )
     }
 
     /// Counts the keys that `step` writes apart from those of the pass.
@@ -300,6 +396,7 @@ impl Mirror<'_, '_> {
     }
 
     fn copy(&mut self, keys: &[Name]) -> Result<(), Failure> {
+        self.is_quiet &= keys.is_empty();
         reader::read(&mut self.source, keys, &mut |keys, values| {
             self.target.put(keys.iter().cloned().zip(values))
         })

@@ -2,16 +2,22 @@
 //!
 //! - `file`: writes an RDB file.
 //! - `mirror`: keeps a server equal to a running node or cluster, whose changed keys `changes` collects.
-//! - `definitions`: copies its search indexes.
+//! - `definitions`: copies its search indexes, and `layout` its spread prefixes.
+//! - `position`: detects that the source has lost entries of its log.
+//! - `keeper`, `equality`: let `marline standby` use the mirror, and write only the keys that differ.
 //! - `moment` and `replica`: let it copy whole transactions.
 //! - `witnesses`: detects that another client has flushed that server.
 
-mod changes;
+pub(super) mod changes;
 mod definitions;
+mod equality;
 mod file;
-mod mirror;
+pub(super) mod keeper;
+mod layout;
+pub(super) mod mirror;
 mod moment;
-mod replica;
+pub(super) mod position;
+pub(super) mod replica;
 mod witnesses;
 
 use super::connection::Target;

@@ -1,13 +1,16 @@
 //! The target of an export. Once it has a state of the source, one transaction takes it to the next one.
 //!
-//! If that is impossible, it gets each key at once, until its keys show one moment again.
+//! If that is impossible, it gets each key at once, until its keys show one moment again. A standby first collects
+//! more than a transaction can take, so that the loss of the source cannot leave it between two states.
 
 use std::collections::BTreeMap;
 
+use super::equality::is_same;
+use super::keeper::Keeper;
 use super::witnesses::Witnesses;
 use crate::tools::failure::Failure;
 use crate::tools::output::print_warning;
-use crate::tools::transfer::reader::{Name, Stored};
+use crate::tools::transfer::reader::{self, Name, Stored};
 use crate::tools::transfer::writer::Writer;
 
 /// The size of the largest transaction, and what a key counts besides its name and value.
@@ -28,6 +31,8 @@ struct Held {
 pub(super) struct Replica<'t> {
     pub(super) writer: Writer<'t>,
     pub(super) witnesses: Witnesses,
+    /// `None` unless the target is a standby.
+    pub(super) keeper: Option<&'t dyn Keeper>,
     /// `None`: the target has keys of different moments.
     held: Option<Held>,
     /// Rounds that have failed one after the other, and whether a transaction was among the causes.
@@ -37,11 +42,12 @@ pub(super) struct Replica<'t> {
 }
 
 impl<'t> Replica<'t> {
-    pub(super) fn new(writer: Writer<'t>) -> Self {
+    pub(super) fn new(writer: Writer<'t>, keeper: Option<&'t dyn Keeper>) -> Self {
         Replica {
             writer,
             witnesses: Witnesses::default(),
-            held: None,
+            keeper,
+            held: keeper.is_some_and(Keeper::is_whole).then(Held::default),
             failures: 0,
             has_refused: false,
             has_warned: false,
@@ -53,6 +59,11 @@ impl<'t> Replica<'t> {
         self.held
             .as_ref()
             .is_some_and(|it| it.keys.is_empty() && !it.is_all)
+    }
+
+    /// Whether it has a state of the source.
+    pub(super) fn is_whole(&self) -> bool {
+        self.held.is_some()
     }
 
     /// Whether keys wait for the end of a round.
@@ -75,17 +86,48 @@ impl<'t> Replica<'t> {
         self.held.as_ref().is_some_and(|it| it.is_all)
     }
 
+    /// As [`Replica::put`], for a copy of all keys. Of those, a standby usually has most, which then take no memory.
+    pub(super) fn put_differing(
+        &mut self,
+        keys: &[Name],
+        values: Vec<Option<Stored>>,
+    ) -> Result<(), Failure> {
+        let mut values = keys.iter().cloned().zip(values);
+        let (Some(held), Some(_)) = (&self.held, self.keeper) else {
+            return self.put(values);
+        };
+        let mut differing = Vec::new();
+        reader::read(&mut self.writer.link, keys, &mut |_, found| {
+            for (found, (name, stored)) in found.into_iter().zip(&mut values) {
+                match is_same(found.as_ref(), stored.as_ref()) && !held.keys.contains_key(&name) {
+                    true => self.witnesses.on_write(&name, stored.as_ref()),
+                    false => differing.push((name, stored)),
+                }
+            }
+            Ok(())
+        })?;
+        self.put(differing)
+    }
+
+    /// Whether deletions precede the other writes. A standby that is left half-way should have a renamed key twice
+    /// rather than not at all, unless it needs the memory.
+    pub(super) fn deletes_first(&self) -> bool {
+        self.keeper.is_none_or(Keeper::is_full)
+    }
+
     /// Gives distinct keys these values, now or at the end of the round.
     pub(super) fn put(
         &mut self,
         values: impl IntoIterator<Item = (Name, Option<Stored>)>,
     ) -> Result<(), Failure> {
         let Some(held) = &mut self.held else {
+            self.keeper.map_or(Ok(()), Keeper::before_mixing)?;
             for (name, stored) in values {
                 self.witnesses.on_write(&name, stored.as_ref());
                 self.writer.mirror(&name, stored.as_ref())?;
             }
-            return self.writer.flush();
+            self.writer.flush()?;
+            return self.check_rejections();
         };
         for (name, stored) in values {
             let of_name = KEY_BYTES + name.1.len();
@@ -95,8 +137,12 @@ impl<'t> Replica<'t> {
             held.bytes += bytes(&stored);
             held.bytes -= held.keys.insert(name, stored).as_ref().map_or(0, bytes);
         }
-        match held.bytes > BYTES_MAX {
-            true => self.give_up("the keys to copy take more than 32 MiB"),
+        let bytes_max = self.keeper.map_or(BYTES_MAX, Keeper::buffer_bytes);
+        match held.bytes > bytes_max {
+            true => self.give_up(&format!(
+                "the keys to copy take more than {} MiB",
+                bytes_max >> 20
+            )),
             false => Ok(()),
         }
     }
@@ -104,24 +150,54 @@ impl<'t> Replica<'t> {
     /// Ends a round whose values form a state of the source. Returns whether the target has them all.
     pub(super) fn commit(&mut self) -> Result<bool, Failure> {
         if let Some(held) = &self.held {
+            if held.bytes > BYTES_MAX {
+                return self.commit_in_pieces();
+            }
             if let Err(reason) = self.writer.mirror_together(&held.keys)? {
                 // Perhaps they are deleted, and perhaps they do not exist yet.
                 held.keys
                     .keys()
                     .for_each(|name| self.witnesses.on_write(name, None));
                 self.has_refused = true;
-                return self.fail(&reason);
+                return match self.keeper {
+                    // Single writes would fail too, and leave it between two states.
+                    Some(_) if is_out_of_memory(reason.as_bytes()) => Err(Failure::error(reason)),
+                    Some(_) if self.failures >= FAILURES_MAX => self.commit_in_pieces(),
+                    _ => self.fail(&reason),
+                };
             }
             held.keys
                 .iter()
                 .for_each(|(name, stored)| self.witnesses.on_write(name, stored.as_ref()));
             self.has_refused = false;
+            self.check_rejections()?;
         }
         if !self.has_refused {
             self.failures = 0;
         }
         self.held = Some(Held::default());
         Ok(true)
+    }
+
+    /// Takes a standby to the next state of the source without a transaction.
+    fn commit_in_pieces(&mut self) -> Result<bool, Failure> {
+        self.write_held()?;
+        self.has_refused = false;
+        self.commit()
+    }
+
+    /// Fails if a standby lacks a key, which only another copy of all keys can repair.
+    fn check_rejections(&self) -> Result<(), Failure> {
+        match self.keeper {
+            Some(keeper) if !self.writer.tally.has_all_keys() => {
+                keeper.on_rejected();
+                keeper.before_mixing()?;
+                Err(Failure::error(
+                    "the standby rejects keys, for example for lack of memory or disk space",
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Ends a round that cannot become a transaction. Returns whether the target has them all.
@@ -140,7 +216,22 @@ impl<'t> Replica<'t> {
             );
             self.writer.bar.suspend(|| print_warning(&text));
         }
-        let held = self.held.take().unwrap_or_default();
-        self.put(held.keys)
+        self.write_held()
     }
+
+    fn write_held(&mut self) -> Result<(), Failure> {
+        let held = self.held.take().unwrap_or_default().keys.into_iter();
+        let deletes_first = self.deletes_first();
+        let (first, last): (Vec<_>, Vec<_>) =
+            held.partition(|(_, stored)| stored.is_none() == deletes_first);
+        self.put(first)?;
+        self.put(last)
+    }
+}
+
+/// Whether a message has the error of a full server, which `EXECABORT` may quote.
+pub(in crate::tools) fn is_out_of_memory(message: &[u8]) -> bool {
+    message
+        .split(|&byte| byte == b' ')
+        .any(|word| word == b"OOM")
 }

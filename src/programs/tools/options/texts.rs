@@ -8,6 +8,7 @@ pub(in crate::tools) fn help(tool: Tool) -> (&'static str, &'static str) {
         Tool::Cli => (CLI_USAGE, CLI_NOTES),
         Tool::Import => (IMPORT_USAGE, IMPORT_NOTES),
         Tool::Export => (EXPORT_USAGE, EXPORT_NOTES),
+        Tool::Standby => (super::standby::USAGE, super::standby::NOTES),
         Tool::Backup => (BACKUP_USAGE, BACKUP_NOTES),
         Tool::Unflush => (UNFLUSH_USAGE, UNFLUSH_NOTES),
         Tool::Keys => (KEYS_USAGE, KEYS_NOTES),

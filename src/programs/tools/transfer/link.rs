@@ -63,6 +63,15 @@ pub(in crate::tools) enum Outcome {
     Unknown,
 }
 
+/// Decides whether a [`Link`] may continue on a new connection.
+pub(in crate::tools) trait Gate: Sync {
+    /// Checks a connection before its first command.
+    fn admit(&self, connection: &mut Connection) -> Result<(), ConnectionError>;
+
+    /// Whether no connection will be admitted any more, so that retries are useless.
+    fn is_closed(&self) -> bool;
+}
+
 /// A connection to one of several nodes that have the same keys.
 pub(in crate::tools) struct Link<'o> {
     /// The first one is connected, or is tried next.
@@ -76,6 +85,9 @@ pub(in crate::tools) struct Link<'o> {
     losses: u64,
     /// The name of the connections, if lost ones are closed on the server before the next command.
     name: Option<String>,
+    /// The key of database 0 that each transaction watches. With it, the server must accept the name.
+    fence_key: Option<&'static str>,
+    gate: Option<&'o dyn Gate>,
     /// The data that the server of each new connection must have.
     data_id: Option<DataId>,
     /// Whether an empty server may take the place of a standalone node.
@@ -97,6 +109,8 @@ impl<'o> Link<'o> {
             databases: 1,
             losses: 0,
             name: None,
+            fence_key: None,
+            gate: None,
             data_id: None,
             accepts_empty: false,
             failing: None,
@@ -119,6 +133,19 @@ impl<'o> Link<'o> {
         self.name = Some(name.clone());
         self.call(0, &[b"CLIENT", b"SETNAME", name.as_bytes()])?;
         Ok(())
+    }
+
+    /// As [`Link::fence`], with a name that the server may refuse. A write to `key` aborts a transaction in flight.
+    pub(in crate::tools) fn fence_as(&mut self, name: String, key: &'static str) {
+        self.name = Some(name);
+        self.fence_key = Some(key);
+        self.connection = None;
+    }
+
+    /// Lets `gate` check all connections, beginning with a new one.
+    pub(in crate::tools) fn set_gate(&mut self, gate: &'o dyn Gate) {
+        self.gate = Some(gate);
+        self.connection = None;
     }
 
     /// Fails all commands if the server of a later connection has other data.
@@ -296,6 +323,12 @@ impl<'o> Link<'o> {
             .commands
             .iter()
             .try_for_each(|(db, _)| self.select(connection, *db))?;
+        if let Some(key) = self.fence_key {
+            if std::mem::take(&mut self.db) != 0 {
+                connection.call_words(&["SELECT", "0"])?.checked("SELECT")?;
+            }
+            connection.call_words(&["WATCH", key])?.checked("WATCH")?;
+        }
         connection.call_words(&["MULTI"])?.checked("MULTI")?;
         let mut is_own = Vec::new();
         for window in batch.commands.chunks(WINDOW_COMMANDS) {
@@ -354,7 +387,9 @@ impl<'o> Link<'o> {
         let Some((error, since)) = &self.failing else {
             return Ok(());
         };
-        if since.elapsed() >= self.targets[0].given_timeout().unwrap_or(RETRY_TIME) {
+        if since.elapsed() >= self.targets[0].given_timeout().unwrap_or(RETRY_TIME)
+            || self.gate.is_some_and(Gate::is_closed)
+        {
             return Err(self.failure(error));
         }
         thread::sleep(RETRY_PAUSE);
@@ -419,9 +454,15 @@ impl<'o> Link<'o> {
         if let Some(id) = &self.data_id {
             id.confirm(&mut connection)?;
         }
+        if let Some(gate) = self.gate {
+            gate.admit(&mut connection)?;
+        }
         if let Some(name) = &self.name {
             close_clients(&mut connection, name)?;
-            connection.call_words(&["CLIENT", "SETNAME", name])?;
+            let reply = connection.call_words(&["CLIENT", "SETNAME", name])?;
+            if self.fence_key.is_some() {
+                reply.checked("CLIENT SETNAME")?;
+            }
         }
         Ok(connection)
     }

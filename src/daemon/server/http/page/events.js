@@ -28,6 +28,7 @@ export function showBackups(info, findings) {
     ["latest backup", element("span", isLate && age ? `${latest}: too old` : latest, isLate && "level1")],
     ["warning", ageMax ? `if none is younger than ${duration(ageMax)}` : "never: backup-max-age is not set"],
     ["history for restore --until", kept ? [history, ...short] : "none: keep-history is not set"],
+    ...findings.filter(it => it.kind === "standby").map(it => ["standby site", element("span", it.text, it.level > 0 && `level${it.level}`)]),
   ];
   update("backups", rows.flatMap(([name, value]) => [element("dt", name), element("dd", value)]));
 }

@@ -1,0 +1,88 @@
+//! REPL STANDBY: what the clusters [store](crate::catalog::standby) about `marline standby`.
+//!
+//! ```text
+//!   REPL STANDBY GET                   the record of this standby, and the time in Unix milliseconds
+//!   REPL STANDBY SET expected next     replaces that record
+//!   REPL STANDBY LAG id lag max-lag    to each node of the source: the lag of a standby, in seconds
+//!   REPL STANDBY FORGET id             the source no longer expects such reports
+//! ```
+
+use super::client;
+use crate::catalog::settings::DEFAULT;
+use crate::catalog::standby::{self, LISTED_PREFIX, RECORD, STANDBY_VERSION};
+use crate::command::id::CommandId;
+use crate::command::parse;
+use crate::node::catalog::state::StandbyReport;
+use crate::node::context::{Context, Flow};
+use crate::server::catalog;
+use crate::wire::number::parse_u64;
+use crate::wire::request::Args;
+
+const SYNTAX: &str = "ERR syntax error";
+
+/// REPL STANDBY.
+pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    if let Some(flow) = catalog::reject_change(ctx, "settings") {
+        return flow;
+    }
+    let is = |word: &str, len: usize| parse::is(args.at(2), word) && args.len() == len;
+    let settings = &ctx.node.catalog.current.settings;
+    if is("GET", 3) {
+        ctx.reply.array(2);
+        ctx.reply
+            .bulk(settings.get(RECORD).map_or("", String::as_str).as_bytes());
+        ctx.reply.int(ctx.node.engine.unix_ms().cast_signed());
+        Flow::Continue
+    } else if is("SET", 5) {
+        if ctx.node.common_version() < STANDBY_VERSION {
+            return ctx.error(
+                "ERR a node of the cluster has a version without this command: upgrade all nodes first",
+            );
+        }
+        catalog::change(ctx, CommandId::ReplStandby, args)
+    } else if is("LAG", 6) {
+        note_lag(ctx, args).unwrap_or_else(|| ctx.error(SYNTAX))
+    } else if is("FORGET", 4) {
+        match entry_name(args.at(3)).filter(|it| settings.contains_key(it)) {
+            Some(name) => catalog::change_settings(ctx, [(name, DEFAULT.to_owned())].into()),
+            None => ctx.error("ERR this cluster has no standby with that id"),
+        }
+    } else {
+        ctx.error(SYNTAX)
+    }
+}
+
+/// Returns `None` if an argument is invalid.
+fn note_lag(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
+    let name = entry_name(args.at(3))?;
+    let report = StandbyReport {
+        received: ctx.net.now(),
+        lag_s: Some(parse_u64(args.at(4))?),
+    };
+    let lag_s_max = parse_u64(args.at(5))?.to_string();
+    ctx.node
+        .catalog
+        .standby_reports
+        .insert(name.clone(), report);
+    if ctx.node.catalog.current.settings.get(&name) != Some(&lag_s_max) {
+        return Some(catalog::change_settings(ctx, [(name, lag_s_max)].into()));
+    }
+    ctx.reply.ok();
+    Some(Flow::Continue)
+}
+
+fn entry_name(id: &[u8]) -> Option<String> {
+    let is_id = matches!(id.len(), 8 | 16) && id.iter().all(u8::is_ascii_hexdigit);
+    is_id.then(|| format!("{LISTED_PREFIX}{}", id.escape_ascii()))
+}
+
+/// CLIENT SETNAME. The name identifies a service, because a balancer repeats it on each connection to a node.
+pub fn set_name(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    if standby::is_fenced(&ctx.node.catalog.current.settings, args.at(2)) {
+        ctx.reply
+            .error("ERR this standby was promoted, or has another service");
+        return Flow::Close;
+    }
+    let own = ctx.node.clients.get_mut(ctx.conn);
+    own.map_or(Flow::Close, |it| client::set_name(it, args, &mut ctx.reply))
+}

@@ -1,0 +1,73 @@
+//! How far the log of a shard was read, and whether a later leader still has that log.
+//!
+//! A source whose disks were reverted keeps its cluster id, and its log may have grown beyond the position again.
+
+use std::collections::BTreeMap;
+
+/// By shard.
+pub(in crate::tools) type Positions = BTreeMap<u16, Position>;
+
+/// The last entry that a leader has applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::tools) struct Position {
+    index: u64,
+    term: u64,
+    /// Identifies the process of the leader; 0 in earlier releases.
+    run: u64,
+}
+
+impl Position {
+    /// The position in a leader's line of `REPL STATUS`.
+    pub(super) fn of(line: &str) -> Position {
+        let number = |name| field(line, name).unwrap_or(0);
+        Position {
+            index: number("applied="),
+            term: number("term="),
+            run: number("run="),
+        }
+    }
+
+    /// Whether the leader with this line can have the entry. It must have applied an entry of its own term.
+    pub(super) fn is_kept_by(self, line: &str) -> bool {
+        let later = Position::of(line);
+        if later.index < self.index || later.term < self.term {
+            false
+        } else if later.term == self.term {
+            // A term has one leader, and ends with its process.
+            later.run == self.run
+        } else {
+            field(line, "term_start=").is_none_or(|start| start > self.index)
+        }
+    }
+}
+
+fn field(line: &str, name: &str) -> Option<u64> {
+    line.split(' ')
+        .find_map(|word| word.strip_prefix(name)?.parse().ok())
+}
+
+/// The positions as one word: `SHARD:INDEX:TERM:RUN,…`.
+pub(in crate::tools) fn encode(positions: &Positions) -> String {
+    let texts = positions
+        .iter()
+        .map(|(shard, it)| format!("{shard}:{}:{}:{}", it.index, it.term, it.run));
+    texts.collect::<Vec<_>>().join(",")
+}
+
+/// Reverses [`encode`].
+pub(in crate::tools) fn decode(text: &str) -> Option<Positions> {
+    let one = |text: &str| {
+        let mut words = text.split(':');
+        let mut next = || words.next()?.parse::<u64>().ok();
+        let shard = u16::try_from(next()?).ok()?;
+        Some((
+            shard,
+            Position {
+                index: next()?,
+                term: next()?,
+                run: next()?,
+            },
+        ))
+    };
+    text.split_terminator(',').map(one).collect()
+}

@@ -1,0 +1,219 @@
+//! The time during which the record names this service: one thread copies, and another one reports.
+
+use std::convert::Infallible;
+use std::process::exit;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::lag::LagReports;
+use super::ledger::{FENCE_KEY, Ledger};
+use super::site::{Site, require_ready};
+use crate::catalog::standby::{CLIENT_PREFIX, Phase, Record};
+use crate::tools::connection::Connection;
+use crate::tools::export::changes::Changes;
+use crate::tools::export::keeper::{Keeper, Round};
+use crate::tools::export::{mirror, position};
+use crate::tools::failure::{ConnectionError, Failure};
+use crate::tools::options::standby::Serving;
+use crate::tools::output::print_error;
+use crate::tools::transfer::link::Gate;
+use crate::tools::{EXIT_OK, Tool};
+
+pub(super) const PROMOTED: &str = "the standby was promoted, so the service ends";
+const LOST_INDEX: &str = "it lacks a search index, which the output of the service names";
+/// Time between two reports, and the same while the position changes. Each report is a new map of the standby.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+const POSITION_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the end of the service waits while the keys are mixed. Kubernetes kills it after 30 seconds.
+const STOP_TIME: Duration = Duration::from_secs(20);
+
+/// What the next report stores.
+#[derive(Clone, Copy)]
+struct Progress {
+    phase: Phase,
+    round: Option<Round>,
+    is_full: bool,
+}
+
+pub(super) struct Claim<'c, 'o> {
+    serving: &'c Serving,
+    changes: &'c Changes<'o>,
+    id: String,
+    /// Locked before `progress` is read, so that no report overtakes a later one.
+    ledger: Mutex<Ledger<'o>>,
+    progress: Mutex<Progress>,
+}
+
+impl<'c, 'o> Claim<'c, 'o> {
+    /// `record` must be stored. `is_full`: whether the standby has rejected writes in the last copy.
+    pub(super) fn new(
+        serving: &'c Serving,
+        ledger: Ledger<'o>,
+        changes: &'c Changes<'o>,
+        record: &Record,
+        is_full: bool,
+    ) -> Self {
+        Claim {
+            serving,
+            changes,
+            id: record.service.clone(),
+            ledger: Mutex::new(ledger),
+            progress: Mutex::new(Progress {
+                phase: record.phase,
+                round: None,
+                is_full,
+            }),
+        }
+    }
+
+    /// Copies until a failure. A promotion and `is_stopping` end the process, because the copy may be blocked in a
+    /// connection to a lost site.
+    pub(super) fn copy(
+        &self,
+        source: &Site<'_>,
+        target: &Site<'_>,
+        is_stopping: &AtomicBool,
+    ) -> Result<Infallible, Failure> {
+        let mut source = source.link()?;
+        source.add_nodes(self.changes.nodes.iter().cloned());
+        source.require_data(self.changes.data_id.clone());
+        source.set_gate(self.changes);
+        let mut target = target.link()?;
+        target.set_gate(self);
+        target.fence_as(format!("{CLIENT_PREFIX}{}", self.id), FENCE_KEY);
+        thread::scope(|scope| {
+            scope.spawn(|| self.changes.collect_all());
+            scope.spawn(|| self.report_regularly(is_stopping));
+            let Err(failure) =
+                mirror::keep(self, self.changes, source, target, self.serving.copying);
+            // A gate that has closed only results from the failure of another thread.
+            let failure = self.changes.take().err().unwrap_or(failure);
+            self.changes.stop();
+            let _ = self.report(&self.id);
+            Err(failure)
+        })
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn report_regularly(&self, is_stopping: &AtomicBool) {
+        let mut lag_reports = LagReports::new(self.changes.nodes.clone());
+        let mut positions = self.changes.positions();
+        let mut reported_at = Instant::now();
+        let mut stop_begun = None;
+        while !self.changes.is_closed() {
+            thread::sleep(POLL_INTERVAL);
+            if is_stopping.load(Ordering::SeqCst) {
+                let waited = stop_begun.get_or_insert_with(Instant::now).elapsed();
+                if self.progress().phase != Phase::Mixed || waited >= STOP_TIME {
+                    let _ = self.report("");
+                    exit(EXIT_OK);
+                }
+            }
+            let age = reported_at.elapsed();
+            if age >= REPORT_INTERVAL
+                || age >= POSITION_INTERVAL && positions != self.changes.positions()
+            {
+                positions = self.changes.positions();
+                reported_at = Instant::now();
+                // The copy has its own timeout for a standby that is down.
+                if let Ok(record) = self.report(&self.id) {
+                    lag_reports.send(&record);
+                }
+            }
+        }
+    }
+
+    /// Stores the progress, and the id of the `service` that may write from now on. Returns the new record.
+    fn report(&self, service: &str) -> Result<Record, Failure> {
+        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let progress = *self.progress();
+        loop {
+            let reading = ledger.read()?;
+            let mut record = reading.record.clone().unwrap_or_default();
+            if record.phase == Phase::Promoted {
+                print_error(Tool::Standby, PROMOTED);
+                exit(EXIT_OK);
+            }
+            if record.service != self.id {
+                let fenced = || Failure::error("the standby was reset, or has another service");
+                self.changes.fail(fenced());
+                return Err(fenced());
+            }
+            record.service = service.to_owned();
+            record.phase = progress.phase;
+            record.reported_ms = reading.now_ms;
+            record.positions = position::encode(&self.changes.positions());
+            if let Some(round) = progress.round {
+                record.complete_ms = reading.time_ms(round.begun);
+                record.problem = if round.has_indexes { "" } else { LOST_INDEX }.to_owned();
+            }
+            if ledger.replace(&reading, Some(&record))? {
+                return Ok(record);
+            }
+        }
+    }
+}
+
+impl Keeper for Claim<'_, '_> {
+    fn buffer_bytes(&self) -> usize {
+        self.serving.buffer_bytes
+    }
+
+    fn is_whole(&self) -> bool {
+        self.progress().phase == Phase::Following
+    }
+
+    fn is_full(&self) -> bool {
+        self.progress().is_full
+    }
+
+    fn on_rejected(&self) {
+        self.progress().is_full = true;
+    }
+
+    fn before_mixing(&self) -> Result<(), Failure> {
+        if self.is_whole() {
+            self.progress().phase = Phase::Mixed;
+            let reported = self.report(&self.id);
+            // After a failure, no key is written.
+            reported.inspect_err(|_| self.progress().phase = Phase::Following)?;
+        }
+        Ok(())
+    }
+
+    fn on_round(&self, round: Round) -> Result<(), Failure> {
+        let phase = if round.is_whole {
+            Phase::Following
+        } else {
+            Phase::Mixed
+        };
+        let next = Progress {
+            phase,
+            round: Some(round),
+            is_full: false,
+        };
+        let before = std::mem::replace(&mut *self.progress(), next);
+        if before.phase != phase || before.round.is_none() {
+            self.report(&self.id)?;
+        }
+        Ok(())
+    }
+}
+
+/// The gate of the link to the standby.
+impl Gate for Claim<'_, '_> {
+    fn admit(&self, connection: &mut Connection) -> Result<(), ConnectionError> {
+        require_ready(connection)
+    }
+
+    /// A lost source is no reason to stop: the keys that were collected from it can still be written.
+    fn is_closed(&self) -> bool {
+        false
+    }
+}

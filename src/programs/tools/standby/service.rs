@@ -1,0 +1,288 @@
+//! The attempts of the service. Each begins with the record, so a restart of the process is just another attempt.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use signal_hook::consts::SIGINT;
+
+use super::claim::{Claim, PROMOTED};
+use super::ledger::{self, Ledger, Reading};
+use super::site::Site;
+use crate::catalog::standby::{Mismatch, Phase, Record};
+use crate::client::cluster_id::ClusterId;
+use crate::machine::systemd;
+use crate::tools::export::changes::Changes;
+use crate::tools::export::keeper::Keeper;
+use crate::tools::export::position;
+use crate::tools::failure::{ConnectionError, Failure};
+use crate::tools::options::Options;
+use crate::tools::options::standby::Serving;
+use crate::tools::output::print_error;
+use crate::tools::transfer::data_id::DataId;
+use crate::tools::transfer::slots::Slots;
+use crate::tools::{EXIT_OK, Tool, files};
+
+/// The pause after an attempt doubles from the first time to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How often an unchanged message is printed.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+const PROBLEM_CHARS_MAX: usize = 400;
+
+/// Why an attempt has ended.
+enum Ending {
+    Promoted,
+    /// Another service copies.
+    Served,
+    Refused(Mismatch),
+    /// The target is no standby and cannot become one. Only other options would help.
+    Unsuitable(&'static str),
+    Failed(Failure),
+}
+
+impl From<Failure> for Ending {
+    fn from(failure: Failure) -> Ending {
+        Ending::Failed(failure)
+    }
+}
+
+struct Service<'o> {
+    serving: &'o Serving,
+    source: Site<'o>,
+    target: Site<'o>,
+    /// The id of the latest claim. Each has its own, which fences the connections of the earlier ones.
+    id: Option<String>,
+    /// Whether the standby has rejected writes in the last copy.
+    was_full: bool,
+    /// Whether a signal ends the process at once. Otherwise it sets `is_stopping`.
+    is_idle: Arc<AtomicBool>,
+    is_stopping: Arc<AtomicBool>,
+}
+
+/// Runs the service until a signal or a promotion.
+pub(super) fn run(options: &Options, serving: &Serving) -> Result<(), Failure> {
+    let mut service = Service {
+        serving,
+        source: Site::new(options)?,
+        target: Site::new(&serving.target)?,
+        id: None,
+        was_full: false,
+        is_idle: Arc::new(AtomicBool::new(true)),
+        is_stopping: Arc::default(),
+    };
+    for signal in [SIGINT].into_iter().chain(files::termination_signals()) {
+        // Without these handlers, the next service only has to wait longer.
+        let _ = signal_hook::flag::register_conditional_shutdown(
+            signal,
+            EXIT_OK,
+            Arc::clone(&service.is_idle),
+        );
+        let _ = signal_hook::flag::register(signal, Arc::clone(&service.is_stopping));
+    }
+    systemd::notify("READY=1");
+    let mut pause = PAUSE_MIN;
+    let mut printed = String::new();
+    let mut printed_at = Instant::now();
+    loop {
+        let begun = Instant::now();
+        let Err(ending) = service.attempt();
+        let message = match ending {
+            Ending::Promoted => {
+                print_error(Tool::Standby, PROMOTED);
+                return Ok(());
+            }
+            Ending::Unsuitable(reason) => {
+                return Err(Failure::error(format!("{} {reason}", serving.target)));
+            }
+            Ending::Served => {
+                "another service keeps this standby; waiting until it ends".to_owned()
+            }
+            Ending::Refused(mismatch) => {
+                service.note(|record| record.mismatch = Some(mismatch));
+                format!(
+                    "{}, so the standby stays unchanged. Promote it, or give it up with --reset and then --replace",
+                    mismatch.text()
+                )
+            }
+            Ending::Failed(failure) => {
+                let problem = one_line(failure, options);
+                service.note(|record| record.problem.clone_from(&problem));
+                format!("{problem}. Starting again")
+            }
+        };
+        if message != printed || printed_at.elapsed() >= REPEAT_INTERVAL {
+            print_error(Tool::Standby, &message);
+            printed = message;
+            printed_at = Instant::now();
+        }
+        service.is_idle.store(true, Ordering::SeqCst);
+        if service.is_stopping.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+        if begun.elapsed() >= REPEAT_INTERVAL {
+            pause = PAUSE_MIN;
+        }
+        thread::sleep(pause);
+        pause = PAUSE_MAX.min(2 * pause);
+    }
+}
+
+impl Service<'_> {
+    fn attempt(&mut self) -> Result<Infallible, Ending> {
+        self.target.renew()?;
+        let mut ledger = Ledger::new(&self.target);
+        let reading = ledger.query(|connection| match ledger::read(connection) {
+            Err(ConnectionError::Rejected(_, text)) if text.starts_with(b"ERR unknown") => Ok(None),
+            result => result.map(Some),
+        })?;
+        let reading = reading.ok_or(Ending::Unsuitable(
+            "is not Marline, or has an earlier version: upgrade it, or use marline export --follow",
+        ))?;
+        match &reading.record {
+            Some(it) if it.phase == Phase::Promoted => return Err(Ending::Promoted),
+            Some(it) if it.mismatch == Some(Mismatch::Log) => {
+                return Err(Ending::Refused(Mismatch::Log));
+            }
+            Some(it) if self.is_of_another(it, reading.now_ms) => return Err(Ending::Served),
+            _ => {}
+        }
+        let target = self.target.id(ledger.query(DataId::read)?.as_ref())?;
+        self.source.renew()?;
+        let (node, _) = self
+            .source
+            .connect()
+            .map_err(|error| match error.is_foreign() {
+                true => Ending::Refused(Mismatch::Source),
+                false => self.source.failure(&error).into(),
+            })?;
+        let mut changes = Changes::new(&node)?;
+        let source = self.source.id(changes.data_id.as_ref())?;
+        let record = self.claimed_record(&reading, source, target)?;
+        let positions = position::decode(&record.positions);
+        changes.continue_after(
+            positions.ok_or_else(|| Failure::error("the stored position has another format"))?,
+        );
+        self.is_idle.store(false, Ordering::SeqCst);
+        if !ledger.replace(&reading, Some(&record))? {
+            return Err(Ending::Served);
+        }
+        self.id = Some(record.service.clone());
+        ledger.abort_transactions()?;
+        print_error(
+            Tool::Standby,
+            &format!("copying {source} to its standby {target}"),
+        );
+        let claim = Claim::new(self.serving, ledger, &changes, &record, self.was_full);
+        let Err(failure) = claim.copy(&self.source, &self.target, &self.is_stopping);
+        self.was_full = claim.is_full();
+        Err(match changes.has_lost_entries() {
+            true => Ending::Refused(Mismatch::Log),
+            false => Ending::Failed(failure),
+        })
+    }
+
+    fn is_of_another(&self, record: &Record, now_ms: u64) -> bool {
+        record.is_served(now_ms) && self.id.as_ref() != Some(&record.service)
+    }
+
+    /// The record with which this service copies between these clusters, if it may.
+    fn claimed_record(
+        &self,
+        reading: &Reading,
+        source: ClusterId,
+        target: ClusterId,
+    ) -> Result<Record, Ending> {
+        let is = |stored: &str, found| stored.parse().is_ok_and(|it: ClusterId| it.matches(found));
+        let record = match &reading.record {
+            Some(it) if !is(&it.source, source) => return Err(Ending::Refused(Mismatch::Source)),
+            Some(it) if !is(&it.target, target) => return Err(Ending::Refused(Mismatch::Target)),
+            Some(it) => it.clone(),
+            None => {
+                self.check_new_target(source, target)?;
+                Record {
+                    complete_ms: reading.now_ms,
+                    ..Record::default()
+                }
+            }
+        };
+        Ok(Record {
+            source: source.to_string(),
+            target: target.to_string(),
+            service: format!("{:016x}", fastrand::u64(..)),
+            reported_ms: reading.now_ms,
+            lag_s_max: self.serving.lag_s_max,
+            mismatch: None,
+            ..record
+        })
+    }
+
+    fn check_new_target(&self, source: ClusterId, target: ClusterId) -> Result<(), Ending> {
+        let copying = self.serving.copying;
+        if source == target {
+            return Err(Ending::Unsuitable(
+                "is the source itself, or a member of its cluster",
+            ));
+        }
+        // A source of an earlier release has no record.
+        let of_source = Ledger::new(&self.source)
+            .read()
+            .ok()
+            .and_then(|it| it.record);
+        if of_source
+            .is_some_and(|it| it.phase != Phase::Promoted && it.source == target.to_string())
+        {
+            return Err(Ending::Unsuitable(
+                "has the source as its standby: swap the addresses, or promote that first",
+            ));
+        }
+        if !Slots::All.has_keys(&mut self.target.link()?)? {
+            Ok(())
+        } else if self.id.is_some() {
+            // `--replace` was meant for the keys at the start. An exit would only restart the service with it.
+            Err(Failure::error("the target has keys, and is no standby any more: restart with --replace to overwrite them").into())
+        } else if !copying.replace {
+            Err(Ending::Unsuitable(
+                "has keys; --replace overwrites them, and deletes those that the source does not have",
+            ))
+        } else if !copying.force && !Slots::All.has_keys(&mut self.source.link()?)? {
+            Err(Ending::Unsuitable(
+                "has keys, and the source has none; --force deletes them",
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Releases the record with the reason, unless it belongs to another service. If the standby cannot be reached,
+    /// its lag shows the failure.
+    fn note(&self, change: impl Fn(&mut Record)) {
+        let mut ledger = Ledger::new(&self.target);
+        while let Ok(reading) = ledger.read()
+            && let Some(record) = &reading.record
+            && record.phase != Phase::Promoted
+            && record.mismatch != Some(Mismatch::Log)
+            && !self.is_of_another(record, reading.now_ms)
+        {
+            let mut next = record.clone();
+            next.service.clear();
+            change(&mut next);
+            if next == *record || !matches!(ledger.replace(&reading, Some(&next)), Ok(false)) {
+                return;
+            }
+        }
+    }
+}
+
+/// The message of a failure, as a record can store it.
+fn one_line(failure: Failure, source: &Options) -> String {
+    let message = match failure {
+        Failure::Exit(_, message) => message,
+        Failure::Connection(error) => error.message(source),
+        Failure::Stdin(error) | Failure::Stdout(error) => error.to_string(),
+    };
+    let line = message.replace(char::is_control, " ");
+    line.chars().take(PROBLEM_CHARS_MAX).collect()
+}

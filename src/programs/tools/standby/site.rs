@@ -1,0 +1,96 @@
+//! The addresses of one cluster, and the choice of a node that can serve.
+
+use std::time::Duration;
+
+use crate::client::cluster_id::ClusterId;
+use crate::client::error::Cause;
+use crate::client::identity::Expected;
+use crate::config::address::Address;
+use crate::tools::connection::{Connection, Target};
+use crate::tools::failure::{ConnectionError, Failure};
+use crate::tools::options::Options;
+use crate::tools::transfer::data_id::DataId;
+use crate::tools::transfer::link::Link;
+
+/// Default timeout of each reply. A change of the catalog may wait five seconds for a node that has failed.
+const TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The source or the standby.
+#[derive(Clone)]
+pub(super) struct Site<'o> {
+    options: &'o Options,
+    all: Target<'o>,
+}
+
+impl<'o> Site<'o> {
+    pub(super) fn new(options: &'o Options) -> Result<Site<'o>, Failure> {
+        Ok(Site {
+            options,
+            all: Target::new(options)?,
+        })
+    }
+
+    /// Reads the files with the credentials again, and forgets the cluster id: the record decides on that.
+    pub(super) fn renew(&mut self) -> Result<(), Failure> {
+        if !self.options.asks_password && self.options.password.is_none() {
+            self.all = Target::new(self.options)?;
+        } else if self.options.cluster == Expected::Undecided {
+            self.all.cluster().forget();
+        }
+        Ok(())
+    }
+
+    fn nodes(&self) -> impl Iterator<Item = Target<'o>> {
+        let nodes = self.options.nodes.iter();
+        let addresses = nodes.filter_map(|(host, port)| Address::new(host, *port));
+        addresses.map(|it| self.all.with_address(it))
+    }
+
+    /// The first node that reaches all shards, with a connection to it. A node that is cut off still accepts those.
+    pub(super) fn connect(&self) -> Result<(Target<'o>, Connection), ConnectionError> {
+        let mut failure = ConnectionError::from(Cause::NoNodes);
+        for node in self.nodes() {
+            let opened = Connection::open(&node.with_default_timeout(TIMEOUT), None);
+            match opened.and_then(|mut it| require_ready(&mut it).map(|()| it)) {
+                Ok(connection) => return Ok((node, connection)),
+                // A reply explains the failure better than a node that is down.
+                Err(error) if matches!(failure, ConnectionError::Cause(_)) => failure = error,
+                Err(_) => {}
+            }
+        }
+        Err(failure)
+    }
+
+    /// A link that continues with the other nodes.
+    pub(super) fn link(&self) -> Result<Link<'o>, Failure> {
+        let link = self.connect().and_then(|(node, _)| Link::open(&node));
+        let mut link = link.map_err(|error| self.failure(&error))?;
+        link.add_nodes(self.nodes());
+        Ok(link)
+    }
+
+    /// A failure that names the addresses.
+    pub(super) fn failure(&self, error: &ConnectionError) -> Failure {
+        Failure::Exit(error.exit_code(), error.message(&self.all))
+    }
+
+    /// The cluster id that belongs to these data. Unlike `CLUSTER ID`, it distinguishes nodes with `--data none`.
+    pub(super) fn id(&self, data: Option<&DataId>) -> Result<ClusterId, Failure> {
+        let id = data.and_then(|data| match data {
+            DataId::Cluster(number) => number.parse().ok().map(ClusterId::of_cluster),
+            DataId::Node(name) => Some(ClusterId::of_standalone(Some(name))),
+        });
+        id.ok_or_else(|| {
+            let reason = "it must be Marline, and the user needs +cluster|map +sentinel|myid";
+            Failure::error(format!("cannot identify {}: {reason}", self.all))
+        })
+    }
+}
+
+/// Fails unless the node has loaded its data and reaches the leaders.
+pub(super) fn require_ready(connection: &mut Connection) -> Result<(), ConnectionError> {
+    connection
+        .call_words(&["DBSIZE"])?
+        .checked("DBSIZE")
+        .map(drop)
+}
