@@ -57,6 +57,12 @@ def a_failover_disconnects_only_the_clients_with_the_old_password(_server):
         leader = cluster.leader_of("0")
         set_password(leader, "old")
         outdated = [logged_in(balancer, "old") for _ in range(60)]
+
+        def use_leader():
+            equal({it.call("GET", "n") for it in outdated}, {None})
+            return int(info(leader, "clients")["connected_clients"]) > len(outdated)
+
+        eventually(use_leader, "the clients do not use the leader")
         set_password(leader, "new")
         current = [logged_in(balancer, "new") for _ in range(20)]
         leader.kill()

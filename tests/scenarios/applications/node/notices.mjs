@@ -3,28 +3,34 @@
 import { equal } from "node:assert/strict";
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createCluster } from "redis";
+import { createClient, createCluster } from "redis";
 
 const [kind, ports, file] = process.argv.slice(2);
 const rootNodes = ports.split(",").map((port) => ({ socket: { host: "127.0.0.1", port: Number(port) } }));
 const client = await createCluster({ rootNodes, useReplicas: kind === "replicas" }).connect();
+// A notice pauses the commands of the cluster client, which would hide a gap in its subscriptions.
+const publisher = await createClient(rootNodes[0]).connect();
 const names = Array.from({ length: 12 }, (_, number) => `${kind}:${number}`);
 
 if (kind === "subscriber" || kind === "unsubscribed") {
   for (const name of names) {
     let received = 0;
-    await client.sSubscribe(name, (message) => equal(Number(message), ++received, `${name} has lost a message`));
+    await client.sSubscribe(name, (message) => {
+      // The library would catch an exception.
+      if (Number(message) !== received + 1) console.log(`${name} has got ${message} after ${received}`);
+      received = Number(message);
+    });
     if (kind === "unsubscribed") await client.sUnsubscribe(name);
   }
 }
 
 for (let round = 1; ; round++) {
   const use = async (name) => {
-    if (kind === "subscriber") return client.sPublish(name, String(round));
+    if (kind === "subscriber") return publisher.sPublish(name, String(round));
     equal(await client.incr(name), round);
     return client.get(name);
   };
   await Promise.all(names.map(use));
   appendFileSync(file, "done\n");
-  await sleep(kind === "subscriber" ? 1 : 20);
+  if (kind !== "subscriber") await sleep(20);
 }
