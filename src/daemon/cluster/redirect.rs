@@ -5,9 +5,11 @@
 //!
 //! - [`masters`]: the slots and masters that clients are shown.
 //! - [`notices`]: what common libraries get instead of `MOVED`.
+//! - [`assignments`]: the content of the notice `SMIGRATED`.
 //! - [`node_redis`]: the programs that must not get such a notice.
 //! - This file: `MOVED` before a node stops or leaves, for the clients that `cluster-redirects` names.
 
+mod assignments;
 pub mod masters;
 mod node_redis;
 pub mod notices;

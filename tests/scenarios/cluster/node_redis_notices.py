@@ -1,6 +1,7 @@
 """Programs of node-redis without an error listener survive changes of the masters, and lose no message."""
 
 import contextlib
+import random
 import time
 
 from support import moves
@@ -50,6 +51,21 @@ def change_masters(directory, kind):
 @scenario(only_marline=True, seconds=180, loopback=PORTS_ONLY)
 def node_redis_with_its_defaults_survives_changes_of_the_masters(tmp_path):
     change_masters(tmp_path, "default")
+
+
+@scenario(only_marline=True, seconds=180, loopback=PORTS_ONLY)
+def node_redis_survives_failovers_that_overtake_their_notices_and_then_a_departure(tmp_path):
+    choose = random.Random(1).choice
+    with several_masters() as cluster, running(tmp_path, [program(cluster, "default")]) as programs:
+        for _ in range(40):
+            choose(cluster.nodes).call(*choose(["FAILOVER BALANCE", "CLUSTER FAILOVER", "FAILOVER"]).split())
+            time.sleep(choose([0, 0.5, 1, 2]))
+            make_progress(programs, 2)
+        first, second, third = cluster.nodes
+        fail_over(first, "CLUSTER", "FAILOVER")
+        run(marline_binary(), "leave", third.address, timeout=180)
+        fail_over(second, "CLUSTER", "FAILOVER")
+        outlast_notices(programs)
 
 
 @scenario(only_marline=True, seconds=180, loopback=PORTS_ONLY)

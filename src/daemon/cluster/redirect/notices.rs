@@ -21,13 +21,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 
 use crate::cluster::peers::inbound;
 use crate::command::id::CommandId;
 use crate::command::parse::{self, SYNTAX};
 use crate::command::ranges::MAIN;
-use crate::config::address::Address;
 use crate::node::clients::client::Client;
 use crate::node::clients::output;
 use crate::node::context::{Context, Flow};
@@ -39,11 +37,11 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
-use crate::wire::reply::{self, ReplyFormat};
+use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::masters::{self, NOTICES_VERSION};
-use super::node_redis;
+use super::{assignments, node_redis};
 
 /// Least time between two changes, unless the node departs. Leaders often change in quick succession.
 const INTERVAL: Nanos = 1_000_000_000;
@@ -139,7 +137,7 @@ fn table(node: &Node) -> Option<Table> {
 
 /// The master in `old` that sends its message first, if running nodes have passed slots to a further master.
 ///
-/// A node that leaves or has no slots any more goes first: only its own message removes it from node-redis.
+/// A node that leaves or has no slots any more goes first: its clients need the message most.
 fn introducer(peers: &Peers, old: &Table, new: &Table) -> Option<NodeId> {
     let map = peers.map.as_ref()?;
     let is_passed = |(shard, &master): (&u16, &NodeId)| {
@@ -153,23 +151,6 @@ fn introducer(peers: &Peers, old: &Table, new: &Table) -> Option<NodeId> {
     }
     let former = old.masters.values().copied().filter(|&it| is_up(peers, it));
     former.min_by_key(|&it| (masters::stays(peers, it) && new.has_master(it), it))
-}
-
-/// The last slot of this node in `old`, if it is a master in `new`, but only of other shards.
-///
-/// Its message leaves that slot out. Otherwise node-redis would be removing this node while another message names it.
-fn kept_slot(own: NodeId, old: &Table, new: &Table) -> Option<u16> {
-    let leads = |table: &Table, shard: u16| table.masters.get(&shard) == Some(&own);
-    if !new.has_master(own)
-        || old
-            .masters
-            .keys()
-            .any(|&it| leads(old, it) && leads(new, it))
-    {
-        return None;
-    }
-    let former = old.slots.runs().filter(|(_, shard)| leads(old, *shard));
-    former.map(|(slots, _)| *slots.end()).max()
 }
 
 /// Compares the masters and members with those of the last comparison.
@@ -204,8 +185,9 @@ fn compare(cx: &mut Cx<'_, Node>) {
     let is_lost =
         |(shard, &master): (&u16, &NodeId)| master == own && new.masters.get(shard) != Some(&own);
     let has_lost = old.masters.iter().any(is_lost);
-    if has_lost {
-        notices.kept_slot = kept_slot(own, &old, &new);
+    let is_kept = |it: (&u16, &NodeId)| *it.1 == own && !is_lost(it);
+    if old.masters != new.masters && !old.masters.iter().any(is_kept) {
+        notices.exchanged_at = Some(now);
     }
     let introduces = introducer == Some(own);
     if introduces || new.is_departing {
@@ -228,57 +210,6 @@ fn compare(cx: &mut Cx<'_, Node>) {
     }
 }
 
-/// The message that assigns all slots of other masters: `SMIGRATED sequence [[source, target, slots] …]`.
-fn message(peers: &Peers, is_for_node_redis: bool) -> Option<Vec<u8>> {
-    let (table, map) = (peers.notices.table.as_ref()?, peers.map.as_ref()?);
-    let text = |address: &Address| format!("{}:{}", address.host(), address.port());
-    let own = map
-        .nodes
-        .get(&peers.own.node)
-        .map_or(&peers.own.address, |it| &it.address);
-    let mut targets: BTreeMap<String, Vec<RangeInclusive<u16>>> = BTreeMap::new();
-    for (mut slots, shard) in table.slots.runs() {
-        if is_for_node_redis && peers.notices.kept_slot == Some(*slots.end()) && slots.len() > 1 {
-            slots.next_back();
-        }
-        let master = table.masters.get(&shard);
-        let other = master.filter(|&&it| it != peers.own.node);
-        if let Some(member) = other.and_then(|it| map.nodes.get(it)) {
-            targets
-                .entry(text(&member.address))
-                .or_default()
-                .push(slots);
-        }
-    }
-    let mut entries = Vec::new();
-    // node-redis reports an error if earlier targets have taken all slots of a later one. So each first gets one of its
-    // new slots. The port has a leading zero there, because the library merges the entries of equal sources.
-    if is_for_node_redis && targets.len() > 1 {
-        for (target, ranges) in &targets {
-            let source = format!("{}:0{}", own.host(), own.port());
-            entries.push([source, target.clone(), ranges[0].start().to_string()]);
-        }
-    }
-    for (target, ranges) in targets {
-        let ranges = ranges
-            .iter()
-            .map(|it| format!("{}-{}", it.start(), it.end()));
-        entries.push([text(own), target, ranges.collect::<Vec<_>>().join(",")]);
-    }
-    Some(reply::encoded(ReplyFormat::Resp3, |push| {
-        push.push(3);
-        push.bulk(b"SMIGRATED");
-        push.int(peers.notices.sequence);
-        push.array(entries.len());
-        for entry in &entries {
-            push.array(entry.len());
-            for word in entry {
-                push.bulk(word.as_bytes());
-            }
-        }
-    }))
-}
-
 /// Whether a listener that has this version lacks a change that concerns it.
 fn is_due(notices: &Notices, client: &Client, version: u64) -> bool {
     let latest = match is_redis_py(client) {
@@ -294,7 +225,8 @@ fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
     };
     let version = peers.notices.version;
     (peers.notices.listeners).extend(conns.iter().map(|&conn| (conn, version)));
-    let Some((usual, for_node_redis)) = message(peers, false).zip(message(peers, true)) else {
+    let messages = assignments::usual(peers).zip(assignments::for_node_redis(cx.net.now(), peers));
+    let Some((usual, for_node_redis)) = messages else {
         return;
     };
     // node-redis splits an address at its first colon.

@@ -109,8 +109,8 @@ pub struct Notices {
     pub hosts: Hosts,
     /// Where node-redis gets fewer messages.
     pub fragile: FragilePrograms,
-    /// One of the former slots of this node, if it has exchanged all of them for others.
-    pub kept_slot: Option<u16>,
+    /// When this node has last kept none of its shards. Clients may not have its new slots yet.
+    pub exchanged_at: Option<Nanos>,
 }
 
 impl Notices {
