@@ -68,6 +68,26 @@ backup:
   tolerations: []
   podAnnotations: {}
 
+# Makes this release the standby of another cluster, the source.
+standby:
+  enabled: false
+  # Nodes of the source, as HOST:PORT.
+  source: []
+  # The login at the source. The Secret has the key password, and ca.crt if the source has TLS.
+  user: admin
+  existingSecret: ""
+  tls: true
+  # The options --max-lag (in seconds), --replace and --allow-loss of docs/reference/standby.md.
+  maxLag: 60
+  replace: false
+  allowLoss: false
+  cpu: 250m
+  # --buffer is a quarter of it.
+  memory: 1Gi
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+
 monitoring:
   # operator: resources for the Prometheus Operator. files: a ConfigMap with files for Prometheus. none: neither.
   prometheus: none
