@@ -57,6 +57,7 @@ mod syntax;
 mod tables;
 mod text;
 mod typing;
+mod undivided;
 mod workers;
 mod zone;
 

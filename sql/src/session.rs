@@ -31,6 +31,7 @@ use crate::shards::{Local, Scans};
 use crate::shares;
 use crate::text::scan;
 use crate::typing::place::Typing;
+use crate::undivided;
 use crate::workers::{self, Codec, Members};
 
 /// Bytes of Parquet for each thread that are worth another node: less is read sooner than the parts are combined.
@@ -363,6 +364,7 @@ fn distribute(
         .with_distributed_channel_resolver(engine.channels.clone())
         .with_distributed_planner()
         .with_distributed_user_codec(Codec)
+        .with_distributed_desired_task_count_handler(undivided::desired_tasks)
         .with_distributed_desired_task_count_handler(keys::desired_tasks)
         .with_distributed_desired_task_count_handler(scan::desired_tasks)
         .with_distributed_scale_up_leaf_node_handler(keys::split)
