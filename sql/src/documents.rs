@@ -102,6 +102,8 @@ impl<'a> Documents<'a> {
                     &Reading {
                         column: name.clone(),
                         kind,
+                        has_offsets: profile.has_offsets,
+                        default_zone: None,
                         options: options.clone(),
                         sampled: id & !session.exact,
                     },

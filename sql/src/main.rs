@@ -30,6 +30,7 @@ mod errors;
 mod files;
 mod functions;
 mod gathered;
+mod instants;
 mod keys;
 mod laterals;
 mod limits;

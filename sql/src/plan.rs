@@ -21,6 +21,7 @@ use crate::dialects::Dialect;
 use crate::errors;
 use crate::files::InputFile;
 use crate::functions::tag;
+use crate::instants::{self, TimeTexts};
 use crate::keys::TABLES;
 use crate::misfit::{self, Tables};
 use crate::request::Request;
@@ -322,8 +323,11 @@ fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> R
                     **it != typing.zone
                 })
         {
-            for zone in [zone::UTC, &typing.zone] {
-                value = cast(value, DataType::Timestamp(*unit, Some(zone.into())));
+            value = instants::from_utc(&typing.zone, value, *unit);
+        } else if !zone::is_utc(&typing.zone) {
+            let nested = zone::replace(field.data_type(), &|_| Some(typing.zone.as_str().into()));
+            if nested != *field.data_type() {
+                value = cast(value, nested);
             }
         }
         if value == ident(name) {
@@ -343,9 +347,29 @@ fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> R
 }
 
 /// The rows of a statement, and the traits of their columns.
-async fn to_rows(
+async fn to_rows(context: &SessionContext, statement: Statement) -> Result<(DataFrame, Traits)> {
+    let typing = typing_of(context);
+    let mut found = TimeTexts::default();
+    if !typing.has_one_zone() {
+        return plan_once(context, statement, &mut found).await;
+    }
+    let first = plan_once(context, statement.clone(), &mut found).await;
+    if found.is_empty() {
+        return first;
+    }
+    typing.take_notices();
+    *typing.time_texts() = found;
+    let second = plan_once(context, statement, &mut TimeTexts::default()).await;
+    *typing.time_texts() = TimeTexts::default();
+    // An alias may hide such a text in `GROUP BY`, whose expressions then differ from those of `SELECT`.
+    second.or(first)
+}
+
+/// One pass of [`to_rows`]. `found` receives the [texts with times](instants).
+async fn plan_once(
     context: &SessionContext,
     mut statement: Statement,
+    found: &mut TimeTexts,
 ) -> Result<(DataFrame, Traits)> {
     corrections::clauses::correct(&mut statement)?;
     let (state, references) = (context.state(), References::of(&mut statement));
@@ -369,7 +393,7 @@ async fn to_rows(
     allowed.verify_plan(&plan)?;
     let tagged = plan.schema().fields().clone();
     let plan = json::sort(laterals::inline(references.correct(plan)?)?)?;
-    let (plan, meanings) = rules::apply(orders::inherit(plan)?, &typing.zone)?;
+    let (plan, meanings) = rules::apply(orders::inherit(plan)?, &typing.zone, found)?;
     Ok((
         DataFrame::new(state, corrections::apply(plan)?),
         Traits { meanings, tagged },

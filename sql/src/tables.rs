@@ -20,7 +20,7 @@ use crate::session::Session;
 use crate::source::Source;
 use crate::syntax::parse::{self, Query};
 use crate::text::table::{Detection, Inputs};
-use crate::{columns, parquet, text};
+use crate::{columns, parquet, text, zone};
 
 /// Files of up to this many bytes in all are examined completely before a query is planned.
 const EXAMINED_BYTES_MAX: u64 = 1 << 20;
@@ -70,7 +70,12 @@ pub async fn find(
         if matches!(reference.schema(), None | Some("public"))
             && let Some(keys) = session.keys(name, request)?
         {
-            all.insert(0, of_keys((keys, Detection::default())));
+            let mut detection = Detection::default();
+            if !zone::is_utc(&request.zone) {
+                // The time in the id of a stream's entry.
+                detection.instants.insert("time".to_owned());
+            }
+            all.insert(0, of_keys((keys, detection)));
             continue;
         }
         let (source, id) = (source(request, query, reference)?, misfit::table(index));

@@ -18,12 +18,22 @@ pub fn instant_type(zone: &str) -> DataType {
     DataType::Timestamp(TimeUnit::Microsecond, Some(zone.into()))
 }
 
+/// Whether the zone of a session is UTC, in any spelling of [`parse`].
+pub fn is_utc(zone: &str) -> bool {
+    matches!(zone, UTC | "+00:00" | "-00:00")
+}
+
 /// The same type without the zone [`UTC`], also in its lists and objects.
 pub fn without_utc(data_type: &DataType) -> DataType {
+    replace(data_type, &|own| (own != UTC).then(|| own.into()))
+}
+
+/// The same type with another zone for each `timestamptz`, also in its lists and objects.
+pub fn replace(data_type: &DataType, other: &dyn Fn(&str) -> Option<Arc<str>>) -> DataType {
     let field =
-        |it: &FieldRef| Arc::new(Field::clone(it).with_data_type(without_utc(it.data_type())));
+        |it: &FieldRef| Arc::new(Field::clone(it).with_data_type(replace(it.data_type(), other)));
     match data_type {
-        DataType::Timestamp(unit, Some(zone)) if **zone == *UTC => DataType::Timestamp(*unit, None),
+        DataType::Timestamp(unit, Some(zone)) => DataType::Timestamp(*unit, other(zone)),
         DataType::List(element) => DataType::List(field(element)),
         DataType::Struct(all) => DataType::Struct(all.iter().map(field).collect()),
         _ => data_type.clone(),
@@ -80,15 +90,12 @@ pub fn split(text: &str) -> Option<(NaiveDateTime, Option<&str>)> {
     ))
 }
 
-/// The names of the columns whose first value is a time with an offset.
+/// The names of the columns in which a time has an offset.
 pub fn with_offsets(columns: &[(String, Profile)]) -> impl Iterator<Item = String> {
-    let has_offset = |it: &&(String, Profile)| {
-        it.1.first
-            .as_deref()
-            .and_then(|it| split(it.trim_matches('\''))?.1)
-            .is_some()
-    };
-    columns.iter().filter(has_offset).map(|it| it.0.clone())
+    columns
+        .iter()
+        .filter(|it| it.1.has_offsets)
+        .map(|it| it.0.clone())
 }
 
 /// The instant at which the clocks of a zone show a time. In the hours in which they are changed, PostgreSQL reads a

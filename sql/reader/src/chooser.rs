@@ -239,6 +239,8 @@ impl<'a> Chooser<'a> {
         let mut texts = Texts::new(Reading {
             column: name.to_owned(),
             kind: Kind::Text,
+            has_offsets: profile.has_offsets,
+            default_zone: (profile.has_offsets && profile.lacks_offsets).then(|| "UTC".to_owned()),
             options: self.options.clone(),
             sampled: self.files.sampled,
         });

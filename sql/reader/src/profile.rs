@@ -94,6 +94,10 @@ pub struct Profile {
     pub mark: Option<String>,
     /// Whether a date is not in ISO 8601.
     pub has_local_dates: bool,
+    /// Whether a time has an offset, if all values are dates or times.
+    pub has_offsets: bool,
+    /// Whether a date or time has no offset.
+    pub lacks_offsets: bool,
     /// Whether a value is a number or a boolean of JSON.
     pub has_literals: bool,
     /// Whether objects have too many fields or levels.
@@ -152,6 +156,8 @@ impl Default for Profile {
             obstacle: None,
             mark: None,
             has_local_dates: false,
+            has_offsets: false,
+            lacks_offsets: false,
             has_literals: false,
             is_irregular: false,
             elements: None,
@@ -192,6 +198,9 @@ impl Profile {
                     known.and_then(|known| Some(known.max(evident.or_else(|| precision(order))?)));
             }
             self.has_local_dates |= !values::is_iso(text);
+            let has_offset = values::has_offset(text, &options.date_formats);
+            self.has_offsets |= has_offset;
+            self.lacks_offsets |= !has_offset;
             let short = values::short_date(text);
             self.add_short_dates(short.map(|ends| ends.map(|it| (it, it))));
             self.has_rare_dates |= short.is_some() && text.as_bytes()[2] == b'.'
@@ -340,6 +349,8 @@ impl Profile {
         self.is_time &= other.is_time;
         self.has_local_times |= other.has_local_times;
         self.has_local_dates |= other.has_local_dates;
+        self.has_offsets |= other.has_offsets;
+        self.lacks_offsets |= other.lacks_offsets;
         self.has_literals |= other.has_literals;
         self.is_irregular |= other.is_irregular;
         if let Some(elements) = &other.elements {

@@ -14,6 +14,11 @@ pub const RANK_CHARS: usize = 36;
 pub struct Reading {
     pub column: String,
     pub kind: Kind,
+    /// Whether a time has an offset. All times of the column are then instants.
+    #[serde(default)]
+    pub has_offsets: bool,
+    /// The zone of the times without an offset among those with one; `None` if there are no such times.
+    pub default_zone: Option<String>,
     pub options: Options,
     /// A bit for each table of the query whose sample has decided the kind; 0 if all rows have.
     pub sampled: u64,
@@ -120,6 +125,8 @@ impl Reading {
         };
         Some(Reading {
             kind,
+            has_offsets: self.has_offsets || other.has_offsets,
+            default_zone: self.default_zone.clone().or(other.default_zone.clone()),
             sampled: self.sampled | other.sampled,
             ..self.clone()
         })

@@ -270,6 +270,25 @@ pub fn moment(text: &str, order: Order, formats: &[String]) -> Option<(NaiveDate
     fits.then_some((moment, precision))
 }
 
+/// Whether a text that [`moment`] accepts has an offset, or names UTC.
+pub fn has_offset(text: &str, formats: &[String]) -> bool {
+    if formats
+        .iter()
+        .any(|it| DateTime::parse_from_str(text, it).is_ok())
+    {
+        return true;
+    }
+    let Some(colon) = text.bytes().position(|it| it == b':') else {
+        return false;
+    };
+    match &text.as_bytes()[colon..] {
+        [.., b'Z' | b'z'] | [.., b'U', b'T', b'C'] | [.., b'G', b'M', b'T'] => true,
+        // In another format, a date with hyphens may follow the time.
+        _ if !formats.is_empty() && !is_iso(text) => false,
+        clock => clock.iter().any(|it| matches!(it, b'+' | b'-')),
+    }
+}
+
 /// The date after a day of the week, as in `Thu, 15 Jan 2026`.
 pub fn without_weekday(text: &str) -> Option<&str> {
     let starts_with_letter = text.starts_with(|it: char| it.is_ascii_alphabetic());

@@ -17,7 +17,7 @@ use marline_reader::meaning::{Meaning, Sorting};
 use marline_reader::reading::{Rank, Reading};
 
 use super::scope::{Scope, constant, text_literal};
-use super::{comparisons, meant, times, written};
+use super::{comparisons, fractions, meant, times, written};
 use crate::functions::sliding;
 use crate::text::conversion::Conversion;
 
@@ -78,6 +78,9 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
     if let ("date_part", [unit, value]) = (name, &mut call.args[..]) {
         times::fit_part(scope, unit, value)?;
     }
+    if name == "date_bin" {
+        fractions::keep_in_bins(scope.schema(), &mut call.args);
+    }
     Ok(Expr::ScalarFunction(call))
 }
 
@@ -107,10 +110,9 @@ pub fn unify(scope: &Scope, results: Vec<&mut Expr>) -> Result<()> {
                 Meaning::Typed(reading) => comparisons::time_literal(reading, text),
                 _ => None,
             };
-            *result = meant::attach(
-                cast(local.unwrap_or(lit(text)), data_type.clone()),
-                &Meaning::Constant,
-            );
+            let literal = local.unwrap_or(lit(text));
+            let exact = fractions::type_for(scope.schema(), &data_type, &literal);
+            *result = meant::attach(cast(literal, exact), &Meaning::Constant);
         }
     }
     Ok(())
@@ -212,6 +214,7 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
         (_, [value, _, default]) if scope.is_value(default) => {
             scope.as_value(value)?;
             // DataFusion gives the default the type of the value.
+            fractions::keep(scope.schema(), value, default);
             let number = constant(default).and_then(|it| it.cast_to(&DataType::Float64).ok());
             let has_fraction =
                 matches!(number, Some(ScalarValue::Float64(Some(it))) if it.fract() != 0.0);
@@ -219,6 +222,7 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
                 *value = cast(std::mem::take(value), DataType::Float64);
             }
         }
+        (_, [value, _, default]) => fractions::keep(scope.schema(), value, default),
         _ => {}
     }
     if let [value, ..] = &params.args[..]
@@ -266,6 +270,9 @@ fn fit_aggregated(
     function: &AggregateUDF,
     arguments: &mut [Expr],
 ) -> Result<Option<Keys>> {
+    if let ("avg" | "median", [value]) = (function.name(), &mut *arguments) {
+        fractions::keep_in_average(scope.schema(), value);
+    }
     let ("min" | "max", [value]) = (function.name(), &mut *arguments) else {
         return fit_arguments(scope, function, arguments).map(|()| None);
     };

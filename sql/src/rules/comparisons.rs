@@ -19,6 +19,7 @@ use super::scope::{self, Scope, text_literal};
 use super::times;
 use crate::postgres::literals;
 use crate::text::conversion::Conversion;
+use crate::zone;
 
 /// Whether an operator is `<`, `<=`, `>` or `>=`.
 pub fn is_range(operator: Operator) -> bool {
@@ -136,6 +137,21 @@ pub fn time_literal(reading: &Reading, text: &str) -> Option<Expr> {
     }
 }
 
+/// The time in a literal with its offset, which by default is that of the session.
+fn instant_literal(scope: &Scope, reading: &Reading, text: &str) -> Option<Expr> {
+    let Kind::Moment(order, _) = reading.kind else {
+        return None;
+    };
+    let formats = &reading.options.date_formats;
+    let (time, own) = match values::moment(text, order, formats) {
+        Some((time, _)) => (time, values::has_offset(text, formats).then_some(zone::UTC)),
+        None => zone::split(text)?,
+    };
+    Some(lit(
+        zone::instant(time, own.unwrap_or(&scope.zone))?.to_rfc3339()
+    ))
+}
+
 fn with_literal(
     scope: &mut Scope,
     column: &mut Expr,
@@ -172,7 +188,11 @@ fn with_literal(
     let Some(texts) = scope.texts(column) else {
         return Ok(());
     };
-    if let Some(time) = time_literal(&texts.reading, &text) {
+    let time = match scope.instant_type(column) {
+        Some(instant) => instant_literal(scope, &texts.reading, &text).map(|it| cast(it, instant)),
+        None => time_literal(&texts.reading, &text),
+    };
+    if let Some(time) = time {
         *literal = time;
         return scope.as_value(column);
     }
@@ -228,7 +248,8 @@ fn of_texts(scope: &Scope, left: &mut Expr, right: &mut Expr) -> Result<()> {
     let is_ordered = |it: &Arc<Texts>| matches!(it.sorting, Sorting::Values { .. });
     let readings = match sides.map(|it| it.filter(is_ordered)) {
         [Some(one), Some(other)]
-            if discriminant(&one.reading.kind) == discriminant(&other.reading.kind) =>
+            if discriminant(&one.reading.kind) == discriminant(&other.reading.kind)
+                && scope.instant_type(left).is_some() == scope.instant_type(right).is_some() =>
         {
             [one, other]
         }

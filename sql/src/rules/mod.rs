@@ -5,10 +5,11 @@
 //! - [`postponed`]: lets DataFusion plan operands of the wrong type at all.
 //! - [`scope`]: types, meanings and conversions of expressions. [`meant`]: meanings in views. [`written`]: cells.
 //! - [`operations`], [`comparisons`], [`calls`]: which operand is converted. [`steps`]: the same for steps of a plan.
-//! - [`times`]: dates and intervals.
+//! - [`times`]: dates and intervals. [`fractions`]: the units of times.
 
 mod calls;
 mod comparisons;
+pub mod fractions;
 pub mod meant;
 mod operations;
 pub mod postponed;
@@ -27,18 +28,26 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 use marline_reader::meaning::Meaning;
 
 use crate::functions::tag;
+use crate::instants::TimeTexts;
 use scope::{Relation, Scope};
 pub use scope::{constant, text_literal};
 pub use written::all_columns;
 
-/// Returns the rewritten plan, and the meanings of its columns. `zone` is that of the session.
+/// Returns the rewritten plan, and the meanings of its columns. `zone` is that of the session. `found` receives the
+/// texts with times, also after an error.
 ///
 /// # Errors
 /// An operand cannot be converted, a column has no order, or a sample is not enough to decide that.
-pub fn apply(plan: LogicalPlan, zone: &str) -> Result<(LogicalPlan, Vec<Meaning>)> {
+pub fn apply(
+    plan: LogicalPlan,
+    zone: &str,
+    found: &mut TimeTexts,
+) -> Result<(LogicalPlan, Vec<Meaning>)> {
     let mut scope = Scope::default();
     zone.clone_into(&mut scope.zone);
-    rewrite_plan(&mut scope, plan)
+    let rewritten = rewrite_plan(&mut scope, plan);
+    *found = scope.time_texts;
+    rewritten
 }
 
 fn rewrite_plan(scope: &mut Scope, plan: LogicalPlan) -> Result<(LogicalPlan, Vec<Meaning>)> {
@@ -91,6 +100,8 @@ fn rewrite_named(scope: &mut Scope, expr: Expr) -> Result<Transformed<Expr>> {
 }
 
 fn rewrite_expr(scope: &mut Scope, expr: Expr) -> Result<Expr> {
+    // Before the conversions change the names.
+    scope.find_time_texts(&expr)?;
     let rewritten = expr.transform_up(|mut expr| {
         if let Some(operand) = postponed::operand(&expr).or(tag::operand(&expr)) {
             return Ok(Transformed::yes(operand.clone()));
@@ -111,6 +122,7 @@ fn rewrite_expr(scope: &mut Scope, expr: Expr) -> Result<Expr> {
                     .take(1)
                     .map(|it| (Arc::clone(&subquery.subquery), it)),
             );
+            scope.find_time_texts(&expr)?;
         }
         operations::fit(scope, expr).map(Transformed::yes)
     });

@@ -14,7 +14,7 @@ use marline_reader::meaning::Sorting;
 
 use super::scope::{Scope, text_literal};
 use super::{calls, comparisons, times};
-use crate::errors;
+use crate::{errors, instants};
 
 /// Rewrites an expression whose operands are rewritten.
 pub fn fit(scope: &mut Scope, mut expr: Expr) -> Result<Expr> {
@@ -44,6 +44,12 @@ pub fn fit(scope: &mut Scope, mut expr: Expr) -> Result<Expr> {
             **it = cast(std::mem::take(it), DataType::Int64);
         }
         Expr::Negative(it) => scope.as_number(it)?,
+        Expr::Cast(Cast { expr, field })
+            if times::is_instant(scope, field.data_type())
+                && scope.instant_type(expr).is_some() =>
+        {
+            scope.as_value(expr)?
+        }
         Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
             if matches!(field.data_type(), DataType::Timestamp(..)) {
                 times::add_seconds(expr);
@@ -51,7 +57,12 @@ pub fn fit(scope: &mut Scope, mut expr: Expr) -> Result<Expr> {
             let needs_reading = scope
                 .texts(expr)
                 .is_some_and(|it| it.is_local || matches!(it.sorting, Sorting::Ambiguous(_)));
-            if needs_reading && !field.data_type().is_string() {
+            // Arrow reads a time of day only from a text without a date.
+            let drops_date = matches!(field.data_type(), DataType::Time64(_))
+                && scope
+                    .texts(expr)
+                    .is_some_and(|it| instants::planned_type(&scope.zone, &it.reading).is_some());
+            if (needs_reading || drops_date) && !field.data_type().is_string() {
                 scope.as_value(expr)?;
             }
         }

@@ -194,7 +194,8 @@ fn postpone(mut operation: Expr, schema: &DFSchema) -> Result<Expr> {
     Ok(operation)
 }
 
-fn hide(operand: Expr, data_type: DataType) -> Expr {
+/// An operand that has another type until the rules convert it.
+pub fn hide(operand: Expr, data_type: DataType) -> Expr {
     disguise(operand, data_type, String::new())
 }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, try_cast};
 use marline_reader::meaning::{Meaning, Sorting, Texts};
@@ -12,6 +12,7 @@ use marline_reader::meaning::{Meaning, Sorting, Texts};
 use super::meant;
 use super::written::{self, Cells};
 use crate::functions::intervals::Function;
+use crate::instants::{self, TimeTexts};
 use crate::misfit;
 use crate::text::conversion::Conversion;
 
@@ -58,6 +59,8 @@ pub struct Scope {
     cells: Cells,
     /// The time zone of the session.
     pub zone: String,
+    /// The texts of all steps so far.
+    pub time_texts: TimeTexts,
 }
 
 fn find<'a>(
@@ -230,6 +233,25 @@ impl Scope {
         }
     }
 
+    /// The `timestamptz` that an expression is converted to, if it is a [text with offsets](instants).
+    pub fn instant_type(&self, expr: &Expr) -> Option<DataType> {
+        instants::data_type(&self.zone, &self.texts(expr)?.reading)
+    }
+
+    /// Adds the texts in an expression to `time_texts`.
+    pub fn find_time_texts(&mut self, expr: &Expr) -> Result<()> {
+        let found = expr.apply(|part| {
+            let time = self
+                .texts(part)
+                .and_then(|it| instants::planned_type(&self.zone, &it.reading));
+            if time.is_some() || part.try_as_col().is_some() && self.data_type(part).is_string() {
+                self.time_texts.add(part, time);
+            }
+            Ok(TreeNodeRecursion::Continue)
+        });
+        found.map(drop)
+    }
+
     /// Converts a text to its value, if it has one.
     ///
     /// # Errors
@@ -243,7 +265,7 @@ impl Scope {
                 },
             ) => return refuse(texts, message),
             Some(Texts { reading, .. }) if !reading.kind.is_text() => {
-                *expr = Conversion::Value.call(std::mem::take(expr), reading)
+                *expr = instants::value_of_text(&self.zone, std::mem::take(expr), reading)
             }
             _ => {}
         }

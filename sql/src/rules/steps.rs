@@ -15,7 +15,7 @@ use marline_reader::meaning::Meaning;
 
 use super::scope::Scope;
 use super::{comparisons, times, written};
-use crate::text::conversion::Conversion;
+use crate::instants;
 use crate::text::scan::TextTable;
 
 /// Rewrites a step whose expressions are rewritten.
@@ -122,10 +122,9 @@ fn admit_instants(scope: &mut Scope) -> Result<()> {
     Ok(())
 }
 
-/// Converts texts such as `1,5` where another part of a union has values, and gives the union its final types.
-fn fit_union(scope: &mut Scope, union: &mut Union) -> Result<()> {
-    admit_words(scope, union)?;
-    admit_instants(scope)?;
+/// Converts texts such as `1,5`, and those with offsets, where another part of a union has values.
+fn admit_values(scope: &mut Scope) -> Result<()> {
+    let zone = scope.zone.clone();
     let (inputs, relations) = scope.inputs();
     let schemas: Vec<_> = inputs.iter().map(|it| Arc::clone(it.schema())).collect();
     let has_values = |at: usize| {
@@ -134,21 +133,34 @@ fn fit_union(scope: &mut Scope, union: &mut Union) -> Result<()> {
             .any(|it| it.field(at).data_type().is_primitive())
     };
     for (input, relation) in inputs.iter_mut().zip(relations) {
+        let is_text = |at: usize| input.schema().field(at).data_type().is_string();
         let mut columns = written::all_columns(input);
         for (at, (column, meaning)) in columns.iter_mut().zip(&mut relation.meanings).enumerate() {
             if let Meaning::Text(texts) = meaning
-                && texts.is_local
+                && let is_instant = instants::data_type(&zone, &texts.reading).is_some()
+                && (texts.is_local || is_instant && is_text(at))
                 && has_values(at)
             {
                 let (table, name) = column.qualified_name();
-                *column = Conversion::Value
-                    .call(column.clone(), &texts.reading)
+                *column = instants::value_of_text(&zone, column.clone(), &texts.reading)
                     .alias_qualified(table, name);
-                *meaning = Meaning::Typed(Arc::new(texts.reading.clone()));
+                *meaning = match is_instant {
+                    true => Meaning::Plain,
+                    false => Meaning::Typed(Arc::new(texts.reading.clone())),
+                };
             }
         }
         *input = project(input.clone(), columns)?;
     }
+    Ok(())
+}
+
+/// Converts the parts of a union, and gives it its final types.
+fn fit_union(scope: &mut Scope, union: &mut Union) -> Result<()> {
+    admit_words(scope, union)?;
+    admit_values(scope)?;
+    admit_instants(scope)?;
+    let inputs = scope.inputs().0;
     // Where this fails, DataFusion may still find a type after its own conversions.
     if let Ok(common) =
         coerce_union_schema(&inputs.iter().cloned().map(Arc::new).collect::<Vec<_>>())

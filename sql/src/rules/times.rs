@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
     WindowFrameBound, cast, ident, lit, when,
 };
 
+use super::fractions;
 use super::scope::{Scope, constant, text_literal};
 use super::written::all_columns;
 use crate::functions::intervals::{self, Function, INTERVAL};
@@ -123,6 +124,9 @@ pub fn unpack(call: Expr) -> Expr {
 
 /// Fits the operands of `+` or `-`. A date stays one only beside whole days.
 pub fn fit_sum(scope: &Scope, date: &mut Expr, other: &mut Expr) {
+    if is_interval(scope, other) || is_duration(scope, other) {
+        fractions::keep(scope.schema(), date, other);
+    }
     if scope.data_type(date) != DataType::Date32 {
         return;
     }
@@ -184,6 +188,11 @@ pub fn fit_range(scope: &Scope, key: &mut SortExpr, frame: &mut WindowFrame) -> 
     }
     if data_type == DataType::Date32 {
         *order = cast(std::mem::take(order), TIMESTAMP);
+    }
+    for bound in [&frame.start_bound, &frame.end_bound] {
+        if let Preceding(distance) | Following(distance) = bound {
+            fractions::keep(scope.schema(), order, &lit(distance.clone()));
+        }
     }
     let DataType::Timestamp(_, Some(zone)) = &data_type else {
         return Ok(());

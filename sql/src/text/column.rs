@@ -54,6 +54,8 @@ pub struct Column {
     kind: Kind,
     data_type: DataType,
     values: Values,
+    /// Whether a time with an offset is a misfit, because the sample has only local times.
+    pub rejects_offsets: bool,
 }
 
 /// What happens to a key of JSON that is not exactly the name of a field.
@@ -169,6 +171,7 @@ impl Column {
             kind: kind.clone(),
             data_type: data_type.clone(),
             values,
+            rejects_offsets: false,
         }
     }
 
@@ -355,6 +358,9 @@ impl Column {
             }
             (&Kind::Moment(order, precision), values) => {
                 let (moment, found) = values::moment(text, order, &options.date_formats)?;
+                if self.rejects_offsets && values::has_offset(text, &options.date_formats) {
+                    return None;
+                }
                 let utc = moment.and_utc();
                 match (values, precision) {
                     (Values::Date(values), _)

@@ -16,11 +16,11 @@ use datafusion::logical_expr::{
 use marline_reader::kind::Kind;
 use marline_reader::reading::{RANK_CHARS, Rank, Reading};
 use marline_reader::records::{Problem, excerpt};
-use marline_reader::values::is_iso;
+use marline_reader::values::{has_offset, is_iso, moment};
 
 use super::column::{Column, NewKeys};
 use super::types;
-use crate::misfit;
+use crate::{misfit, zone};
 
 /// What a text is converted to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -140,12 +140,16 @@ fn values(texts: &StringArray, reading: &Reading, data_type: &DataType) -> Resul
         NewKeys::Reject
     };
     let mut column = Column::new(&reading.column, &reading.kind, data_type, new_keys);
+    column.rejects_offsets = reading.sampled != 0 && !reading.has_offsets;
     for text in texts {
         let pushed = match text {
             Some(text) if data_type.is_nested() && text.starts_with(['{', '[']) => {
                 column.push_json(&reading.options, text)
             }
-            Some(text) => column.push_text(&reading.options, text),
+            Some(text) => {
+                let completed = with_offset(text.trim(), reading)?;
+                column.push_text(&reading.options, completed.as_deref().unwrap_or(text))
+            }
             None => {
                 column.push_null();
                 continue;
@@ -156,6 +160,28 @@ fn values(texts: &StringArray, reading: &Reading, data_type: &DataType) -> Resul
         }
     }
     Ok(column.finish()?)
+}
+
+/// A local time with the offset of the reading's default zone; `None` for any other text.
+fn with_offset(text: &str, reading: &Reading) -> Result<Option<String>> {
+    let formats = &reading.options.date_formats;
+    if let (Some(default), Kind::Moment(order, _)) = (&reading.default_zone, &reading.kind)
+        && default != "UTC"
+        && !has_offset(text, formats)
+        && let Some((local, _)) = moment(text, *order, formats)
+    {
+        // Only all rows show whether it is from the query or from the file.
+        if reading.sampled != 0 {
+            let reason = format!(
+                "{} in the column {} has no offset",
+                excerpt(text),
+                reading.column
+            );
+            return exec_err!("{}", misfit::text(reading.sampled, &reason));
+        }
+        return Ok(zone::instant(local, default).map(|it| it.to_rfc3339()));
+    }
+    Ok(None)
 }
 
 fn sort_keys(texts: &StringArray, reading: &Reading) -> Result<ArrayRef> {

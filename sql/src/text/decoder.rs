@@ -50,6 +50,9 @@ pub struct Decoder {
     pub kinds: Vec<Kind>,
     /// For each kind, whether it follows from the values instead of a declaration.
     pub is_detected: Vec<bool>,
+    /// For each kind, whether an examined time has an offset.
+    #[serde(default)]
+    pub has_offsets: Vec<bool>,
     /// Indices of the columns that the query needs.
     pub columns: Vec<usize>,
     /// Whether each value of JSON is the only column, instead of an object with the columns.
@@ -75,7 +78,14 @@ impl Decoder {
     fn builders(&self) -> Object {
         let fields = self.schema.fields().iter().zip(&self.kinds).enumerate();
         let columns = fields.map(|(at, (field, kind))| {
-            let column = || Column::new(field.name(), kind, field.data_type(), self.new_keys.1);
+            let column = || {
+                let mut column =
+                    Column::new(field.name(), kind, field.data_type(), self.new_keys.1);
+                column.rejects_offsets = self.sampled != 0
+                    && self.is_detected[at]
+                    && self.has_offsets.get(at) == Some(&false);
+                column
+            };
             (field.name(), self.columns.contains(&at).then(column))
         });
         Object::new(columns, self.new_keys.0)

@@ -65,6 +65,8 @@ impl TextTable {
         let reading = Reading {
             column: fields[at].name().clone(),
             kind: std::mem::replace(&mut table.decoder.kinds[at], Kind::Mixed),
+            has_offsets: self.decoder.has_offsets[at],
+            default_zone: None,
             options: self.decoder.options.clone(),
             sampled: self.decoder.sampled,
         };

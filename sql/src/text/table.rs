@@ -53,7 +53,7 @@ pub struct Detection {
     pub layout: String,
     /// A remark, which may be empty, on each column whose type is detected.
     pub notes: HashMap<String, String>,
-    /// The columns whose times are converted to UTC: their first value has an offset.
+    /// The columns whose times are instants in UTC, although their type has no zone.
     pub instants: HashSet<String>,
     /// The table if its types follow from a sample.
     pub sampled: Tables,
@@ -104,10 +104,7 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
         let is_needed = |(field, kind): (&Field, &Kind)| {
             kind.is_incomplete() && mentions.is_named(field.name())
         };
-        let detected = fields
-            .iter()
-            .map(|it| notes.contains_key(it.name()))
-            .collect();
+        let detected = Vec::from_iter(fields.iter().map(|it| notes.contains_key(it.name())));
         let detection = Detection {
             layout: surveys[0].layout.describe() + if is_detected { SAMPLED } else { "" },
             instants: zone::with_offsets(&columns.all)
@@ -123,6 +120,7 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
             schema: Arc::new(Schema::new([fields, constants.fields.clone()].concat())),
             kinds,
             is_detected: detected,
+            has_offsets: columns.all.iter().map(|it| it.1.has_offsets).collect(),
             columns: Vec::new(),
             is_whole: columns.is_whole,
             new_keys: match (is_detected, mentions.has_wildcard) {

@@ -17,7 +17,7 @@ use super::{numbers, times};
 use crate::functions::intervals::Function;
 use crate::functions::postgres::{INTERPOLATE, SHARE_OF_SUM};
 use crate::functions::sum;
-use crate::rules::text_literal;
+use crate::rules::{fractions, text_literal};
 
 /// Holds a sum of `bigint`.
 const WHOLE_NUMERIC: DataType = DataType::Decimal128(38, 0);
@@ -99,6 +99,7 @@ fn percentile(place: &Place, mut call: AggregateFunction) -> Result<Option<Expr>
         );
         *value = cast(micros, DataType::Duration(TimeUnit::Microsecond));
     }
+    fractions::keep_in_average(place.schema, value);
     let (own, mut share) = (place.data_type(value), share.clone());
     let is_duration = matches!(own, DataType::Duration(_));
     if is_duration {

@@ -77,6 +77,7 @@ fn select(place: &Place, values: Vec<&mut Expr>) -> Result<bool> {
 
 /// A call of a scalar function; `None` if DataFusion computes it from the converted arguments.
 fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
+    times::fit_arguments(place, call);
     if let Some(result) = times::call(place, call)? {
         return Ok(Some(result));
     }

@@ -3,7 +3,7 @@
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::functions::expr_fn::{left, regexp_replace, round};
-use datafusion::logical_expr::{Cast, Expr, lit};
+use datafusion::logical_expr::{Cast, Expr, TryCast, lit, try_cast};
 
 use super::place::{Place, cast_to, change};
 use super::{json, numbers, times};
@@ -39,6 +39,7 @@ pub fn to_text(place: &Place, value: &mut Expr) {
 /// Prepares a value for its conversion to a time or an interval.
 fn to_time(place: &Place, value: &mut Expr, to: &DataType) -> Result<()> {
     const OFFSET: &str = r"(:\d\d(\.\d+)?) ?(Z|[+-]\d[\d:]*)$";
+    place.as_instant(value);
     let half_nanos = match to {
         DataType::Timestamp(TimeUnit::Second, _) => 500_000_000,
         DataType::Timestamp(TimeUnit::Millisecond, _) => 500_000,
@@ -76,6 +77,22 @@ fn to_time(place: &Place, value: &mut Expr, to: &DataType) -> Result<()> {
         });
     }
     Ok(())
+}
+
+/// Rewrites `TRY_CAST`.
+pub fn rewrite_try(place: &Place, mut cast: TryCast) -> Expr {
+    let value = &mut *cast.expr;
+    match cast.field.data_type() {
+        to if to.is_string() => to_text(place, value),
+        DataType::Timestamp(_, None) | DataType::Date32 | DataType::Time64(_) => {
+            if let Some(instant) = place.instant_type(value) {
+                change(value, |it| try_cast(it, instant));
+            }
+            times::to_local(place, value);
+        }
+        _ => {}
+    }
+    Expr::TryCast(cast)
 }
 
 /// Rewrites a cast to the type with this name.

@@ -24,6 +24,8 @@ pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<R
         | Operator::Multiply
         | Operator::Divide
         | Operator::Modulo => {
+            place.as_time(left);
+            place.as_time(right);
             let types = [place.data_type(left), place.data_type(right)];
             match types.iter().any(DataType::is_temporal) {
                 true => {

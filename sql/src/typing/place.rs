@@ -9,6 +9,8 @@ use datafusion::functions::core::expr_fn::arrow_cast;
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
 
 use crate::dialects::Dialect;
+use crate::instants::TimeTexts;
+use crate::rules::postponed;
 use crate::zone;
 
 /// The dialect and the time zone of a query, and its notices.
@@ -17,6 +19,7 @@ pub struct Typing {
     pub dialect: Dialect,
     pub zone: String,
     notices: Mutex<BTreeSet<&'static str>>,
+    time_texts: Mutex<TimeTexts>,
 }
 
 impl Typing {
@@ -26,7 +29,15 @@ impl Typing {
             dialect,
             zone: zone.to_owned(),
             notices: Mutex::default(),
+            time_texts: Mutex::default(),
         }
+    }
+
+    /// The texts with times that the first plan of the query has revealed.
+    pub fn time_texts(&self) -> MutexGuard<'_, TimeTexts> {
+        self.time_texts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn notices(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
@@ -75,6 +86,32 @@ impl Place<'_> {
         match expr.get_type(self.schema) {
             Ok(DataType::Dictionary(_, values)) => *values,
             other => other.unwrap_or(DataType::Null),
+        }
+    }
+
+    /// The `timestamptz` that an expression is converted to, if it is a [text with offsets](crate::instants).
+    pub fn instant_type(&self, expr: &Expr) -> Option<DataType> {
+        self.time_type(expr)
+            .filter(|it| *it != zone::LOCAL && !zone::is_utc(&self.typing.zone))
+    }
+
+    fn time_type(&self, expr: &Expr) -> Option<DataType> {
+        let time = self.typing.time_texts().get(expr)?;
+        self.data_type(expr).is_string().then_some(time)
+    }
+
+    /// Gives an operand of `+` or `-` the type of its times, if it is a text with such.
+    pub fn as_time(&self, expr: &mut Expr) {
+        self.as_instant(expr);
+        if let Some(time) = self.time_type(expr) {
+            change(expr, |it| postponed::hide(it, time));
+        }
+    }
+
+    /// Converts an operand of an operation on times, if it is a text with offsets.
+    pub fn as_instant(&self, expr: &mut Expr) {
+        if let Some(instant) = self.instant_type(expr) {
+            cast_to(expr, &instant);
         }
     }
 

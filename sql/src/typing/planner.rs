@@ -32,12 +32,12 @@ fn check_size(expr: &Expr) -> Result<()> {
 fn rewrite(place: &Place, expr: Expr, mark: Mark, detail: &str) -> Result<Expr> {
     match (mark, expr) {
         (Mark::Cast, Expr::Cast(it)) => casts::rewrite(place, it, detail),
-        (Mark::Cast, Expr::TryCast(mut it)) if it.field.data_type().is_string() => {
-            casts::to_text(place, &mut it.expr);
-            Ok(Expr::TryCast(it))
-        }
+        (Mark::Cast, Expr::TryCast(it)) => Ok(casts::rewrite_try(place, it)),
         (Mark::Column, Expr::Column(column)) => Ok(place.column_of_table(column).into()),
-        (Mark::Extract, Expr::ScalarFunction(call)) => times::part(place, call, true),
+        (Mark::Extract, Expr::ScalarFunction(mut call)) => {
+            times::fit_arguments(place, &mut call);
+            times::part(place, call, true)
+        }
         (Mark::Substring, Expr::ScalarFunction(call)) => Ok(texts::substring(place, call)),
         (Mark::Series, bound) => times::bound_of_series(place, bound),
         (Mark::Recursive, value) => numbers::widen(place, value),

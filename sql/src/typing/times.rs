@@ -20,7 +20,7 @@ use super::place::{Place, cast_to, change};
 use crate::functions::intervals::{self, Function, INTERVAL};
 use crate::functions::postgres::{FROM_ZONE, IN_ZONE, SCALE, SECONDS, SHIFT};
 use crate::functions::{series, templates};
-use crate::rules::{constant, text_literal};
+use crate::rules::{constant, fractions, text_literal};
 use crate::zone;
 
 fn has_zone(data_type: &DataType) -> bool {
@@ -139,6 +139,11 @@ pub fn compute(
         Operator::Minus if !types.iter().any(is_span) => unify(place, &mut [left, right], types)?,
         _ => {}
     }
+    if is_span(one) {
+        fractions::keep(place.schema, right, left);
+    } else if is_span(&place.data_type(right)) {
+        fractions::keep(place.schema, left, right);
+    }
     let shift = |time: &Expr, span: Expr| {
         Some(from_utc(
             place,
@@ -146,7 +151,7 @@ pub fn compute(
         ))
     };
     // Arrow fails if the sum is in an hour in which the clocks are changed.
-    let is_local = |it: &DataType| has_zone(it) && place.typing.zone != zone::UTC;
+    let is_local = |it: &DataType| has_zone(it) && !zone::is_utc(&place.typing.zone);
     let has_days = |span: &Expr| match place.data_type(span) {
         DataType::Duration(_) => place.differs("each day in a difference of times has 24 hours"),
         own => is_span(&own),
@@ -241,6 +246,33 @@ fn is_style(data_type: &DataType, format: &Expr) -> bool {
     matches!(data_type, DataType::Duration(_))
         && text_literal(format)
             .is_some_and(|it| matches!(&*it.to_lowercase(), "pretty" | "iso8601"))
+}
+
+/// Converts the texts with offsets that a function reads as times, and the times whose unit is too coarse for it.
+pub fn fit_arguments(place: &Place, call: &mut ScalarFunction) {
+    match (call.func.name(), &mut call.args[..]) {
+        ("to_date" | "to_time", [time]) | ("to_char", [time, _]) => place.as_instant(time),
+        (
+            "age" | "date_bin" | "date_diff" | "date_part" | "date_trunc" | "generate_series"
+            | "range" | "timezone" | "to_local_time",
+            all,
+        ) => all.iter_mut().for_each(|it| place.as_instant(it)),
+        _ => {}
+    }
+    if call.func.name() == "date_bin" {
+        // DataFusion would read a local origin in UTC.
+        if let [_, time, origin] = &mut call.args[..]
+            && !zone::is_utc(&place.typing.zone)
+            && has_zone(&place.data_type(time))
+            && let DataType::Timestamp(unit, None) = place.data_type(origin)
+        {
+            cast_to(
+                origin,
+                &DataType::Timestamp(unit, Some(place.typing.zone.as_str().into())),
+            );
+        }
+        fractions::keep_in_bins(place.schema, &mut call.args);
+    }
 }
 
 /// A call of a function of times; `None` if DataFusion computes it from the converted arguments.
