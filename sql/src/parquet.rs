@@ -1,6 +1,6 @@
 //! Parquet files as tables. DataFusion reads and divides them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,6 +25,15 @@ use crate::rules::meant;
 use crate::schema::{self, fold};
 use crate::source::Source;
 use crate::syntax::mentions::Mentions;
+use crate::text::table::Detection;
+
+/// The key in the metadata of a column whose times are instants in UTC, although its type has no zone.
+const INSTANTS: &str = "marline:instants";
+
+/// Marks a column of a result as one of instants. Other programs still find the type that the result has.
+pub fn mark_instants(field: Field) -> Field {
+    field.with_metadata(HashMap::from([(INSTANTS.to_owned(), "UTC".to_owned())]))
+}
 
 /// A table of files, whose columns are joined by name. `declared`: its columns; `None`: those of the files.
 ///
@@ -36,9 +45,10 @@ pub async fn table(
     source: &Source,
     mentions: &Mentions,
     declared: Option<SchemaRef>,
-) -> Result<Arc<dyn TableProvider>> {
+) -> Result<(Arc<dyn TableProvider>, Detection)> {
     let options = ListingOptions::new(Arc::new(ParquetFormat::default())).with_file_extension("");
-    let (urls, schemas) = read_schemas(context, files, &options).await?;
+    let footers = read_footers(context, files).await?;
+    let schemas = footers.schemas;
     let is_declared = declared.is_some();
     let fields = match declared {
         Some(declared) => declared
@@ -51,18 +61,15 @@ pub async fn table(
     let constants = Constants::new(files, source, mentions, &fields, is_declared);
     // DataFusion reads files together that spell their columns alike and have the same constants.
     let mut groups: BTreeMap<_, Vec<ListingTableUrl>> = BTreeMap::new();
-    for ((url, schema), values) in urls.into_iter().zip(&schemas).zip(constants.values) {
+    for ((url, schema), values) in footers.urls.into_iter().zip(&schemas).zip(constants.values) {
         let names: Vec<String> = fields
             .iter()
             .map(|it| spelling(schema, it.name()).unwrap_or(it.name()).clone())
             .collect();
         groups.entry((values, names)).or_default().push(url);
     }
-    if let Some(field) = fields.iter().find(|it| {
-        schemas
-            .iter()
-            .all(|schema| spelling(schema, it.name()).is_none())
-    }) {
+    let is_absent = |name: &str| schemas.iter().all(|it| spelling(it, name).is_none());
+    if let Some(field) = fields.iter().find(|it| is_absent(it.name())) {
         return plan_err!(
             "{}: the declared column {} is not among its columns",
             files[0].name,
@@ -93,25 +100,51 @@ pub async fn table(
         }
         parts.push(context.read_table(Arc::new(table))?.select(columns)?);
     }
-    Ok(union(parts)?.into_view())
+    let mut instants: HashSet<_> = fields.iter().map(|it| it.name().clone()).collect();
+    instants.retain(|it| !is_declared && footers.instants.contains(&fold(it)));
+    let detection = Detection {
+        layout: "Parquet".to_owned(),
+        instants,
+        ..Detection::default()
+    };
+    Ok((union(parts)?.into_view(), detection))
 }
 
 /// The address and the columns of each file.
-async fn read_schemas(
-    context: &SessionContext,
-    files: &[Found],
-    options: &ListingOptions,
-) -> Result<(Vec<ListingTableUrl>, Vec<SchemaRef>)> {
+#[derive(Default)]
+struct Footers {
+    urls: Vec<ListingTableUrl>,
+    /// Without metadata, which may differ between files.
+    schemas: Vec<SchemaRef>,
+    /// The folded names of the columns that are [marked](mark_instants) in a file.
+    instants: HashSet<String>,
+}
+
+async fn read_footers(context: &SessionContext, files: &[Found]) -> Result<Footers> {
+    let format = ParquetFormat::default().with_skip_metadata(false);
+    let options = ListingOptions::new(Arc::new(format)).with_file_extension("");
     let state = context.state();
-    let (mut urls, mut schemas) = (Vec::new(), Vec::new());
+    let mut all = Footers::default();
     for path in files.iter().map(|it| &it.file.path) {
         let url = Url::from_file_path(path).map_err(|()| files::error(path, "invalid path"))?;
         let url = ListingTableUrl::try_new(url, None)?;
         let inferred = options.infer_schema(&state, &url).await;
-        schemas.push(inferred.map_err(|cause| files::error(path, cause.find_root()))?);
-        urls.push(url);
+        let schema = inferred.map_err(|cause| files::error(path, cause.find_root()))?;
+        let mut fields = Vec::new();
+        for field in schema.fields() {
+            if field.metadata().contains_key(INSTANTS) {
+                all.instants.insert(fold(field.name()));
+            }
+            fields.push(Field::new(
+                field.name(),
+                field.data_type().clone(),
+                field.is_nullable(),
+            ));
+        }
+        all.schemas.push(Arc::new(Schema::new(fields)));
+        all.urls.push(url);
     }
-    Ok((urls, schemas))
+    Ok(all)
 }
 
 /// A union of at least one part, as a balanced tree: plans are walked recursively.

@@ -33,7 +33,7 @@ use crate::syntax::names::Spellings;
 use crate::syntax::{ordinals, parse, repeated};
 use crate::tables::{self, Table};
 use crate::typing::{json, marks, place::Typing};
-use crate::{laterals, orders, zone};
+use crate::{laterals, orders, parquet, zone};
 
 /// A query that can run.
 pub struct Plan {
@@ -57,6 +57,8 @@ struct Traits {
     meanings: Vec<Meaning>,
     /// The columns with their [tags](tag).
     tagged: Fields,
+    /// For each column, whether it has instants in UTC. The result may have them without a zone.
+    are_instants: Vec<bool>,
 }
 
 impl Plan {
@@ -303,7 +305,11 @@ impl Plan {
                 number += 1;
                 name = format!("{first}_{number}");
             }
-            fields.push(Field::clone(field).with_name(name));
+            let field = Field::clone(field).with_name(name);
+            fields.push(match self.traits.are_instants.get(fields.len()) {
+                Some(true) => parquet::mark_instants(field),
+                _ => field,
+            });
         }
         Arc::new(Schema::new(fields))
     }
@@ -394,9 +400,21 @@ async fn plan_once(
     let tagged = plan.schema().fields().clone();
     let plan = json::sort(laterals::inline(references.correct(plan)?)?)?;
     let (plan, meanings) = rules::apply(orders::inherit(plan)?, &typing.zone, found)?;
+    let is_instant = |(field, meaning): (&Arc<Field>, &Meaning)| match (field.data_type(), meaning)
+    {
+        (DataType::Timestamp(_, Some(own)), _) => **own == *zone::UTC,
+        (DataType::Timestamp(..), Meaning::Typed(reading)) => reading.has_offsets,
+        _ => false,
+    };
+    let columns = plan.schema().fields().iter().zip(&meanings);
+    let are_instants = columns.map(is_instant).collect();
     Ok((
         DataFrame::new(state, corrections::apply(plan)?),
-        Traits { meanings, tagged },
+        Traits {
+            meanings,
+            tagged,
+            are_instants,
+        },
     ))
 }
 

@@ -130,16 +130,7 @@ async fn of_files(
     let context = &session.context;
     let columns = parse_columns(source.columns.as_deref()).await?;
     let (provider, detection) = match format {
-        None => {
-            let detection = Detection {
-                layout: "Parquet".to_owned(),
-                ..Detection::default()
-            };
-            (
-                parquet::table(context, &files, source, &query.mentions, columns).await?,
-                detection,
-            )
-        }
+        None => parquet::table(context, &files, source, &query.mentions, columns).await?,
         Some(format) => {
             let types = parse_columns(source.types.as_deref()).await?;
             let is_small = files.iter().map(|it| it.file.bytes).sum::<u64>() <= EXAMINED_BYTES_MAX;

@@ -51,20 +51,7 @@ pub fn fit(scope: &mut Scope, mut expr: Expr) -> Result<Expr> {
             scope.as_value(expr)?
         }
         Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
-            if matches!(field.data_type(), DataType::Timestamp(..)) {
-                times::add_seconds(expr);
-            }
-            let needs_reading = scope
-                .texts(expr)
-                .is_some_and(|it| it.is_local || matches!(it.sorting, Sorting::Ambiguous(_)));
-            // Arrow reads a time of day only from a text without a date.
-            let drops_date = matches!(field.data_type(), DataType::Time64(_))
-                && scope
-                    .texts(expr)
-                    .is_some_and(|it| instants::planned_type(&scope.zone, &it.reading).is_some());
-            if (needs_reading || drops_date) && !field.data_type().is_string() {
-                scope.as_value(expr)?;
-            }
+            fit_cast(scope, expr, field.data_type())?
         }
         Expr::Between(it) => {
             let bounds = [(Operator::GtEq, &*it.low), (Operator::LtEq, &*it.high)];
@@ -93,6 +80,24 @@ pub fn fit(scope: &mut Scope, mut expr: Expr) -> Result<Expr> {
     }
     check(scope, &expr)?;
     Ok(expr)
+}
+
+fn fit_cast(scope: &Scope, expr: &mut Expr, to: &DataType) -> Result<()> {
+    if matches!(to, DataType::Timestamp(..)) {
+        times::add_seconds(expr);
+    }
+    let needs_reading = scope
+        .texts(expr)
+        .is_some_and(|it| it.is_local || matches!(it.sorting, Sorting::Ambiguous(_)));
+    // Arrow reads a time of day only from a text without a date.
+    let drops_date = matches!(to, DataType::Time64(_))
+        && scope
+            .texts(expr)
+            .is_some_and(|it| instants::planned_type(&scope.zone, &it.reading).is_some());
+    if (needs_reading || drops_date) && !to.is_string() {
+        scope.as_value(expr)?;
+    }
+    Ok(())
 }
 
 /// Reports why an operand is text, if its operation is invalid.

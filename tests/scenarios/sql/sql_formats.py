@@ -250,6 +250,10 @@ def an_offset_counts_in_any_row_form_and_field(tmp_path):
     tables += ["read_csv('log.csv', timestampformat='%d/%b/%Y:%H:%M %z')", "(SELECT time AS t FROM 'stream:events')"]
     with sql_cluster(tmp_path, 1, 1, has_postgres=True) as cluster, connect(cluster.nodes[0]) as client:
         cluster.nodes[0].call("XADD", "events", int(dt.datetime.fromisoformat(utc).timestamp()) * 1000, "a", "b")
+        for name, query in (("detected", "t FROM 'second.csv'"), ("cast", "t::TIMESTAMPTZ AS t FROM 'second.json'")):
+            tables.append(f"'{name}.parquet'")
+            equal(ask(cluster.nodes[0], f"SELECT {query} INTO {tables[-1]}"), 2)
+            equal(ask(cluster.nodes[0], f"SELECT max(t) FROM {tables[-1]}")[1], [b"2026-01-01T10:00:00"])
         client.execute(f"SET TIME ZONE '{BERLIN}'")
         query = "SELECT to_char(t, 'HH24'), t::TIME FROM {} WHERE t = TIMESTAMPTZ '{}'"
         found = {it: result(client, query.format(it, utc), BERLIN) for it in tables}
