@@ -81,10 +81,21 @@ def wait_for_pods(cluster, count):
     admin(cluster, "cli --cluster --wait 600")
 
 
+def stop_pods(cluster, pods):
+    """Deletes pods, and keeps their successors from starting."""
+
+    def have_ended():
+        listed = [it["metadata"] for it in cluster.api.get("pods")["items"]]
+        return not any(it["name"] in pods and "deletionTimestamp" in it for it in listed)
+
+    cluster.kubelet.held |= set(pods)
+    # The wait of kubectl itself can hang if a new pod gets the same name.
+    cluster.shell(f"kubectl delete pod {' '.join(pods)} --wait=false")
+    cluster.wait(have_ended, f"{pods} do not end")
+
+
 def stop_pod(cluster, pod):
-    """Deletes a pod, and keeps its successor from starting."""
-    cluster.kubelet.held.add(pod)
-    cluster.shell(f"kubectl delete pod {pod}")
+    stop_pods(cluster, [pod])
 
 
 def start_pods(cluster, count):

@@ -279,7 +279,10 @@ class Kubelet:
             for uid, manifest in manifests.items():
                 name = manifest["metadata"]["name"]
                 if uid not in self.pods and uid in deleted:
-                    self.api.call("DELETE", f"pods/{name}", {"gracePeriodSeconds": 0})
+                    with contextlib.suppress(urllib.error.HTTPError):
+                        self.api.call(
+                            "DELETE", f"pods/{name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}}
+                        )
                 elif uid not in self.pods and name not in self.held:
                     pod = Pod(self, manifest, next(self.machines))
                     self.pods = {**self.pods, uid: pod}

@@ -14,6 +14,7 @@ from support.chart import (
     install_spread,
     members,
     start_pods,
+    stop_pods,
     wait_for_pods,
     write_keys,
 )
@@ -34,11 +35,6 @@ def placements(cluster):
 
 def volume(cluster, pod):
     return cluster.kubelet.latest(pod).volume("data")
-
-
-def stop_pods(cluster, pods):
-    cluster.kubelet.held |= set(pods)
-    cluster.shell(f"kubectl delete pod {' '.join(pods)}")
 
 
 def refused(cluster, commands, reason):
@@ -162,7 +158,12 @@ def the_keys_that_a_survivor_has_from_before_a_move_are_imported(tmp_path):
         stop_pods(cluster, [f"marline-{it}" for it in range(4)])
         shutil.rmtree(directory)
         run("cp", "-a", tmp_path / "before", directory)
-        cluster.shell(f"{RECOVER} plan --timeout 5", fails=True)
+        # As on a machine that is cut off, the deletion of this pod does not complete.
+        cluster.shell(
+            """until kubectl patch pod marline-1 -p '{"metadata":{"finalizers":["a.b/c"]}}'; do sleep 1; done"""
+        )
+        refused(cluster, f"{RECOVER} plan --timeout 5", "may still be running")
+        cluster.api.call("PATCH", "pods/marline-1", {"metadata": {"finalizers": None}})
         lost = "marline-2" if main == "marline-3" else "marline-3"
         cluster.kubelet.held = {lost}
         cluster.shell(f"{RECOVER} plan --incomplete --lost {lost}")

@@ -54,7 +54,7 @@ def only_a_repair_upgrades_while_a_member_is_down():
             last = cluster.kubelet.latest("marline-3")
             cluster.shell(upgrade)
             cluster.wait(lambda: last.process.poll() is not None, "the upgrade does not begin")
-            cluster.shell("helm rollback marline 3 && kubectl delete pod marline-3")
+            cluster.shell("helm rollback marline 3 && kubectl delete pod marline-3 --wait=false")
             start_pods(cluster, 4)
         equal(count_values(cluster), {b"first": len(KEYS)})
 
