@@ -192,6 +192,8 @@ pub(super) struct Import {
     pub(super) is_incomplete: bool,
     /// Users and settings are imported even if the target has keys.
     pub(super) has_catalog: bool,
+    /// The reports of a recovery in place, if only the keys that it has lost are imported.
+    pub(super) reports: Option<PathBuf>,
 }
 
 /// Which running server to import from.
@@ -322,7 +324,11 @@ fn copying(matches: &Matches) -> Result<Copying, String> {
 }
 
 fn stored(matches: &Matches, path: &str) -> Import {
+    let reports = matches
+        .opt_defined("lost-keys")
+        .then(|| matches.opt_str("lost-keys"));
     Import {
+        reports: reports.flatten().map(PathBuf::from),
         is_incomplete: matches.opt_present("incomplete"),
         has_catalog: matches.opt_defined("catalog") && matches.opt_present("catalog"),
         path: PathBuf::from(path),
@@ -373,11 +379,18 @@ fn import_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
             names,
             "requires a running server as the source: redis://HOST:PORT",
         )?;
+        if matches.opt_present("lost-keys") {
+            reject(
+                matches,
+                "replace",
+                "deletes all keys: it cannot be combined with --lost-keys",
+            )?;
+        }
         return Ok(Mode::Import(stored(matches, path), copying(matches)?));
     }
     reject(
         matches,
-        "encryption-keys incomplete catalog",
+        "encryption-keys incomplete catalog lost-keys",
         "has no effect on a running server",
     )?;
     let migration = Migration {

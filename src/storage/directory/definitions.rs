@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::relocation::state;
+use super::relocation::holders::state;
 use crate::command::encode::{self, Change};
 use crate::command::ranges::MAIN;
 use crate::config::DATABASES;
@@ -27,7 +27,8 @@ impl MissingDefinitions {
         let main = shards
             .iter()
             .find(|it| it.number() == MAIN && it.has_replica())?;
-        // A change of a definition locks all lenders. So one with a lock that `main` does not know has all earlier changes.
+        // A change of a definition locks all lenders. So one with a lock that `main` does not know has all
+        // earlier changes.
         let is_ahead = |it: &&Recovery| {
             ![MAIN, META].contains(&it.number())
                 && state(it).last_serial() > state(main).last_returned(it.number())

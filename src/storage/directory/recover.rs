@@ -14,14 +14,18 @@
 //! and [`report`], [`apply`] and [`strays`] for its steps.
 
 pub mod apply;
+pub mod lost_keys;
 pub mod plan;
 pub mod report;
+mod snapshots;
 pub mod strays;
+mod superseded;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use self::snapshots::write_snapshot;
 use super::relocation::Relocation;
 use super::settlement::Settlement;
 use crate::command::encode::encode_op;
@@ -29,21 +33,19 @@ use crate::command::layout::Layout;
 use crate::command::ranges::MAIN;
 use crate::config::shell::word;
 use crate::disk::encryption::KeyLookup;
-use crate::disk::header::{MOVES_FORMAT, SESSIONS_FORMAT};
+use crate::disk::header::MOVES_FORMAT;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::PAYLOAD_BYTES_MAX;
 use crate::disk::{DIRECTORY, Disk};
-use crate::shard::meta::Meta;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::{LastEntry, SOLE_REPLICA};
 use crate::topology::map::{MAP_KEY, META, Map, NodeId, ReplicaId};
 use crate::topology::plan::continue_alone;
 
-use super::files::{self, Files, MAP, RECOVERING};
-use super::formats::keys_format;
+use super::files::{Files, MAP, RECOVERING};
 use super::loading::{self, Stored};
 use super::map_file::{self, put_text};
-use super::{identity, relocation, restore};
+use super::{identity, relocation};
 
 /// Key in the meta shard: the ids of the clusters that recoveries in place have replaced, one on each line.
 pub const FORMER_KEY: &[u8] = b"former-clusters";
@@ -250,7 +252,8 @@ impl Survivor {
                 );
             }
         }
-        let written = self.write(files, &map, &replicas, &mut settlement);
+        let relocation = self.relocation(files, node, &settlement)?;
+        let written = self.write(files, &map, &replicas, &mut settlement, relocation);
         written.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidInput => error.to_string(),
             _ => format!("{error}; repeat the command when the disk works"),
@@ -265,12 +268,48 @@ impl Survivor {
         })
     }
 
+    /// The relocation, if one is needed. Saves the earlier replicas of `node` for it, which snapshots will supersede.
+    fn relocation(
+        &mut self,
+        files: &Files,
+        node: NodeId,
+        settlement: &Settlement,
+    ) -> Result<Option<Relocation>, String> {
+        let Map {
+            cluster, shards, ..
+        } = self.map;
+        let saved =
+            superseded::load(files, cluster, self.stored.identity.seed).map_err(unchanged)?;
+        let unsaved = ..self.earlier.len();
+        self.earlier.extend(saved);
+        let Some(relocation) =
+            Relocation::of(&self.stored.shards, &settlement.changes, &self.earlier)
+        else {
+            return Ok(None);
+        };
+        let bytes = relocation.moved_bytes(&self.stored.shards)
+            + relocation.moved_bytes(&self.earlier[unsaved]);
+        if bytes > PAYLOAD_BYTES_MAX {
+            return Err(unchanged(
+                "over 1 GiB of keys would have to change their shard: recover the nodes in place with --report and --apply",
+            ));
+        }
+        for replica in &mut self.earlier[unsaved] {
+            if ReplicaId(replica.replica()).node() == node {
+                superseded::save(files, replica, cluster, shards, self.stored.end.version)
+                    .map_err(unchanged)?;
+            }
+        }
+        Ok(Some(relocation))
+    }
+
     fn write(
         &mut self,
         files: &Files,
         map: &Map,
         replicas: &BTreeMap<u16, u64>,
         settlement: &mut Settlement,
+        relocation: Option<Relocation>,
     ) -> io::Result<()> {
         let (stored, text, mut record) = (&mut self.stored, map.encode(), Vec::new());
         let (disk, entropy) = (&files.disk, &mut (files.entropy)());
@@ -293,7 +332,6 @@ impl Survivor {
                 snapshot.1 = shard.applied().index;
             }
         }
-        let relocation = Relocation::of(&stored.shards, &settlement.changes, &self.earlier);
         settlement.complete(relocation, &mut stored.shards, &mut self.earlier);
         for shard in &stored.shards {
             let replica = replicas[&shard.number()];
@@ -314,6 +352,7 @@ impl Survivor {
         let mut wal =
             files.open_log(&stored.identity.node, &stored.end, stored.snapshots.clone())?;
         wal.append(&record, true)?;
+        superseded::remove(files, self.map.cluster)?;
         map_file::write(Arc::clone(disk), entropy, map)?;
         if disk.list()?.iter().any(|file| file.name == RECOVERING) {
             disk.remove(RECOVERING)?;
@@ -351,31 +390,6 @@ fn has_data(shard: &Recovery) -> bool {
 
 fn own_replica(shard: &Recovery) -> Option<u64> {
     has_data(shard).then(|| shard.replica())
-}
-
-/// Saves a shard as that of `replica`, on a node with this number of shards and this format of its log.
-fn write_snapshot(
-    files: &Files,
-    shard: &mut Recovery,
-    replica: u64,
-    (shards, format): (u16, u16),
-) -> io::Result<()> {
-    let (number, parts) = (shard.number(), vec![shard.part(replica)]);
-    let name = files::snapshot_name(number, shard.applied().index);
-    let store = shard.store_mut();
-    store.begin_snapshot();
-    let format = match format >= SESSIONS_FORMAT && store.snapshot_sessions() {
-        true => format,
-        false => keys_format(format),
-    };
-    let (disk, entropy, meta) = (
-        Arc::clone(&files.disk),
-        &mut (files.entropy)(),
-        Meta { shards, parts }.encode(),
-    );
-    let writer =
-        SnapshotWriter::create_with(disk, &name, files.active_key(), entropy, &meta, (format, 0))?;
-    restore::write_store(writer, number, store)
 }
 
 fn unchanged(reason: impl std::fmt::Display) -> String {

@@ -13,28 +13,18 @@ pub(super) mod holders;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use self::holders::{Holders, LogEnd};
+use self::holders::{Holder, Holders, LogEnd, is_replacement, state};
 use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
-use crate::command::layout::bundle::Bundle;
+use crate::command::layout::bundle::{Bundle, Stage};
 use crate::command::loan::Record;
+use crate::date;
 use crate::shard::recovery::Recovery;
-use crate::store::ledger::State;
 use crate::store::{Entry, Stamp, images};
 
 /// Encoded changes, by shard.
 pub(super) type Changes = BTreeMap<u16, Vec<u8>>;
-
-/// The layout, the locks and the outbox of a shard.
-pub(super) fn state(shard: &Recovery) -> &State {
-    shard.store().ledger().latest()
-}
-
-/// Whether a shard has no write, like one that replaces a lost shard. Its keys count as unknown, not as absent.
-pub(super) fn is_replacement(shard: &Recovery) -> bool {
-    shard.at_ms() == 0 && state(shard).layout().is_none()
-}
 
 /// Whether a replica may have keys that a move has taken from a later replica of its shard.
 pub(super) fn may_have_moved_keys(earlier: &Recovery, later: &Recovery) -> bool {
@@ -49,7 +39,8 @@ pub fn latest_layout(shards: &[Recovery]) -> Option<&Arc<Layout>> {
     layouts.max_by_key(|it| (it.boundary.steps, it.boundary.version))
 }
 
-/// The changes that give a shard this layout, and show its hidden keys. Those that follow in their entry count as a step.
+/// The changes that give a shard this layout, and show its hidden keys. Those that follow in their entry count
+/// as a step.
 pub(super) fn layout_changes(layout: &Arc<Layout>) -> Vec<u8> {
     let mut records = vec![Record::Layout(Arc::clone(layout))];
     if layout.extension.is_some() {
@@ -95,7 +86,7 @@ pub(super) enum Fate {
     Dropped,
     /// Its owner needs this value.
     Moves,
-    /// It belongs to a partial copy. Its owner needs it unless the latest holder, which is earlier, has the key.
+    /// It belongs to a partial copy. Its owner needs it only if no holder has the key.
     Spare,
 }
 
@@ -146,12 +137,18 @@ impl Relocation {
             &Arc::new(Layout::first(layout.first_shards)),
         );
         let copy = |it| Some((LogEnd::of(it), partial_copy(it)?));
+        // A copy that has begun again may have fewer keys than its earlier attempt.
+        let is_abandoned = |replica: &&Recovery| {
+            let latest = outlines.iter().find(|it| it.number() == replica.number());
+            latest.is_some_and(|it| copier(it).is_none() || copier(it) != copier(replica))
+        };
+        let abandoned = earlier.iter().filter(is_abandoned);
         Some(Relocation {
             ends: outlines
                 .iter()
                 .map(|it| (it.number(), LogEnd::of(it)))
                 .collect(),
-            copies: outlines.iter().filter_map(copy).collect(),
+            copies: outlines.iter().chain(abandoned).filter_map(copy).collect(),
             omits_copies: false,
             layout,
             behind,
@@ -177,6 +174,12 @@ impl Relocation {
                  missing or have earlier values"
             ));
         }
+        if let Some(at_ms) = self.holders.earliest_ms_before(self.layout.boundary.steps) {
+            warnings.push(format!(
+                "keys that have moved are taken from earlier logs if no later one has them; the earliest ends at {}",
+                date::format(at_ms)
+            ));
+        }
         for PartialCopy { bundle, steps } in self.copies.values() {
             let result = match self.holders.last_owner(bundle.name()) {
                 Some(holder) if holder.steps >= *steps => continue,
@@ -191,7 +194,27 @@ impl Relocation {
                 "the last copy of the key or tag \"{name}\" was interrupted: {result}"
             ));
         }
+        warnings.dedup();
         warnings
+    }
+
+    /// Whether the log of a key's owner lacks it, and no holder has it from `at_ms` or later.
+    pub(super) fn is_lost_since(&self, db: u8, key: &[u8], at_ms: u64) -> bool {
+        let owner = self.layout.owner(key);
+        let is_outdated =
+            |it: Holder| it.replica().as_ref() != self.ends.get(&owner) && it.at_ms < at_ms;
+        self.behind.contains(&owner) && self.holders.latest(db, key).is_none_or(is_outdated)
+    }
+
+    /// A lower bound on the bytes of the keys that these replicas give to other shards.
+    pub(super) fn moved_bytes(&self, replicas: &[Recovery]) -> usize {
+        let mut bytes = 0;
+        for replica in replicas {
+            self.for_each(replica, Fate::Moves, &mut |_, key, entry| {
+                bytes += key.len() + entry.flat().len()
+            });
+        }
+        bytes
     }
 
     fn fate(&self, replica: LogEnd, db: u8, key: &[u8]) -> Fate {
@@ -213,6 +236,7 @@ impl Relocation {
         let fate = match (copy, holder) {
             (Some(_), _) if self.omits_copies => Fate::Dropped,
             (Some(copy), Some(holder)) if holder.steps < copy.steps => Fate::Spare,
+            (Some(_), None) if kept == Fate::Moves => Fate::Spare,
             (None, Some(holder)) if holder.replica() == Some(replica) => kept,
             (_, None) if is_latest_log => kept,
             _ => Fate::Dropped,
@@ -287,19 +311,23 @@ impl Relocation {
             .chain(&*shards)
             .map(|it| (LogEnd::of(it), it))
             .collect();
-        for replica in replicas.values() {
-            self.for_each(replica, Fate::Moves, &mut put);
-        }
+        // Later copies overwrite earlier ones, and whole values overwrite both.
         for end in self.copies.keys() {
             self.for_each(replicas[end], Fate::Spare, &mut |db, key, entry| {
-                let holder = self
+                let owner = self.ends[&self.layout.owner(key)];
+                let has_image = self
                     .holders
                     .latest(db, key)
-                    .and_then(holders::Holder::replica);
-                if holder.is_some_and(|it| replicas[&it].store().lookup(db, key, 0).is_none()) {
+                    .is_some_and(|it| it.replica().is_none());
+                let stays = self.fate(owner, db, key) == Fate::Stays
+                    && replicas[&owner].store().lookup(db, key, 0).is_some();
+                if !has_image && !stays {
                     put(db, key, entry);
                 }
             });
+        }
+        for replica in replicas.values() {
+            self.for_each(replica, Fate::Moves, &mut put);
         }
         changes
     }
@@ -313,6 +341,14 @@ fn has_missed_step(shard: &Recovery, layout: &Layout) -> bool {
         .unwrap_or_default();
     let latest = layout.boundary;
     own.steps < latest.steps || own.version == latest.version && own.start != latest.start
+}
+
+/// The token of the copier whose pieces are sent at the end of a log.
+fn copier(shard: &Recovery) -> Option<u64> {
+    match state(shard).layout()?.copying()?.stage {
+        Stage::Sending(token, _) => Some(token),
+        Stage::Purging(..) => None,
+    }
 }
 
 /// The hidden keys of a shard, unless they are the rest of a bundle that it has handed over.

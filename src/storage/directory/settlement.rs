@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use super::definitions::MissingDefinitions;
-use super::relocation::holders::steps_after;
-use super::relocation::{self, Changes, Relocation, apply_changes};
+use super::relocation::holders::{self, steps_after};
+use super::relocation::{Changes, Relocation, apply_changes};
 use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
 use crate::command::loan::{Lock, LockName, Record, Return};
@@ -95,7 +95,7 @@ impl Settlement {
         let is_main_whole = self.is_one_moment
             && shards
                 .iter()
-                .any(|it| it.number() == MAIN && !relocation::is_replacement(it));
+                .any(|it| it.number() == MAIN && !holders::is_replacement(it));
         if !is_main_whole && let Some(missing) = MissingDefinitions::of(shards) {
             changes.entry(MAIN).or_default().extend(missing.changes);
             self.warnings.push(missing.warning);
@@ -109,7 +109,7 @@ impl Settlement {
 
 /// Whether the outbox takes a large bundle from `source`, while the log of its target ends before the whole copy.
 fn is_handover_lost(main: &State, source: &Recovery, shards: &[Recovery]) -> bool {
-    let own = relocation::state(source);
+    let own = holders::state(source);
     let Some((marking, layout)) = own.marking().filter(|it| !it.is_hidden).zip(main.layout())
     else {
         return false;
@@ -123,7 +123,7 @@ fn is_handover_lost(main: &State, source: &Recovery, shards: &[Recovery]) -> boo
             > own.steps()
     };
     let target = shards.iter().find(|it| it.number() == owner);
-    owner != source.number() && !target.map(relocation::state).is_some_and(has_copy)
+    owner != source.number() && !target.map(holders::state).is_some_and(has_copy)
 }
 
 fn returns_to(main: &State, lender: u16) -> impl Iterator<Item = &Return> {

@@ -339,3 +339,40 @@ def indexes_users_and_functions_outlast_all_replicas_of_main(tmp_path):
             check(client.call("DBSIZE") > 0, "no key remains")
             equal(client.call("FT.SEARCH", "alias", "@n:{1}", "LIMIT", 0, 0), [client.call("DBSIZE")])
         contains(plan, 'shard 0 gets these indexes and aliases from other shards: "alias", "docs"')
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=240)
+def lost_keys_come_from_the_later_of_a_backup_and_a_replica_and_deleted_ones_stay_deleted(tmp_path):
+    """A node with `main` fails before a move. A shard without a replica on that node is lost."""
+    reports, keys = tmp_path / "reports", [b"late:%d" % number for number in range(500)]
+    with containers(6, LIMIT_MEBIBYTES) as places, Cluster((), places) as cluster:
+        shards = spread_over(cluster)
+        lost = next(it for it in shards if len(shards[0] - it) > 1)
+        failed, other, *_ = sorted(shards[0] - lost, key=number_of)
+
+        def write(value):
+            equal(other.call("MSET", "job", 1, *itertools.chain(*((key, value) for key in keys))), "OK")
+            tool("backup", other.address, tmp_path / value)
+
+        write("first")
+        write("second")
+        wait_for_replicas(other)
+        failed.kill()
+        moves.move(other, "SPREAD", "late:", "FORCE")
+        write("third")
+        equal(other.call("DEL", "job"), 1)
+        local_read = [("READONLY",), ("GET", "job")]
+        with other.connect() as client:
+            eventually(lambda: list(client.pipeline(local_read))[1] is None, "the replica lacks the deletion")
+        for node in cluster.running():
+            node.kill()
+        kept = [it for it in cluster.nodes if it not in lost]
+        contains(recover_in_place(kept, reports, "--incomplete"), "are taken from earlier logs")
+        for node in kept:
+            contains(node.call("CLUSTER", "ID", "DETAILS"), b"replaces")
+        for backup, values in (("first", {b"second", b"third"}), ("third", {b"third"})):
+            tool("import", "--lost-keys", reports, other.address, tmp_path / backup)
+            equal(set(other.call("MGET", *keys)), values, f"values after the {backup} backup")
+        equal(other.call("EXISTS", "job"), 0)
+        contains(tool("import", "--lost-keys", tmp_path / "first", other.address, reports, code=1), "is not the output")
+        contains(tool("import", "--lost-keys", reports, "--replace", other.address, reports, code=2), "deletes all")

@@ -107,6 +107,18 @@ def one_recovered_node_outweighs_a_majority_of_former_members(_server):
         equal([survivor.call("GET", "n"), lost[0].call("GET", "n")], [b"2", None])
 
 
+@scenario(only_marline=True, loopback=PORTS, seconds=120)
+def every_recovered_node_reports_the_former_id_also_without_a_replica_of_meta(_server):
+    with Cluster(places=[("127.0.0.1", ())] * 7) as cluster:
+        former, kept = id_of(cluster.nodes[0]), cluster.nodes[1:]
+        kill(cluster.nodes)
+        recover_in_place(*kept)
+        start(kept)
+        check(any("meta" not in it.shards() for it in kept), "all nodes have the meta shard")
+        for node in kept:
+            equal(node.call("CLUSTER", "ID", "DETAILS").decode(), f"id {id_of(node)}\ndata disk\nreplaces {former}\n")
+
+
 def in_memory():
     cluster = Cluster()
     for node in cluster.nodes:

@@ -10,13 +10,13 @@ use std::time::Duration;
 use fastrand::Rng;
 use marline::command::layout::bundle::Stage;
 use marline::directory::files::Files;
-use marline::directory::recover::Survivor;
 use marline::directory::recover::apply::apply;
 use marline::directory::recover::plan::{Plan as RecoveryPlan, Remains};
+use marline::directory::recover::{Recovered, Survivor};
 use marline::directory::{backup, loading};
 use marline::shard::recovery::Recovery;
 use marline::testing::buggify::{self, Size};
-use simulation::disk::SimDisk;
+use simulation::disk::{Crash, SimDisk};
 
 use super::recover_in_place::{Remaining, plan, run_move};
 use super::script::play_in;
@@ -84,6 +84,19 @@ fn record_moves() -> (World, Vec<Moment>) {
         moments.len()
     );
     (play_in(world, "power off"), moments)
+}
+
+/// A copy of the files of a node, with its disk.
+fn files_at(world: &World, moment: &Moment, node: usize) -> (SimDisk, Files) {
+    let disk = SimDisk::new(0);
+    for (name, bytes) in &moment[&node] {
+        disk.install(name, bytes);
+    }
+    let files = Files {
+        disk: Arc::new(disk.clone()),
+        ..world.open_files(node)
+    };
+    (disk, files)
 }
 
 fn shards(files: &Files) -> Vec<Recovery> {
@@ -164,6 +177,10 @@ impl Contents {
 
 /// Recovers in place, and imports the strays. Returns the names of their files, too.
 fn in_place(plan: &RecoveryPlan, remaining: &Remaining) -> (Contents, Vec<String>) {
+    assert_eq!(
+        Vec::from_iter(plan.map.former_clusters()),
+        [plan.former.cluster]
+    );
     let mut after = Contents::default();
     let mut strays = Vec::new();
     for files in remaining.values() {
@@ -199,15 +216,20 @@ fn in_place(plan: &RecoveryPlan, remaining: &Remaining) -> (Contents, Vec<String
     (after, strays.into_iter().map(|it| it.0).collect())
 }
 
-/// Recovers the first node with the directories of the others; `None` if they lack a shard.
-fn on_one_node(remaining: &Remaining) -> Option<(Contents, Vec<String>)> {
+/// Recovers the first node with the directories of the others.
+fn recover_first(remaining: &Remaining) -> Result<Recovered, String> {
     let mut all = remaining
         .values()
-        .map(|it| Survivor::load(&it.disk, &|id| it.secret(id)).unwrap());
-    let mut survivor = all.next().unwrap();
-    all.for_each(|it| survivor.take_later(it).unwrap());
+        .map(|it| Survivor::load(&it.disk, &|id| it.secret(id)));
+    let mut survivor = all.next().unwrap()?;
+    all.try_for_each(|it| survivor.take_later(it?))?;
+    survivor.recover(remaining.values().next().unwrap())
+}
+
+/// The result of that; `None` if the nodes lack a shard.
+fn on_one_node(remaining: &Remaining) -> Option<(Contents, Vec<String>)> {
     let files = remaining.values().next().unwrap();
-    match survivor.recover(files) {
+    match recover_first(remaining) {
         Ok(recovered) => {
             let mut after = Contents::default();
             shards(files).iter().for_each(|it| after.add_recovered(it));
@@ -233,20 +255,7 @@ fn every_key_and_index_of_a_remaining_replica_is_kept_with_its_latest_value() {
         let chosen = nodes[..rng.usize(1..4)].iter();
         let chosen =
             Vec::from_iter(chosen.map(|&node| (node, last.saturating_sub(rng.usize(..=lag)))));
-        let copy = |&(node, at): &(usize, usize)| {
-            let disk = SimDisk::new(0);
-            for (name, bytes) in &moments[at][&node] {
-                disk.install(name, bytes);
-            }
-            let disk = Arc::new(disk);
-            (
-                node,
-                Files {
-                    disk,
-                    ..world.open_files(node)
-                },
-            )
-        };
+        let copy = |&(node, at): &(usize, usize)| (node, files_at(&world, &moments[at], node).1);
         let remaining: Remaining = chosen.iter().map(copy).collect();
         let before = Contents::before(&remaining);
         let plan = plan(&remaining).unwrap();
@@ -263,4 +272,41 @@ fn every_key_and_index_of_a_remaining_replica_is_kept_with_its_latest_value() {
         }
     }
     assert!(files.iter().any(|it| it.contains("earlier")), "{files:?}");
+}
+
+#[test]
+fn keys_of_a_superseded_replica_outlast_a_crash_in_any_disk_call() {
+    let (world, moments) = record_moves();
+    let has = |node, shard: usize| shards(&world.open_files(node))[shard].has_replica();
+    let pairs = world
+        .nodes()
+        .flat_map(|own| world.nodes().map(move |other| (own, other)));
+    // The other node has a later `main`, but not all shards that its keys have moved to.
+    let (own, other) = pairs
+        .filter(|&(own, other)| has(own, 0) && has(other, 0) && (1..4).any(|it| !has(other, it)))
+        .find(|&(own, other)| (1..4).all(|it| has(own, it) || has(other, it)))
+        .unwrap();
+    for call in 0.. {
+        let (disk, files) = files_at(&world, &moments[0], own);
+        let later = files_at(&world, &moments[moments.len() / 2], other).1;
+        let mut remaining = Remaining::from([(0, files), (1, later)]);
+        let before = Contents::before(&remaining);
+        disk.crash_at(disk.calls() + call);
+        let is_done = recover_first(&remaining).is_ok();
+        disk.crash(Crash::Random(call));
+        // With its record, the directory belongs to the new cluster.
+        if recover_first(&remaining).is_err_and(|it| it.contains("another cluster")) {
+            remaining.remove(&1);
+            recover_first(&remaining).unwrap();
+        }
+        let mut after = Contents::default();
+        shards(&remaining[&0])
+            .iter()
+            .for_each(|it| after.add_recovered(it));
+        after.check(&before, &[], &format!("call {call}"));
+        if is_done {
+            assert!(call > 10 && remaining[&0].backups.list().unwrap().is_empty());
+            break;
+        }
+    }
 }

@@ -3,16 +3,24 @@
 //! The source is verified completely before anything is sent. Deliberately absent: standard input, which cannot be read
 //! twice.
 
+use std::path::Path;
+
 use indicatif::ProgressBar;
 
 use super::catalog::CatalogImport;
 use super::source::Source;
+use crate::catalog::Catalog;
 use crate::config::DATABASES;
+use crate::directory::recover::lost_keys::LostKeys;
+use crate::directory::recover::plan::Plan;
+use crate::directory::recover::report;
 use crate::tools::connection::Target;
 use crate::tools::exit_code;
 use crate::tools::failure::Failure;
+use crate::tools::offline::open_keyrings;
 use crate::tools::options::{Copying, Import, Options};
 use crate::tools::output::progress_bar;
+use crate::tools::streams::Input;
 use crate::tools::transfer::guards;
 use crate::tools::transfer::link::Link;
 use crate::tools::transfer::losses::Losses;
@@ -29,7 +37,14 @@ pub(in crate::tools) fn run(
     copying: Copying,
 ) -> Result<i32, Failure> {
     let bar = progress_bar(None, "{msg} {wide_bar} {percent}%, {eta}");
-    let source = Source::open(import, &bar)?;
+    let lost = import.reports.as_deref().map(|it| lost_keys(it, import));
+    let lost = lost.transpose().map_err(Failure::error)?;
+    let mut source = Source::open(import, &bar)?;
+    // Every node has the catalog, so a recovery does not lose it.
+    if lost.is_some() && !import.has_catalog {
+        source.catalog = Catalog::default();
+    }
+    source.only_lost = lost;
     let target = Target::new(options)?;
     let mut link = Link::open(&target)?;
     if !copying.force && !copying.keep_existing {
@@ -41,6 +56,17 @@ pub(in crate::tools) fn run(
         catalog.is_empty() || catalog.finish(&mut Link::open(&target)?, copying.keep_existing)?;
     let is_complete = has_catalog && has_keys;
     Ok(exit_code(is_complete))
+}
+
+/// The keys that the recovery with the reports in this file has lost.
+fn lost_keys(reports: &Path, import: &Import) -> Result<LostKeys, String> {
+    let input = Input::open(reports)?;
+    let reports = report::read(
+        &input.disk(),
+        &input.name,
+        &open_keyrings(&import.keyrings)?,
+    )?;
+    LostKeys::of(&Plan::of(reports)?)
 }
 
 /// Writes the keys of a source, and prints a summary that begins with `verb`. Returns whether nothing was left out.

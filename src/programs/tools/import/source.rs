@@ -15,6 +15,7 @@ use crate::catalog::Catalog;
 use crate::command::modules::ModuleType;
 use crate::config::DATABASES;
 use crate::directory::backup::{self, Backup, OnKey};
+use crate::directory::recover::lost_keys::LostKeys;
 use crate::directory::settlement::Settlement;
 use crate::directory::{catalog_file, files, identity, loading, opening};
 use crate::disk::encryption::Keyring;
@@ -46,6 +47,10 @@ pub(in crate::tools) struct Source {
     /// How far the last write is ahead of the clock, in milliseconds. A node on these data would go on from that time,
     /// so the keys expire as much earlier by the clock.
     ahead_ms: u64,
+    /// The time of the last write, in Unix milliseconds; 0 if it is unknown.
+    at_ms: u64,
+    /// If it is set, all other keys are left out.
+    pub(super) only_lost: Option<LostKeys>,
     /// Whether it has at least one key.
     pub(super) has_keys: bool,
     /// Its catalog; that of a dump is empty.
@@ -88,6 +93,8 @@ impl Source {
             let has_keys = |shard: &Recovery| !shard.store().is_empty();
             return Ok(Source {
                 ahead_ms,
+                at_ms,
+                only_lost: None,
                 has_keys: matches!(&kind, Kind::Directory { shards, .. } if shards.iter().any(has_keys)),
                 kind,
                 catalog,
@@ -114,9 +121,12 @@ impl Source {
 
     /// The source for a backup that is verified already.
     pub(super) fn of_backup(input: Input, keyrings: Vec<Arc<Keyring>>, backup: &Backup) -> Source {
+        let at_ms = backup.parts().map(|it| it.applied.at_ms).max().unwrap_or(0);
         Source {
             kind: Kind::Backup(input, keyrings),
-            ahead_ms: ahead_ms(backup.parts().map(|it| it.applied.at_ms).max().unwrap_or(0)),
+            ahead_ms: ahead_ms(at_ms),
+            at_ms,
+            only_lost: None,
             has_keys: backup.keys() > 0,
             catalog: backup.catalog.clone(),
             only_db: None,
@@ -127,6 +137,8 @@ impl Source {
         let mut source = Source {
             kind,
             ahead_ms: 0,
+            at_ms: 0,
+            only_lost: None,
             has_keys: false,
             catalog: Catalog::default(),
             only_db: None,
@@ -137,6 +149,7 @@ impl Source {
             Ok(())
         })?;
         source.has_keys = has_keys;
+        source.at_ms = at_ms;
         (source.ahead_ms, source.catalog) = (ahead_ms(at_ms), catalog);
         Ok(source)
     }
@@ -149,13 +162,19 @@ impl Source {
     ) -> Result<(), Failure> {
         let mut handle = |mut event| {
             if let Event::Key(key) = &mut event {
-                if self.only_db.is_some_and(|db| key.db != u64::from(db)) {
+                let is_kept = |lost: &LostKeys| !lost.contains(key.db as u8, &key.name, self.at_ms);
+                if self.only_db.is_some_and(|db| key.db != u64::from(db))
+                    || self.only_lost.as_ref().is_some_and(is_kept)
+                {
                     return Ok(());
                 }
                 key.expire_earlier(self.ahead_ms);
             }
             match event {
                 Event::Index(index) if self.only_db.is_some_and(|db| index.db != db) => Ok(()),
+                Event::Index(_) if self.only_lost.as_ref().is_some_and(|it| !it.has_indexes()) => {
+                    Ok(())
+                }
                 event => handle(event),
             }
         };

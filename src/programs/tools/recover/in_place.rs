@@ -183,7 +183,8 @@ fn check(line: &CommandLine, plan: &Plan) -> Result<(), String> {
     match plan.lost_shards() {
         shards if !shards.is_empty() && !line.matches.opt_present("incomplete") => Err(format!(
             "the shards {shards:?} have no replica left; nothing was changed. Add the report of a node that has them, or \
-             restore a backup. --incomplete continues without their keys"
+             restore a backup. --incomplete continues without their keys, which marline import --lost-keys then takes \
+             from a backup"
         )),
         _ => Ok(()),
     }

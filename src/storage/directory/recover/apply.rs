@@ -19,8 +19,9 @@ use std::sync::Arc;
 
 use super::plan::{Plan, empty_shard};
 use super::report::{self, Report};
+use super::snapshots::write_snapshot;
 use super::strays::{StrayFile, Strays};
-use super::{FORMER_KEY, add_shards, has_data, load_member, unchanged, write_snapshot};
+use super::{FORMER_KEY, add_shards, has_data, load_member, unchanged};
 use crate::command::encode::encode_op;
 use crate::directory::files::{Files, RECOVERED, RECOVERING};
 use crate::directory::identity;
@@ -193,7 +194,10 @@ impl<'p> Takeover<'p> {
         });
         loading::apply_all(&mut shards).map_err(unchanged)?;
         relocation::show_hidden(&mut shards);
-        strays.save(StrayFile::Earlier, &shards).map_err(failed)
+        strays.save(StrayFile::Earlier, &shards).map_err(failed)?;
+        strays
+            .save(StrayFile::EarlierPartial, &shards)
+            .map_err(failed)
     }
 
     /// Brings each replica to the last entry of its shard, or makes it an empty one.

@@ -37,9 +37,9 @@ use crate::store::HashSeed;
 use crate::topology::growth::Growth;
 use crate::topology::map::{META, Map, NodeId, Placement, ReplicaId};
 
-/// Version of the rules by which each node computes its part of a relocation. It is part of the cluster id, so that
+/// Version of the rules by which each node computes its part of a plan. It is part of the cluster id, so that
 /// releases which would write different entries never form one cluster.
-const RELOCATION_RULES: u8 = 2;
+const RULES_VERSION: u8 = 2;
 
 /// The remaining replicas of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,8 +80,6 @@ pub struct Plan {
     pub(super) changes: BTreeMap<u16, Vec<u8>>,
     /// Format version of the logs.
     pub(super) format: u16,
-    /// Whether it has a [relocation](Self::relocation).
-    is_relocating: bool,
 }
 
 impl Plan {
@@ -114,7 +112,6 @@ impl Plan {
                 .map(|it| it.format)
                 .max()
                 .unwrap_or_default(),
-            is_relocating: false,
             former,
             reports,
         };
@@ -122,7 +119,7 @@ impl Plan {
         plan.choose_sources()?;
         plan.choose_voters();
         plan.settle()?;
-        plan.map.cluster = plan.hash();
+        plan.map.replace_cluster(plan.hash());
         plan.map.check().map_err(unchanged)?;
         // Later recoveries of the same members have a report of each of them.
         match others
@@ -181,10 +178,7 @@ impl Plan {
     }
 
     /// The layout of the new cluster.
-    ///
-    /// # Errors
-    /// A ledger is malformed.
-    pub fn layout(&self) -> Result<Arc<Layout>, String> {
+    pub(super) fn layout(&self) -> Result<Arc<Layout>, String> {
         let first_shards = self
             .map
             .growth
@@ -334,7 +328,6 @@ impl Plan {
         if let Some(relocation) = self.relocation()? {
             self.warnings
                 .extend(relocation.warnings(&self.lost_shards()));
-            self.is_relocating = true;
         }
         relocation::apply_changes(&self.changes, &mut shards);
         if self.map.growth.is_some() && relocation::latest_layout(&shards).is_none() {
@@ -383,9 +376,7 @@ impl Plan {
             .values()
             .for_each(|it| hasher.write(&it.encode()));
         self.changes.values().for_each(|it| hasher.write(it));
-        if self.is_relocating {
-            hasher.write_u8(RELOCATION_RULES);
-        }
+        hasher.write_u8(RULES_VERSION);
         hasher.finish()
     }
 }

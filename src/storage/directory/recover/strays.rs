@@ -4,7 +4,7 @@
 //! different machines, so the key is saved in a backup, which the operator imports into the running cluster.
 //!
 //! Invariant: a key has the same value in the strays of all nodes, so they can be imported in any order. Only
-//! [`StrayFile::Partial`] has further values, and is imported last.
+//! partial copies have further values, and are imported last.
 
 use std::io;
 
@@ -20,7 +20,7 @@ use crate::shard::state::SOLE_REPLICA;
 use crate::store::databases::Databases;
 use crate::store::{HashSeed, Stamp, images};
 
-/// Prefix of the name of [`StrayFile::Partial`].
+/// Prefix of the names of the backups with partial copies.
 pub const PARTIAL_PREFIX: &str = "partial-";
 /// Bytes of the keys that are copied at once.
 const BATCH_BYTES: usize = 1 << 20;
@@ -32,13 +32,20 @@ pub enum StrayFile {
     Latest,
     /// From replicas that lack the last entries of their shards.
     Earlier,
-    /// From the interrupted copy of a large bundle, of which an earlier, whole state remains.
+    /// From the interrupted copy of a large bundle in a latest log.
     Partial,
+    /// From such a copy in a replica that lacks the last entries of its shard.
+    EarlierPartial,
 }
 
 impl StrayFile {
     /// All of them, in the order of their imports.
-    pub const ALL: [StrayFile; 3] = [StrayFile::Latest, StrayFile::Earlier, StrayFile::Partial];
+    pub const ALL: [StrayFile; 4] = [
+        StrayFile::Latest,
+        StrayFile::Earlier,
+        StrayFile::Partial,
+        StrayFile::EarlierPartial,
+    ];
 
     /// Its name in the recovery into the cluster with this id.
     pub fn name(self, cluster: u64) -> String {
@@ -46,6 +53,7 @@ impl StrayFile {
             StrayFile::Latest => format!("strays-{cluster:016x}.backup"),
             StrayFile::Earlier => format!("strays-{cluster:016x}-earlier.backup"),
             StrayFile::Partial => format!("{PARTIAL_PREFIX}{cluster:016x}.backup"),
+            StrayFile::EarlierPartial => format!("{PARTIAL_PREFIX}{cluster:016x}-earlier.backup"),
         }
     }
 }
@@ -67,7 +75,7 @@ impl Strays<'_> {
     pub(super) fn save(&self, file: StrayFile, replicas: &[Recovery]) -> io::Result<()> {
         let fate = match file {
             StrayFile::Latest | StrayFile::Earlier => Fate::Moves,
-            StrayFile::Partial => Fate::Spare,
+            StrayFile::Partial | StrayFile::EarlierPartial => Fate::Spare,
         };
         let mut part = Recovery::new(0, HashSeed(0, 0)).part(SOLE_REPLICA);
         for replica in replicas {

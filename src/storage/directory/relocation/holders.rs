@@ -13,7 +13,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{is_replacement, state};
 use crate::command::codec::{Encoded, Key};
 use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
@@ -25,6 +24,17 @@ use crate::command::remote::is_image;
 use crate::shard::recovery::Recovery;
 use crate::store::HashSeed;
 use crate::store::databases::Databases;
+use crate::store::ledger::State;
+
+/// The layout, the locks and the outbox of a shard.
+pub(in crate::directory) fn state(shard: &Recovery) -> &State {
+    shard.store().ledger().latest()
+}
+
+/// Whether a shard has no write, like one that replaces a lost shard. Its keys count as unknown, not as absent.
+pub(in crate::directory) fn is_replacement(shard: &Recovery) -> bool {
+    shard.at_ms() == 0 && state(shard).layout().is_none()
+}
 
 /// A state of a shard. All replicas that have applied the same entry have the same one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +76,8 @@ pub(super) struct Holder {
     /// The steps that precede its state.
     pub(super) steps: u64,
     place: Place,
+    /// The time of its last write, in Unix milliseconds.
+    pub(super) at_ms: u64,
 }
 
 impl Holder {
@@ -139,7 +151,11 @@ impl Holders {
     }
 
     fn add_images(&mut self, returned: &Return, steps: u64, place: Place) {
-        let holder = Holder { steps, place };
+        let holder = Holder {
+            steps,
+            place,
+            at_ms: returned.at_ms,
+        };
         for change in encode::changes(&returned.changes).filter(is_image) {
             let Change::One(op) = change else { continue };
             // A step removes a key from one shard only to give it to another.
@@ -176,7 +192,16 @@ impl Holders {
             };
             let layout = state(replica).layout().unwrap_or(first);
             let steps = layout.boundary.steps.min(steps_max);
-            self.add_to_cohort(layout, replica.number(), Holder { steps, place });
+            let at_ms = replica.at_ms();
+            self.add_to_cohort(
+                layout,
+                replica.number(),
+                Holder {
+                    steps,
+                    place,
+                    at_ms,
+                },
+            );
             let Some((bundle, start)) = purge_of(layout, replica.number()) else {
                 continue;
             };
@@ -194,6 +219,7 @@ impl Holders {
                 holder: Holder {
                     steps: same.map(|it| it.boundary.steps).fold(steps, u64::min),
                     place: Place::Unpurged(LogEnd::of(replica)),
+                    at_ms,
                 },
             });
         }
@@ -224,6 +250,12 @@ impl Holders {
             last = last.max(holders.get(&layout.owner(key)).copied());
         }
         last
+    }
+
+    /// The time of the earliest replica that has seen fewer steps, in Unix milliseconds.
+    pub(super) fn earliest_ms_before(&self, steps: u64) -> Option<u64> {
+        let all = self.cohorts.iter().flat_map(|it| it.holders.values());
+        all.filter(|it| it.steps < steps).map(|it| it.at_ms).min()
     }
 
     /// The holder with the latest state of a key; `None` if all of its holders are lost.
