@@ -1,11 +1,13 @@
-"""Seven mishaps in a row on the cluster of the walk-through, each mended with the commands of the runbook."""
+"""Eight mishaps in a row on the cluster of the walk-through, each mended with the commands of the runbook."""
 
 import itertools
 import os
+import re
 
 from support.deployment import Error
 from support.harness import check, contains, equal, scenario
 from support.named_hosts import PORT, current_hosts
+from support.programs import succeeds
 from support.resp import ErrorReply
 from support.server import eventually
 from support.systems import systems
@@ -54,6 +56,11 @@ class Day:
         equal(before - self.backup_files(), set(), "removed backups")
 
 
+def check_pinned(day):
+    options = day.operator.machine.run("ssh app-1 cat /etc/marline/balance.env")
+    equal(re.findall(r"--cluster-id (\w+)", options), [day.operator.call("node-1", "CLUSTER", "ID").decode()], "ids")
+
+
 def lose_the_majority(day):
     # A write that has not reached the last node is lost, so the leader remains.
     equal(day.operator.call("node-1", "FAILOVER", "TO", "node-1", PORT), "OK")
@@ -65,7 +72,12 @@ def lose_the_majority(day):
     )
     for name in ("node-2", "node-3"):
         day.boot(name)
-    day.follow("Recover from a lost majority")
+    *stopped, resume = blocks("docs/runbook.md", "Recover from a lost majority")
+    for line in "".join(stopped).splitlines():
+        day.operator.machine.run(line)
+        check(not succeeds(lambda: day.application.connect().close(), OSError), f"the balancer runs after {line}")
+    day.operator.machine.run(resume)
+    check_pinned(day)
     day.check()
     day.wait_for_a_scheduled_backup()
 
@@ -113,6 +125,29 @@ def lose_majorities_after_growth(day):
         day.boot(name)
     contains(day.follow("Recover a grown cluster"), "has lost its majority")
     run(blocks("docs/runbook.md", "Recover from a lost majority")[-1])
+    day.check()
+    day.wait_for_a_scheduled_backup()
+
+
+def lose_a_shard(day):
+    run = day.operator.machine.run
+    run("marline cli -h node-1 --cluster --wait 600")
+    text = day.operator.call("node-1", "CLUSTER", "MAP").decode()
+    names = dict(re.findall(r"^node (\d+) \w+ (\S+):", text, re.MULTILINE))
+    shards = ([names[it] for it in re.findall(r"(\d+)\.", line)] for line in re.findall(r"\nshard [1-9].*", text))
+    lost = next(it for it in shards if "node-1" not in it and len(it) == 3)
+    day.lose(*lost)
+    for name in lost:
+        day.boot(name)
+    steps = re.sub(
+        "--plan|--apply", r"\g<0> --incomplete", "".join(blocks("docs/runbook.md", "Recover a grown cluster"))
+    )
+    steps = steps.replace("node-2 node-3", " ".join(lost))
+    steps = steps.replace("node-1 node-5 node-6", " ".join(it for it in GROWN_MEMBERS if it not in lost))
+    contains(run(steps), "has no replica left")
+    day.follow("Recover a lost shard")
+    run(blocks("docs/runbook.md", "Recover from a lost majority")[-1])
+    check_pinned(day)
     day.check()
     day.wait_for_a_scheduled_backup()
 
@@ -166,6 +201,7 @@ def the_runbook_mends_a_bad_day_and_no_acknowledged_write_is_lost():
             fill_the_disks,
             flush_after_growth,
             lose_majorities_after_growth,
+            lose_a_shard,
             lose_the_grown_cluster,
             reuse_an_address,
         ):
