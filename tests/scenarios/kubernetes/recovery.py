@@ -118,11 +118,13 @@ def five_nodes_keep_all_keys_when_two_are_lost_and_return_later():
 def a_lost_shard_returns_from_the_backup_and_the_others_keep_later_writes():
     with kubernetes(ZONES) as cluster:
         install_spread(cluster, 6)
+        admin(cluster, "cli set job 1")
         store_backup(cluster)
+        admin(cluster, "cli del job")
         write_keys(cluster, "second")
         wait_for_pods(cluster, 6)
         shards = placements(cluster)
-        lost = next(it for it in shards[1:] if it != {"marline-0", "marline-1", "marline-2"})
+        lost = next(it for it in shards[1:] if it not in (shards[0], {"marline-0", "marline-1", "marline-2"}))
         status = admin(cluster, "cli repl status", min(lost).removeprefix("marline-"))
         sizes = re.findall(r"shard=(\d+) .* keys=(\d+)", status)
         missing = sum(int(keys) for shard, keys in sizes if shards[int(shard)] == lost)
@@ -136,6 +138,7 @@ def a_lost_shard_returns_from_the_backup_and_the_others_keep_later_writes():
         for commands in blocks("A lost shard"):
             cluster.shell(commands)
         equal(count_values(cluster), {b"first": missing, b"second": len(KEYS) - missing})
+        equal(admin(cluster, "cli exists job").strip(), "0", "a key that an intact shard has deleted")
         wait_for_pods(cluster, 6)
         equal({len(it) for it in placements(cluster)}, {3}, "numbers of replicas")
         check_pinned(cluster)

@@ -6,6 +6,7 @@
 #   survivors    the pods of the plan
 #   options      the options of marline recover for the plan
 #   generation   the time of the last recovery or restore; a volume with an earlier one is that of a former member
+#   plans        the generations of the plans since the last finish; the volumes have them as /data/reports-GENERATION
 #   seed         a survivor, if none of the first three pods is one
 #   cluster-id   the only cluster that balancers and backups use
 apiVersion: v1
