@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use crate::access::password;
 use crate::access::selector::Denial;
+use crate::access::token::EXPIRED;
 use crate::access::user::{DEFAULT, User};
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{resolve, sort};
 use crate::node::Node;
+use crate::node::auth::lockout::Rejection;
 use crate::node::auth::login::Login;
 use crate::node::auth::logins::end_login_with_token;
-use crate::node::auth::passwords;
+use crate::node::auth::passwords::{self, cache::Id};
 use crate::node::auth::users::{Denied, may_receive};
 use crate::node::clients::transaction::Transaction;
 use crate::node::context::{Context, Flow};
@@ -122,11 +124,7 @@ pub fn authenticate(
 ) -> Result<(), Flow> {
     let now = passwords::seconds(ctx.net.now());
     let is_relogin = ctx.client().modes.is_relogin_next;
-    // Each client may have a token of its own, and all may expire at once. A signature cannot be guessed.
-    let ip = match is_relogin && is_token(ctx, password) {
-        true => None,
-        false => ctx.client().connection.peer.ip(),
-    };
+    let ip = ctx.client().connection.peer.ip();
     let (lockout, options) = (&ctx.node.access.lockout, &ctx.node.config.options);
     if let Some(seconds) =
         ip.and_then(|ip| lockout.wait(now, options.auth_failures_max, ip, is_relogin))
@@ -136,40 +134,23 @@ pub fn authenticate(
         )));
     }
     let name = name.map(String::from_utf8_lossy);
-    let login = match is_token(ctx, password) {
-        true => check_token(ctx.node, name.as_deref(), password),
-        false => {
-            let user = check_password(ctx, name.as_deref().unwrap_or(DEFAULT), password)?;
-            user.map(Login::new)
-                .ok_or_else(|| WRONG_PASSWORD.to_owned())
-        }
+    let user = name.as_deref().unwrap_or(DEFAULT);
+    let (has_token, access) = (is_token(ctx, password), &ctx.node.access);
+    // A token names its user itself, so another name does not make it new.
+    let relogin = is_relogin.then(|| {
+        access
+            .passwords
+            .id(if has_token { "" } else { user }, password)
+    });
+    let login = match relogin.and_then(|it| access.lockout.recent_rejection(now, &it)) {
+        Some(rejection) => Err(rejection),
+        None if has_token => check_token(ctx.node, name.as_deref(), password),
+        None => check_password(ctx, user, password)?
+            .map(Login::new)
+            .ok_or(Rejection::Password),
     };
     ctx.client().modes.is_relogin_next = false;
-    let login = match login {
-        Ok(login) => login,
-        Err(text) => {
-            let name = name.as_deref().unwrap_or(DEFAULT);
-            let access = &mut ctx.node.access;
-            match ip {
-                Some(ip) if is_relogin => {
-                    access
-                        .lockout
-                        .note_relogin(now, ip, access.passwords.id(name, password));
-                }
-                Some(ip) => access.lockout.note_login(now, ip),
-                None => {}
-            }
-            audit::authentication(ctx, name, false);
-            let denied = Denied {
-                reason: "auth",
-                context: "toplevel",
-                object: command.to_vec(),
-                user: name.to_owned(),
-            };
-            add_to_log(ctx, denied);
-            return Err(ctx.error(&text));
-        }
-    };
+    let login = login.map_err(|rejection| reject(ctx, command, user, relogin, rejection))?;
     audit::authentication(ctx, &login.user.name, true);
     let is_tailing = ctx.node.listeners.tails.contains(ctx.conn);
     if !may_receive(ctx.client(), &login, is_tailing) {
@@ -185,30 +166,68 @@ pub fn authenticate(
     Ok(())
 }
 
+/// Counts, logs and answers a failed login. `relogin`: its credentials, if it repeats a stored login.
+fn reject(
+    ctx: &mut Context<'_, '_, '_>,
+    command: &[u8],
+    user: &str,
+    relogin: Option<Id>,
+    rejection: Rejection,
+) -> Flow {
+    let now = passwords::seconds(ctx.net.now());
+    let mut is_new = true;
+    if let Some(ip) = ctx.client().connection.peer.ip() {
+        let lockout = &mut ctx.node.access.lockout;
+        match relogin {
+            Some(credentials) => is_new = lockout.note_relogin(now, ip, credentials, rejection),
+            None => lockout.note_login(now, ip),
+        }
+    }
+    let denied = Denied {
+        reason: "auth",
+        context: "toplevel",
+        object: command.to_vec(),
+        user: user.to_owned(),
+    };
+    if is_new {
+        audit::authentication(ctx, user, false);
+        add_to_log(ctx, denied);
+    } else {
+        *ctx.node.access.denials.entry(denied.reason).or_default() += 1;
+    }
+    match rejection {
+        Rejection::Password => ctx.error(WRONG_PASSWORD),
+        Rejection::OutdatedToken(reason) | Rejection::InvalidToken(reason) => {
+            ctx.error(&format!("WRONGPASS invalid token: {reason}"))
+        }
+    }
+}
+
 /// Whether a password is a token for the keys of this node.
 pub fn is_token(ctx: &Context<'_, '_, '_>, password: &[u8]) -> bool {
     ctx.node.access.token_keys.is_token(password)
 }
 
 /// The login with a token. `name`: the user that the client has named.
-///
-/// # Errors
-/// The text of the error reply.
-fn check_token(node: &Node, name: Option<&str>, token: &[u8]) -> Result<Login, String> {
-    let invalid = |reason: &str| format!("WRONGPASS invalid token: {reason}");
+fn check_token(node: &Node, name: Option<&str>, token: &[u8]) -> Result<Login, Rejection> {
     let (access, audience) = (&node.access, &node.config.options.token_audience);
     let now = node.engine.unix_ms() / 1_000;
     let token = access
         .token_keys
         .verify(token, audience, now)
-        .map_err(invalid)?;
+        .map_err(|reason| match reason {
+            EXPIRED => Rejection::OutdatedToken(reason),
+            _ => Rejection::InvalidToken(reason),
+        })?;
     if name.is_some_and(|name| name != token.user) {
-        return Err(invalid("it belongs to another user"));
+        return Err(Rejection::InvalidToken("it belongs to another user"));
     }
     let user = access.users.get(&token.user).filter(|user| user.is_on);
-    let user = user.ok_or_else(|| invalid("its user does not exist or is off"))?;
+    let user = user.ok_or(Rejection::OutdatedToken(
+        "its user does not exist or is off",
+    ))?;
     match user.revoked.contains(&token.id) {
-        true => Err(invalid("it is revoked")),
+        true => Err(Rejection::OutdatedToken("it is revoked")),
         false => Ok(Login::with_token(Arc::clone(user), Arc::new(token))),
     }
 }

@@ -56,6 +56,9 @@ const SECRET_CHARS_MIN: usize = 32;
 const PUBLIC_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
 const PRIVATE_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
+/// Why a token with a valid signature is rejected after its `exp`.
+pub const EXPIRED: &str = "it has expired";
+
 /// A valid token.
 #[derive(Debug)]
 pub struct Token {
@@ -363,7 +366,7 @@ fn check_times(claims: &Value, now: u64) -> Result<u64, &'static str> {
         .filter(|&issued| issued <= latest);
     let begin = time("nbf")?.max(issued).unwrap_or(now);
     match time("exp")?.unwrap_or_default() {
-        end if end <= now => Err("it has expired"),
+        end if end <= now => Err(EXPIRED),
         _ if begin > latest => Err("it is not valid yet"),
         end if end.saturating_sub(begin) > LIFETIME_MAX => {
             Err("it is valid for more than 24 hours")

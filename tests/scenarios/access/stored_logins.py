@@ -29,6 +29,19 @@ def set_password(node, password):
     equal(node.call("ACL", "SETUSER", "app", "on", "resetpass", f">{password}", "~*", "+@all"), "OK")
 
 
+def token_command(keys, letter):
+    """Writes a file with one key. Returns the command for its tokens, without their lifetime."""
+    keys.write_text(f"1 HS256 issuer {letter * 40}\n")
+    keys.chmod(0o600)
+    return [marline_binary(), "token", "--user", "app", "--scope", "all", "--key-file", keys, "--ttl"]
+
+
+def relogins(node, logins):
+    """The replies to a pipeline of users and passwords that claim to be stored logins."""
+    requests = [it for login in logins for it in (("REPL", "RELOGIN"), ("AUTH", *login))]
+    return list(remote(node).pipeline(requests))[1::2]
+
+
 def rejections(cluster):
     return sum(int(info(it, "stats")["acl_access_denied_auth"]) for it in cluster.running())
 
@@ -75,9 +88,7 @@ def a_failover_disconnects_only_the_clients_with_the_old_password(_server):
 @scenario(only_marline=True, loopback=HEADERS, seconds=120)
 def tokens_that_expire_during_an_outage_do_not_lock_out_their_address(tmp_path):
     keys = tmp_path / "keys"
-    keys.write_text(f"1 HS256 issuer {'s' * 40}\n")
-    keys.chmod(0o600)
-    command = [marline_binary(), "token", "--user", "app", "--scope", "all", "--key-file", keys, "--ttl"]
+    command = token_command(keys, "s")
     options = ["--insecure", "--token-keys", keys, "--auth-max-failures", 1]
     with balanced_cluster(options=options) as (cluster, balancer):
         set_password(cluster.nodes[0], "secret")
@@ -106,3 +117,28 @@ def guesses_lock_out_an_address_also_if_they_claim_to_be_stored_logins(_server):
             replies = list(client.pipeline(guesses))
             equal(replies[:20], [claim, Error("WRONGPASS")] * 10)
             check(LOCKED in replies[20:], "the address is not locked out")
+
+
+@scenario(only_marline=True, loopback=HEADERS)
+def stored_logins_with_wrong_signatures_lock_out_an_address(tmp_path):
+    token_command(tmp_path / "keys", "s")
+    forged = [run(*token_command(tmp_path / "other", letter), "1h").strip() for letter in "abcdefghijklmno"]
+    with balanced_cluster(options=["--insecure", "--token-keys", tmp_path / "keys"]) as (cluster, _):
+        for node, tokens in zip(cluster.nodes[:2], (forged, forged[:1] * 15), strict=True):
+            replies = relogins(node, [("app", it) for it in tokens])
+            equal(replies[:10], [Error("WRONGPASS")] * 10)
+            check(LOCKED in replies[10:], "the address is not locked out")
+
+
+@scenario(only_marline=True, loopback=HEADERS)
+def repeated_stored_logins_are_logged_once(tmp_path):
+    token = run(*token_command(tmp_path / "keys", "s"), "1s").strip()
+    with balanced_cluster(options=["--insecure", "--token-keys", tmp_path / "keys"]) as (cluster, _):
+        node, other, _ = cluster.nodes
+        eventually(lambda: other.call("AUTH", token) == Error("expired"), "the token does not expire")
+        equal(relogins(node, [("app", "wrong")] * 200), [Error("WRONGPASS")] * 200)
+        equal(relogins(node, [(number, token) for number in range(200)]), [Error("expired")] * 200)
+        equal(relogins(node, [("last", "wrong")]), [Error("WRONGPASS")])
+        eventually(lambda: "user=last" in node.process_log(), "a new failure is not logged")
+        equal([node.process_log().count("failed authentication"), len(node.call("ACL", "LOG"))], [3, 3])
+        equal(int(info(node, "stats")["acl_access_denied_auth"]), 401)

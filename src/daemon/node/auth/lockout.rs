@@ -4,9 +4,15 @@
 //! password, hundreds of them fail at once. So relogins have a count of their own, which never delays a new login. And
 //! equal ones count once, so that they do not delay the relogins with the new password either.
 //!
-//! Any client of a node can claim a relogin. That at most doubles its guesses: each different one still counts.
+//! Any client of a node can claim a relogin. That at most doubles its guesses and its lines in the logs:
+//!
+//! | a failed relogin with | counts | is logged | its repetition costs |
+//! |---|---|---|---|
+//! | a password | once | once | no hash |
+//! | an *outdated* token, whose signature is valid | never: all may expire at once | once | one check a second |
+//! | any other token | always | once | one check |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::access::failures::Failures;
@@ -16,14 +22,36 @@ use super::passwords::cache::Id;
 /// Credentials of failed relogins that are remembered. They are fewer than the recent hashes, so that their repetition
 /// costs no computation. Forgotten ones count again.
 const REJECTED_MAX: usize = 128;
+/// Outdated tokens that are remembered. Further ones count.
+const OUTDATED_MAX: usize = 10_000;
+/// Time after its last check for which an outdated token is remembered at least.
+const OUTDATED_SECONDS: u64 = 60;
+
+/// Why a login has failed. A token has the reason for the reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rejection {
+    /// The user or the password is wrong.
+    Password,
+    /// The signature is valid, but the token has expired, is revoked, or has lost its user.
+    OutdatedToken(&'static str),
+    /// Any other token, which may be a guess.
+    InvalidToken(&'static str),
+}
+
+#[derive(Debug)]
+struct Outdated {
+    checked_at: u64,
+    reason: &'static str,
+}
 
 /// The failed logins of all addresses. Times are in the seconds of [`Failures`].
 #[derive(Debug, Default)]
 pub struct Lockout {
     logins: Failures,
     relogins: Failures,
-    /// The users and passwords that `relogins` has counted.
+    /// The credentials that `relogins` has counted.
     rejected: BTreeSet<Id>,
+    outdated: BTreeMap<Id, Outdated>,
 }
 
 impl Lockout {
@@ -40,15 +68,44 @@ impl Lockout {
         self.logins.note(address, now);
     }
 
-    /// Counts a failed relogin, unless its credentials have failed before.
-    pub fn note_relogin(&mut self, now: u64, address: IpAddr, credentials: Id) {
-        if self.rejected.contains(&credentials) {
-            return;
+    /// The rejection of a token, if a relogin has found it outdated in this second.
+    pub fn recent_rejection(&self, now: u64, token: &Id) -> Option<Rejection> {
+        let known = self.outdated.get(token).filter(|it| it.checked_at == now);
+        known.map(|it| Rejection::OutdatedToken(it.reason))
+    }
+
+    /// Notes a failed relogin. Returns false if its credentials have failed before.
+    pub fn note_relogin(
+        &mut self,
+        now: u64,
+        address: IpAddr,
+        credentials: Id,
+        rejection: Rejection,
+    ) -> bool {
+        if let Rejection::OutdatedToken(reason) = rejection {
+            let is_known = self.outdated.contains_key(&credentials);
+            if !is_known && self.outdated.len() == OUTDATED_MAX {
+                self.outdated
+                    .retain(|_, it| now - it.checked_at < OUTDATED_SECONDS);
+            }
+            if is_known || self.outdated.len() < OUTDATED_MAX {
+                self.outdated.insert(
+                    credentials,
+                    Outdated {
+                        checked_at: now,
+                        reason,
+                    },
+                );
+                return !is_known;
+            }
         }
-        if self.rejected.len() == REJECTED_MAX {
+        if self.rejected.len() == REJECTED_MAX && !self.rejected.contains(&credentials) {
             self.rejected.clear();
         }
-        self.rejected.insert(credentials);
-        self.relogins.note(address, now);
+        let is_new = self.rejected.insert(credentials);
+        if is_new || rejection != Rejection::Password {
+            self.relogins.note(address, now);
+        }
+        is_new
     }
 }
