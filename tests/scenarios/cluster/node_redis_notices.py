@@ -6,13 +6,15 @@ import time
 
 from support import moves
 from support.cluster import Cluster
-from support.harness import PROGRAMS, run, scenario
+from support.deployment import expect, has_reply
+from support.harness import PROGRAMS, equal, run, scenario
 from support.server import eventually, marline_binary
 from support.steady import Steady, make_progress, running
 
 PORTS_ONLY = "the client programs take only ports"
 # A node may delay its notice for four seconds.
 NOTICE_SECONDS = 5
+ALL_NOTICES = ("--cluster-notices=all",)
 
 
 def program(cluster, kind):
@@ -31,15 +33,15 @@ def fail_over(node, *command):
 
 
 @contextlib.contextmanager
-def several_masters():
-    with Cluster(["--cluster-masters", "all"]) as cluster:
+def several_masters(options=ALL_NOTICES):
+    with Cluster(["--cluster-masters", "all", *options]) as cluster:
         moves.move(cluster.nodes[0], "RESHARD", 4)
         moves.move(cluster.nodes[0], "SPREAD", "")
         yield cluster
 
 
-def change_masters(directory, kind):
-    with several_masters() as cluster:
+def change_masters(directory, kind, options=ALL_NOTICES):
+    with several_masters(options) as cluster:
         first, second, _ = cluster.nodes
         fail_over(first, "CLUSTER", "FAILOVER")
         with running(directory, [program(cluster, kind)]) as programs:
@@ -89,3 +91,42 @@ def node_redis_with_replicas_survives_while_its_only_master_leaves(tmp_path):
         leader = cluster.leader_of("0")
         run(marline_binary(), "leave", leader.address, timeout=180)
         outlast_notices(programs)
+
+
+@scenario(only_marline=True, seconds=180, loopback=PORTS_ONLY)
+def by_default_node_redis_with_unconnected_replicas_survives_changes_of_the_masters(tmp_path):
+    change_masters(tmp_path, "lazy", options=())
+
+
+@scenario(only_marline=True, seconds=120)
+def by_default_only_other_libraries_get_a_notice_of_new_masters(_server):
+    with several_masters(options=()) as cluster:
+        first = cluster.nodes[0]
+        fail_over(first, "CLUSTER", "FAILOVER")
+        other, named, unnamed = (first.connect() for _ in range(3))
+        expect(other, ("CLIENT SETINFO LIB-NAME go-redis", "OK"))
+        expect(named, ("CLIENT SETINFO LIB-NAME node-redis", "OK"))
+        for client in (other, named, unnamed):
+            client.call("HELLO", 3)
+            expect(client, ("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type external-ip", "OK"))
+        time.sleep(NOTICE_SECONDS)
+        fail_over(first, "FAILOVER", "BALANCE")
+        equal(other.read_reply()[0], b"SMIGRATED")
+        equal([has_reply(named, NOTICE_SECONDS), has_reply(unnamed)], [False, False])
+
+
+def restart_each(cluster, programs):
+    for node in cluster.nodes:
+        node.terminate()
+        node.start()
+        cluster.wait_until_ready()
+        outlast_notices(programs)
+
+
+@scenario(only_marline=True, seconds=240, loopback=PORTS_ONLY)
+def by_default_node_redis_survives_rolling_restarts_with_outdated_slots(tmp_path):
+    with several_masters(options=()) as cluster, running(tmp_path, [program(cluster, "default")]) as programs:
+        fail_over(cluster.nodes[1], "CLUSTER", "FAILOVER")
+        restart_each(cluster, programs)
+        moves.move(cluster.nodes[0], "GATHER", "")
+        restart_each(cluster, programs)

@@ -6,6 +6,7 @@
 //! forwarding of a few commands.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::once;
 
 use crate::config::address::Address;
 use crate::node::peers::Peers;
@@ -36,13 +37,19 @@ pub(super) fn usual(peers: &Peers) -> Option<Vec<u8>> {
 /// The message for node-redis.
 pub(super) fn for_node_redis(now: Nanos, peers: &Peers) -> Option<Vec<u8>> {
     let table = peers.notices.table.as_ref()?;
-    if table.masters.len() == 1 {
-        return usual(peers);
-    }
     let own = peers.own.node;
     let members = peers.map.as_ref()?.nodes.keys().copied();
     let without_slots = members.filter(|&it| !table.has_master(it));
     let mut targets = other_masters(peers, table);
+    if table.masters.len() == 1 {
+        // The client may still have several masters. As sources, they are removed instead of staying without slots.
+        let others = without_slots.filter(|&it| it != own && table.is_departing);
+        let sources = once(own_address(peers)).chain(others.filter_map(|it| address_of(peers, it)));
+        let all: Vec<_> = sources
+            .flat_map(|it| entries(peers, &text(it), &targets))
+            .collect();
+        return Some(encode(peers, &all));
+    }
     if table.is_departing {
         // This node may have any slot in the client's table, so none can be left out.
         for member in without_slots.filter(|&it| it != own && masters::stays(peers, it)) {

@@ -1,7 +1,9 @@
 //! Which programs of node-redis survive `SMIGRATED`.
 //!
 //! Other libraries read the slots again after that message. node-redis edits its own table instead, and emits an
-//! `error` event if it cannot, which ends a program without a listener. In version 6.4:
+//! `error` event if it cannot, which ends a program without a listener. No message is safe with all its options.
+//! So **by default it gets one only from a node that departs,** whose loss would fail its commands anyway.
+//! `cluster-notices all` adds the changes of masters. With either setting, for version 6.4:
 //!
 //! | the program | after the message | so it gets one |
 //! |---|---|---|
@@ -43,6 +45,11 @@ fn host_of(client: &Client) -> Option<IpAddr> {
         return None;
     }
     client.connection.peer.ip().map(|it| it.to_canonical())
+}
+
+/// Whether a listener is node-redis, or names no library and has requested the messages as node-redis does.
+pub(super) fn is_possible(notices: &Notices, conn: ConnId, client: &Client) -> bool {
+    host_of(client).is_some() && notices.with_endpoint_type.contains(&conn)
 }
 
 /// Whether the message for a listener has to wait, because a report of its program may still arrive.

@@ -15,9 +15,9 @@
 //! members send each other these addresses: `HOSTS address …`. By default it is closed only if the node departs or
 //! ioredis lacks a member. With `cluster-notices all`, a change of masters suffices.
 //!
-//! node-redis reports an error if a message names a master to which it is still connecting. So one node
-//! [introduces](introducer) new masters, and the others delay their messages. Some of its programs get
-//! [none](node_redis).
+//! By default, [node-redis](node_redis) gets a message only if the node departs. It reports an error if a message names
+//! a master to which it is still connecting. So one node [introduces](introducer) new masters, and the others delay
+//! their messages.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -100,11 +100,16 @@ pub fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
     // The balancer follows the changes itself.
     let is_listener = is_on && !ctx.client().is_guarded();
+    let uses_replicas = ctx.client().modes.allow_stale_reads;
     if let Some(peers) = &mut ctx.node.peers {
         let notices = &mut peers.notices;
         // A client that connects to a departing node has outdated slots.
         let version = (notices.version).saturating_sub(notices.is_departing().into());
-        notices.has_unsent |= version < notices.version;
+        // The next tick also reports a program that uses replicas.
+        notices.has_unsent |= version < notices.version || uses_replicas;
+        notices
+            .with_endpoint_type
+            .extend(has_type.then_some(ctx.conn));
         match is_listener {
             true => notices.listeners.insert(ctx.conn, version),
             false => notices.listeners.remove(&ctx.conn),
@@ -232,14 +237,21 @@ fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
     // node-redis splits an address at its first colon.
     let mut members = peers.map.iter().flat_map(|map| map.nodes.values());
     let has_ipv6 = members.any(|it| it.address.host().contains(':'));
+    let follows_masters = cx.app.config.values.get("cluster-notices") == "all";
+    let is_for_all = follows_masters || peers.notices.is_departing();
+    let has_several = (peers.notices.table.as_ref()).is_some_and(|it| it.masters.len() > 1);
     for &conn in conns {
         let (Some(peers), Some(client)) = (&cx.app.peers, cx.app.clients.get(conn)) else {
             continue;
         };
-        if has_ipv6 && !is_redis_py(client) || node_redis::may_be_harmed(&peers.notices, client) {
+        let edits_slots = node_redis::is_possible(&peers.notices, conn, client);
+        if edits_slots && !is_for_all
+            || has_ipv6 && !is_redis_py(client)
+            || node_redis::may_be_harmed(&peers.notices, client)
+        {
             continue;
         }
-        let message = match has_library(client, b"node-redis") {
+        let message = match has_library(client, b"node-redis") || edits_slots && has_several {
             true => &for_node_redis,
             false => &usual,
         };
@@ -379,6 +391,7 @@ pub fn on_closed(node: &mut Node, conn: ConnId) {
     };
     let notices = &mut peers.notices;
     notices.listeners.remove(&conn);
+    notices.with_endpoint_type.remove(&conn);
     let has_asked = matches!(
         client.connection.last_command,
         Some(

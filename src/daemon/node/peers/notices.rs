@@ -101,7 +101,9 @@ pub struct Notices {
     pub anchor: Option<NodeId>,
     /// The clients that have sent `CLIENT MAINT_NOTIFICATIONS ON`, with the version that each has.
     pub listeners: BTreeMap<ConnId, u64>,
-    /// Whether one of them may be due for a message that does not wait for its next request.
+    /// Those that have named a `moving-endpoint-type`, as node-redis always does.
+    pub with_endpoint_type: BTreeSet<ConnId>,
+    /// Whether a listener may be due for a message that does not wait for its next request.
     pub has_unsent: bool,
     /// Until when no tick sends `SMIGRATED`, because another node introduces a master.
     pub delayed_until: Nanos,

@@ -1,5 +1,6 @@
 // node notices.mjs KIND PORTS FILE: a cluster client of node-redis without an error listener, which any error ends.
-// Appends a line to the file after each round of commands. KIND is default, replicas, subscriber or unsubscribed.
+// Appends a line to the file after each round of commands. KIND is default, replicas, subscriber, unsubscribed,
+// or lazy: it knows the replicas, but only writes and never connects to one.
 import { equal } from "node:assert/strict";
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -7,9 +8,11 @@ import { createClient, createCluster } from "redis";
 
 const [kind, ports, file] = process.argv.slice(2);
 const rootNodes = ports.split(",").map((port) => ({ socket: { host: "127.0.0.1", port: Number(port) } }));
-const client = await createCluster({ rootNodes, useReplicas: kind === "replicas" }).connect();
+const isLazy = kind === "lazy";
+const useReplicas = isLazy || kind === "replicas";
+const client = await createCluster({ rootNodes, useReplicas, minimizeConnections: isLazy }).connect();
 // A notice pauses the commands of the cluster client, which would hide a gap in its subscriptions.
-const publisher = await createClient(rootNodes[0]).connect();
+const publisher = kind === "subscriber" && (await createClient(rootNodes[0]).connect());
 const names = Array.from({ length: 12 }, (_, number) => `${kind}:${number}`);
 
 if (kind === "subscriber" || kind === "unsubscribed") {
@@ -28,7 +31,7 @@ for (let round = 1; ; round++) {
   const use = async (name) => {
     if (kind === "subscriber") return publisher.sPublish(name, String(round));
     equal(await client.incr(name), round);
-    return client.get(name);
+    return isLazy || client.get(name);
   };
   await Promise.all(names.map(use));
   appendFileSync(file, "done\n");
