@@ -52,7 +52,7 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, NodeId, ReplicaId};
-use forwarding::{fence, forward, responses, sessions, validation};
+use forwarding::{fence, forward, responses, sessions, validation, wait};
 use health::{condition, isolation, overdue, readiness};
 use loans::deferred;
 use members::{apply_map, bootstrap, founding, joining, membership, repair};
@@ -140,6 +140,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     eviction::tick(cx.app);
     overdue::tick(cx.app);
     commit_notices::tick(cx.app);
+    wait::follower::tick(cx.app, cx.net.now());
     leader_transfer::advance(cx.app);
     failover::tick(cx);
     let Some(peers) = &mut cx.app.peers else {
@@ -231,6 +232,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     loans::flush(cx.app);
     eviction::flush(cx);
     subscriptions::announce(cx.app);
+    wait::follower::flush(cx.app, cx.net.now());
     let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {
         return;
     };

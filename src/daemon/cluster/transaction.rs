@@ -31,7 +31,7 @@ use crate::reactor::timer::Nanos;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::forwarding::{forward, scatter_gather};
+use super::forwarding::{forward, scatter_gather, wait};
 use super::members::bootstrap;
 use super::route::{self, Destination};
 use super::submit;
@@ -88,7 +88,7 @@ pub(super) fn route_open(node: &mut Node) {
             continue;
         };
         // WAIT must cover its earlier writes.
-        client.last_write = Some(0);
+        client.written.get_or_insert_default().add_anywhere();
         let Some(transaction) = &mut client.transaction else {
             continue;
         };
@@ -162,8 +162,9 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Ha
         Reach::Several | Reach::All => Destination::Across,
         _ => shard.map_or(Destination::Node, Destination::Shard),
     };
-    let client = ctx.client();
-    client.last_write = shard.filter(|_| is_clustered).or(client.last_write);
+    if is_clustered && let Some(shard) = shard {
+        wait::written(ctx).add(shard, None);
+    }
     let flow = submit::submit(ctx, &unit, to, handle);
     if !flow.is_retried() {
         let (db, client) = (ctx.db, ctx.client());

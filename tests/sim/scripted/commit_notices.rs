@@ -1,5 +1,7 @@
 //! How soon followers apply a write, and how many messages that takes.
 
+mod wait;
+
 use std::time::Duration;
 
 use marline::testing::failpoint::{self, Point};

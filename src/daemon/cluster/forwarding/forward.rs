@@ -131,12 +131,8 @@ pub fn request_with(
         message,
     );
     request.id = chosen_id(ctx);
-    // WATCH and WAIT return nothing that a later write changes.
-    request.is_unnumbered_read = !is_write
-        && !matches!(
-            command,
-            CommandId::Watch | CommandId::Wait | CommandId::Waitaof
-        );
+    // WATCH returns nothing that a later write changes.
+    request.is_unnumbered_read = !is_write && command != CommandId::Watch;
     ctx.node.metrics.stats.forwarded += 1;
     match deferral {
         Some(rank) => {

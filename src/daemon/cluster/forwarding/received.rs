@@ -325,10 +325,8 @@ impl Received {
             membership::decide(ctx, &request)
         } else if catalog::is_change(command) {
             membership::decide_on_contents(ctx, command, args)
-        } else if matches!(command, CommandId::Wait | CommandId::Waitaof)
-            && self.spec.takes(args.len())
-        {
-            wait::serve(ctx, command, args, self.shard)
+        } else if matches!(command, CommandId::Wait | CommandId::Waitaof) {
+            wait::leader::serve(ctx, command, args, self.shard)
         } else if command == CommandId::Backup && self.shard == MAIN && ctx.progress.is_some() {
             cut::serve(ctx, args)
         } else if self.shard == MAIN

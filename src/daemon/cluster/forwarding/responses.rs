@@ -73,7 +73,10 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
         return snapshot_send::on_response(cx, id, response);
     }
     if Broadcast::is_own_id(id) {
-        return broadcast::on_response(cx, id, response);
+        if !wait::leader::on_response(cx, node, id, response) {
+            broadcast::on_response(cx, id, response);
+        }
+        return;
     }
     let Some(peers) = &mut cx.app.peers else {
         return;
@@ -190,7 +193,6 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
                 _ => {}
             }
             match pending.command {
-                CommandId::Wait | CommandId::Waitaof => wait::deliver(cx, &pending, ended),
                 CommandId::ClusterSpread | CommandId::ClusterGather | CommandId::ClusterReshard => {
                     moves::announce::on_accepted(cx, &pending, ended);
                 }
@@ -215,7 +217,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
             {
                 match pending.command {
                     CommandId::Wait | CommandId::Waitaof => {
-                        wait::deliver(cx, &pending, (outcome, &reply));
+                        wait::on_gathered(cx, &pending, outcome, &reply);
                     }
                     _ => forward::deliver(cx, &pending, (outcome, &reply)),
                 }

@@ -19,7 +19,6 @@
 //! | DBSIZE | all shards | the sum |
 //! | KEYS | all shards | all keys, one shard after the other |
 //! | FLUSHALL, FLUSHDB, without loans | all shards | `OK` |
-//! | WAIT, WAITAOF | all shards | the fewest copies |
 //! | RANDOMKEY | DBSIZE and RANDOMKEY of all shards | the key of one, chosen by its size |
 //!
 //! SCAN is forwarded unchanged to the shard in its cursor. Once keys can move, `main` runs the reads of all keys.
@@ -43,7 +42,7 @@ use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::forward;
+use super::{forward, wait};
 
 /// Whether a command can be split by its keys.
 pub fn is_divisible(command: CommandId) -> bool {
@@ -112,7 +111,6 @@ pub fn by_shards(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'
     let merge = match spec.id {
         CommandId::Dbsize => merge::sum(),
         CommandId::Keys => merge::keys(usize::MAX),
-        CommandId::Wait | CommandId::Waitaof => merge::least(),
         CommandId::Randomkey => {
             requests.insert(0, frames::command(&[b"DBSIZE"]));
             merge::random_key(ctx.net.random())
@@ -133,12 +131,10 @@ fn scatter(
     let (is_write, now) = (spec.is(flag::WRITE), ctx.net.now());
     let (flags, id) = (forward::flags(ctx), forward::chosen_id(ctx));
     let ticket = ctx.reserve_reply(spec.id, 0);
-    let is_wait = matches!(spec.id, CommandId::Wait | CommandId::Waitaof);
-    if is_wait {
-        ctx.client().pending.wait = Some(ticket);
-    }
-    if let Some((shard, _)) = parts.last().filter(|_| is_write) {
-        ctx.client().last_write = Some(*shard);
+    if is_write {
+        for (shard, _) in &parts {
+            wait::note_write(ctx, *shard);
+        }
     }
     let Some(peers) = &mut ctx.node.peers else {
         return Flow::Pending;
@@ -151,8 +147,8 @@ fn scatter(
         },
         parts.len(),
     );
-    // RANDOMKEY sends two requests to one shard, and any key is a correct reply. No write follows WAIT.
-    let is_numbered = !is_wait && spec.id != CommandId::Randomkey;
+    // RANDOMKEY sends two requests to one shard, and any key is a correct reply.
+    let is_numbered = spec.id != CommandId::Randomkey;
     failpoint::reach(Point::PartsSent);
     for (part, (shard, args)) in parts.into_iter().enumerate() {
         let reply_to = ReplyTo::Part(token, part);

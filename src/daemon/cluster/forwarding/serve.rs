@@ -32,6 +32,7 @@ use crate::topology::map::META;
 use crate::wire::request::Args;
 
 use super::received;
+use super::wait::follower;
 use crate::cluster::loans::aside;
 use crate::cluster::peers::inbound;
 use crate::cluster::pubsub::broadcast;
@@ -62,7 +63,10 @@ pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle) -
         }
         match frames::take_request(&mut rest, &mut ranges) {
             Ok(request) if request.head.shard == ANY && notices::receive(ctx, request.args) => {}
-            Ok(request) if request.head.shard == ANY => broadcast::serve(ctx, &request),
+            Ok(request) if request.head.shard == ANY => match request.args.at(0) {
+                follower::APPLIED => follower::receive(ctx, &request),
+                _ => broadcast::serve(ctx, &request),
+            },
             Ok(request) => serve(ctx, &request, handle),
             Err(reason) => {
                 log::warn!("closing a node's link: {reason}");

@@ -1,44 +1,53 @@
-//! WAIT and WAITAOF: how many other replicas have what a connection has written.
+//! WAIT and WAITAOF: how many other replicas have applied, or also synced, all writes of a connection.
 //!
-//! An acknowledged write is on a majority of its shard's replicas, so that WAIT waits only if it asks for more. The
-//! leader of the shard that the connection wrote to last knows which log entries each follower has; the write is no
-//! later than the last entry when WAIT arrives. For a balancer's connection, all shards count until it has
-//! written after its first WAIT.
+//! ```text
+//!   client's node ── WAIT ──▶ leader of each written shard ── APPLIED index ──▶ its followers
+//!   the least count ◀─────────── count ◀───────────────────────── when their stores have that entry
+//! ```
 //!
-//! The leader checks again and again until enough replicas have the entry or the time is over, at most [`WAIT_MAX`]: a
-//! node that forwarded the command does not wait forever. It answers only while its lease is valid; a former leader
-//! rejects the command.
-//!
-//! WAITAOF counts synced copies, and also runs here on a standalone node. It makes the leader sync its log. Followers
-//! count only with `--sync always`: otherwise they do not report their syncs.
+//! This file is the client's node; [`leader`] and [`follower`] are the other two. A write only
+//! [notes its shard](crate::node::clients::written), and causes no message. A count may be too low, but never too high.
+
+pub mod follower;
+pub mod leader;
 
 use std::time::Duration;
 
 use crate::command::id::CommandId;
+use crate::command::loan::Claim;
+use crate::command::ranges::MAIN;
+use crate::command::route::Reach;
 use crate::command::table;
 use crate::config::Sync;
 use crate::exec::hold;
+use crate::exec::unit::Unit;
 use crate::node::Node;
-use crate::node::clients::answer;
 use crate::node::clients::message::{self, TaskResult};
-use crate::node::clients::ticket::{Origin, Ticket};
+use crate::node::clients::ticket::Ticket;
+use crate::node::clients::written::{Copies, Written};
 use crate::node::context::{Context, Flow};
-use crate::node::peers::frames::Response;
-use crate::node::peers::messages::Message;
+use crate::node::peers::gathering::Purpose;
+use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::peers::waits::ShardWait;
+use crate::node::peers::{APPLIED_VERSION, frames, merge};
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
-use crate::shard::replication::Follower;
+use crate::topology::map::NodeId;
+use crate::wire::decode::Value;
 use crate::wire::number::parse_i64;
-use crate::wire::reply::{Reply, encoded};
+use crate::wire::reply::{ReplyFormat, encoded};
 use crate::wire::request::Args;
 
-use super::{forward, scatter_gather};
+use super::forward;
 
+const MILLISECOND: Nanos = 1_000_000;
 /// Longest wait: less than a forwarded command may remain unanswered.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+const WAIT_NANOS_MAX: Nanos = 10_000 * MILLISECOND;
+/// How long after the timeout the count of a leader may arrive. Then its shard counts as having no copies.
+const LATE_NANOS_MAX: Nanos = 1_000 * MILLISECOND;
 /// Pause between the first two checks; it doubles each time.
 const PAUSE_FIRST: Duration = Duration::from_millis(1);
 /// Longest pause between two checks.
@@ -87,126 +96,249 @@ impl Wanted {
         })
     }
 
-    fn command(self) -> CommandId {
-        self.local.map_or(CommandId::Wait, |_| CommandId::Waitaof)
-    }
-}
-
-/// The copies that have the writes of a client.
-#[derive(Clone, Copy)]
-struct Copies {
-    /// Of WAITAOF: whether the leader has synced them.
-    local: Option<bool>,
-    /// The number of other replicas.
-    replicas: usize,
-}
-
-impl Copies {
-    /// What a command reports without a sync of its own, if so many other replicas have the writes.
-    fn known(node: &Node, command: CommandId, replicas: usize) -> Copies {
-        let syncs = node.config.options.sync == Sync::Always && !node.engine.log.is_none();
-        let local = (command == CommandId::Waitaof).then_some(syncs);
-        let replicas = if local == Some(false) { 0 } else { replicas };
-        Copies { local, replicas }
-    }
-
-    fn reply(self, reply: &mut Reply<'_>) {
-        if let Some(local) = self.local {
-            reply.array(2);
-            reply.int(local.into());
+    fn copies(self) -> Copies {
+        Copies {
+            local: self.local,
+            replicas: self.replicas,
         }
-        reply.count(self.replicas);
+    }
+
+    fn until(self, now: Nanos) -> Nanos {
+        match self.ms {
+            0 => now + WAIT_NANOS_MAX,
+            ms => now + WAIT_NANOS_MAX.min(ms.saturating_mul(MILLISECOND)),
+        }
     }
 }
 
-#[derive(Clone, Copy)]
-struct PendingWait {
-    ticket: Ticket,
-    /// The entry that the followers shall have.
-    index: u64,
-    wanted: Wanted,
-    since: Nanos,
-    until: Nanos,
+fn syncs_always(node: &Node) -> bool {
+    node.config.options.sync == Sync::Always && !node.engine.log.is_none()
 }
 
-/// WAIT or WAITAOF of a client.
-pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Flow {
-    let peers = ctx.node.peers.as_ref();
-    let map = peers.and_then(|peers| peers.map.as_ref());
-    let others = map.map_or(0, |map| {
-        let replicas = usize::from(map.replicas).min(map.nodes.len());
-        replicas.saturating_sub(1)
-    });
-    let (command, is_alone, has_map) = (wanted.command(), peers.is_none(), map.is_some());
-    if ctx.in_transaction {
-        // The writes of the transaction are not even logged, and those before it may have no reply yet.
-        let is_settled = !ctx.request.follows_write && !hold::has_written(ctx);
-        let mut copies = Copies::known(ctx.node, command, 0);
-        copies.local = copies.local.map(|is_synced| is_synced && is_settled);
-        copies.reply(&mut ctx.reply);
-        return Flow::Continue;
+/// The writes of the present client.
+#[inline]
+pub fn written<'c>(ctx: &'c mut Context<'_, '_, '_>) -> &'c mut Written {
+    let steps = ctx.node.owners().steps();
+    let client = ctx.client();
+    client.written.get_or_insert_with(|| {
+        let mut written = Box::new(Written::new(steps));
+        if client.connection.is_proxied || client.connection.guard.is_some() {
+            // Until its first WAIT, a balancer may send the writes of its client through other connections.
+            written.add_anywhere();
+        }
+        written
+    })
+}
+
+/// Notes that the present client may write to a shard.
+#[inline]
+pub fn note_write(ctx: &mut Context<'_, '_, '_>, shard: u16) {
+    let term = (ctx.request.acks_on_leader).then(|| known_term(ctx.node, shard));
+    written(ctx).add(shard, term);
+}
+
+/// Notes the shards to which a unit may write that `main` executes on borrowed keys.
+pub fn note_borrowing(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) {
+    if unit.has_script() || unit.reach(ctx.node.owners()) == Reach::All {
+        return written(ctx).add_anywhere();
     }
-    let known = Copies::known(ctx.node, command, 0);
-    if is_alone && wanted.replicas == 0 && known.local >= wanted.local {
+    written(ctx).add(MAIN, None);
+    for key in &unit.claim(Claim::of_command).keys {
+        let shard = ctx.node.owners().of_key(key);
+        written(ctx).add(shard, None);
+    }
+}
+
+/// The latest term of a shard that this node knows of, with or without a replica.
+fn known_term(node: &Node, shard: u16) -> u64 {
+    let leaders = node.peers.iter().map(|it| &it.leaders.terms);
+    let announced = leaders.flat_map(|it| it.range((shard, 0)..=(shard, NodeId::MAX)));
+    announced.fold(node.engine.keyspace.term(shard), |latest, (_, &term)| {
+        latest.max(term)
+    })
+}
+
+/// WAIT or WAITAOF of a client. On a standalone node, only WAITAOF.
+pub fn wait(ctx: &mut Context<'_, '_, '_>, wanted: Wanted) -> Flow {
+    let now = ctx.net.now();
+    let until = wanted.until(now);
+    let wanted = wanted.copies();
+    // The writes of a transaction are not even logged, and those before it may have no reply yet.
+    let is_settled = !ctx.in_transaction || !ctx.request.follows_write && !hold::has_written(ctx);
+    let known = Copies {
+        local: wanted.local.map(|_| is_settled && syncs_always(ctx.node)),
+        replicas: 0,
+    };
+    let is_final = match &ctx.node.peers {
+        Some(peers) => peers.map.is_none(),
+        None => known.satisfy(wanted),
+    };
+    if ctx.in_transaction || is_final {
         known.reply(&mut ctx.reply);
         return Flow::Continue;
     }
-    let has_one_shard = is_alone || ctx.node.owners().shards() == 1;
-    // A balancer may have sent the writes of its client through other connections.
-    let client = ctx.client();
-    let is_first = !std::mem::replace(&mut client.connection.has_waited, true);
-    if is_first && client.is_guarded() && !has_one_shard {
-        client.last_write = None;
-    }
-    let may_have_written = is_alone || has_map && ctx.client().connection.is_proxied;
-    let only = (may_have_written && has_one_shard).then_some(0);
-    let Some(shard) = ctx.client().last_write.or(only) else {
-        if may_have_written {
-            scatter_gather::by_shards(ctx, table::spec(command), args);
-            return Flow::Barrier;
-        }
-        let local = wanted.local.map(|_| !ctx.node.engine.log.is_none());
-        Copies {
-            local,
-            replicas: others,
-        }
-        .reply(&mut ctx.reply);
-        return Flow::Continue;
-    };
-    let ticket = match ctx.node.engine.keyspace.is_leader(shard) {
-        true => begin(ctx, shard, wanted),
-        false => {
-            let message = Message::Command(args).encode(ctx.node.common_version());
-            forward::request(ctx, command, message, shard, false)
-        }
-    };
+    let ticket = ctx.reserve_reply(wanted.command(), MAIN);
     ctx.client().pending.wait = Some(ticket);
+    let wait = ShardWait {
+        ticket,
+        part: None,
+        wanted,
+        term: None,
+        until,
+    };
+    if ctx.node.peers.is_none() {
+        (ctx.net).call_later(Duration::ZERO, move |cx| {
+            poll_own_sync(cx, wait, now, PAUSE_FIRST)
+        });
+    } else {
+        let owners = ctx.node.owners().clone();
+        written(ctx).begin_wait(&owners, wanted);
+        ask_leaders(ctx.node, ctx.net, wait);
+    }
     Flow::Barrier
 }
 
-/// Sends a client the reply to its WAIT, unless CLIENT UNBLOCK has ended it.
-pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, reply: (Outcome, &[u8])) {
-    let client = cx.app.clients.get_mut(pending.conn);
-    let is_same = |wait: &mut Ticket| wait.number == pending.number;
-    let wait = client.and_then(|client| client.pending.wait.take_if(is_same));
-    if wait.is_some() {
-        forward::deliver(cx, pending, reply);
+/// Answers the WAITAOF of a standalone node, which has arrived at `since`, or checks again after a pause.
+fn poll_own_sync(cx: &mut Cx<'_, Node>, wait: ShardWait, since: Nanos, pause: Duration) {
+    let is_wanted = wait.wanted.local == Some(true);
+    let copies = Copies {
+        local: Some(syncs_always(cx.app) || is_wanted && cx.app.engine.is_durable(since)),
+        replicas: 0,
+    };
+    if copies.satisfy(wait.wanted) || cx.net.now() >= wait.until {
+        deliver(cx, &wait.ticket, copies);
+    } else if is_pending(cx.app, &wait.ticket) {
+        let next = PAUSE_MAX.min(pause * 2);
+        (cx.net).call_later(pause, move |cx| poll_own_sync(cx, wait, since, next));
     }
 }
 
-/// Ends the WAIT of a client: with an error, or as if its time were over. Returns false if there is none.
+/// Passes a client's wait to the leader of each shard that it has written to.
+fn ask_leaders(node: &mut Node, net: &mut Net<'_, Node>, mut wait: ShardWait) {
+    let client = node.clients.get_mut(wait.ticket.conn);
+    let written = client.and_then(|it| it.written.as_mut());
+    let (Some(written), Some(peers)) = (written, &mut node.peers) else {
+        return;
+    };
+    let limit = Duration::from_nanos(wait.until - net.now() + LATE_NANOS_MAX);
+    let timer = net.call_later(limit, move |cx| {
+        deliver(cx, &wait.ticket, wait.wanted.none())
+    });
+    if let Some(earlier) = written.timer.replace(timer) {
+        net.cancel(earlier);
+    }
+    let shards = written.shards(node.engine.keyspace.owners());
+    let terms: Vec<Option<u64>> = shards.iter().map(|&it| written.term(it)).collect();
+    wait.ticket.format = ReplyFormat::Resp2;
+    let purpose = Purpose::Split {
+        ticket: wait.ticket,
+        is_write: false,
+        merge: merge::least(),
+    };
+    let token = peers.gatherings.begin(purpose, shards.len());
+    for (part, shard) in shards.into_iter().enumerate() {
+        wait.ticket.shard = shard;
+        wait.part = Some((token, part));
+        wait.term = terms[part];
+        // A request to itself would make this node forward the commands of all its clients meanwhile.
+        match node.engine.keyspace.is_leader(shard) {
+            true => leader::begin(node, net, wait),
+            false => forward_part(net.now(), node, &wait),
+        }
+    }
+}
+
+fn forward_part(now: Nanos, node: &mut Node, wait: &ShardWait) {
+    let (token, part) = wait.part.expect("a client of this node waits");
+    let ms = wait.until.saturating_sub(now).div_ceil(MILLISECOND).max(1);
+    let mut numbers = Vec::from_iter(wait.wanted.local.map(u64::from));
+    numbers.extend([wait.wanted.replicas as u64, ms]);
+    if node.common_version() >= APPLIED_VERSION {
+        numbers.extend(wait.term);
+    }
+    let mut args = frames::command(&[table::spec(wait.ticket.command).name.as_bytes()]);
+    for number in numbers {
+        args.push(number.to_string().as_bytes());
+    }
+    let reply_to = ReplyTo::Part(token, part);
+    let request = ForwardedRequest::new(reply_to, 0, ReplyFormat::Resp2, 0, args.args());
+    forward::send(node, now, wait.ticket.shard, false, request);
+}
+
+/// Whether the WAIT of a client has no reply yet.
+fn is_pending(node: &Node, ticket: &Ticket) -> bool {
+    let wait = node.clients.get(ticket.conn).and_then(|it| it.pending.wait);
+    wait.is_some_and(|it| it.number == ticket.number)
+}
+
+/// Ends the WAIT of a client if it is pending. Returns its ticket, with the client's format.
+fn take_pending(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket) -> Option<Ticket> {
+    let client = node.clients.get_mut(ticket.conn)?;
+    let wait = (client.pending.wait).take_if(|it| it.number == ticket.number)?;
+    if let Some(timer) = client.written.as_mut().and_then(|it| it.timer.take()) {
+        net.cancel(timer);
+    }
+    Some(wait)
+}
+
+/// All leaders have answered. `least` is the least of their counts or an error, in RESP2.
+pub fn on_gathered(cx: &mut Cx<'_, Node>, ticket: &Ticket, outcome: Outcome, least: &[u8]) {
+    let least = merge::decode(least);
+    if let Value::Error(text) = &least {
+        if let Some(wait) = take_pending(cx.app, &mut cx.net, ticket) {
+            let error = encoded(wait.format, |it| it.error_bytes(text));
+            forward::deliver(cx, &wait, (outcome, &error));
+        }
+        return;
+    }
+    let pair = merge::items(&least);
+    let copies = Copies {
+        local: pair.first().map(|it| merge::count(it) > 0),
+        replicas: usize::try_from(merge::count(pair.last().unwrap_or(&least))).unwrap_or(0),
+    };
+    deliver(cx, ticket, copies);
+}
+
+/// Sends a client the reply to its WAIT, unless that has ended.
+fn deliver(cx: &mut Cx<'_, Node>, ticket: &Ticket, copies: Copies) {
+    let Some(wait) = take_pending(cx.app, &mut cx.net, ticket) else {
+        return;
+    };
+    let client = cx.app.clients.get_mut(wait.conn);
+    let written = client.and_then(|it| it.written.as_mut());
+    let copies = written.map_or(copies, |it| it.end_wait(copies));
+    let out = encoded(wait.format, |reply| copies.reply(reply));
+    forward::deliver(cx, &wait, (Outcome::Executed, &out));
+}
+
+/// Ends the WAIT of a client: with an error, or with the copies so far. Returns false if there is none.
 pub fn unblock(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) -> bool {
-    let client = ctx.node.clients.get_mut(conn);
-    let Some(wait) = client.and_then(|client| client.pending.wait.take()) else {
+    let Some(ticket) = ctx.node.clients.get(conn).and_then(|it| it.pending.wait) else {
         return false;
     };
-    let mut out = Vec::new();
-    let mut reply = Reply::new(&mut out, wait.format);
-    match with_error {
-        true => reply.error(UNBLOCKED),
-        false => Copies::known(ctx.node, wait.command, count_min(ctx.node, conn)).reply(&mut reply),
+    let known = Copies {
+        local: (ticket.command == CommandId::Waitaof).then(|| syncs_always(ctx.node)),
+        replicas: 0,
+    };
+    if !with_error && ctx.node.peers.is_some() {
+        // A second count, which needs no copies, ends first.
+        let wait = ShardWait {
+            ticket,
+            part: None,
+            wanted: known.none(),
+            term: None,
+            until: ctx.net.now() + leader::QUERY_NANOS_MAX,
+        };
+        ask_leaders(ctx.node, ctx.net, wait);
+        return true;
     }
-    let send = move |cx: &mut Cx<'_, Node>| forward::deliver(cx, &wait, (Outcome::Executed, &out));
+    take_pending(ctx.node, ctx.net, &ticket);
+    let out = encoded(ticket.format, |reply| match with_error {
+        true => reply.error(UNBLOCKED),
+        false => known.reply(reply),
+    });
+    let send =
+        move |cx: &mut Cx<'_, Node>| forward::deliver(cx, &ticket, (Outcome::Executed, &out));
     ctx.net.call_later(Duration::ZERO, send);
     true
 }
@@ -232,106 +364,4 @@ pub fn end_standalone(
     };
     net.post(conn, message);
     true
-}
-
-/// How many other replicas have the last write of a client at least: a write that was acknowledged by a majority is on
-/// a majority.
-fn count_min(node: &Node, conn: ConnId) -> usize {
-    let client = node.clients.get(conn);
-    let client = client.filter(|client| !client.modes.ack_on_leader);
-    let shard = client.and_then(|client| client.last_write);
-    shard.map_or(0, |shard| node.engine.keyspace.members(shard).len() / 2)
-}
-
-/// A command that another node forwarded to the leader of a shard.
-pub fn serve(
-    ctx: &mut Context<'_, '_, '_>,
-    command: CommandId,
-    args: Args<'_>,
-    shard: u16,
-) -> Flow {
-    let Ok(wanted) = Wanted::parse(args, command == CommandId::Waitaof) else {
-        ctx.reply.int(0);
-        return Flow::Continue;
-    };
-    begin(ctx, shard, wanted);
-    Flow::Pending
-}
-
-fn begin(ctx: &mut Context<'_, '_, '_>, shard: u16, wanted: Wanted) -> Ticket {
-    let limit = match wanted.ms {
-        0 => WAIT_MAX,
-        ms => WAIT_MAX.min(Duration::from_millis(ms)),
-    };
-    let wait = PendingWait {
-        ticket: ctx.reserve_reply(wanted.command(), shard),
-        index: ctx.node.engine.keyspace.shard(shard).last_index(),
-        wanted,
-        since: ctx.net.now(),
-        until: ctx.net.now() + limit.as_nanos() as Nanos,
-    };
-    // The client may read from these replicas next.
-    ctx.node.engine.keyspace.announce(shard, wait.index);
-    // Not now: the session must first enter its waiting state.
-    let check = move |cx: &mut Cx<'_, Node>| check(cx, wait, PAUSE_FIRST);
-    ctx.net.call_later(Duration::ZERO, check);
-    wait.ticket
-}
-
-/// Answers, or checks again after a pause.
-fn check(cx: &mut Cx<'_, Node>, wait: PendingWait, pause: Duration) {
-    let Some(client) = cx.app.clients.get(wait.ticket.conn) else {
-        return;
-    };
-    let is_own = wait.ticket.origin == Origin::Client;
-    if is_own && client.pending.wait.is_none() {
-        return;
-    }
-    let clocks = cx.app.engine.clocks(cx.net.clock());
-    let keyspace = &mut cx.app.engine.keyspace;
-    if !keyspace.is_leader(wait.ticket.shard) {
-        return reject(cx, wait, is_own);
-    }
-    let followers = keyspace.shard(wait.ticket.shard).followers();
-    let has_entry = |follower: &&Follower| follower.matched >= wait.index;
-    let count = followers.iter().filter(has_entry).count();
-    let is_leader = keyspace.can_read(wait.ticket.shard, clocks);
-    let (wanted, mut copies) = (
-        wait.wanted,
-        Copies::known(cx.app, wait.wanted.command(), count),
-    );
-    if wanted.local == Some(true) {
-        copies.local = Some(!cx.app.engine.log.is_none() && cx.app.engine.is_durable(wait.since));
-    }
-    let has_enough = copies.replicas >= wanted.replicas && copies.local >= wanted.local;
-    if has_enough && is_leader || cx.net.now() >= wait.until {
-        return finish(cx, wait, is_own, copies);
-    }
-    let next = PAUSE_MAX.min(pause * 2);
-    cx.net.call_later(pause, move |cx| check(cx, wait, next));
-}
-
-fn finish(cx: &mut Cx<'_, Node>, wait: PendingWait, is_own: bool, copies: Copies) {
-    let out = encoded(wait.ticket.format, |reply| copies.reply(reply));
-    let reply = (Outcome::Executed, &out[..]);
-    match is_own {
-        true => deliver(cx, &wait.ticket, reply),
-        false => answer::answer(cx.app, &mut cx.net, &wait.ticket, 1, reply, Vec::new()),
-    }
-}
-
-/// This node no longer leads the shard, and does not know which replicas have the entry.
-fn reject(cx: &mut Cx<'_, Node>, wait: PendingWait, is_own: bool) {
-    let Ticket {
-        conn,
-        number,
-        shard,
-        ..
-    } = wait.ticket;
-    if is_own {
-        let copies = Copies::known(cx.app, wait.wanted.command(), count_min(cx.app, conn));
-        return finish(cx, wait, is_own, copies);
-    }
-    let leader = cx.app.engine.keyspace.leader(shard).unwrap_or(0);
-    answer::respond(cx.app, conn, number, Response::NotLeader(leader));
 }

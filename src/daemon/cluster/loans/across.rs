@@ -6,8 +6,8 @@
 //! goes to its own shard waits for the replies: by then, the changed keys are locked until they have their changes.
 
 use super::{contention, pending};
-use crate::cluster::forwarding::forward;
 use crate::cluster::forwarding::outbound::{self, Way};
+use crate::cluster::forwarding::{forward, wait};
 use crate::command::id::CommandId;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
@@ -178,7 +178,9 @@ fn send_to_main(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, detours: u8) -> 
         (crossing.watched.client, crossing.watched.keys) = (client.id, client.watched.keys.clone());
         client.pending.watching = owners.shards_of(&client.watched.keys).into_iter().collect();
     }
-    client.last_write = Some(MAIN);
+    if outbound::is_write(unit) {
+        wait::note_borrowing(ctx, unit);
+    }
     match outbound::send_with(ctx, unit, MAIN, Way::Across(&crossing)) {
         Flow::Pending if is_alone => Flow::Barrier,
         Flow::Pending => {

@@ -31,7 +31,7 @@ use crate::reactor::id::ConnId;
 use super::across;
 use super::pending::{rank, spread};
 use crate::cluster::forwarding::outbound::{self, Way};
-use crate::cluster::forwarding::{forward, validation};
+use crate::cluster::forwarding::{forward, validation, wait};
 
 /// Defers a client's unit for one shard, or lets it wait. `None`: it starts now.
 #[inline]
@@ -62,6 +62,9 @@ pub(in crate::cluster) fn order(
             .owners()
             .layout()
             .is_some_and(|it| unit.has_split_tag(it));
+    if is_open && unit.needs.may_write {
+        wait::written(ctx).add_anywhere();
+    }
     if spread(ctx).has_crossing && (shard != MAIN || unit.spec.is(flag::BLOCKING)) {
         return Some(across::follow(ctx, unit, shard, is_open));
     }

@@ -25,6 +25,7 @@ use crate::wire::reply::ReplyFormat;
 use super::marks::Marks;
 use super::pending::PendingReplies;
 use super::transaction::{Transaction, Watcher};
+use super::written::Written;
 use crate::node::auth::login::Login;
 use crate::node::peers::identity::PeerIdentity;
 use crate::node::pubsub::tracking::{ClientTracking, Mode};
@@ -105,8 +106,6 @@ pub struct Connection {
     pub pipeline: Option<Rc<[u8]>>,
     /// The number of the last request of the balancer that has started.
     pub last_number: u64,
-    /// Whether it has sent WAIT or WAITAOF. Until then, the balancer may send the writes of its client elsewhere.
-    pub has_waited: bool,
     /// Whether it gets the outcomes of its requests.
     pub marks: Marks,
     /// Its user.
@@ -240,8 +239,8 @@ pub struct Client {
     pub pending: PendingReplies,
     /// Whether its session waits for time to pass or for a task.
     pub is_waiting: bool,
-    /// The shard of its last write; `None` without one, or outside of a cluster.
-    pub last_write: Option<u16>,
+    /// Where its writes are; `None` before the first, or outside of a cluster.
+    pub written: Option<Box<Written>>,
     /// The node at the other end, if it is one.
     pub peer: Option<Box<PeerIdentity>>,
     /// Keys that it watches.
@@ -282,7 +281,7 @@ impl Client {
             modes: Modes::default(),
             pending: PendingReplies::default(),
             is_waiting: false,
-            last_write: None,
+            written: None,
             peer: None,
             watched: Watched::default(),
             transaction: None,
@@ -520,7 +519,6 @@ impl Clients {
             pipeline: None,
             last_number: 0,
             known_commands: 0,
-            has_waited: false,
             marks: Marks::Off,
             login,
         };

@@ -18,3 +18,4 @@ pub mod reply_queue;
 pub mod spread;
 pub mod ticket;
 pub mod transaction;
+pub mod written;

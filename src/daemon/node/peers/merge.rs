@@ -43,7 +43,8 @@ pub fn text(value: &Value) -> Option<&[u8]> {
     }
 }
 
-fn count(value: &Value) -> i64 {
+/// The number in an integer; 0 for another value.
+pub fn count(value: &Value) -> i64 {
     if let Value::Int(count) = value {
         *count
     } else {

@@ -14,6 +14,7 @@
 //! - [`broadcast`]: published messages and keyspace notifications.
 //! - [`survey`]: commands about the clients of all nodes.
 //! - [`snapshot_transfer`]: snapshots for replicas that lag behind.
+//! - [`waits`]: the copies that WAIT counts.
 
 pub mod broadcast;
 pub mod clocks;
@@ -37,6 +38,7 @@ pub mod secrets;
 pub mod session;
 pub mod snapshot_transfer;
 pub mod survey;
+pub mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,9 +68,10 @@ use request::ForwardedRequest;
 use routes::Routes;
 use session::OwnSession;
 use snapshot_transfer::SnapshotTransfers;
+use waits::Waits;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 22;
+pub const VERSION: u32 = 23;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
@@ -116,6 +119,8 @@ pub const SNAPSHOT_SIZE_VERSION: u32 = 13;
 pub const SCRIPT_READS_VERSION: u32 = 14;
 /// The first version whose leaders state the outcome of a request beside its reply.
 pub const OUTCOMES_VERSION: u32 = 18;
+/// The first version whose followers confirm that they have applied an entry.
+pub const APPLIED_VERSION: u32 = 23;
 
 /// The error of commands on libraries of functions, while members of the cluster do not know any.
 pub const NO_FUNCTIONS: &str =
@@ -423,6 +428,8 @@ pub struct Peers {
     pub next_raft_tick: Option<Nanos>,
     /// When commits are sent to followers.
     pub commits: CommitNotices,
+    /// The copies that are being counted for WAIT.
+    pub waits: Waits,
 }
 
 impl Peers {
@@ -449,6 +456,7 @@ impl Peers {
             ticks: 0,
             next_raft_tick: Some(0),
             commits: CommitNotices::default(),
+            waits: Waits::default(),
         }
     }
 

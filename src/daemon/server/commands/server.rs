@@ -175,7 +175,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         Err(text) => return ctx.error(text),
     };
     if ctx.node.peers.is_some() {
-        return cluster_wait::wait(ctx, args, wanted);
+        return cluster_wait::wait(ctx, wanted);
     }
     if wanted.replicas == 0 || ctx.in_transaction {
         ctx.reply.int(0);
@@ -204,7 +204,7 @@ pub fn wait_for_sync(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         (Ok(wanted), _) if wanted.local == Some(true) && ctx.node.engine.log.is_none() => {
             ctx.error(NO_LOG)
         }
-        (Ok(wanted), _) => cluster_wait::wait(ctx, args, wanted),
+        (Ok(wanted), _) => cluster_wait::wait(ctx, wanted),
     }
 }
 
