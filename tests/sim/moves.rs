@@ -58,7 +58,6 @@ impl Operator {
         };
         let client = world.connect(members[rng.usize(..members.len())]);
         world.log(&words);
-        world.troubles.has_moves = true;
         world.send(client, &format!("CLUSTER {words}"));
         self.pending
             .replace(client)

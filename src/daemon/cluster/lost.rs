@@ -48,6 +48,9 @@ const REPEAT: Failure<'_> = Failure::new(
 pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: Handle) {
     debug_assert_ne!(outcome, Outcome::Committed);
     let (ticket, node) = (&reply.ticket, &mut *cx.app);
+    if outcome == Outcome::NoSpace {
+        note_unlogged(node, reply);
+    }
     let is_unknown = outcome == Outcome::Unknown && !ticket.has(READ);
     let is_decided = |node: &Node| {
         ticket
@@ -94,6 +97,20 @@ pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: 
         Origin::Peer if is_unknown => send_error(cx, reply, answer::UNKNOWN),
         Origin::Peer => answer::reject_forwarded(node, ticket.conn, ticket.shard, ticket.number),
         Origin::Client | Origin::Blocked => fail_client(cx, reply, outcome, is_unknown),
+    }
+}
+
+/// Notes that the log has no space for the replies of some units.
+fn note_unlogged(node: &mut Node, reply: &HeldReply) {
+    let ticket = reply.ticket;
+    once::note_unlogged(node, ticket.id, Some(ticket));
+    // Merged replies have only the id of their first request.
+    if reply.count > 1
+        && let Some(id) = ticket.id.filter(|it| it.is_of_balancer())
+        && let (Some(client), Some(peers)) = (node.clients.get(ticket.conn), &mut node.peers)
+    {
+        let last = id.number.max(client.connection.last_number);
+        (peers.unlogged).add(peers.ticks, id.session, id.number..last + 1);
     }
 }
 

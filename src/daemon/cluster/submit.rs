@@ -14,7 +14,7 @@ use crate::exec::loans::gate;
 use crate::exec::run::Place;
 use crate::exec::search::{pressure, purge};
 use crate::exec::unit::{self, Unit};
-use crate::exec::{account, wake};
+use crate::exec::{account, once, wake};
 use crate::node::Stall;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
@@ -43,6 +43,9 @@ pub fn submit(
             Route::Done(flow) => return flow,
         },
     };
+    if let (Some(id), Place::Leader(shard)) = (ctx.request.id, place) {
+        once::mark_unlogged(ctx.node, shard, id);
+    }
     if ctx.node.waiting.indexes.congestions > 0
         && let Some(flow) = pressure::wait(ctx, unit)
     {

@@ -98,13 +98,19 @@ pub(super) fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
     ctx.reply.fail_if_over_limit(unit.before);
     let has_written = has_written(ctx);
     if ctx.request.id.is_some() && unit.flags & REPEATED == 0 {
-        let can_write = !ctx.node.engine.lacks_space(unit.shard.unwrap_or(0))
-            && ctx.node.lifecycle.stopping.accepts_writes();
+        let can_write = can_write(ctx, unit.shard.unwrap_or(0));
         keep_reply(
             ctx,
             unit,
             has_written || ctx.request.must_commit && can_write,
         );
+    }
+    if ctx.request.must_commit
+        && !has_written
+        && let Some(shard) = unit.shard
+        && !can_write(ctx, shard)
+    {
+        once::note_unlogged(ctx.node, ctx.request.id, ctx.request.ticket);
     }
     if unit.flags & RETRY != 0 {
         once::commit_reply(ctx, unit.shard.unwrap_or(0));
@@ -136,6 +142,12 @@ pub(super) fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
     if has_notices && !ctx.is_held {
         notifications::deliver(ctx);
     }
+}
+
+/// Whether a reply without an effect may open an entry of a shard.
+#[inline]
+fn can_write(ctx: &Context<'_, '_, '_>, shard: u16) -> bool {
+    !ctx.node.engine.lacks_space(shard) && ctx.node.lifecycle.stopping.accepts_writes()
 }
 
 /// Whether an earlier unit of the present client may be undone and run again at another leader. The present one must

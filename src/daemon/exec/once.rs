@@ -12,8 +12,10 @@ use crate::engine::keyspace::View;
 use crate::engine::keyspace::replicas::Keeping;
 use crate::node::Node;
 use crate::node::clients::held::Notice;
+use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::context::Context;
-use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION, frames};
+use crate::node::peers::frames::{self, Response};
+use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION, UNLOGGED_VERSION};
 use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::store::sessions::session::{Found, NOTE};
 use crate::wire::reply::encoded;
@@ -166,8 +168,59 @@ pub fn overtaken_error(
         .as_ref()
         .filter(|_| command != CommandId::Xread)?;
     let pipeline = decode_numbers(pipeline).ok()?;
+    let id = ctx.request.id?;
     let sessions = ctx.node.engine.keyspace.shard(shard).store().sessions();
-    (sessions.is_overtaken(ctx.request.id?, &pipeline)).then_some(OVERTAKEN)
+    // After CLIENT ACK LEADER, any write may have ended without a logged reply.
+    let may_have_ended = ctx.request.acks_on_leader || may_have_ended(ctx.node, shard, id);
+    (may_have_ended && sessions.is_overtaken(id, &pipeline)).then_some(OVERTAKEN)
+}
+
+/// Whether a request without a kept reply has to count as ended if a later one has a reply in a shard. If keys have just
+/// moved, the two may have had different shards: then only a [mark](crate::node::peers::unlogged) shows that.
+pub(super) fn may_have_ended(node: &Node, shard: u16, id: RequestId) -> bool {
+    let at_ms = node.engine.at_ms();
+    let sessions = node.engine.keyspace.shard(shard).store().sessions();
+    let has_moved = node.owners().layout().is_some_and(|it| it.is_recent(at_ms));
+    !has_moved || node.common_version() < UNLOGGED_VERSION || sessions.has_ended(id, at_ms)
+}
+
+/// Whether a later request of the present one's pipeline has a reply in a shard.
+pub(super) fn is_followed(ctx: &Context<'_, '_, '_>, shard: u16) -> bool {
+    let sessions = ctx.node.engine.keyspace.shard(shard).store().sessions();
+    let pipeline = ctx.pipeline.as_ref().and_then(|it| decode_numbers(it).ok());
+    (ctx.request.id.zip(pipeline)).is_some_and(|(id, it)| sessions.is_overtaken(id, &it))
+}
+
+/// Notes that a request ends without a reply in the log, if a balancer may repeat it. If another node has forwarded it
+/// with this ticket, that node is notified: it may send the later requests to another leader.
+#[cold]
+pub fn note_unlogged(node: &mut Node, id: Option<RequestId>, ticket: Option<Ticket>) {
+    let version = node.common_version().min(node.lifecycle.peer_version);
+    let (Some(id), Some(peers)) = (id.filter(|it| it.is_of_balancer()), &mut node.peers) else {
+        return;
+    };
+    (peers.unlogged).add(peers.ticks, id.session, id.number..id.number + 1);
+    if let Some(ticket) = ticket.filter(|it| it.origin == Origin::Peer)
+        && version >= UNLOGGED_VERSION
+    {
+        (peers.forwarded).respond(ticket.conn, ticket.number, Response::Unlogged);
+    }
+}
+
+/// Before a request runs on the leader of a shard: marks the [unlogged](note_unlogged) requests of its sender there.
+#[inline]
+pub fn mark_unlogged(node: &mut Node, shard: u16, id: RequestId) {
+    let numbers = node
+        .peers
+        .as_ref()
+        .and_then(|it| it.unlogged.of(id.session));
+    if let Some(numbers) = numbers
+        && node.engine.keyspace.can_execute(shard)
+    {
+        let at_ms = node.engine.at_ms();
+        let sessions = node.engine.keyspace.shard_mut(shard).sessions_mut();
+        sessions.mark_ended(id.session, numbers, at_ms);
+    }
 }
 
 /// Keeps an error of the leader as the reply to a request: a later write takes it into the log, so that a repeated

@@ -206,6 +206,16 @@ impl<'a> Unit<'a> {
         }
     }
 
+    /// Its timeout, if it may wait for elements.
+    pub fn timeout_ms(&self) -> Option<u64> {
+        match self.work {
+            Work::Command(_, Step::Data(Ok(command))) if self.spec.is(flag::BLOCKING) => {
+                blocking::timeout_ms(command)
+            }
+            Work::Command(..) | Work::Transaction(_) | Work::Watch(..) => None,
+        }
+    }
+
     /// The client of a transaction if that watches keys, and how many.
     pub fn watched(&self) -> Option<(Watcher, usize)> {
         match self.work {
@@ -301,7 +311,8 @@ fn withdraw_if_overtaken(
 ) {
     if let (Step::Data(Ok(command)), Place::Leader(shard)) = (step, place)
         && blocking::timeout_ms(command).is_some()
-        && once::overtaken_error(ctx, spec.id, shard).is_some()
+        && spec.id != CommandId::Xread
+        && once::is_followed(ctx, shard)
     {
         ctx.request.attempt = Attempt::Withdraw;
     }

@@ -17,6 +17,7 @@ use crate::exec::account;
 use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
 use crate::exec::documents;
+use crate::exec::once::note_unlogged;
 use crate::exec::sizes::LONG_BYTES;
 use crate::node::catalog::admission;
 use crate::node::clients::answer;
@@ -321,6 +322,10 @@ fn run_once(
     if ctx.outcome != Outcome::Executed {
         let command = resolve::command(command).map(|it| it.id);
         answer::note_failure(ctx.node, ctx.conn, once.id, command);
+        // Otherwise no later request of this connection starts.
+        if !ctx.outcome.moves_client() && ctx.client().pending.order.may_start() {
+            note_unlogged(ctx.node, once.id, None);
+        }
     }
     if let Some(id) = once.id.filter(|_| !flow.is_retried()) {
         ctx.client().connection.last_number = id.number;

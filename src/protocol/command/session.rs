@@ -78,6 +78,14 @@ impl RequestId {
         }
     }
 
+    /// The id that is finished if an attempt of this request has ended without a reply in the log.
+    pub fn of_unlogged_reply(self) -> RequestId {
+        RequestId {
+            session: self.session.wrapping_mul(0x94d0_49bb_1331_11eb) & !OF_BALANCER,
+            ..self
+        }
+    }
+
     /// The id of the part of a client's command for one shard, or the reverse. Once keys have moved, its reply must not
     /// pass for that of another part, or of the whole.
     pub fn of_part(self, shard: u16) -> RequestId {

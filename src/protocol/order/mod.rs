@@ -16,7 +16,7 @@
 //!
 //! Three further rules need no state here. A node executes no unit while it has forwarded any for that shard. It holds
 //! the reply to a unit that follows a held one, so that both run again or neither does. And a repeated unit without a
-//! kept reply fails if a later one of its connection has one.
+//! kept reply fails if it had ended before a later one of its connection ran.
 
 pub mod mark;
 pub mod outcome;

@@ -1,5 +1,7 @@
 //! Keys move between shards, in interleavings that random faults seldom produce.
 
+mod repeats;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -403,7 +405,12 @@ fn a_late_first_attempt_does_not_run_at_the_new_owner() {
 #[test]
 fn a_repeated_request_does_not_follow_a_later_one_of_its_pipeline() {
     let mut world = cluster("always");
-    assert_eq!(once(&mut world, "8:1", "1 9:2 SET c:0 second"), "OK");
+    assert_eq!(world.request(1, "ACL SETUSER default -set"), "OK");
+    let first = attempt(&mut world, "8:1", "REPL ONCE 1 9:1 SET c:0 first");
+    assert!(reply(&mut world, first).starts_with("-NOPERM"));
+    assert_eq!(world.request(1, "ACL SETUSER default +set"), "OK");
+    world.send(first, "REPL ONCE 1 9:2 SET c:0 second");
+    assert_eq!(reply(&mut world, first), "OK");
     run_move(&mut world, 1, "SPREAD c:");
     assert!(once(&mut world, r#"8:2 "\x01\x02""#, "2 9:1 SET c:0 first").starts_with("-TRYAGAIN"));
     assert_eq!(world.request(1, "GET c:0"), "second");

@@ -6,7 +6,7 @@
 //! | anything | its node or balancer has died |
 //! | `LOADING` | its node was loading |
 //! | `OOM`, `NOSPACE` | a node lacked memory or space |
-//! | `TRYAGAIN` | its node was deposed, or the balancer lost an error that no leader keeps, or a node during moves |
+//! | `TRYAGAIN` | its node was deposed, or the balancer lost an error that no leader keeps |
 //! | `CLUSTERDOWN` | the command has waited for ten seconds, two nodes were lost, or its node is no member |
 //! | the same, for a locked key | the cluster has had trouble just before |
 //! | `UNKNOWN`, a disconnect | the same; its node was deposed; a write was repeated while a disk was full |
@@ -174,10 +174,7 @@ impl Contract {
             // Meant for the balancer: the command may have been executed.
             "-TRYAGAIN" if reply.contains("repeat the request") => false,
             "-TRYAGAIN" if reply.contains("later ones have run") => {
-                // The balancer also repeats a command that waits for the election after a failure.
-                let has_moved = troubles.has_moves && troubles.any_since(reported_at, |_| true);
-                machine == BALANCER
-                    && (lacks_memory() || lacks_space() || had_loading() || has_moved)
+                machine == BALANCER && (lacks_memory() || lacks_space() || had_loading())
             }
             "-TRYAGAIN" => self.is_deposed(sent_at, troubles),
             // The ten seconds count from the beginning of the lock.

@@ -57,8 +57,6 @@ pub struct Period {
 #[derive(Default)]
 pub struct Troubles {
     periods: Vec<Period>,
-    /// Whether an operator has requested a move.
-    pub has_moves: bool,
 }
 
 impl Troubles {

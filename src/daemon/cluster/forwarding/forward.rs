@@ -13,8 +13,10 @@
 //! - A forwarded command is not forwarded again: a node that does not lead the shard rejects it.
 //! - A command that finds no leader for ten seconds fails; it was not executed.
 
+use std::collections::BTreeSet;
+
 use crate::command::id::CommandId;
-use crate::command::session::RequestId;
+use crate::command::session::{RequestId, encode_numbers};
 use crate::command::spec::flag;
 use crate::command::table;
 use crate::loan::LOANS_VERSION;
@@ -29,7 +31,8 @@ use crate::node::peers::frames::{
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
-use crate::node::peers::{ORDER_VERSION, SESSIONS_VERSION};
+use crate::node::peers::unlogged::UNLOGGED;
+use crate::node::peers::{ORDER_VERSION, SESSIONS_VERSION, UNLOGGED_VERSION};
 use crate::order;
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
@@ -262,6 +265,9 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
     let Some(link) = link.filter(|link| link.is_ready()) else {
         return;
     };
+    let knows_unlogged = link.speaks(UNLOGGED_VERSION);
+    let unlogged = &peers.unlogged;
+    let mut announced = BTreeSet::new();
     let out = &mut link.requests;
     let has_caches = !node.listeners.tracking.is_empty();
     let (clients, gatherings) = (&node.clients, &peers.gatherings);
@@ -276,6 +282,15 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
             && clients.get(conn).is_some_and(|it| it.tracking.is_some())
         {
             broadcast.add_own_write(id, conn);
+        }
+        if let Some(RequestId { session, .. }) = request.id
+            && let Some(numbers) = unlogged.of(session)
+            && knows_unlogged
+            && announced.insert(session)
+        {
+            let args =
+                frames::command(&[UNLOGGED, &session.to_le_bytes(), &encode_numbers(numbers)]);
+            frames::put_request(out, Head::of_node(0), args.args());
         }
         let head = Head {
             id,

@@ -58,22 +58,12 @@ pub fn may_leave(
         && (!is_write || sessions::number_reads(ctx.node, ctx.conn))
 }
 
-/// The timeout of a unit that may wait for elements.
-fn timeout_ms(unit: &Unit<'_>) -> Option<u64> {
-    match unit.work {
-        Work::Command(_, Step::Data(Ok(command))) if unit.spec.is(flag::BLOCKING) => {
-            blocking::timeout_ms(command)
-        }
-        Work::Command(..) | Work::Transaction(_) | Work::Watch(..) => None,
-    }
-}
-
 /// Whether a unit is forwarded with a number.
 pub fn is_write(unit: &Unit<'_>) -> bool {
     match unit.work {
         Work::Transaction(exec) => !only_reads(exec),
         _ if unit.spec.is_search() => !unit.spec.effect.is_read(),
-        _ => unit.needs.may_write || unit.spec.is(flag::WRITE) || timeout_ms(unit).is_some(),
+        _ => unit.needs.may_write || unit.spec.is(flag::WRITE) || unit.timeout_ms().is_some(),
     }
 }
 
@@ -119,7 +109,7 @@ pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way
         Step::Data(_) if ctx.request.attempt == Attempt::Revoke => {
             Message::Revoke(args).encode(version)
         }
-        Step::Data(_) if let Some(timeout_ms) = timeout_ms(unit) => {
+        Step::Data(_) if let Some(timeout_ms) = unit.timeout_ms() => {
             monitor::report(ctx, spec, args);
             blocking::park(ctx, spec, args, shard, timeout_ms);
             send_blocked(ctx, args);

@@ -11,11 +11,11 @@ use crate::command::session::RequestId;
 use crate::command::spec::CommandSpec;
 use crate::exec::account::{self, Shown};
 use crate::exec::admit::Needs;
-use crate::exec::call;
 use crate::exec::command::{Handle, Step};
 use crate::exec::loans::inquiry;
 use crate::exec::search::{parts, purge};
 use crate::exec::unit::{self, Exec, Part, Unit};
+use crate::exec::{call, once};
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::clients::transaction::Watcher;
@@ -28,7 +28,7 @@ use crate::node::peers::frames::{
 use crate::node::peers::messages::{self, Attempt, Message};
 use crate::node::stats::tally::Tally;
 use crate::node::{Node, Scratch, catalog};
-use crate::order::outcome::Outcome;
+use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::testing::failpoint::{self, Point};
@@ -89,6 +89,9 @@ pub fn run(
     ctx.node.engine.keyspace.set_touching(true);
     ctx.reply.fail_if_over_limit(0);
     let outcome = ctx.outcome;
+    if has_failed_alone(outcome) && !flow.is_unfinished() {
+        once::note_unlogged(ctx.node, ctx.request.id, ctx.request.ticket);
+    }
     match flow {
         _ if ctx.is_held || flow.is_unfinished() => {}
         Flow::Continue => answer::respond_with(node, link, id, (outcome, &out)),
@@ -103,6 +106,14 @@ pub fn run(
         peers.forwarded.turn_nanos += node.metrics.clock().saturating_sub(started);
     }
     !flow.is_retried()
+}
+
+/// Whether a request has failed, and the later ones of its connection may still run. A fence rejects those too.
+fn has_failed_alone(outcome: Outcome) -> bool {
+    !matches!(
+        outcome,
+        Outcome::Executed | Outcome::Referred | Outcome::Refused(Refusal::Fenced)
+    )
 }
 
 /// Makes a request the present one.

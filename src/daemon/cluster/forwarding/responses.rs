@@ -95,6 +95,11 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
             peers.requests.on_undecided(id);
             None
         }
+        Response::Unlogged => {
+            let request = peers.requests.pending(id).and_then(|it| it.id);
+            once::note_unlogged(cx.app, request, None);
+            None
+        }
         Response::Retry => {
             peers.requests.on_rejected(id, None);
             None
@@ -358,6 +363,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     peers
         .requests
         .note_progress(now, |it| it.reply_to.client(&peers.gatherings));
+    peers.unlogged.expire(peers.ticks);
     let silent = peers.requests.on_tick(&has_new_leader);
     peers.requests.prolong(now, |it| match it.reply_to {
         ReplyTo::Client(ticket) => has_own_time(ticket.command),

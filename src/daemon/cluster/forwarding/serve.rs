@@ -23,6 +23,7 @@ use crate::node::loans::Progress;
 use crate::node::peers::forwarded::{Lane, Turn};
 use crate::node::peers::frames::{self, ANY, Head, NO_WRITE_PENDING, Request};
 use crate::node::peers::messages;
+use crate::node::peers::unlogged::UNLOGGED;
 use crate::node::{Node, prefetch};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
@@ -31,8 +32,8 @@ use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
 use crate::wire::request::Args;
 
-use super::received;
 use super::wait::follower;
+use super::{received, sessions};
 use crate::cluster::loans::aside;
 use crate::cluster::peers::inbound;
 use crate::cluster::pubsub::broadcast;
@@ -65,6 +66,7 @@ pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle) -
             Ok(request) if request.head.shard == ANY && notices::receive(ctx, request.args) => {}
             Ok(request) if request.head.shard == ANY => match request.args.at(0) {
                 follower::APPLIED => follower::receive(ctx, &request),
+                UNLOGGED => sessions::on_unlogged(ctx.node, request.args),
                 _ => broadcast::serve(ctx, &request),
             },
             Ok(request) => serve(ctx, &request, handle),

@@ -147,6 +147,9 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     for conn in (node.waiting.failures).acknowledge(session | OF_BALANCER, &numbers) {
         ctx.net.post(conn, message::Message::Resume);
     }
+    if let Some(peers) = &mut node.peers {
+        peers.unlogged.acknowledge(session | OF_BALANCER, &numbers);
+    }
     if !node.is_loading() {
         (0..node.engine.keyspace.count())
             .for_each(|shard| once::acknowledge(node, shard, session | OF_BALANCER, &numbers));
@@ -158,6 +161,18 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     ctx.reply.int(answer);
     Flow::Continue
+}
+
+/// UNLOGGED session numbers: before it forwards requests of a balancer, another node names those that have ended
+/// [without a logged reply](crate::node::peers::unlogged).
+pub fn on_unlogged(node: &mut Node, args: Args<'_>) {
+    let session = args.get(1).and_then(|it| it.try_into().ok());
+    let numbers = args.get(2).map(decode_numbers);
+    if let (Some(session), Some(Ok(numbers)), Some(peers)) = (session, numbers, &mut node.peers) {
+        for range in numbers {
+            (peers.unlogged).add(peers.ticks, u64::from_le_bytes(session), range);
+        }
+    }
 }
 
 /// The acknowledgement of another node, for a shard that this one leads.

@@ -81,12 +81,15 @@ pub(in crate::cluster) fn order(
                 .owners()
                 .layout()
                 .is_some_and(|it| it.is_recent(ctx.node.engine.at_ms()));
+    let is_numbered_wait = ctx.request.id.is_some() && unit.timeout_ms().is_some();
     let (steps, spread) = (ctx.node.owners().steps(), spread(ctx));
     spread.add(Reach::One(shard), is_kept.then_some(rank));
     spread.is_strict |= is_open || precedes_main;
     if spread.may_collide() || spread.steps != steps {
         return Some(Flow::Drain);
     }
+    // If it is repeated, a later reply in any shard must mean that it has timed out.
+    spread.is_strict |= is_numbered_wait;
     let is_deferred = is_queued || spread.defers(shard, rank, is_kept);
     let can_run = !matches!(unit.work, Work::Command(_, Step::Script(Err(_))));
     if can_run && let Some(flow) = across::follow_failure(ctx, is_open) {

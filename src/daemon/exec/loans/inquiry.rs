@@ -24,6 +24,7 @@ use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::Context;
 use crate::node::context::Flow;
 use crate::node::loans::Awaited;
+use crate::node::peers::UNLOGGED_VERSION;
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::messages::Message;
@@ -36,6 +37,9 @@ const NOTED: u8 = b'b';
 const OVERTAKEN: u8 = b'c';
 const FORGOTTEN: u8 = b'd';
 const REPLIED: u8 = b'e';
+/// Follows [`OVERTAKEN`] if the request is [marked](crate::node::peers::unlogged). Otherwise the later request may
+/// only have run beside it, in another shard.
+const ENDED: &[u8] = b"!";
 
 /// The id of the present request, if another shard may have got an attempt of it.
 #[inline]
@@ -105,6 +109,7 @@ fn keep_answer(
 ) -> Option<Verdict> {
     let answers = &ctx.node.poll(token).expect("the poll is complete").replies;
     let is_complete = answers.iter().all(|it| it.first() >= Some(&NEW));
+    let has_marks = !ctx.request.acks_on_leader && ctx.node.common_version() >= UNLOGGED_VERSION;
     let known = match answers.iter().max()?.split_first() {
         Some((&REPLIED, reply)) => reply.to_vec(),
         Some((&FORGOTTEN, _)) => reply::encoded(ctx.reply.format(), |it| it.error(once::FORGOTTEN)),
@@ -116,14 +121,13 @@ fn keep_answer(
             once::end_connection(ctx, shard);
             return Some(Verdict::Ran(ctx.fail(UNKNOWN)));
         }
-        Some((&OVERTAKEN, _)) => reply::encoded(ctx.reply.format(), |it| match unit.work {
-            Work::Command(_, Step::Data(Ok(command)))
-                if blocking::timeout_ms(command).is_some() =>
-            {
-                it.nil_array();
-            }
-            _ => it.error(once::OVERTAKEN),
-        }),
+        // No later request starts before a blocking command has ended, so it has timed out.
+        Some((&OVERTAKEN, _)) if unit.timeout_ms().is_some() => {
+            reply::encoded_nil_array(ctx.reply.format())
+        }
+        Some((&OVERTAKEN, mark)) if mark == ENDED || !has_marks => {
+            reply::encoded(ctx.reply.format(), |it| it.error(once::OVERTAKEN))
+        }
         Some((&NOTED, note)) if once::find(ctx.node, shard, id, false) == Found::New => {
             [&[NOTE], note].concat()
         }
@@ -164,7 +168,8 @@ pub fn answer(
             Found::New
                 if decode_numbers(pipeline).is_ok_and(|it| sessions.is_overtaken(id, &it)) =>
             {
-                (OVERTAKEN, &[])
+                let has_ended = sessions.has_ended(id, ctx.node.engine.at_ms());
+                (OVERTAKEN, if has_ended { ENDED } else { &[] })
             }
             Found::New => (NEW, &[]),
             Found::Note(note) => (NOTED, note),

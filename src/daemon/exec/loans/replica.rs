@@ -267,6 +267,7 @@ impl Leading<'_> {
         let lent = self.lent(demand);
         let is_overtaken = demand.pipeline.as_ref().is_some_and(|(id, numbers)| {
             decode_numbers(numbers).is_ok_and(|it| lent.store.sessions().is_overtaken(*id, &it))
+                && once::may_have_ended(self.node, self.shard, *id)
         });
         match is_overtaken {
             true => Some(Refusal::Overtaken),

@@ -20,6 +20,7 @@
 //!             | id u64 | 7 | length u32 | arguments      INVALIDATE; the id is that of a flush, or 0
 //!             | id u64 | 8 | length u32 | [arguments]    before its reply: the keys that a script has read, if known
 //!             | id u64 | 9 | outcome u8 | length u32 | reply          the reply and the code of its outcome
+//!             | id u64 | 10                              before its reply: the log may never have that reply
 //! ```
 //!
 //! Integers are little-endian. The shard [`ANY`] addresses the node itself. The sender chooses the ids; a request with
@@ -109,6 +110,8 @@ pub enum Response<'f> {
     NotLeader(u64),
     /// The node leads no more, and does not know whether the command was committed.
     Undecided,
+    /// The reply that follows is [not logged](super::unlogged).
+    Unlogged,
     /// Nothing was done: retry.
     Retry,
     /// Nothing was done: the client waits for elements.
@@ -227,6 +230,7 @@ pub fn put_response(out: &mut Vec<u8>, id: u64, response: Response<'_>) {
         Response::Waiting => out.push(3),
         Response::Ready => out.push(4),
         Response::Undecided => out.push(6),
+        Response::Unlogged => out.push(10),
         Response::Served(command, reply) => {
             out.push(5);
             out.extend_from_slice(&command.to_le_bytes());
@@ -354,6 +358,7 @@ pub fn take_response<'f>(frame: &mut &'f [u8]) -> Result<(u64, Response<'f>), &'
         [6] => Response::Undecided,
         [7] => Response::Invalidated(bytes(frame)?),
         [8] => Response::Read(bytes(frame)?),
+        [10] => Response::Unlogged,
         [9] => {
             let [code] = array(frame)?;
             Response::Ended(Outcome::from_code(code).ok_or(MALFORMED)?, bytes(frame)?)

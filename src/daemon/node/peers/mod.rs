@@ -14,6 +14,7 @@
 //! - [`broadcast`]: published messages and keyspace notifications.
 //! - [`survey`]: commands about the clients of all nodes.
 //! - [`snapshot_transfer`]: snapshots for replicas that lag behind.
+//! - [`unlogged`]: the requests of balancers whose replies no log has.
 //! - [`waits`]: the copies that WAIT counts.
 
 pub mod broadcast;
@@ -38,6 +39,7 @@ pub mod secrets;
 pub mod session;
 pub mod snapshot_transfer;
 pub mod survey;
+pub mod unlogged;
 pub mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +70,7 @@ use request::ForwardedRequest;
 use routes::Routes;
 use session::OwnSession;
 use snapshot_transfer::SnapshotTransfers;
+use unlogged::Unlogged;
 use waits::Waits;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
@@ -121,6 +124,8 @@ pub const SCRIPT_READS_VERSION: u32 = 14;
 pub const OUTCOMES_VERSION: u32 = 18;
 /// The first version whose followers confirm that they have applied an entry.
 pub const APPLIED_VERSION: u32 = 23;
+/// The first version whose leaders log which requests of a balancer have ended without a logged reply.
+pub const UNLOGGED_VERSION: u32 = 23;
 
 /// The error of commands on libraries of functions, while members of the cluster do not know any.
 pub const NO_FUNCTIONS: &str =
@@ -430,6 +435,8 @@ pub struct Peers {
     pub commits: CommitNotices,
     /// The copies that are being counted for WAIT.
     pub waits: Waits,
+    /// The requests of balancers whose replies no log has.
+    pub unlogged: Unlogged,
 }
 
 impl Peers {
@@ -457,6 +464,7 @@ impl Peers {
             next_raft_tick: Some(0),
             commits: CommitNotices::default(),
             waits: Waits::default(),
+            unlogged: Unlogged::default(),
         }
     }
 

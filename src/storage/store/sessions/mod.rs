@@ -100,6 +100,34 @@ impl Sessions {
         session.is_some_and(|session| later.any(|it| session.has_decided(it)))
     }
 
+    /// Whether an attempt of a request may have [ended without a logged reply](Self::mark_ended).
+    pub fn has_ended(&self, id: RequestId, at_ms: u64) -> bool {
+        self.find(id.of_unlogged_reply(), true, at_ms) != Found::New
+    }
+
+    /// On the leader: these requests of a session have ended, and no log may have their replies. The next entry has
+    /// that mark, also if an earlier one had it: that entry may be lost.
+    pub fn mark_ended(&mut self, session: u64, numbers: &[Range<u64>], at_ms: u64) {
+        let id = RequestId::single(session).of_unlogged_reply().session;
+        let finished = |id| self.by_id.get(&id).map_or(&[][..], Session::finished);
+        let mut reserved = 0;
+        if self.acknowledged.contains(&id) {
+            let marked = finished(id);
+            if numbers.iter().all(|it| session::covers(marked, it.clone())) {
+                return;
+            }
+            reserved = session::record_bytes_max(marked.len());
+        }
+        // The acknowledged numbers close the gaps, so that few ranges remain.
+        let numbers = [numbers, finished(session)].concat();
+        let ranges = self.update(id, at_ms, |marks| {
+            marks.finish(&numbers);
+            marks.finished().len()
+        });
+        self.unlogged_bytes += session::record_bytes_max(ranges).saturating_sub(reserved);
+        self.acknowledged.insert(id);
+    }
+
     /// Calls `change` with a session, which is created if necessary and counts as used.
     #[inline]
     fn update<R>(&mut self, id: u64, at_ms: u64, change: impl FnOnce(&mut Session) -> R) -> R {

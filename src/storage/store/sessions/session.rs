@@ -115,7 +115,7 @@ pub(super) fn record_bytes_max(ranges: usize) -> usize {
 
 /// Whether one of `ranges` contains all of `numbers`.
 #[inline]
-fn covers(ranges: &[Range<u64>], numbers: Range<u64>) -> bool {
+pub(super) fn covers(ranges: &[Range<u64>], numbers: Range<u64>) -> bool {
     let at = ranges.partition_point(|range| range.end < numbers.end);
     ranges.get(at).is_some_and(|it| it.start <= numbers.start)
 }
