@@ -14,6 +14,7 @@
 //! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
 
 pub mod closure;
+mod early_writes;
 mod loss;
 pub mod marks;
 mod reply;
@@ -36,6 +37,7 @@ use super::scripts::{self, Scripts, Use};
 use super::state::{Settings, Subscriptions, with_args};
 use crate::wire::replies;
 use closure::Closure;
+use early_writes::EarlyWrites;
 use marks::Marks;
 use request::Request;
 
@@ -145,6 +147,7 @@ pub struct Conversation {
     prepared_bytes: usize,
     /// Whether the next EXEC must return nil.
     has_lost_watches: bool,
+    early_writes: EarlyWrites,
     /// If the last request of the client is part of a transaction: whether that only reads so far.
     queueing: Option<bool>,
     /// Requests that may have removed an element which the client will not get.

@@ -97,6 +97,9 @@ fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
             return send(cx, id, key);
         }
         app.metrics.moved.inc();
+        if !matches!(upstream.need, Need::Any(_)) && app.nodes.is_misplaced(upstream.node, now) {
+            client.conversation.doubt_early_writes();
+        }
         let marks = std::mem::take(&mut client.conversation.marks);
         (client.upstream, upstream.owner) = (None, None);
         former = upstream.conn.map(|conn| Former { key, conn, marks });

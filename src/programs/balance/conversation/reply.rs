@@ -86,6 +86,9 @@ impl Conversation {
                 return verdict;
             }
         }
+        if !is_error && let Some(none) = self.correct_copies(reply) {
+            verdict = Verdict::Replace(none);
+        }
         if request.number > 0 {
             numbering.on_finished(reply.len(), outcome);
         }
