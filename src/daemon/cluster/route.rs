@@ -30,7 +30,8 @@ use crate::order::outcome::{Failure, Outcome};
 use crate::slot;
 use crate::wire::request::Args;
 
-use super::forwarding::{outbound, scatter_gather, validation, wait};
+use super::forwarding::wait::writes;
+use super::forwarding::{outbound, scatter_gather, validation};
 use super::health::isolation;
 use super::loans::{across, deferred};
 use super::members::bootstrap;
@@ -239,7 +240,7 @@ fn shard_of(
     };
     let is_invalid_write = matches!(step, Step::Data(Err(_))) && spec.is(flag::WRITE);
     if unit.needs.sees_latest || is_invalid_write {
-        wait::note_write(ctx, shard);
+        writes::note(ctx, shard);
     } else if ctx.client().allows_stale_reads()
         // A read that a balancer has numbered must not see the write that follows it when both are repeated.
         && (!ctx.request.must_commit || spec.is(flag::BLOCKING))

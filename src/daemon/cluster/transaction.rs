@@ -31,7 +31,8 @@ use crate::reactor::timer::Nanos;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::forwarding::{forward, scatter_gather, wait};
+use super::forwarding::wait::writes;
+use super::forwarding::{forward, scatter_gather};
 use super::members::bootstrap;
 use super::route::{self, Destination};
 use super::submit;
@@ -163,7 +164,7 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Ha
         _ => shard.map_or(Destination::Node, Destination::Shard),
     };
     if is_clustered && let Some(shard) = shard {
-        wait::written(ctx).add(shard, None);
+        writes::of_client(ctx).add(shard, None);
     }
     let flow = submit::submit(ctx, &unit, to, handle);
     if !flow.is_retried() {

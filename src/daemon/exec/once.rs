@@ -175,8 +175,8 @@ pub fn overtaken_error(
     (may_have_ended && sessions.is_overtaken(id, &pipeline)).then_some(OVERTAKEN)
 }
 
-/// Whether a request without a kept reply has to count as ended if a later one has a reply in a shard. If keys have just
-/// moved, the two may have had different shards: then only a [mark](crate::node::peers::unlogged) shows that.
+/// Whether a request without a kept reply has to count as ended if a later one has a reply in a shard. If keys have
+/// just moved, the two may have had different shards: only a [mark](crate::node::peers::unlogged) shows that.
 pub(super) fn may_have_ended(node: &Node, shard: u16, id: RequestId) -> bool {
     let at_ms = node.engine.at_ms();
     let sessions = node.engine.keyspace.shard(shard).store().sessions();

@@ -14,7 +14,7 @@
 //! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
 
 pub mod closure;
-mod early_writes;
+pub mod early_writes;
 mod loss;
 pub mod marks;
 mod reply;
@@ -147,7 +147,8 @@ pub struct Conversation {
     prepared_bytes: usize,
     /// Whether the next EXEC must return nil.
     has_lost_watches: bool,
-    early_writes: EarlyWrites,
+    /// Its writes after CLIENT ACK LEADER.
+    pub early_writes: EarlyWrites,
     /// If the last request of the client is part of a transaction: whether that only reads so far.
     queueing: Option<bool>,
     /// Requests that may have removed an element which the client will not get.

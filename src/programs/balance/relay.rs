@@ -98,7 +98,7 @@ fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         }
         app.metrics.moved.inc();
         if !matches!(upstream.need, Need::Any(_)) && app.nodes.is_misplaced(upstream.node, now) {
-            client.conversation.doubt_early_writes();
+            client.conversation.early_writes.doubt();
         }
         let marks = std::mem::take(&mut client.conversation.marks);
         (client.upstream, upstream.owner) = (None, None);

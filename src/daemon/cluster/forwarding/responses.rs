@@ -222,7 +222,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
             {
                 match pending.command {
                     CommandId::Wait | CommandId::Waitaof => {
-                        wait::on_gathered(cx, &pending, outcome, &reply);
+                        wait::reply::on_gathered(cx, &pending, outcome, &reply);
                     }
                     _ => forward::deliver(cx, &pending, (outcome, &reply)),
                 }

@@ -42,7 +42,8 @@ use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::{forward, wait};
+use super::forward;
+use super::wait::writes;
 
 /// Whether a command can be split by its keys.
 pub fn is_divisible(command: CommandId) -> bool {
@@ -133,7 +134,7 @@ fn scatter(
     let ticket = ctx.reserve_reply(spec.id, 0);
     if is_write {
         for (shard, _) in &parts {
-            wait::note_write(ctx, *shard);
+            writes::note(ctx, *shard);
         }
     }
     let Some(peers) = &mut ctx.node.peers else {

@@ -6,8 +6,9 @@
 //! goes to its own shard waits for the replies: by then, the changed keys are locked until they have their changes.
 
 use super::{contention, pending};
+use crate::cluster::forwarding::forward;
 use crate::cluster::forwarding::outbound::{self, Way};
-use crate::cluster::forwarding::{forward, wait};
+use crate::cluster::forwarding::wait::writes;
 use crate::command::id::CommandId;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
@@ -179,7 +180,7 @@ fn send_to_main(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, detours: u8) -> 
         client.pending.watching = owners.shards_of(&client.watched.keys).into_iter().collect();
     }
     if outbound::is_write(unit) {
-        wait::note_borrowing(ctx, unit);
+        writes::note_borrowing(ctx, unit);
     }
     match outbound::send_with(ctx, unit, MAIN, Way::Across(&crossing)) {
         Flow::Pending if is_alone => Flow::Barrier,

@@ -31,7 +31,8 @@ use crate::reactor::id::ConnId;
 use super::across;
 use super::pending::{rank, spread};
 use crate::cluster::forwarding::outbound::{self, Way};
-use crate::cluster::forwarding::{forward, validation, wait};
+use crate::cluster::forwarding::wait::writes;
+use crate::cluster::forwarding::{forward, validation};
 
 /// Defers a client's unit for one shard, or lets it wait. `None`: it starts now.
 #[inline]
@@ -63,7 +64,7 @@ pub(in crate::cluster) fn order(
             .layout()
             .is_some_and(|it| unit.has_split_tag(it));
     if is_open && unit.needs.may_write {
-        wait::written(ctx).add_anywhere();
+        writes::of_client(ctx).add_anywhere();
     }
     if spread(ctx).has_crossing && (shard != MAIN || unit.spec.is(flag::BLOCKING)) {
         return Some(across::follow(ctx, unit, shard, is_open));

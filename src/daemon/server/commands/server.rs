@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::cluster::forwarding::wait::{self as cluster_wait, Wanted};
+use crate::cluster::forwarding::wait as cluster_wait;
+use crate::cluster::forwarding::wait::request::Wanted;
 use crate::cluster::replicas::sentinel;
 use crate::cluster::route;
 use crate::command::id::CommandId;

@@ -86,7 +86,11 @@ impl Conversation {
                 return verdict;
             }
         }
-        if !is_error && let Some(none) = self.correct_copies(reply) {
+        let text = &self.text[self.begin..];
+        if !is_error
+            && let Some(none) =
+                (self.early_writes).correct_copies(&self.settings, request.kind, text, reply)
+        {
             verdict = Verdict::Replace(none);
         }
         if request.number > 0 {

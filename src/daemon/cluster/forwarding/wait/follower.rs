@@ -16,7 +16,7 @@ use crate::reactor::timer::Nanos;
 use crate::wire::number::parse_u64;
 use crate::wire::request::OwnedArgs;
 
-use super::{WAIT_NANOS_MAX, syncs_always};
+use super::request::{WAIT_NANOS_MAX, syncs_always};
 
 /// The name of the request.
 pub const APPLIED: &[u8] = b"APPLIED";

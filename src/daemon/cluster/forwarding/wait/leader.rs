@@ -26,7 +26,9 @@ use crate::wire::number::parse_u64;
 use crate::wire::reply::encoded;
 use crate::wire::request::Args;
 
-use super::{PAUSE_FIRST, PAUSE_MAX, Wanted, follower, syncs_always};
+use super::follower;
+use super::reply::{is_pending, on_gathered};
+use super::request::{PAUSE_FIRST, PAUSE_MAX, Wanted, forward_part, syncs_always};
 
 /// How long a WAIT that needs no replica waits for the answers of those that have logged its writes.
 pub(super) const QUERY_NANOS_MAX: Nanos = 100_000_000;
@@ -97,7 +99,7 @@ fn check(cx: &mut Cx<'_, Node>, id: u64) -> Option<Duration> {
     let wait = count.wait;
     let shard = wait.ticket.shard;
     let is_awaited = match wait.part {
-        Some(_) => super::is_pending(cx.app, &wait.ticket),
+        Some(_) => is_pending(cx.app, &wait.ticket),
         None => cx.app.clients.get(wait.ticket.conn).is_some(),
     };
     // A write that only an earlier leader has acknowledged may be lost.
@@ -214,14 +216,14 @@ fn finish(cx: &mut Cx<'_, Node>, wait: &ShardWait, copies: Copies) {
         return answer::answer(cx.app, &mut cx.net, &wait.ticket, 1, reply, Vec::new());
     };
     if let Some((ticket, outcome, merged)) = scatter_gather::on_reply(cx.app, part, reply) {
-        super::on_gathered(cx, &ticket, outcome, &merged);
+        on_gathered(cx, &ticket, outcome, &merged);
     }
 }
 
 /// Leaves a wait to the next leader.
 fn pass_on(cx: &mut Cx<'_, Node>, wait: &ShardWait) {
     if wait.part.is_some() {
-        return super::forward_part(cx.net.now(), cx.app, wait);
+        return forward_part(cx.net.now(), cx.app, wait);
     }
     let leader = cx.app.engine.keyspace.leader(wait.ticket.shard);
     let response = Response::NotLeader(leader.unwrap_or(0));
