@@ -82,6 +82,7 @@ fn the_counted_replicas_have_applied_writes_of_every_kind() {
         .find(|&it| it != leader && Some(it) != world.leader(0))
         .unwrap();
     world.nodes().for_each(|it| world.steady_disk(it, 5 * MS));
+    world.steady_disk(late, 40 * MS);
     world.delay_link(leader, late, 60 * MS, 0);
     let script = format!("EVAL \"return redis.call('del', '{a}')\" 1");
     let cases = [
@@ -121,6 +122,28 @@ fn the_counted_replicas_have_applied_writes_of_every_kind() {
         );
         assert_everywhere(&mut world, &readers, &format!("GET {a}"), &value);
     }
+}
+
+#[test]
+fn the_replicas_of_a_lender_count_only_after_the_return_of_its_keys() {
+    let mut world = cluster(plan(3, 3));
+    let [main, lent] = [0, 1].map(|shard| key_in(&world, shard));
+    let [borrower, lender] = [0, 1].map(|shard| world.leader(shard).unwrap());
+    let other = world
+        .nodes()
+        .find(|it| ![borrower, lender].contains(it))
+        .unwrap();
+    let readers = readers(&mut world);
+    let client = world.connect(other);
+    world.nodes().for_each(|it| world.steady_disk(it, 20 * MS));
+    world.send(client, &format!("MSET {main} 1 {lent} 1"));
+    world.run_for(10 * MS);
+    // The lender has the request for its key, but gets the new value late.
+    world.clog(borrower, lender, 500 * MS);
+    assert_eq!(world.wait_for_line(client, 300 * MS).unwrap(), "OK");
+    assert_ne!(call(&mut world, client, "WAIT 1 0"), "0");
+    world.run_for(50 * MS);
+    assert_everywhere(&mut world, &readers, &format!("GET {lent}"), "1");
 }
 
 #[test]

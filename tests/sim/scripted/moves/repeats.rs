@@ -94,13 +94,20 @@ fn a_write_without_space_does_not_follow_a_later_one_at_the_next_leader() {
     let mut world = cluster("always");
     run_move(&mut world, 1, "SPREAD c:");
     let shard = world.shard_of("c:0");
-    world.nodes().for_each(|it| world.limit_disk(it, Some(0)));
+    let leader = world.leader(shard).unwrap();
+    let mut followers = world.nodes_with_replica(shard);
+    let node = world.nodes().find(|it| !followers.contains(it)).unwrap();
+    followers.retain(|&it| it != leader);
+    followers
+        .iter()
+        .for_each(|&it| world.limit_disk(it, Some(0)));
     let filler = format!("SET c:0 {}", "x".repeat(1_000));
-    while world.request(1, &filler) == "OK" {
+    while world.request(node, &filler) == "OK" {
         world.run_for(SECOND / 5);
     }
-    let leader = world.leader(shard).unwrap();
-    let node = leader % 4 + 1;
+    world.run_for(SECOND);
+    assert_eq!(world.leader(shard), Some(leader));
+    followers.iter().for_each(|&it| world.cut(leader, it));
     let first = guarded(
         &mut world,
         node,
@@ -119,6 +126,7 @@ fn a_write_without_space_does_not_follow_a_later_one_at_the_next_leader() {
         REPEATING,
         &format!("REPL ONCE 2 9:1 {filler}"),
     );
-    assert!(reply(&mut world, second).starts_with('-'));
+    let error = reply(&mut world, second);
+    assert!(error.starts_with("-TRYAGAIN"), "{error}");
     assert_eq!(world.request(node, "GET c:0"), "new");
 }
