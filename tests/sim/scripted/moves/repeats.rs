@@ -94,20 +94,18 @@ fn a_write_without_space_does_not_follow_a_later_one_at_the_next_leader() {
     let mut world = cluster("always");
     run_move(&mut world, 1, "SPREAD c:");
     let shard = world.shard_of("c:0");
-    let leader = world.leader(shard).unwrap();
-    let mut followers = world.nodes_with_replica(shard);
-    let node = world.nodes().find(|it| !followers.contains(it)).unwrap();
-    followers.retain(|&it| it != leader);
-    followers
-        .iter()
-        .for_each(|&it| world.limit_disk(it, Some(0)));
-    let filler = format!("SET c:0 {}", "x".repeat(1_000));
-    while world.request(node, &filler) == "OK" {
+    world.nodes().for_each(|it| world.limit_disk(it, Some(0)));
+    let filler = format!("APPEND c:0 {}", "x".repeat(1_000));
+    assert!((0..2_000).any(|_| {
         world.run_for(SECOND / 5);
+        world.request(1, &filler).starts_with("-NOSPACE")
+    }));
+    let leader = world.leader(shard).unwrap();
+    let replicas = world.nodes_with_replica(shard);
+    let node = world.nodes().find(|it| !replicas.contains(it)).unwrap();
+    for follower in replicas.into_iter().filter(|&it| it != leader) {
+        world.cut(leader, follower);
     }
-    world.run_for(SECOND);
-    assert_eq!(world.leader(shard), Some(leader));
-    followers.iter().for_each(|&it| world.cut(leader, it));
     let first = guarded(
         &mut world,
         node,
@@ -120,6 +118,10 @@ fn a_write_without_space_does_not_follow_a_later_one_at_the_next_leader() {
     world.run_for(5 * SECOND);
     world.send(first, "REPL ONCE 1 9:2 SET c:0 new");
     assert_eq!(reply(&mut world, first), "OK");
+    world.heal();
+    world.start(leader);
+    world.run_for(3 * SECOND);
+    run_move(&mut world, node, "GATHER c:");
     let second = guarded(
         &mut world,
         node,
