@@ -9,7 +9,7 @@ use std::fmt;
 use super::Entries;
 
 /// The first version of the protocol between nodes that has `REPL STANDBY SET`.
-pub const STANDBY_VERSION: u32 = 22;
+pub const STANDBY_VERSION: u32 = 23;
 /// The name of the entry with the [`Record`].
 pub const RECORD: &str = "standby@record";
 /// Precedes the id of a standby in the name of an entry of its source. The value is the permitted lag in seconds.
