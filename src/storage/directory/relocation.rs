@@ -211,7 +211,7 @@ impl Relocation {
         let mut bytes = 0;
         for replica in replicas {
             self.for_each(replica, Fate::Moves, &mut |_, key, entry| {
-                bytes += key.len() + entry.flat().len()
+                bytes += key.len() + entry.flat().len();
             });
         }
         bytes

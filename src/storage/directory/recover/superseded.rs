@@ -47,7 +47,7 @@ pub(super) fn load(files: &Files, cluster: u64, seed: HashSeed) -> Result<Vec<Re
         let disk = Arc::clone(&files.backups);
         let keys = |id| files.secret(id);
         loading::load_snapshot(disk, &name, &keys, seed, &mut |_, _| {}, &mut |it| {
-            replicas.push(it)
+            replicas.push(it);
         })
         .map_err(|damage| damage.to_string())?;
     }
