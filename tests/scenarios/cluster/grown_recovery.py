@@ -354,7 +354,9 @@ def lost_keys_come_from_the_later_of_a_backup_and_a_replica_and_deleted_ones_sta
             equal(other.call("MSET", "job", 1, *itertools.chain(*((key, value) for key in keys))), "OK")
             tool("backup", other.address, tmp_path / value)
 
+        equal(other.call("FUNCTION", "LOAD", LIBRARY.format(1, 7)), b"lib1")
         write("first")
+        equal(other.call("FUNCTION", "LOAD", "REPLACE", LIBRARY.format(1, 8)), b"lib1")
         write("second")
         wait_for_replicas(other)
         failed.kill()
@@ -373,6 +375,9 @@ def lost_keys_come_from_the_later_of_a_backup_and_a_replica_and_deleted_ones_sta
         for backup, values in (("first", {b"second", b"third"}), ("third", {b"third"})):
             tool("import", "--lost-keys", reports, other.address, tmp_path / backup)
             equal(set(other.call("MGET", *keys)), values, f"values after the {backup} backup")
+            tool("export", tmp_path / backup, tmp_path / f"{backup}.rdb")
+            tool("import", "--lost-keys", reports, other.address, tmp_path / f"{backup}.rdb")
+            equal(other.call("FCALL", "f1", 0), 8)
         equal(other.call("EXISTS", "job"), 0)
         contains(tool("import", "--lost-keys", tmp_path / "first", other.address, reports, code=1), "is not the output")
         contains(tool("import", "--lost-keys", reports, "--replace", other.address, reports, code=2), "deletes all")

@@ -160,6 +160,8 @@ impl Source {
         bar: &ProgressBar,
         handle: Handler<'_>,
     ) -> Result<(), Failure> {
+        let mut codes = self.catalog.libraries.values();
+        codes.try_for_each(|code| handle(Event::Library(code.to_vec())))?;
         let mut handle = |mut event| {
             if let Event::Key(key) = &mut event {
                 let is_kept = |lost: &LostKeys| !lost.contains(key.db as u8, &key.name, self.at_ms);
@@ -175,11 +177,10 @@ impl Source {
                 Event::Index(_) if self.only_lost.as_ref().is_some_and(|it| !it.has_indexes()) => {
                     Ok(())
                 }
+                Event::Library(_) if self.only_lost.is_some() => Ok(()),
                 event => handle(event),
             }
         };
-        let mut codes = self.catalog.libraries.values();
-        codes.try_for_each(|code| handle(Event::Library(code.to_vec())))?;
         self.pass("copying", bar, &mut handle).map(drop)
     }
 
