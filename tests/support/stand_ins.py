@@ -97,9 +97,11 @@ def start(name):
 
 
 def stop(pid_file):
-    process = os.pidfd_open(int(pid_file.read_text()))
-    signal.pidfd_send_signal(process, signal.SIGTERM)
-    select.select([process], [], [])
+    # The service may have ended by itself.
+    with contextlib.suppress(ProcessLookupError):
+        process = os.pidfd_open(int(pid_file.read_text()))
+        signal.pidfd_send_signal(process, signal.SIGTERM)
+        select.select([process], [], [])
     pid_file.unlink()
 
 

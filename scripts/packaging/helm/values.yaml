@@ -77,9 +77,10 @@ standby:
   user: admin
   existingSecret: ""
   tls: true
-  # The options --max-lag (in seconds), --replace and --allow-loss of docs/reference/standby.md.
+  # The options --max-lag (in seconds), --replace (the cluster id of this release) and --allow-loss of
+  # docs/reference/standby.md.
   maxLag: 60
-  replace: false
+  replace: ""
   allowLoss: false
   cpu: 250m
   # --buffer is a quarter of it.

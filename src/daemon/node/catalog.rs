@@ -8,7 +8,7 @@ pub mod state;
 use std::borrow::Cow;
 
 use crate::access::users;
-use crate::catalog::{CATALOG_VERSION, Catalog, settings, standby};
+use crate::catalog::{CATALOG_VERSION, Catalog, settings, standby, standby_mark};
 use crate::command::id::CommandId;
 use crate::command::table;
 use crate::config::values::Values;
@@ -41,7 +41,7 @@ pub fn is_change(command: CommandId) -> bool {
 }
 
 /// The catalog after a request: `REPL SETUSER` with hashed passwords, `REPL DELUSER`, `CONFIG SET` with valid shared
-/// settings, `REPL STANDBY SET`, `TABLE DROP`, or a command of `FUNCTION`. A library with the engine `sql` defines a
+/// settings, `REPL STANDBY`, `TABLE DROP`, or a command of `FUNCTION`. A library with the engine `sql` defines a
 /// table.
 ///
 /// # Errors
@@ -66,10 +66,13 @@ pub fn changed(
             settings::set(&mut catalog.settings, name, value);
         }
     } else if command == CommandId::ReplStandby {
-        let [_, expected, next] = words.as_slice() else {
-            return Err("ERR syntax error".to_owned());
-        };
-        standby::replace(&mut catalog.settings, expected, next)?;
+        match words.as_slice() {
+            [_, expected, next] => standby::replace(&mut catalog.settings, expected, next)?,
+            [_, id, expected, next] => {
+                standby_mark::raise(&mut catalog.settings, id, expected, next)?
+            }
+            _ => return Err("ERR syntax error".to_owned()),
+        }
     } else if command == CommandId::Table {
         let dropped = catalog.tables.remove(name);
         dropped.ok_or_else(|| format!("ERR there is no table {}", name.escape_debug()))?;

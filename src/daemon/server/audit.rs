@@ -72,7 +72,7 @@ fn is_frequent(spec: &CommandSpec, args: Args<'_>) -> bool {
     };
     match spec.id {
         CommandId::Backup => is(1, &["CUT"]) && is(2, &["BEGIN", "STATE", "END"]),
-        CommandId::ReplStandby => is(2, &["SET", "LAG"]),
+        CommandId::ReplStandby => is(2, &["SET", "LAG", "MARK"]),
         CommandId::ReplTail => is(2, &["MARK", "VALUES"]),
         _ => false,
     }

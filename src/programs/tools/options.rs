@@ -111,7 +111,7 @@ pub(super) enum Mode {
     /// Export keys.
     Export(Export, Copying),
     /// Keep or promote a standby.
-    Standby(standby::Standby),
+    Standby(standby::Standby<Box<Options>>),
     /// List the keys.
     Scan(Scan),
     /// Fetch backups.
@@ -254,7 +254,10 @@ pub(super) fn parse(
         }
         (Tool::Export, [path, to]) => (None, export_mode(&matches, Some(path), to)?),
         (Tool::Export, _) => return Err("expected arguments: [SOURCE] DESTINATION".to_owned()),
-        (Tool::Standby, _) => standby::parse(&matches)?,
+        (Tool::Standby, _) => {
+            let (node, request) = standby::parse(&matches, |url| server(&matches, url, "target"))?;
+            (node, Mode::Standby(request))
+        }
         (Tool::Backup, [file]) => (None, backup_mode(&matches, file)?),
         (Tool::Backup, [node, file]) => (Some(node), backup_mode(&matches, file)?),
         (Tool::Backup, _) => return Err("expected arguments: [HOST:PORT] FILE".to_owned()),

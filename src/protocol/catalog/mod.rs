@@ -16,6 +16,7 @@
 
 pub mod settings;
 pub mod standby;
+pub mod standby_mark;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -27,6 +27,7 @@ BAD_VALUES = {
     "standby.enabled=true,standby.existingSecret=own": "needs standby.source",
     "standby.enabled=true,standby.source={a:1}": "needs standby.existingSecret",
     "standby.source={a}": "/standby/source",
+    "standby.replace=true": "/standby/replace",
     "image=": "/image",
     "auth.appRules=+@all\nuser other on nopass": "/auth/appRules",
     "tls.enabled=no": "/tls/enabled",
@@ -51,6 +52,13 @@ def bad_values_are_rejected_by_name():
         contains(error("marline", "--set", values), text)
     for name in ("1st", "a.b", "a" * 40):
         contains(error(name), "choose another release name")
+
+
+@scenario(only_marline=True)
+def the_standby_replaces_only_a_named_cluster():
+    values = "standby.enabled=true,standby.existingSecret=own,standby.source={a:1}"
+    resources = rendered("--set", values, "--set-string", "standby.replace=1234567812345678")
+    contains(str(resources["Deployment", "marline-standby"]), "'--replace=1234567812345678'")
 
 
 @scenario(only_marline=True)

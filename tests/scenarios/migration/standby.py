@@ -15,6 +15,7 @@ from support.monitoring import scrape
 from support.server import Server, eventually
 
 KEYS = [f"key:{number}" for number in range(3000)]
+FENCE_KEY = "marline:standby:fence"
 FIVE = [("127.0.0.1", ())] * 5
 
 
@@ -24,6 +25,10 @@ def durable(*options):
 
 def service(sources, targets, *options):
     return Tool("standby", *options, "-h", ",".join(it.address for it in sources), url(*targets))
+
+
+def replacing(node):
+    return f"--replace={node.call('CLUSTER', 'ID').decode()}"
 
 
 def fill(node, value, keys=KEYS):
@@ -100,7 +105,7 @@ def both_clusters_show_the_lag_of_a_dead_service():
 def a_source_with_another_id_changes_nothing_until_a_reset():
     with Cluster() as source, durable() as target:
         fill(source.nodes[0], "v")
-        with service(source.nodes, [target], "--replace", "--force") as running:
+        with service(source.nodes, [target], replacing(target), "--force") as running:
             running.wait_for()
             before = content(target)
             for node in source.nodes:
@@ -117,7 +122,7 @@ def a_source_with_another_id_changes_nothing_until_a_reset():
         equal(content(target), before)
         tool("standby", "--reset", target.address)
         contains(tool("standby", source.nodes[0].address, url(target), code=1), "has keys")
-        with service(source.nodes, [target], "--replace") as running:
+        with service(source.nodes, [target], replacing(target)) as running:
             running.wait_for()
             compare(target, source.nodes[0])
 
@@ -153,7 +158,7 @@ def recovered_clusters_are_refused_and_stay_promoted():
                 tool("standby", "--promote", target.address)
             recover(cluster)
             equal(source.call("DEL", KEYS[0]), 1)
-            with service([source], [target], "--replace") as running:
+            with service([source], [target], replacing(target)) as running:
                 running.wait_for("was promoted" if side == "promoted" else f"the {side} has another cluster id")
             equal(target.call("DBSIZE"), 5)
 
@@ -213,9 +218,73 @@ def a_log_that_was_rewritten_while_the_service_was_down_is_refused():
             copy_once([source], target)
             restart_all([source], revert)
             add_entries(source, 100)
-            with service([source], [target], "--replace"):
+            with service([source], [target], replacing(target)):
                 wait_for_finding(target, 2, "shorter or rewritten log")
             equal(target.call("GET", "entries"), b"31")
+
+
+@scenario(only_marline=True, seconds=120)
+def a_rewritten_log_is_refused_after_a_further_election():
+    with durable() as single, Cluster() as cluster:
+        for nodes in ([single], cluster.nodes):
+            with durable() as target:
+                copy_once(nodes, target)
+                restart_all(nodes, save)
+                add_entries(nodes[0], 30)
+                copy_once(nodes, target)
+                restart_all(nodes, revert)
+                add_entries(nodes[0], 100)
+                restart_all(nodes, lambda _: None)
+                with service(nodes, [target]):
+                    wait_for_finding(target, 2, "shorter or rewritten log")
+                equal(target.call("GET", "entries"), b"30")
+
+
+@scenario(only_marline=True, seconds=180)
+def a_running_service_raises_the_mark_and_checks_it_on_each_connection():
+    def mark():
+        return target.call("REPL", "STANDBY", "GET")[0].split(b"positions=")[1].split(b"/")[0]
+
+    with durable() as source, durable() as target, service([source], [target]) as running:
+        running.wait_for()
+        restart_all([source], save)
+        first = mark()
+        wait_for_copy(source, target, "kept")
+        eventually(lambda: mark() != first, "the mark stays", 60, 0.5)
+        running.process.send_signal(signal.SIGSTOP)
+        restart_all([source], revert)
+        add_entries(source, 100)
+        restart_all([source], lambda _: None)
+        running.process.send_signal(signal.SIGCONT)
+        wait_for_finding(target, 2, "shorter or rewritten log")
+        equal(target.call("GET", "last"), b"kept")
+
+
+@scenario(only_marline=True, seconds=120)
+def a_forgotten_replace_spares_the_restored_site(tmp_path):
+    with durable() as source, durable() as target:
+        option = replacing(target)
+        fill(source, "v", KEYS[:5])
+        copy_once([source], target)
+        tool("standby", "--promote", target.address)
+        target.call("SET", "own", 1)
+        tool("backup", target.address, tmp_path / "backup")
+        target.kill()
+        shutil.rmtree(target.data)
+        tool("restore", tmp_path / "backup", "--data", target.data)
+        target.start()
+        contains(tool("standby", option, source.address, url(target), code=1), "nothing was changed")
+        contains(tool("standby", "--replace", source.address, url(target), code=2), "the id of the target")
+        equal(target.call("GET", "own"), b"1")
+
+
+@scenario(only_marline=True)
+def a_cluster_that_is_no_standby_cannot_be_promoted():
+    with durable() as node:
+        for options in ((), ("--force",)):
+            output = tool("standby", "--promote", *options, node.address, code=1)
+            check("check the address" in output and "--force" not in output, output)
+        equal(phase(node), None)
 
 
 def lose_source_half_way(source, target, *options):
@@ -300,6 +369,74 @@ def a_full_standby_warns_and_catches_up_with_more_memory():
         compare(target, source)
 
 
+def exhaust_memory(node):
+    equal(node.call("CONFIG", "SET", "maxmemory", "1mb"), "OK")
+    eventually(lambda: "OOM" in str(node.call("SET", "absent", 1, "XX")), "the node accepts writes")
+
+
+@scenario(only_marline=True, seconds=180)
+def a_full_standby_accepts_a_transaction_that_frees_memory():
+    with durable() as single, Cluster(shards=3) as cluster:
+        for target in (single, cluster.nodes[2]):
+            with durable() as source:
+                fill(source, "v" * 1000)
+                copy_once([source], target)
+                exhaust_memory(target)
+                source.call("DEL", *KEYS[10:])
+                source.call("SET", "small", 1, "EX", 9999)
+                source.call("RPUSH", "list", 1)
+                source.call("MOVE", "list", 1)
+                copy_once([source], target)
+                equal(phase(target), "following")
+                compare(target, source)
+
+
+@scenario(only_marline=True, seconds=120)
+def a_standby_that_has_evicted_keys_is_promoted_only_by_force():
+    with durable() as source, durable() as target:
+        fill(source, "v" * 1000)
+        with service([source], [target]) as running:
+            running.wait_for()
+            equal(target.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", "2mb"), "OK")
+            wait_for_finding(target, 1, "evicted keys")
+            equal(phase(target), "mixed")
+            running.interrupt()
+        contains(tool("standby", "--promote", target.address, code=1), "The last problem")
+        contains(tool("standby", "--promote", "--force", target.address), "The last problem")
+
+
+@scenario(only_marline=True, seconds=120)
+def the_promotion_of_a_full_standby_aborts_transactions():
+    with durable() as source, Cluster() as cluster:
+        target = cluster.nodes[2]
+        fill(source, "v" * 1000)
+        copy_once([source], target)
+        exhaust_memory(target)
+        with target.connect() as client:
+            replies = client.pipeline([("WATCH", FENCE_KEY), ("MULTI",), ("UNLINK", KEYS[0])])
+            equal(list(replies), ["OK", "OK", "QUEUED"])
+            tool("standby", "--promote", target.address)
+            client.call("EXEC")
+        equal(target.call("DBSIZE"), len(KEYS))
+
+
+@scenario(only_marline=True, seconds=120)
+def the_fence_key_aborts_writes_of_the_first_copy():
+    def before_exec():
+        counts.append(target.call("DBSIZE"))
+        if len(counts) == 1:
+            target.call("SET", FENCE_KEY, "")
+            target.call("DEL", FENCE_KEY)
+
+    counts = []
+    with durable() as source, durable() as target, Tunnel(target) as tunnel:
+        fill(source, "v", KEYS[:5])
+        tunnel.on_request = (b"EXEC", before_exec)
+        copy_once([source], tunnel)
+        equal(counts[:2], [0, 0])
+        compare(target, source)
+
+
 @contextlib.contextmanager
 def delayed_transaction(source, tunnel):
     """The EXEC that copies the value `stale` stays in the network until the end of the block."""
@@ -320,7 +457,7 @@ def a_promotion_fences_a_paused_service_and_outlasts_restarts():
         with durable() as source, Cluster() as target, Balancer(target.nodes) as balancer:
             first = target.nodes[0]
             entrance = balancer if is_balanced else target.nodes[2]
-            with Tunnel(entrance) as tunnel, service([source], [tunnel], "--replace") as running:
+            with Tunnel(entrance) as tunnel, service([source], [tunnel], replacing(first)) as running:
                 running.wait_for()
                 wait_for_copy(source, first, "first")
                 with delayed_transaction(source, tunnel):
@@ -359,13 +496,13 @@ def the_sites_change_their_roles_only_after_a_promotion():
             running.wait_for()
             fill(one, "v")
             wait_for_finding(one, 0, "s behind")
-            contains(tool("standby", "--replace", other.address, url(one), code=1), "swap the addresses")
+            contains(tool("standby", replacing(one), other.address, url(one), code=1), "swap the addresses")
             contains(tool("standby", "--promote", one.address, code=1), "is no standby")
             one.call("SET", "last", "before")
             contains(tool("standby", "--promote", other.address), "has all writes")
             running.finish()
         equal(other.call("GET", "last"), b"before")
-        with service([other], [one], "--replace") as running:
+        with service([other], [one], replacing(one)) as running:
             running.wait_for()
             wait_for_copy(other, one, "back")
             equal(tool("doctor", one.address, code=1).count(" behind"), 1)

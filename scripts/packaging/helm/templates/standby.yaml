@@ -45,7 +45,7 @@ spec:
             - --max-lag={{ int $standby.maxLag }}
             - --buffer={{ max 1 (div (include "marline.mebibytes" $standby.memory) 4) }}
             {{- if $standby.replace }}
-            - --replace
+            - --replace={{ $standby.replace }}
             {{- end }}
             {{- if $standby.allowLoss }}
             - --allow-loss

@@ -4,12 +4,14 @@
 //!   REPL STANDBY GET                   the record of this standby, and the time in Unix milliseconds
 //!   REPL STANDBY SET expected next     replaces that record
 //!   REPL STANDBY LAG id lag max-lag    to each node of the source: the lag of a standby, in seconds
+//!   REPL STANDBY MARK id least next    to the source: checks and raises the mark of a standby
 //!   REPL STANDBY FORGET id             the source no longer expects such reports
 //! ```
 
 use super::client;
 use crate::catalog::settings::DEFAULT;
 use crate::catalog::standby::{self, LISTED_PREFIX, RECORD, STANDBY_VERSION};
+use crate::catalog::standby_mark;
 use crate::command::id::CommandId;
 use crate::command::parse;
 use crate::node::catalog::state::StandbyReport;
@@ -34,12 +36,9 @@ pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         ctx.reply.int(ctx.node.engine.unix_ms().cast_signed());
         Flow::Continue
     } else if is("SET", 5) {
-        if ctx.node.common_version() < STANDBY_VERSION {
-            return ctx.error(
-                "ERR a node of the cluster has a version without this command: upgrade all nodes first",
-            );
-        }
-        catalog::change(ctx, CommandId::ReplStandby, args)
+        change(ctx, args)
+    } else if is("MARK", 6) {
+        mark(ctx, args).unwrap_or_else(|| ctx.error(SYNTAX))
     } else if is("LAG", 6) {
         note_lag(ctx, args).unwrap_or_else(|| ctx.error(SYNTAX))
     } else if is("FORGET", 4) {
@@ -50,6 +49,27 @@ pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     } else {
         ctx.error(SYNTAX)
     }
+}
+
+fn change(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    if ctx.node.common_version() < STANDBY_VERSION {
+        return ctx.error(
+            "ERR a node of the cluster has a version without this command: upgrade all nodes first",
+        );
+    }
+    catalog::change(ctx, CommandId::ReplStandby, args)
+}
+
+/// Returns `None` if an argument is invalid.
+fn mark(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
+    let id = standby_id(args.at(3))?;
+    let needed = parse_u64(args.at(4))?.max(parse_u64(args.at(5))?);
+    // The catalog of this node may be behind, so only the leader can refuse.
+    if standby_mark::get(&ctx.node.catalog.current.settings, id) < needed {
+        return Some(change(ctx, args));
+    }
+    ctx.reply.ok();
+    Some(Flow::Continue)
 }
 
 /// Returns `None` if an argument is invalid.
@@ -72,8 +92,12 @@ fn note_lag(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
 }
 
 fn entry_name(id: &[u8]) -> Option<String> {
+    standby_id(id).map(|id| format!("{LISTED_PREFIX}{id}"))
+}
+
+fn standby_id(id: &[u8]) -> Option<&str> {
     let is_id = matches!(id.len(), 8 | 16) && id.iter().all(u8::is_ascii_hexdigit);
-    is_id.then(|| format!("{LISTED_PREFIX}{}", id.escape_ascii()))
+    str::from_utf8(id).ok().filter(|_| is_id)
 }
 
 /// CLIENT SETNAME. The name identifies a service, because a balancer repeats it on each connection to a node.

@@ -14,7 +14,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::position::{Position, Positions};
+use super::mark::Mark;
+use super::position::{self, Position, Positions};
+use crate::catalog::standby_mark::REVERTED;
 use crate::client::error::Cause;
 use crate::command::ranges::MAIN;
 use crate::tools::connection::{Connection, Reply, Target};
@@ -120,6 +122,8 @@ struct State<'o> {
     /// The latest position of each shard, and whether a leader has lacked one.
     positions: Positions,
     has_lost_entries: bool,
+    /// `None` unless the target is a standby.
+    mark: Option<Mark>,
 }
 
 impl State<'_> {
@@ -184,15 +188,20 @@ impl<'o> Changes<'o> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For a standby: fails unless the source still has these positions, and at once if it is replaced.
-    pub(in crate::tools) fn continue_after(&mut self, positions: Positions) {
+    /// For a standby: fails unless the source still has the mark and the positions, and at once if it is replaced.
+    pub(in crate::tools) fn continue_after(&mut self, mark: Mark, positions: Positions) {
+        self.state().mark = Some(mark);
         self.state().positions = positions;
         self.outwaits_strangers = false;
     }
 
-    /// The latest position of each shard.
-    pub(in crate::tools) fn positions(&self) -> Positions {
-        self.state().positions.clone()
+    /// The mark and the latest position of each shard, as a standby stores them.
+    pub(in crate::tools) fn positions(&self) -> String {
+        let state = self.state();
+        position::encode(
+            state.mark.as_ref().map_or(0, |it| it.number),
+            &state.positions,
+        )
     }
 
     /// Whether the source has turned out to lack entries that it had before.
@@ -348,6 +357,7 @@ impl<'o> Tail<'_, 'o> {
             .leaders
             .insert(self.shard, node.clone());
         // Before any key counts as changed.
+        self.check_mark(connection)?;
         self.check_position(connection, leader.term)?;
         // A standalone node may have restarted with less data, and have written other entries since.
         let position = self
@@ -378,10 +388,43 @@ impl<'o> Tail<'_, 'o> {
 
     /// Returns when the changes of all writes that were acknowledged before are collected.
     fn confirm(&mut self, connection: &mut Connection, term: u64) -> Result<(), ConnectionError> {
+        if self.shard == MAIN {
+            self.raise_mark(connection)?;
+        }
         let applied = self.check_position(connection, term)?;
         // The lines of an entry precede the reply to every later request.
         self.status(connection, Some(term))?;
         (self.position, self.confirmed_at) = (Some(applied), Instant::now());
+        Ok(())
+    }
+
+    /// Fails unless the source has the mark of the standby.
+    fn check_mark(&self, connection: &mut Connection) -> Result<(), ConnectionError> {
+        let command = match &self.changes.state().mark {
+            Some(mark) if mark.number > 0 => mark.command(mark.number),
+            _ => return Ok(()),
+        };
+        let reply = self.call(connection, &command)?;
+        if reply.error() == Some(REVERTED.as_bytes()) {
+            self.changes.state().has_lost_entries = true;
+            return Err(ConnectionError::DataLost);
+        }
+        reply.checked("REPL STANDBY MARK").map(drop)
+    }
+
+    /// Raises the mark if that is due. A source that refuses, for example with a full disk, is still copied.
+    fn raise_mark(&self, connection: &mut Connection) -> Result<(), ConnectionError> {
+        let positions = self.changes.state().positions.clone();
+        let due = self.changes.state().mark.as_mut().and_then(|mark| {
+            let next = mark.begin_raise(&positions)?;
+            Some((next, mark.command(next)))
+        });
+        if let Some((next, command)) = due
+            && self.call(connection, &command)?.error().is_none()
+            && let Some(mark) = &mut self.changes.state().mark
+        {
+            mark.on_raised(next, positions);
+        }
         Ok(())
     }
 

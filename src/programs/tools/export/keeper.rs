@@ -23,10 +23,10 @@ pub(in crate::tools) trait Keeper {
     /// Whether the keys of the target form a state of the source.
     fn is_whole(&self) -> bool;
 
-    /// Whether the target has rejected writes since the last round.
+    /// Whether the target has rejected writes or evicted keys since the last round.
     fn is_full(&self) -> bool;
 
-    /// Notes that the target has rejected writes.
+    /// Notes that the target has rejected writes or evicted keys.
     fn on_rejected(&self);
 
     /// Stores that keys are written outside of a transaction from now on.

@@ -104,13 +104,15 @@ pub(in crate::tools) fn keep<'t>(
     changes: &Changes<'_>,
     mut source: Link<'_>,
     target: Link<'t>,
-    copying: Copying,
+    allows_loss: bool,
 ) -> Result<Infallible, Failure> {
     // The gate of the link checks the positions, which must precede every change of the target.
     source.execute(0, "DBSIZE", &[])?;
     let copying = Copying {
         replace: true,
-        ..copying
+        follow: true,
+        allows_loss,
+        ..Copying::default()
     };
     let mut mirror = Mirror::new(
         Some(keeper),
@@ -273,6 +275,12 @@ impl<'s, 't> Mirror<'s, 't> {
         let Some(keeper) = self.target.keeper else {
             return Ok(());
         };
+        if !self.allows_loss {
+            // The writes of this round may have caused evictions.
+            let checked = self.losses.check_evictions(&mut self.target.writer.link);
+            self.note_evictions()?;
+            checked?;
+        }
         keeper.on_round(Round {
             begun,
             is_whole: self.target.is_whole(),
@@ -299,15 +307,27 @@ impl<'s, 't> Mirror<'s, 't> {
 
     /// Whether the target may lack keys that were copied.
     fn has_target_lost_keys(&mut self) -> Result<bool, Failure> {
+        let has_restarted = self.losses.poll(&mut self.target.writer.link);
+        self.note_evictions()?;
         let link = &mut self.target.writer.link;
         // A key that the target has rejected or may evict would be missing after each pass.
         let has_all = self.target.writer.tally.has_all_keys() && !self.allows_loss;
-        let has_lost =
-            self.losses.poll(link)? || has_all && self.target.witnesses.is_one_missing(link)?;
+        let has_lost = has_restarted? || has_all && self.target.witnesses.is_one_missing(link)?;
         if has_lost {
             self.progress.print(LOST_KEYS);
         }
         Ok(has_lost)
+    }
+
+    /// Stores that a standby which has evicted keys has no state of the source any more.
+    fn note_evictions(&self) -> Result<(), Failure> {
+        match self.target.keeper {
+            Some(keeper) if self.losses.has_evicted() && !self.allows_loss => {
+                keeper.on_rejected();
+                keeper.before_mixing()
+            }
+            _ => Ok(()),
+        }
     }
 
     fn begin_pass(&mut self, is_intact: bool) {

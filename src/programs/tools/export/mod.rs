@@ -3,7 +3,7 @@
 //! - `file`: writes an RDB file.
 //! - `mirror`: keeps a server equal to a running node or cluster, whose changed keys `changes` collects.
 //! - `definitions`: copies its search indexes, and `layout` its spread prefixes.
-//! - `position`: detects that the source has lost entries of its log.
+//! - `position`, `mark`: detect that the source has lost entries of its log.
 //! - `keeper`, `equality`: let `marline standby` use the mirror, and write only the keys that differ.
 //! - `moment` and `replica`: let it copy whole transactions.
 //! - `witnesses`: detects that another client has flushed that server.
@@ -14,6 +14,7 @@ mod equality;
 mod file;
 pub(super) mod keeper;
 mod layout;
+pub(super) mod mark;
 pub(super) mod mirror;
 mod moment;
 pub(super) mod position;

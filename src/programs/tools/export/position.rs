@@ -1,6 +1,7 @@
 //! How far the log of a shard was read, and whether a later leader still has that log.
 //!
 //! A source whose disks were reverted keeps its cluster id, and its log may have grown beyond the position again.
+//! After a further election, only the [mark](super::mark) shows that.
 
 use std::collections::BTreeMap;
 
@@ -46,16 +47,17 @@ fn field(line: &str, name: &str) -> Option<u64> {
         .find_map(|word| word.strip_prefix(name)?.parse().ok())
 }
 
-/// The positions as one word: `SHARD:INDEX:TERM:RUN,…`.
-pub(in crate::tools) fn encode(positions: &Positions) -> String {
+/// The mark and the positions as one word: `MARK/SHARD:INDEX:TERM:RUN,…`.
+pub(super) fn encode(mark: u64, positions: &Positions) -> String {
     let texts = positions
         .iter()
         .map(|(shard, it)| format!("{shard}:{}:{}:{}", it.index, it.term, it.run));
-    texts.collect::<Vec<_>>().join(",")
+    format!("{mark}/{}", texts.collect::<Vec<_>>().join(","))
 }
 
 /// Reverses [`encode`].
-pub(in crate::tools) fn decode(text: &str) -> Option<Positions> {
+pub(in crate::tools) fn decode(text: &str) -> Option<(u64, Positions)> {
+    let (mark, text) = text.split_once('/').unwrap_or(("0", text));
     let one = |text: &str| {
         let mut words = text.split(':');
         let mut next = || words.next()?.parse::<u64>().ok();
@@ -69,5 +71,6 @@ pub(in crate::tools) fn decode(text: &str) -> Option<Positions> {
             },
         ))
     };
-    text.split_terminator(',').map(one).collect()
+    let positions: Option<Positions> = text.split_terminator(',').map(one).collect();
+    mark.parse().ok().zip(positions)
 }

@@ -10,8 +10,9 @@ use super::keeper::Keeper;
 use super::witnesses::Witnesses;
 use crate::tools::failure::Failure;
 use crate::tools::output::print_warning;
+use crate::tools::transfer::link::Link;
 use crate::tools::transfer::reader::{self, Name, Stored};
-use crate::tools::transfer::writer::Writer;
+use crate::tools::transfer::writer::{Memory, Writer};
 
 /// The size of the largest transaction, and what a key counts besides its name and value.
 const BYTES_MAX: usize = 32 << 20;
@@ -25,6 +26,24 @@ struct Held {
     keys: BTreeMap<Name, Option<Stored>>,
     bytes: usize,
     is_all: bool,
+}
+
+impl Held {
+    /// Whether the keys are smaller than those that they replace or delete in the target.
+    fn frees_memory(&self, target: &mut Link<'_>) -> Result<bool, Failure> {
+        let bytes = |(name, stored): (&Name, &Option<Stored>)| {
+            stored
+                .as_ref()
+                .map_or(0, |it| KEY_BYTES + name.1.len() + it.value.bytes())
+        };
+        let names: Vec<Name> = self.keys.keys().cloned().collect();
+        let mut freed = 0;
+        reader::read(target, &names, &mut |names, found| {
+            freed += names.iter().zip(&found).map(bytes).sum::<usize>();
+            Ok(())
+        })?;
+        Ok(freed > self.keys.iter().map(bytes).sum::<usize>())
+    }
 }
 
 /// Writes the keys of the source to the target.
@@ -153,7 +172,14 @@ impl<'t> Replica<'t> {
             if held.bytes > BYTES_MAX {
                 return self.commit_in_pieces();
             }
-            if let Err(reason) = self.writer.mirror_together(&held.keys)? {
+            let mut result = self.writer.mirror_together(&held.keys, Memory::Limited)?;
+            if self.keeper.is_some()
+                && result.as_ref().is_err_and(|it| is_out_of_memory(it))
+                && held.frees_memory(&mut self.writer.link)?
+            {
+                result = self.writer.mirror_together(&held.keys, Memory::Unlimited)?;
+            }
+            if let Err(reason) = result {
                 // Perhaps they are deleted, and perhaps they do not exist yet.
                 held.keys
                     .keys()
@@ -161,7 +187,7 @@ impl<'t> Replica<'t> {
                 self.has_refused = true;
                 return match self.keeper {
                     // Single writes would fail too, and leave it between two states.
-                    Some(_) if is_out_of_memory(reason.as_bytes()) => Err(Failure::error(reason)),
+                    Some(_) if is_out_of_memory(&reason) => Err(Failure::error(reason)),
                     Some(_) if self.failures >= FAILURES_MAX => self.commit_in_pieces(),
                     _ => self.fail(&reason),
                 };
@@ -230,8 +256,6 @@ impl<'t> Replica<'t> {
 }
 
 /// Whether a message has the error of a full server, which `EXECABORT` may quote.
-pub(in crate::tools) fn is_out_of_memory(message: &[u8]) -> bool {
-    message
-        .split(|&byte| byte == b' ')
-        .any(|word| word == b"OOM")
+fn is_out_of_memory(message: &str) -> bool {
+    message.split(' ').any(|word| word == "OOM")
 }

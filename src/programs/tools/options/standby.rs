@@ -2,8 +2,9 @@
 
 use getopts::Matches;
 
+use super::url;
 use super::values::reject;
-use super::{Copying, Mode, Options, server, url};
+use crate::client::cluster_id::ClusterId;
 
 const DEFAULT_LAG_S_MAX: u32 = 60;
 const DEFAULT_BUFFER_MIB: u32 = 256;
@@ -31,33 +32,38 @@ Examples:
   marline standby --promote standby-1:8001
 ";
 
-/// What `marline standby` does. Without a `target`, the standby is the node of the tool.
+/// What `marline standby` does. `T` has the options of a URL.
+///
+/// Without a `target`, the standby is the node of the tool.
 #[derive(Debug)]
-pub(in crate::tools) enum Standby {
-    Serve(Serving),
-    Promote {
-        target: Option<Box<Options>>,
-        is_forced: bool,
-    },
-    Reset {
-        target: Option<Box<Options>>,
-    },
+pub(in crate::tools) enum Standby<T> {
+    Serve { target: T, serving: Serving },
+    Promote { target: Option<T>, is_forced: bool },
+    Reset { target: Option<T> },
 }
 
 /// The options of the service.
 #[derive(Debug)]
 pub(in crate::tools) struct Serving {
-    pub(in crate::tools) target: Box<Options>,
-    pub(in crate::tools) copying: Copying,
+    /// The cluster whose keys may be overwritten. A restore changes the id, so a forgotten option does no harm.
+    pub(in crate::tools) replaced: Option<ClusterId>,
+    pub(in crate::tools) is_forced: bool,
+    pub(in crate::tools) allows_loss: bool,
     pub(in crate::tools) lag_s_max: u64,
     pub(in crate::tools) buffer_bytes: usize,
 }
 
-/// The address of the tool's node if that is an argument, and the mode.
-pub(super) fn parse(matches: &Matches) -> Result<(Option<&String>, Mode), String> {
+/// The address of the tool's node if that is an argument, and the request. `server` parses a URL.
+pub(super) fn parse<T>(
+    matches: &Matches,
+    server: impl Fn(&str) -> Result<T, String>,
+) -> Result<(Option<&String>, Standby<T>), String> {
     if matches.opt_present("promote") || matches.opt_present("reset") {
-        return parse_change(matches);
+        return parse_change(matches, server);
     }
+    let replaced = matches
+        .opt_get("replace")
+        .map_err(|error| format!("--replace needs the id of the target: {error}"))?;
     let (node, url) = match matches.free.as_slice() {
         [url] if url::is_server(url) => (None, url),
         [node, url] if url::is_server(url) && !url::is_server(node) => (Some(node), url),
@@ -69,21 +75,20 @@ pub(super) fn parse(matches: &Matches) -> Result<(Option<&String>, Mode), String
             .ok_or_else(|| format!("--{name}: '{text}' is not a positive number")),
     };
     let serving = Serving {
-        target: server(matches, url, "target")?,
-        copying: Copying {
-            follow: true,
-            replace: matches.opt_present("replace"),
-            force: matches.opt_present("force"),
-            allows_loss: matches.opt_present("allow-loss"),
-            ..Copying::default()
-        },
+        replaced,
+        is_forced: matches.opt_present("force"),
+        allows_loss: matches.opt_present("allow-loss"),
         lag_s_max: number("max-lag", DEFAULT_LAG_S_MAX)?.into(),
         buffer_bytes: (number("buffer", DEFAULT_BUFFER_MIB)? as usize).saturating_mul(1 << 20),
     };
-    Ok((node, Mode::Standby(Standby::Serve(serving))))
+    let target = server(url)?;
+    Ok((node, Standby::Serve { target, serving }))
 }
 
-fn parse_change(matches: &Matches) -> Result<(Option<&String>, Mode), String> {
+fn parse_change<T>(
+    matches: &Matches,
+    server: impl Fn(&str) -> Result<T, String>,
+) -> Result<(Option<&String>, Standby<T>), String> {
     reject(
         matches,
         "follow replace allow-loss max-lag buffer",
@@ -97,7 +102,7 @@ fn parse_change(matches: &Matches) -> Result<(Option<&String>, Mode), String> {
                 names,
                 "has no effect on a URL: use the options --target-…",
             )?;
-            (None, Some(server(matches, url, "target")?))
+            (None, Some(server(url)?))
         }
         [node] => (Some(node), None),
         [] if matches.opt_present("h") || matches.opt_present("p") => (None, None),
@@ -116,5 +121,5 @@ fn parse_change(matches: &Matches) -> Result<(Option<&String>, Mode), String> {
             is_forced: matches.opt_present("force"),
         }
     };
-    Ok((node, Mode::Standby(request)))
+    Ok((node, request))
 }

@@ -68,7 +68,7 @@ const OPTIONS: &[Row] = &[
 
     ("standby",       "",  "max-lag",       "SECONDS", "lag above which the health has a warning (default 60)"),
     ("standby",       "",  "buffer",        "MIB",     "changed keys to collect after an outage before any is written (default 256)"),
-    ("standby",       "",  "replace",       "",        "overwrite a target that has keys and is no standby yet"),
+    ("standby",       "",  "replace",       "ID",      "overwrite the target with this cluster id, which is no standby yet"),
     ("standby",       "",  "force",         "",        "replace them although the source has none; promote an incomplete standby"),
     ("standby",       "",  "allow-loss",    "",        "accept that the standby evicts keys or lacks an index"),
     ("standby",       "",  "follow",        "",        "as for export; the service always follows"),

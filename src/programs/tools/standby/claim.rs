@@ -14,7 +14,7 @@ use crate::catalog::standby::{CLIENT_PREFIX, Phase, Record};
 use crate::tools::connection::Connection;
 use crate::tools::export::changes::Changes;
 use crate::tools::export::keeper::{Keeper, Round};
-use crate::tools::export::{mirror, position};
+use crate::tools::export::mirror;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::standby::Serving;
 use crate::tools::output::print_error;
@@ -88,7 +88,7 @@ impl<'c, 'o> Claim<'c, 'o> {
             scope.spawn(|| self.changes.collect_all());
             scope.spawn(|| self.report_regularly(is_stopping));
             let Err(failure) =
-                mirror::keep(self, self.changes, source, target, self.serving.copying);
+                mirror::keep(self, self.changes, source, target, self.serving.allows_loss);
             // A gate that has closed only results from the failure of another thread.
             let failure = self.changes.take().err().unwrap_or(failure);
             self.changes.stop();
@@ -148,7 +148,7 @@ impl<'c, 'o> Claim<'c, 'o> {
             record.service = service.to_owned();
             record.phase = progress.phase;
             record.reported_ms = reading.now_ms;
-            record.positions = position::encode(&self.changes.positions());
+            record.positions = self.changes.positions();
             if let Some(round) = progress.round {
                 record.complete_ms = reading.time_ms(round.begun);
                 record.problem = if round.has_indexes { "" } else { LOST_INDEX }.to_owned();

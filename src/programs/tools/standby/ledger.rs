@@ -5,14 +5,15 @@ use std::time::Instant;
 use super::site::Site;
 use crate::catalog::standby::{CHANGED, Record};
 use crate::tools::connection::Connection;
-use crate::tools::export::replica::is_out_of_memory;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members;
-use crate::tools::output::print_warning;
 use crate::wire::decode::Value;
 
 /// The key that each transaction of a service watches. It exists only within [`Ledger::abort_transactions`].
 pub(super) const FENCE_KEY: &str = "marline:standby:fence";
+/// Writes that key also above `maxmemory`: a full standby must still be promoted, or get the deletions that free it.
+const TOUCH: &str =
+    "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], '') return redis.call('DEL', KEYS[1])";
 const GET: &str = "REPL STANDBY GET";
 
 /// The record at one moment.
@@ -110,21 +111,8 @@ impl<'o> Ledger<'o> {
     /// Completes a fence. A node may have accepted a transaction of the former service, and forward it much later.
     pub(super) fn abort_transactions(&mut self) -> Result<(), Failure> {
         self.query(|connection| {
-            for words in [
-                &["MULTI"][..],
-                &["SET", FENCE_KEY, ""],
-                &["DEL", FENCE_KEY],
-                &["EXEC"],
-            ] {
-                let reply = connection.call_words(words)?;
-                // A full standby must still be promoted, or get the deletions that make room.
-                if reply.error().is_some_and(is_out_of_memory) {
-                    print_warning("the standby is out of memory");
-                    return connection.call_words(&["DISCARD"]).map(drop);
-                }
-                reply.checked("the write of the fence")?;
-            }
-            Ok(())
+            let reply = connection.call_words(&["EVAL", TOUCH, "1", FENCE_KEY])?;
+            reply.checked("the write of the fence").map(drop)
         })
     }
 }

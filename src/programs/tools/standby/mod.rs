@@ -28,9 +28,9 @@ use super::options::Options;
 use super::options::standby::Standby;
 
 /// Runs `marline standby`.
-pub(super) fn run(options: &Options, request: &Standby) -> Result<i32, Failure> {
+pub(super) fn run(options: &Options, request: &Standby<Box<Options>>) -> Result<i32, Failure> {
     match request {
-        Standby::Serve(serving) => service::run(options, serving)?,
+        Standby::Serve { target, serving } => service::run(options, target, serving)?,
         Standby::Promote { target, is_forced } => {
             promotion::promote(target.as_deref().unwrap_or(options), *is_forced)?;
         }

@@ -22,7 +22,11 @@ pub(super) fn promote(options: &Options, is_forced: bool) -> Result<(), Failure>
     let begun = Instant::now();
     let outcome = loop {
         let reading = ledger.read()?;
-        let record = reading.record.clone().unwrap_or_default();
+        let Some(record) = reading.record.clone() else {
+            return Err(Failure::error(format!(
+                "{options} is no standby: check the address. Nothing was changed."
+            )));
+        };
         let is_current = record.complete_ms >= begun_ms;
         let patience = match record.phase {
             Phase::Following if !is_current => LAST_WRITES_TIME,
@@ -35,8 +39,7 @@ pub(super) fn promote(options: &Options, is_forced: bool) -> Result<(), Failure>
             continue;
         }
         let lag_s = record.lag_s(reading.now_ms) + 1;
-        let outcome = match record.phase {
-            _ if reading.record.is_none() => "is no standby".to_owned(),
+        let mut outcome = match record.phase {
             Phase::Copying => "lacks a part of its first copy".to_owned(),
             Phase::Mixed => format!("has keys of different moments of the last {lag_s} s"),
             Phase::Following if is_current => {
@@ -45,6 +48,12 @@ pub(super) fn promote(options: &Options, is_forced: bool) -> Result<(), Failure>
             Phase::Following => format!("may lack writes of the last {lag_s} s"),
             Phase::Promoted => "was promoted before".to_owned(),
         };
+        if !record.problem.is_empty() {
+            outcome = format!(
+                "{outcome}\nThe last problem of its service: {}",
+                record.problem
+            );
+        }
         if matches!(record.phase, Phase::Copying | Phase::Mixed) && !is_forced {
             return Err(Failure::error(format!(
                 "{options} {outcome}\nNothing was changed. --force promotes it nevertheless."

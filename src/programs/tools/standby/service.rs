@@ -16,6 +16,7 @@ use crate::client::cluster_id::ClusterId;
 use crate::machine::systemd;
 use crate::tools::export::changes::Changes;
 use crate::tools::export::keeper::Keeper;
+use crate::tools::export::mark::Mark;
 use crate::tools::export::position;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::Options;
@@ -40,6 +41,8 @@ enum Ending {
     Refused(Mismatch),
     /// The target is no standby and cannot become one. Only other options would help.
     Unsuitable(&'static str),
+    /// The target has this id, which `--replace` would have to name.
+    Unconfirmed(ClusterId),
     Failed(Failure),
 }
 
@@ -63,25 +66,17 @@ struct Service<'o> {
 }
 
 /// Runs the service until a signal or a promotion.
-pub(super) fn run(options: &Options, serving: &Serving) -> Result<(), Failure> {
+pub(super) fn run(options: &Options, target: &Options, serving: &Serving) -> Result<(), Failure> {
     let mut service = Service {
         serving,
         source: Site::new(options)?,
-        target: Site::new(&serving.target)?,
+        target: Site::new(target)?,
         id: None,
         was_full: false,
         is_idle: Arc::new(AtomicBool::new(true)),
         is_stopping: Arc::default(),
     };
-    for signal in [SIGINT].into_iter().chain(files::termination_signals()) {
-        // Without these handlers, the next service only has to wait longer.
-        let _ = signal_hook::flag::register_conditional_shutdown(
-            signal,
-            EXIT_OK,
-            Arc::clone(&service.is_idle),
-        );
-        let _ = signal_hook::flag::register(signal, Arc::clone(&service.is_stopping));
-    }
+    service.handle_signals();
     systemd::notify("READY=1");
     let mut pause = PAUSE_MIN;
     let mut printed = String::new();
@@ -95,8 +90,9 @@ pub(super) fn run(options: &Options, serving: &Serving) -> Result<(), Failure> {
                 return Ok(());
             }
             Ending::Unsuitable(reason) => {
-                return Err(Failure::error(format!("{} {reason}", serving.target)));
+                return Err(Failure::error(format!("{target} {reason}")));
             }
+            Ending::Unconfirmed(id) => return Err(unconfirmed(target, id, serving)),
             Ending::Served => {
                 "another service keeps this standby; waiting until it ends".to_owned()
             }
@@ -131,6 +127,18 @@ pub(super) fn run(options: &Options, serving: &Serving) -> Result<(), Failure> {
 }
 
 impl Service<'_> {
+    fn handle_signals(&self) {
+        for signal in [SIGINT].into_iter().chain(files::termination_signals()) {
+            // Without these handlers, the next service only has to wait longer.
+            let _ = signal_hook::flag::register_conditional_shutdown(
+                signal,
+                EXIT_OK,
+                Arc::clone(&self.is_idle),
+            );
+            let _ = signal_hook::flag::register(signal, Arc::clone(&self.is_stopping));
+        }
+    }
+
     fn attempt(&mut self) -> Result<Infallible, Ending> {
         self.target.renew()?;
         let mut ledger = Ledger::new(&self.target);
@@ -161,10 +169,9 @@ impl Service<'_> {
         let mut changes = Changes::new(&node)?;
         let source = self.source.id(changes.data_id.as_ref())?;
         let record = self.claimed_record(&reading, source, target)?;
-        let positions = position::decode(&record.positions);
-        changes.continue_after(
-            positions.ok_or_else(|| Failure::error("the stored position has another format"))?,
-        );
+        let (mark, positions) = position::decode(&record.positions)
+            .ok_or_else(|| Failure::error("the stored position has another format"))?;
+        changes.continue_after(Mark::new(target, mark), positions);
         self.is_idle.store(false, Ordering::SeqCst);
         if !ledger.replace(&reading, Some(&record))? {
             return Err(Ending::Served);
@@ -220,7 +227,6 @@ impl Service<'_> {
     }
 
     fn check_new_target(&self, source: ClusterId, target: ClusterId) -> Result<(), Ending> {
-        let copying = self.serving.copying;
         if source == target {
             return Err(Ending::Unsuitable(
                 "is the source itself, or a member of its cluster",
@@ -238,16 +244,16 @@ impl Service<'_> {
                 "has the source as its standby: swap the addresses, or promote that first",
             ));
         }
-        if !Slots::All.has_keys(&mut self.target.link()?)? {
+        if self.serving.replaced.is_some_and(|id| id != target) {
+            Err(Ending::Unconfirmed(target))
+        } else if !Slots::All.has_keys(&mut self.target.link()?)? {
             Ok(())
         } else if self.id.is_some() {
             // `--replace` was meant for the keys at the start. An exit would only restart the service with it.
             Err(Failure::error("the target has keys, and is no standby any more: restart with --replace to overwrite them").into())
-        } else if !copying.replace {
-            Err(Ending::Unsuitable(
-                "has keys; --replace overwrites them, and deletes those that the source does not have",
-            ))
-        } else if !copying.force && !Slots::All.has_keys(&mut self.source.link()?)? {
+        } else if self.serving.replaced.is_none() {
+            Err(Ending::Unconfirmed(target))
+        } else if !self.serving.is_forced && !Slots::All.has_keys(&mut self.source.link()?)? {
             Err(Ending::Unsuitable(
                 "has keys, and the source has none; --force deletes them",
             ))
@@ -274,6 +280,17 @@ impl Service<'_> {
             }
         }
     }
+}
+
+fn unconfirmed(target: &Options, id: ClusterId, serving: &Serving) -> Failure {
+    Failure::error(match serving.replaced {
+        Some(named) => format!(
+            "{target} has the id {id}, but --replace names {named}: it may be in use, so nothing was changed"
+        ),
+        None => format!(
+            "{target} has keys; --replace {id} overwrites them, and deletes those that the source does not have"
+        ),
+    })
 }
 
 /// The message of a failure, as a record can store it.

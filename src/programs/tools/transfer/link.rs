@@ -283,6 +283,31 @@ impl<'o> Link<'o> {
         Ok(replies)
     }
 
+    /// As [`Link::exchange`], for writes. With a fence key they form a transaction, because only that can be aborted
+    /// after a node has accepted it. If the server refuses the transaction, it gets single commands.
+    pub(in crate::tools) fn write(&mut self, batch: &Batch) -> Result<Vec<Value>, Failure> {
+        while self.fence_key.is_some() && !batch.commands.is_empty() {
+            match self.transact(batch) {
+                Ok(replies) => {
+                    self.failing = None;
+                    return Ok(replies);
+                }
+                Err(error) if error.is_temporary() => self.on_error(error)?,
+                Err(ConnectionError::Rejected(command, text))
+                    if matches!(
+                        classify(&text),
+                        ErrorClass::NotReady | ErrorClass::UnknownOutcome
+                    ) =>
+                {
+                    self.note(ConnectionError::Rejected(command, text));
+                }
+                Err(_) => break,
+            }
+            self.wait_to_retry()?;
+        }
+        self.exchange(batch)
+    }
+
     /// Sends the commands once, in order. Returns their replies, or `None` after a pause unless each has one.
     pub(in crate::tools) fn try_all(
         &mut self,
@@ -352,6 +377,11 @@ impl<'o> Link<'o> {
                 .filter(|it| it.1)
                 .map(|it| it.0)
                 .collect()),
+            // A change of the leader ends the watch, too.
+            Reply::Value(Value::Nil) => Err(ConnectionError::Rejected(
+                "EXEC",
+                b"TRYAGAIN the transaction was aborted".to_vec(),
+            )),
             _ => Err(ConnectionError::Unexpected(
                 "EXEC",
                 "it has another format".to_owned(),

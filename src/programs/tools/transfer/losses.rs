@@ -123,6 +123,26 @@ impl Losses {
         }
     }
 
+    /// Whether a check has found evictions.
+    pub(in crate::tools) fn has_evicted(&self) -> bool {
+        self.has_evicted
+    }
+
+    /// Fails if the connected node has evicted keys, also since the last poll.
+    pub(in crate::tools) fn check_evictions(
+        &mut self,
+        target: &mut Link<'_>,
+    ) -> Result<(), Failure> {
+        if self.may_evict() {
+            self.count_evictions(&target.info()?);
+        }
+        self.report_evictions()
+    }
+
+    fn may_evict(&self) -> bool {
+        info_field(&self.info, "maxmemory_policy") != Some("noeviction")
+    }
+
     /// Checks the other nodes of the target, after the last write and the last poll.
     pub(in crate::tools) fn finish(&mut self, target: &mut Link<'_>) -> Result<(), Failure> {
         self.count_evictions_of_members(target);
@@ -147,8 +167,7 @@ impl Losses {
 
     /// A member that is down is left out: other members have replicas of its shards.
     fn count_evictions_of_members(&mut self, target: &mut Link<'_>) {
-        let may_evict = info_field(&self.info, "maxmemory_policy") != Some("noeviction");
-        if may_evict
+        if self.may_evict()
             && matches!(self.data_id, Some(DataId::Cluster(_)))
             && let Ok(map) = target.with_connection(members::map)
         {

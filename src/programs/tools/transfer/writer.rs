@@ -42,6 +42,17 @@ const NAMED_KEYS_MAX: u64 = 20;
 pub(in crate::tools) const REDUCED_STREAMS: &str = "only Redis 8.8 has idempotent producers and released entries of \
     streams: the producers are left out, and a consumer with an empty name gets those entries";
 
+/// Runs a command with one key, also above `maxmemory`.
+const UNLIMITED: &[u8] =
+    b"#!lua flags=allow-oom\nreturn redis.pcall(ARGV[1], KEYS[1], unpack(ARGV, 2))";
+
+/// Whether the `maxmemory` of the target applies to a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::tools) enum Memory {
+    Limited,
+    Unlimited,
+}
+
 /// Writes keys into the target.
 pub(in crate::tools) struct Writer<'o> {
     pub(in crate::tools) link: Link<'o>,
@@ -58,8 +69,8 @@ pub(in crate::tools) struct Writer<'o> {
     whole_bytes_max: Option<usize>,
     /// Whether [`REDUCED_STREAMS`] was printed.
     has_reduced_streams: bool,
-    /// Whether the batch becomes a transaction.
-    is_together: bool,
+    /// Set while the batch becomes a transaction.
+    together: Option<Memory>,
 }
 
 impl<'o> Writer<'o> {
@@ -75,7 +86,7 @@ impl<'o> Writer<'o> {
             dialect: None,
             whole_bytes_max: None,
             has_reduced_streams: false,
-            is_together: false,
+            together: None,
         }
     }
 
@@ -206,6 +217,7 @@ impl<'o> Writer<'o> {
     pub(in crate::tools) fn mirror_together(
         &mut self,
         keys: &BTreeMap<Name, Option<Stored>>,
+        memory: Memory,
     ) -> Result<Result<(), String>, Failure> {
         let largest = keys
             .values()
@@ -217,10 +229,10 @@ impl<'o> Writer<'o> {
             return Ok(Err("a value is too large for a transaction".to_owned()));
         }
         self.flush()?;
-        self.is_together = true;
+        self.together = Some(memory);
         keys.iter()
             .try_for_each(|(name, stored)| self.mirror(name, stored.as_ref()))?;
-        (self.is_together, self.begun) = (false, None);
+        (self.together, self.begun) = (None, None);
         let labels = std::mem::take(&mut self.labels);
         let replies = self.link.transact(&std::mem::take(&mut self.batch));
         Ok(replies
@@ -346,10 +358,18 @@ impl<'o> Writer<'o> {
 
     /// Adds a command to the batch. `label`: what errors name.
     fn add(&mut self, db: u8, words: &[&[u8]], label: &[u8]) -> Result<(), Failure> {
-        self.batch.push(db, words);
+        match *words {
+            [name @ (b"SET" | b"RESTORE"), key, ref rest @ ..]
+                if self.together == Some(Memory::Unlimited) =>
+            {
+                let script: &[&[u8]] = &[b"EVAL", UNLIMITED, b"1", key, name];
+                self.batch.push(db, &[script, rest].concat());
+            }
+            _ => self.batch.push(db, words),
+        }
         self.labels.push(label.to_vec());
         let age = self.begun.get_or_insert_with(Instant::now).elapsed();
-        match !self.is_together && (self.batch.is_full() || age >= BATCH_AGE_MAX) {
+        match self.together.is_none() && (self.batch.is_full() || age >= BATCH_AGE_MAX) {
             true => self.flush(),
             false => Ok(()),
         }
@@ -359,7 +379,7 @@ impl<'o> Writer<'o> {
     pub(in crate::tools) fn flush(&mut self) -> Result<(), Failure> {
         self.begun = None;
         let labels = std::mem::take(&mut self.labels);
-        let replies = self.link.exchange(&std::mem::take(&mut self.batch))?;
+        let replies = self.link.write(&std::mem::take(&mut self.batch))?;
         self.count_all(&labels, &replies);
         Ok(())
     }
