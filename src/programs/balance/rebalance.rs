@@ -61,7 +61,8 @@ fn even_out(app: &mut Balancer, leaders: &[usize]) {
     let mut loads: BTreeMap<usize, Load> =
         leaders.iter().map(|&it| (it, Load::default())).collect();
     for (&id, client) in &app.clients {
-        let (placement, can_move) = (&client.placement, !client.conversation.is_bound());
+        let (placement, conversation) = (&client.placement, &client.conversation);
+        let can_move = !conversation.is_bound() && !conversation.early_writes.are_uncounted();
         let target = placement.target.filter(|_| can_move);
         let node = node_of(app, client).map(|node| target.unwrap_or(node));
         if let Some(load) = node.and_then(|it| loads.get_mut(&it)) {

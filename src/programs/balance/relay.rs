@@ -86,7 +86,12 @@ fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
             Need::Leader(_) => upstream.need != need || app.nodes.is_misplaced(upstream.node, now),
             Need::Slot(_) | Need::Shard(_) | Need::Any(_) => upstream.need != need,
         };
-        if !is_misplaced || conversation.is_bound() {
+        // After a move, WAIT would count no copies. Only a node that leads nothing is worth that.
+        let keeps_writes = || {
+            conversation.early_writes.are_uncounted()
+                && (matches!(need, Need::Any(_)) || !app.nodes.is_misplaced(upstream.node, now))
+        };
+        if !is_misplaced || conversation.is_bound() || keeps_writes() {
             return send(cx, id, key);
         } else if (app.nodes.choose(need, now)).is_none_or(|it| it == upstream.node) {
             upstream.need = need;
@@ -97,9 +102,6 @@ fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
             return send(cx, id, key);
         }
         app.metrics.moved.inc();
-        if !matches!(upstream.need, Need::Any(_)) && app.nodes.is_misplaced(upstream.node, now) {
-            client.conversation.early_writes.doubt();
-        }
         let marks = std::mem::take(&mut client.conversation.marks);
         (client.upstream, upstream.owner) = (None, None);
         former = upstream.conn.map(|conn| Former { key, conn, marks });
@@ -263,6 +265,7 @@ fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) -> bool {
     (upstream.owner, upstream.need) = (Some(id), need);
     if let Some(client) = cx.app.clients.get_mut(&id) {
         client.upstream = Some(key);
+        client.conversation.early_writes.doubt();
         client.conversation.on_connected();
     }
     send(cx, id, key);

@@ -23,9 +23,14 @@ pub enum EarlyWrites {
 }
 
 impl EarlyWrites {
-    /// The client leaves a node that has failed, or leads no more.
+    /// Whether only the client's current connection can count their copies.
+    pub fn are_uncounted(self) -> bool {
+        self == EarlyWrites::Uncounted
+    }
+
+    /// The client gets another connection.
     pub fn doubt(&mut self) {
-        if *self == EarlyWrites::Uncounted {
+        if self.are_uncounted() {
             *self = EarlyWrites::Doubted;
         }
     }
@@ -38,11 +43,10 @@ impl EarlyWrites {
         request: &[u8],
         reply: &[u8],
     ) -> Option<&'static [u8]> {
-        if kind.is_write() && matches!(*self, EarlyWrites::Committed | EarlyWrites::Reported) {
-            *self = match settings.acks_on_leader() {
-                true => EarlyWrites::Uncounted,
-                false => EarlyWrites::Committed,
-            };
+        let is_first = *self == EarlyWrites::Committed && settings.acks_on_leader();
+        // The current node may have got such writes before the report, too.
+        if kind.is_write() && (is_first || *self == EarlyWrites::Reported) {
+            *self = EarlyWrites::Uncounted;
         }
         if kind != Kind::Repeatable || *self == EarlyWrites::Committed {
             return None;

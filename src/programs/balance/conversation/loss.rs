@@ -38,7 +38,6 @@ impl Conversation {
             return Err(Closure::LostTwice);
         }
         self.has_lost_watches = false;
-        self.early_writes.doubt();
         let (text, begin) = (
             std::mem::take(&mut self.text),
             std::mem::take(&mut self.begin),
