@@ -88,6 +88,8 @@ pub struct Written {
     steps: u64,
     /// By shard: the term of the first write that only its leader may have, after `CLIENT ACK LEADER`.
     terms: BTreeMap<u16, u64>,
+    /// The later terms of shards whose change a WAIT has reported. They replace the `terms` at the next write.
+    reported_terms: Vec<(u16, u64)>,
     /// The timer that ends the pending WAIT if a leader does not answer.
     pub timer: Option<TimerId>,
 }
@@ -104,9 +106,9 @@ impl Written {
     /// Adds a write to a shard. `term`: that of its leader, if the write may be acknowledged before its commit.
     #[inline]
     pub fn add(&mut self, shard: u16, term: Option<u64>) {
-        if self.recent.is_empty() {
-            // The last WAIT has reported that those writes may be lost.
-            self.terms.clear();
+        while let Some((shard, term)) = self.reported_terms.pop() {
+            // The leader of that term may have acknowledged further writes, so its loss has to be reported too.
+            self.terms.insert(shard, term);
         }
         self.all.insert(shard);
         self.recent.insert(shard);
@@ -152,8 +154,17 @@ impl Written {
         shards
     }
 
-    /// Those shards have so many copies. Returns the copies of all writes.
-    pub fn end_wait(&mut self, mut copies: Copies) -> Copies {
+    /// The shards with uncommitted writes whose term has changed, and their current terms.
+    pub fn changed_terms(&self, current: impl Fn(u16) -> u64) -> Vec<(u16, u64)> {
+        let changed = self
+            .terms
+            .iter()
+            .filter(|&(&shard, &term)| term < current(shard));
+        changed.map(|(&shard, _)| (shard, current(shard))).collect()
+    }
+
+    /// The asked shards have so many copies. Returns the copies of all writes.
+    pub fn end_wait(&mut self, mut copies: Copies, changed_terms: Vec<(u16, u64)>) -> Copies {
         if let Some(earlier) = self.counted {
             copies.local = copies.local.min(earlier.local);
             copies.replicas = copies.replicas.min(earlier.replicas);
@@ -161,6 +172,9 @@ impl Written {
         if copies.replicas > 0 {
             // A follower applies only committed writes.
             self.terms.clear();
+            self.reported_terms.clear();
+        } else if copies.local != Some(true) {
+            self.reported_terms = changed_terms;
         }
         self.recent = ShardBits::default();
         self.counted = Some(copies);

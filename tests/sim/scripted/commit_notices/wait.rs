@@ -250,3 +250,52 @@ fn followers_of_an_earlier_version_count_when_they_have_logged_the_write() {
         assert_eq!(call(&mut world, client, "WAITAOF 1 2 0"), "*2 1 2");
     }
 }
+
+#[test]
+fn a_write_that_is_lost_after_a_timeout_and_a_further_write_has_no_copies() {
+    let mut world = cluster(plan(3, 3));
+    let [a, b] = [1, 2].map(|shard| key_in(&world, shard));
+    let leader = world.leader(1).unwrap();
+    let node = world.leader(2).unwrap();
+    assert_ne!(leader, node);
+    let client = world.connect(leader);
+    call(
+        &mut world,
+        client,
+        &format!("SET {a} kept\nCLIENT ACK LEADER"),
+    );
+    world = play_in(world, &format!("partition {leader} from rest"));
+    assert_eq!(
+        call(&mut world, client, &format!("SET {a} lost\nWAIT 1 10")),
+        "0"
+    );
+    world.send(client, &format!("CLIENT ACK QUORUM\nSET {b} 1"));
+    world = play_in(world, "sleep 3 s\nheal\nsleep 8 s");
+    assert_eq!([(); 2].map(|()| world.line(client).unwrap()), ["OK", "OK"]);
+    assert_eq!(world.request(node, &format!("GET {a}")), "kept");
+    assert_eq!(call(&mut world, client, "WAIT 2 0"), "0");
+    assert_eq!(
+        call(&mut world, client, &format!("SET {b} 2\nWAIT 2 0")),
+        "2"
+    );
+}
+
+#[test]
+fn a_balanced_client_that_prefers_another_node_counts_only_the_writes_that_exist() {
+    let cases = [(true, "old", "0"), (false, "new", "2")];
+    for (nth, (is_lost, value, copies)) in (0..3).flat_map(|nth| cases.map(|it| (nth, it))) {
+        let mut world = cluster(plan(3, 1));
+        let leader = world.leader(0).unwrap();
+        // After READONLY, each of them prefers another node.
+        let client = [(); 3].map(|()| world.connect_to_balancer())[nth];
+        call(&mut world, client, "SET k old\nCLIENT ACK LEADER");
+        world.run_for(500 * MS);
+        if is_lost {
+            world = play_in(world, &format!("partition {leader} from rest"));
+        }
+        call(&mut world, client, "SET k new\nREADONLY\nPING");
+        world = play_in(world, "sleep 5 s\nheal\nsleep 5 s");
+        assert_eq!(world.request(1, "GET k"), value);
+        assert_eq!(call(&mut world, client, "WAIT 2 500"), copies, "{nth}");
+    }
+}

@@ -11,6 +11,8 @@ use crate::reactor::net::Net;
 use crate::wire::decode::Value;
 use crate::wire::reply::encoded;
 
+use super::writes::known_term;
+
 /// Whether the WAIT of a client has no reply yet.
 pub(super) fn is_pending(node: &Node, ticket: &Ticket) -> bool {
     let wait = node.clients.get(ticket.conn).and_then(|it| it.pending.wait);
@@ -54,9 +56,17 @@ pub(super) fn deliver(cx: &mut Cx<'_, Node>, ticket: &Ticket, copies: Copies) {
     let Some(wait) = take_pending(cx.app, &mut cx.net, ticket) else {
         return;
     };
+    let written = cx
+        .app
+        .clients
+        .get(wait.conn)
+        .and_then(|it| it.written.as_ref());
+    let changed = written.map(|it| it.changed_terms(|shard| known_term(cx.app, shard)));
     let client = cx.app.clients.get_mut(wait.conn);
     let written = client.and_then(|it| it.written.as_mut());
-    let copies = written.map_or(copies, |it| it.end_wait(copies));
+    let copies = written.map_or(copies, |it| {
+        it.end_wait(copies, changed.unwrap_or_default())
+    });
     let out = encoded(wait.format, |reply| copies.reply(reply));
     forward::deliver(cx, &wait, (Outcome::Executed, &out));
 }

@@ -44,7 +44,7 @@ pub fn note_borrowing(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) {
 }
 
 /// The latest term of a shard that this node knows of, with or without a replica.
-fn known_term(node: &Node, shard: u16) -> u64 {
+pub(super) fn known_term(node: &Node, shard: u16) -> u64 {
     let leaders = node.peers.iter().map(|it| &it.leaders.terms);
     let announced = leaders.flat_map(|it| it.range((shard, 0)..=(shard, NodeId::MAX)));
     announced.fold(node.engine.keyspace.term(shard), |latest, (_, &term)| {
