@@ -15,7 +15,8 @@ use crate::node::clients::held::Notice;
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::context::Context;
 use crate::node::peers::frames::{self, Response};
-use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION, UNLOGGED_VERSION};
+use crate::node::peers::unlogged::{self, UNLOGGED_VERSION};
+use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION};
 use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::store::sessions::session::{Found, NOTE};
 use crate::wire::reply::encoded;
@@ -181,7 +182,13 @@ pub(super) fn may_have_ended(node: &Node, shard: u16, id: RequestId) -> bool {
     let at_ms = node.engine.at_ms();
     let sessions = node.engine.keyspace.shard(shard).store().sessions();
     let has_moved = node.owners().layout().is_some_and(|it| it.is_recent(at_ms));
-    !has_moved || node.common_version() < UNLOGGED_VERSION || sessions.has_ended(id, at_ms)
+    !has_moved || !has_marks(node) || sessions.has_ended(id, at_ms)
+}
+
+/// Whether a repeated request without a reply or a mark is known not to have ended.
+pub(super) fn has_marks(node: &Node) -> bool {
+    let map = node.peers.as_ref().and_then(|it| it.map.as_ref());
+    map.is_some_and(|it| unlogged::are_marks_complete(it, node.engine.at_ms()))
 }
 
 /// Whether a later request of the present one's pipeline has a reply in a shard.

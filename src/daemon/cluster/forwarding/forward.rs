@@ -31,8 +31,8 @@ use crate::node::peers::frames::{
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
-use crate::node::peers::unlogged::UNLOGGED;
-use crate::node::peers::{ORDER_VERSION, SESSIONS_VERSION, UNLOGGED_VERSION};
+use crate::node::peers::unlogged::{UNLOGGED, UNLOGGED_VERSION};
+use crate::node::peers::{ORDER_VERSION, SESSIONS_VERSION};
 use crate::order;
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;

@@ -41,6 +41,7 @@ use crate::node::Node;
 use crate::node::catalog::{self, renewal};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Message;
+use crate::node::peers::unlogged;
 
 use crate::node::peers::{Peers, REPAIR_VERSION, frames};
 use crate::reactor::app::Cx;
@@ -146,7 +147,8 @@ fn propose_next_map(node: &mut Node, now: Nanos, map: &Map) {
     let version = common_version(peers, map.nodes.keys(), own_version);
     let next = match plan::with_zones(map, &peers.membership.zones) {
         _ if !moved.is_empty() => plan::locate(map, moved),
-        _ if version > map.version => plan::upgrade(map, version),
+        _ if version > map.version => plan::upgrade(map, version)
+            .map(|next| unlogged::with_upgrade_time(map, next, node.engine.at_ms())),
         with_zones => with_zones.or_else(|| next_step(node, now, map)),
     };
     if let Some(next) = next {

@@ -24,7 +24,6 @@ use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::Context;
 use crate::node::context::Flow;
 use crate::node::loans::Awaited;
-use crate::node::peers::UNLOGGED_VERSION;
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::messages::Message;
@@ -109,7 +108,7 @@ fn keep_answer(
 ) -> Option<Verdict> {
     let answers = &ctx.node.poll(token).expect("the poll is complete").replies;
     let is_complete = answers.iter().all(|it| it.first() >= Some(&NEW));
-    let has_marks = !ctx.request.acks_on_leader && ctx.node.common_version() >= UNLOGGED_VERSION;
+    let has_marks = !ctx.request.acks_on_leader && once::has_marks(ctx.node);
     let known = match answers.iter().max()?.split_first() {
         Some((&REPLIED, reply)) => reply.to_vec(),
         Some((&FORGOTTEN, _)) => reply::encoded(ctx.reply.format(), |it| it.error(once::FORGOTTEN)),

@@ -124,8 +124,6 @@ pub const SCRIPT_READS_VERSION: u32 = 14;
 pub const OUTCOMES_VERSION: u32 = 18;
 /// The first version whose followers confirm that they have applied an entry.
 pub const APPLIED_VERSION: u32 = 23;
-/// The first version whose leaders log which requests of a balancer have ended without a logged reply.
-pub const UNLOGGED_VERSION: u32 = 23;
 
 /// The error of commands on libraries of functions, while members of the cluster do not know any.
 pub const NO_FUNCTIONS: &str =
