@@ -111,8 +111,8 @@ pub fn unify(scope: &Scope, results: Vec<&mut Expr>) -> Result<()> {
                 _ => None,
             };
             let literal = local.unwrap_or(lit(text));
-            let exact = fractions::type_for(scope.schema(), &data_type, &literal);
-            *result = meant::attach(cast(literal, exact), &Meaning::Constant);
+            let exact = fractions::keep_in_literal(scope.schema(), literal, &data_type);
+            *result = meant::attach(exact, &Meaning::Constant);
         }
     }
     Ok(())
@@ -270,8 +270,8 @@ fn fit_aggregated(
     function: &AggregateUDF,
     arguments: &mut [Expr],
 ) -> Result<Option<Keys>> {
-    if let ("avg" | "median", [value]) = (function.name(), &mut *arguments) {
-        fractions::keep_in_average(scope.schema(), value);
+    if let ("avg", [value]) = (function.name(), &mut *arguments) {
+        fractions::refine_duration(scope.schema(), value);
     }
     let ("min" | "max", [value]) = (function.name(), &mut *arguments) else {
         return fit_arguments(scope, function, arguments).map(|()| None);

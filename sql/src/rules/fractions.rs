@@ -9,6 +9,7 @@ use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, cast};
 
 use super::scope::{constant, text_literal};
+use super::units;
 use crate::functions::intervals::INTERVAL;
 use crate::functions::postgres::SCALE;
 use crate::zone;
@@ -28,21 +29,24 @@ pub fn keep_in_bins(schema: &DFSchema, arguments: &mut [Expr]) {
     }
 }
 
-/// Gives a difference of times a unit for its average or a percentile.
-pub fn keep_in_average(schema: &DFSchema, value: &mut Expr) {
+/// Gives a difference of times microseconds, as its average or a percentile needs them.
+pub fn refine_duration(schema: &DFSchema, value: &mut Expr) {
     if let Ok(own @ DataType::Duration(_)) = value.get_type(schema) {
         refine(value, &own, TimeUnit::Microsecond);
     }
 }
 
-/// The type `own`, with a unit that also holds `other`.
-pub fn type_for(schema: &DFSchema, own: &DataType, other: &Expr) -> DataType {
-    finer_type(own, unit_of(schema, other)).unwrap_or_else(|| own.clone())
+/// Casts a literal to the type `own`, with a unit that holds it.
+pub fn keep_in_literal(schema: &DFSchema, literal: Expr, own: &DataType) -> Expr {
+    match finer_type(own, unit_of(schema, &literal)) {
+        Some(finer) => units::mark(cast(literal, finer), own),
+        None => cast(literal, own.clone()),
+    }
 }
 
 fn refine(value: &mut Expr, own: &DataType, needed: TimeUnit) {
     if let Some(finer) = finer_type(own, needed) {
-        *value = cast(std::mem::take(value), finer);
+        *value = units::like(cast(value.clone(), finer), value.clone());
     }
 }
 
@@ -71,6 +75,11 @@ fn unit_of(schema: &DFSchema, value: &Expr) -> TimeUnit {
     match value {
         Expr::Alias(alias) => unit_of(schema, &alias.expr),
         Expr::Negative(span) => unit_of(schema, span),
+        Expr::Case(case) => {
+            let results = case.when_then_expr.iter().map(|it| &it.1);
+            let units = results.chain(&case.else_expr).map(|it| unit_of(schema, it));
+            units.fold(TimeUnit::Second, Ord::max)
+        }
         // As in `n * INTERVAL '1 day'`.
         Expr::ScalarFunction(call)
             if call.func.inner().downcast_ref() == Some(&SCALE)

@@ -5,7 +5,7 @@
 //! - [`postponed`]: lets DataFusion plan operands of the wrong type at all.
 //! - [`scope`]: types, meanings and conversions of expressions. [`meant`]: meanings in views. [`written`]: cells.
 //! - [`operations`], [`comparisons`], [`calls`]: which operand is converted. [`steps`]: the same for steps of a plan.
-//! - [`times`]: dates and intervals. [`fractions`]: the units of times.
+//! - [`times`]: dates and intervals. [`fractions`]: finer units for times. [`units`]: the units of their casts.
 
 mod calls;
 mod comparisons;
@@ -16,6 +16,7 @@ pub mod postponed;
 mod scope;
 mod steps;
 mod times;
+pub mod units;
 mod written;
 
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 use marline_reader::meaning::Sorting;
 
 use super::scope::{Scope, text_literal};
-use super::{calls, comparisons, times};
+use super::{calls, comparisons, times, units};
 use crate::{errors, instants};
 
 /// Rewrites an expression whose operands are rewritten.
@@ -78,6 +78,7 @@ pub fn fit(scope: &mut Scope, mut expr: Expr) -> Result<Expr> {
         Expr::WindowFunction(call) => expr = calls::fit_window(scope, (**call).clone())?,
         _ => {}
     }
+    units::fit(scope, &mut expr)?;
     check(scope, &expr)?;
     Ok(expr)
 }

@@ -139,6 +139,11 @@ impl Scope {
         self.levels.last().expect("a step has begun")
     }
 
+    /// The inputs of the current step, and then those of the enclosing queries.
+    pub fn visible_inputs(&self) -> Vec<&LogicalPlan> {
+        self.levels.iter().rev().flat_map(|it| &it.inputs).collect()
+    }
+
     /// The columns of all inputs.
     pub fn schema(&self) -> &DFSchema {
         &self.level().schema

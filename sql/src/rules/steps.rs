@@ -14,7 +14,7 @@ use datafusion::optimizer::analyzer::type_coercion::coerce_union_schema;
 use marline_reader::meaning::Meaning;
 
 use super::scope::Scope;
-use super::{comparisons, times, written};
+use super::{comparisons, fractions, times, units, written};
 use crate::instants;
 use crate::text::scan::TextTable;
 
@@ -155,11 +155,29 @@ fn admit_values(scope: &mut Scope) -> Result<()> {
     Ok(())
 }
 
+/// Gives durations microseconds where another part of a union has got them for its fractions.
+fn admit_fractions(inputs: &mut [LogicalPlan]) -> Result<()> {
+    let refined: Vec<usize> = (0..inputs[0].schema().fields().len())
+        .filter(|at| inputs.iter().any(|it| units::is_refined_duration(it, *at)))
+        .collect();
+    for input in inputs {
+        let mut columns = written::all_columns(input);
+        for &at in &refined {
+            let (table, name) = columns[at].qualified_name();
+            fractions::refine_duration(input.schema(), &mut columns[at]);
+            columns[at] = columns[at].clone().alias_qualified(table, name);
+        }
+        *input = project(input.clone(), columns)?;
+    }
+    Ok(())
+}
+
 /// Converts the parts of a union, and gives it its final types.
 fn fit_union(scope: &mut Scope, union: &mut Union) -> Result<()> {
     admit_words(scope, union)?;
     admit_values(scope)?;
     admit_instants(scope)?;
+    admit_fractions(scope.inputs().0)?;
     let inputs = scope.inputs().0;
     // Where this fails, DataFusion may still find a type after its own conversions.
     if let Ok(common) =

@@ -7,6 +7,7 @@ use datafusion::common::Result;
 use datafusion::functions::expr_fn::round;
 use datafusion::functions_aggregate::array_agg::array_agg_udaf;
 use datafusion::functions_aggregate::count::count_udaf;
+use datafusion::functions_aggregate::expr_fn::first_value;
 use datafusion::functions_nested::expr_fn::{array_sort, array_to_string};
 use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::{AggregateUDF, Expr, WindowFunctionDefinition, cast, lit};
@@ -17,7 +18,7 @@ use super::{numbers, times};
 use crate::functions::intervals::Function;
 use crate::functions::postgres::{INTERPOLATE, SHARE_OF_SUM};
 use crate::functions::sum;
-use crate::rules::{fractions, text_literal};
+use crate::rules::{fractions, text_literal, units};
 
 /// Holds a sum of `bigint`.
 const WHOLE_NUMERIC: DataType = DataType::Decimal128(38, 0);
@@ -99,10 +100,13 @@ fn percentile(place: &Place, mut call: AggregateFunction) -> Result<Option<Expr>
         );
         *value = cast(micros, DataType::Duration(TimeUnit::Microsecond));
     }
-    fractions::keep_in_average(place.schema, value);
+    let model = first_value(value.clone(), Vec::new());
+    fractions::refine_duration(place.schema, value);
     let (own, mut share) = (place.data_type(value), share.clone());
     let is_duration = matches!(own, DataType::Duration(_));
     if is_duration {
+        // After this cast, the number counts the real unit instead of the nominal one.
+        *value = cast(value.clone(), own.clone());
         place.convert(value, &DataType::Int64)?;
     } else if !(own.is_integer()
         || own == DataType::Float64
@@ -121,7 +125,7 @@ fn percentile(place: &Place, mut call: AggregateFunction) -> Result<Option<Expr>
     call.func = array_agg_udaf();
     let result = INTERPOLATE.call([Expr::AggregateFunction(call), share]);
     Ok(Some(if is_duration {
-        cast(cast(round(vec![result]), DataType::Int64), own)
+        units::like(cast(cast(round(vec![result]), DataType::Int64), own), model)
     } else {
         result
     }))

@@ -36,10 +36,18 @@ pub fn to_text(place: &Place, value: &mut Expr) {
     }
 }
 
+/// Whether a cast reads a text with offsets as a `timestamptz`. By default, one to `TIMESTAMP` returns the time in UTC,
+/// as for any text: `placed::TIMESTAMP AT TIME ZONE 'UTC'` relies on that.
+fn reads_instant(place: &Place, to: &DataType) -> bool {
+    place.is_postgres() || !matches!(to, DataType::Timestamp(_, None))
+}
+
 /// Prepares a value for its conversion to a time or an interval.
 fn to_time(place: &Place, value: &mut Expr, to: &DataType) -> Result<()> {
     const OFFSET: &str = r"(:\d\d(\.\d+)?) ?(Z|[+-]\d[\d:]*)$";
-    place.as_instant(value);
+    if reads_instant(place, to) {
+        place.as_instant(value);
+    }
     let half_nanos = match to {
         DataType::Timestamp(TimeUnit::Second, _) => 500_000_000,
         DataType::Timestamp(TimeUnit::Millisecond, _) => 500_000,
@@ -85,7 +93,9 @@ pub fn rewrite_try(place: &Place, mut cast: TryCast) -> Expr {
     match cast.field.data_type() {
         to if to.is_string() => to_text(place, value),
         DataType::Timestamp(_, None) | DataType::Date32 | DataType::Time64(_) => {
-            if let Some(instant) = place.instant_type(value) {
+            if let Some(instant) = place.instant_type(value)
+                && reads_instant(place, cast.field.data_type())
+            {
                 change(value, |it| try_cast(it, instant));
             }
             times::to_local(place, value);

@@ -3,7 +3,7 @@
 use datafusion::common::Result;
 use datafusion::logical_expr::Expr;
 
-use super::place::{Place, cast_to};
+use super::place::Place;
 use super::{json, numbers, times};
 
 /// Gives values that are compared, or are results of one expression, the common type that PostgreSQL would choose.
@@ -12,7 +12,7 @@ pub fn unify(place: &Place, mut values: Vec<&mut Expr>) -> Result<()> {
     if types.iter().any(|it| it.is_temporal()) {
         for (value, own) in values.iter_mut().zip(&mut types) {
             if let Some(instant) = place.instant_type(value) {
-                cast_to(value, &instant);
+                place.as_instant(value);
                 *own = instant;
             }
         }

@@ -74,6 +74,27 @@ FRACTIONS = [
     "SELECT id, count(*) OVER (ORDER BY placed RANGE INTERVAL '500 milliseconds' PRECEDING) FROM T",
     "SELECT avg(b.placed - a.placed) FROM T a, T b WHERE a.id = 0 AND b.id < 2",
 ]
+# T has two rows, which start at START and last 60 and 120 seconds. Each query has one result.
+START = 1767261600
+CASTS = {
+    "SELECT avg(ended - t)::BIGINT FROM T": 90,
+    "SELECT TRY_CAST(avg(ended - t) AS INT) FROM T": 90,
+    "SELECT max(ended - t)::BIGINT FROM T": 120,
+    "SELECT avg(ended - t)::VARCHAR FROM T": "0 days 0 hours 1 mins 30 secs",
+    "SELECT avg(ended + (n - 1) * INTERVAL '1 second' - t)::DOUBLE FROM T": 90.5,
+    "SELECT avg(ended + (n - 1) * INTERVAL '1 second' - t)::VARCHAR FROM T": "0 days 0 hours 1 mins 30.500000 secs",
+    "SELECT (avg(ended - t) OVER ())::BIGINT FROM T LIMIT 1": 90,
+    "SELECT (SELECT avg(ended - t) FROM T)::BIGINT": 90,
+    "SELECT (max(ended - t) - avg(ended - t))::BIGINT FROM T": 30,
+    "SELECT greatest(min(ended - t), avg(ended - t))::BIGINT FROM T": 90,
+    "SELECT mean::BIGINT FROM means": 90,
+    "SELECT min(d)::BIGINT FROM (SELECT max(ended - t) AS d FROM T UNION ALL SELECT mean FROM means)": 90,
+    "SELECT (t + mean)::BIGINT FROM T, means WHERE n = 1": START + 90,
+    "SELECT min(t + CASE WHEN n = 1 THEN INTERVAL '1 day' ELSE INTERVAL '2 days' END)::BIGINT FROM T": START + 86400,
+    "WITH w AS (SELECT t + INTERVAL '1 minute' / n AS u FROM T) SELECT min(u)::BIGINT FROM w": START + 30,
+    "SELECT min(t + INTERVAL '0.25 seconds')::DECIMAL(20, 2) FROM T": START + 0.25,
+    "SELECT min(t + INTERVAL '0.25 seconds')::TIMESTAMP(3)::BIGINT % 1000 FROM T": 250,
+}
 # Queries with one integer. If they leave the choice of rows open, it is a constant.
 BRANCHES = [
     "SELECT id FROM T",
@@ -165,6 +186,9 @@ def differences(clients, queries, zone, dialect):
         check(isinstance(expected, list), f"{query}: {expected}")
         for table in KEYS + FILES:
             text = re.sub(r"\b([TKP])\b", r"{\1}", query).format(T=table, K=keys, P=FILES[-1])
+            if dialect == "datafusion" and "json" in table:
+                # There a text that is cast to TIMESTAMP is in UTC.
+                text = re.sub(r"(placed|min\(placed\)( FROM \S+\))?)(?=::TIMESTAMP\b)", r"\1::TIMESTAMPTZ", text)
             if (found := result(marline, text, zone)) != expected:
                 yield f"{zone}, {dialect}: {text}\n    {found}\n    expected {expected}"
 
@@ -276,3 +300,19 @@ def whole_seconds_keep_their_type_and_their_form(tmp_path):
     with sql_cluster(tmp_path, 1, 1) as cluster:
         check_cases(cluster.nodes[0], tmp_path, [("whole.csv", "t,n\n2026-01-01T10:00:00Z,2\n", queries)])
         equal(ask(cluster.nodes[0], "SELECT avg(t - t) FROM 'whole.csv'")[0], [b"avg(t - t)"])
+
+
+@scenario(only_marline=True, seconds=120)
+def casts_of_computed_times_count_the_unit_of_their_columns(tmp_path):
+    rows = [{"n": n, "t": "2026-01-01T10:00:00Z", "ended": f"2026-01-01T10:0{n}:00Z"} for n in (1, 2)]
+    (tmp_path / "spans.json").write_text(json.dumps(rows))
+    (tmp_path / "spans.csv").write_text("n,t,ended\n" + "".join("{n},{t},{ended}\n".format(**it) for it in rows))
+    with sql_cluster(tmp_path, 1, 1, has_postgres=True) as cluster, connect(cluster.nodes[0]) as client:
+        client.execute("SET sql_dialect = datafusion")
+        for table, zone in [("'spans.csv'", "UTC"), ("'spans.json'", BERLIN)]:
+            client.execute(f"SET TIME ZONE '{zone}'")
+            client.execute(f"CREATE OR REPLACE VIEW means AS SELECT avg(ended - t) AS mean FROM {table}")
+            found = {it: client.execute(re.sub(r"\bT\b", table, it)).fetchone()[0] for it in CASTS}
+            equal(found, CASTS)
+        query = "SELECT t::TIMESTAMP AT TIME ZONE 'UTC', TRY_CAST(t AS TIMESTAMP) AS u FROM 'spans.json' LIMIT 1"
+        equal(result(client, query, BERLIN), [("2026-01-01 11:00:00+01:00", "2026-01-01 10:00:00")])
