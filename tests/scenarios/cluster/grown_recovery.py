@@ -369,7 +369,10 @@ def lost_keys_come_from_the_later_of_a_backup_and_a_replica_and_deleted_ones_sta
         for node in cluster.running():
             node.kill()
         kept = [it for it in cluster.nodes if it not in lost]
+        report(failed, tmp_path / "one")
         contains(recover_in_place(kept, reports, "--incomplete"), "are taken from earlier logs")
+        refusal = tool("import", "--lost-keys", tmp_path / "one", other.address, tmp_path / "first", code=1)
+        contains(refusal, "was not recovered with these reports")
         for node in kept:
             contains(node.call("CLUSTER", "ID", "DETAILS"), b"replaces")
         for backup, values in (("first", {b"second", b"third"}), ("third", {b"third"})):

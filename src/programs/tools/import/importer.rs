@@ -50,6 +50,9 @@ pub(in crate::tools) fn run(
     if !copying.force && !copying.keep_existing {
         guards::require_marline(&mut link)?;
     }
+    if let Some(lost) = &source.only_lost {
+        require_recovered(&mut link, lost.cluster)?;
+    }
     let catalog = CatalogImport::begin(&mut link, &source.catalog, import.has_catalog)?;
     let has_keys = copy(&source, link, copying, "imported", &bar)?;
     let has_catalog =
@@ -67,6 +70,24 @@ fn lost_keys(reports: &Path, import: &Import) -> Result<LostKeys, String> {
         &open_keyrings(&import.keyrings)?,
     )?;
     LostKeys::of(&Plan::of(reports)?)
+}
+
+/// Checks that the target is this cluster, or has replaced it. By other reports, intact shards would count as lost.
+fn require_recovered(link: &mut Link<'_>, cluster: u64) -> Result<(), Failure> {
+    let id = format!("{cluster:016x}");
+    let details = link.call(0, &[b"CLUSTER", b"ID", b"DETAILS"])?;
+    let mut facts = details
+        .text()
+        .unwrap_or_default()
+        .lines()
+        .filter_map(|it| it.split_once(' '));
+    if facts.any(|(name, value)| matches!(name, "id" | "replaces") && value == id) {
+        return Ok(());
+    }
+    Err(Failure::error(format!(
+        "the target was not recovered with these reports, whose plan creates the cluster {id}; nothing was changed. \
+         Concatenate all reports that marline recover --apply has used into one file"
+    )))
 }
 
 /// Writes the keys of a source, and prints a summary that begins with `verb`. Returns whether nothing was left out.

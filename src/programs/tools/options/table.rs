@@ -50,7 +50,7 @@ const OPTIONS: &[Row] = &[
     ("import export", "",  "verify",        "",        "compare the target with the source at the end"),
     ("import export", "",  "replace",       "",        "delete the keys and function libraries that the source does not have"),
     ("import",        "",  "no-overwrite",  "",        "keep the values of existing keys"),
-    ("import",        "",  "lost-keys",     "REPORTS", "import only the keys that the recovery in place with these reports has lost"),
+    ("import",        "",  "lost-keys",     "REPORTS", "import only the keys that a recovery in place has lost; one file with all its reports"),
     ("import export", "",  "incomplete",    "",        "copy what one member of a lost cluster has, or the base of an append-only file"),
     ("import export", "",  "force",         "",        "skip the checks that protect the keys of the target against a wrong address"),
     ("import export", "",  "allow-loss",    "",        "only warn about evicted or lost keys, lost indexes, or a failover of Redis"),

@@ -10,6 +10,8 @@ use crate::directory::relocation::Relocation;
 
 /// The keys of the lost shards, and those that have moved into a shard after the end of its log.
 pub struct LostKeys {
+    /// The id of the cluster that the plan creates.
+    pub cluster: u64,
     layout: Arc<Layout>,
     lost_shards: Vec<u16>,
     relocation: Option<Relocation>,
@@ -22,6 +24,7 @@ impl LostKeys {
     /// A ledger of its reports is malformed.
     pub fn of(plan: &Plan) -> Result<LostKeys, String> {
         Ok(LostKeys {
+            cluster: plan.map.cluster,
             layout: plan.layout()?,
             lost_shards: plan.lost_shards(),
             relocation: plan.relocation()?,

@@ -195,7 +195,8 @@ pub fn read(
     name: &str,
     keyrings: &[Arc<Keyring>],
 ) -> Result<Vec<Report>, String> {
-    const KEYS: &str = "all nodes and the plan need --backup-keys with one common keyring";
+    const KEYS: &str = "all nodes and the plan need --backup-keys with one common keyring, and an import needs \
+                        it as --encryption-keys";
     let (mut reports, mut at) = (Vec::new(), 0);
     loop {
         let (mut reader, title) =
