@@ -28,7 +28,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::catalog::standby;
+use crate::catalog::{standby, standby_mark};
 use crate::command::encode;
 use crate::command::id::CommandId;
 use crate::command::ranges::SHARDS_MAX;
@@ -223,7 +223,10 @@ fn moved_members(peers: &Peers, map: &Map) -> Vec<(NodeId, Address)> {
 fn propose(node: &mut Node, map: &Map, next: &Map) {
     let change = difference(map, next);
     // The service of a standby reports every few seconds.
-    let level = match change.strip_prefix("setting ") == Some(standby::RECORD) {
+    let is_report = |name: &str| {
+        name == standby::RECORD || name.starts_with(standby_mark::PREFIX) && !name.contains(' ')
+    };
+    let level = match change.strip_prefix("setting ").is_some_and(is_report) {
         true => log::Level::Debug,
         false => log::Level::Info,
     };
