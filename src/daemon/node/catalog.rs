@@ -69,7 +69,7 @@ pub fn changed(
         match words.as_slice() {
             [_, expected, next] => standby::replace(&mut catalog.settings, expected, next)?,
             [_, id, expected, next] => {
-                standby_mark::raise(&mut catalog.settings, id, expected, next)?
+                standby_mark::raise(&mut catalog.settings, id, expected, next)?;
             }
             _ => return Err("ERR syntax error".to_owned()),
         }

@@ -72,7 +72,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, wanted: Wanted) -> Flow {
     };
     if ctx.node.peers.is_none() {
         (ctx.net).call_later(Duration::ZERO, move |cx| {
-            poll_own_sync(cx, wait, now, PAUSE_FIRST)
+            poll_own_sync(cx, wait, now, PAUSE_FIRST);
         });
     } else {
         let owners = ctx.node.owners().clone();
@@ -106,7 +106,7 @@ fn ask_leaders(node: &mut Node, net: &mut Net<'_, Node>, mut wait: ShardWait) {
     };
     let limit = Duration::from_nanos(wait.until - net.now() + LATE_NANOS_MAX);
     let timer = net.call_later(limit, move |cx| {
-        deliver(cx, &wait.ticket, wait.wanted.none())
+        deliver(cx, &wait.ticket, wait.wanted.none());
     });
     if let Some(earlier) = written.timer.replace(timer) {
         net.cancel(earlier);

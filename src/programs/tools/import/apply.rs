@@ -410,7 +410,7 @@ impl<'o> Applier<'o> {
                 match self.repair.inherited(db, args) {
                     Some(reason) => self.drop_command(db, args, reason)?,
                     None if self.needs_copy(args, &reply) => {
-                        self.drop_command(db, args, Reason::Module)?
+                        self.drop_command(db, args, Reason::Module)?;
                     }
                     None => self.count(args, &reply)?,
                 }
