@@ -25,7 +25,7 @@ use crate::instants::{self, TimeTexts};
 use crate::keys::TABLES;
 use crate::misfit::{self, Tables};
 use crate::request::Request;
-use crate::rules::{self, postponed, units};
+use crate::rules::{self, postponed, recursion::Mismatch, units};
 use crate::session::Session;
 use crate::sift;
 use crate::statement::split_word;
@@ -361,18 +361,37 @@ async fn to_rows(context: &SessionContext, statement: Statement) -> Result<(Data
     let typing = typing_of(context);
     let mut found = TimeTexts::default();
     if !typing.has_one_zone() {
-        return plan_once(context, statement, &mut found).await;
+        return plan_widened(context, statement, &mut found).await;
     }
-    let first = plan_once(context, statement.clone(), &mut found).await;
+    let first = plan_widened(context, statement.clone(), &mut found).await;
     if found.is_empty() {
         return first;
     }
     typing.take_notices();
     *typing.time_texts() = found;
-    let second = plan_once(context, statement, &mut TimeTexts::default()).await;
+    let second = plan_widened(context, statement, &mut TimeTexts::default()).await;
     *typing.time_texts() = TimeTexts::default();
     // An alias may hide such a text in `GROUP BY`, whose expressions then differ from those of `SELECT`.
     second.or(first)
+}
+
+/// Repeats [`plan_once`] for each column of a recursive query that needs microseconds.
+async fn plan_widened(
+    context: &SessionContext,
+    mut statement: Statement,
+    found: &mut TimeTexts,
+) -> Result<(DataFrame, Traits)> {
+    let mut widened = Vec::new();
+    loop {
+        let planned = plan_once(context, statement.clone(), found).await;
+        match planned.as_ref().err().and_then(Mismatch::of) {
+            Some(mut column) if !widened.contains(&column) => {
+                column.widen(&mut statement);
+                widened.push(column);
+            }
+            _ => return planned,
+        }
+    }
 }
 
 /// One pass of [`to_rows`]. `found` receives the [texts with times](instants).

@@ -27,6 +27,7 @@ use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
 use crate::node;
 use crate::request::Request;
+use crate::rules::recursion::Widener;
 use crate::shards::{Local, Scans};
 use crate::shares;
 use crate::text::scan;
@@ -335,6 +336,7 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
     }
     SessionStateBuilder::new()
         .with_default_features()
+        .with_relation_planners(vec![Arc::new(Widener)])
         .with_config(config)
         .with_optimizer_rules(casts::optimizer_rules())
         .with_physical_optimizer_rule(Arc::new(CancellableJoins))

@@ -44,14 +44,15 @@ pub fn keep_in_literal(schema: &DFSchema, literal: Expr, own: &DataType) -> Expr
     }
 }
 
-fn refine(value: &mut Expr, own: &DataType, needed: TimeUnit) {
+/// Gives a value of the type `own` microseconds, if its unit is coarser than `needed`.
+pub fn refine(value: &mut Expr, own: &DataType, needed: TimeUnit) {
     if let Some(finer) = finer_type(own, needed) {
         *value = units::like(cast(value.clone(), finer), value.clone());
     }
 }
 
 /// The type with microseconds, if its unit is coarser than `needed`. Nanoseconds would end in the year 2262.
-fn finer_type(own: &DataType, needed: TimeUnit) -> Option<DataType> {
+pub fn finer_type(own: &DataType, needed: TimeUnit) -> Option<DataType> {
     let finest = TimeUnit::Microsecond;
     match own {
         DataType::Timestamp(unit, zone) if *unit < needed.min(finest) => {

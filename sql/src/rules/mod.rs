@@ -6,6 +6,7 @@
 //! - [`scope`]: types, meanings and conversions of expressions. [`meant`]: meanings in views. [`written`]: cells.
 //! - [`operations`], [`comparisons`], [`calls`]: which operand is converted. [`steps`]: the same for steps of a plan.
 //! - [`times`]: dates and intervals. [`fractions`]: finer units for times. [`units`]: the units of their casts.
+//!   [`recursion`]: both in recursive queries.
 
 mod calls;
 mod comparisons;
@@ -13,6 +14,7 @@ pub mod fractions;
 pub mod meant;
 mod operations;
 pub mod postponed;
+pub mod recursion;
 mod scope;
 mod steps;
 mod times;
@@ -52,6 +54,7 @@ pub fn apply(
 }
 
 fn rewrite_plan(scope: &mut Scope, plan: LogicalPlan) -> Result<(LogicalPlan, Vec<Meaning>)> {
+    let plan = plan.transform_up(recursion::inherit_units)?.data;
     let plan = plan.transform_up(|step| rewrite_step(scope, step).map(Transformed::yes))?;
     Ok((
         plan.data,

@@ -14,7 +14,7 @@ use datafusion::optimizer::analyzer::type_coercion::coerce_union_schema;
 use marline_reader::meaning::Meaning;
 
 use super::scope::Scope;
-use super::{comparisons, fractions, times, units, written};
+use super::{comparisons, fractions, recursion, times, units, written};
 use crate::instants;
 use crate::text::scan::TextTable;
 
@@ -37,6 +37,7 @@ pub fn fit(scope: &mut Scope, mut step: LogicalPlan) -> Result<LogicalPlan> {
         }
         LogicalPlan::Union(union) => fit_union(scope, union)?,
         LogicalPlan::RecursiveQuery(query) => {
+            recursion::check_units(query)?;
             let [first, later] = [&query.static_term, &query.recursive_term].map(|it| it.schema());
             let differs = |&(at, field): &(usize, &FieldRef)| {
                 let (own, next) = (field.data_type(), later.field(at).data_type());
@@ -318,7 +319,8 @@ fn split_window(step: LogicalPlan) -> Result<LogicalPlan> {
         .try_fold(LogicalPlan::clone(&window.input), add)
 }
 
-fn project(step: LogicalPlan, columns: Vec<Expr>) -> Result<LogicalPlan> {
+/// A step that returns these expressions over the columns of `step`.
+pub fn project(step: LogicalPlan, columns: Vec<Expr>) -> Result<LogicalPlan> {
     match columns == written::all_columns(&step) {
         true => Ok(step),
         false => Projection::try_new(columns, Arc::new(step)).map(LogicalPlan::Projection),

@@ -195,7 +195,7 @@ fn common(all: impl Iterator<Item = (Option<DataType>, Option<DataType>)>) -> Op
 }
 
 /// The nominal type of the column `at` of a step. `outer` has the inputs of the enclosing queries.
-fn of_column(step: &LogicalPlan, at: usize, outer: &[&LogicalPlan]) -> Option<DataType> {
+pub fn of_column(step: &LogicalPlan, at: usize, outer: &[&LogicalPlan]) -> Option<DataType> {
     let inputs = [step.inputs().as_slice(), outer].concat();
     let later = step.schema().fields().len() - at - 1;
     let column = Expr::Column(step.schema().qualified_field(at).into());

@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use crate::dialects::Dialect;
+use crate::rules::recursion;
 use crate::syntax::{tree, walk};
 
 /// What the operand of such an operator is.
@@ -101,7 +102,7 @@ impl VisitorMut for Marker {
             .filter(|it| it.recursive && is_postgres);
         for table in recursive.flat_map(|it| &mut it.cte_tables) {
             if let SetExpr::SetOperation { left, .. } = &mut *table.query.body
-                && let SetExpr::Select(first) = &mut **left
+                && let Some(first) = recursion::own_select(left)
             {
                 values(first).for_each(|it| Mark::Recursive.add(it));
             }

@@ -316,3 +316,34 @@ def casts_of_computed_times_count_the_unit_of_their_columns(tmp_path):
             equal(found, CASTS)
         query = "SELECT t::TIMESTAMP AT TIME ZONE 'UTC', TRY_CAST(t AS TIMESTAMP) AS u FROM 'spans.json' LIMIT 1"
         equal(result(client, query, BERLIN), [("2026-01-01 11:00:00+01:00", "2026-01-01 10:00:00")])
+
+
+@scenario(only_marline=True, seconds=120)
+def a_recursive_query_keeps_the_fractions_of_detected_times(tmp_path):
+    (tmp_path / "seconds.csv").write_text("n,t,u\n1,2026-01-01 10:00:00,2026-01-01 10:01:00\n")
+    (tmp_path / "millis.csv").write_text("n,t,u\n1,2026-01-01 10:00:00.125,2026-01-01 10:01:00.125\n")
+    later = "t + INTERVAL '1 minute' / n"
+    # The first part, t and u in the second part, and the seconds that two rounds add to t.
+    cases = [
+        ("n, t, u FROM T", f"{later}, u", 90),
+        ("* FROM T", f"{later} AS later, t", 90),
+        ("n, t, u FROM T", "t + CASE WHEN n = 1 THEN INTERVAL '1 minute' ELSE INTERVAL '0.5 seconds' END, u", 60.5),
+        ("* FROM T", "t - INTERVAL '1 millisecond' / n, u", -0.0015),
+        (f"n, {later}, u FROM T", "u AS later, u", 60),
+        ("n, t, avg(u - t) FROM T GROUP BY n, t", "t + u, u", 120),
+        ("n, t, 0.5 FROM T", f"{later}, u / 2", 90),
+    ]
+    form = "WITH RECURSIVE r(n, t, u) AS (SELECT {} UNION ALL SELECT n + 1, {} FROM r WHERE n < 3) SELECT {} FROM r"
+    form += " WHERE n = 3"
+    with sql_cluster(tmp_path, 1, 1, has_postgres=True) as cluster, connect(cluster.nodes[0]) as client:
+        found, expected = {}, {}
+        for dialect in ["postgresql", "datafusion"]:
+            client.execute(f"SET sql_dialect = {dialect}")
+            for table, fraction in [("'seconds.csv'", 0), ("'millis.csv'", 0.125)]:
+                for first, second, seconds in cases:
+                    query = re.sub(r"\bT\b", table, form.format(first, second, "t"))
+                    time = dt.datetime(2026, 1, 1, 10) + dt.timedelta(seconds=fraction + seconds)
+                    found[dialect, query], expected[dialect, query] = result(client, query, "UTC"), [(str(time),)]
+        equal({case: rows for case, rows in found.items() if rows != expected[case]}, {})
+        query = form.format("n, t, 0 FROM 'seconds.csv'", f"{later}, t::BIGINT", "t::BIGINT, u")
+        equal(client.execute(query).fetchall(), [(START + 90, START + 60)])
