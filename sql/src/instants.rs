@@ -13,7 +13,7 @@ use marline_reader::kind::Kind;
 use marline_reader::reading::Reading;
 use marline_reader::values::Precision;
 
-use crate::rules::units;
+use crate::nominal;
 use crate::text::conversion::Conversion;
 use crate::zone;
 
@@ -55,7 +55,7 @@ pub fn value_of_text(zone: &str, text: Expr, reading: &Reading) -> Expr {
     // The query may add a local time, as in `coalesce(placed, '2026-01-01 10:00')`.
     reading.default_zone.get_or_insert_with(|| zone.to_owned());
     let instant = from_utc(zone, Conversion::Value.call(text, &reading), unit);
-    units::mark(instant, &DataType::Timestamp(nominal, None))
+    nominal::mark(instant, &DataType::Timestamp(nominal, None))
 }
 
 /// The `timestamptz` for a time in UTC. A single cast would read that in the zone.

@@ -36,6 +36,7 @@ mod laterals;
 mod limits;
 mod misfit;
 mod node;
+mod nominal;
 mod orders;
 mod output;
 mod parquet;

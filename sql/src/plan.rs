@@ -24,8 +24,9 @@ use crate::functions::tag;
 use crate::instants::{self, TimeTexts};
 use crate::keys::TABLES;
 use crate::misfit::{self, Tables};
+use crate::nominal;
 use crate::request::Request;
-use crate::rules::{self, postponed, recursion::Mismatch, units};
+use crate::rules::{self, postponed, recursion::Mismatch};
 use crate::session::Session;
 use crate::sift;
 use crate::statement::split_word;
@@ -332,7 +333,7 @@ fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> R
             value = instants::from_utc(&typing.zone, value, *unit);
             // Only the time of a stream is an instant that is neither declared nor detected.
             if own.is_none() && !table.detection.notes.contains_key(field.name()) {
-                value = units::mark(value, field.data_type());
+                value = nominal::mark(value, field.data_type());
             }
         } else if !zone::is_utc(&typing.zone) {
             let nested = zone::replace(field.data_type(), &|_| Some(typing.zone.as_str().into()));

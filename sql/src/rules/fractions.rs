@@ -9,9 +9,9 @@ use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, cast};
 
 use super::scope::{constant, text_literal};
-use super::units;
 use crate::functions::intervals::INTERVAL;
 use crate::functions::postgres::SCALE;
+use crate::nominal;
 use crate::zone;
 
 /// Gives a time a unit that also holds `other`, which is an interval or a time.
@@ -39,7 +39,7 @@ pub fn refine_duration(schema: &DFSchema, value: &mut Expr) {
 /// Casts a literal to the type `own`, with a unit that holds it.
 pub fn keep_in_literal(schema: &DFSchema, literal: Expr, own: &DataType) -> Expr {
     match finer_type(own, unit_of(schema, &literal)) {
-        Some(finer) => units::mark(cast(literal, finer), own),
+        Some(finer) => nominal::mark(cast(literal, finer), own),
         None => cast(literal, own.clone()),
     }
 }
@@ -47,7 +47,7 @@ pub fn keep_in_literal(schema: &DFSchema, literal: Expr, own: &DataType) -> Expr
 /// Gives a value of the type `own` microseconds, if its unit is coarser than `needed`.
 pub fn refine(value: &mut Expr, own: &DataType, needed: TimeUnit) {
     if let Some(finer) = finer_type(own, needed) {
-        *value = units::like(cast(value.clone(), finer), value.clone());
+        *value = nominal::like(cast(value.clone(), finer), value.clone());
     }
 }
 

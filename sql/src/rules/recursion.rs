@@ -19,6 +19,7 @@ use datafusion::sql::sqlparser::{dialect::GenericDialect, parser::Parser};
 use regex::Regex;
 
 use super::{all_columns, fractions, steps, units};
+use crate::nominal;
 use crate::syntax::{tree, walk};
 
 /// The alias of such a subquery, before the index of the column.
@@ -169,7 +170,7 @@ pub fn inherit_units(step: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         for (at, column) in columns.iter_mut().enumerate() {
             if let Some(nominal) = units::of_column(&query.static_term, at, &[]) {
                 let (table, name) = column.qualified_name();
-                *column = units::mark(column.clone(), &nominal).alias_qualified(table, name);
+                *column = nominal::mark(column.clone(), &nominal).alias_qualified(table, name);
             }
         }
         steps::project(step, columns).map(Transformed::yes)

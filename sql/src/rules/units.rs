@@ -5,32 +5,20 @@
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::common::{DFSchema, Result};
 use datafusion::functions::expr_fn::replace;
-use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{
-    Cast, ColumnarValue, Distinct, Expr, ExprSchemable, LogicalPlan, Operator, ScalarFunctionArgs,
-    ScalarUDF, ScalarUDFImpl, Signature, TryCast, Volatility, cast, lit,
+    Cast, Distinct, Expr, ExprSchemable, LogicalPlan, Operator, TryCast, cast, lit,
 };
 
 use super::fractions;
 use super::scope::{Scope, text_literal};
 use crate::functions::postgres::SHIFT;
+use crate::nominal::NOMINAL;
 
 const MICROS: DataType = DataType::Duration(TimeUnit::Microsecond);
-const NOMINAL: &str = "nominal";
-
-/// An expression with the value and the name of `value`, and the nominal type of `model`, which is never computed.
-pub fn like(value: Expr, model: Expr) -> Expr {
-    ScalarUDF::from(Nominal(Signature::any(2, Volatility::Immutable))).call(vec![value, model])
-}
-
-/// As [`like`], for a known type.
-pub fn mark(value: Expr, nominal: &DataType) -> Expr {
-    like(value, cast(lit(ScalarValue::Null), nominal.clone()))
-}
 
 /// Lets an operation that converts times to numbers or texts use their nominal types.
 pub fn fit(scope: &Scope, expr: &mut Expr) -> Result<()> {
@@ -226,34 +214,4 @@ pub fn of_column(step: &LogicalPlan, at: usize, outer: &[&LogicalPlan]) -> Optio
         _ => return of_column(step.inputs().first()?, at, outer),
     };
     nominal(expr, &inputs)
-}
-
-/// The mark. The optimizer removes it.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct Nominal(Signature);
-
-impl ScalarUDFImpl for Nominal {
-    fn name(&self) -> &str {
-        NOMINAL
-    }
-
-    fn schema_name(&self, args: &[Expr]) -> Result<String> {
-        Ok(args[0].schema_name().to_string())
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.0
-    }
-
-    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        Ok(types[0].clone())
-    }
-
-    fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
-        Ok(ExprSimplifyResult::Simplified(args.remove(0)))
-    }
-
-    fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        Ok(call.args.remove(0))
-    }
 }

@@ -18,7 +18,8 @@ use super::{numbers, times};
 use crate::functions::intervals::Function;
 use crate::functions::postgres::{INTERPOLATE, SHARE_OF_SUM};
 use crate::functions::sum;
-use crate::rules::{fractions, text_literal, units};
+use crate::nominal;
+use crate::rules::{fractions, text_literal};
 
 /// Holds a sum of `bigint`.
 const WHOLE_NUMERIC: DataType = DataType::Decimal128(38, 0);
@@ -125,7 +126,7 @@ fn percentile(place: &Place, mut call: AggregateFunction) -> Result<Option<Expr>
     call.func = array_agg_udaf();
     let result = INTERPOLATE.call([Expr::AggregateFunction(call), share]);
     Ok(Some(if is_duration {
-        units::like(cast(cast(round(vec![result]), DataType::Int64), own), model)
+        nominal::like(cast(cast(round(vec![result]), DataType::Int64), own), model)
     } else {
         result
     }))

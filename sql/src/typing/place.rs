@@ -10,7 +10,8 @@ use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
 
 use crate::dialects::Dialect;
 use crate::instants::TimeTexts;
-use crate::rules::{postponed, units};
+use crate::nominal;
+use crate::rules::postponed;
 use crate::zone;
 
 /// The dialect and the time zone of a query, and its notices.
@@ -111,7 +112,7 @@ impl Place<'_> {
     /// Converts an operand of an operation on times, if it is a text with offsets.
     pub fn as_instant(&self, expr: &mut Expr) {
         if let Some(instant) = self.instant_type(expr) {
-            change(expr, |it| units::like(cast(it.clone(), instant), it));
+            change(expr, |it| nominal::like(cast(it.clone(), instant), it));
         }
     }
 

@@ -20,7 +20,8 @@ use super::place::{Place, cast_to, change};
 use crate::functions::intervals::{self, Function, INTERVAL};
 use crate::functions::postgres::{FROM_ZONE, IN_ZONE, SCALE, SECONDS, SHIFT};
 use crate::functions::{series, templates};
-use crate::rules::{constant, fractions, text_literal, units};
+use crate::nominal;
+use crate::rules::{constant, fractions, text_literal};
 use crate::zone;
 
 fn has_zone(data_type: &DataType) -> bool {
@@ -223,7 +224,7 @@ fn at_zone(place: &Place, name: Expr, mut time: Expr) -> Result<Expr> {
     let there = cast(time.clone(), DataType::Timestamp(unit, Some(zone)));
     Ok(match own {
         DataType::Timestamp(TimeUnit::Microsecond, Some(_)) if !place.is_postgres() => {
-            to_local_time(vec![units::like(there, time)])
+            to_local_time(vec![nominal::like(there, time)])
         }
         DataType::Timestamp(_, Some(_)) => to_local_time(vec![there]),
         _ if place.typing.has_one_zone() => cast(
