@@ -18,7 +18,8 @@ use datafusion::sql::sqlparser::ast::{Query, Select, SetExpr, TableFactor, Visit
 use datafusion::sql::sqlparser::{dialect::GenericDialect, parser::Parser};
 use regex::Regex;
 
-use super::{all_columns, fractions, steps, units};
+use super::written::{all_columns, project};
+use super::{fractions, units};
 use crate::nominal;
 use crate::syntax::{tree, walk};
 
@@ -133,7 +134,7 @@ impl RelationPlanner for Widener {
             fractions::refine(column, part.schema().field(at).data_type(), Microsecond);
             *column = column.clone().alias_qualified(table, name);
         }
-        let planned = PlannedRelation::new(steps::project(part, columns)?, None);
+        let planned = PlannedRelation::new(project(part, columns)?, None);
         Ok(RelationPlanning::Planned(Box::new(planned)))
     }
 }
@@ -173,7 +174,7 @@ pub fn inherit_units(step: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
                 *column = nominal::mark(column.clone(), &nominal).alias_qualified(table, name);
             }
         }
-        steps::project(step, columns).map(Transformed::yes)
+        project(step, columns).map(Transformed::yes)
     });
     query.recursive_term = Arc::new(marked.data()?);
     Ok(Transformed::yes(LogicalPlan::RecursiveQuery(query)))

@@ -7,8 +7,8 @@ use datafusion::common::{Column, DFSchema, Result, TableReference, plan_err};
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::utils::{group_window_expr_by_sort_keys, grouping_set_to_exprlist};
 use datafusion::logical_expr::{
-    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, Operator, Projection, Union, Unnest,
-    Window, cast, ident, lit,
+    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, Operator, Union, Unnest, Window, cast,
+    ident, lit,
 };
 use datafusion::optimizer::analyzer::type_coercion::coerce_union_schema;
 use marline_reader::meaning::Meaning;
@@ -92,7 +92,7 @@ fn admit_words(scope: &mut Scope, union: &Union) -> Result<()> {
             }
         }
         let input = &mut scope.inputs().0[part];
-        *input = project(input.clone(), columns)?;
+        *input = written::project(input.clone(), columns)?;
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ fn admit_instants(scope: &mut Scope) -> Result<()> {
         };
         let columns = schema.iter().enumerate().map(column).collect();
         let input = &mut scope.inputs().0[part];
-        *input = project(input.clone(), columns)?;
+        *input = written::project(input.clone(), columns)?;
     }
     Ok(())
 }
@@ -151,7 +151,7 @@ fn admit_values(scope: &mut Scope) -> Result<()> {
                 };
             }
         }
-        *input = project(input.clone(), columns)?;
+        *input = written::project(input.clone(), columns)?;
     }
     Ok(())
 }
@@ -168,7 +168,7 @@ fn admit_fractions(inputs: &mut [LogicalPlan]) -> Result<()> {
             fractions::refine_duration(input.schema(), &mut columns[at]);
             columns[at] = columns[at].clone().alias_qualified(table, name);
         }
-        *input = project(input.clone(), columns)?;
+        *input = written::project(input.clone(), columns)?;
     }
     Ok(())
 }
@@ -296,7 +296,7 @@ pub fn finish(mut step: LogicalPlan, columns: Vec<Column>) -> Result<LogicalPlan
         .iter_mut()
         .filter(|it| **it == ident(internal))
         .for_each(|it| *it = lit(0).alias(internal));
-    project(step, columns)
+    written::project(step, columns)
 }
 
 /// Gives each call of a window a step of its own, if their keys are no longer the same.
@@ -317,12 +317,4 @@ fn split_window(step: LogicalPlan) -> Result<LogicalPlan> {
         .window_expr
         .iter()
         .try_fold(LogicalPlan::clone(&window.input), add)
-}
-
-/// A step that returns these expressions over the columns of `step`.
-pub fn project(step: LogicalPlan, columns: Vec<Expr>) -> Result<LogicalPlan> {
-    match columns == written::all_columns(&step) {
-        true => Ok(step),
-        false => Projection::try_new(columns, Arc::new(step)).map(LogicalPlan::Projection),
-    }
 }

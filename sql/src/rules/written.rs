@@ -221,3 +221,11 @@ fn convert_after(scan: &TableScan, at: usize) -> Option<LogicalPlan> {
         .build()
         .ok()
 }
+
+/// A step that returns these expressions over the columns of `step`.
+pub fn project(step: LogicalPlan, columns: Vec<Expr>) -> Result<LogicalPlan> {
+    match columns == all_columns(&step) {
+        true => Ok(step),
+        false => Projection::try_new(columns, Arc::new(step)).map(LogicalPlan::Projection),
+    }
+}
