@@ -1,4 +1,4 @@
-"""Cases for a cluster with several shards, within the limits that protocol.md states."""
+"""Cases for a cluster with several shards, within the limits that docs/reference/limits.md states."""
 
 from cases import Batch, Blocked, DistantCase, Notified
 from fields import DistantFieldCase

@@ -1,4 +1,4 @@
-//! The errors, disconnects and silences that protocol.md and docs/reference/balancer.md allow. Any other one on a
+//! The errors, disconnects and silences that docs/reference/guarantees.md and balancer.md allow. Any other one on a
 //! connection of [`World::open`] fails the run.
 //!
 //! | a client gets | allowed if |
