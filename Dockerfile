@@ -12,6 +12,7 @@ COPY tests/rust/Cargo.toml tests/rust/
 COPY tests/sim/devices tests/sim/devices
 COPY scripts/lib scripts/lib
 COPY scripts/optimise scripts/
+COPY sql/reader sql/reader
 COPY src src
 ARG MARLINE_COMMIT
 RUN case "$PGO" in \

@@ -24,7 +24,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 PATCHES = ROOT / "tests/sim/mutations"
 COPY = ROOT / "target/mutations"
-COPIED = ["Cargo.toml", "Cargo.lock", "scripts/lib/build.rs", "src", "tests"]
+COPIED = ["Cargo.toml", "Cargo.lock", "scripts/lib/build.rs", "sql/reader", "src", "tests"]
 VARIABLE = "MARLINE_MUTATION"
 # A mutation may cause an endless loop, which does not count as detected.
 RUN_SECONDS_MAX = 60
