@@ -27,6 +27,7 @@ NODES, NODES_MAX = 3, 64
 # On SIGTERM, a node waits up to 10 s for clients to read their replies.
 STOP_SECONDS = 20
 READY_SECONDS = 60
+ELECTION_SECONDS = 10
 # For catching up, and for moving replicas after a node has joined or before it leaves.
 MOVE_SECONDS = 600
 LOG_LINES = 5
@@ -261,6 +262,17 @@ class Cluster:
             if node.number == number:
                 return node
         raise Failure(f"there is no node {number}, only {', '.join(str(node.number) for node in self.nodes)}")
+
+    def leader(self):
+        """The node that leads shard 0. Waits for an election to end."""
+        self.check_exists()
+        found = []
+
+        def problem():
+            found[:] = [node for node in self.running() if any(line["shard"] == "0" for line in node.status().led())]
+            return None if len(found) == 1 else "shard 0 has no leader: scripts/cluster start starts the stopped nodes"
+        wait_while(problem, ELECTION_SECONDS, interval=0.1)
+        return found[0]
 
     def check_exists(self):
         if not self.members:
