@@ -44,6 +44,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const CLOSED: &str = "<closed>";
 /// The line of a transcript at which the server is killed and restarted.
 const KILLED: &str = "<kill -9, start>";
+/// The line of a transcript that stands for the whole reply to `HELLO 3`.
+const HELLO_REPLY: &str = "<the fields of HELLO>";
+/// The lines of that reply, separated by blanks.
+const HELLO_3: &str = "%7 $6 server $5 redis $7 version $5 8.8.0 $5 proto :3 $2 id :1 \
+    $4 mode $10 standalone $4 role $6 master $7 modules *3 \
+    %4 $4 name $6 ReJSON $3 ver :80800 $4 path $0  $4 args *0 \
+    %4 $4 name $2 bf $3 ver :80800 $4 path $0  $4 args *0 \
+    %4 $4 name $6 search $3 ver :80800 $4 path $0  $4 args *0";
 
 /// The server of one transcript.
 enum Server {
@@ -304,7 +312,10 @@ fn add_line(steps: &mut Vec<Step>, at: usize, line: &str) {
         let step = steps
             .last_mut()
             .expect("a transcript begins with a request");
-        return step.expected.push(line.to_owned());
+        return match line {
+            HELLO_REPLY => step.expected.extend(HELLO_3.split(' ').map(String::from)),
+            line => step.expected.push(line.to_owned()),
+        };
     };
     let mut sent = Vec::new();
     if let Some(text) = text {
@@ -415,6 +426,14 @@ fn transcripts_of_all_pages_match_the_server() {
     }
     assert!(failed.is_empty(), "\n{}", failed.join("\n"));
     assert!(count >= 50, "only {count} transcripts were found");
+}
+
+#[test]
+fn hello_2_returns_the_maps_of_hello_3_as_arrays() {
+    let reply = HELLO_3.replace("%7", "*14").replace("%4", "*8");
+    let lines = reply.replace(":3", ":2").replace(' ', "\n");
+    let page = format!("```marline\n> HELLO 2 SETNAME reader\n{lines}\n```");
+    assert_eq!(run(&transcripts(&page)[0]), Ok(()));
 }
 
 /// The constant beginnings of the error texts in a source file, without its tests.
