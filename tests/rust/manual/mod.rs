@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+mod chat;
 mod generated;
 mod length;
 mod links;
