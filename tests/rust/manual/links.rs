@@ -68,14 +68,15 @@ fn links_lead_to_existing_files_and_headings() {
 }
 
 #[test]
-fn every_page_is_listed_in_the_readme_or_the_command_index() {
+fn every_page_is_listed_in_the_index_or_the_command_index() {
     let mut listed = BTreeSet::new();
-    for index in ["README.md", "docs/commands.md"] {
+    for index in ["docs/README.md", "docs/commands.md"] {
         let text = document(index);
         listed.extend(links(&text).iter().filter_map(|link| follow(index, link)));
     }
     let mut pages = pages();
-    pages.retain(|it| it != "README.md" && !listed.contains(&path(it).canonicalize().unwrap()));
+    pages.retain(|it| !it.ends_with("README.md"));
+    pages.retain(|it| !listed.contains(&path(it).canonicalize().unwrap()));
     assert!(pages.is_empty(), "not listed: {pages:#?}");
 }
 
