@@ -3,12 +3,14 @@
 //! - `once`: one command from the arguments, with an exit code for scripts.
 //! - `script`: the lines of stdin, pipelined and in order.
 //! - `pipe`: stdin sent unchanged at full speed; replies are counted.
+//! - `escapes`: a warning for both, if a line has `\u`.
 //! - `scan`: lists the keys.
 //! - `shell`, `hints`, `history`, `state`: the interactive shell.
 //! - `sql`: queries of several lines, and their results as tables.
 //! - `cluster`: the state of a cluster as a table.
 
 pub(super) mod cluster;
+mod escapes;
 mod hints;
 mod history;
 pub(super) mod once;

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
+use super::escapes::UnicodeEscapes;
 use super::script;
 use crate::client::error::Cause;
 use crate::client::stream::Stream;
@@ -26,7 +27,7 @@ use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::options::Options;
-use crate::tools::output::{ErrorReplies, print, print_error, progress_bar};
+use crate::tools::output::{ErrorReplies, print, print_error, print_warning, progress_bar};
 use crate::tools::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool};
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
@@ -68,8 +69,9 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
     let sent = Arc::new(Sent::default());
     let marker: Vec<u8> = format!("{:032x}", fastrand::u128(..)).into_bytes();
     let (progress, text) = (Arc::clone(&sent), marker.clone());
+    let bar = tally.bar.clone();
     // Not joined: after a lost connection it can still be waiting for stdin.
-    thread::spawn(move || send(input, stream, &progress, text));
+    thread::spawn(move || send(input, stream, &progress, text, &bar));
     let timeout = options.timeout.unwrap_or(REPLY_TIMEOUT);
     let result = tally.receive(connection, &sent, &marker, timeout);
     tally.finish(result, &sent, options)
@@ -84,7 +86,8 @@ fn line_end(head: &[u8]) -> LineEnd {
 }
 
 /// The sending thread.
-fn send(input: File, mut stream: Stream, sent: &Sent, marker: Vec<u8>) {
+fn send(input: File, mut stream: Stream, sent: &Sent, marker: Vec<u8>, bar: &ProgressBar) {
+    let mut escapes = UnicodeEscapes::default();
     let mut input = lines_by(line_end, input);
     let mut buffer = vec![0; SEND_BUFFER_BYTES];
     loop {
@@ -94,6 +97,9 @@ fn send(input: File, mut stream: Stream, sent: &Sent, marker: Vec<u8>) {
             Ok(count) if stream.write_all(&buffer[..count]).is_err() => return,
             Ok(count) => {
                 sent.bytes.fetch_add(count as u64, Ordering::Relaxed);
+                if let Some(warning) = escapes.check(&buffer[..count]) {
+                    bar.suspend(|| print_warning(&warning));
+                }
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {
