@@ -3,6 +3,7 @@
 //! ```text
 //! marline [node] [options]     runs a node
 //! marline cli [options] …      sends commands to a node
+//! marline load FILE …          stores the rows of a CSV or JSON file as keys
 //! marline backup [options] …   fetches a backup of a node or cluster, or verifies one
 //! marline import [options] …   imports a backup, a data directory or a Redis dump
 //! marline export [options] …   writes an RDB file, or keeps another server up to date
@@ -83,6 +84,7 @@ fn main() {
         "standby" => tools::subcommands::run(Tool::Standby, rest),
         "unflush" => tools::subcommands::run(Tool::Unflush, rest),
         "keys" => tools::subcommands::run(Tool::Keys, rest),
+        "load" => tools::load::run(rest),
         "history" => tools::history::run(rest),
         "leave" => tools::subcommands::run(Tool::Leave, rest),
         "spread" => tools::subcommands::run(Tool::Spread, rest),

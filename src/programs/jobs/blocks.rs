@@ -2,10 +2,10 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use super::compression;
 use super::files::Decoding;
 use super::records::{RECORD_BYTES_MAX, Records};
 use crate::text;
+use crate::tools::compression;
 
 /// Passes blocks of at least one line or record, and about `split` bytes, to `pass` until that returns false.
 ///

@@ -25,7 +25,8 @@ use super::arguments::{self, Help};
 use super::lines::read_lines;
 use super::log_file::LogFile;
 use super::retry::RetryingClient;
-use super::{Failure, compression, host_name};
+use super::{Failure, host_name};
+use crate::tools::compression;
 
 /// How often a file without new lines, and the request to stop, are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -10,9 +10,9 @@ use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom}
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::compression::Compression;
 use super::records::Records;
 use crate::text::{self, Encoding, LINE_END_BYTES, LineEnd};
+use crate::tools::compression::Compression;
 
 /// Extensions of files that are neither cut nor decoded.
 const ARCHIVES: [&str; 8] = ["7z", "lz4", "parquet", "rar", "tar", "tgz", "xlsx", "zip"];
@@ -176,7 +176,7 @@ fn raw_compression(path: &Path) -> Option<Compression> {
 
 fn content<'f>(file: impl Read + 'f, compression: Option<Compression>) -> Box<dyn Read + 'f> {
     match compression {
-        Some(compression) => compression.decompress(file),
+        Some(compression) => Box::new(compression.decompress(file)),
         None => Box::new(file),
     }
 }

@@ -23,11 +23,11 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::compression::Compression;
 use super::copies;
 use super::lines::{LINE_BYTES_MAX, LINES_MAX, too_long};
 use super::rotation::{self, Candidate, Content, modified_ns};
 use crate::text::Encoding;
+use crate::tools::compression::Compression;
 
 /// How long nothing is added to a rotated file before the next one is read.
 const ROTATION_TIME: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@
 //! - `job`: names and states of jobs. `queue`: tasks and jobs as keys of a cluster, and `scripts` that change them.
 //!   `replies` reads what the cluster returns.
 //! - `input`: the inputs of tasks. `files` and the `blocks` of stdin are cut between lines or CSV `records`, after
-//!   their `compression` is undone. `source` writes the input of a task to its program.
+//!   they are decompressed. `source` writes the input of a task to its program.
 //! - `results`: the results of a job in the order of its tasks. `keys` stores them as keys.
 //! - `feed`: the lines of stdin, of connections, or of a `log_file` with its `rotation` and `copies`. `appender`
 //!   stores `lines` exactly once.
@@ -26,7 +26,6 @@ mod appender;
 mod arguments;
 mod blocks;
 mod buffering;
-mod compression;
 mod copies;
 mod entries;
 mod feed;

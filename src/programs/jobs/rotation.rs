@@ -17,8 +17,8 @@ use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use super::compression::{Compression, MAGIC_BYTES};
 use super::series::Series;
+use crate::tools::compression::{Compression, MAGIC_BYTES};
 
 /// Digits of a date. A shorter number before the extension may be that of a process.
 const DATE_DIGITS: usize = 8;
@@ -214,7 +214,7 @@ impl Content {
         if let Some(compression) = candidate.compression {
             let content = decompressed.insert(Decompressed {
                 path: candidate.path.clone(),
-                reader: compression.decompress(file.try_clone()?),
+                reader: Box::new(compression.decompress(file.try_clone()?)),
                 head: Vec::new(),
                 window: Vec::new(),
                 offset: 0,

@@ -4,6 +4,7 @@
 //!
 //! - `cli`: sends commands.
 //! - `import`: writes the keys of a dump, a backup, a data directory or a running server into a node or cluster.
+//! - [`load`]: stores the rows of a CSV or JSON file as documents or hashes.
 //! - `export`: writes keys into an RDB file, or keeps another server up to date.
 //! - `standby`: keeps a second cluster up to date without end, or promotes it.
 //! - [`backup`]: fetches a backup of a node or cluster into a file, or verifies one.
@@ -32,7 +33,7 @@
 //! - `prompt`: asks for a password.
 //! - `members`: queries the members of a cluster.
 //! - [`output`]: replies, errors and progress as text. [`files`]: temporary files, and files that are replaced.
-//! - `streams`: stdin and stdout in place of files.
+//! - `streams`: stdin and stdout in place of files. `compression`: compressed input.
 //! - [`offline`]: keyrings and verdicts, for the tools that read files.
 //!
 //! The tools speak RESP and work with any Redis; only `--json` and `HELP` require Marline. Deliberately different from
@@ -49,6 +50,7 @@ pub mod check;
 mod cli;
 pub mod client_options;
 mod command_line;
+pub(crate) mod compression;
 mod connection;
 pub mod demo;
 mod doctor;
@@ -59,6 +61,7 @@ pub mod history;
 mod import;
 mod keys;
 mod leave;
+pub mod load;
 mod members;
 pub mod offline;
 mod options;

@@ -10,12 +10,12 @@ use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 /// Bytes at the beginning of an input that determine its compression.
-pub(super) const MAGIC_BYTES: usize = 10;
+pub(crate) const MAGIC_BYTES: usize = 10;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// A compression format. An input may consist of several compressed parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Compression {
+pub(crate) enum Compression {
     Gzip,
     Bzip2,
     Xz,
@@ -24,7 +24,7 @@ pub(super) enum Compression {
 
 impl Compression {
     /// The format that the extension of a file indicates.
-    pub(super) fn of_name(path: &Path) -> Option<Compression> {
+    pub(crate) fn of_name(path: &Path) -> Option<Compression> {
         match path.extension()?.to_ascii_lowercase().to_str()? {
             "gz" => Some(Compression::Gzip),
             "bz2" => Some(Compression::Bzip2),
@@ -35,7 +35,7 @@ impl Compression {
     }
 
     /// The format of an input that begins with `head`.
-    pub(super) fn detect(head: &[u8]) -> Option<Compression> {
+    pub(crate) fn detect(head: &[u8]) -> Option<Compression> {
         match head {
             [0x1f, 0x8b, 8, ..] => Some(Compression::Gzip),
             [b'B', b'Z', b'h', b'1'..=b'9', block @ ..]
@@ -51,7 +51,7 @@ impl Compression {
         }
     }
 
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Compression::Gzip => "gzip",
             Compression::Bzip2 => "bzip2",
@@ -61,19 +61,19 @@ impl Compression {
     }
 
     /// The content of `source`. Its errors have the kind [`ErrorKind::InvalidData`].
-    pub(super) fn decompress<'s>(self, source: impl Read + 's) -> Box<dyn Read + 's> {
+    pub(crate) fn decompress<R: Read>(self, source: R) -> impl Read + use<R> {
         let source = BufReader::with_capacity(BUFFER_BYTES, source);
-        let decoder: Box<dyn Read> = match self {
-            Compression::Gzip => Box::new(MultiGzDecoder::new(source)),
-            Compression::Bzip2 => Box::new(MultiBzDecoder::new(source)),
-            Compression::Xz => Box::new(XzReader::new(source, true)),
-            Compression::Zstd => Box::new(ZstdFrames {
+        let decoder = match self {
+            Compression::Gzip => Decoder::Gzip(Box::new(MultiGzDecoder::new(source))),
+            Compression::Bzip2 => Decoder::Bzip2(Box::new(MultiBzDecoder::new(source))),
+            Compression::Xz => Decoder::Xz(Box::new(XzReader::new(source, true))),
+            Compression::Zstd => Decoder::Zstd(Box::new(ZstdFrames {
                 source,
                 frame: FrameDecoder::new(),
                 is_open: false,
-            }),
+            })),
         };
-        Box::new(Named(self, decoder))
+        Named(self, decoder)
     }
 }
 
@@ -82,7 +82,7 @@ impl Compression {
 ///
 /// # Errors
 /// The beginning cannot be read.
-pub(super) fn content<'s>(source: impl Read + 's) -> io::Result<Box<dyn Read + 's>> {
+pub(crate) fn content<'s>(source: impl Read + 's) -> io::Result<Box<dyn Read + 's>> {
     let (mut source, mut head) = (BufReader::new(source), Vec::new());
     source
         .by_ref()
@@ -93,9 +93,28 @@ pub(super) fn content<'s>(source: impl Read + 's) -> io::Result<Box<dyn Read + '
     head.extend_from_slice(source.buffer());
     let source = Cursor::new(head).chain(source.into_inner());
     Ok(match compression {
-        Some(compression) => compression.decompress(source),
+        Some(compression) => Box::new(compression.decompress(source)),
         None => Box::new(source),
     })
+}
+
+/// The decoder of any format. Unlike a trait object, it is `Send` whenever its source is.
+enum Decoder<R: BufRead> {
+    Gzip(Box<MultiGzDecoder<R>>),
+    Bzip2(Box<MultiBzDecoder<R>>),
+    Xz(Box<XzReader<R>>),
+    Zstd(Box<ZstdFrames<R>>),
+}
+
+impl<R: BufRead> Read for Decoder<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Decoder::Gzip(decoder) => decoder.read(out),
+            Decoder::Bzip2(decoder) => decoder.read(out),
+            Decoder::Xz(decoder) => decoder.read(out),
+            Decoder::Zstd(decoder) => decoder.read(out),
+        }
+    }
 }
 
 /// A decoder whose errors name its format.

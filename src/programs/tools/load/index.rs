@@ -1,0 +1,90 @@
+//! Creates the index of `--index`, unless it exists.
+
+use super::request::Request;
+use super::schema::{self, Schema};
+use crate::tools::failure::Failure;
+use crate::tools::transfer::link::Link;
+use crate::wire::decode::Value;
+
+/// The value after `name` in a list of names and values.
+fn field<'v>(list: &'v Value, name: &str) -> Option<&'v Value> {
+    let Value::Array(words) = list else {
+        return None;
+    };
+    let pair = words.chunks(2).find(|it| it[0].text() == Some(name))?;
+    pair.get(1)
+}
+
+/// The reply to `FT.INFO`; `None` if there is no such index.
+fn info(link: &mut Link<'_>, request: &Request, name: &str) -> Result<Option<Value>, Failure> {
+    match link.call(request.db, &[b"FT.INFO", name.as_bytes()])? {
+        Value::Error(text) if text.ends_with(b"Unknown index name") => Ok(None),
+        reply => link.checked("FT.INFO", reply).map(Some),
+    }
+}
+
+/// Whether the index exists.
+///
+/// # Errors
+/// It does, and would not have the keys of the request.
+pub(super) fn exists(link: &mut Link<'_>, request: &Request, name: &str) -> Result<bool, Failure> {
+    let Some(info) = info(link, request, name)? else {
+        return Ok(false);
+    };
+    let definition = field(&info, "index_definition");
+    let part = |name: &str| definition.and_then(|it| field(it, name));
+    let is_start = |prefix: &Value| {
+        prefix
+            .text()
+            .is_some_and(|it| request.prefix.starts_with(it))
+    };
+    let has_prefix =
+        matches!(part("prefixes"), Some(Value::Array(all)) if all.iter().any(is_start));
+    let has_type = part("key_type").and_then(Value::text) == Some(schema::on(request.key_type));
+    match has_prefix && has_type {
+        true => Ok(true),
+        false => Err(Failure::error(format!(
+            "the index {name} exists, for another prefix or type of keys: choose another name, or drop it with \
+             FT.DROPINDEX. Nothing was stored"
+        ))),
+    }
+}
+
+/// Creates an index that did not exist a moment ago.
+///
+/// # Errors
+/// The node rejects it.
+pub(super) fn create(link: &mut Link<'_>, db: u8, schema: &Schema) -> Result<(), Failure> {
+    let words: Vec<&[u8]> = schema.command.iter().map(String::as_bytes).collect();
+    match link.call(db, &words)? {
+        // The command was repeated after a failover.
+        Value::Error(text) if text.ends_with(b"Index already exists") => Ok(()),
+        reply => link.checked("FT.CREATE", reply).map(drop),
+    }
+}
+
+/// A warning if the index lacks keys, because their values do not fit its fields.
+///
+/// # Errors
+/// The cluster is unavailable.
+pub(super) fn failures(
+    link: &mut Link<'_>,
+    request: &Request,
+    name: &str,
+) -> Result<Option<String>, Failure> {
+    let info = info(link, request, name)?.unwrap_or(Value::Nil);
+    let errors = field(&info, "Index Errors").unwrap_or(&Value::Nil);
+    let text = |name: &str| {
+        field(errors, name)
+            .and_then(Value::text)
+            .unwrap_or_default()
+    };
+    Ok(match field(errors, "indexing failures") {
+        Some(Value::Int(count @ 1..)) => Some(format!(
+            "the values of {count} of its keys do not fit the index {name}, so no query finds them; {}: {}",
+            text("last indexing error key"),
+            text("last indexing error")
+        )),
+        _ => None,
+    })
+}

@@ -1,0 +1,222 @@
+//! The first pass over a file. It decides how the rows are stored, and finds a damaged file before anything is written.
+
+use std::io;
+use std::ops::ControlFlow;
+
+use marline_reader::json;
+use marline_reader::options::Format;
+use marline_reader::records::{Problem, Record};
+
+use super::columns::{self, Column, ColumnType, Evidence};
+use super::ids::{Defect, IdFilter, IdSource, Repeats};
+use super::outline::{JsonOutline, Outline, Texts};
+use super::request::Request;
+use super::source::Source;
+
+/// Names that a message lists.
+const LISTED_MAX: usize = 30;
+
+/// How the rows of a file are stored.
+pub(super) struct Plan {
+    pub(super) source: Source,
+    /// The number of rows, with the malformed ones.
+    pub(super) rows: u64,
+    pub(super) ids: IdSource,
+    /// The columns of CSV.
+    pub(super) columns: Vec<Column>,
+    /// The fields of the rows. For JSON, it is empty without `--index`.
+    pub(super) outline: Outline,
+    /// Remarks on the file as a whole.
+    pub(super) notes: Vec<String>,
+}
+
+/// What the rows have shown so far.
+struct Pass<'p> {
+    source: &'p Source,
+    ids: &'p IdSource,
+    rows: u64,
+    /// Whether a row has an id, and else the first one that lacks it.
+    has_ids: bool,
+    without_id: Option<String>,
+    /// Whether a row is not in the encoding of the first ones.
+    has_misfits: bool,
+    id: String,
+    filter: IdFilter,
+    evidence: Vec<Evidence>,
+    texts: Vec<Texts>,
+    outline: Option<JsonOutline>,
+}
+
+impl Pass<'_> {
+    fn add(&mut self, line: u64, record: Result<Record<'_>, Problem>) {
+        self.rows += 1;
+        let record = match record {
+            Ok(record) => record,
+            Err(problem) => {
+                self.has_misfits |= matches!(problem, Problem::Misfit(_));
+                return;
+            }
+        };
+        let id = (self.ids).read(&record, self.rows, &self.source.columns, &mut self.id);
+        match (id, &record) {
+            (Ok(()), _) => self.has_ids = true,
+            (Err(Defect::MissingId(_)), Record::Json(row)) if self.without_id.is_none() => {
+                self.without_id = Some((*row).to_owned());
+                return;
+            }
+            (Err(_), _) => return,
+        }
+        if !matches!(self.ids, IdSource::RowNumber) {
+            self.filter.add(&self.id);
+        }
+        match (record, &mut self.outline) {
+            (Record::Cells(text, cells), _) => {
+                let columns = self.evidence.iter_mut().zip(&mut self.texts);
+                for ((evidence, texts), cell) in columns.zip(cells) {
+                    evidence.add(&self.source.options, line, &text[cell.clone()]);
+                    texts.add(&text[cell.clone()]);
+                }
+            }
+            (Record::Json(row), Some(outline)) => outline.add(row),
+            _ => {}
+        }
+    }
+}
+
+impl Plan {
+    /// Reads all rows. Also returns the ids that may be repeated.
+    ///
+    /// # Errors
+    /// The file cannot be read to its end, or lacks a column of the request.
+    pub(super) fn make(source: Source, request: &Request) -> io::Result<(Plan, Repeats)> {
+        let id_positions = positions(&source, "--key", request.key.as_deref())?;
+        let text_positions = positions(&source, "--text", request.text.as_deref())?;
+        let ids = match (&request.key, source.format) {
+            (None, _) => IdSource::RowNumber,
+            (Some(_), Format::Csv) => IdSource::Columns(id_positions.clone()),
+            (Some(names), _) => IdSource::Fields(names.split(',').map(str::to_owned).collect()),
+        };
+        let mut pass = Pass {
+            source: &source,
+            ids: &ids,
+            rows: 0,
+            has_ids: false,
+            without_id: None,
+            has_misfits: false,
+            id: String::new(),
+            filter: IdFilter::new(),
+            evidence: source.columns.iter().map(|_| Evidence::default()).collect(),
+            texts: source.columns.iter().map(|_| Texts::default()).collect(),
+            outline: request.index.is_some().then(JsonOutline::default),
+        };
+        let totals = source.for_each_row(&mut |line, record| {
+            pass.add(line, record);
+            ControlFlow::Continue(())
+        })?;
+        if pass.has_misfits
+            && let Some(source) = source.with_other_encoding()?
+        {
+            return Plan::make(source, request);
+        }
+        if let (false, Some(row), Some(key)) = (pass.has_ids, &pass.without_id, &request.key) {
+            return Err(lacks_field(key, row));
+        }
+        let columns = columns::decide(&source, pass.evidence, &id_positions, &text_positions);
+        let json = pass.outline.unwrap_or_default();
+        let (rows, repeats) = (pass.rows, pass.filter.repeats);
+        let notes = notes(totals, &json, &repeats);
+        let outline = match source.format {
+            Format::Csv => outline_of(&columns, pass.texts),
+            _ => json.root,
+        };
+        let plan = Plan {
+            source,
+            rows,
+            ids,
+            columns,
+            outline,
+            notes,
+        };
+        Ok((plan, repeats))
+    }
+}
+
+fn notes(totals: Option<u64>, outline: &JsonOutline, repeats: &Repeats) -> Vec<String> {
+    let mut notes = Vec::new();
+    if let Some(line) = totals {
+        notes.push(format!(
+            "line {line} has totals, and ends the rows; --totals keep stores it"
+        ));
+    }
+    if outline.is_incomplete() {
+        notes.push("the rows have more fields than an index: it gets the first ones".to_owned());
+    }
+    if repeats.is_incomplete {
+        notes
+            .push("too many ids to compare: a repeated id may count as an existing key".to_owned());
+    }
+    notes
+}
+
+fn outline_of(columns: &[Column], mut texts: Vec<Texts>) -> Outline {
+    let field = |column: &Column| {
+        let texts = std::mem::take(&mut texts[column.position]);
+        let mut outline = match column.column_type {
+            ColumnType::Text => Outline::of_texts(texts),
+            _ => Outline::default(),
+        };
+        match column.column_type {
+            ColumnType::Text | ColumnType::Date(_) => outline.has_strings = true,
+            ColumnType::Boolean => outline.has_booleans = true,
+            ColumnType::Number(_) => outline.has_numbers = true,
+        }
+        (column.name.clone(), outline)
+    };
+    Outline::of_fields(columns.iter().map(field).collect())
+}
+
+/// The positions of the columns of CSV that an option names. The letter case matters only between similar names.
+fn positions(source: &Source, option: &str, names: Option<&str>) -> io::Result<Vec<usize>> {
+    let columns = &source.columns;
+    let Some(names) = names.filter(|_| !columns.is_empty()) else {
+        return Ok(Vec::new());
+    };
+    let find = |name: &str| {
+        let is_similar = |it: &String| it.to_lowercase() == name.trim().to_lowercase();
+        let exact = columns.iter().position(|it| it == name);
+        exact.or_else(|| columns.iter().position(is_similar))
+    };
+    if let Some(position) = find(names) {
+        return Ok(vec![position]);
+    }
+    let position = |name: &str| {
+        find(name).ok_or_else(|| {
+            let (columns, layout) = (listed(columns), source.layout.describe());
+            io::Error::other(format!(
+                "{option}: there is no column '{name}', only {columns} ({layout})"
+            ))
+        })
+    };
+    names.split(',').map(position).collect()
+}
+
+/// The error if no row of JSON has an id. `row` is the first one.
+fn lacks_field(key: &str, row: &str) -> io::Error {
+    let mut names = Vec::new();
+    let found = match json::for_each_field(row, |name, _| names.push(name.to_owned())) {
+        Ok(()) => format!("the first one has the fields {}", listed(&names)),
+        Err(_) => "the first one is not an object".to_owned(),
+    };
+    io::Error::other(format!(
+        "--key: no row has a string or a number in '{key}'; {found}"
+    ))
+}
+
+fn listed(names: &[String]) -> String {
+    let more = if names.len() > LISTED_MAX {
+        ", …"
+    } else {
+        ""
+    };
+    names[..names.len().min(LISTED_MAX)].join(", ") + more
+}

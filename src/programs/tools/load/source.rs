@@ -1,0 +1,272 @@
+//! The file of `marline load`: its format, its layout and its rows, as the SQL engine reads them.
+
+use std::io::{self, Read};
+use std::ops::{ControlFlow, Range};
+use std::path::Path;
+use std::sync::Arc;
+
+use indicatif::ProgressBar;
+use marline_reader::file::{Contents, File};
+use marline_reader::options::{Format, Options, Shape};
+use marline_reader::records::{Layout, Problem, Record, Records, Structure};
+use marline_reader::{input, json, survey};
+
+use crate::disk::ReadOnly;
+use crate::tools::compression::{Compression, MAGIC_BYTES};
+use crate::tools::streams::Input;
+
+/// Bytes that decide between CSV and JSON, and whether each line of JSON is a row.
+const HEAD_BYTES: u64 = 64 << 10;
+
+/// The reader's messages name the options of SQL's `read_csv`. In this order, these replacements yield our own.
+#[rustfmt::skip]
+const OWN_OPTIONS: [(&str, &str); 21] = [
+    ("; read_csv has the options delim, skip, comment, null_padding and ignore_errors", ""),
+    ("read_csv has the options escape='\\' and quote=''", "try --escape '\\' or --quote ''"),
+    ("read_csv skips it with the option", "skip it with"),
+    (", and reads it with", ", or read it with"),
+    (": read_parquet reads it", ""),
+    (" of read_csv or read_json", ""),
+    (" of read_csv", ""),
+    ("use the option ", "use "),
+    ("use an option such as ", "use, for example, "),
+    ("the option encoding names", "--encoding names"),
+    ("header=true", "--header yes"),
+    ("header=false", "--header no"),
+    ("skip=", "--skip "),
+    ("delim=", "--delimiter "),
+    ("comment=", "--comment "),
+    ("units=", "--units "),
+    ("encoding=", "--encoding "),
+    ("decimal_separator=", "--decimal-separator "),
+    ("dateformat=", "--date-format "),
+    (" is NULL", " is a missing value"),
+    ("a quote is not closed", "a quote is not closed until the end of the file"),
+];
+
+/// A message of the reader, with the options of this tool.
+pub(super) fn with_own_options(message: &str) -> String {
+    let replace = |message: String, (old, new): &(&str, &str)| message.replace(old, new);
+    OWN_OPTIONS.iter().fold(message.to_owned(), replace)
+}
+
+/// The bytes of the file. Each reader begins at its start.
+struct Stored {
+    input: Input,
+    /// The length when it was opened, so that all passes have the same rows.
+    bytes: u64,
+    compression: Option<Compression>,
+    usual_delimiter: u8,
+    bar: ProgressBar,
+}
+
+/// Reads the stored bytes, and moves the progress bar.
+struct Reader {
+    input: Input,
+    offset: u64,
+    bar: ProgressBar,
+}
+
+impl Read for Reader {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read_at("", self.offset, out)?;
+        self.offset += count as u64;
+        self.bar.set_position(self.offset);
+        Ok(count)
+    }
+}
+
+impl Contents for Stored {
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn read(&self, range: Range<u64>) -> io::Result<Box<dyn Read + Send>> {
+        assert_eq!(range.start, 0, "the file is only read as a whole");
+        let reader = Reader {
+            input: self.input.clone(),
+            offset: 0,
+            bar: self.bar.clone(),
+        };
+        let reader = reader.take(self.bytes);
+        Ok(match self.compression {
+            Some(compression) => Box::new(compression.decompress(reader)),
+            None => Box::new(reader),
+        })
+    }
+
+    /// Otherwise the reader would read the whole file, only to learn whether it can be divided.
+    fn is_compressed(&self) -> bool {
+        true
+    }
+
+    fn usual_delimiter(&self) -> u8 {
+        self.usual_delimiter
+    }
+}
+
+/// A file whose rows can be read several times.
+pub(super) struct Source {
+    /// Its name in messages.
+    pub(super) name: String,
+    pub(super) format: Format,
+    pub(super) layout: Layout,
+    /// The names of the columns of CSV.
+    pub(super) columns: Vec<String>,
+    pub(super) options: Options,
+    file: File,
+}
+
+impl Source {
+    /// Detects the layout of `input`, whose name is `path`.
+    ///
+    /// # Errors
+    /// It cannot be read, is not text, or its first rows are ambiguous.
+    pub(super) fn open(
+        input: Input,
+        path: &Path,
+        options: &Options,
+        bar: &ProgressBar,
+    ) -> io::Result<Source> {
+        let mut magic = [0; MAGIC_BYTES];
+        let count = input.read_at("", 0, &mut magic)?;
+        let extension = extension(path);
+        let name = input.name.clone();
+        bar.set_length(input.bytes());
+        let file: File = Arc::new(Stored {
+            bytes: input.bytes(),
+            input,
+            compression: Compression::detect(&magic[..count]),
+            usual_delimiter: if extension == "tsv" { b'\t' } else { b',' },
+            bar: bar.clone(),
+        });
+        let head = head(&file)?;
+        let format = options.format.unwrap_or(match extension.as_str() {
+            "json" | "jsonl" | "ndjson" => Format::Json,
+            _ if is_json(&head) => Format::Json,
+            _ => Format::Csv,
+        });
+        let options = Options {
+            shape: has_object_per_line(&head).then_some(Shape::Lines),
+            ..options.clone()
+        };
+        Source::detect(name, file, format, options)
+    }
+
+    fn detect(name: String, file: File, format: Format, options: Options) -> io::Result<Source> {
+        let found = survey::survey(&file, format, &options, 0, &|| false)?;
+        // The reader ignores a name that it does not know.
+        if let Some(label) = &options.encoding
+            && encoding_rs::Encoding::for_label(label.as_bytes()).is_none()
+        {
+            let reason = format!("--encoding: '{label}' is not an encoding such as windows-1252");
+            return Err(io::Error::other(reason));
+        }
+        let columns = found.profile.fields.into_iter().flat_map(|it| it.all);
+        Ok(Source {
+            name,
+            format,
+            layout: found.layout,
+            columns: columns.map(|(name, _)| name).collect(),
+            options,
+            file,
+        })
+    }
+
+    /// The same file, if all of its bytes reveal another encoding than the first ones.
+    ///
+    /// # Errors
+    /// As [`Source::open`].
+    pub(super) fn with_other_encoding(&self) -> io::Result<Option<Source>> {
+        if self.options.encoding.is_some() {
+            return Ok(None);
+        }
+        let encoding = input::detect_encoding(&self.file, self.format, u64::MAX)?;
+        if encoding == self.layout.encoding() {
+            return Ok(None);
+        }
+        let options = Options {
+            encoding: Some(encoding.name().to_owned()),
+            ..self.options.clone()
+        };
+        Source::detect(self.name.clone(), self.file.clone(), self.format, options).map(Some)
+    }
+
+    /// The delimiter of CSV.
+    pub(super) fn delimiter(&self) -> Option<u8> {
+        match &self.layout.structure {
+            Structure::Csv(table) => Some(table.dialect.delimiter),
+            _ => None,
+        }
+    }
+
+    /// Calls `visit` with the line and the content of each row, until it breaks. A last row with the sums of the others
+    /// is not visited: returns its line.
+    ///
+    /// # Errors
+    /// The file cannot be read, is incomplete, or has a row that is too long.
+    pub(super) fn for_each_row(
+        &self,
+        visit: &mut dyn FnMut(u64, Result<Record<'_>, Problem>) -> ControlFlow<()>,
+    ) -> io::Result<Option<u64>> {
+        let mut records = Records::open(&self.file, &self.layout, 0..self.file.bytes())?;
+        while records.advance(&self.options)?.is_some() {
+            if records.totals().is_some() {
+                return Ok(Some(records.line()));
+            }
+            if visit(records.line(), records.current(&self.options)).is_break() {
+                break;
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The extension of a file without that of its compression, in lower case.
+fn extension(path: &Path) -> String {
+    let path = match Compression::of_name(path) {
+        Some(_) => path.with_extension(""),
+        None => path.to_owned(),
+    };
+    let extension = path.extension().unwrap_or_default();
+    extension.to_string_lossy().to_ascii_lowercase()
+}
+
+/// The first lines of a file, without empty ones, comments of JSON and the fence of a code block.
+fn head(file: &File) -> io::Result<Vec<String>> {
+    let encoding = input::detect_encoding(file, Format::Lines, 0)?;
+    let mut head = Vec::new();
+    let (text, _) = input::open(file, encoding, 0..file.bytes())?;
+    text.take(HEAD_BYTES).read_to_end(&mut head)?;
+    let head = String::from_utf8_lossy(&head);
+    let is_content = |line: &&str| {
+        !(line.trim().is_empty() || line.starts_with("//") || line.starts_with("```"))
+    };
+    Ok(head.lines().filter(is_content).map(str::to_owned).collect())
+}
+
+/// Whether the first lines begin an object or an array, and not a cell such as `[id]` or `{6B29FC40-…}`.
+fn is_json(head: &[String]) -> bool {
+    let mut signs = head
+        .iter()
+        .flat_map(|it| it.split_whitespace())
+        .flat_map(str::chars);
+    matches!(
+        (signs.next(), signs.next()),
+        (Some('{'), Some('"' | '}')) | (Some('['), Some('{' | '[' | ']' | '"' | '-' | '0'..='9'))
+    )
+}
+
+/// Whether the first lines are JSON lines, of which some may be damaged. The reader would take a line that is cut off
+/// for the start of a value with several lines, and all following rows would be lost with it.
+fn has_object_per_line(head: &[String]) -> bool {
+    let is_object = |line: &&String| line.starts_with('{') && json::validate(line).is_ok();
+    let is_inner = |line: &String| {
+        line.starts_with([' ', '\t', '"', '}', ']']) || line.trim_end().ends_with("},")
+    };
+    let objects = head.iter().filter(is_object).count();
+    let is_array = head
+        .first()
+        .is_some_and(|it| it.trim_start().starts_with('['));
+    !is_array && objects > 0 && (objects * 2 > head.len() || !head.iter().any(is_inner))
+}

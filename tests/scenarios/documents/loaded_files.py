@@ -1,0 +1,364 @@
+"""marline load on one node: formats, types, bad rows, existing keys and indexes."""
+
+import bz2
+import contextlib
+import gzip
+import json
+import lzma
+import os
+import pty
+import re
+import subprocess
+
+from support.cluster import encrypt
+from support.harness import check, contains, equal, run, scenario, shell
+from support.loading import command, documents, hashes, load, numbered
+from support.server import Server, free_port, marline_binary
+from support.terminal import Terminal, code_blocks
+from support.tools import secret_file
+
+BY_ID = ("--prefix", "m:", "--key", "id")
+MOVIES = (
+    'id,title,price,seen,day,zip\n1,"Zoë\'s ""café"", part 1",1234.5,true,2025-12-31,02134\n'
+    '2,"two\nlines \\u00eb",2.25,false,2026-01-15,10001\n3,NA,,,,\n'
+)
+STORED = {
+    "1": {
+        "id": 1,
+        "title": 'Zoë\'s "café", part 1',
+        "price": 1234.5,
+        "seen": True,
+        "day": "2025-12-31",
+        "zip": "02134",
+    },
+    "2": {"id": 2, "title": "two\nlines \\u00eb", "price": 2.25, "seen": False, "day": "2026-01-15", "zip": "10001"},
+    "3": {"id": 3, "title": "NA", "price": None, "seen": None, "day": None, "zip": None},
+}
+
+
+def check_movies(server, data, *options, name="rows.csv"):
+    server.call("FLUSHALL")
+    contains(load(server, data, *BY_ID, *options, name=name).out, "Stored 3 documents, such as m:1.")
+    equal(documents(server, "m:"), STORED, name)
+
+
+@scenario(only_marline=True, quick=True)
+def the_example_of_the_guide_prints_what_it_shows(server):
+    table, session = code_blocks("docs/loading.md")
+    (server.home / "movies.csv").write_text(table.text)
+    (server.home / "marline").symlink_to(os.path.abspath(marline_binary()))
+    environment = {**os.environ, "PATH": f"{server.home}:{os.environ['PATH']}", "MARLINE_PORT": str(server.port)}
+    with Terminal(server.home, environment) as terminal:
+        terminal.follow(session)
+
+
+@scenario(only_marline=True, core=True)
+def every_format_gives_the_same_documents(server):
+    rows = list(STORED.values())
+    lines = "".join(json.dumps(row) + "\n" for row in rows)
+    for name, text in {
+        "a.csv": MOVIES,
+        "a.jsonl": lines,
+        "a.json": json.dumps(rows, indent=2),
+        "a": json.dumps(rows),
+    }.items():
+        check_movies(server, text, name=name)
+        check_movies(server, text, name="-")
+    for suffix, compress in {"gz": gzip.compress, "bz2": bz2.compress, "xz": lzma.compress}.items():
+        check_movies(server, compress(MOVIES.encode()), name=f"a.csv.{suffix}")
+        check_movies(server, compress(lines.encode()), name="-")
+
+
+@scenario(only_marline=True, quick=True)
+def files_of_spreadsheets_give_the_same_documents(server):
+    german = (
+        'id;title;price;seen;day;zip\r\n1;"Zoë\'s ""café"", part 1";1.234,50;TRUE;31.12.2025;02134\r\n'
+        '2;"two\nlines \\u00eb";2,25;FALSE;15.01.2026;10001\r\n3;NA;;;;\r\n'
+    )
+    american = (
+        MOVIES.replace("1234.5", '"1,234.50"').replace("2025-12-31", "12/31/2025").replace("2026-01-15", "1/15/2026")
+    )
+    check_movies(server, german.encode("cp1252"))
+    check_movies(server, ("sep=;\r\n" + german.replace("\r\n", ";\r\n") + ";;;;;;\r\n").encode("utf-8-sig"))
+    check_movies(server, german.replace(";", "\t").encode("utf-16"))
+    check_movies(server, "Movies of the year,,,,,\n,,,,,\n" + american)
+    check_movies(server, MOVIES + "Total,,1236.75,,,\n")
+
+
+@scenario(only_marline=True, quick=True)
+def the_last_row_decides_types_and_encoding(server):
+    names = ["zeros", "word", "long", "digits", "fraction", "mark", "code", "version"]
+    last = ["007", "ëa", "12345678901234567890123", "0.12345678901234567891", "-.5", "n/a", "+49", "1.10"]
+    text = f"id,{','.join(names)}\n" + "".join(f"{n}{',7' * 8}\n" for n in range(15_000)) + f"15000,{','.join(last)}\n"
+    contains(
+        load(server, text.encode("cp1252"), *BY_ID).out,
+        "word: text, because it has 'ëa' in line 15002",
+    )
+    equal(
+        json.loads(server.call("JSON.GET", "m:0")),
+        dict(zip(["id", *names], [0, "7", "7", "7", "7", 7, 7, "7", "7"], strict=True)),
+    )
+    equal(list(json.loads(server.call("JSON.GET", "m:15000")).values()), [15000, *last[:4], -0.5, None, *last[6:]])
+    load(server, ("id,a\n" + f"1,{'x' * 300_000}\n2,Zoë café\n").encode("cp1252"), "--prefix", "e:", "--key", "id")
+    equal(documents(server, "e:")["2"]["a"], "Zoë café")
+
+
+@scenario(only_marline=True, quick=True)
+def ids_and_numbers_keep_their_digits(server):
+    load(server, "id,n\n007,1\n7,2\n9007199254740993,3\n1.10,4\n1.1,5\n", *BY_ID)
+    equal(
+        {key: it["id"] for key, it in documents(server, "m:").items()},
+        {it: it for it in ["007", "7", "9007199254740993", "1.10", "1.1"]},
+    )
+    row = '{"id":123456789012345678901,"a":[18446744073709551615,0.10000000000000001,'
+    row += '1.00000000000000000001,NaN],"b":"\\" 1e999"}'
+    load(server, row, "--prefix", "j:", "--key", "id", name="-")
+    equal(
+        documents(server, "j:"),
+        {
+            "123456789012345678901": {
+                "id": "123456789012345678901",
+                "a": [18446744073709551615, 0.1, "1.00000000000000000001", None],
+                "b": '" 1e999',
+            }
+        },
+    )
+    load(server, "Shop,no,x\na,1,5\nb,1,6\n", "--prefix", "c:", "--key", "shop,no")
+    equal(sorted(documents(server, "c:")), ["a:1", "b:1"])
+    load(server, "a,b\nx,1\nbad\ny,2\n", "--prefix", "n:", code=1)
+    equal(documents(server, "n:"), {"1": {"a": "x", "b": 1}, "3": {"a": "y", "b": 2}}, "numbered rows")
+
+
+@scenario(only_marline=True, quick=True)
+def ambiguous_values_stay_text_until_an_option_decides(server):
+    text = "id;day;amount\n1;01/02/2026;1.234\n2;03/04/2026;2.500\n"
+    out = load(server, text, *BY_ID).out
+    check("--date-format" in out and "--decimal-separator" in out and "read_csv" not in out, out)
+    equal(documents(server, "m:")["1"], {"id": 1, "day": "01/02/2026", "amount": "1.234"})
+    load(server, text, *BY_ID, "--replace", "--date-format", "%d/%m/%Y", "--decimal-separator", ",", "--text", "id")
+    equal(documents(server, "m:")["1"], {"id": "1", "day": "2026-02-01", "amount": 1234})
+
+
+@scenario(only_marline=True, quick=True)
+def hashes_have_the_cells_that_are_not_empty(server):
+    load(server, MOVIES, *BY_ID, "--type", "hash")
+    stored = hashes(server, "m:")
+    equal(stored["1"], {**STORED["1"], "id": "1", "price": "1234.5", "seen": "true"})
+    equal(stored["3"], {"id": "3", "title": "NA"})
+    rows = '{"a":"Zo\\u00eb","b":{"c": [1]},"d":null,"e":1.50}\n[1]\n{}\n'
+    equal(list(load(server, rows, "--prefix", "j:", "--type", "hash", name="a.jsonl", code=1).lines()), [2, 3])
+    equal(hashes(server, "j:"), {"1": {"a": "Zoë", "b": '{"c": [1]}', "e": "1.50"}})
+
+
+@scenario(only_marline=True, core=True)
+def rows_that_are_not_stored_are_reported_with_their_lines(server):
+    for key_type, read in {"json": documents, "hash": hashes}.items():
+        server.call("FLUSHALL")
+        server.call("SET", "m:4", "kept")
+        server.call("HSET", "m:5", "other", "kept")
+        text = 'id,name\n1,"a\nb"\n2,b,surplus\n,c\n1,again\n4,d\n5,e\n6,f\n'
+        result = load(server, text, *BY_ID, "--type", key_type, code=1)
+        equal(
+            result.lines(),
+            {
+                4: "3 cells instead of 2, with the delimiter ','",
+                5: "no value for id",
+                6: "m:1 repeats the key of line 2",
+                7: "m:4 exists",
+                8: "m:5 exists",
+            },
+        )
+        contains(
+            result.out, "Skipped 5 rows: 1 malformed, 1 without an id, 1 with a repeated id, 2 with an existing key"
+        )
+        equal([server.call("GET", "m:4"), server.call("HGETALL", "m:5")], [b"kept", [b"other", b"kept"]])
+        server.call("DEL", "m:4", "m:5")
+        equal({key: it["name"] for key, it in read(server, "m:").items()}, {"1": "a\nb", "6": "f"})
+    rows = '{"id":1,\n{"id":2}\n{"id":null}\n{"id":[3]}\nnonsense\n{"id":"\\u001b[2J"}\n{"id":"\\u001b[2J"}\n{"id":8}\n'
+    result = load(server, rows, "--prefix", "j:", "--key", "id", name="-", code=1)
+    equal(list(result.lines()), [1, 3, 4, 5, 7])
+    check("\x1b" not in result.errors, "a control character is printed")
+    equal(sorted(documents(server, "j:")), ["\x1b[2J", "2", "8"])
+
+
+@scenario(only_marline=True, quick=True)
+def replace_leaves_nothing_of_the_old_key(server):
+    for key_type, read in {"json": documents, "hash": hashes}.items():
+        server.call("SET", "m:a", "old")
+        server.call("HSET", "m:b", "other", "old")
+        server.call("JSON.SET", "m:c", "$", '{"other":1}')
+        result = load(server, "id,v\na,first\nb,x\nc,x\nd,x\na,x\n", *BY_ID, "--type", key_type, "--replace")
+        equal(result.lines(), {6: "m:a replaces the key of line 2"})
+        contains(result.out, "Stored 4 ")
+        equal(read(server, "m:"), {key: {"id": key, "v": "x"} for key in "abcd"})
+        server.call("FLUSHALL")
+    server.call("SET", "m:1", "kept")
+    deep = '{"id":1,"a":' + "[" * 150 + "]" * 150 + "}"
+    equal(list(load(server, deep, *BY_ID, "--replace", name="-", code=1).lines()), [1])
+    equal(server.call("GET", "m:1"), b"kept")
+
+
+@scenario(only_marline=True, quick=True)
+def a_dry_run_reports_the_same_and_writes_nothing(server):
+    server.call("SET", "m:2", "kept")
+    text = "id,name\n1,Alice\n2,Bob\n1,Carol\nbad\n"
+    dry = load(server, text, *BY_ID, "--index", "people", "--dry-run", code=1)
+    for part in [
+        "id: numbers",
+        "FT.CREATE people",
+        """JSON.SET m:1 $ '{"id":1,"name":"Alice"}' NX""",
+        "Would store 1 document",
+    ]:
+        contains(dry.out, part)
+    contains(load(server, text, *BY_ID, "--dry-run", "--replace", code=1).out, "Would replace 1 existing key.")
+    equal([server.call("KEYS", "*"), server.call("FT._LIST")], [[b"m:2"], []])
+    equal(load(server, text, *BY_ID, code=1).lines(), dry.lines())
+    absent = ("-p", free_port())
+    contains(run(marline_binary(), "load", "-", *BY_ID, "--dry-run", *absent, input=MOVIES), "Would store 3 documents")
+
+
+@scenario(only_marline=True, quick=True)
+def the_printed_commands_work_whatever_the_names_are(server):
+    text = (
+        'id,Film Title,a.b,"it\'s ""x""",größe,a b,weight,back\\slash,kind\n'
+        "1,The Matrix,5,one word,7,8,9,10,drama\n2,Heat,6,other words,8,9,10,11,drama\n"
+    )
+    for key_type in ("json", "hash"):
+        server.call("FLUSHALL")
+        out = load(server, text, "--prefix", "my film:", "--key", "id", "--index", "my index", "--type", key_type).out
+        query = re.search("^Try: marline (.*)", out, re.MULTILINE)[1]
+        equal(shell(f"{marline_binary()} {query}").splitlines()[:2], ["1", "my film:1"], query)
+        fields = "@Film_Title:heat @a_b:[6 6] @it_s_x:other @größe:[8 8] "
+        fields += "@a_b_2:[9 9] @weight:[10 10] @back_slash:[11 11] @kind:{drama}"
+        equal(server.call("FT.SEARCH", "my index", fields, "NOCONTENT"), [1, b"my film:2"])
+        definitions = server.call("FT._DEFINITIONS")
+        server.call("FT.DROPINDEX", "my index")
+        run(marline_binary(), "cli", "-p", server.port, input=re.search("FT.CREATE.*", out)[0])
+        equal(server.call("FT._DEFINITIONS"), definitions, "the printed FT.CREATE")
+
+
+@scenario(only_marline=True, quick=True)
+def an_index_has_nested_fields_and_every_key(server):
+    rows = [
+        {"id": n, "who": {"name": f"person {n}"}, "tags": ["a", "b"], "cast": [{"age": n}], "late": n, "v": [0.5]}
+        for n in range(2000)
+    ]
+    rows[-1]["late"] = "unknown"
+    out = load(server, json.dumps(rows), *BY_ID, "--index", "i", name="-").out
+    contains(out, "Not indexed: late (values of several types), v (an array of numbers)")
+    equal(server.call("FT.SEARCH", "i", "@who_name:person @tags:{b} @cast_age:[0 +inf]", "LIMIT", 0, 0), [2000])
+    more = load(server, '{"id":"x"}', *BY_ID, "--index", "i", name="-")
+    contains(more.out, "The index i exists")
+    contains(more.errors, "do not fit the index i")
+    contains(load(server, MOVIES, "--prefix", "other:", "--index", "i", code=1).errors, "for another prefix or type")
+    equal(server.call("DBSIZE"), 2001)
+
+
+@scenario(only_marline=True, quick=True)
+def a_wrong_file_or_option_stores_nothing(server):
+    for data, options, code, message in [
+        (MOVIES, ("--key", "id"), 2, "--prefix is missing"),
+        (MOVIES, (*BY_ID, "--type", "list"), 2, "expected 'json' or 'hash'"),
+        (MOVIES, (*BY_ID, "--encoding", "nonesuch"), 1, "is not an encoding"),
+        (MOVIES, ("--prefix", "m:", "--key", "name"), 1, "no column 'name', only id, title"),
+        ('{"a":1,"b":2}', BY_ID, 1, "has the fields a, b"),
+        ('{"id":1}', (*BY_ID, "--delimiter", ";"), 2, "--delimiter is for CSV"),
+        ('[{"id":1},{"id":2},', BY_ID, 1, "incomplete"),
+        (gzip.compress(numbered(30_000).encode())[:-100], BY_ID, 1, "damaged gzip file"),
+        (b"PK\x03\x04" + bytes(100), BY_ID, 1, "Excel workbook"),
+        ("", (*BY_ID, "--index", "i"), 0, ""),
+    ]:
+        contains(load(server, data, *options, name="-", code=code).errors, message)
+    equal([server.call("DBSIZE"), server.call("FT._LIST")], [0, []])
+    unreachable = [marline_binary(), "load", "-", *BY_ID, "-p", str(free_port())]
+    equal(subprocess.run(unreachable, input=b"id\n1\n", capture_output=True).returncode, 4)
+
+
+@scenario(only_marline=True)
+def a_restricted_user_loads_over_tls_and_stops_at_a_refusal(_server):
+    server = Server()
+    encrypt(server)
+    with server:
+        server.call("ACL", "SETUSER", "app", "on", ">secret", "~m:*", "+json.set", "+select", "+del")
+        login = ("--user", "app", "--password-file", secret_file(server, "password", "secret"))
+        check_movies(server, MOVIES, *login)
+        errors = load(server, numbered(20_000), "--prefix", "other:", *login, code=1).errors
+        check("line 2: NOPERM" in errors and len(errors.splitlines()) == 2, errors[:500])
+        server.call("SET", "m:0", "kept")
+        contains(load(server, numbered(1), *BY_ID, *login, "--replace", code=1).errors, "NOPERM")
+        equal(server.call("GET", "m:0"), b"kept")
+        load(server, MOVIES, *BY_ID, *login, "-n", 3)
+        with server.connect() as client:
+            equal(list(client.pipeline([("SELECT", 3), ("DBSIZE",)])), ["OK", 3])
+
+
+@scenario(only_marline=True, options=("--maxmemory", "8mb"))
+def a_load_stops_when_the_memory_is_full(server):
+    text = numbered(30_000, "x" * 500)
+    result = load(server, text, *BY_ID, code=1)
+    line = int(re.search(r"line (\d+): OOM", result.errors)[1])
+    contains(result.out, f"Stored {server.call('DBSIZE')} documents")
+    equal(server.call("EXISTS", *(f"m:{number}" for number in range(line - 2))), line - 2, "keys before the line")
+    server.call("CONFIG", "SET", "maxmemory", 0)
+    load(server, text, *BY_ID, code=1)
+    equal(server.call("DBSIZE"), 30_000)
+
+
+@scenario(only_marline=True, seconds=300)
+def memory_does_not_grow_with_an_array_on_stdin(server):
+    def peak_bytes(count):
+        """The most that the tool has used so far, at each sample."""
+        server.call("FLUSHALL")
+        with subprocess.Popen(
+            command(server, "-", *BY_ID), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
+        ) as process:
+            process.stdin.writelines(
+                b'%s{"id":%d,"text":"%s"}' % (b"," if n else b"[", n, b"x" * 400) for n in range(count)
+            )
+            process.stdin.write(b"]")
+            process.stdin.close()
+            peak = 0
+            while process.poll() is None:
+                with (
+                    open(f"/proc/{process.pid}/status") as status,
+                    contextlib.suppress(TypeError, subprocess.TimeoutExpired),
+                ):
+                    peak = int(re.search(r"VmHWM:\s*(\d+)", status.read())[1]) << 10
+                    process.wait(0.02)
+        equal([process.returncode, server.call("DBSIZE")], [0, count])
+        return peak
+
+    small, large = peak_bytes(40_000), peak_bytes(400_000)
+    check(0 < large < small + (16 << 20), f"{large >> 20} MiB for 170 MB, {small >> 20} MiB for 17 MB")
+
+
+@scenario(only_marline=True)
+def a_terminal_shows_the_progress_and_the_first_bad_rows(server):
+    path = server.home / "rows.csv"
+    path.write_text(numbered(50_000) + "bad\n" * 30)
+    reader, writer = pty.openpty()
+    with subprocess.Popen(
+        command(server, path, *BY_ID), stderr=writer, stdout=subprocess.DEVNULL, env={**os.environ, "TERM": "xterm"}
+    ):
+        os.close(writer)
+        shown = b""
+        with open(reader, "rb", buffering=0) as terminal, contextlib.suppress(OSError):
+            while chunk := terminal.read(4096):
+                shown += chunk
+    for part in (b"% of ", b"rows stored", b"line 50021: ", b"and 10 more"):
+        contains(shown, part)
+
+
+@scenario(only_marline=True, quick=True)
+def commands_on_stdin_get_a_warning_for_a_unicode_escape(server):
+    def warnings(data, *options):
+        done = subprocess.run(
+            [marline_binary(), "cli", "-p", str(server.port), *options], input=data, capture_output=True, check=True
+        )
+        return re.findall(rb"warning: line (\d+): \\u", done.stderr)
+
+    for options in ([], ["--pipe"]):
+        equal(warnings(b"SET a 1\n" * 3 + b'SET b "Zo\\u00eb"\nSET c "\\u00eb"\n', *options), [b"4"])
+        equal(warnings(b"""SET a '"Zo\\u00eb"'\nSET b "Zo\\\\u00eb"\nSET c Zo\\u00eb\n""", *options), [])
+    equal(warnings(b"SET a %s\n" % (b"x" * 1000) * 3000 + b'SET b "\\u00eb"', "--pipe"), [b"3001"])
+    equal(warnings(b'*3\r\n$3\r\nSET\r\n$1\r\na\r\n$8\r\n"\\u00eb"\r\n', "--pipe"), [])
