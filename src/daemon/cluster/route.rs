@@ -181,6 +181,15 @@ fn on_node(ctx: &mut Context<'_, '_, '_>) -> Route {
     }
 }
 
+/// Whether a unit is a typed command with invalid arguments. It needs no leader: its error gets the syntax of the
+/// command, which only the client's node adds, and only to a reply that is not held.
+pub fn has_typed_error(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
+    let Work::Command(_, Step::Data(Err(error))) = unit.work else {
+        return false;
+    };
+    ctx.is_typed && error.without_key.is_none()
+}
+
 /// The shard whose leader a client's command needs.
 ///
 /// # Errors
@@ -192,8 +201,7 @@ fn shard_of(
     step: &Step<'_>,
 ) -> Result<u16, Route> {
     let (spec, reach) = (unit.spec, unit.reach(ctx.node.owners()));
-    // The error of typed arguments gets the syntax of the command, which only this node adds.
-    if ctx.is_typed && matches!(step, Step::Data(Err(error)) if error.without_key.is_none()) {
+    if has_typed_error(ctx, unit) {
         return Err(Route::Here(Place::Node));
     }
     if let Some(text) = feature_error(ctx.node, ctx.db, spec, args) {

@@ -37,6 +37,7 @@ pub fn submit(
         fence::activate(ctx);
     }
     let place = match ctx.node.peers {
+        None if ctx.request.id.is_some() && route::has_typed_error(ctx, unit) => Place::Node,
         None => Place::Leader(0),
         Some(_) => match route::route(ctx, unit, to) {
             Route::Here(place) => place,
