@@ -17,6 +17,7 @@ use super::conversation::{Conversation, Loss};
 use super::direct::{Direct, Former, Rules};
 use super::fence::Fence;
 use super::limits::Limits;
+use super::lines::{Expected, Lines};
 use super::metrics::Metrics;
 use super::nodes::{Need, Nodes};
 use super::numbering::Numbering;
@@ -87,6 +88,11 @@ impl Client {
         self.conversation.has_ended() && (self.http.is_some() || self.conversation.passes_on_end())
     }
 
+    /// Whether it gets `UNKNOWN` in place of a disconnect if its requests cannot be repeated.
+    pub fn takes_unknown(&self) -> bool {
+        !self.has_left() && self.conversation.takes_unknown()
+    }
+
     /// What the next request needs.
     pub fn need(&self) -> Need {
         match &self.http {
@@ -100,32 +106,34 @@ impl Client {
 /// Finds the ends of replies.
 #[derive(Debug)]
 pub enum Scanner {
-    /// Of commands.
+    /// Of commands, in RESP.
     Replies(Replies),
+    /// Of commands, in any format.
+    Lines(Lines),
     /// Of HTTP requests.
     Responses(Responses),
 }
 
 impl Scanner {
-    /// Whether no reply has begun.
-    pub fn is_between(&self) -> bool {
-        match self {
-            Scanner::Replies(replies) => replies.is_between(),
-            Scanner::Responses(responses) => responses.is_between(),
+    /// The replies to commands may be in a line format from now on.
+    pub fn accept_lines(&mut self) {
+        if let Scanner::Replies(replies) = self {
+            *self = Scanner::Lines(Lines::after(std::mem::take(replies)));
         }
     }
 
     /// See [`Replies::next`].
-    pub fn next(&mut self, input: &[u8], is_head: bool) -> Result<(usize, bool), Malformed> {
+    pub fn next(&mut self, input: &[u8], expected: Expected) -> Result<(usize, bool), Malformed> {
         match self {
             Scanner::Replies(replies) => replies.next(input),
-            Scanner::Responses(responses) => responses.next(input, is_head),
+            Scanner::Lines(lines) => lines.next(input, expected),
+            Scanner::Responses(responses) => responses.next(input, expected == Expected::Head),
         }
     }
 
-    /// Whether the last reply is an error reply to a command.
-    pub fn is_error(&self) -> bool {
-        matches!(self, Scanner::Replies(replies) if replies.is_error())
+    /// See [`Lines::begins_rows`].
+    pub fn begins_rows(&self, input: &[u8], expected: Expected) -> bool {
+        matches!(self, Scanner::Lines(lines) if lines.begins_rows(input, expected))
     }
 }
 

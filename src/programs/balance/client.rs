@@ -6,11 +6,14 @@ use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
 use crate::reactor::timer::Nanos;
 use crate::wire::opening::{Found, Opening};
-use crate::wire::request::{self, Parser, Progress};
+use crate::wire::request::{self, Parser, Progress, ProtocolError};
 
 use super::balancer::{Balancer, Client, Message};
+use super::conversation::Conversation;
+use super::conversation::line_formats::Leniency;
 use super::direct::Rules;
 use super::http::HttpProtocol;
+use super::kind::Typed;
 use super::limits::Limits;
 use super::relay::{self, OUTPUT, forward};
 use super::routes::Routes;
@@ -53,13 +56,20 @@ impl ClientProtocol {
                 return (count, input.len());
             }
             let of_parser = limits.of_parser(|| conversation.may_be_logged_in());
-            match self.parser.next(rest, &of_parser, false) {
+            let leniency = conversation.leniency();
+            match (self.parser).next(rest, &of_parser, leniency == Leniency::Lenient) {
                 Ok(Progress::Incomplete) => match self.parser.announced_bytes().max(rest.len()) {
                     bytes if bytes > limits.request_bytes => conversation.pass_on(),
                     bytes if bytes > limits.kept_bytes() => conversation.end_with(TOO_LARGE),
                     _ => break,
                 },
                 Ok(Progress::Skipped { consumed }) => at += consumed,
+                Ok(Progress::Request { consumed })
+                    if leniency == Leniency::Undecided && is_comment(rest) =>
+                {
+                    conversation.on_typed(Typed::Comment, &rest[..consumed]);
+                    at += consumed;
+                }
                 Ok(Progress::Request { consumed }) => {
                     let args = self.parser.args(rest);
                     if let Some(routes) = routes {
@@ -70,26 +80,61 @@ impl ClientProtocol {
                     conversation.on_request(args, &rest[..consumed]);
                     (at, count) = (at + consumed, count + 1);
                 }
+                Ok(Progress::Telnet { consumed, refusal }) => {
+                    if !refusal.is_empty() {
+                        conversation.on_typed(Typed::TimingMark, &rest[..consumed]);
+                    }
+                    at += consumed;
+                }
+                Err(error) if error.is_recoverable() && leniency != Leniency::Strict => {
+                    on_malformed(conversation, error, rest, of_parser.line_bytes_max);
+                    self.parser.discard_line();
+                }
                 // The node answers with the error.
-                Ok(Progress::Telnet { .. }) | Err(_) => conversation.pass_on(),
+                Err(_) => conversation.pass_on(),
             }
         }
         (count, at)
     }
 
-    /// At the end of the input: the node gets a last line without a newline, and replies with the error.
-    fn pass_on_rest(&mut self, cx: &mut Cx<'_, Balancer>) {
+    /// At the end of the input: a last line without a newline gets an error.
+    fn reject_rest(&mut self, cx: &mut Cx<'_, Balancer>) {
         let (id, opening) = (cx.net.id(), self.opening.take());
         let rest = opening.map_or_else(|| std::mem::take(&mut self.input), |it| it.bytes);
         if let Some(client) = cx.app.clients.get_mut(&id)
             && client.conversation.last_reply().is_none()
-            && request::is_cut(&rest, false)
+            && request::is_cut(&rest, client.conversation.leniency() != Leniency::Strict)
         {
-            client.conversation.pass_on();
-            client.conversation.on_raw(&rest);
-            forward(cx, id);
+            if client.conversation.is_raw() {
+                client.conversation.on_raw(&rest);
+            } else {
+                let error = format!("-{}\r\n", ProtocolError::Cut.text());
+                client.conversation.end_with(error.as_bytes());
+            }
+            relay::settle(cx, id);
         }
     }
+}
+
+/// Whether the line at the beginning of `input` is a comment in a line format.
+fn is_comment(input: &[u8]) -> bool {
+    input.trim_ascii_start().starts_with(b"#")
+}
+
+/// Adds the line at the beginning of `input`, which has a recoverable error, so that the node replies with that.
+fn on_malformed(
+    conversation: &mut Conversation,
+    error: ProtocolError,
+    input: &[u8],
+    line_bytes_max: usize,
+) {
+    let end = memchr::memchr(b'\n', input).unwrap_or(input.len());
+    let line = [&input[..end.min(line_bytes_max + 1)], b"\n"].concat();
+    let typed = match error == ProtocolError::UnbalancedQuotes && is_comment(&line) {
+        true => Typed::Comment,
+        false => Typed::Malformed,
+    };
+    conversation.on_typed(typed, &line);
 }
 
 impl Protocol<Balancer> for ClientProtocol {
@@ -167,7 +212,7 @@ impl Protocol<Balancer> for ClientProtocol {
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
-        self.pass_on_rest(cx);
+        self.reject_rest(cx);
         let has_left = cx.net.now() - self.received_at >= HALF_CLOSE_MAX;
         let client = cx.app.clients.get_mut(&cx.net.id());
         match client.map(|it| &mut it.conversation) {

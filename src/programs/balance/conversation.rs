@@ -10,11 +10,12 @@
 //! - The next connection first gets the [state](super::state) of the client. The replies to that are hidden.
 //! - Watches end with their node: the next EXEC returns nil, unless it was executed already. A cache is invalidated.
 //! - If a request cannot be repeated, or [may have crashed](Progress) two nodes, the client is disconnected, as if it
-//!   had been connected to the lost node.
+//!   had been connected to the lost node. In a [line format](line_formats), it gets an error instead.
 //! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
 
 pub mod closure;
 pub mod early_writes;
+pub mod line_formats;
 mod loss;
 pub mod marks;
 mod reply;
@@ -29,13 +30,14 @@ use crate::order::outcome::Outcome;
 use crate::order::progress::Progress;
 use crate::reactor::timer::Nanos;
 use crate::wire::http::Method;
+use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
-use super::kind::{self, Kind, Queued};
+use super::kind::{self, Kind, Queued, Typed};
+use super::lines;
 use super::numbering::{Attempt, Numbering};
 use super::scripts::{self, Scripts, Use};
 use super::state::{Settings, Subscriptions, with_args};
-use crate::wire::replies;
 use closure::Closure;
 use early_writes::EarlyWrites;
 use marks::Marks;
@@ -73,9 +75,9 @@ pub enum Verdict {
     Mark(Outcome),
     /// It is dropped.
     Hide,
-    /// The client gets it, and then this message.
+    /// The client gets it, and then this message, which is in RESP.
     Append(&'static [u8]),
-    /// The client gets this one instead.
+    /// The client gets this one instead, which is in RESP.
     Replace(&'static [u8]),
     /// Another node must execute the request.
     Repeat(Loss),
@@ -161,8 +163,14 @@ pub struct Conversation {
     has_ended: bool,
     /// Whether it stays with its node as long as that works.
     is_fixed: bool,
-    /// The balancer's own reply to its last request, which follows all others: to QUIT, for example.
-    last_reply: Option<&'static [u8]>,
+    /// The balancer's own reply to its last request, in RESP, which follows all others: to QUIT, for example.
+    last_reply: Option<Box<[u8]>>,
+    /// Whether it has ever asked for a reply that is not RESP.
+    has_lines: bool,
+    /// Whether it has ever asked for push messages.
+    has_listened: bool,
+    /// Number of requests that may change the format since then.
+    format_changes: usize,
     /// Whether bytes are only passed on.
     is_raw: bool,
     /// The marks of the present node.
@@ -294,19 +302,19 @@ impl Conversation {
     }
 
     /// Whether the node must learn that the client sends no more: it has all bytes that are only passed on, or a
-    /// command that would wait for an element.
+    /// command that would wait for an element, or a query to cancel.
     pub fn passes_on_end(&self) -> bool {
-        self.is_raw && !self.has_unsent() || self.sent.order.is_blocked()
+        self.is_raw && !self.has_unsent() || self.sent.order.is_blocked() || self.has_left_query()
     }
 
     /// The reply after which the client is disconnected, if it has sent its last request. What follows is ignored.
-    pub fn last_reply(&self) -> Option<&'static [u8]> {
-        self.last_reply
+    pub fn last_reply(&self) -> Option<&[u8]> {
+        self.last_reply.as_deref()
     }
 
     /// The present request is the last one, and gets this reply.
-    pub fn end_with(&mut self, reply: &'static [u8]) {
-        self.last_reply = Some(reply);
+    pub fn end_with(&mut self, reply: &[u8]) {
+        self.last_reply = Some(reply.into());
     }
 
     /// The client has closed its side of the connection.
@@ -392,6 +400,8 @@ impl Conversation {
             Kind::Once | Kind::Subscription(..) | Kind::Queued(Queued::Setting | Queued::Once)
         );
         self.changes += u64::from(is_setting || is_special);
+        self.has_listened |=
+            matches!(kind, Kind::Subscription(..)) || command == Some(CommandId::ClientTracking);
         let request = Request {
             arguments: args.len(),
             script: command.and_then(Use::of),
@@ -399,7 +409,10 @@ impl Conversation {
             is_pop: kind == Kind::Blocking && command.is_some_and(resolve::is_put_back),
             ..Request::new(bytes.len(), kind)
         };
-        self.push(request, bytes);
+        match self.has_lines || command == Some(CommandId::Hello) {
+            true => self.push_with_lines(request, spec, args, bytes),
+            false => self.push(request, bytes),
+        }
     }
 
     /// The client has sent a request over HTTP.
@@ -416,6 +429,7 @@ impl Conversation {
     fn push(&mut self, request: Request, bytes: &[u8]) {
         self.text.extend_from_slice(bytes);
         self.unsent_writes += usize::from(request.kind.is_write());
+        self.format_changes += usize::from(request.may_change_format);
         self.requests.push_back(request);
     }
 
@@ -501,7 +515,7 @@ impl Conversation {
     }
 
     fn has_cache(&self) -> bool {
-        self.settings.is_tracking() && self.settings.is_resp3()
+        self.settings.is_tracking() && self.settings.format() != ReplyFormat::Resp2
     }
 
     /// The first request has its reply, of which this is at least the beginning.
@@ -510,6 +524,7 @@ impl Conversation {
             return;
         };
         self.sent.remove(&request);
+        self.format_changes -= usize::from(request.may_change_format);
         let before = self.prepared.len();
         self.update_state(request, reply);
         match self.prepared.len() {
@@ -532,7 +547,7 @@ impl Conversation {
 
     /// Applies the first request, which has its reply, to the state of the client.
     fn update_state(&mut self, request: Request, reply: &[u8]) {
-        let is_error = replies::is_error(reply);
+        let (is_error, format) = (lines::is_error(reply), self.settings.format());
         let (text, prepared) = (
             &self.text[self.begin..][..request.bytes],
             &mut self.prepared,
@@ -546,12 +561,16 @@ impl Conversation {
             script: request.script,
             ..Request::new(request.bytes, request.kind)
         };
-        if !in_transaction && request.kind != Kind::Multi {
+        if !in_transaction && !matches!(request.kind, Kind::Multi | Kind::Typed(_)) {
             prepared.pop_if(|(it, _)| it.kind == Kind::Caching);
         }
         match request.kind {
             // The commands that were taken for queued ones are executed.
             Kind::Multi if is_error => self.is_raw = true,
+            // In RESP, such a line ends the connection, or is an unknown command that breaks a transaction.
+            Kind::Typed(Typed::Comment | Typed::Malformed) if !lines::is_line_format(format) => {
+                self.is_raw |= in_transaction || reply.starts_with(b"-ERR Protocol error");
+            }
             Kind::Multi | Kind::Queued(_) => prepared.push((again, text.to_vec())),
             Kind::Exec | Kind::ReadingExec | Kind::Discard if in_transaction => {
                 let is_queued =
@@ -563,7 +582,9 @@ impl Conversation {
                 for (at, (_, text)) in
                     queued.filter(|(_, (it, _))| it.kind == Kind::Queued(Queued::Setting))
                 {
-                    if replies::has_succeeded(reply, at) {
+                    let has_succeeded = lines::has_succeeded(reply, format, at);
+                    self.is_raw |= has_succeeded.is_none();
+                    if has_succeeded == Some(true) {
                         set(&text);
                     }
                 }

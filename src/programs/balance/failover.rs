@@ -2,26 +2,20 @@
 
 use std::time::Duration;
 
-use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 
-use super::balancer::{Balancer, Message, Upstream};
+use super::balancer::{Balancer, Client, Message, Upstream};
 use super::connections::{abandon, release_former, retire};
 use super::conversation::Loss;
 use super::conversation::closure::Closure;
 use super::fence::Closing;
 use super::nodes::SUSPECTED;
 use super::relay::{
-    disconnect, give_up, is_late, log_closure, pause_client, raise_fence, reply_errors, settle,
+    UNKNOWN, disconnect, errors, give_up, is_late, log_closure, pause_client, raise_fence,
+    reply_unknown, settle,
 };
 use super::steering;
-
-/// The error of HTTP requests after a node was lost.
-const UNKNOWN: Failure<'_> = Failure::new(
-    Outcome::Unknown,
-    "UNKNOWN the node that ran the command was lost: it may have been executed",
-);
 
 /// Moves the clients of a node to others: all of them, or those that lose nothing by it. Of these, a client that still
 /// gets replies moves when it has all.
@@ -127,14 +121,19 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_c
                 true => client.failing_since.or(Some(now)),
                 false => None,
             };
-        cx.net.write_to(id, message);
+        client.conversation.convert(message, &mut app.buffer);
+        cx.net.write_buf_to(id, &mut app.buffer);
         return true;
     }
     app.metrics.lost.inc_by(was_waiting);
-    let (may_write_later, is_http) = (client.conversation.may_write_later(), client.http.is_some());
+    let may_write_later = client.conversation.may_write_later();
+    let gets_error = client.http.is_some() || client.takes_unknown();
     // A node closes a connection whose bytes are only passed on after QUIT, too.
     let has_ended = lost.has_ended && client.conversation.is_unread();
-    if let Some(closure) = resumed.err().filter(|_| (!is_http || is_cut) && !has_ended) {
+    if let Some(closure) = resumed
+        .err()
+        .filter(|_| (!gets_error || is_cut) && !has_ended)
+    {
         log_closure(app, id, closure);
     }
     if may_write_later {
@@ -180,24 +179,36 @@ pub(super) fn end_closing(
     }
 }
 
-/// Disconnects a client whose requests cannot be repeated. Returns true if it has got an HTTP error instead.
+/// Disconnects a client whose requests cannot be repeated. Returns true if it has got errors instead.
 fn fail_client(cx: &mut Cx<'_, Balancer>, id: ConnId, is_cut: bool) -> bool {
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return false;
     };
+    if !is_cut && client.takes_unknown() {
+        reply_unknown(cx, id);
+        return true;
+    }
     client.is_closing = client.http.is_none() || is_cut;
     if client.is_closing {
         disconnect(cx, id);
         return false;
     }
-    let (count, _) = client.conversation.fail();
-    reply_errors(cx, id, count, UNKNOWN);
+    let response = errors(cx.net.wall_ms(), client, UNKNOWN);
+    client.conversation.fail();
+    cx.net.write_to(id, &response);
     true
 }
 
-/// Disconnects a client that must not continue on another connection.
+/// Disconnects a client whose requests must not continue on another connection, unless it gets errors instead.
 pub(super) fn close(cx: &mut Cx<'_, Balancer>, id: ConnId, closure: Closure) {
-    log_closure(cx.app, id, closure);
+    let is_unknown = matches!(
+        closure,
+        Closure::NotRepeatable | Closure::Denied | Closure::Undecided
+    );
+    let stays = is_unknown && cx.app.clients.get(&id).is_some_and(Client::takes_unknown);
+    if !stays {
+        log_closure(cx.app, id, closure);
+    }
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
@@ -206,13 +217,20 @@ pub(super) fn close(cx: &mut Cx<'_, Balancer>, id: ConnId, closure: Closure) {
         client.upstream.take(),
         client.conversation.may_write_later(),
     );
-    client.is_closing = true;
-    client.conversation.fail();
-    disconnect(cx, id);
+    if stays {
+        reply_unknown(cx, id);
+    } else {
+        client.is_closing = true;
+        client.conversation.fail();
+        disconnect(cx, id);
+    }
     if let Some(key) = key {
         abandon(cx, key, Loss::Abandoned);
     }
     if may_write_later {
         raise_fence(cx);
+    }
+    if stays {
+        settle(cx, id);
     }
 }

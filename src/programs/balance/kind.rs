@@ -46,6 +46,19 @@ pub enum Kind {
     Discard,
     /// RESET.
     Reset,
+    /// Input that is no command.
+    Typed(Typed),
+}
+
+/// Input of people that is no command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Typed {
+    /// A line that begins with `#`.
+    Comment,
+    /// A line with unbalanced quotes or too many bytes.
+    Malformed,
+    /// Telnet's timing mark.
+    TimingMark,
 }
 
 /// The kind of a command of a transaction.
@@ -97,10 +110,8 @@ pub fn kind_of(spec: Option<&CommandSpec>, args: Args<'_>) -> Option<Kind> {
         let is_exec = parse::is(args.at(0), "EXEC");
         return (!closes && !is_exec).then_some(Kind::Repeatable);
     };
-    let is_resp = |version: &[u8]| matches!(version, b"2" | b"3");
     Some(match spec.effect {
         Effect::Protocol => return None,
-        Effect::Setting(Setting::Handshake) if !args.get(1).is_none_or(is_resp) => return None,
         Effect::Setting(
             Setting::Mode | Setting::Login | Setting::Handshake | Setting::Tracking,
         ) => Kind::Setting,

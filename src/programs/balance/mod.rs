@@ -16,7 +16,7 @@
 //! - [`connections`]: to the nodes. [`failover`]: a node or a connection is lost.
 //! - [`admission`]: only nodes of the balancer's cluster are used.
 //! - [`fence`]: the writes of disconnected clients do not arrive late.
-//! - [`upstream`]: a connection to a node.
+//! - [`upstream`]: a connection to a node. [`lines`]: its replies after `HELLO LINE` and `HELLO JSON`.
 //! - [`scripts`]: for nodes that lack them. [`limits`], [`eviction`]: on the memory of clients.
 //! - [`balancer`]: the state.
 //! - [`metrics`]: for Prometheus.
@@ -35,6 +35,7 @@ pub mod files;
 pub mod http;
 pub mod kind;
 pub mod limits;
+pub mod lines;
 pub mod metrics;
 pub mod nodes;
 pub mod numbering;

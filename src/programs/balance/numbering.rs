@@ -5,11 +5,17 @@ use std::io::Write;
 use crate::command::session::{encode_numbers, finished_numbers};
 use crate::order::outcome::Outcome;
 use crate::wire::encode::encode_request;
+use crate::wire::request::Limits;
+
+use super::state::with_args;
 
 /// Ranges in one acknowledgement, so that it fits the limits of a client that has not authenticated.
 pub(super) const RANGES_MAX: usize = 500;
 /// Bytes of replies after which they are acknowledged without waiting for the timer.
 const UNACKNOWLEDGED_BYTES_MAX: usize = 1 << 20;
+
+/// Longest inline request that still fits into a line after the words of `REPL ONCE`, in bytes.
+const INLINE_BYTES_MAX: usize = Limits::UNAUTHENTICATED.line_bytes_max - 64;
 
 /// Which attempt of a request is sent, as `REPL ONCE` names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +76,14 @@ impl Numbering {
         text: &[u8],
         out: &mut Vec<u8>,
     ) {
+        if text.len() > INLINE_BYTES_MAX && text[0] != b'*' {
+            let mut multibulk = Vec::new();
+            with_args(text, |args| {
+                encode_request(&args.iter().collect::<Vec<_>>(), &mut multibulk);
+            })
+            .expect("the request was parsed before");
+            return self.wrap((number, attempt), count, &multibulk, out);
+        }
         let (session, attempt) = (&self.session, attempt as u8);
         let _ = match memchr::memchr(b'\n', text).filter(|_| text[0] == b'*') {
             Some(end) => {

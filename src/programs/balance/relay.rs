@@ -11,7 +11,6 @@
 
 use std::time::Duration;
 
-use crate::order::mark::Mark;
 use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -20,7 +19,7 @@ use crate::reactor::timer::Nanos;
 use crate::wire::http::{GUARD_HEADER, date, problem};
 use crate::wire::opening::{Found, Opening};
 
-use super::balancer::{Balancer, Message, Scanner};
+use super::balancer::{Balancer, Client, Message, Scanner};
 use super::connections::{abandon, is_open, open, release, release_former, retire};
 use super::conversation::Loss;
 use super::conversation::closure::Closure;
@@ -35,6 +34,11 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The error when no node can be reached.
 const NO_NODE: Failure<'_> =
     Failure::failed("CLUSTERDOWN no node can be reached: the command was not executed");
+/// The error of HTTP requests and of clients in a line format after a node was lost.
+pub(super) const UNKNOWN: Failure<'_> = Failure::new(
+    Outcome::Unknown,
+    "UNKNOWN the node that ran the command was lost: it may have been executed",
+);
 /// Bytes that the buffer for requests and replies keeps.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
 /// A value of any length must fit. Reading is paused long before.
@@ -310,16 +314,20 @@ pub(super) fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     };
     client.failing_since = None;
     let is_unknown = client.conversation.may_have_written();
-    let (may_write_later, (count, is_whole)) = (
-        client.conversation.may_write_later(),
-        client.conversation.fail(),
-    );
+    let may_write_later = client.conversation.may_write_later();
+    if is_unknown && client.takes_unknown() {
+        raise_fence(cx);
+        reply_unknown(cx, id);
+        return settle(cx, id);
+    }
+    let errors = errors(cx.net.wall_ms(), client, NO_NODE);
+    let (count, is_whole) = client.conversation.fail();
     if may_write_later {
         raise_fence(cx);
     }
     cx.app.metrics.failed.inc_by(count as u64);
     if !is_unknown {
-        reply_errors(cx, id, count, NO_NODE);
+        cx.net.write_to(id, &errors);
     }
     if is_whole && !is_unknown {
         return settle(cx, id);
@@ -400,7 +408,10 @@ pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         Some(request) => request.is_last,
         None => has_ended || last_reply.is_some() || conversation.is_revoking(),
     };
-    cx.net.write_to(id, last_reply.unwrap_or_default());
+    if let Some(reply) = last_reply {
+        conversation.convert(reply, &mut app.buffer);
+        cx.net.write_buf_to(id, &mut app.buffer);
+    }
     if is_last || app.is_draining {
         return disconnect(cx, id);
     }
@@ -417,39 +428,36 @@ pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     }
 }
 
-/// Sends a client the same error for several requests.
-pub(super) fn reply_errors(
-    cx: &mut Cx<'_, Balancer>,
-    id: ConnId,
-    count: usize,
-    failure: Failure<'_>,
-) {
-    let client = cx.app.clients.get(&id);
-    let error = match client.and_then(|it| it.http.as_ref()) {
-        Some(request) => {
-            let status = if failure.outcome == Outcome::Unknown {
-                500
-            } else {
-                503
-            };
-            let response = problem(status, failure.text);
-            let head = response.head(&date(cx.net.wall_ms()), !request.is_last);
-            let body = if request.is_head {
-                &[][..]
-            } else {
-                &response.body
-            };
-            [head.as_bytes(), body].concat()
-        }
-        None => {
-            let mut error = Vec::new();
-            if client.is_some_and(|it| it.conversation.wants_marks()) {
-                Mark::Next(failure.outcome).write(&mut error);
-            }
-            [error, format!("-{}\r\n", failure.text).into_bytes()].concat()
-        }
+/// The replies to all requests of a client if each gets this error.
+pub(super) fn errors(wall_ms: u64, client: &Client, failure: Failure<'_>) -> Vec<u8> {
+    let request = client.http.as_ref();
+    let Some(request) = request.filter(|_| !client.conversation.is_idle()) else {
+        return client.conversation.errors(failure);
     };
-    cx.net.write_to(id, &error.repeat(count));
+    let status = if failure.outcome == Outcome::Unknown {
+        500
+    } else {
+        503
+    };
+    let response = problem(status, failure.text);
+    let head = response.head(&date(wall_ms), !request.is_last);
+    let body = if request.is_head {
+        &[][..]
+    } else {
+        &response.body
+    };
+    [head.as_bytes(), body].concat()
+}
+
+/// Fails all requests of a client that [takes `UNKNOWN`](Client::takes_unknown). Its writes must be fenced.
+pub(super) fn reply_unknown(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    steering::close_all(cx, id);
+    if let Some(client) = cx.app.clients.get_mut(&id) {
+        (client.is_closing, client.failing_since) = (false, None);
+        let errors = client.conversation.fail_and_continue(UNKNOWN);
+        cx.net.write_to(id, &errors);
+        cx.net.resume_reading_of(id);
+    }
 }
 
 /// The node does not accept the client of a connection: it gets `reply`, and is disconnected. The node has not failed,
@@ -464,7 +472,8 @@ pub(super) fn reject(cx: &mut Cx<'_, Balancer>, key: usize, reply: &[u8]) {
             client.connects_on_demand = true;
         } else {
             client.conversation.fail();
-            cx.net.write_to(id, reply);
+            client.conversation.convert(reply, &mut cx.app.buffer);
+            cx.net.write_buf_to(id, &mut cx.app.buffer);
             disconnect(cx, id);
         }
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::command::id::CommandId;
 use crate::command::{parse, resolve};
 use crate::wire::encode::encode_request;
+use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, Limits, Parser, Progress};
 
 /// Precedes each stored login. Its password may have been changed since, and must not lock out its address then.
@@ -15,6 +16,16 @@ pub fn with_args<R>(text: &[u8], read: impl FnOnce(Args<'_>) -> R) -> Option<R> 
     let mut parser = Parser::default();
     let parsed = parser.next(text, &Limits::trusted(usize::MAX), false);
     matches!(parsed, Ok(Progress::Request { .. })).then(|| read(parser.args(text)))
+}
+
+/// The format that HELLO selects with this argument, if it succeeds.
+pub fn format_of(version: &[u8]) -> ReplyFormat {
+    match () {
+        () if parse::is(version, "LINE") => ReplyFormat::Line,
+        () if parse::is(version, "JSON") => ReplyFormat::Json,
+        () if version == b"3" => ReplyFormat::Resp3,
+        () => ReplyFormat::Resp2,
+    }
 }
 
 fn encoded<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Vec<u8> {
@@ -47,7 +58,7 @@ pub struct Settings {
     parts: BTreeMap<Part, Vec<u8>>,
     /// The parts that were set before the first login, whose user may lack the permission.
     early: BTreeSet<Part>,
-    is_resp3: bool,
+    format: ReplyFormat,
     reads_replicas: bool,
     avoids_eviction: bool,
     acks_on_leader: bool,
@@ -98,7 +109,7 @@ impl Settings {
 
     fn apply_hello(&mut self, args: Args<'_>) {
         let Some(version) = args.get(1) else { return };
-        self.is_resp3 = version == b"3";
+        self.format = format_of(version);
         let mut parts = BTreeMap::from([(Part::Protocol, encoded(args.take(2).iter()))]);
         let mut options = args.skip(2);
         while let Some(word) = options.get(0) {
@@ -148,9 +159,9 @@ impl Settings {
         self.parts.contains_key(&Part::Login)
     }
 
-    /// Whether replies are in RESP3.
-    pub fn is_resp3(&self) -> bool {
-        self.is_resp3
+    /// The format of the replies.
+    pub fn format(&self) -> ReplyFormat {
+        self.format
     }
 
     /// Whether the client caches what it reads.

@@ -21,11 +21,12 @@ use super::balancer::{Balancer, Scanner};
 use super::connections::{self, retire};
 use super::conversation::closure::Closure;
 use super::conversation::marks::Received;
-use super::conversation::{Loss, Verdict};
+use super::conversation::{Conversation, Loss, Verdict};
+use super::lines::{self, Expected};
 use super::relay::{self, OUTPUT, reject};
 use super::state::RELOGIN;
 use super::{eviction, failover, steering, watch};
-use crate::wire::replies::{self, Malformed};
+use crate::wire::replies::Malformed;
 
 /// Unused connections for HTTP are closed after this time. Nodes close theirs after 60 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -110,14 +111,17 @@ impl UpstreamProtocol {
             return Some(data);
         };
         let upstream = cx.app.upstreams.get_mut(self.key)?;
-        let (used, is_complete) = upstream.scanner.next(data, false).unwrap_or((0, true));
+        let (used, is_complete) = upstream
+            .scanner
+            .next(data, Expected::Any)
+            .unwrap_or((0, true));
         reply.extend_from_slice(&data[..used]);
         if !is_complete && reply.len() <= ID_BYTES_MAX {
             return None;
         }
         let (node, reply) = (upstream.node, self.id.take()?);
         let answer = match &upstream.scanner {
-            Scanner::Replies(_) => answer_in_reply(&reply),
+            Scanner::Replies(_) | Scanner::Lines(_) => answer_in_reply(&reply),
             // The node refuses the client or its address.
             Scanner::Responses(it) if it.is_last() && !reply.starts_with(b"HTTP/1.1 200") => {
                 reject(cx, self.key, &reply);
@@ -153,7 +157,7 @@ impl UpstreamProtocol {
         data = self.check_id(cx, data)?;
         while self.settings > 0 && !data.is_empty() {
             let upstream = cx.app.upstreams.get_mut(self.key)?;
-            let Ok((used, is_complete)) = upstream.scanner.next(data, false) else {
+            let Ok((used, is_complete)) = upstream.scanner.next(data, Expected::Any) else {
                 reject(cx, self.key, b"");
                 return None;
             };
@@ -175,7 +179,7 @@ impl UpstreamProtocol {
         let is_accepted = match marks.on_received(reply) {
             Received::Mark => return Some(()),
             Received::Killed => false,
-            Received::Other => !replies::is_error(reply),
+            Received::Other => !lines::is_error(reply),
         };
         let outcome = marks.take_outcome(reply);
         if outcome.moves_client() || outcome == Outcome::Refused(Refusal::Busy) {
@@ -273,6 +277,9 @@ fn take_replies(
     let client = app.clients.get_mut(&id).ok_or(Stop::Close(Closure::Left))?;
     let is_http = matches!(upstream.scanner, Scanner::Responses(_));
     let is_head = client.http.as_ref().is_some_and(|request| request.is_head);
+    if client.conversation.has_lines() {
+        upstream.scanner.accept_lines();
+    }
     while !data.is_empty() {
         if client.conversation.is_unread() {
             client.failing_since = None;
@@ -280,7 +287,15 @@ fn take_replies(
             out.extend_from_slice(client.conversation.marks.passed_on(data));
             break;
         }
-        let (used, is_complete) = upstream.scanner.next(data, is_head)?;
+        let expected = match is_head {
+            true => Expected::Head,
+            false => client.conversation.expected(),
+        };
+        if upstream.scanner.begins_rows(data, expected) {
+            // The client reads them while the query runs.
+            (upstream.is_streaming, upstream.partial) = (true, b"\n".to_vec());
+        }
+        let (used, is_complete) = upstream.scanner.next(data, expected)?;
         let (piece, partial) = (
             data.split_off(..used).unwrap_or_default(),
             &mut upstream.partial,
@@ -314,21 +329,36 @@ fn take_replies(
         } else {
             conversation.on_reply(now, reply, &mut app.numbering, &mut app.scripts)
         };
-        match verdict {
-            Verdict::Pass => out.extend_from_slice(rest),
-            Verdict::Append(message) => out.extend_from_slice(&[rest, message].concat()),
-            Verdict::Mark(outcome) => {
-                Mark::Next(outcome).write(out);
-                out.extend_from_slice(rest);
-            }
-            Verdict::Hide => {}
-            Verdict::Replace(reply) => out.extend_from_slice(reply),
-            Verdict::Repeat(loss) => return Err(Stop::Repeat(loss)),
-            Verdict::Close(closure) => return Err(Stop::Close(closure)),
-        }
+        apply(conversation, verdict, rest, out)?;
         if verdict != Verdict::Hide && !is_message || conversation.is_idle() {
             (client.failing_since, upstream.active_at) = (None, now);
         }
+    }
+    Ok(())
+}
+
+/// Appends to `out` what the client gets for a reply. `rest`: the part of the reply that it has not got yet.
+#[inline]
+fn apply(
+    conversation: &Conversation,
+    verdict: Verdict,
+    rest: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Stop> {
+    match verdict {
+        Verdict::Pass => out.extend_from_slice(rest),
+        Verdict::Append(message) => {
+            out.extend_from_slice(rest);
+            conversation.convert(message, out);
+        }
+        Verdict::Mark(outcome) => {
+            Mark::Next(outcome).write(out);
+            out.extend_from_slice(rest);
+        }
+        Verdict::Hide => {}
+        Verdict::Replace(reply) => conversation.convert(reply, out),
+        Verdict::Repeat(loss) => return Err(Stop::Repeat(loss)),
+        Verdict::Close(closure) => return Err(Stop::Close(closure)),
     }
     Ok(())
 }
@@ -356,6 +386,9 @@ impl Protocol<Balancer> for UpstreamProtocol {
         } else {
             let (requests, count) = client.conversation.settings().requests();
             self.settings = count + 3;
+            if client.conversation.has_lines() {
+                upstream.scanner.accept_lines();
+            }
             // After an empty line, no request of a client can turn the connection into one for HTTP.
             cx.net.write(b"\r\n");
             if self.id.is_some() {

@@ -146,7 +146,7 @@ def http_put(balancer, value):
 @scenario(only_marline=True, seconds=240, counts_writes=True)
 def write_of_a_client_that_the_balancer_has_given_up_does_not_arrive_late():
     with balanced_cluster() as (cluster, balancer):
-        relayed = [(opening, b"SET k old\n") for opening in (b"HELLO LINE\n", b"CLIENT REPLY ON\n")]
+        relayed = [(opening, b"SET k old\n") for opening in (b"HELLO LINE\nCLIENT REPLY ON\n", b"CLIENT REPLY ON\n")]
         for opening, write in (*relayed, (b"SET k 0\n", b"SET k old\nQUIT\n"), (None, None)):
             cluster.wait_until_ready()
             eventually(cluster.has_preferred_leaders, "the leadership has not returned", 30)
@@ -155,7 +155,8 @@ def write_of_a_client_that_the_balancer_has_given_up_does_not_arrive_late():
             with balancer.connect() as client:
                 if opening:
                     client.send(opening)
-                    client.read_line()
+                    for _ in opening.splitlines():
+                        client.read_line()
                 else:
                     check(http_put(balancer, "first") < 300, "PUT has failed")
                 leader.process.send_signal(signal.SIGSTOP)

@@ -6,6 +6,7 @@ use crate::command::id::CommandId;
 use crate::command::resolve;
 
 use super::super::kind::Kind;
+use super::super::lines;
 use super::super::state::{Settings, with_args};
 
 /// What is known about the writes that only a leader has acknowledged.
@@ -35,7 +36,7 @@ impl EarlyWrites {
         }
     }
 
-    /// A request has succeeded with this reply. Returns another one if it counts copies that may not exist.
+    /// A request has succeeded with this reply. Returns another one, in RESP, if it counts copies that may not exist.
     pub(super) fn correct_copies(
         &mut self,
         settings: &Settings,
@@ -60,7 +61,7 @@ impl EarlyWrites {
             *self = EarlyWrites::Reported;
             return Some(none);
         }
-        if !reply.ends_with(b":0\r\n") {
+        if !lines::ends_in_zero(reply) {
             *self = EarlyWrites::Committed;
         }
         None

@@ -14,7 +14,7 @@ const WAITED: Nanos = 1_000_000_000;
 
 impl Conversation {
     /// The connection to the node has ended. If another node can continue, all requests are unsent afterwards, and this
-    /// returns what the client must be sent first.
+    /// returns what the client must be sent first, in RESP.
     ///
     /// # Errors
     /// Why no other node can continue.
@@ -46,7 +46,7 @@ impl Conversation {
             std::mem::take(&mut self.requests),
             std::mem::take(&mut self.sent),
         );
-        (self.unsent_writes, self.prepared_bytes) = (0, 0);
+        (self.unsent_writes, self.prepared_bytes, self.format_changes) = (0, 0, 0);
         self.restore_subscriptions();
         for (request, text) in std::mem::take(&mut self.prepared) {
             self.push(request, &text);
@@ -88,7 +88,7 @@ impl Conversation {
         ranges.map(|it| it[0]..it[0] + it.len() as u64).collect()
     }
 
-    fn restore_subscriptions(&mut self) {
+    pub(super) fn restore_subscriptions(&mut self) {
         let requests: Vec<_> = self.subscriptions.requests().collect();
         for (topic, text) in requests {
             let request = Request {
@@ -104,7 +104,8 @@ impl Conversation {
     pub fn fail(&mut self) -> (usize, bool) {
         let is_whole = !(self.is_raw || self.queueing.is_some())
             && self.prepared.is_empty()
-            && self.requests.iter().all(|it| it.hidden.is_none());
+            && (self.requests.iter())
+                .all(|it| it.hidden.is_none() || matches!(it.kind, Kind::Typed(_)));
         let mut rest = &self.text[self.begin..];
         for (at, request) in self.requests.iter().enumerate() {
             let text = rest.split_off(..request.bytes).unwrap_or_default();
@@ -114,6 +115,7 @@ impl Conversation {
             }
         }
         self.text.clear();
+        self.format_changes = 0;
         (self.begin, self.sent, self.unsent_writes) = (0, Sent::default(), 0);
         let count = self
             .requests
@@ -129,12 +131,14 @@ impl Conversation {
         let pops = std::mem::take(&mut self.unanswered_pops);
         *self = Conversation {
             settings: std::mem::take(&mut self.settings),
+            has_lines: self.has_lines,
             is_revoking: true,
             ..Conversation::default()
         };
         // Each goes to the end that it was taken from, so the last one goes first.
         for (mut request, text) in pops.into_iter().rev() {
             (request.kind, request.is_pop, request.was_lost) = (Kind::Write, false, false);
+            request.is_alone = true;
             self.push(request, &text);
         }
         !self.is_idle()

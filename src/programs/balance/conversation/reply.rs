@@ -3,9 +3,11 @@
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::timer::Nanos;
 use crate::wire::opening;
+use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
-use super::super::kind::Kind;
+use super::super::kind::{Kind, Typed};
+use super::super::lines;
 use super::super::numbering::Numbering;
 use super::super::scripts::{self, Scripts, Use};
 use super::super::state::with_args;
@@ -24,12 +26,15 @@ pub(super) const NO_RECEIVERS: &[u8] = b":0\r\n";
 impl Conversation {
     /// Whether a reply is a message that no request has asked for.
     pub fn is_message(&self, reply: &[u8]) -> bool {
+        if lines::is_line_format(self.settings.format()) {
+            return self.is_line_message(reply);
+        }
         let subscribes = |request: &Request| matches!(request.kind, Kind::Subscription(..));
         let is_subscribing = self.requests.front().is_some_and(subscribes);
         match reply.first() {
             Some(b'>') => !is_subscribing || !replies::is_confirmation(reply),
             _ if self.sent.count == 0 => true,
-            _ if self.settings.is_resp3() => false,
+            _ if self.settings.format() == ReplyFormat::Resp3 => false,
             _ => (is_subscribing || !self.subscriptions.is_empty()) && replies::is_message(reply),
         }
     }
@@ -55,7 +60,12 @@ impl Conversation {
         if self.is_message(reply) {
             return Verdict::Pass;
         }
-        let (request, is_error) = (self.requests[0], replies::is_error(reply));
+        if reply == lines::TIMING_ANSWER && self.requests[0].kind != Kind::Typed(Typed::TimingMark)
+        {
+            // The client has got the reply to the first request, as a push message.
+            self.on_reply(now, &[], numbering, scripts);
+        }
+        let (request, is_error) = (self.requests[0], lines::is_error(reply));
         let outcome = self.marks.take_outcome(reply);
         if outcome != Outcome::Executed
             && let Some(verdict) = self.on_failure(outcome)
@@ -103,6 +113,7 @@ impl Conversation {
             self.sent.progress.on_reply(now);
         }
         self.finish_first(reply);
+        self.skip_comments(now);
         verdict
     }
 

@@ -3,6 +3,7 @@
 use crate::order;
 
 use super::super::kind::Kind;
+use super::super::lines::Expected;
 use super::super::scripts::Use;
 
 /// What is known of a request besides its text.
@@ -14,6 +15,13 @@ pub(super) struct Request {
     pub(super) script: Option<Use>,
     /// Whether it is `REPL MARKS`.
     pub(super) asks_for_marks: bool,
+    /// Whether it is a `HELLO` or `RESET` of a client that uses a line format.
+    pub(super) may_change_format: bool,
+    /// Whether it is a `SHUTDOWN` of such a client.
+    pub(super) is_shutdown: bool,
+    /// Whether no push message can precede its reply.
+    pub(super) is_alone: bool,
+    pub(super) expected: Expected,
     /// Its number in the session; 0: it has none.
     pub(super) number: u64,
     /// Whether that does not follow the number which the present node has got before it.
@@ -42,6 +50,10 @@ impl Request {
             kind,
             script: None,
             asks_for_marks: false,
+            may_change_format: false,
+            is_shutdown: false,
+            is_alone: false,
+            expected: Expected::Any,
             number: 0,
             begins_range: false,
             is_repeated: false,

@@ -1,5 +1,6 @@
 //! What a node is sent, and what the client gets, before and after a loss.
 
+use super::line_formats::Leniency;
 use super::reply::{NO_RECEIVERS, UNDECIDED_MAX};
 use super::*;
 use crate::wire::opening;
@@ -349,8 +350,47 @@ fn with_marks_only_a_marked_error_is_a_refusal() {
 fn replies_are_read_until_the_node_has_ended_its_marks() {
     let mut it = Talk::new();
     it.0.marks.begin();
-    assert_eq!(it.send(&["HELLO LINE"]), "REPL RAW;HELLO LINE");
+    assert_eq!(it.send(&["MONITOR"]), "REPL RAW;MONITOR");
     assert!(!it.0.is_unread());
     assert_eq!(it.reply(">2\r\n+outcome\r\n+E\r\n"), Verdict::Hide);
     assert!(it.0.is_unread());
+}
+
+#[test]
+fn a_comment_after_a_pending_hello_has_a_reply_only_if_that_fails() {
+    for (reply, is_idle) in [("Marline\n", true), ("-NOAUTH no\r\n", false)] {
+        let mut it = Talk::new();
+        it.add(&["HELLO LINE"]);
+        assert_eq!(it.0.leniency(), Leniency::Undecided);
+        it.0.on_typed(Typed::Comment, b"# note\r\n");
+        assert_eq!(it.send(&[]), "HELLO LINE;# note");
+        assert_eq!(it.reply(reply), Verdict::Pass);
+        assert_eq!(it.0.is_idle(), is_idle);
+        assert_eq!(it.0.leniency() == Leniency::Lenient, is_idle);
+    }
+}
+
+#[test]
+fn a_reply_that_resembles_a_message_ends_at_the_timing_mark_after_it() {
+    for (hello, confirmation, message) in [
+        (
+            "HELLO JSON",
+            "[\"subscribe\",\"a\",1]\n",
+            "[\"message\",\"a\",\"x\"]\n",
+        ),
+        ("HELLO LINE", ">3 subscribe a 1\n", ">3 message a x\n"),
+    ] {
+        for reply in ["1\n", message] {
+            let mut it = Talk::new();
+            it.add(&[hello, "SUBSCRIBE a", "EVAL text 0"]);
+            let mut sent = Vec::new();
+            it.0.take_unsent(&mut it.1, None, 0, &mut sent);
+            assert!(sent.ends_with(lines::TIMING_MARK));
+            for line in ["greeting\n", confirmation, message, reply, message] {
+                assert!(it.reply(line) == Verdict::Pass && !it.0.is_idle());
+            }
+            let verdict = it.0.on_reply(0, lines::TIMING_ANSWER, &mut it.1, &mut it.2);
+            assert!(verdict == Verdict::Hide && it.0.is_idle());
+        }
+    }
 }

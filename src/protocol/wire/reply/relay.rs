@@ -35,8 +35,12 @@ impl Reply<'_> {
             Value::Int(number) => self.int(*number),
             Value::Bulk(text) => self.bulk(text),
             Value::Nil => self.nil(),
-            Value::Array(all) | Value::Set(all) | Value::Push(all) => {
+            Value::Array(all) | Value::Set(all) => {
                 self.array(all.len());
+                all.iter().for_each(|it| self.relay_value(it));
+            }
+            Value::Push(all) => {
+                self.push(all.len());
                 all.iter().for_each(|it| self.relay_value(it));
             }
             Value::Map(pairs) => {
