@@ -121,8 +121,9 @@ def tool(*arguments, code=0):
 class Tunnel:
     """Forwards a port to a server, until the end of a `with` block."""
 
-    def __init__(self, server):
-        self.server, self.port = server, free_port()
+    def __init__(self, server, greeting=b""):
+        """`greeting` precedes the requests of each connection."""
+        self.server, self.port, self.greeting = server, free_port(), greeting
         self.address, self.sockets, self.lock = f"127.0.0.1:{self.port}", [], threading.Lock()
         # If set, the next request that contains these bytes reaches the server, but no reply reaches the client.
         self.lose_reply_to = None
@@ -161,6 +162,7 @@ class Tunnel:
                     self.sockets.append(client)
                     server = socket.create_connection(("127.0.0.1", self.server.port))
                     self.sockets.append(server)
+                    server.sendall(self.greeting)
                     is_cut = threading.Event()
                     for ends in ((client, server, True), (server, client, False)):
                         threading.Thread(target=self.forward, args=(*ends, is_cut), daemon=True).start()

@@ -27,7 +27,7 @@ pub fn client(matches: &Matches) -> Result<Builder, (i32, String)> {
     match Target::new(&options) {
         Ok(target) => {
             target.cluster().allow_restarts();
-            Ok(target.client())
+            Ok(target.client().stored_login())
         }
         Err(Failure::Exit(code, reason)) => Err((code, reason)),
         Err(_) => Err((EXIT_ERROR, "cannot read the options".to_owned())),

@@ -169,6 +169,8 @@ pub(super) struct Target<'o> {
     timeout: Option<Duration>,
     /// The AUTH command.
     login: Option<Vec<Vec<u8>>>,
+    /// Whether `REPL RELOGIN` precedes it.
+    is_login_stored: bool,
     /// Encrypts the connection.
     tls: Option<Arc<ClientConfig>>,
     cluster: Membership,
@@ -220,7 +222,15 @@ impl<'o> Target<'o> {
             address: None,
             timeout: options.timeout,
             login: password.map(|password| login(options, password)),
+            is_login_stored: false,
         })
+    }
+
+    /// The same for a service. After a change of the password, its retries must not lock out its machine.
+    pub(super) fn of_service(options: &'o Options) -> Result<Target<'o>, Failure> {
+        let mut target = Target::new(options)?;
+        target.is_login_stored = true;
+        Ok(target)
     }
 
     /// The same node, with a timeout unless the options have one.
@@ -535,6 +545,10 @@ impl Connection {
 
     fn log_in(&mut self, target: &Target<'_>) -> Result<(), ConnectionError> {
         if let Some(login) = target.login.as_ref().filter(|_| !self.has_logged_in) {
+            if target.is_login_stored {
+                // After an error, as from an earlier release, the login counts like any other.
+                self.call_words(&["REPL", "RELOGIN"])?;
+            }
             self.call(login)?.checked("AUTH")?;
         }
         self.has_logged_in = true;

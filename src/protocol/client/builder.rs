@@ -20,6 +20,8 @@ pub struct Builder {
     pub(super) tls: Option<Arc<ClientConfig>>,
     /// The AUTH command.
     pub(super) login: Option<Vec<Vec<u8>>>,
+    /// Whether `REPL RELOGIN` precedes it.
+    pub(super) is_login_stored: bool,
     /// The cluster that each new client begins with.
     pub(super) expected: Expected,
     /// In place of that: the cluster of all clients of a program.
@@ -38,6 +40,7 @@ impl Default for Builder {
             reply_bytes_max: 1 << 30,
             tls: None,
             login: None,
+            is_login_stored: false,
             expected: Expected::Undecided,
             shared: None,
             finds_members: true,
@@ -69,6 +72,13 @@ impl Builder {
     /// Uses only the given nodes; default: also the [other members](super#the-members-of-the-cluster) of their cluster.
     pub fn only_given_nodes(mut self) -> Builder {
         self.finds_members = false;
+        self
+    }
+
+    /// For a service: after a change of the password, its failed logins do not lock out the other clients of its machine.
+    #[doc(hidden)]
+    pub fn stored_login(mut self) -> Builder {
+        self.is_login_stored = true;
         self
     }
 

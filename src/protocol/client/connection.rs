@@ -110,6 +110,10 @@ impl Connection {
 
     fn log_in(&mut self, config: &Builder, timeout: Duration) -> Result<(), Cause> {
         if let Some(login) = config.login.as_ref().filter(|_| !self.has_logged_in) {
+            if config.is_login_stored {
+                // After an error, as from an earlier release, the login counts like any other.
+                self.call(b"*2\r\n$4\r\nREPL\r\n$7\r\nRELOGIN\r\n", timeout)?;
+            }
             let mut request = Vec::new();
             encode_request(login, &mut request);
             if let Value::Error(text) = self.call(&request, timeout)? {

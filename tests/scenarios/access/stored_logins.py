@@ -1,21 +1,23 @@
-"""The balancer repeats the logins of its clients. Outdated ones do not lock out their address, but guesses do."""
+"""The balancer and the services repeat stored logins. Outdated ones do not lock out their address, but guesses do."""
 
 import contextlib
 
 from support import moves
 from support.balancer import balanced_cluster
+from support.copying import Tool, Tunnel, tool, url
 from support.deployment import Error, expect, info
-from support.harness import check, equal, run, scenario
-from support.server import eventually, marline_binary
+from support.harness import check, contains, equal, run, scenario
+from support.server import Server, eventually, marline_binary
 
 LOCKED = Error("too many failed authentications")
 HEADERS = "only the node's own machine may name another address"
+REMOTE = b"PROXY TCP4 192.0.2.1 192.0.2.2 1000 8001\r\n"
 
 
 def remote(server):
     """A connection that names another machine as its client: loopback addresses are never locked out."""
     client = server.connect()
-    client.send(b"PROXY TCP4 192.0.2.1 192.0.2.2 1000 8001\r\n")
+    client.send(REMOTE)
     return client
 
 
@@ -142,3 +144,44 @@ def repeated_stored_logins_are_logged_once(tmp_path):
         eventually(lambda: "user=last" in node.process_log(), "a new failure is not logged")
         equal([node.process_log().count("failed authentication"), len(node.call("ACL", "LOG"))], [3, 3])
         equal(int(info(node, "stats")["acl_access_denied_auth"]), 401)
+
+
+@contextlib.contextmanager
+def outdated_service(tmp_path):
+    """Yields a node, the options of a service on the remote machine with a former password, and the file with that."""
+    password = tmp_path / "password"
+    password.write_text("old")
+    with Server(data="data", options=["--insecure", "--auth-max-failures", 2]) as node, Tunnel(node, REMOTE) as tunnel:
+        set_password(node, "new")
+        yield node, ["-h", tunnel.address, "--user", "app", "--password-file", password], password
+
+
+def check_not_locked_out(node):
+    eventually(lambda: int(info(node, "stats")["acl_access_denied_auth"]) >= 4, "the login is not repeated", 30)
+    logged_in(node, "new").close()
+
+
+@scenario(only_marline=True, loopback=HEADERS)
+def a_standby_service_with_the_old_password_does_not_lock_out_its_machine(tmp_path):
+    with outdated_service(tmp_path) as (node, options, password), Server() as target:
+        with Tool("standby", *options, url(target)) as service:
+            check_not_locked_out(node)
+            password.write_text("new")
+            service.wait_for()
+
+
+@scenario(only_marline=True, loopback=HEADERS)
+def a_backup_service_with_the_old_password_does_not_lock_out_its_machine(tmp_path):
+    with outdated_service(tmp_path) as (node, options, password):
+        with Tool("backup", *options, "--every", "1s", tmp_path / "backups"):
+            check_not_locked_out(node)
+            password.write_text("new")
+            eventually(lambda: list(tmp_path.glob("backups/*.backup")), "no backup is stored", 30)
+
+
+@scenario(only_marline=True, loopback=HEADERS)
+def a_worker_that_is_restarted_with_the_old_password_does_not_lock_out_its_machine(tmp_path):
+    with outdated_service(tmp_path) as (node, options, _):
+        for _ in range(4):
+            contains(tool("work", "words", *options, "--", "wc", code=4), "WRONGPASS")
+        check_not_locked_out(node)

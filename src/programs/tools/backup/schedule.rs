@@ -101,8 +101,8 @@ fn add(
     interrupt: &Arc<AtomicBool>,
 ) -> Result<(), Failure> {
     let keyrings = open_keyrings(&backups.keyrings).map_err(Failure::error)?;
-    let target =
-        Target::new(options)?.with_default_timeout(Duration::from_secs(RETRY_S.unsigned_abs()));
+    let timeout = Duration::from_secs(RETRY_S.unsigned_abs());
+    let target = Target::of_service(options)?.with_default_timeout(timeout);
     let mut directory = Directory::read(&backups.path, at_s)?;
     let former = directory.source_id.or(*last_id);
     let source = Source::find(options, &target, former, interrupt)?;

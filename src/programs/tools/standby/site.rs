@@ -26,14 +26,14 @@ impl<'o> Site<'o> {
     pub(super) fn new(options: &'o Options) -> Result<Site<'o>, Failure> {
         Ok(Site {
             options,
-            all: Target::new(options)?,
+            all: Target::of_service(options)?,
         })
     }
 
     /// Reads the files with the credentials again, and forgets the cluster id: the record decides on that.
     pub(super) fn renew(&mut self) -> Result<(), Failure> {
         if !self.options.asks_password && self.options.password.is_none() {
-            self.all = Target::new(self.options)?;
+            self.all = Target::of_service(self.options)?;
         } else if self.options.cluster == Expected::Undecided {
             self.all.cluster().forget();
         }
