@@ -92,7 +92,11 @@ pub struct Record {
     pub target: String,
     /// The id of the service that may write; empty if none may.
     pub service: String,
-    /// When that service has last reported.
+    /// The session of the connections of all services, by which the leaders reject their late writes.
+    pub session: u64,
+    /// How often a service has begun to write in that session.
+    pub claims: u32,
+    /// When the service has last reported.
     pub reported_ms: u64,
     /// The standby has all writes before this time. During the first copy: the start of that.
     pub complete_ms: u64,
@@ -127,6 +131,8 @@ impl Record {
             source: field("source")?.to_owned(),
             target: field("target")?.to_owned(),
             service: field("service")?.to_owned(),
+            session: field("session").map_or(Ok(0), str::parse).ok()?,
+            claims: field("claims").map_or(Ok(0), str::parse).ok()?,
             reported_ms: field("reported")?.parse().ok()?,
             complete_ms: field("complete")?.parse().ok()?,
             lag_s_max: field("max-lag")?.parse().ok()?,
@@ -154,11 +160,14 @@ impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "phase={} source={} target={} service={} reported={} complete={} max-lag={} positions={} mismatch={} problem={}",
+            "phase={} source={} target={} service={} session={} claims={} reported={} complete={} max-lag={} \
+             positions={} mismatch={} problem={}",
             self.phase.name(),
             self.source,
             self.target,
             self.service,
+            self.session,
+            self.claims,
             self.reported_ms,
             self.complete_ms,
             self.lag_s_max,

@@ -18,6 +18,7 @@ use crate::tools::export::mirror;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::standby::Serving;
 use crate::tools::output::print_error;
+use crate::tools::transfer::late_writes::ConnectionNumbers;
 use crate::tools::transfer::link::Gate;
 use crate::tools::{EXIT_OK, Tool};
 
@@ -42,6 +43,7 @@ pub(super) struct Claim<'c, 'o> {
     serving: &'c Serving,
     changes: &'c Changes<'o>,
     id: String,
+    numbers: ConnectionNumbers,
     /// Locked before `progress` is read, so that no report overtakes a later one.
     ledger: Mutex<Ledger<'o>>,
     progress: Mutex<Progress>,
@@ -60,6 +62,7 @@ impl<'c, 'o> Claim<'c, 'o> {
             serving,
             changes,
             id: record.service.clone(),
+            numbers: ConnectionNumbers::of_writer(record.session, record.claims),
             ledger: Mutex::new(ledger),
             progress: Mutex::new(Progress {
                 phase: record.phase,
@@ -83,7 +86,11 @@ impl<'c, 'o> Claim<'c, 'o> {
         source.set_gate(self.changes);
         let mut target = target.link()?;
         target.set_gate(self);
-        target.fence_as(format!("{CLIENT_PREFIX}{}", self.id), FENCE_KEY);
+        target.fence_as(
+            format!("{CLIENT_PREFIX}{}", self.id),
+            self.numbers,
+            FENCE_KEY,
+        );
         thread::scope(|scope| {
             scope.spawn(|| self.changes.collect_all());
             scope.spawn(|| self.report_regularly(is_stopping));

@@ -7,9 +7,10 @@ use crate::catalog::standby::{CHANGED, Record};
 use crate::tools::connection::Connection;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members;
+use crate::tools::transfer::late_writes::ConnectionNumbers;
 use crate::wire::decode::Value;
 
-/// The key that each transaction of a service watches. It exists only within [`Ledger::abort_transactions`].
+/// The key that each transaction of a service watches. It exists only within [`Ledger::fence_writes`].
 pub(super) const FENCE_KEY: &str = "marline:standby:fence";
 /// Writes that key also above `maxmemory`: a full standby must still be promoted, or get the deletions that free it.
 const TOUCH: &str =
@@ -108,11 +109,19 @@ impl<'o> Ledger<'o> {
         })
     }
 
-    /// Completes a fence. A node may have accepted a transaction of the former service, and forward it much later.
-    pub(super) fn abort_transactions(&mut self) -> Result<(), Failure> {
-        self.query(|connection| {
+    /// Completes a fence. A node may have accepted a write of a former service, and forward it much later.
+    pub(super) fn fence_writes(&mut self, successor: ConnectionNumbers) -> Result<(), Failure> {
+        // A connection gets only one number, which the service will fence.
+        self.connection = None;
+        let result = self.query(|connection| {
+            let mut numbers = successor;
+            numbers.assign(connection)?;
             let reply = connection.call_words(&["EVAL", TOUCH, "1", FENCE_KEY])?;
-            reply.checked("the write of the fence").map(drop)
-        })
+            reply.checked("the write of the fence")?;
+            // The count has no meaning here, but each shard answers only after the fence.
+            connection.call_words(&["WAIT", "0", "0"]).map(drop)
+        });
+        self.connection = None;
+        result
     }
 }

@@ -9,6 +9,7 @@ use crate::catalog::standby::{Phase, Record};
 use crate::tools::failure::Failure;
 use crate::tools::options::Options;
 use crate::tools::output::print;
+use crate::tools::transfer::late_writes::ConnectionNumbers;
 use crate::tools::transfer::link::RETRY_PAUSE;
 
 /// How long a running service may take to copy the last writes, and to write the keys that it has collected.
@@ -20,7 +21,7 @@ pub(super) fn promote(options: &Options, is_forced: bool) -> Result<(), Failure>
     let mut ledger = Ledger::new(&Site::new(options)?);
     let begun_ms = ledger.read()?.now_ms;
     let begun = Instant::now();
-    let outcome = loop {
+    let (outcome, promoted) = loop {
         let reading = ledger.read()?;
         let Some(record) = reading.record.clone() else {
             return Err(Failure::error(format!(
@@ -66,26 +67,31 @@ pub(super) fn promote(options: &Options, is_forced: bool) -> Result<(), Failure>
             ..record
         };
         if ledger.replace(&reading, Some(&promoted))? {
-            break outcome;
+            break (outcome, promoted);
         }
     };
-    let aborted = ledger.abort_transactions();
-    aborted.map_err(|it| it.followed_by("The promotion is incomplete: repeat this command."))?;
+    let fenced = ledger.fence_writes(successor(&promoted));
+    fenced.map_err(|it| it.followed_by("The promotion is incomplete: repeat this command."))?;
     print(format!("promoted {options}, which {outcome}\n").as_bytes())
 }
 
 /// Deletes the record.
 pub(super) fn reset(options: &Options) -> Result<(), Failure> {
     let mut ledger = Ledger::new(&Site::new(options)?);
-    loop {
+    let record = loop {
         let reading = ledger.read()?;
         if ledger.replace(&reading, None)? {
-            break;
+            break reading.record.unwrap_or_default();
         }
-    }
-    ledger.abort_transactions()?;
+    };
+    ledger.fence_writes(successor(&record))?;
     print(
         format!("{options} is no standby now; a service with --replace overwrites its keys\n")
             .as_bytes(),
     )
+}
+
+/// The numbers that fence the connections of all services.
+fn successor(record: &Record) -> ConnectionNumbers {
+    ConnectionNumbers::of_writer(record.session, record.claims.saturating_add(1))
 }

@@ -23,6 +23,7 @@ use crate::tools::options::Options;
 use crate::tools::options::standby::Serving;
 use crate::tools::output::print_error;
 use crate::tools::transfer::data_id::DataId;
+use crate::tools::transfer::late_writes::ConnectionNumbers;
 use crate::tools::transfer::slots::Slots;
 use crate::tools::{EXIT_OK, Tool, files};
 
@@ -177,7 +178,7 @@ impl Service<'_> {
             return Err(Ending::Served);
         }
         self.id = Some(record.service.clone());
-        ledger.abort_transactions()?;
+        ledger.fence_writes(ConnectionNumbers::of_writer(record.session, record.claims))?;
         print_error(
             Tool::Standby,
             &format!("copying {source} to its standby {target}"),
@@ -219,6 +220,11 @@ impl Service<'_> {
             source: source.to_string(),
             target: target.to_string(),
             service: format!("{:016x}", fastrand::u64(..)),
+            session: match record.claims {
+                0 => fastrand::u64(..),
+                _ => record.session,
+            },
+            claims: record.claims.saturating_add(1),
             reported_ms: reading.now_ms,
             lag_s_max: self.serving.lag_s_max,
             mismatch: None,

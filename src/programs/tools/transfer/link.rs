@@ -8,8 +8,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::data_id::DataId;
+use super::late_writes::ConnectionNumbers;
 use crate::client::cluster_id::ClusterId;
 use crate::client::error::{ErrorClass, classify};
+use crate::client::identity::Expected;
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
@@ -87,6 +89,8 @@ pub(in crate::tools) struct Link<'o> {
     name: Option<String>,
     /// The key of database 0 that each transaction watches. With it, the server must accept the name.
     fence_key: Option<&'static str>,
+    /// `None` unless it writes.
+    numbers: Option<ConnectionNumbers>,
     gate: Option<&'o dyn Gate>,
     /// The data that the server of each new connection must have.
     data_id: Option<DataId>,
@@ -110,6 +114,7 @@ impl<'o> Link<'o> {
             losses: 0,
             name: None,
             fence_key: None,
+            numbers: None,
             gate: None,
             data_id: None,
             accepts_empty: false,
@@ -127,17 +132,48 @@ impl<'o> Link<'o> {
     }
 
     /// Prevents commands of a lost connection from being executed after those of the next one: the server may not have
-    /// read them yet. Without the permission for `CLIENT`, only the pause before the next connection does that.
+    /// read them yet. A single server needs the permission for `CLIENT`; without it, only a pause does that.
     pub(in crate::tools) fn fence(&mut self) -> Result<(), Failure> {
         let name = format!("marline-copy-{:016x}", fastrand::u64(..));
         self.name = Some(name.clone());
         self.call(0, &[b"CLIENT", b"SETNAME", name.as_bytes()])?;
+        self.number_connections();
         Ok(())
     }
 
-    /// As [`Link::fence`], with a name that the server may refuse. A write to `key` aborts a transaction in flight.
-    pub(in crate::tools) fn fence_as(&mut self, name: String, key: &'static str) {
+    /// Lets a cluster of Marline reject the [late writes](super::late_writes) of lost connections from now on.
+    pub(super) fn number_connections(&mut self) {
+        if self.numbers.is_none() {
+            self.numbers = Some(ConnectionNumbers::random());
+            // After a failure, the next command opens another connection.
+            if let Some(mut connection) = self.connection.take()
+                && self.assign_number(&mut connection).is_ok()
+            {
+                self.connection = Some(connection);
+            }
+        }
+    }
+
+    fn assign_number(&mut self, connection: &mut Connection) -> Result<(), ConnectionError> {
+        let expected = self.targets[0].cluster().expected();
+        let may_be_cluster =
+            expected == Expected::Any || expected.id().is_some_and(|it| !it.is_standalone());
+        match &mut self.numbers {
+            Some(numbers) if may_be_cluster => numbers.assign(connection),
+            _ => Ok(()),
+        }
+    }
+
+    /// As [`Link::fence`], with a name that the server may refuse, and numbers that a successor fences. A write to
+    /// `key` aborts a transaction in flight, also one that a balancer has passed on.
+    pub(in crate::tools) fn fence_as(
+        &mut self,
+        name: String,
+        numbers: ConnectionNumbers,
+        key: &'static str,
+    ) {
         self.name = Some(name);
+        self.numbers = Some(numbers);
         self.fence_key = Some(key);
         self.connection = None;
     }
@@ -283,7 +319,7 @@ impl<'o> Link<'o> {
         Ok(replies)
     }
 
-    /// As [`Link::exchange`], for writes. With a fence key they form a transaction, because only that can be aborted
+    /// As [`Link::exchange`], for writes. With a fence key they form a transaction, which that key can abort
     /// after a node has accepted it. If the server refuses the transaction, it gets single commands.
     pub(in crate::tools) fn write(&mut self, batch: &Batch) -> Result<Vec<Value>, Failure> {
         while self.fence_key.is_some() && !batch.commands.is_empty() {
@@ -494,6 +530,7 @@ impl<'o> Link<'o> {
                 reply.checked("CLIENT SETNAME")?;
             }
         }
+        self.assign_number(&mut connection)?;
         Ok(connection)
     }
 

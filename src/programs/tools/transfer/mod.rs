@@ -1,6 +1,6 @@
 //! Copies keys between servers, for `marline import` and `marline export`. Each server is Marline, Redis or Valkey.
 //!
-//! - `link`: a pipelined connection that is opened again when it is lost.
+//! - `link`: a pipelined connection that is opened again when it is lost; `late_writes` fences the lost one.
 //! - `writer`: writes keys; `parts` writes those that are too large for one command.
 //! - `reader`: lists and reads keys; `pages` reads those that are too large for one reply.
 //! - `indexes`: reads and writes the definitions of search indexes.
@@ -14,6 +14,7 @@
 pub(super) mod data_id;
 pub(super) mod guards;
 pub(super) mod indexes;
+pub(super) mod late_writes;
 pub(super) mod link;
 pub(super) mod losses;
 mod pages;

@@ -74,7 +74,8 @@ pub(in crate::tools) struct Writer<'o> {
 }
 
 impl<'o> Writer<'o> {
-    pub(in crate::tools) fn new(link: Link<'o>, copying: Copying, bar: &ProgressBar) -> Self {
+    pub(in crate::tools) fn new(mut link: Link<'o>, copying: Copying, bar: &ProgressBar) -> Self {
+        link.number_connections();
         Writer {
             link,
             tally: Tally::default(),

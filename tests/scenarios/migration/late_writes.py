@@ -1,0 +1,108 @@
+"""A frozen node of the target wakes up with writes that a tool has sent again through another node."""
+
+import contextlib
+import re
+import signal
+import threading
+
+from support.cluster import Cluster
+from support.copying import Tool, Tunnel, peer, tool, url
+from support.deployment import Error
+from support.harness import check, equal, scenario
+from support.server import REDIS_8, Server, eventually
+
+
+@contextlib.contextmanager
+def target():
+    """Yields the leader of a cluster, a tunnel to a follower, and the other follower."""
+    with Cluster() as cluster:
+        leader = cluster.leader_of("0")
+        follower, other = (it for it in cluster.nodes if it is not leader)
+        with Tunnel(follower) as tunnel:
+            yield leader, tunnel, other
+
+
+@contextlib.contextmanager
+def frozen_at(tunnel, request):
+    """The node of the tunnel gets this request, but reads it only after the block. The tool loses its connection."""
+    node, is_frozen = tunnel.server, threading.Event()
+
+    def freeze():
+        tunnel.on_request = None
+        node.process.send_signal(signal.SIGSTOP)
+        threading.Timer(0.2, tunnel.__exit__).start()
+        is_frozen.set()
+
+    tunnel.on_request = (request, freeze)
+    try:
+        yield
+        check(is_frozen.is_set(), "the tool has not sent the request")
+    finally:
+        node.process.send_signal(signal.SIGCONT)
+    # The node forwards this write after the late ones.
+    eventually(lambda: node.call("DEL", "absent") == 0, "the node does not continue", 30)
+
+
+def wait_for(node, value, *command):
+    eventually(lambda: node.call(*command) == value, f"{command} does not return {value}", 60)
+
+
+def check_later_value_stays(*arguments):
+    with Server(data="data") as source, target() as (leader, tunnel, other):
+        with Tool(*arguments, source.address, url(tunnel, other)) as running:
+            running.wait_for()
+            with frozen_at(tunnel, b"EXEC"):
+                for value in (b"earlier", b"later"):
+                    source.call("SET", "k", value)
+                    wait_for(leader, value, "GET", "k")
+            equal(leader.call("GET", "k"), b"later")
+
+
+@scenario(only_marline=True, seconds=120, counts_writes=True)
+def a_late_transaction_does_not_revert_a_key_of_a_standby():
+    check_later_value_stays("standby")
+
+
+@scenario(only_marline=True, seconds=120, counts_writes=True)
+def a_late_transaction_does_not_revert_a_key_of_an_export():
+    check_later_value_stays("export", "--follow")
+
+
+@scenario(only_marline=True, seconds=120, counts_writes=True)
+def a_late_command_of_an_import_is_not_executed_twice():
+    with peer(REDIS_8) as source, target() as (leader, tunnel, other):
+        with Tool("import", "--follow", "-h", f"{tunnel.address},{other.address}", url(source)) as running:
+            running.wait_for()
+            with frozen_at(tunnel, b"RPUSH"):
+                source.call("RPUSH", "jobs", "once")
+                wait_for(leader, [b"once"], "LRANGE", "jobs", 0, -1)
+            equal(leader.call("LRANGE", "jobs", 0, -1), [b"once"])
+
+
+@scenario(only_marline=True, seconds=120, counts_writes=True)
+def a_late_key_of_a_backup_does_not_overwrite_a_write_of_the_application(tmp_path):
+    with Server(data="data") as source, target() as (leader, tunnel, other):
+        source.call("SET", "k", "imported")
+        tool("backup", source.address, tmp_path / "backup")
+        with frozen_at(tunnel, b"imported"):
+            tool("import", "-h", f"{tunnel.address},{other.address}", tmp_path / "backup")
+            equal(leader.call("SET", "k", "own", "GET"), b"imported")
+        equal(leader.call("GET", "k"), b"own")
+
+
+@scenario(only_marline=True, seconds=120, counts_writes=True)
+def a_promotion_fences_writes_outside_of_transactions_in_every_shard():
+    """A connection with the number of the service's stands for one whose node has not learned of the promotion."""
+    keys = [f"key:{number}" for number in range(20)]
+    with Server(data="data") as source, Cluster(shards=4) as cluster:
+        with Tool("standby", source.address, url(*cluster.nodes)) as running:
+            running.wait_for()
+            running.interrupt()
+        fields = dict(re.findall(r"(\w+)=(\w+)", cluster.nodes[0].call("REPL", "STANDBY", "GET")[0].decode()))
+        tool("standby", "--promote", cluster.nodes[0].address)
+        for node in cluster.nodes:
+            for key in keys:
+                with node.connect() as client:
+                    client.call("REPL", "GUARD", f"{fields['session']}:{(int(fields['claims']) << 32) + 1}")
+                    equal(client.call("SET", key, "late"), Error("it was not executed"))
+        equal(cluster.nodes[0].call("DBSIZE"), 0)
