@@ -62,7 +62,7 @@ def a_standby_site_follows_through_a_failover_and_takes_over():
         operator.wait_for_backups(1)
         for number in (1, 2, 3):
             boot(f"standby-{number}")
-        create, follow, switch = blocks(RUNBOOK, "Keep a standby site")
+        create, follow, promote, switch = blocks(RUNBOOK, "Keep a standby site")
         operator.machine.run(create)
 
         def wait_for_copies(keys):
@@ -80,7 +80,7 @@ def a_standby_site_follows_through_a_failover_and_takes_over():
             eventually(lambda: following in operator.call("standby-2", "INFO"), "the standby is incomplete", 60, 0.5)
         for node in nodes.values():
             node.kill_services()
-        operator.machine.run(switch)
+        operator.machine.run(promote + switch)
         eventually(lambda: accepts(application), "the application cannot connect")
         check_keys(application, keys)
         with application.connect() as client:

@@ -604,3 +604,27 @@ def a_source_that_permits_no_cut_gives_a_whole_standby_when_it_is_idle():
             running.wait_for()
             wait_for_copy(one, target, "end")
             contains(tool("standby", "--promote", target.address), "has all writes")
+
+
+@scenario(only_marline=True, seconds=120)
+def other_tools_write_to_a_standby_only_after_its_promotion(tmp_path):
+    backup = tmp_path / "other.backup"
+    with durable() as source, durable() as target, durable() as other:
+        fill(source, "v", KEYS[:5])
+        copy_once([source], target)
+        before = content(target)
+        fill(other, "other", KEYS[:1])
+        tool("backup", other.address, backup)
+        commands = [
+            ("export", "--replace", other.address, url(target)),
+            ("export", "--replace", "--force", backup, url(target)),
+            ("import", target.address, backup),
+            ("import", "--replace", "--force", target.address, url(other)),
+            ("restore", "--force", "--into", target.address, backup),
+        ]
+        for command in commands:
+            contains(tool(*command, code=1), "marline standby --promote")
+            equal(content(target), before, f"the keys after {command}")
+        tool("standby", "--promote", target.address)
+        tool(*commands[-1])
+        compare(target, other)

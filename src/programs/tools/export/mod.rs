@@ -28,6 +28,7 @@ use super::import::importer;
 use super::import::source::Source;
 use super::options::{Copying, Destination, Export, Options};
 use super::output::progress_bar;
+use super::transfer::guards;
 use super::transfer::link::Link;
 use super::transfer::slots::Slots;
 
@@ -42,6 +43,7 @@ pub(super) fn run(options: &Options, export: &Export, copying: Copying) -> Resul
     let link = Link::open(&server);
     let mut link =
         link.map_err(|error| Failure::Exit(error.exit_code(), error.message(&server)))?;
+    guards::refuse_standby(&mut link)?;
     link.fence()?;
     if !copying.replace && Slots::All.has_keys(&mut link)? {
         let hint = "--replace overwrites them, and deletes those that the source does not have";

@@ -25,6 +25,7 @@ pub(super) fn before_import(
     slots: &Slots,
     copying: Copying,
 ) -> Result<(), Failure> {
+    guards::refuse_standby(target)?;
     let mut reports = Vec::new();
     for (source, _) in sources.iter().filter(|_| copying.follow || copying.replace) {
         let report = Status::new(source).report();

@@ -50,6 +50,10 @@ pub(in crate::tools) fn run(
     if !copying.force && !copying.keep_existing {
         guards::require_marline(&mut link)?;
     }
+    // The steps of a recovery also apply to a standby. They give it only keys that it has had.
+    if !copying.keep_existing && source.only_lost.is_none() {
+        guards::refuse_standby(&mut link)?;
+    }
     if let Some(lost) = &source.only_lost {
         require_recovered(&mut link, lost.cluster)?;
     }

@@ -27,6 +27,7 @@ use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Options};
 use crate::tools::output::{print_report, print_warning, progress_bar};
 use crate::tools::streams::Input;
+use crate::tools::transfer::guards;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::losses::Losses;
 use crate::tools::transfer::slots::Slots;
@@ -110,6 +111,7 @@ impl Restore {
 
     /// Returns the map of the target, unless that is a standalone node.
     fn check_target(&self, link: &mut Link<'_>) -> Result<Option<Map>, Failure> {
+        guards::refuse_standby(link)?;
         let (info, address) = (link.info()?, link.target().to_string());
         let refusal = |reason: &str| {
             Err(Failure::error(format!(

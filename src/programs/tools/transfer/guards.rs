@@ -1,7 +1,8 @@
-//! Checks before the first write, which protect the data of the target against a wrong address. `--force` skips them.
+//! Checks before the first write, which protect the data of the target against a wrong address. `--force` skips most.
 
 use super::link::{Link, info_field};
 use super::slots::Slots;
+use crate::catalog::standby::Phase;
 use crate::tools::failure::Failure;
 
 /// The failure of a check.
@@ -22,6 +23,20 @@ pub(in crate::tools) fn require_marline(target: &mut Link<'_>) -> Result<(), Fai
         )));
     }
     Ok(())
+}
+
+/// Fails if the target is a standby that is not promoted. It may have the only copy of its source, and its service
+/// would undo the writes. `--force` does not skip this: for a restore, it is the usual option.
+pub(in crate::tools) fn refuse_standby(target: &mut Link<'_>) -> Result<(), Failure> {
+    let info = target.info()?;
+    match info_field(&info, "marline_standby_phase") {
+        Some(phase) if phase != Phase::Promoted.name() => Err(Failure::error(format!(
+            "the target {} is a standby, whose service would undo these writes. Nothing was changed. To write to it, \
+             first run marline standby --promote",
+            target.target()
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Fails if the target has keys in `slots`. For `--replace` from a source without keys, which may have lost its data.
