@@ -163,20 +163,25 @@ def check_not_locked_out(node):
 
 @scenario(only_marline=True, loopback=HEADERS)
 def a_standby_service_with_the_old_password_does_not_lock_out_its_machine(tmp_path):
-    with outdated_service(tmp_path) as (node, options, password), Server() as target:
-        with Tool("standby", *options, url(target)) as service:
-            check_not_locked_out(node)
-            password.write_text("new")
-            service.wait_for()
+    with (
+        outdated_service(tmp_path) as (node, options, password),
+        Server() as target,
+        Tool("standby", *options, url(target)) as service,
+    ):
+        check_not_locked_out(node)
+        password.write_text("new")
+        service.wait_for()
 
 
 @scenario(only_marline=True, loopback=HEADERS)
 def a_backup_service_with_the_old_password_does_not_lock_out_its_machine(tmp_path):
-    with outdated_service(tmp_path) as (node, options, password):
-        with Tool("backup", *options, "--every", "1s", tmp_path / "backups"):
-            check_not_locked_out(node)
-            password.write_text("new")
-            eventually(lambda: list(tmp_path.glob("backups/*.backup")), "no backup is stored", 30)
+    with (
+        outdated_service(tmp_path) as (node, options, password),
+        Tool("backup", *options, "--every", "1s", tmp_path / "backups"),
+    ):
+        check_not_locked_out(node)
+        password.write_text("new")
+        eventually(lambda: list(tmp_path.glob("backups/*.backup")), "no backup is stored", 30)
 
 
 @scenario(only_marline=True, loopback=HEADERS)

@@ -48,14 +48,17 @@ def wait_for(node, value, *command):
 
 
 def check_later_value_stays(*arguments):
-    with Server(data="data") as source, target() as (leader, tunnel, other):
-        with Tool(*arguments, source.address, url(tunnel, other)) as running:
-            running.wait_for()
-            with frozen_at(tunnel, b"EXEC"):
-                for value in (b"earlier", b"later"):
-                    source.call("SET", "k", value)
-                    wait_for(leader, value, "GET", "k")
-            equal(leader.call("GET", "k"), b"later")
+    with (
+        Server(data="data") as source,
+        target() as (leader, tunnel, other),
+        Tool(*arguments, source.address, url(tunnel, other)) as running,
+    ):
+        running.wait_for()
+        with frozen_at(tunnel, b"EXEC"):
+            for value in (b"earlier", b"later"):
+                source.call("SET", "k", value)
+                wait_for(leader, value, "GET", "k")
+        equal(leader.call("GET", "k"), b"later")
 
 
 @scenario(only_marline=True, seconds=120, counts_writes=True)
@@ -70,13 +73,16 @@ def a_late_transaction_does_not_revert_a_key_of_an_export():
 
 @scenario(only_marline=True, seconds=120, counts_writes=True)
 def a_late_command_of_an_import_is_not_executed_twice():
-    with peer(REDIS_8) as source, target() as (leader, tunnel, other):
-        with Tool("import", "--follow", "-h", f"{tunnel.address},{other.address}", url(source)) as running:
-            running.wait_for()
-            with frozen_at(tunnel, b"RPUSH"):
-                source.call("RPUSH", "jobs", "once")
-                wait_for(leader, [b"once"], "LRANGE", "jobs", 0, -1)
-            equal(leader.call("LRANGE", "jobs", 0, -1), [b"once"])
+    with (
+        peer(REDIS_8) as source,
+        target() as (leader, tunnel, other),
+        Tool("import", "--follow", "-h", f"{tunnel.address},{other.address}", url(source)) as running,
+    ):
+        running.wait_for()
+        with frozen_at(tunnel, b"RPUSH"):
+            source.call("RPUSH", "jobs", "once")
+            wait_for(leader, [b"once"], "LRANGE", "jobs", 0, -1)
+        equal(leader.call("LRANGE", "jobs", 0, -1), [b"once"])
 
 
 @scenario(only_marline=True, seconds=120, counts_writes=True)
