@@ -4,6 +4,7 @@
 //! invalid configuration.
 
 mod check;
+mod help;
 pub mod log_output;
 mod log_targets;
 pub mod manual;
@@ -65,6 +66,7 @@ Usage: marline [node] [options]               run a node
        marline balance --nodes LIST           one address for the nodes of a cluster
        marline demo [grow]                    show three nodes, of which one fails; or one that grows to six
        marline cli [options] [command ...]    send commands to a node
+       marline load FILE --prefix PREFIX      store the rows of a CSV or JSON file as documents or hashes
        marline backup HOST:PORT FILE          back up a running node or cluster
        marline backup --verify FILE           verify a backup
        marline import HOST:PORT PATH          restore a backup; import a data directory or a Redis dump
@@ -126,7 +128,7 @@ pub fn run(args: &[String]) -> ! {
         fail(EXIT_USAGE, format!("{error}\nTry: marline --help"))
     });
     if matches.opt_present("help") {
-        print_and_exit(&flags.usage(USAGE));
+        print_and_exit(&help::text(USAGE, &flags));
     }
     if matches.opt_present("version") {
         print_and_exit(&format!("marline {}\n", release::name()));
