@@ -10,6 +10,7 @@ import urllib.request
 from pathlib import Path
 
 from support.cluster import Cluster
+from support.deployment import has_reply
 from support.harness import check, contains, equal, run, scenario
 from support.server import ROOT, Connection, eventually, free_port, marline_binary, patience
 
@@ -73,7 +74,7 @@ def prometheus_watches_a_cluster(_server):
 
 @scenario(only_marline=True, counts_writes=True)
 def demo_loses_nothing_and_leaves_nothing(tmp_path):
-    """Ctrl-C ends it."""
+    """Its invitation shows one write and nothing else. Ctrl-C ends it."""
     command = [marline_binary(), "demo"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={"TMPDIR": str(tmp_path)}) as demo:
         text = ""
@@ -88,6 +89,20 @@ def demo_loses_nothing_and_leaves_nothing(tmp_path):
         for port in ports:
             with Connection(int(port)) as client:
                 check(client.call("CONFIG", "GET", "cluster-secret-file")[1], "a node has no cluster secret")
+        while "SET greeting" not in text:
+            line = demo.stdout.readline()
+            check(line, f"the demo has ended: {text}")
+            text += line
+        watched, written, first, second = re.search(r"nc \S+ (\d+) +nc \S+ (\d+)\n +(REPL TAIL) +(SET .*)", text).groups()
+        check(watched != written, text)
+        with Connection(int(watched)) as tail, Connection(int(written)) as client:
+            equal(tail.call(*first.split()), "OK")
+            count = client.call("GET", "counter")
+            # Long enough for the leadership to return to the restarted node.
+            check(not has_reply(tail, 8), "REPL TAIL is not quiet")
+            equal([client.call(*second.split()), client.call("GET", "counter")], ["OK", count])
+            check(str(tail.read_reply()).endswith(" SET greeting hello"), "REPL TAIL shows another write")
+            check(not has_reply(tail, 2), "REPL TAIL shows more than the write")
         demo.send_signal(signal.SIGINT)
         equal(demo.wait(patience(30)), 0, "exit code")
     equal(list(tmp_path.glob("marline-demo-*")), [], "files")

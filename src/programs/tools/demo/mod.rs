@@ -31,7 +31,7 @@ const USAGE: &str = "\
 Usage: marline demo [grow]
 
 Starts three nodes on this machine, counts with INCR on one connection, and kills the leader meanwhile. Afterwards the
-nodes go on working, to be tried out. Ctrl-C stops them and removes their data.
+counter stops, and the nodes are yours to try out. Ctrl-C stops them and removes their data.
 
 With grow, one node with a job queue and a cache under load grows to three nodes and then to six. The cache is spread
 over them, and a node is killed in the middle of that move.
@@ -43,6 +43,8 @@ const NODES: usize = 3;
 const PHASE: Duration = Duration::from_secs(3);
 /// Time between two writes.
 const PAUSE: Duration = Duration::from_millis(1);
+/// Time between two checks of the nodes, or for Ctrl-C.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long nodes may take to start, or to accept a write.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -102,7 +104,7 @@ impl Demo {
     }
 
     fn play(&mut self) -> Result<(), Failure> {
-        let mut leader = self.wait_for_leader()?;
+        let leader = self.wait_for_leader()?;
         print("Three nodes work as one server:\n");
         for node in 0..NODES {
             let port = self.nodes.ports[node];
@@ -143,20 +145,44 @@ impl Demo {
             self.count
         ));
         self.launch(leader)?;
-        let stopped = leader;
-        leader = self.wait_for_leader()?;
-        print(&format!(
-            "Node {} is back. Node {} leads now.\n\nTry it out; Ctrl-C stops the nodes and removes their data.\n",
-            stopped + 1,
-            leader + 1
-        ));
-        // The user may stop nodes or change the counter now.
-        let mut client = Client::connect(&[&self.nodes.address(other)])?;
+        self.wait_until_equal()?;
+        print(&format!("Node {} is back and has caught up.\n", leader + 1));
+        self.invite(other, leader);
         loop {
             self.nodes.check()?;
-            let _ = client.incr("counter");
-            thread::sleep(PAUSE);
+            thread::sleep(POLL_INTERVAL);
         }
+    }
+
+    /// Prints how to watch on one node what is written on another.
+    fn invite(&self, watched: usize, written: usize) {
+        let watched = format!("nc 127.0.0.1 {}", self.nodes.ports[watched]);
+        let written = format!("nc 127.0.0.1 {}", self.nodes.ports[written]);
+        print(&format!(
+            "\nTry it out; Ctrl-C stops the nodes and removes their data.\n\
+             To watch a write replicate, type this in two other terminals, the left one first:\n\n  \
+             {watched:24}{written}\n  {:24}SET greeting hello\n",
+            "REPL TAIL"
+        ));
+    }
+
+    /// Waits until all nodes have applied the same writes, so that `REPL TAIL` shows no late `INCR` on any of them.
+    fn wait_until_equal(&self) -> Result<(), Failure> {
+        let digest = |node: usize| {
+            let mut client = load::connect(&self.nodes.address(node)).ok()?;
+            client.call(&["REPL", "DIGEST"]).ok()
+        };
+        let start = Instant::now();
+        while start.elapsed() < START_TIMEOUT {
+            self.nodes.check()?;
+            let first = digest(0);
+            if first.is_some() && (1..NODES).all(|node| digest(node) == first) {
+                return Ok(());
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        let text = "the restarted node has not caught up";
+        Err(Failure::Error(text.to_owned()))
     }
 
     /// Waits until all nodes answer and one of them leads. Returns that one.
@@ -170,7 +196,7 @@ impl Demo {
             {
                 return Ok(leader);
             }
-            thread::sleep(Duration::from_millis(50));
+            thread::sleep(POLL_INTERVAL);
         }
         let log = fs::read_to_string(self.nodes.log(0)).unwrap_or_default();
         let line = log.lines().last().unwrap_or_default();
