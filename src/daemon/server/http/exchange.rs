@@ -9,13 +9,23 @@
 //! ```
 //!
 //! The version of a value (`ETag`) is a hash of it.
+//!
+//! Some writes [keep a document](OnDocument), but store a string in any other key. With a condition, the comparison
+//! shows the type. Without one, a SET that fails on other types comes first, so that a string still needs one command:
+//!
+//! ```text
+//!   SET key value IFDNE … ─ WRONGTYPE ─▶ WATCH key, TYPE key ─▶ MULTI, SET or DEL and JSON.SET, EXEC ─▶ 204
+//! ```
 
 use std::time::Duration;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use crate::command::feature::NO_TYPE;
+use crate::command::modules::json::TYPE as DOCUMENT;
 use crate::store::WRONG_TYPE;
+use crate::store::modules::json::normalized;
+use crate::text::to_utf8;
 use crate::wire::decode::Value;
 use crate::wire::http::{Method, Request, Response, problem};
 
@@ -28,6 +38,10 @@ pub type Command = Vec<Vec<u8>>;
 const VERSIONED_BYTES_MAX: usize = 8 << 20;
 /// Attempts to change a key that others change at the same time.
 const ATTEMPTS_MAX: u32 = 100;
+/// Seconds that EXPIRE accepts at any time.
+const TTL_MAX: u64 = 1 << 52;
+/// A condition of SET that fails on other types than strings, and holds for a missing key and for almost any string.
+const IF_STRING: [&str; 2] = ["IFDNE", "0000000000000000"];
 
 /// What a request asks for.
 #[derive(Debug)]
@@ -81,16 +95,57 @@ pub enum Change {
         value: Vec<u8>,
         /// Seconds after which it expires; `None`: never.
         ttl: Option<u64>,
+        /// What happens if the key is a JSON document.
+        on_document: OnDocument,
     },
     /// Store a JSON document, or merge one into it.
-    Document {
-        /// The commands, which run as one unit.
-        commands: Vec<Command>,
-        /// The version afterwards, if it is known.
-        version: Option<String>,
-    },
+    Document(DocumentWrite),
     /// Delete it.
     Delete,
+}
+
+/// What setting a key does to a JSON document.
+#[derive(Debug, PartialEq, Eq)]
+pub enum OnDocument {
+    /// It becomes a string.
+    Overwrite,
+    /// It stays a document, whose text is the value.
+    Keep,
+    /// It stays a document, with this text.
+    KeepAs(Vec<u8>),
+}
+
+/// A write of a JSON document.
+#[derive(Debug)]
+pub struct DocumentWrite {
+    /// The commands, which run as one unit.
+    pub commands: Vec<Command>,
+    /// The version afterwards, if it is known.
+    pub version: Option<String>,
+}
+
+impl DocumentWrite {
+    /// Replaces a value of any type by a document, and its expiry. The text is checked first, so JSON.SET cannot fail
+    /// after DEL.
+    ///
+    /// # Errors
+    /// The response, if the text or the expiry is invalid.
+    pub fn replacing(key: &[u8], text: &[u8], ttl: Option<u64>) -> Result<DocumentWrite, Response> {
+        if ttl > Some(TTL_MAX) {
+            return Err(problem(400, "'ttl' is too large"));
+        }
+        let text = to_utf8(text);
+        let stored = normalized(&text).map_err(|error| json::error(error.as_bytes()))?;
+        let mut commands = vec![
+            command(&[b"DEL", key]),
+            command(&[b"JSON.SET", key, b"$", &text]),
+        ];
+        commands.extend(ttl.map(|it| command(&[b"EXPIRE", key, it.to_string().as_bytes()])));
+        Ok(DocumentWrite {
+            commands,
+            version: version(&stored),
+        })
+    }
 }
 
 /// What to do next.
@@ -119,11 +174,20 @@ enum Stage {
     Run,
     /// The present version is read.
     Compare,
+    /// The key is set if it is a string, or missing.
+    SetString,
+    /// The type of the key is read.
+    ReadType {
+        /// Whether SET has shown that the key holds no string.
+        is_wrong_type: bool,
+    },
+    /// MULTI runs alone before these commands. If it were refused after they are sent, they would run one by one.
+    Begin(Vec<Command>),
     /// The key is changed if it is still the same.
     Change,
 }
 
-/// See the module.
+/// A request that is being answered, with the replies to its commands so far.
 #[derive(Debug)]
 pub struct Exchange {
     /// The replies that have arrived.
@@ -228,15 +292,29 @@ impl Exchange {
             Action::Stream(commands, _) => Step::Run(commands.clone()),
             Action::Key(action) if action.must_compare() => {
                 self.stage = Stage::Compare;
-                Step::Run(action.read())
+                Step::Run(action.watch(action.getter()))
+            }
+            Action::Key(action) if action.keeps_document() => {
+                self.stage = Stage::SetString;
+                let mut set = action.commands().swap_remove(0);
+                set.extend(command(&IF_STRING));
+                Step::Run(vec![set])
             }
             Action::Key(action) => match action.commands() {
                 single if single.len() == 1 => Step::Run(single),
-                several => {
-                    self.stage = Stage::Change;
-                    Step::Run(transaction(several))
-                }
+                several => self.begin(Ok(several)),
             },
+        }
+    }
+
+    /// The first step of a transaction with these commands, or the response that replaces it.
+    fn begin(&mut self, commands: Result<Vec<Command>, Response>) -> Step {
+        match commands {
+            Ok(commands) => {
+                self.stage = Stage::Begin(commands);
+                Step::Run(vec![command(&["MULTI"])])
+            }
+            Err(response) => Step::Respond(response),
         }
     }
 
@@ -244,49 +322,69 @@ impl Exchange {
     pub fn advance(&mut self) -> Step {
         let replies = std::mem::take(&mut self.replies);
         let failed = replies.iter().find_map(|reply| match reply {
-            Value::Error(text) => Some(text),
+            Value::Error(text) => Some(&text[..]),
             _ => None,
         });
-        match (&self.stage, &mut self.action) {
+        match (&self.stage, &self.action) {
             (Stage::Run, Action::Commands(_)) => Step::Respond(json::array(&replies)),
             (Stage::Run, Action::Stream(_, interval)) => {
                 Step::Continue(json::array(&replies).body, *interval)
             }
             (Stage::Run, Action::Report(_, report)) => Step::Respond(report(&replies)),
-            (Stage::Authenticate, _) => match failed {
-                Some(text) => Step::Respond(json::error(text)),
-                None => self.start(),
-            },
-            (Stage::Run | Stage::Compare, Action::Key(action))
-                if failed.is_some_and(|text| action.may_be_document(text)) =>
-            {
+            (Stage::Authenticate | Stage::Select, _) if let Some(text) = failed => {
+                Step::Respond(json::error(text))
+            }
+            (Stage::Authenticate, _) => self.start(),
+            (Stage::Select, _) => self.run(),
+            _ => self.advance_key(replies.last(), failed),
+        }
+    }
+
+    /// The next step of a request for a key. `last`: the last reply; `failed`: the first error.
+    fn advance_key(&mut self, last: Option<&Value>, failed: Option<&[u8]>) -> Step {
+        let Action::Key(action) = &mut self.action else {
+            return Step::Respond(problem(500, "the request has no response"));
+        };
+        let is_denied = failed.is_some_and(|text| text.starts_with(b"NOPERM"));
+        let is_wrong_type = failed.is_some_and(|text| text.starts_with(b"WRONGTYPE"));
+        match self.stage {
+            Stage::Run | Stage::Compare if is_wrong_type && action.may_be_document() => {
                 action.is_document = true;
                 self.run()
             }
             // If JSON.GET is refused, during an upgrade or to this user, the error of GET stands.
-            (Stage::Run | Stage::Compare, Action::Key(action))
-                if action.is_document
-                    && failed.is_some_and(|text| {
-                        text == NO_TYPE.as_bytes() || text.starts_with(b"NOPERM")
-                    }) =>
+            Stage::Run | Stage::Compare
+                if action.is_document && (is_denied || failed == Some(NO_TYPE.as_bytes())) =>
             {
                 Step::Respond(json::error(WRONG_TYPE.as_bytes()))
             }
-            (_, _) if let Some(text) = failed => Step::Respond(json::error(text)),
-            (Stage::Select, _) => self.run(),
-            (Stage::Compare, Action::Key(action)) => {
-                let present = replies.last().and_then(bytes_of);
-                // Conditions do not apply to a request that fails without them (RFC 9110, section 13.2.1).
-                if present.is_none() && matches!(action.change, Change::Delete) {
-                    return Step::Respond(action.response(None));
-                }
-                if !action.has_required_version(present) || action.has_excluded_version(present) {
-                    return Step::Respond(problem(412, "the key has another version"));
-                }
-                self.stage = Stage::Change;
-                Step::Run(transaction(action.commands()))
+            // The condition of SET needs the permission to read the key.
+            Stage::SetString if is_wrong_type || is_denied || last == Some(&Value::Nil) => {
+                self.stage = Stage::ReadType { is_wrong_type };
+                Step::Run(action.watch("TYPE"))
             }
-            (Stage::Change, Action::Key(action)) => match replies.last() {
+            // Programs that may only write keep storing their strings.
+            Stage::ReadType { is_wrong_type } if is_denied && !is_wrong_type => {
+                self.stage = Stage::Run;
+                Step::Run(action.commands())
+            }
+            _ if let Some(text) = failed => Step::Respond(json::error(text)),
+            Stage::ReadType { .. } => {
+                let is_document = last.and_then(Value::text) == Some(DOCUMENT.name);
+                let commands = action.commands_for(is_document);
+                self.begin(commands)
+            }
+            Stage::Compare => {
+                let commands = action.compare(last.and_then(bytes_of));
+                self.begin(commands)
+            }
+            Stage::Begin(ref mut commands) => {
+                let mut commands = std::mem::take(commands);
+                commands.push(command(&["EXEC"]));
+                self.stage = Stage::Change;
+                Step::Run(commands)
+            }
+            Stage::Change => match last {
                 Some(Value::Array(results)) => {
                     let failed = results.iter().find(|it| matches!(it, Value::Error(_)));
                     Step::Respond(action.response(failed.or(results.last())))
@@ -295,21 +393,14 @@ impl Exchange {
                     Step::Respond(problem(503, "others change the key all the time"))
                 }
                 _ => {
-                    (action.attempts, action.is_document) = (action.attempts + 1, false);
-                    self.stage = Stage::Compare;
-                    Step::Run(action.read())
+                    action.attempts += 1;
+                    action.is_document = false;
+                    self.run()
                 }
             },
-            (_, Action::Key(action)) => Step::Respond(action.response(replies.last())),
-            (_, _) => Step::Respond(problem(500, "the request has no response")),
+            _ => Step::Respond(action.response(last)),
         }
     }
-}
-
-fn transaction(mut commands: Vec<Command>) -> Vec<Command> {
-    commands.insert(0, command(&["MULTI"]));
-    commands.push(command(&["EXEC"]));
-    commands
 }
 
 /// The AUTH command for the header `Authorization`; `None`: it is malformed.
@@ -363,20 +454,57 @@ impl KeyAction {
         has_condition && !matches!(self.change, Change::None)
     }
 
-    /// Whether this error of GET is a reason to try JSON.GET.
-    fn may_be_document(&self, error: &[u8]) -> bool {
+    /// Whether WRONGTYPE is a reason to try JSON.GET.
+    fn may_be_document(&self) -> bool {
         let has_read = self.must_compare() || matches!(self.change, Change::None);
-        has_read && !self.is_json && !self.is_document && error.starts_with(b"WRONGTYPE")
+        has_read && !self.is_document
     }
 
     fn getter(&self) -> &'static str {
         if self.is_document { "JSON.GET" } else { "GET" }
     }
 
-    fn read(&self) -> Vec<Command> {
-        ["WATCH", self.getter()]
+    /// Whether the change depends on whether the key is a document.
+    fn keeps_document(&self) -> bool {
+        matches!(&self.change, Change::Set { on_document, .. } if *on_document != OnDocument::Overwrite)
+    }
+
+    /// The commands that watch the key, and read it with `reader`.
+    fn watch(&self, reader: &str) -> Vec<Command> {
+        ["WATCH", reader]
             .map(|word| command(&[word.as_bytes(), &self.key]))
             .into()
+    }
+
+    /// The commands that change the watched key if its value fulfils the conditions; otherwise the response.
+    fn compare(&mut self, present: Option<&[u8]>) -> Result<Vec<Command>, Response> {
+        // Conditions do not apply to a request that fails without them (RFC 9110, section 13.2.1).
+        if present.is_none() && matches!(self.change, Change::Delete) {
+            return Err(self.response(None));
+        }
+        if !self.has_required_version(present) || self.has_excluded_version(present) {
+            return Err(problem(412, "the key has another version"));
+        }
+        self.commands_for(self.is_document && present.is_some())
+    }
+
+    /// The commands that change the watched key. `self.change` stays: the next attempt may find another type.
+    fn commands_for(&mut self, is_document: bool) -> Result<Vec<Command>, Response> {
+        let (text, ttl) = match &self.change {
+            Change::Set {
+                value,
+                ttl,
+                on_document,
+            } if is_document => match on_document {
+                OnDocument::Keep => (value, *ttl),
+                OnDocument::KeepAs(text) => (text, *ttl),
+                OnDocument::Overwrite => return Ok(self.commands()),
+            },
+            _ => return Ok(self.commands()),
+        };
+        let write = DocumentWrite::replacing(&self.key, text, ttl)?;
+        self.version = write.version;
+        Ok(write.commands)
     }
 
     /// Whether a value fulfils `If-Match`, which compares strongly.
@@ -393,12 +521,12 @@ impl KeyAction {
 
     /// The commands. SET takes the value, unless that may be needed for another attempt.
     fn commands(&mut self) -> Vec<Command> {
-        let may_repeat = self.must_compare();
+        let may_repeat = self.must_compare() || self.keeps_document();
         match &mut self.change {
             Change::None => vec![command(&[self.getter().as_bytes(), &self.key])],
-            Change::Document { commands, .. } => commands.clone(),
+            Change::Document(write) => write.commands.clone(),
             Change::Delete => vec![command(&[b"DEL", &self.key[..]])],
-            Change::Set { value, ttl } => {
+            Change::Set { value, ttl, .. } => {
                 self.version = version(value);
                 let mut words = command(&[b"SET", &self.key[..]]);
                 words.push(match may_repeat {
@@ -427,7 +555,7 @@ impl KeyAction {
             }
             Change::None => self.value(reply.and_then(bytes_of).unwrap_or_default()),
             Change::Set { .. } => self.done(self.version.clone()),
-            Change::Document { version, .. } => self.done(version.clone()),
+            Change::Document(write) => self.done(write.version.clone()),
             Change::Delete => self.done(None),
         }
     }
@@ -454,6 +582,7 @@ impl KeyAction {
                 problem(412, "the key has another version")
             }
             _ if self.has_excluded_version(Some(value)) => Response::new(304, "", ""),
+            true if self.is_document => json::document(&self.key, value),
             true => json::response(|reply| {
                 reply.map(2);
                 reply.bulk(b"key");

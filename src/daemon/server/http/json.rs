@@ -43,6 +43,19 @@ pub fn response(fill: impl FnOnce(&mut Reply<'_>)) -> Response {
     Response::new(200, JSON, body)
 }
 
+/// A response with a key and its JSON document. The text is not parsed, so its numbers and its order stay.
+pub fn document(key: &[u8], text: &[u8]) -> Response {
+    let key = response(|reply| reply.bulk(key)).body;
+    let parts: [&[u8]; 5] = [
+        b"{\"key\":",
+        key.trim_ascii_end(),
+        b",\"value\":",
+        text,
+        b"}\n",
+    ];
+    Response::new(200, JSON, parts.concat())
+}
+
 /// A response with all replies.
 pub fn array(replies: &[Value]) -> Response {
     response(|reply| {

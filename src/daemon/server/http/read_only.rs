@@ -25,7 +25,7 @@ pub(super) fn check(request: &Request, action: Action) -> Result<Action, Respons
         Action::Key(key) => match key.change {
             Change::None => None,
             Change::Set { .. } => Some("SET".to_owned()),
-            Change::Document { .. } => Some("a write of a document".to_owned()),
+            Change::Document(_) => Some("a write of a document".to_owned()),
             Change::Delete => Some("DEL".to_owned()),
         },
         Action::Commands(commands) | Action::Stream(commands, _) | Action::Report(commands, _) => {

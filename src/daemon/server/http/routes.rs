@@ -30,9 +30,9 @@ use crate::wire::quote::split_command;
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedArgs;
 
-use super::exchange::{Action, Change, Command, KeyAction, command, metrics};
+use super::exchange::{Action, Change, Command, KeyAction, OnDocument, command, metrics};
 use super::parameters::{self, query};
-use super::{json, page};
+use super::{documents, json, page};
 
 /// The description of all paths.
 const OPEN_API: &str = include_str!("openapi.json");
@@ -223,10 +223,14 @@ fn key_action(request: &Request, key: Vec<u8>, change: Change, is_json: bool) ->
 fn raw_key(request: &mut Request, key: Vec<u8>) -> Result<Action, Response> {
     parameters::check_headers(request)?;
     let change = match request.method {
-        _ if let Some(change) = super::documents::change(request, &key)? => change,
+        _ if let Some(change) = documents::change(request, &key)? => change,
         Method::Put => Change::Set {
             value: std::mem::take(&mut request.body),
             ttl: parameters::ttl(request, std::iter::empty())?,
+            on_document: match documents::is_kept(request) {
+                true => OnDocument::Keep,
+                false => OnDocument::Overwrite,
+            },
         },
         Method::Delete => Change::Delete,
         _ => Change::None,
@@ -249,9 +253,15 @@ fn json_key(request: &Request, key: Vec<u8>) -> Result<Action, Response> {
                 serde_json::from_slice(&body).map_err(|_| invalid())?;
             let fields = body.iter().map(|(name, json)| (name.as_str(), json.get()));
             let ttl = parameters::ttl(request, fields)?;
-            let value = body.get("value").copied().and_then(argument);
-            let value = value.ok_or_else(invalid)?;
-            Change::Set { value, ttl }
+            let json = body.get("value").copied().ok_or_else(invalid)?;
+            Change::Set {
+                value: argument(json).ok_or_else(invalid)?,
+                ttl,
+                on_document: match documents::is_kept(request) {
+                    true => OnDocument::KeepAs(json.get().into()),
+                    false => OnDocument::Overwrite,
+                },
+            }
         }
         Method::Delete => Change::Delete,
         _ => Change::None,
