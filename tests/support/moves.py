@@ -21,6 +21,12 @@ def fill(node, size=VALUE_BYTES):
         equal(set(client.pipeline([("SET", key, key.ljust(size)) for key in KEYS])), {"OK"})
 
 
+def fill_a_share(node):
+    """As `fill`, with so little memory that the keys are worth spreading."""
+    fill(node)
+    equal(node.call("CONFIG", "SET", "maxmemory", "40mb"), "OK")
+
+
 def check_keys(node, size=VALUE_BYTES):
     """Each key of `fill` has its value, and exists once."""
     with node.connect() as client:

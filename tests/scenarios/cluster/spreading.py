@@ -7,14 +7,14 @@ from support.cluster import Cluster
 from support.copying import Tool, tool
 from support.harness import check, contains, equal, scenario
 from support.moves import PREFIX, check_keys, fill
-from support.server import eventually
+from support.server import eventually, patience
 
 
 @scenario(only_marline=True)
 def an_idle_node_leads_to_the_command_that_fills_it():
     with Cluster() as cluster:
         first = cluster.nodes[0]
-        fill(first)
+        moves.fill_a_share(first)
         contains(tool("spread", first.address), "only with more than 3 nodes")
         fourth = moves.join(cluster)
         eventually(lambda: "give it keys with marline spread" in fourth.process_log(), "the log has no advice")
@@ -30,6 +30,23 @@ def an_idle_node_leads_to_the_command_that_fills_it():
         contains(tool("gather", first.address, PREFIX), "'cache:' is in one shard")
         eventually(lambda: b"kind=idle" in first.call("INFO", "NODES"), "empty shards count as keys")
         check_keys(fourth)
+
+
+@scenario(only_marline=True)
+def a_tiny_part_of_the_memory_is_not_worth_spreading():
+    with Cluster(["--maxmemory", "1gb"]) as cluster:
+        first = cluster.nodes[0]
+        fill(first, 1500)
+        moves.join(cluster)
+        advice = tool("spread", first.address)
+        check(re.search(r"'cache:' +main +2000 .* keep: it takes little memory", advice), advice)
+        contains(advice, "No further prefix is worth spreading")
+        with Tool("doctor", first.address) as doctor:
+            doctor.process.wait(patience(60))
+            report = doctor.output()
+        check("is idle" in report and "worth spreading" not in report, report)
+        equal(first.call("CONFIG", "SET", "maxmemory", "100mb"), "OK")
+        contains(tool("spread", first.address), "Next: marline spread")
 
 
 @scenario(only_marline=True)

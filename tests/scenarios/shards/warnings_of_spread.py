@@ -59,7 +59,7 @@ def commands_on_one_shard_and_proved_scripts_cause_no_warning():
 
     with Cluster() as cluster, cluster.nodes[1].connect() as client:
         node = cluster.nodes[2]
-        fill(node)
+        moves.fill_a_share(node)
         with using(client, commands):
             eventually(lambda: row(node)["reads_per_second"] >= 20, "the reads are not counted", interval=0.1)
             found = row(node)
@@ -89,7 +89,7 @@ def reads_across_shards_change_the_advice_and_refuse_no_move():
     warning = "100 % of its reads would cross shards, such as mget"
     with Cluster() as cluster, cluster.nodes[1].connect() as client:
         node = cluster.nodes[2]
-        fill(node)
+        moves.fill_a_share(node)
         with using(client, lambda key: [("MGET", key, *KEYS[:5])]):
             wait_for_warnings(node, warning)
             eventually(lambda: row(node)["advice"] == b"keep", "the advice is to spread", interval=0.1)
@@ -125,7 +125,7 @@ def scripts_and_commands_on_all_keys_are_named():
 def a_queue_with_a_tag_is_not_taken_for_slow():
     with Cluster() as cluster, cluster.nodes[1].connect() as client:
         node = cluster.nodes[2]
-        fill(node)
+        moves.fill_a_share(node)
         with using(client, lambda _: [("EVAL", UNDECLARED, 1, "{cache:queue}")]):
             wait_for_warnings(node, f"{name(UNDECLARED)} may use undeclared keys")
             equal(row(node)["advice"], b"spread")

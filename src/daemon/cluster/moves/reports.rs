@@ -10,6 +10,7 @@ use crate::command::codec::Key;
 use crate::command::layout::{Layout, POSITIONS};
 use crate::command::ranges::{MAIN, Move, PREFIX_BYTES_MAX, Ranges, common_len};
 use crate::node::Node;
+use crate::node::stats::overview::number_in;
 use crate::store::census::Census;
 use crate::wire::reply::Reply;
 
@@ -17,6 +18,8 @@ use crate::wire::reply::Reply;
 const ROWS_MAX: usize = 20;
 /// A prefix with a smaller part of all bytes is not worth spreading.
 const WORTH_DIVISOR: u64 = 20;
+/// Nor is one that takes a smaller part of the memory limit of each member: it would relieve none.
+const LIMIT_DIVISOR: u64 = 100;
 
 enum Field<'f> {
     Text(&'f [u8]),
@@ -201,6 +204,16 @@ fn size_of_prefix(shards: &[Census], prefix: &[u8]) -> (u64, u64) {
     })
 }
 
+/// The lowest limit on memory that a member has reported; 0 if none has.
+fn lowest_memory_limit(node: &Node) -> u64 {
+    let members = node
+        .place()
+        .into_iter()
+        .flat_map(|(map, _)| map.nodes.keys());
+    let limits = members.filter_map(|&id| number_in(&node.state_of(id), "memory_limit"));
+    limits.min().unwrap_or(0)
+}
+
 /// The largest prefixes or the chosen one, with advice. A cluster with one shard would spread them over
 /// `default_shards`.
 pub(super) fn prefixes(
@@ -214,6 +227,7 @@ pub(super) fn prefixes(
         Some((prefix, (keys, bytes))) => vec![(prefix, keys, bytes)],
         None => largest(&goal, shards),
     };
+    let bytes_min = (total / WORTH_DIVISOR).max(lowest_memory_limit(node) / LIMIT_DIVISOR);
     reply.array(rows.len());
     for (prefix, keys, bytes) in rows {
         let spread = goal.after(
@@ -236,7 +250,7 @@ pub(super) fn prefixes(
             (true, _) => ("keep", "it is spread"),
             (false, Some(objection)) => ("keep", objection),
             (false, None) if keys < spread.slots.shards.into() => ("keep", "it has too few keys"),
-            (false, None) if bytes < total / WORTH_DIVISOR => ("keep", "it takes little memory"),
+            (false, None) if bytes < bytes_min => ("keep", "it takes little memory"),
             (false, None) if outlook.is_mostly_slow => {
                 ("keep", "most of its commands would be slow")
             }
@@ -246,10 +260,9 @@ pub(super) fn prefixes(
             ),
         };
         let crossing = (forecast.writes * forecast.percent as f64 / 100.0).ceil() as u64;
-        let (writes, percent) = if is_spread {
-            (0, 0)
-        } else {
-            (forecast.writes.ceil() as u64, forecast.percent)
+        let (writes, percent) = match is_spread {
+            true => (0, 0),
+            false => (forecast.writes.ceil() as u64, forecast.percent),
         };
         put_row(
             reply,
