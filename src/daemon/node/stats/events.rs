@@ -7,20 +7,19 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::finding::{Finding, Level};
+use super::takeovers::{MemberView, Takeovers};
 use crate::command::ranges::Ranges;
 use crate::topology::map::NodeId;
 
 /// Events that are kept.
 const EVENTS_MAX: usize = 200;
-/// Members that an event about leaders names.
-const NAMED_MAX: usize = 4;
 
 /// A change in the cluster.
 #[derive(Debug)]
 pub struct Event {
     /// When the node has noticed it, in Unix seconds.
     pub unix_s: u64,
-    /// That of the finding that has appeared; otherwise a notice.
+    /// That of the finding that has appeared; a warning for a failover; otherwise a notice.
     pub level: Level,
     /// What has changed.
     pub text: String,
@@ -33,13 +32,15 @@ pub struct Events {
     pub latest: VecDeque<Event>,
     /// The view of the previous second; `None` before the first.
     view: Option<View>,
+    takeovers: Takeovers,
 }
 
 /// The facts whose changes are events.
 #[derive(Debug, Default)]
 pub(super) struct View {
-    /// The address of each member, and the number of shards that it leads.
-    pub(super) members: BTreeMap<NodeId, (String, u64)>,
+    pub(super) members: BTreeMap<NodeId, MemberView>,
+    /// The number of shards with keys.
+    pub(super) shards: u64,
     /// The owners of the keys, without the running move.
     pub(super) ranges: Option<Ranges>,
     pub(super) is_moving: bool,
@@ -53,7 +54,14 @@ impl Events {
     /// Adds the changes between the previous view and this one.
     pub(super) fn record(&mut self, view: View, unix_s: u64) {
         let changes = match self.view.take() {
-            Some(before) => view.changes(&before),
+            Some(before) => {
+                let mut changes = view.changes(&before);
+                changes.extend(
+                    self.takeovers
+                        .event(&before.members, &view.members, view.shards),
+                );
+                changes
+            }
             None => {
                 let start = (Level::Notice, "this node has started".to_owned());
                 [start]
@@ -80,7 +88,6 @@ impl View {
     /// The levels and texts of the events between `before` and this view.
     fn changes(&self, before: &View) -> Vec<(Level, String)> {
         let mut notices = self.member_changes(before);
-        notices.extend(self.leader_change(before));
         if self.is_moving && !before.is_moving {
             notices.push("a move of keys has begun".to_owned());
         }
@@ -95,9 +102,19 @@ impl View {
             notices.push("a backup was stored".to_owned());
         }
         let ended = before.findings.iter().filter(|it| !self.has(it));
-        notices.extend(ended.map(|it| format!("no longer the case: {}", it.text)));
+        notices.extend(ended.map(|it| self.describe_end(it)));
         let notices = notices.into_iter().map(|text| (Level::Notice, text));
         notices.chain(self.new_findings(before)).collect()
+    }
+
+    /// The event for a finding that this view no longer has.
+    fn describe_end(&self, finding: &Finding) -> String {
+        match self.members.get(&finding.node) {
+            Some(member) if finding.kind == "unreachable" && !member.is_down => {
+                format!("{} is back", member.address)
+            }
+            _ => format!("no longer the case: {}", finding.text),
+        }
     }
 
     fn has(&self, finding: &Finding) -> bool {
@@ -115,31 +132,17 @@ impl View {
         }
         let left = (before.members.iter()).filter(|(id, _)| !self.members.contains_key(id));
         let mut texts: Vec<String> = left
-            .map(|(_, (address, _))| format!("{address} has left the cluster"))
+            .map(|(_, member)| format!("{} has left the cluster", member.address))
             .collect();
-        for (id, (address, _)) in &self.members {
-            match before.members.get(id) {
+        for (id, MemberView { address, .. }) in &self.members {
+            match before.members.get(id).map(|it| &it.address) {
                 None => texts.push(format!("{address} has joined the cluster")),
-                Some((old, _)) if old != address => {
+                Some(old) if old != address => {
                     texts.push(format!("{old} has moved to {address}"));
                 }
                 Some(_) => {}
             }
         }
         texts
-    }
-
-    fn leader_change(&self, before: &View) -> Option<String> {
-        let changed = self.members.iter().filter_map(|(id, (address, leads))| {
-            let old = before.members.get(id)?.1;
-            (old != *leads).then(|| format!("{address} from {old} to {leads}"))
-        });
-        let mut parts: Vec<String> = changed.collect();
-        if parts.len() > NAMED_MAX {
-            let others = parts.split_off(NAMED_MAX - 1).len();
-            parts.push(format!("and {others} other nodes"));
-        }
-        (!parts.is_empty())
-            .then(|| format!("the number of led shards has changed: {}", parts.join(", ")))
     }
 }

@@ -18,5 +18,6 @@ pub mod slowlog;
 mod standby;
 pub mod status;
 pub mod stopwatch;
+mod takeovers;
 pub mod tally;
 mod view;

@@ -2,9 +2,14 @@
 
 use super::events::View;
 use super::finding::Level;
+use super::takeovers::MemberView;
 use crate::catalog::settings::LAST_BACKUP;
 use crate::node::Node;
 use crate::topology::map::NodeId;
+
+/// Ticks for which a member that works may be silent: more than the time between two pings, and less than the default
+/// election timeout. The link to a frozen leader is closed only after its successor has been elected.
+const SILENT_TICKS_MAX: u64 = 7;
 
 impl Node {
     /// Adds the events since the last call. The findings are those of the last [`log_health`](Self::log_health).
@@ -19,11 +24,25 @@ impl Node {
         let (leaders, layout) = (self.leaders(), self.owners().layout());
         let members = self.place().into_iter().flat_map(|(map, _)| &map.nodes);
         let leads = |id: NodeId| leaders.get(&id).copied().unwrap_or(0);
+        let is_down = |id: NodeId| {
+            let peers = self.peers.as_ref();
+            peers.is_some_and(|peers| {
+                let link = peers.links.to(id).filter(|it| it.is_ready());
+                let silence = link.map(|it| peers.ticks.saturating_sub(it.ticks.received));
+                peers.own.node != id && silence.is_none_or(|it| it > SILENT_TICKS_MAX)
+            })
+        };
+        let member = |id: NodeId, address: String| MemberView {
+            address,
+            leads: leads(id),
+            is_down: is_down(id),
+        };
         let findings = self.metrics.logged_findings.iter();
         View {
             members: members
-                .map(|(&id, it)| (id, (it.address.to_string(), leads(id))))
+                .map(|(&id, it)| (id, member(id, it.address.to_string())))
                 .collect(),
+            shards: self.place().map_or(0, |(map, _)| map.shards.into()),
             ranges: layout.map(|it| it.from.clone()),
             is_moving: layout.is_some_and(|it| !it.moves.is_empty()),
             backup: self.catalog.current.settings.get(LAST_BACKUP).cloned(),
