@@ -10,6 +10,7 @@ from support.cluster import Cluster
 from support.harness import PROGRAMS, check, equal, run, scenario
 from support.jobs import Worker, start
 from support.monitoring import MONITOR, add_monitor
+from support.resp import ErrorReply
 from support.server import Server, eventually
 from support.sql import sql_cluster
 
@@ -212,3 +213,35 @@ def page_edits_documents_and_queries_indexes(deployment):
     equal(client.call("JSON.GET", key), exact.replace("new", "paid").encode())
     check(4000 < client.call("TTL", key) <= 5000, "saving has changed the TTL")
     equal([client.call("JSON.GET", "made"), client.call("TTL", "made")], [b"[1,2]", -1])
+
+
+@scenario(only_marline=True, seconds=180)
+def page_shows_filters_sketches_and_aggregations(server):
+    for command in [
+        ["BF.INSERT", "bloom", "CAPACITY", 10_000, "ITEMS", MARKUP, "other"],
+        ["EXPIRE", "bloom", 5000],
+        ["CF.ADD", "cuckoo", "a b"],
+        ["CMS.INITBYDIM", "cms", 100, 4],
+        ["CMS.INCRBY", "cms", MARKUP, 1234],
+        ["TOPK.RESERVE", "topk", 3],
+        ["TOPK.INCRBY", "topk", MARKUP, 70, b"\xff", 5],
+        ["TOPK.RESERVE", "many", 200, 5000, 5, 0.9],
+        ["TOPK.ADD", "many", *range(150)],
+        ["TDIGEST.CREATE", "tdigest"],
+        ["TDIGEST.ADD", "tdigest", 0.00025, 2, 3000],
+        ["TDIGEST.CREATE", "empty"],
+        ["FT.CREATE", "sales", "SCHEMA", "city", "TAG", "SORTABLE", "amount", "NUMERIC", "SORTABLE"],
+        ["HSET", "sale:1", "city", "oslo", "amount", 30],
+        ["HSET", "sale:2", "city", "oslo", "amount", 12, "note", b"\xff"],
+        ["HSET", "sale:3", "city", MARKUP, "amount", 5],
+    ]:
+        check(not isinstance(server.call(*command), ErrorReply), command)
+    run(*browser(server, "sketches"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_shows_a_failover_and_advises_no_spread_of_a_tiny_prefix():
+    with Cluster() as cluster:
+        leader = cluster.leader_of("0")
+        moves.fill(leader)
+        run_with_kill(next(it for it in cluster.nodes if it is not leader), "failover", leader)

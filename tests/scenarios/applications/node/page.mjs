@@ -175,6 +175,13 @@ async function search() {
   await shoot(page, "search");
 }
 
+// Each chart fills its box, so that its right end, the latest second, is visible.
+async function checkCharts(page) {
+  await page.locator("#charts canvas").first().waitFor();
+  const gaps = await page.locator("#charts > div").evaluateAll(boxes => boxes.map(it => it.clientWidth - it.querySelector("canvas").clientWidth));
+  assert.deepEqual(gaps, Array(6).fill(32));
+}
+
 async function cluster() {
   const page = await open(DESKTOP);
   await page.getByText("Healthy: any one node may fail").waitFor();
@@ -189,6 +196,7 @@ async function cluster() {
   await page.locator("#jobs").getByRole("row", { name: /count-\w+ running .*2\/3/ }).waitFor();
   await page.locator("#workers").getByRole("row", { name: /count .* 1 of 2/ }).waitFor();
   await openKey(page, "events");
+  await checkCharts(page);
   const phone = await open({ ...PHONE, colorScheme: "dark" });
   await phone.locator("#workers").getByText("1 of 2").waitFor();
   await openKey(phone, "events");
@@ -203,6 +211,7 @@ async function cluster() {
   console.log("kill");
   await page.getByText(/Degraded: .* has been down for \d+ s; one more failure stops writes/).waitFor();
   await page.emulateMedia({ colorScheme: "dark" });
+  await eventually(() => checkCharts(page));
   await nodeRows(page).first().getByText("not reachable").waitFor();
   await shoot(page, "dark");
 }
@@ -287,7 +296,7 @@ async function spread() {
     assert.deepEqual((await page.locator("#database option").allTextContents()).slice(0, 4), ["db 0 (2,300)", "db 1", "db 2", "db 3 (70)"]);
   });
   for (const text of ["cache: 2,000 keys", "main: 300 keys", "of 2,300 keys"]) await page.getByText(text).waitFor();
-  for (const text of ["has joined the cluster", "a move of keys has ended", "led shards has changed", "a backup was stored"]) await events.getByText(text).first().waitFor();
+  for (const text of ["has joined the cluster", "a move of keys has ended", "become the leader of", "a backup was stored"]) await events.getByText(text).first().waitFor();
   await page.locator("#backups").getByText("begun 8 h ago: too old").waitFor();
   await page.locator("#backups").getByText("if none is younger than 7 h").waitFor();
   await nodeRows(page).getByText("<img src_x").waitFor();
@@ -426,8 +435,78 @@ async function documents() {
   await eventually(async () => assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "the page is wider than a phone"));
 }
 
+async function sketches() {
+  const page = await open(DESKTOP), editor = page.locator("#editor");
+  const row = (...cells) => editor.getByRole("row", { name: cells.join(" "), exact: true }).waitFor();
+  const lookUp = async (text, answer) => {
+    await editor.getByLabel(/^(item|value)$/).fill(text);
+    await click(editor, "Look up");
+    await editor.locator("output").getByText(answer, { exact: true }).waitFor();
+  };
+  await checkCharts(page);
+  await openKey(page, "bloom");
+  await editor.getByText(/^bloom · .* in memory · expires in/).waitFor();
+  await row("capacity", "10,000");
+  await row("number of items inserted", "2");
+  await lookUp(MARKUP, "probably added");
+  await lookUp("absent", "not added");
+  await openKey(page, "cuckoo");
+  await row("number of items inserted", "1");
+  await lookUp("a b", "probably in the filter");
+  await openKey(page, "cms");
+  await row("count", "1,234");
+  await lookUp(MARKUP, "counted at most 1,234 times");
+  await openKey(page, "topk");
+  await row(MARKUP, "70");
+  await row("\\xff", "5");
+  await lookUp("absent", "not among the top items");
+  await shoot(page, "topk");
+  await openKey(page, "many");
+  await editor.getByText("the first 100 of 150 items").waitFor();
+  await openKey(page, "tdigest");
+  await row("minimum", "0.00025");
+  await row("maximum", "3,000");
+  await lookUp("5000", "about 100 % of the observations are lower");
+  await shoot(page, "tdigest");
+  await editor.getByLabel("value").fill("high");
+  await click(editor, "Look up");
+  await page.locator("#key-error").getByText("error parsing").waitFor();
+  await openKey(page, "empty");
+  await row("observations", "0");
+  await lookUp("1", "there are no observations");
+  await aggregations(page);
+  assert.equal(await page.locator("img").count(), 0, "a text has become markup");
+}
+
+async function aggregations(page) {
+  const cells = reply => reply.locator("th, td").allTextContents();
+  const grouped = await type(page, `ft.aggregate sales * GROUPBY 1 @city REDUCE SUM 1 @amount AS "${MARKUP}" SORTBY 2 @city ASC`);
+  assert.deepEqual(await cells(grouped), ["city", MARKUP, MARKUP, "5", "oslo", "42"]);
+  const sparse = await type(page, "FT.AGGREGATE sales * LOAD 2 @amount @note SORTBY 2 @amount ASC");
+  assert.deepEqual(await cells(sparse), ["amount", "note", "5", "NULL", "12", "\\xff", "30", "NULL"]);
+  const first = await type(page, "FT.AGGREGATE sales * SORTBY 2 @amount ASC WITHCURSOR COUNT 2");
+  assert.deepEqual(await cells(first), ["amount", "5", "12"]);
+  const [, cursor] = /cursor (\d+)/.exec(await first.textContent());
+  await page.getByLabel("allow changes").check();
+  assert.deepEqual(await cells(await type(page, `FT.CURSOR READ sales ${cursor}`)), ["amount", "30"]);
+  await (await type(page, "FT.AGGREGATE sales @city:{none}")).getByText("0 rows").waitFor();
+  assert.match(await replyTo(page, "FT.AGGREGATE missing *"), /^\(error\)/);
+  await shoot(page, "aggregations");
+}
+
+async function failover() {
+  const page = await open(DESKTOP);
+  // The node compares its view with that of the previous second, which must have the leader.
+  const seconds = async () => (await replyTo(page, "INFO HISTORY")).split("\n").length, before = await seconds();
+  await eventually(async () => assert.ok(await seconds() > before + 1));
+  console.log("kill");
+  await page.locator("#events .level1").getByText(/^failover: \S+ has taken over as the leader from \S+, which stopped answering$/).waitFor();
+  await page.locator("#prefixes").getByText("keep: it takes little memory").waitFor();
+  await shoot(page, "failover");
+}
+
 try {
-  await { keys, search, cluster, move, sql, login, counts, spread, fifty, documents }[part]();
+  await { keys, search, cluster, move, sql, login, counts, spread, fifty, documents, sketches, failover }[part]();
 } finally {
   await browser.close();
 }

@@ -49,13 +49,11 @@ function ticks(most, steps) {
   return Array.from({ length: Math.max(Math.ceil(most / step), 1) + 1 }, (_, at) => at * step);
 }
 
-function create([title, field, format, steps]) {
+function create([, field, format, steps], box) {
   const style = getComputedStyle(document.documentElement);
   const colour = name => style.getPropertyValue(`--${name}`).trim();
   const axis = { stroke: colour("faint"), grid: { stroke: colour("line"), width: 1 }, ticks: { show: false } };
   const clock = (second, step) => new Date(second * 1000).toLocaleTimeString("en-GB", { timeStyle: step < 60 ? "medium" : "short" });
-  const box = element("div", element("h2", title));
-  $("charts").append(box);
   const data = () => [history.map(it => it.second), ...lines.map(line => history.map(it => line.value(it, field)))];
   const size = () => ({ width: box.clientWidth - 32, height: HEIGHT });
   const chart = new uPlot({
@@ -75,8 +73,10 @@ function create([title, field, format, steps]) {
 
 function createAll() {
   charts.forEach(({ chart }) => chart.destroy());
-  $("charts").replaceChildren();
-  charts = PLANS.map(create);
+  // The width of a box depends on the number of boxes, so all exist before the first is measured.
+  const boxes = PLANS.map(([title]) => element("div", element("h2", title)));
+  $("charts").replaceChildren(...boxes);
+  charts = PLANS.map((plan, at) => create(plan, boxes[at]));
   $("lines").replaceChildren(...lines.map(({ label }, at) => element("span", [element("i", undefined, `colour${at}`), label])));
 }
 
@@ -88,5 +88,6 @@ export function showCharts(nodes) {
   else createAll();
 }
 
-addEventListener("resize", () => charts.forEach(({ chart, size }) => chart.setSize(size())));
+// The width also changes without the window, when a scroll bar appears.
+new ResizeObserver(() => charts.forEach(({ chart, size }) => chart.setSize(size()))).observe($("charts"));
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", createAll);

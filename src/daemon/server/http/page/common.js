@@ -106,6 +106,10 @@ export function unescaped(text) {
 export const label = value => isPlain(value) || !(typeof value === "string" || value?.base64) ? String(value) : escaped(value);
 export const shortened = value => label(value).length > CELL_CHARS ? `${label(value).slice(0, CELL_CHARS)}…` : label(value);
 
+// The values in a result of a search or an aggregation, by their labels. They are pairs if a name is not UTF-8.
+export const columnsOf = ({ extra_attributes: values = {} }) =>
+  new Map((Array.isArray(values) ? values : Object.entries(values)).map(([name, value]) => [label(name), value]));
+
 const MODULE_TYPES = { "ReJSON-RL": "json", "MBbloom--": "bloom", MBbloomCF: "cuckoo", "CMSk-TYPE": "cms", "TopK-TYPE": "topk", "TDIS-TYPE": "tdigest" };
 
 // The name of a type, from the reply to TYPE.

@@ -1,5 +1,5 @@
 // The console. The server splits each line, so quotes mean what they mean on any connection.
-import { $, element, label, number, run, send, table } from "./common.js";
+import { $, columnsOf, element, label, number, run, send, table } from "./common.js";
 import { database, selectDatabase } from "./keys.js";
 
 const ENTRIES = 50, ROWS = 1000;
@@ -36,12 +36,26 @@ function downloadButton(query, database) {
   return element("div", [button, problem], "buttons");
 }
 
-// The first row has the names of the columns.
-function sqlTable(line, [titles, ...rows]) {
+// A table and the number of its rows.
+function tableParts(titles, rows) {
   const cells = rows.slice(0, ROWS).map(row => row.map(cell => cell === null ? element("span", "NULL", "faint") : shown(cell)));
   const count = `${rows.length > ROWS ? `the first ${number(ROWS)} of ` : ""}${number(rows.length)} ${rows.length === 1 ? "row" : "rows"}`;
+  return [table(titles.map(label), cells), element("p", count, "faint")];
+}
+
+// The first row has the names of the columns.
+function sqlTable(line, [titles, ...rows]) {
   const query = /^\s*SQL\s+(?!TABLE\s)(\S.*)/is.exec(line)?.[1];
-  return element("div", [table(titles.map(label), cells), element("p", count, "faint"), ...query ? [downloadButton(query, database)] : []]);
+  return element("div", [...tableParts(titles, rows), ...query ? [downloadButton(query, database)] : []]);
+}
+
+// The rows of FT.AGGREGATE or FT.CURSOR READ; null for another reply. A row lacks the columns in which it has no value.
+function aggregationTable(reply) {
+  const [page, cursor] = Array.isArray(reply) ? reply : [reply];
+  if (!Array.isArray(page?.results)) return null;
+  const rows = page.results.map(columnsOf), titles = [...new Set(rows.flatMap(row => [...row.keys()]))];
+  const notes = [...page.warning ?? [], ...cursor ? [`FT.CURSOR READ returns further rows of the cursor ${cursor}`] : []];
+  return element("div", [...tableParts(titles, rows.map(row => titles.map(it => row.get(it) ?? null))), ...notes.map(it => element("p", label(it)))]);
 }
 
 const words = line => line.replace(/["']/g, "").trim().toUpperCase().split(/\s+/);
@@ -71,6 +85,7 @@ async function answer(line) {
   if (name === "WATCH") throw new Error("WATCH needs a connection of its own: use marline cli.");
   const [reply] = await send([line], database);
   await follow(line, reply);
+  if (["FT.AGGREGATE", "FT.CURSOR"].includes(name)) return aggregationTable(reply) ?? shown(reply);
   return ["SQL", "TABLE"].includes(name) && Array.isArray(reply?.[0]) ? sqlTable(line, reply) : shown(reply);
 }
 

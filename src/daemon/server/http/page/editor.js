@@ -1,6 +1,7 @@
 // One key: its elements page by page, forms that change them, its TTL, and the consumer groups of a stream.
 import { $, bytes, duration, element, escaped, handler, isPlain, label, number, run, send, shortened, table, typeName, unescaped } from "./common.js";
 import { DOCUMENT_BYTES, loadDocument, loadPart, saveDocument } from "./documents.js";
+import { SKETCHES, sketchParts } from "./sketches.js";
 
 const PAGE = 100, STRING_BYTES = 256 << 10;
 // Sets or removes an element of a list, unless another one has taken its place. ARGV: index, old value, new value.
@@ -212,13 +213,14 @@ function keyActions(view, ttl) {
 async function show(view) {
   current = view;
   const { key, database } = view, parts = [element("h3", label(key))];
-  const [reply, ttl] = await run([["TYPE", key], ["TTL", key]], database), name = typeName(reply), type = TYPES[name];
+  const [reply, ttl] = await run([["TYPE", key], ["TTL", key]], database), name = typeName(reply), type = TYPES[name] ?? SKETCHES[name];
   if (type) {
     const [size, length] = await send([["MEMORY", "USAGE", key, "SAMPLES", 0], ...type.length ? [[type.length, key]] : []], database);
     if (length?.error) throw new Error(length.error);
     const facts = [name, type.length && `length ${number(length)}`, size > 0 && `${bytes(size)} in memory`, ttl > 0 ? `expires in ${duration(ttl)}` : "no expiry"];
     parts.push(element("p", facts.filter(Boolean).join(" · "), "faint"), keyActions(view, ttl));
     if (name === "json") parts.push(...await documentParts(view, size));
+    else if (name in SKETCHES) parts.push(...await sketchParts(view, type));
     else parts.push(...name === "string" ? await stringParts(view, length) : await collectionParts(view, type));
     if (name === "stream") parts.push(...await groupParts(view));
   } else if (name !== "none") {

@@ -1,5 +1,5 @@
 // The indexes of the selected database, and queries on them.
-import { $, SECOND, counted, element, handler, isDenied, label, number, run, send, shortened, sleep, table } from "./common.js";
+import { $, SECOND, columnsOf, counted, element, handler, isDenied, label, number, run, send, shortened, sleep, table } from "./common.js";
 import { database, showKey } from "./keys.js";
 
 const INDEXES = 20, PAGE = 10, COLUMNS = 6, INTERVAL = 2 * SECOND;
@@ -55,8 +55,8 @@ async function search(name, query, db, from) {
   const columns = attributes.filter(it => it.type !== "VECTOR").slice(0, COLUMNS).map(it => it.attribute);
   const command = ["FT.SEARCH", name, query, "RETURN", columns.length, ...columns, "LIMIT", from, PAGE, "DIALECT", 2];
   const [{ results, total_results: total }] = await run([command], db);
-  const rows = results.map(({ id, extra_attributes: values = {} }) => {
-    const byName = new Map((Array.isArray(values) ? values : Object.entries(values)).map(([field, value]) => [label(field), value]));
+  const rows = results.map(result => {
+    const { id } = result, byName = columnsOf(result);
     return [button(label(id), () => showKey(id, db)), ...columns.map(it => shortened(byName.get(label(it)) ?? ""))];
   });
   place.append(table(["key", ...columns.map(label)], rows), element("p", [
