@@ -9,6 +9,12 @@ use tokio::runtime::Handle;
 
 /// The nice value: a tenth of a CPU that another process wants as well.
 const NICE: i32 = 10;
+/// The heartbeat. The node warns of an engine that sends `u`: it was built without optimisation. The newline flushes it.
+const HEARTBEAT: &[u8] = if cfg!(debug_assertions) {
+    b"u\n"
+} else {
+    b"\n"
+};
 /// Time between two checks.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two checks while the memory that the engine shares with the node is nearly used up.
@@ -82,7 +88,7 @@ pub fn start_watchdog(memory: usize, with_node: usize) -> mpsc::Sender<Handle> {
             );
             std::process::exit(EXIT_MEMORY);
         }
-        if io::stdout().write_all(b"\n").is_err() {
+        if io::stdout().write_all(HEARTBEAT).is_err() {
             // The node has ended.
             std::process::exit(0);
         }

@@ -48,6 +48,8 @@ const READY_INTERVAL: Duration = Duration::from_millis(200);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// Time without a heartbeat after which the engine is killed.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A byte in the heartbeats of an engine that was built without optimisation.
+const UNOPTIMISED_HEARTBEAT: u8 = b'u';
 /// Time between two checks whether the hash seed, the certificates or the memory limit have changed.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The engine is restarted when the memory limit has changed by this part. That of a virtual machine may vary slightly.
@@ -65,7 +67,8 @@ pub fn start(reactor: &mut Reactor<MioBackend, Node>) -> io::Result<()> {
         return match options.sql.postgres_port {
             0 => Ok(()),
             _ => Err(io::Error::other(
-                "postgres-port needs the program marline-sql: see --sql-engine",
+                "postgres-port needs the program marline-sql beside marline: scripts/install sql builds it, and \
+                 scripts/install sql-trial a slow one in less time; see also --sql-engine",
             )),
         };
     };
@@ -284,9 +287,17 @@ fn supervise(
         .stdin(Stdio::piped())
         .stdout(OwnedFd::from(output))
         .spawn()?;
+    let mut has_warned = false;
+    let mut received = [0; 64];
     let reason = loop {
-        match heartbeats.read(&mut [0; 64]) {
+        match heartbeats.read(&mut received) {
             Ok(0) => return Ok(process.wait()?.to_string()),
+            Ok(_) if !has_warned && received.contains(&UNOPTIMISED_HEARTBEAT) => {
+                has_warned = true;
+                log::warn!(
+                    "the SQL engine is not optimised, so queries are slow; scripts/install sql builds the fast one"
+                );
+            }
             Err(error) if error.kind() != ErrorKind::Interrupted => {
                 break format!("killed after {HEARTBEAT_TIMEOUT:?} without a heartbeat");
             }

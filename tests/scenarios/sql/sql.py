@@ -252,6 +252,7 @@ def queries_are_answered_after_an_idle_engine_is_replaced(tmp_path):
 @scenario(only_marline=True, options=("--sql-engine", "none"), quick=True)
 def without_an_engine_sql_names_what_is_missing(server):
     contains(str(server.call("SQL", "SELECT 1")), "scripts/install sql builds it")
+    contains(str(server.call("SQL", "SELECT 1")), "scripts/install sql-trial")
     equal(server.call("PING"), "PONG")
 
 

@@ -319,7 +319,8 @@ def the_node_refuses_other_machines_while_it_is_open_and_counts_the_clients():
 def a_node_does_not_start_if_it_cannot_offer_the_port():
     with socket.create_server(("127.0.0.1", 0)) as taken:
         options = ["--data", "none", "--port", str(free_port()), "--postgres-port", str(taken.getsockname()[1])]
-        for program, part in (("none", "postgres-port needs the program"), (engine(), "see --postgres-port")):
+        missing = "postgres-port needs the program marline-sql beside marline: scripts/install sql builds it, and "
+        for program, part in (("none", missing + "scripts/install sql-trial"), (engine(), "see --postgres-port")):
             done = subprocess.run(
                 [marline_binary(), *options, "--sql-engine", program], capture_output=True, text=True, check=False
             )

@@ -34,7 +34,8 @@ use crate::node::{Node, Stopping};
 use state::{Query, ReplyTo, Running, Task};
 
 /// Why there is no engine.
-pub const NOT_INSTALLED: &str = "ERR SQL needs the program marline-sql beside marline: scripts/install sql builds it; see also --sql-engine";
+pub const NOT_INSTALLED: &str = "ERR SQL needs the program marline-sql beside marline: scripts/install sql builds it, and \
+    scripts/install sql-trial a slow one in less time; then restart the node; see also --sql-engine";
 /// The error of a client whose query was running when the engine ended.
 const ENGINE_LOST: &str =
     "ERR the SQL engine has ended while it ran this query: the log of the node has the reason";
