@@ -75,7 +75,7 @@ impl Builder {
         self
     }
 
-    /// For a service: after a change of the password, its failed logins do not lock out the other clients of its machine.
+    /// For a service: its failed logins with a former password do not lock out the other clients of its machine.
     #[doc(hidden)]
     pub fn stored_login(mut self) -> Builder {
         self.is_login_stored = true;
