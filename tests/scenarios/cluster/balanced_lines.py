@@ -104,7 +104,6 @@ PUBLISH news hello
 PING
 UNSUBSCRIBE
 PUNSUBSCRIBE
-WAIT 0 0
 QUIT
 """.encode()
 
@@ -209,6 +208,19 @@ def as_json(value):
     return json.dumps({"error": str(value)} if isinstance(value, Exception) else value, separators=(",", ":"))
 
 
+def settled_leader(cluster, balancer):
+    """The leader of the only shard, when it stays the leader and gets the new clients of the balancer."""
+    eventually(cluster.has_preferred_leaders, "the leadership has not settled", 30)
+    leader = cluster.busiest_leader()
+
+    def uses_leader():
+        with balancer.connect() as client:
+            return client.call("CONFIG", "GET", "port")[1] == b"%d" % leader.port
+
+    eventually(uses_leader, "the balancer does not know the leader")
+    return leader
+
+
 def size_of(file):
     return os.fstat(file.fileno()).st_size
 
@@ -292,7 +304,7 @@ def netcat_writes_once_and_in_order_during_a_rolling_restart(_server):
 @scenario(only_marline=True, counts_writes=True)
 def line_sessions_keep_their_state_on_the_next_leader(_server):
     with balanced_cluster() as (cluster, balancer):
-        leader = cluster.busiest_leader()
+        leader = settled_leader(cluster, balancer)
         equal(leader.call("ACL", "SETUSER", "ann", "on", ">secret", "~*", "&*", "+@all"), "OK")
         sessions = {}
         for name in FORMATS:
@@ -329,7 +341,7 @@ def line_sessions_keep_their_state_on_the_next_leader(_server):
 @scenario(only_marline=True, counts_writes=True)
 def a_command_that_cannot_be_repeated_gets_unknown_and_its_session_continues(_server):
     with balanced_cluster() as (cluster, balancer):
-        leader = cluster.busiest_leader()
+        leader = settled_leader(cluster, balancer)
         sessions = [Session(balancer, name) for name in FORMATS]
         for session in sessions:
             session.send("SELECT 1", f"SET {session.name} 1", "SUBSCRIBE news")
