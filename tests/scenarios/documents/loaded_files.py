@@ -123,6 +123,9 @@ def ids_and_numbers_keep_their_digits(server):
             }
         },
     )
+    load(server, "id,n\n1.0,a\n20.00,b\n", "--prefix", "w:", "--key", "id")
+    load(server, '{"id":3.0}', "--prefix", "w:", "--key", "id", name="-")
+    equal(sorted(documents(server, "w:")), ["1", "20", "3"], "whole numbers with a point")
     load(server, "Shop,no,x\na,1,5\nb,1,6\n", "--prefix", "c:", "--key", "shop,no")
     equal(sorted(documents(server, "c:")), ["a:1", "b:1"])
     load(server, "a,b\nx,1\nbad\ny,2\n", "--prefix", "n:", code=1)
@@ -198,6 +201,16 @@ def replace_leaves_nothing_of_the_old_key(server):
     equal(server.call("GET", "m:1"), b"kept")
 
 
+@scenario(only_marline=True)
+def repeated_ids_keep_their_order_in_a_long_file(server):
+    text = "id,row\n" + "".join(f"{number % 7000},{number}\n" for number in range(21_000))
+    for options, code, first in [((), 1, 0), (("--replace",), 0, 14_000)]:
+        reported = load(server, text, *BY_ID, *options, code=code).lines()
+        equal(list(reported), list(range(7002, 21_002)), "reported lines")
+        rows = {int(key): it["row"] for key, it in documents(server, "m:").items()}
+        equal(rows, {number: first + number for number in range(7000)})
+
+
 @scenario(only_marline=True, quick=True)
 def a_dry_run_reports_the_same_and_writes_nothing(server):
     server.call("SET", "m:2", "kept")
@@ -261,6 +274,7 @@ def a_wrong_file_or_option_stores_nothing(server):
         (MOVIES, (*BY_ID, "--type", "list"), 2, "expected 'json' or 'hash'"),
         (MOVIES, (*BY_ID, "--encoding", "nonesuch"), 1, "is not an encoding"),
         (MOVIES, ("--prefix", "m:", "--key", "name"), 1, "no column 'name', only id, title"),
+        ("id,day\n1,01/02/2026\n", (*BY_ID, "--date-format", "%Y.%j"), 1, "no column has only dates"),
         ('{"a":1,"b":2}', BY_ID, 1, "has the fields a, b"),
         ('{"id":1}', (*BY_ID, "--delimiter", ";"), 2, "--delimiter is for CSV"),
         ('[{"id":1},{"id":2},', BY_ID, 1, "incomplete"),

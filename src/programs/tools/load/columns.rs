@@ -96,6 +96,8 @@ pub(super) struct Evidence {
     cells: u64,
     /// The first number that would lose something, with its line.
     inexact: Option<String>,
+    /// Whether a number is not whole.
+    has_fractions: bool,
 }
 
 impl Evidence {
@@ -110,8 +112,12 @@ impl Evidence {
         if self.profile.obstacle.is_none() && self.inexact.is_none() && !is_missing(text) {
             let number = values::number(text, Notation::Point)
                 .or_else(|| values::number(text, Notation::Comma));
-            if number.is_some_and(|it| !numbers::is_exact_cell(&it.text)) {
-                self.inexact = Some(example(text, line));
+            if let Some(number) = number {
+                let whole = numbers::without_zero_fraction(&number.text);
+                self.has_fractions |= whole.contains(['.', 'e', 'E']);
+                if !numbers::is_exact_cell(&number.text) {
+                    self.inexact = Some(example(text, line));
+                }
             }
         }
     }
@@ -128,7 +134,11 @@ impl Evidence {
         }
         match values::short_number(cell) {
             Some((_, 0)) => !has_dates && profile.fractions & 1 == 1,
-            Some(_) => profile.fractions > 1 && profile.numbers[Notation::Comma as usize].is_none(),
+            Some((digits, places)) => {
+                (self.has_fractions || digits % 10_i64.pow(places as u32) == 0)
+                    && profile.fractions > 1
+                    && profile.numbers[Notation::Comma as usize].is_none()
+            }
             None => false,
         }
     }
@@ -137,13 +147,14 @@ impl Evidence {
 /// Decides the columns of `source`. `ids`, `texts`: the positions of those that form the key, and that stay text.
 pub(super) fn decide(
     source: &Source,
-    evidence: Vec<Evidence>,
+    mut evidence: Vec<Evidence>,
     ids: &[usize],
     texts: &[usize],
 ) -> Vec<Column> {
-    let (profiles, inexact): (Vec<_>, Vec<_>) = (source.columns.iter().zip(evidence))
-        .map(|(name, it)| ((name.clone(), it.profile), it.inexact))
-        .unzip();
+    let profiles = evidence
+        .iter_mut()
+        .map(|it| std::mem::take(&mut it.profile));
+    let profiles: Vec<(String, Profile)> = source.columns.iter().cloned().zip(profiles).collect();
     let circumstances = Circumstances {
         name: source.name.clone(),
         format: Format::Csv,
@@ -152,15 +163,16 @@ pub(super) fn decide(
     };
     let chooser = Chooser::new(&source.options, circumstances, &profiles);
     let mut columns = Vec::new();
-    for (position, ((name, profile), inexact)) in profiles.iter().zip(inexact).enumerate() {
+    for (position, ((name, profile), evidence)) in profiles.iter().zip(evidence).enumerate() {
         // Spreadsheets add columns without a name and without values.
         let is_empty = !profile.has_scalars() && profile.mark.is_none();
         if is_empty && *name == format!("column{position}") {
             continue;
         }
         let detected = chooser.detect(name, profile);
-        let is_label = ids.contains(&position) || naming::has_versions(name);
-        let (column_type, note) = match (detected.kind, inexact) {
+        let is_label =
+            ids.contains(&position) && evidence.has_fractions || naming::has_versions(name);
+        let (column_type, note) = match (detected.kind, evidence.inexact) {
             _ if texts.contains(&position) => (ColumnType::Text, String::new()),
             (Kind::Number { .. }, Some(example)) => (
                 ColumnType::Text,

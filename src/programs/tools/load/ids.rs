@@ -1,7 +1,7 @@
 //! The ids of rows, and which of them are repeated.
 //!
-//! A set of all ids would grow with the file. So the first pass puts them into a Bloom filter of a fixed size, and keeps
-//! only those that it seems to have already. The second pass compares these suspects by a hash of 128 bits.
+//! A set of all ids would grow with the file. So the first pass puts them into a Bloom filter of a fixed size, and
+//! keeps only those that it seems to have already. The second pass compares these suspects by a hash of 128 bits.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -9,6 +9,8 @@ use std::fmt::Write;
 use marline_reader::json::{self, Value};
 use marline_reader::records::{Record, excerpt};
 use siphasher::sip128::SipHasher13;
+
+use super::numbers;
 
 /// Words of the filter: 8 MiB, for about 15 million ids.
 const FILTER_WORDS: usize = 1 << 20;
@@ -64,7 +66,7 @@ impl IdSource {
                     Value::Null => add(name, ""),
                     Value::Text(text) => add(name, &text),
                     Value::Literal if text == "NaN" => add(name, ""),
-                    Value::Literal => add(name, text),
+                    Value::Literal => add(name, numbers::without_zero_fraction(text)),
                     Value::List | Value::Object => Err(Defect::MissingId(format!(
                         "{name} is {}, not a string or a number",
                         excerpt(text)

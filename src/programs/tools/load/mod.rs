@@ -49,9 +49,13 @@ use request::Request;
 use rows::{Entry, Row};
 use schema::Schema;
 use source::Source;
-use writer::{Fate, Writer};
+use writer::Fate;
 
 const TOOL: &str = "load";
+/// Connections for a long file. Each has up to 2,000 unanswered writes, which are too few for one sync of the log.
+const LINKS_MAX: usize = 4;
+/// Rows up to which one connection is enough.
+const SINGLE_LINK_ROWS_MAX: u64 = 10_000;
 
 /// Runs the tool with the arguments after `marline load`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
@@ -96,11 +100,16 @@ fn load(
     let index = request.index.as_deref().filter(|_| plan.rows > 0);
     let query = index.map(|name| prepare_index(link.as_mut(), request, name, &plan, &report));
     let query = query.transpose()?;
-    let result = store_all(link.as_mut(), request, &plan, repeats, &mut report);
+    let mut links = Vec::from_iter(link);
+    if !links.is_empty() && plan.rows > SINGLE_LINK_ROWS_MAX {
+        // If the node refuses further connections, the load is only slower.
+        links.extend((1..LINKS_MAX).map_while(|_| connect(&target, options, request).ok()));
+    }
+    let result = store_all(&mut links, request, &plan, repeats, &mut report);
     let is_complete = report.finish();
     result?;
     if let (Some(name), Some(query), Some(link), false) =
-        (index, query, &mut link, request.is_dry_run)
+        (index, query, links.first_mut(), request.is_dry_run)
     {
         if let Some(warning) = index::failures(link, request, name)? {
             report.warn(&warning);
@@ -211,13 +220,12 @@ fn prepare_index(
 
 /// The second pass.
 fn store_all(
-    link: Option<&mut Link<'_>>,
+    links: &mut [Link<'_>],
     request: &Request,
     plan: &Plan,
     repeats: Repeats,
     report: &mut Report<'_>,
 ) -> Result<(), Failure> {
-    let mut writer = link.map(|link| Writer { link, request });
     thread::scope(|scope| {
         let (sender, batches) = sync_channel(1);
         let reader = scope.spawn(move || {
@@ -226,7 +234,7 @@ fn store_all(
             })
         });
         for batch in batches {
-            store_batch(writer.as_mut(), request, &batch, report)?;
+            store_batch(links, request, &batch, report)?;
         }
         let result = reader
             .join()
@@ -236,25 +244,23 @@ fn store_all(
 }
 
 fn store_batch(
-    writer: Option<&mut Writer<'_, '_>>,
+    links: &mut [Link<'_>],
     request: &Request,
     batch: &[Entry],
     report: &mut Report<'_>,
 ) -> Result<(), Failure> {
-    let stopped = |line: u64| {
-        format!(
-            "Stopped: rows from line {line} on may be missing. The same command stores them later."
-        )
+    let stopped = |failure: Failure, line: u64| match request.is_dry_run {
+        true => failure,
+        false => failure.followed_by(&format!(
+            "Stopped: rows from line {line} on may be missing. Repeat the command to store them."
+        )),
     };
     let is_sent = |it: &Entry| it.row.is_ok() && (it.earlier_line.is_none() || request.replaces);
     let sent = batch.iter().filter(|it| is_sent(it));
     let rows: Vec<&Row> = sent.filter_map(|it| it.row.as_ref().ok()).collect();
-    let fates = match writer {
-        None => Vec::new(),
-        Some(writer) if request.is_dry_run => writer.look_up(&rows)?,
-        Some(writer) => {
-            (writer.store(&rows)).map_err(|it| it.followed_by(&stopped(batch[0].line)))?
-        }
+    let fates = match links.is_empty() {
+        true => Vec::new(),
+        false => writer::store(links, request, &rows).map_err(|it| stopped(it, batch[0].line))?,
     };
     let (mut fates, mut refusal) = (fates.into_iter(), None);
     for entry in batch {
@@ -265,10 +271,7 @@ fn store_batch(
                 report::printable(&String::from_utf8_lossy(text)),
             );
             let failure = Failure::error(format!("line {line}: {text}"));
-            refusal = Some(match request.is_dry_run {
-                true => failure,
-                false => failure.followed_by(&stopped(line)),
-            });
+            refusal = Some(stopped(failure, line));
         }
         report.add(entry, fate);
     }

@@ -53,6 +53,14 @@ pub(super) fn is_exact_literal(number: &str) -> bool {
     }
 }
 
+/// `12` for `12.00`, as spreadsheets and pandas write whole numbers. Other numbers stay as they are.
+pub(super) fn without_zero_fraction(number: &str) -> &str {
+    match number.split_once('.') {
+        Some((whole, fraction)) if fraction.bytes().all(|it| it == b'0') => whole,
+        _ => number,
+    }
+}
+
 /// A number such as `+.5` or `5.` in the syntax of JSON.
 pub(super) fn as_json(number: &str) -> String {
     let sign = if number.starts_with('-') { "-" } else { "" };

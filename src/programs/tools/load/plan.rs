@@ -122,6 +122,7 @@ impl Plan {
             return Err(lacks_field(key, row));
         }
         let columns = columns::decide(&source, pass.evidence, &id_positions, &text_positions);
+        check_date_format(&source, &columns)?;
         let json = pass.outline.unwrap_or_default();
         let (rows, repeats) = (pass.rows, pass.filter.repeats);
         let notes = notes(totals, &json, &repeats);
@@ -138,6 +139,17 @@ impl Plan {
             notes,
         };
         Ok((plan, repeats))
+    }
+}
+
+/// Checks that `--date-format`, if it is given, fits a column.
+fn check_date_format(source: &Source, columns: &[Column]) -> io::Result<()> {
+    let has_dates = |column: &Column| matches!(column.column_type, ColumnType::Date(_));
+    match source.options.date_formats.first() {
+        Some(format) if !columns.iter().any(has_dates) => Err(io::Error::other(format!(
+            "--date-format: no column has only dates in the format {format}"
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -15,7 +15,7 @@ use super::request::{KeyType, Request};
 use super::source::with_own_options;
 
 /// Rows and bytes at which a batch is full.
-const BATCH_ROWS: usize = 8000;
+const BATCH_ROWS: usize = 16_000;
 const BATCH_BYTES: usize = 2 << 20;
 
 /// A key, followed by its document or by the fields and values of its hash.
@@ -175,7 +175,10 @@ impl Converter<'_> {
             let column = self.plan.columns.iter().find(|it| it.position == position);
             row.text.extend((at > 0).then_some(SEPARATOR));
             match column.map(|it| it.value(cell, &self.plan.source.options)) {
-                Some(Cell::Text(part) | Cell::Literal(part)) => row.text.push_str(part.trim()),
+                Some(Cell::Text(part)) => row.text.push_str(part.trim()),
+                Some(Cell::Literal(part)) => {
+                    row.text.push_str(numbers::without_zero_fraction(&part))
+                }
                 Some(Cell::Missing) | None => {
                     let name = &self.plan.source.columns[position];
                     return Err(Defect::MissingId(format!("no value for {name}")));

@@ -11,6 +11,8 @@
 //! as stored if the key has its value.
 
 use std::collections::BTreeMap;
+use std::panic::resume_unwind;
+use std::thread;
 
 use super::request::{KeyType, Request};
 use super::rows::Row;
@@ -82,18 +84,52 @@ pub(super) fn with_command<T>(
     }
 }
 
-/// Writes the rows of one request.
-pub(super) struct Writer<'w, 'o> {
-    pub(super) link: &'w mut Link<'o>,
-    pub(super) request: &'w Request,
+/// Stores rows, and returns the fate of each. A dry run only looks for their keys. The links work in parallel, and all
+/// rows with one key use the same link, so they keep their order.
+///
+/// # Errors
+/// The cluster stays unavailable. Any of the rows may be stored.
+pub(super) fn store(
+    links: &mut [Link<'_>],
+    request: &Request,
+    rows: &[&Row],
+) -> Result<Vec<Fate>, Failure> {
+    let count = links.len();
+    let choose = |row: &&Row| crc32c::crc32c(row.key().as_bytes()) as usize % count;
+    let choices: Vec<usize> = rows.iter().map(choose).collect();
+    let mut shares: Vec<Vec<&Row>> = vec![Vec::new(); count];
+    for (row, choice) in rows.iter().zip(&choices) {
+        shares[*choice].push(*row);
+    }
+    let mut fates = Vec::new();
+    thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (link, rows) in links.iter_mut().zip(&shares) {
+            let mut writer = Writer { link, request };
+            threads.push(scope.spawn(move || match request.is_dry_run {
+                true => writer.look_up(rows),
+                false => writer.store(rows),
+            }));
+        }
+        for thread in threads {
+            let share = thread.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+            fates.push(share.into_iter());
+        }
+        Ok::<(), Failure>(())
+    })?;
+    let next = |choice: usize| fates[choice].next().expect("each row has a fate");
+    Ok(choices.into_iter().map(next).collect())
+}
+
+/// Writes rows on one link.
+struct Writer<'w, 'o> {
+    link: &'w mut Link<'o>,
+    request: &'w Request,
 }
 
 impl Writer<'_, '_> {
     /// Stores rows, and returns the fate of each. With `--replace`, the last row with a key wins.
-    ///
-    /// # Errors
-    /// The cluster stays unavailable. Any of the rows may be stored.
-    pub(super) fn store(&mut self, rows: &[&Row]) -> Result<Vec<Fate>, Failure> {
+    fn store(&mut self, rows: &[&Row]) -> Result<Vec<Fate>, Failure> {
         let mut batch = Batch::default();
         rows.iter().for_each(|row| self.push_write(row, &mut batch));
         let attempts = self.send(&batch, 1)?;
@@ -117,10 +153,7 @@ impl Writer<'_, '_> {
     }
 
     /// Returns whether the key of each row exists, as its fate without `--replace`.
-    ///
-    /// # Errors
-    /// The cluster stays unavailable.
-    pub(super) fn look_up(&mut self, rows: &[&Row]) -> Result<Vec<Fate>, Failure> {
+    fn look_up(&mut self, rows: &[&Row]) -> Result<Vec<Fate>, Failure> {
         let fate = |reply| match reply {
             Value::Int(0) => Fate::Stored,
             Value::Error(text) => Fate::Refused(text),
