@@ -10,6 +10,7 @@ import pytest
 from faults.upgrade import release
 from faults.upgrade.upgrade_load import Load
 from support.cluster import Cluster
+from support.http import Client
 from support.server import eventually, marline_binary
 
 OLD_BINARY = os.environ.get("MARLINE_OLD_BIN")
@@ -66,3 +67,14 @@ def test_upgrade(commit, shards, order, is_killed):
         for node in nodes:
             load.verify(node)
     print(f"{sum(len(client.acknowledged) for client in load.clients)} acknowledged writes")
+
+
+def test_http_stores_a_string_through_a_leader_without_conditions_of_set():
+    cluster = Cluster()
+    new = cluster.nodes[2]
+    for node in cluster.nodes[:2]:
+        node.binary = os.path.abspath(OLD_BINARY) if OLD_BINARY else release.binary("1480b58")
+    with cluster:
+        eventually(lambda: cluster.leader_of("0") is not new, "no old node leads")
+        assert Client(new).send("POST", "/v1/k?type=json", b'{"value": [1]}')[0] == 200
+        assert new.call("GET", "k") == b"[1]"

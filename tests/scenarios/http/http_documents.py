@@ -134,8 +134,10 @@ def restricted_users_keep_their_strings_and_lose_no_document(deployment):
     users = {
         "~* +set": 403,
         "~* +@all -@json": 403,
-        "~* +@all -multi": 403,
+        "%W~* +set": 403,
+        "~* +@all -multi": 204,
         "%W~* +@all": 204,
+        "~* +@read +@write": 204,
         "~* +watch +type +multi +exec +set +del +json.set": 204,
     }
     for rules, status in users.items():
@@ -143,10 +145,27 @@ def restricted_users_keep_their_strings_and_lose_no_document(deployment):
         client = Client(node, basic("u", "secret"))
         for text in ("created", "replaced"):
             equal([put("type=JSON")(client, "text", text)[0], node.call("GETEX", "text")], [204, text.encode()], rules)
+        expect(node, ("HSET hash f v", 1))
+        equal([post("type=json")(client, "hash", 1)[0], node.call("GETDEL", "hash")], [200, b"1"], rules)
         equal(put("type=JSON")(client, "doc", NEW)[0], status, rules)
         expect(node, ("JSON.GET doc", (NEW if status == 204 else OLD).encode()), ("DEL text", 1))
     expect(node, ("ACL SETUSER u reset on >secret %W~* +set", "OK"))
     equal([post("type=json")(Client(node, basic("u", "secret")), "text", 1)[0], node.call("GET", "text")], [200, b"1"])
+
+
+@scenario(only_marline=True)
+def the_check_of_the_type_gives_a_user_no_further_permission(deployment):
+    node = deployment.front
+    expect(node, ("ACL SETUSER u on >secret %W~own:* +set", "OK"), (("JSON.SET", "doc", "$", OLD), "OK"))
+    expect(node, ("HSET hash f v", 1), ("SET text old", "OK"))
+    client = Client(node, basic("u", "secret"))
+    for key in ("doc", "hash", "text", "none"):
+        equal(put("type=JSON")(client, key, "no JSON")[:2], put()(client, key, "no JSON")[:2], key)
+        equal(put("type=JSON")(client, key, NEW)[0], 403, key)
+    expect(node, ("JSON.GET doc", OLD.encode()), ("HGET hash f", b"v"), ("GET text", b"old"), ("EXISTS none", 0))
+    for command in (["TYPE", "own:k"], ["WATCH", "own:k"], ["MULTI"], ["SET", "own:k", "v", "GET"]):
+        equal(put("type=JSON")(client, "own:k", "1")[0], 204)
+        contains(client.send("POST", "/v1/commands", json.dumps([command]))[1].decode(), "NOPERM")
 
 
 @scenario(only_marline=True, quick=True)

@@ -23,6 +23,7 @@ use siphasher::sip128::{Hasher128, SipHasher13};
 
 use crate::command::feature::NO_TYPE;
 use crate::command::modules::json::TYPE as DOCUMENT;
+use crate::command::parse::SYNTAX;
 use crate::store::WRONG_TYPE;
 use crate::store::modules::json::normalized;
 use crate::text::to_utf8;
@@ -177,10 +178,7 @@ enum Stage {
     /// The key is set if it is a string, or missing.
     SetString,
     /// The type of the key is read.
-    ReadType {
-        /// Whether SET has shown that the key holds no string.
-        is_wrong_type: bool,
-    },
+    ReadType,
     /// MULTI runs alone before these commands. If it were refused after they are sent, they would run one by one.
     Begin(Vec<Command>),
     /// The key is changed if it is still the same.
@@ -236,6 +234,12 @@ impl Exchange {
     /// Whether it runs commands.
     pub fn has_commands(&self) -> bool {
         !matches!(self.action, Action::Respond(_))
+    }
+
+    /// Whether it is a write without a condition that keeps a document. The permission for SET covers its check of the
+    /// type, because programs that may only SET use such requests for their strings.
+    pub fn is_typed_write(&self) -> bool {
+        matches!(&self.action, Action::Key(it) if it.keeps_document() && !it.must_compare())
     }
 
     /// Whether the replies to all commands of the last step have arrived.
@@ -347,6 +351,8 @@ impl Exchange {
         };
         let is_denied = failed.is_some_and(|text| text.starts_with(b"NOPERM"));
         let is_wrong_type = failed.is_some_and(|text| text.starts_with(b"WRONGTYPE"));
+        // A leader of an early release does not know the condition of SET.
+        let is_unset = last == Some(&Value::Nil) || failed == Some(&SYNTAX.text[..]);
         match self.stage {
             Stage::Run | Stage::Compare if is_wrong_type && action.may_be_document() => {
                 action.is_document = true;
@@ -358,18 +364,18 @@ impl Exchange {
             {
                 Step::Respond(json::error(WRONG_TYPE.as_bytes()))
             }
-            // The condition of SET needs the permission to read the key.
-            Stage::SetString if is_wrong_type || is_denied || last == Some(&Value::Nil) => {
-                self.stage = Stage::ReadType { is_wrong_type };
+            // A user who may not SET may still write a document.
+            Stage::SetString if is_wrong_type || is_denied || is_unset => {
+                self.stage = Stage::ReadType;
                 Step::Run(action.watch("TYPE"))
             }
-            // Programs that may only write keep storing their strings.
-            Stage::ReadType { is_wrong_type } if is_denied && !is_wrong_type => {
+            // The user may not SET either, and gets that error.
+            Stage::ReadType if is_denied => {
                 self.stage = Stage::Run;
                 Step::Run(action.commands())
             }
             _ if let Some(text) = failed => Step::Respond(json::error(text)),
-            Stage::ReadType { .. } => {
+            Stage::ReadType => {
                 let is_document = last.and_then(Value::text) == Some(DOCUMENT.name);
                 let commands = action.commands_for(is_document);
                 self.begin(commands)

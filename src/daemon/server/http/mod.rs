@@ -120,6 +120,7 @@ impl HttpSession {
             client.pending.unconverted = Some(Unconverted {
                 bytes: Vec::new(),
                 bytes_max,
+                is_typed_write: false,
             });
         }
         Box::new(HttpSession {
@@ -252,8 +253,9 @@ impl HttpSession {
             Step::Run(commands) => {
                 exchange.replies.clear();
                 exchange.expected = commands.len();
+                let is_typed_write = exchange.is_typed_write();
                 self.exchange = Some(exchange);
-                self.send(cx, commands);
+                self.send(cx, commands, is_typed_write);
             }
             Step::ReadBody { is_awaited } => {
                 self.long_body = LongBody::Admitted;
@@ -305,9 +307,12 @@ impl HttpSession {
     }
 
     /// Runs commands.
-    fn send(&mut self, cx: &mut Cx<'_, Node>, commands: Vec<Command>) {
+    fn send(&mut self, cx: &mut Cx<'_, Node>, commands: Vec<Command>, is_typed_write: bool) {
         if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
             client.modes.format = ReplyFormat::Resp3;
+            if let Some(unconverted) = &mut client.pending.unconverted {
+                unconverted.is_typed_write = is_typed_write;
+            }
         }
         let mut bytes = Vec::new();
         for command in commands {
