@@ -16,6 +16,7 @@ import socket
 import ssl
 import subprocess
 import sys
+import threading
 import time
 
 from node_client import HOST, ErrorReply, Timeout, call, eventually, fields, wait_while
@@ -31,6 +32,8 @@ ELECTION_SECONDS = 10
 # For catching up, and for moving replicas after a node has joined or before it leaves.
 MOVE_SECONDS = 600
 LOG_LINES = 5
+# Cargo finds a build up to date within this time. A longer wait is explained.
+SILENT_BUILD_SECONDS = 3
 
 
 class Failure(Exception):
@@ -60,10 +63,14 @@ def binary():
         if built.exists():
             return str(built)
         raise Failure("there is no release build and no cargo: install Rust, or set MARLINE_BIN to a binary")
-    if not built.exists():
-        print("building the release binary, which takes 13 minutes on two cores")
-    if subprocess.run(["cargo", "build", "--release", "--quiet"], cwd=ROOT).returncode != 0:
-        raise Failure("the build has failed")
+    text = "building the release binary, which takes up to 13 minutes on two cores; MARLINE_BIN=PATH uses another one"
+    notice = threading.Timer(SILENT_BUILD_SECONDS, print, [text])
+    notice.start()
+    try:
+        if subprocess.run(["cargo", "build", "--release", "--quiet"], cwd=ROOT).returncode != 0:
+            raise Failure("the build has failed")
+    finally:
+        notice.cancel()
     return str(built)
 
 

@@ -99,6 +99,16 @@ def readme_replicates_a_write_kills_the_leader_and_searches_a_file():
 
 
 @scenario(only_marline=True)
+def the_cluster_script_explains_a_long_build_of_an_outdated_binary():
+    with two_terminals() as (first, _):
+        first.run("unset MARLINE_BIN; export CARGO_TARGET_DIR=$PWD/target")
+        first.run("printf '#!/bin/sh\\nexec sleep 600\\n' > bin/cargo")
+        first.start("scripts/cluster start 1")
+        first.wait_for("building the release binary")
+        first.interrupt(codes=(130,))
+
+
+@scenario(only_marline=True)
 def netcat_guide_works_as_printed():
     clients, session, *scripts, start, failover = code_blocks("docs/netcat.md")
     for client in clients.commands():
