@@ -110,6 +110,13 @@ def malformed_http_requests_get_a_status(server):
 
 
 @scenario(only_marline=True, quick=True)
+def a_wrong_method_gets_the_allowed_ones_in_the_body(server):
+    """Unlike the header `Allow`, curl shows the body by default."""
+    status, problem = Client(server).json("PUT", "/v1/a", {})
+    equal((status, problem["detail"]), (405, "this path allows only GET, HEAD, POST, DELETE"))
+
+
+@scenario(only_marline=True, quick=True)
 def users_have_the_same_rights_over_http(server):
     """Basic authentication and tokens; one connection with several users, as proxies have."""
     secret = secret_file(server, "keys", "id HS256 issuer a-secret-with-more-than-32-characters\n")

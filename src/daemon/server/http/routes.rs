@@ -146,11 +146,12 @@ fn allow(method: Method, methods: &[(Method, &str)]) -> Result<(), Response> {
         return Ok(());
     }
     let names: Vec<&str> = methods.iter().map(|(_, name)| *name).collect();
+    let names = names.join(", ");
     let response = match method {
         Method::Options => Response::new(204, "", ""),
-        _ => problem(405, "this path has other methods"),
+        _ => problem(405, &format!("this path allows only {names}")),
     };
-    Err(response.with("Allow", names.join(", ")))
+    Err(response.with("Allow", names))
 }
 
 fn readiness(node: &Node) -> Response {
