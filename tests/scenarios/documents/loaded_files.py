@@ -251,6 +251,49 @@ def the_printed_commands_work_whatever_the_names_are(server):
 
 
 @scenario(only_marline=True, quick=True)
+def a_shell_expands_nothing_in_the_printed_schema(server):
+    text = "id,Director's name,it's $(echo a),it's `echo b`,it's $HOME\n1,one word,5,6,7\n2,other words,8,9,10\n"
+    for key_type in ("json", "hash"):
+        server.call("FLUSHALL")
+        create = re.search("FT.CREATE.*", load(server, text, *BY_ID, "--index", "i", "--type", key_type).out)[0]
+        definitions = server.call("FT._DEFINITIONS")
+        cli = f"{marline_binary()} cli -p {server.port}"
+        for script, lines in ((f"{cli} {create}", None), (cli, create)):
+            server.call("FT.DROPINDEX", "i")
+            run("bash", "-c", script, input=lines)
+            equal(server.call("FT._DEFINITIONS"), definitions, script)
+
+
+@scenario(only_marline=True, quick=True)
+def an_id_may_be_in_a_nested_object(server):
+    rows = [
+        {"_id": {"$oid": "65a1"}, "a": {"b": {"c": 1}}},
+        {"a.b.c": 2, "a": {"b": {"c": 9}}, "_id": {"$oid": "65a2"}},
+        {"_id": "65a3", "a": {"b": 3}, "ab": {"c": 9}},
+    ]
+    text = "".join(json.dumps(row) + "\n" for row in rows)
+    for key, ids in (("_id.$oid", ("65a1", "65a2")), ("a.b.c,_id.$oid", ("1:65a1", "2:65a2"))):
+        server.call("FLUSHALL")
+        equal(list(load(server, text, "--prefix", "m:", "--key", key, name="-", code=1).lines()), [3])
+        equal(documents(server, "m:"), dict(zip(ids, rows[:2], strict=True)))
+    errors = load(server, json.dumps(rows[0]), "--prefix", "m:", "--key", "_id", name="-", code=1).errors
+    contains(errors, "has the fields _id.$oid, a.b")
+
+
+@scenario(only_marline=True, quick=True)
+def rows_in_a_field_of_one_object_get_advice(server):
+    response = {"links": [{"a": 1}], "data": [{"id": 1}, {"id": 2}], "total": 2}
+    for text in (json.dumps(response), json.dumps(response, indent=2)):
+        server.call("FLUSHALL")
+        contains(load(server, text, *BY_ID, name="-", code=1).errors, "jq .data FILE")
+        contains(load(server, text, "--prefix", "m:", name="-").out, "jq .data FILE")
+        equal(documents(server, "m:"), {"1": response})
+    out = load(server, f"{json.dumps(response)}\n" * 2, "--prefix", "two:", name="-").out
+    check("jq" not in out, out)
+    contains(load(server, '{"a; b": [{}]}', "--prefix", "odd:", name="-").out, "extract the array first")
+
+
+@scenario(only_marline=True, quick=True)
 def an_index_has_nested_fields_and_every_key(server):
     rows = [
         {"id": n, "who": {"name": f"person {n}"}, "tags": ["a", "b"], "cast": [{"age": n}], "late": n, "v": [0.5]}

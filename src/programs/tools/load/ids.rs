@@ -25,7 +25,7 @@ pub(super) enum IdSource {
     RowNumber,
     /// Positions in a row of CSV.
     Columns(Vec<usize>),
-    /// Names in an object.
+    /// Names in an object, or paths such as `user.id`.
     Fields(Vec<String>),
 }
 
@@ -84,17 +84,22 @@ impl IdSource {
     }
 }
 
-/// The JSON of a field; `null` if the row lacks it.
+/// The JSON of a field; `null` if the row lacks it. Unless a field has the whole name, `a.b` is `b` in the object `a`.
 fn field<'a>(row: &'a str, name: &str) -> Result<&'a str, String> {
-    let mut found = "null";
+    let (mut found, mut nested) = (None, None);
     if row.starts_with('{') {
-        json::for_each_field(row, |key, value| {
-            if key == name {
-                found = value;
+        json::for_each_field(row, |key, value| match name.strip_prefix(key) {
+            Some("") => found = Some(value),
+            Some(rest) if rest.starts_with('.') && value.starts_with('{') => {
+                nested = Some((value, &rest[1..]));
             }
+            _ => {}
         })?;
     }
-    Ok(found)
+    match (found, nested) {
+        (None, Some((object, rest))) => field(object, rest),
+        _ => Ok(found.unwrap_or("null")),
+    }
 }
 
 fn fingerprint(id: &str) -> u128 {

@@ -38,6 +38,8 @@ struct Pass<'p> {
     /// Whether a row has an id, and else the first one that lacks it.
     has_ids: bool,
     without_id: Option<String>,
+    /// The advice for a file whose only row so far wraps an array of objects.
+    wrapper_note: Option<String>,
     /// Whether a row is not in the encoding of the first ones.
     has_misfits: bool,
     id: String,
@@ -50,6 +52,10 @@ struct Pass<'p> {
 impl Pass<'_> {
     fn add(&mut self, line: u64, record: Result<Record<'_>, Problem>) {
         self.rows += 1;
+        self.wrapper_note = match &record {
+            Ok(Record::Json(row)) if self.rows == 1 => wrapper_note(row),
+            _ => None,
+        };
         let record = match record {
             Ok(record) => record,
             Err(problem) => {
@@ -102,6 +108,7 @@ impl Plan {
             rows: 0,
             has_ids: false,
             without_id: None,
+            wrapper_note: None,
             has_misfits: false,
             id: String::new(),
             filter: IdFilter::new(),
@@ -119,13 +126,14 @@ impl Plan {
             return Plan::make(source, request);
         }
         if let (false, Some(row), Some(key)) = (pass.has_ids, &pass.without_id, &request.key) {
-            return Err(lacks_field(key, row));
+            return Err(lacks_field(key, row, pass.wrapper_note));
         }
         let columns = columns::decide(&source, pass.evidence, &id_positions, &text_positions);
         check_date_format(&source, &columns)?;
         let json = pass.outline.unwrap_or_default();
         let (rows, repeats) = (pass.rows, pass.filter.repeats);
-        let notes = notes(totals, &json, &repeats);
+        let mut notes = notes(totals, &json, &repeats);
+        notes.extend(pass.wrapper_note.filter(|_| request.key.is_none()));
         let outline = match source.format {
             Format::Csv => outline_of(&columns, pass.texts),
             _ => json.root,
@@ -212,13 +220,49 @@ fn positions(source: &Source, option: &str, names: Option<&str>) -> io::Result<V
     names.split(',').map(position).collect()
 }
 
-/// The error if no row of JSON has an id. `row` is the first one.
-fn lacks_field(key: &str, row: &str) -> io::Error {
+/// The advice for a row that has an array of objects in a field, as the responses of many APIs do.
+fn wrapper_note(row: &str) -> Option<String> {
+    let mut longest: Option<(String, usize)> = None;
+    json::for_each_field(row, |name, value| {
+        let elements = value.strip_prefix('[').map(str::trim_start);
+        let is_longer = longest.as_ref().is_none_or(|it| it.1 < value.len());
+        if is_longer && elements.is_some_and(|it| it.starts_with('{')) {
+            longest = Some((name.to_owned(), value.len()));
+        }
+    })
+    .ok()?;
+    let (name, _) = longest?;
+    let is_identifier = name.starts_with(|it: char| !it.is_ascii_digit())
+        && name
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || it == '_');
+    let remedy = match is_identifier {
+        true => format!("load the output of: jq .{name} FILE"),
+        false => "extract the array first".to_owned(),
+    };
+    Some(format!(
+        "the only row has an array of objects in '{name}'; for a key per object, {remedy}"
+    ))
+}
+
+/// The error if no row of JSON has an id. `row` is the first one; the fields of its objects are listed as paths.
+fn lacks_field(key: &str, row: &str, wrapper_note: Option<String>) -> io::Error {
     let mut names = Vec::new();
-    let found = match json::for_each_field(row, |name, _| names.push(name.to_owned())) {
+    let result = json::for_each_field(row, |name, value| {
+        let count = names.len();
+        if value.starts_with('{') {
+            // A malformed object is listed by its own name.
+            let _ = json::for_each_field(value, |inner, _| names.push(format!("{name}.{inner}")));
+        }
+        if names.len() == count {
+            names.push(name.to_owned());
+        }
+    });
+    let found = match result {
         Ok(()) => format!("the first one has the fields {}", listed(&names)),
         Err(_) => "the first one is not an object".to_owned(),
     };
+    let found = wrapper_note.unwrap_or(found);
     io::Error::other(format!(
         "--key: no row has a string or a number in '{key}'; {found}"
     ))

@@ -38,12 +38,13 @@ fn portable(word: &str) -> Option<String> {
     is_quotable.then(|| format!("'{word}'"))
 }
 
-/// A word of an inline command.
+/// A word of an inline command. `$` and backticks are escaped, because users also paste it into a shell.
 pub(super) fn inline(word: &str) -> String {
     portable(word).unwrap_or_else(|| {
         let mut text = Vec::new();
         quote::double_quoted(word.as_bytes(), &mut text);
-        String::from_utf8_lossy(&text).into_owned()
+        let text = String::from_utf8_lossy(&text);
+        text.replace('$', "\\$").replace('`', "\\`")
     })
 }
 
