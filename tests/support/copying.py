@@ -53,6 +53,13 @@ def sentinel(master):
             running.kill()
 
 
+def connect_as_tool(node):
+    """A connection that may write to a standby, like those of the tools that copy keys."""
+    client = node.connect()
+    equal(client.call("CLIENT", "SETNAME", "marline-copy-test"), "OK")
+    return client
+
+
 def url(*servers):
     return "redis://" + ",".join(server.address for server in servers)
 

@@ -130,6 +130,8 @@ impl Node {
             self.drop_unverified_settings();
         }
         if before.settings != catalog.settings {
+            let record = standby::Record::of(&catalog.settings);
+            self.catalog.is_standby = record.is_some_and(|it| it.phase != standby::Phase::Promoted);
             self.fence_standby_services(net);
             self.expect_standby_reports(net.now());
         }

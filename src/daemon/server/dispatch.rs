@@ -32,6 +32,7 @@ use crate::wire::number;
 use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
+use super::commands::standby::{self, Restriction};
 use super::commands::{marks, pubsub, script, transaction};
 use super::handlers::handle;
 use super::{access, audit, catalog};
@@ -101,15 +102,8 @@ fn check_and_run(
     if !is_unlimited && let Some(text) = access::denial(ctx, spec, args) {
         return reject_in_turn(ctx, spec, Failure::refused(Refusal::Denied, &text));
     }
-    if ctx.node.is_loading()
-        && let Some(flow) = reject_while_loading(ctx, spec)
-    {
+    if let Some(flow) = check_node(ctx, spec, args, request_bytes) {
         return flow;
-    }
-    if let Some(script) = &ctx.node.waiting.script
-        && let Some(text) = script.refusal(spec, args)
-    {
-        return refuse(ctx, spec, Failure::refused(Refusal::Busy, text));
     }
     if request_bytes > LONG_BYTES
         && let Some(flow) = reject_long(ctx, spec, request_bytes)
@@ -140,6 +134,28 @@ fn check_and_run(
     flow
 }
 
+/// Ends a request that the state of the node does not permit: it loads its data, is a standby, or runs a long script.
+#[inline]
+fn check_node(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    request_bytes: usize,
+) -> Option<Flow> {
+    if ctx.node.is_loading()
+        && let Some(flow) = reject_while_loading(ctx, spec)
+    {
+        return Some(flow);
+    }
+    if ctx.node.catalog.is_standby
+        && let Some(flow) = restrict_on_standby(ctx, spec, args, request_bytes)
+    {
+        return Some(flow);
+    }
+    let text = ctx.node.waiting.script.as_ref()?.refusal(spec, args)?;
+    Some(refuse(ctx, spec, Failure::refused(Refusal::Busy, text)))
+}
+
 /// Rejects an unknown command, or one with a wrong number of arguments.
 #[cold]
 fn reject_with_syntax(
@@ -152,6 +168,20 @@ fn reject_with_syntax(
     let flow = reject(ctx, spec, (Outcome::Failed, text));
     add_syntax(ctx, args, before);
     flow
+}
+
+/// Keeps a client of a standby from writing. Returns `None` if the request runs as usual.
+#[cold]
+fn restrict_on_standby(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    request_bytes: usize,
+) -> Option<Flow> {
+    Some(match standby::restriction(ctx.client(), spec, args)? {
+        Restriction::Refuse => reject_in_turn(ctx, spec, Failure::failed(standby::READ_ONLY)),
+        Restriction::RunAs(call) => request(ctx, call.args(), request_bytes),
+    })
 }
 
 /// Rejects a long request for which a node lacks the memory. One that is repeated may have been executed.

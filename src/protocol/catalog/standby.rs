@@ -1,7 +1,8 @@
 //! What the clusters store about `marline standby`, as [settings](super::settings) that are not copied to other ones.
 //!
 //! The standby has a [`Record`], which is only replaced by compare-and-set. It names the one service that may write:
-//! the nodes close each connection that has the [name of another one](is_fenced). The source lists its standbys.
+//! the nodes close each connection that has the [name of another one](is_fenced). Other clients may only read until the
+//! promotion. The source lists its standbys.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,6 +17,10 @@ pub const RECORD: &str = "standby@record";
 pub const LISTED_PREFIX: &str = "standby-site@";
 /// Precedes the id of a service in the names of its connections.
 pub const CLIENT_PREFIX: &str = "marline-standby@";
+/// Begins the names of the connections of tools that copy keys. They decide themselves whether to write to a standby.
+pub const COPY_PREFIX: &str = "marline-copy-";
+/// The key that each transaction of a service watches. It exists only within the script that aborts these transactions.
+pub const FENCE_KEY: &str = "marline:standby:fence";
 /// The error of a compare-and-set that has found another record.
 pub const CHANGED: &str = "ERR the state of the standby has changed meanwhile";
 /// A service that has not reported for this time counts as down.

@@ -6,7 +6,7 @@ import signal
 import threading
 
 from support.cluster import Cluster
-from support.copying import Tool, Tunnel, peer, tool, url
+from support.copying import Tool, Tunnel, connect_as_tool, peer, tool, url
 from support.deployment import Error
 from support.harness import check, equal, scenario
 from support.server import REDIS_8, Server, eventually
@@ -40,7 +40,8 @@ def frozen_at(tunnel, request):
     finally:
         node.process.send_signal(signal.SIGCONT)
     # The node forwards this write after the late ones.
-    eventually(lambda: node.call("DEL", "absent") == 0, "the node does not continue", 30)
+    with connect_as_tool(node) as client:
+        eventually(lambda: client.call("DEL", "absent") == 0, "the node does not continue", 30)
 
 
 def wait_for(node, value, *command):

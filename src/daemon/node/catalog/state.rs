@@ -92,6 +92,8 @@ pub struct CatalogState {
     pub unverified: BTreeMap<String, Arc<User>>,
     /// Whether they are being stored.
     pub is_storing_deferred: bool,
+    /// Whether this cluster is a standby that is not promoted. It is derived from `current`, and read for each request.
+    pub is_standby: bool,
     /// By the name of the entry that lists the standby.
     pub standby_reports: BTreeMap<String, StandbyReport>,
 }

@@ -7,20 +7,59 @@
 //!   REPL STANDBY MARK id least next    to the source: checks and raises the mark of a standby
 //!   REPL STANDBY FORGET id             the source no longer expects such reports
 //! ```
+//!
+//! A standby [restricts](restriction) its clients to reads, because its service would undo their writes.
 
 use super::client;
 use crate::catalog::settings::DEFAULT;
-use crate::catalog::standby::{self, LISTED_PREFIX, RECORD, STANDBY_VERSION};
+use crate::catalog::standby::{
+    self, CLIENT_PREFIX, COPY_PREFIX, FENCE_KEY, LISTED_PREFIX, RECORD, STANDBY_VERSION,
+};
 use crate::catalog::standby_mark;
 use crate::command::id::CommandId;
 use crate::command::parse;
+use crate::command::spec::{CommandSpec, flag};
 use crate::node::catalog::state::StandbyReport;
+use crate::node::clients::client::Client;
 use crate::node::context::{Context, Flow};
 use crate::server::catalog;
 use crate::wire::number::parse_u64;
-use crate::wire::request::Args;
+use crate::wire::request::{Args, OwnedArgs};
 
 const SYNTAX: &str = "ERR syntax error";
+/// The error of a client's write before the promotion.
+pub const READ_ONLY: &str =
+    "READONLY this cluster is a standby: it accepts writes after marline standby --promote";
+
+/// What a standby does with a request that may write.
+pub enum Restriction {
+    /// It returns [`READ_ONLY`].
+    Refuse,
+    /// It runs this request instead: the same script, read-only.
+    RunAs(OwnedArgs),
+}
+
+/// How a standby that is not promoted restricts a request; `None`: it runs as usual.
+#[cold]
+pub fn restriction(client: &Client, spec: &CommandSpec, args: Args<'_>) -> Option<Restriction> {
+    let is_tool = |prefix: &str| client.name().starts_with(prefix.as_bytes());
+    // Another node has checked the requests that it forwards.
+    if client.peer.is_some() || is_tool(CLIENT_PREFIX) || is_tool(COPY_PREFIX) {
+        return None;
+    }
+    let read_only_name = match spec.id {
+        // A new service fences the former one on a connection without a name.
+        CommandId::Eval if args.len() == 4 && args.at(3) == FENCE_KEY.as_bytes() => return None,
+        CommandId::Eval => "EVAL_RO",
+        CommandId::Evalsha => "EVALSHA_RO",
+        CommandId::Fcall => "FCALL_RO",
+        _ => return spec.is(flag::WRITE).then_some(Restriction::Refuse),
+    };
+    let mut call = OwnedArgs::default();
+    call.push(read_only_name.as_bytes());
+    args.skip(1).iter().for_each(|argument| call.push(argument));
+    Some(Restriction::RunAs(call))
+}
 
 /// REPL STANDBY.
 pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {

@@ -70,7 +70,7 @@ pub fn error(text: &[u8]) -> Response {
     let (code, detail) = text.split_once(' ').unwrap_or((&text, &text));
     let status = match code {
         "NOAUTH" | "WRONGPASS" => 401,
-        "NOPERM" | "DENIED" => 403,
+        "NOPERM" | "DENIED" | "READONLY" => 403,
         "WRONGTYPE" => 409,
         "BUSY" | "LOADING" | "CLUSTERDOWN" | "TRYAGAIN" => 503,
         "NOSPACE" => 507,

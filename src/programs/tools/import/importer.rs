@@ -53,6 +53,9 @@ pub(in crate::tools) fn run(
     // The steps of a recovery also apply to a standby. They give it only keys that it has had.
     if !copying.keep_existing && source.only_lost.is_none() {
         guards::refuse_standby(&mut link)?;
+    } else {
+        // A standby accepts their writes by the name of the connection.
+        link.fence()?;
     }
     if let Some(lost) = &source.only_lost {
         require_recovered(&mut link, lost.cluster)?;

@@ -8,9 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::lag::LagReports;
-use super::ledger::{FENCE_KEY, Ledger};
+use super::ledger::Ledger;
 use super::site::{Site, require_ready};
-use crate::catalog::standby::{CLIENT_PREFIX, Phase, Record};
+use crate::catalog::standby::{CLIENT_PREFIX, FENCE_KEY, Phase, Record};
 use crate::tools::connection::Connection;
 use crate::tools::export::changes::Changes;
 use crate::tools::export::keeper::{Keeper, Round};

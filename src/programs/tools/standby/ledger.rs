@@ -3,16 +3,14 @@
 use std::time::Instant;
 
 use super::site::Site;
-use crate::catalog::standby::{CHANGED, Record};
+use crate::catalog::standby::{CHANGED, FENCE_KEY, Record};
 use crate::tools::connection::Connection;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members;
 use crate::tools::transfer::late_writes::ConnectionNumbers;
 use crate::wire::decode::Value;
 
-/// The key that each transaction of a service watches. It exists only within [`Ledger::fence_writes`].
-pub(super) const FENCE_KEY: &str = "marline:standby:fence";
-/// Writes that key also above `maxmemory`: a full standby must still be promoted, or get the deletions that free it.
+/// Writes the fence key also above `maxmemory`: a full standby must still be promoted, or get deletions that free it.
 const TOUCH: &str =
     "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], '') return redis.call('DEL', KEYS[1])";
 const GET: &str = "REPL STANDBY GET";

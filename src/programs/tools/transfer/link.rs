@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::data_id::DataId;
 use super::late_writes::ConnectionNumbers;
+use crate::catalog::standby::COPY_PREFIX;
 use crate::client::cluster_id::ClusterId;
 use crate::client::error::{ErrorClass, classify};
 use crate::client::identity::Expected;
@@ -134,7 +135,7 @@ impl<'o> Link<'o> {
     /// Prevents commands of a lost connection from being executed after those of the next one: the server may not have
     /// read them yet. A single server needs the permission for `CLIENT`; without it, only a pause does that.
     pub(in crate::tools) fn fence(&mut self) -> Result<(), Failure> {
-        let name = format!("marline-copy-{:016x}", fastrand::u64(..));
+        let name = format!("{COPY_PREFIX}{:016x}", fastrand::u64(..));
         self.name = Some(name.clone());
         self.call(0, &[b"CLIENT", b"SETNAME", name.as_bytes()])?;
         self.number_connections();
