@@ -151,6 +151,7 @@ impl Lines {
 }
 
 /// Whether a format has one line for each reply.
+#[inline]
 pub fn is_line_format(format: ReplyFormat) -> bool {
     matches!(format, ReplyFormat::Line | ReplyFormat::Json)
 }

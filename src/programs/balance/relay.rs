@@ -432,7 +432,7 @@ pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 pub(super) fn errors(wall_ms: u64, client: &Client, failure: Failure<'_>) -> Vec<u8> {
     let request = client.http.as_ref();
     let Some(request) = request.filter(|_| !client.conversation.is_idle()) else {
-        return client.conversation.errors(failure);
+        return client.conversation.errors(failure, NO_NODE);
     };
     let status = if failure.outcome == Outcome::Unknown {
         500
@@ -454,7 +454,7 @@ pub(super) fn reply_unknown(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     steering::close_all(cx, id);
     if let Some(client) = cx.app.clients.get_mut(&id) {
         (client.is_closing, client.failing_since) = (false, None);
-        let errors = client.conversation.fail_and_continue(UNKNOWN);
+        let errors = client.conversation.fail_and_continue(UNKNOWN, NO_NODE);
         cx.net.write_to(id, &errors);
         cx.net.resume_reading_of(id);
     }

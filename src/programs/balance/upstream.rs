@@ -17,7 +17,7 @@ use crate::reactor::timer::Nanos;
 use crate::wire::decode::{Decoder, Limits};
 use crate::wire::opening::proxy_header;
 
-use super::balancer::{Balancer, Scanner};
+use super::balancer::{Balancer, Scanner, Upstream};
 use super::connections::{self, retire};
 use super::conversation::closure::Closure;
 use super::conversation::marks::Received;
@@ -277,7 +277,8 @@ fn take_replies(
     let client = app.clients.get_mut(&id).ok_or(Stop::Close(Closure::Left))?;
     let is_http = matches!(upstream.scanner, Scanner::Responses(_));
     let is_head = client.http.as_ref().is_some_and(|request| request.is_head);
-    if client.conversation.has_lines() {
+    let has_lines = client.conversation.has_lines();
+    if has_lines {
         upstream.scanner.accept_lines();
     }
     while !data.is_empty() {
@@ -287,35 +288,23 @@ fn take_replies(
             out.extend_from_slice(client.conversation.marks.passed_on(data));
             break;
         }
-        let expected = match is_head {
-            true => Expected::Head,
-            false => client.conversation.expected(),
+        let expected = match () {
+            () if has_lines => client.conversation.expected(),
+            () if is_head => Expected::Head,
+            () => Expected::Any,
         };
-        if upstream.scanner.begins_rows(data, expected) {
+        if has_lines && upstream.scanner.begins_rows(data, expected) {
             // The client reads them while the query runs.
             (upstream.is_streaming, upstream.partial) = (true, b"\n".to_vec());
         }
         let (used, is_complete) = upstream.scanner.next(data, expected)?;
-        let (piece, partial) = (
-            data.split_off(..used).unwrap_or_default(),
-            &mut upstream.partial,
-        );
-        if !upstream.is_streaming && (is_http || partial.len() > HELD_BYTES_MAX) {
-            upstream.is_streaming = true;
-            out.extend_from_slice(partial);
-            partial.truncate(HEAD_BYTES);
-            partial.shrink_to_fit();
-        }
-        if upstream.is_streaming {
-            out.extend_from_slice(piece);
-        } else if !is_complete || !partial.is_empty() {
-            partial.extend_from_slice(piece);
-        }
+        let piece = data.split_off(..used).unwrap_or_default();
+        add_piece(upstream, piece, is_complete, out);
         if !is_complete {
             break;
         }
         let (whole, was_streamed) = (
-            std::mem::take(partial),
+            std::mem::take(&mut upstream.partial),
             std::mem::take(&mut upstream.is_streaming),
         );
         let reply = if whole.is_empty() { piece } else { &whole };
@@ -335,6 +324,25 @@ fn take_replies(
         }
     }
     Ok(())
+}
+
+/// Keeps a piece of the present reply until that is complete, or appends it to `out` if the reply is streamed. A reply
+/// in one piece is not copied.
+#[inline]
+fn add_piece(upstream: &mut Upstream, piece: &[u8], is_complete: bool, out: &mut Vec<u8>) {
+    let is_http = matches!(upstream.scanner, Scanner::Responses(_));
+    let partial = &mut upstream.partial;
+    if !upstream.is_streaming && (is_http || partial.len() > HELD_BYTES_MAX) {
+        upstream.is_streaming = true;
+        out.extend_from_slice(partial);
+        partial.truncate(HEAD_BYTES);
+        partial.shrink_to_fit();
+    }
+    if upstream.is_streaming {
+        out.extend_from_slice(piece);
+    } else if !is_complete || !partial.is_empty() {
+        partial.extend_from_slice(piece);
+    }
 }
 
 /// Appends to `out` what the client gets for a reply. `rest`: the part of the reply that it has not got yet.

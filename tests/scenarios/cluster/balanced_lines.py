@@ -20,6 +20,7 @@ from support.sql import sql_cluster
 FORMATS = ("LINE", "JSON")
 TIMING_MARK, TIMING_ANSWER = b"\xff\xfd\x06", b"\xff\xfc\x06"
 UNKNOWN = "UNKNOWN the node that ran the command was lost: it may have been executed"
+NO_NODE = "CLUSTERDOWN no node can be reached: the command was not executed"
 COUNT = "return redis.call('INCR', KEYS[1])"
 COUNT_SHA = hashlib.sha1(COUNT.encode()).hexdigest()
 
@@ -353,7 +354,7 @@ def a_command_that_cannot_be_repeated_gets_unknown_and_its_session_continues(_se
         time.sleep(0.2)
         leader.kill()
         for session in sessions:
-            session.expect(Exception(UNKNOWN), Exception(UNKNOWN))
+            session.expect(Exception(UNKNOWN), Exception(NO_NODE))
             session.send(f"INCR {session.name}")
             session.expect(2)
         cluster.running()[0].call("PUBLISH", "news", "hello")
@@ -373,7 +374,7 @@ def without_a_node_a_line_session_gets_errors_in_its_format_and_continues():
         time.sleep(0.2)
         node.kill()
         writer.expect(Exception(UNKNOWN))
-        reader.expect(Exception("CLUSTERDOWN no node can be reached: the command was not executed"))
+        reader.expect(Exception(NO_NODE))
         node.start()
         for session, count in ((writer, 2), (reader, 3)):
             session.send("INCR n")

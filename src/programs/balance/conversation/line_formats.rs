@@ -5,7 +5,7 @@
 //! - A comment is dropped. If it follows a `HELLO` without a reply, it is sent, and has a reply only in RESP.
 //! - A reply may have the bytes of a push message, and is then passed on as one. A hidden timing mark follows such a
 //!   request, and its answer shows that the request has ended.
-//! - If its requests cannot be repeated, it gets `UNKNOWN` for each, and keeps its connection.
+//! - If its requests cannot be repeated, it gets `UNKNOWN` for each write, and keeps its connection.
 
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
@@ -145,8 +145,14 @@ impl Conversation {
             Kind::Typed(_) => true,
             // An element is put back only after its client has left.
             _ if it.is_pop || it.is_shutdown => false,
-            // The client has got the reply to this part of a transaction.
-            _ => it.hidden.is_none() || has_exec,
+            // After an error to a part of a transaction, the client would not know whether that is open.
+            Kind::Watch
+            | Kind::Unwatch
+            | Kind::Multi
+            | Kind::Queued(_)
+            | Kind::Discard
+            | Kind::Caching => it.hidden.is_some() && has_exec,
+            _ => true,
         };
         lines::is_line_format(self.settings.format())
             && !(self.is_raw || self.is_revoking || self.queueing.is_some())
@@ -156,8 +162,8 @@ impl Conversation {
 
     /// Removes all requests of a client that [takes `UNKNOWN`](Self::takes_unknown), and prepares its next connection.
     /// Returns what the client is sent.
-    pub fn fail_and_continue(&mut self, failure: Failure<'_>) -> Vec<u8> {
-        let mut out = self.errors(failure);
+    pub fn fail_and_continue(&mut self, of_writes: Failure<'_>, of_reads: Failure<'_>) -> Vec<u8> {
+        let mut out = self.errors(of_writes, of_reads);
         self.fail();
         self.prepared.clear();
         (self.prepared_bytes, self.has_lost_watches) = (0, false);
@@ -168,18 +174,22 @@ impl Conversation {
         out
     }
 
-    /// The replies to all requests if each gets this error.
-    pub fn errors(&self, failure: Failure<'_>) -> Vec<u8> {
-        let mut error = Vec::new();
-        if self.wants_marks {
-            Mark::Next(failure.outcome).write(&mut error);
-        }
-        Reply::new(&mut error, self.settings.format()).error(failure.text);
+    /// The replies to all requests if each gets an error: one if it may have an effect, the other one if not.
+    pub fn errors(&self, of_writes: Failure<'_>, of_reads: Failure<'_>) -> Vec<u8> {
+        let [error, read_error] = [of_writes, of_reads].map(|failure| {
+            let mut error = Vec::new();
+            if self.wants_marks {
+                Mark::Next(failure.outcome).write(&mut error);
+            }
+            Reply::new(&mut error, self.settings.format()).error(failure.text);
+            error
+        });
         let mut out = Vec::new();
         for request in self.requests.iter().filter(|it| it.hidden.is_none()) {
             out.extend_from_slice(match request.kind {
                 Kind::Typed(Typed::Comment) => &[],
                 Kind::Typed(Typed::TimingMark) => TIMING_ANSWER,
+                kind if kind.is_read() || kind == Kind::Repeatable => &read_error,
                 _ => &error,
             });
         }

@@ -10,7 +10,7 @@ use super::super::kind::{Kind, Typed};
 use super::super::lines;
 use super::super::numbering::Numbering;
 use super::super::scripts::{self, Scripts, Use};
-use super::super::state::with_args;
+use super::super::state::{Topic, with_args};
 use super::closure::Closure;
 use super::marks::Received;
 use super::request::Request;
@@ -60,7 +60,9 @@ impl Conversation {
         if self.is_message(reply) {
             return Verdict::Pass;
         }
-        if reply == lines::TIMING_ANSWER && self.requests[0].kind != Kind::Typed(Typed::TimingMark)
+        if self.has_lines
+            && reply == lines::TIMING_ANSWER
+            && self.requests[0].kind != Kind::Typed(Typed::TimingMark)
         {
             // The client has got the reply to the first request, as a push message.
             self.on_reply(now, &[], numbering, scripts);
@@ -80,21 +82,10 @@ impl Conversation {
         if matches!(verdict, Verdict::Close(_)) {
             return verdict;
         }
-        if let (Kind::Subscription(topic, _), false) = (request.kind, is_error) {
-            let (count, expected) = &mut self.sent.confirmations;
-            if *count == 0 {
-                let text = &self.text[self.begin..][..request.bytes];
-                *expected = with_args(text, |args| self.subscriptions.confirmations(topic, args))
-                    .unwrap_or(1);
-            }
-            *count += 1;
-            if *count <= request.confirmed {
-                verdict = Verdict::Hide;
-            }
-            self.requests[0].confirmed = request.confirmed.max(*count);
-            if count < expected {
-                return verdict;
-            }
+        if let (Kind::Subscription(topic, _), false) = (request.kind, is_error)
+            && !self.count_confirmation(topic, &mut verdict)
+        {
+            return verdict;
         }
         let text = &self.text[self.begin..];
         if !is_error
@@ -113,8 +104,28 @@ impl Conversation {
             self.sent.progress.on_reply(now);
         }
         self.finish_first(reply);
-        self.skip_comments(now);
+        if self.has_lines {
+            self.skip_comments(now);
+        }
         verdict
+    }
+
+    /// The first request has got a confirmation, which is hidden if the client has it already. Returns true if it is
+    /// the last one.
+    fn count_confirmation(&mut self, topic: Topic, verdict: &mut Verdict) -> bool {
+        let request = &mut self.requests[0];
+        let (count, expected) = &mut self.sent.confirmations;
+        if *count == 0 {
+            let text = &self.text[self.begin..][..request.bytes];
+            *expected =
+                with_args(text, |args| self.subscriptions.confirmations(topic, args)).unwrap_or(1);
+        }
+        *count += 1;
+        if *count <= request.confirmed {
+            *verdict = Verdict::Hide;
+        }
+        request.confirmed = request.confirmed.max(*count);
+        count >= expected
     }
 
     /// What becomes of the final reply to a request.
