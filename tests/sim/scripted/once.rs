@@ -1,9 +1,12 @@
 //! Clients whose replies show whether every command runs exactly once, in its order: on a node and behind the balancer.
 //!
 //! Each client has a list of its own and pipelines commands whose replies follow from its length. After an error or the
-//! end of its connection, it continues with another list.
+//! end of its connection, it continues with another list. The clients of the balancer use RESP2, `HELLO LINE` or
+//! `HELLO JSON`.
 
 use std::collections::VecDeque;
+
+use marline::wire::reply::{ReplyFormat, encoded};
 
 use super::world::{Client, Entrance, World};
 
@@ -16,7 +19,10 @@ const TIMEOUT_NS: u64 = 40_000_000_000;
 
 struct Pusher {
     entrance: Entrance,
+    format: ReplyFormat,
     conn: Option<Client>,
+    /// Whether the next line is the reply to HELLO.
+    awaits_greeting: bool,
     key: String,
     /// The length of the list after all commands that were sent.
     len: u64,
@@ -73,7 +79,13 @@ impl Pusher {
             ),
             _ => (format!("LLEN {key}"), &[&len]),
         };
-        self.expected.extend(lines.iter().map(ToString::to_string));
+        let resp = lines.join("\r\n") + "\r\n";
+        let replies = encoded(self.format, |it| it.relay(resp.as_bytes()));
+        let replies = String::from_utf8(replies).unwrap();
+        self.expected.extend(replies.lines().map(str::to_owned));
+        if self.format != ReplyFormat::Resp2 && choice < 2 {
+            world.send(conn, "# it's a comment");
+        }
         self.history += &format!("{text}\n");
         world.send(conn, &text);
     }
@@ -81,9 +93,15 @@ impl Pusher {
 
 impl Once {
     pub fn new(entrances: &[Entrance]) -> Once {
-        let pusher = |&entrance| Pusher {
+        use ReplyFormat::{Json, Line, Resp2};
+        let pusher = |(at, &entrance): (usize, &Entrance)| Pusher {
             entrance,
+            format: match entrance {
+                Entrance::Balancer => [Resp2, Line, Json, Resp2][at % 4],
+                Entrance::Node(_) => Resp2,
+            },
             conn: None,
+            awaits_greeting: false,
             key: String::new(),
             len: 0,
             expected: VecDeque::new(),
@@ -91,7 +109,7 @@ impl Once {
             at: 0,
         };
         Once {
-            pushers: entrances.iter().map(pusher).collect(),
+            pushers: entrances.iter().enumerate().map(pusher).collect(),
             lists: 0,
             replies: 0,
             interruptions: Vec::new(),
@@ -126,10 +144,15 @@ impl Once {
         let conn = *pusher.conn.get_or_insert_with(|| {
             self.lists += 1;
             (pusher.key, pusher.len) = (format!("{{once{}}}", self.lists), 0);
-            match pusher.entrance {
+            let conn = match pusher.entrance {
                 Entrance::Balancer => world.connect_to_balancer(),
                 Entrance::Node(node) => world.connect_silently(node),
+            };
+            pusher.awaits_greeting = pusher.format != ReplyFormat::Resp2;
+            if pusher.awaits_greeting {
+                world.send(conn, &format!("HELLO {:?}", pusher.format));
             }
+            conn
         });
         pusher.history = format!("at {} ns:\n", world.net.now());
         for _ in 0..=world.net.random() % PIPELINE_MAX {
@@ -144,8 +167,10 @@ impl Once {
             return Ok(());
         };
         while let Some(line) = world.line(conn) {
-            if line.starts_with('-') {
+            if line.starts_with('-') || line.starts_with("{\"error\"") {
                 return Err(line);
+            } else if std::mem::take(&mut pusher.awaits_greeting) {
+                continue;
             }
             pusher.history += &format!("-> {line}\n");
             let (history, entrance) = (&pusher.history, pusher.entrance);

@@ -92,7 +92,6 @@ fn a_transaction_of_a_deposed_leader_runs_once_at_the_next_one() {
 fn a_write_in_the_socket_of_a_stopped_node_does_not_follow_a_later_one() {
     let mut world = balanced(1);
     let cases = [
-        ("HELLO LINE", "SET k old"),
         ("CLIENT REPLY ON", "SET k old"),
         ("SET k first", "SET k old\nQUIT"),
     ];
@@ -106,6 +105,29 @@ fn a_write_in_the_socket_of_a_stopped_node_does_not_follow_a_later_one() {
         let next = world.connect_to_balancer();
         world.send(next, "SET k new");
         assert_eq!(lines(&mut world, next, 1), "+OK");
+        world.resume(stopped);
+        world.run_for(Duration::from_secs(4));
+        assert_eq!(world.request(stopped, "GET k"), "new", "{write}");
+    }
+}
+
+#[test]
+fn a_line_client_of_a_stopped_node_continues_and_its_write_does_not_arrive_late() {
+    let mut world = balanced(1);
+    let unknown = "-UNKNOWN the node that ran the command was lost: it may have been executed";
+    let cases = [
+        ("SET k old", "OK".to_owned()),
+        ("SET k old\nCONFIG RESETSTAT", [unknown; 2].join(" ")),
+    ];
+    for (write, replies) in cases.iter().chain(&cases) {
+        let (client, stopped) = (world.connect_to_balancer(), world.leader(0).unwrap());
+        world.send(client, "HELLO LINE");
+        assert!(world.wait_for_line(client, WAIT).is_some());
+        world.pause(stopped);
+        world.send(client, write);
+        assert_eq!(lines(&mut world, client, write.lines().count()), *replies);
+        world.send(client, "SET k new");
+        assert_eq!(lines(&mut world, client, 1), "OK");
         world.resume(stopped);
         world.run_for(Duration::from_secs(4));
         assert_eq!(world.request(stopped, "GET k"), "new", "{write}");

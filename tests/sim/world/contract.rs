@@ -11,7 +11,7 @@
 //! | the same, for a locked key | the cluster has had trouble just before |
 //! | `UNKNOWN`, a disconnect | the same; its node was deposed; a write was repeated while a disk was full |
 //! | a disconnect while it blocks | also if a majority was lost |
-//! | a disconnect by the balancer | also after a failover, with `HELLO LINE` or if it blocks after a half-close |
+//! | a disconnect by the balancer | also after a failover, if it blocks after a half-close |
 //! | the same, after `CLUSTERDOWN` | a transaction was open, or its `EXEC` has got that error |
 //! | no reply for [`PROGRESS_NS`] | more than a minority, or its own node, had trouble meanwhile |
 //! | the same | it waits in a queue that moves: a command that was queued earlier has just got its result |
@@ -166,7 +166,6 @@ impl Contract {
         let had_loading = || troubles.any_since(sent_at, |it| matches!(it, Trouble::Unready(_)));
         let is_allowed = match reply.split(' ').next().unwrap_or_default() {
             _ if is_imitation && imitations::is_ambiguous(reply) => true,
-            "-LOADING" if self.is_relayed() => had_loading(),
             "-LOADING" => had(Trouble::Unready(machine)),
             "-OOM" => lacks_memory(),
             "-NOSPACE" => lacks_space(),
@@ -235,7 +234,6 @@ impl Contract {
             || is_blocked && (has_loss || lacks_names) && !survives_loss
             // A blocking command that has to wait closes a half-closed connection.
             || is_blocked && self.has_ended && (has_failover || self.failed_at.is_some())
-            || self.is_relayed() && has_failover
             // The balancer has found no node, and cannot keep the state of a transaction that it was repeating.
             || self.machine == BALANCER && has_transaction && is_recent(self.timed_out_at);
         assert!(
@@ -253,18 +251,9 @@ impl Contract {
         troubles.any_since(self.opened_at, |it| it == Trouble::Down(self.machine))
     }
 
-    /// Whether the balancer cannot move the connection to another node, and passes on the errors of its present one.
-    fn is_relayed(&self) -> bool {
-        self.machine == BALANCER && matches!(self.format, Format::Line | Format::Json)
-    }
-
     /// Whether the node of the client may have been deposed.
     fn is_deposed(&self, since: Nanos, troubles: &Troubles) -> bool {
-        let is_own = |node| node == self.machine || self.is_relayed();
-        troubles.any_since(
-            since,
-            |it| matches!(it, Trouble::Deposed(node) if is_own(node)),
-        )
+        troubles.any_since(since, |it| it == Trouble::Deposed(self.machine))
     }
 
     /// Whether a command may have been repeated while no majority could store its reply.
@@ -286,9 +275,7 @@ impl Contract {
             || needs_all && troubles.since(sent_at).any(is_long_down)
             // The commands of a pipeline fail together, and so do those that follow within a tick.
             || self.timed_out_at.is_some_and(|at| sent_at <= at + SECOND / 5)
-            || troubles.any_since(sent_at, |it| {
-                matches!(it, Trouble::Unready(node) if node == self.machine || self.is_relayed())
-            })
+            || troubles.any_since(sent_at, |it| it == Trouble::Unready(self.machine))
             || self.losses(troubles, sent_at) >= 2
     }
 
@@ -307,8 +294,6 @@ impl Contract {
                 Trouble::Link(own, other) | Trouble::Link(other, own) if own == self.machine => {
                     other
                 }
-                // A relayed client stays with its node, and gets the errors of that node's clients.
-                Trouble::Link(one, other) if self.is_relayed() => one << 8 | other,
                 // The balancer leaves a node that is cut off or no member.
                 Trouble::Link(..) | Trouble::Unready(_) if self.machine == BALANCER => BALANCER,
                 _ => continue,
