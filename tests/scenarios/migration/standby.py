@@ -8,7 +8,7 @@ import threading
 from support import moves
 from support.balancer import Balancer
 from support.cluster import Cluster
-from support.copying import Tool, Tunnel, Writer, compare, content, tool, url
+from support.copying import Tool, Tunnel, Writer, compare, connect_as_tool, content, tool, url
 from support.deployment import info
 from support.harness import check, contains, equal, scenario
 from support.monitoring import scrape
@@ -371,7 +371,8 @@ def a_full_standby_warns_and_catches_up_with_more_memory():
 
 def exhaust_memory(node):
     equal(node.call("CONFIG", "SET", "maxmemory", "1mb"), "OK")
-    eventually(lambda: "OOM" in str(node.call("SET", "absent", 1, "XX")), "the node accepts writes")
+    with connect_as_tool(node) as client:
+        eventually(lambda: "OOM" in str(client.call("SET", "absent", 1, "XX")), "the node accepts writes")
 
 
 @scenario(only_marline=True, seconds=180)
@@ -412,7 +413,7 @@ def the_promotion_of_a_full_standby_aborts_transactions():
         fill(source, "v" * 1000)
         copy_once([source], target)
         exhaust_memory(target)
-        with target.connect() as client:
+        with connect_as_tool(target) as client:
             replies = client.pipeline([("WATCH", FENCE_KEY), ("MULTI",), ("UNLINK", KEYS[0])])
             equal(list(replies), ["OK", "OK", "QUEUED"])
             tool("standby", "--promote", target.address)
@@ -425,8 +426,9 @@ def the_fence_key_aborts_writes_of_the_first_copy():
     def before_exec():
         counts.append(target.call("DBSIZE"))
         if len(counts) == 1:
-            target.call("SET", FENCE_KEY, "")
-            target.call("DEL", FENCE_KEY)
+            with connect_as_tool(target) as client:
+                client.call("SET", FENCE_KEY, "")
+                client.call("DEL", FENCE_KEY)
 
     counts = []
     with durable() as source, durable() as target, Tunnel(target) as tunnel:
@@ -608,7 +610,8 @@ def a_source_that_permits_no_cut_gives_a_whole_standby_when_it_is_idle():
 
 @scenario(only_marline=True, seconds=120)
 def other_tools_write_to_a_standby_only_after_its_promotion(tmp_path):
-    backup = tmp_path / "other.backup"
+    backup, rows = tmp_path / "other.backup", tmp_path / "rows.csv"
+    rows.write_text("id,name\n1,Anna\n")
     with durable() as source, durable() as target, durable() as other:
         fill(source, "v", KEYS[:5])
         copy_once([source], target)
@@ -620,6 +623,7 @@ def other_tools_write_to_a_standby_only_after_its_promotion(tmp_path):
             ("export", "--replace", "--force", backup, url(target)),
             ("import", target.address, backup),
             ("import", "--replace", "--force", target.address, url(other)),
+            ("load", rows, "-h", target.address, "--prefix", "row:", "--replace"),
             ("restore", "--force", "--into", target.address, backup),
         ]
         for command in commands:

@@ -37,6 +37,7 @@ use super::offline::{parse_arguments, usage_error};
 use super::options::{Mode, Options, connection_options, table};
 use super::output::progress_bar;
 use super::streams::Input;
+use super::transfer::guards;
 use super::transfer::link::Link;
 use super::{EXIT_USAGE, command_line, exit_code, members};
 use crate::client::error::Cause;
@@ -95,6 +96,7 @@ fn load(
         }
         link => Some(link?),
     };
+    link.as_mut().map(guards::refuse_standby).transpose()?;
     let (plan, repeats) = examine(matches, request, bar)?;
     report.describe(&plan);
     let index = request.index.as_deref().filter(|_| plan.rows > 0);
