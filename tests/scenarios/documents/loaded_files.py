@@ -133,6 +133,14 @@ def ids_and_numbers_keep_their_digits(server):
 
 
 @scenario(only_marline=True, quick=True)
+def a_guessed_century_is_reported(server):
+    text = "id,born,seen\n1,12/31/69,12/31/1950\n2,NA,NA\n3,1/14/68,1/14/2026\n"
+    out = load(server, text, *BY_ID).out
+    equal(re.findall(r"(\w+): dates.*1969 to 2068", out), ["born"], out)
+    equal([documents(server, "m:")[key]["born"] for key in "13"], ["1969-12-31", "2068-01-14"])
+
+
+@scenario(only_marline=True, quick=True)
 def ambiguous_values_stay_text_until_an_option_decides(server):
     text = "id;day;amount\n1;01/02/2026;1.234\n2;03/04/2026;2.500\n"
     out = load(server, text, *BY_ID).out

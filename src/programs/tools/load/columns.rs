@@ -76,6 +76,13 @@ fn is_missing(text: &str) -> bool {
     values::is_missing(text) || text.eq_ignore_ascii_case("nan")
 }
 
+/// Whether a cell of a column of dates has no four digits in a row before its time.
+fn lacks_century(text: &str) -> bool {
+    let date = text.split_once(':').map_or(text, |it| it.0);
+    let mut numbers = date.split(|it: char| !it.is_ascii_digit());
+    !is_missing(text) && numbers.all(|it| it.len() < 4)
+}
+
 fn iso_date(text: &str, order: Order, formats: &[String]) -> Option<String> {
     let (moment, precision) = values::moment(text, order, formats)?;
     let zone = if values::has_offset(text, formats) {
@@ -98,6 +105,8 @@ pub(super) struct Evidence {
     inexact: Option<String>,
     /// Whether a number is not whole.
     has_fractions: bool,
+    /// Whether a cell, if it is a date, lacks the century.
+    has_short_years: bool,
 }
 
 impl Evidence {
@@ -109,6 +118,7 @@ impl Evidence {
         self.cells += 1;
         self.profile.add_text(options, line, cell);
         let text = cell.trim();
+        self.has_short_years |= self.profile.has_local_dates && lacks_century(text);
         if self.profile.obstacle.is_none() && self.inexact.is_none() && !is_missing(text) {
             let number = values::number(text, Notation::Point)
                 .or_else(|| values::number(text, Notation::Comma));
@@ -172,6 +182,10 @@ pub(super) fn decide(
         let detected = chooser.detect(name, profile);
         let is_label =
             ids.contains(&position) && evidence.has_fractions || naming::has_versions(name);
+        let century = match evidence.has_short_years {
+            true => "; years of two digits are taken as 1969 to 2068",
+            false => "",
+        };
         let (column_type, note) = match (detected.kind, evidence.inexact) {
             _ if texts.contains(&position) => (ColumnType::Text, String::new()),
             (Kind::Number { .. }, Some(example)) => (
@@ -187,7 +201,7 @@ pub(super) fn decide(
             (Kind::Moment(order, _), _) if profile.has_local_dates => (
                 ColumnType::Date(order),
                 format!(
-                    "{}; stored as YYYY-MM-DD, unless --text names the column",
+                    "{}{century}; stored as YYYY-MM-DD, unless --text names the column",
                     detected.note
                 ),
             ),
