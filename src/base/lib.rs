@@ -6,6 +6,7 @@
 #[macro_use]
 mod named;
 
+pub mod compact;
 pub mod config;
 pub mod date;
 pub mod machine;

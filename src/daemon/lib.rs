@@ -2,7 +2,7 @@
 //!
 //! What needs the state of a running node is here. It never calls a program.
 
-use marline_base::{config, machine, pulse, release, secrets, shared, testing, text};
+use marline_base::{compact, config, machine, pulse, release, secrets, shared, testing, text};
 use marline_net::{reactor, tls};
 use marline_protocol::{access, catalog, client, command, order, script, slot, wire};
 use marline_storage::{directory, disk, loan, shard, store, topology};

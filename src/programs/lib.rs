@@ -2,7 +2,7 @@
 //!
 //! They reach a node only as its clients, or through its files.
 
-use marline_base::{config, date, machine, text};
+use marline_base::{compact, config, date, machine, text};
 use marline_net::{reactor, tls};
 use marline_protocol::{access, catalog, client, command, order, script, slot, wire};
 use marline_storage::{directory, disk, loan, shard, store, topology};

@@ -5,7 +5,7 @@
 #[macro_use]
 extern crate marline_base;
 
-use marline_base::{config, date, machine, pulse, secrets, shared, testing, text};
+use marline_base::{compact, config, date, machine, pulse, secrets, shared, testing, text};
 use marline_protocol::{catalog, command, script, slot, wire};
 
 // L1

@@ -5,6 +5,7 @@ use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::session::RequestId;
 use crate::command::{resolve, table};
+use crate::compact::CompactSort;
 use crate::exec::admit::Needs;
 use crate::exec::command::{Handle, Step};
 use crate::exec::once;
@@ -217,7 +218,7 @@ pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
         std::mem::take(&mut blocked.returned),
     );
     // They keep their order on a new leader.
-    due.sort_by_key(|conn| blocked.commands.get(conn).map(|command| command.arrival));
+    due.compact_sort_by_key(|conn| blocked.commands.get(conn).map(|command| command.arrival));
     due.dedup();
     // Each goes to the end that it was taken from, so the last one goes first.
     for (ticket, args) in returned.into_iter().rev() {

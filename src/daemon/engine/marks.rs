@@ -10,6 +10,7 @@ use crate::command::data::Time;
 use crate::command::encode::{self, Change};
 use crate::command::loan::{self, Record};
 use crate::command::op::{Action, Op, TtlForm};
+use crate::compact::CollectMap;
 use crate::store::images;
 use crate::wire::reply::Reply;
 
@@ -31,7 +32,7 @@ impl Marked {
     /// Sets a mark.
     pub fn new(keyspace: &Keyspace) -> Marked {
         let led = (0..keyspace.count()).filter(|&it| keyspace.is_leader(it));
-        let terms = led.map(|it| (it, keyspace.term(it))).collect();
+        let terms = led.map(|it| (it, keyspace.term(it))).collect_map();
         Marked {
             terms,
             keys: BTreeSet::new(),

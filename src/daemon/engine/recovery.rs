@@ -20,6 +20,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::compact::CollectMap;
 use crate::directory::backup::is_fetched;
 use crate::directory::files::{self, BALLAST, Files, IDENTITY, Kind, MAP};
 use crate::directory::identity::{self, Identity};
@@ -127,7 +128,7 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
         identity,
         snapshots: snapshots
             .map(|(shard, (index, _))| (shard, files::snapshot_name(shard, index)))
-            .collect(),
+            .collect_map(),
         map: has_map
             .then(|| map_file::read(Arc::clone(&files.disk)))
             .transpose()?,

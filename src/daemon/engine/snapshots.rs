@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::compact::CollectMap;
 use crate::directory::backup::CatalogBlock;
 use crate::directory::files::Files;
 use crate::disk::encryption::Keyring;
@@ -212,7 +213,7 @@ impl Snapshots {
             files: Some(files),
             saved: saved
                 .map(|&(shard, index)| (shard, Saved { index, since }))
-                .collect(),
+                .collect_map(),
             saved_ms: clock.at_ms,
             ..Snapshots::none()
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 
 use crate::client::identity::{Answer, Refusal};
+use crate::compact::CollectMap;
 use crate::config::address::Address;
 use crate::reactor::timer::Nanos;
 use crate::wire::decode::Value;
@@ -326,7 +327,7 @@ impl Nodes {
         let fields: BTreeMap<&str, &str> = info
             .lines()
             .filter_map(|line| line.split_once(':'))
-            .collect();
+            .collect_map();
         let members = fields.iter().filter(|(name, _)| {
             let number = name.strip_prefix("node");
             number.is_some_and(|number| number.parse::<u32>().is_ok())
@@ -335,7 +336,7 @@ impl Nodes {
             .map(|(_, list)| {
                 list.split(',')
                     .filter_map(|it| it.split_once('='))
-                    .collect()
+                    .collect_map()
             })
             .collect();
         let own = members
@@ -394,7 +395,7 @@ impl Nodes {
                 self.list[node].is_busy = member.get("is_busy") == Some(&"1");
                 let load = member.iter().filter(|(name, _)| !name.starts_with("is_"));
                 let load = load.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-                self.list[node].load = load.collect();
+                self.list[node].load = load.collect_map();
             }
         }
         for (node, is_member) in self.list.iter_mut().zip(is_member) {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::compact::CollectMap;
 use crate::reactor::timer::Nanos;
 
 use super::balancer::{Balancer, Client};
@@ -58,8 +59,10 @@ pub fn tick(app: &mut Balancer, now: Nanos) {
 
 /// At the end of a period: gives clients of busy nodes other targets.
 fn even_out(app: &mut Balancer, leaders: &[usize]) {
-    let mut loads: BTreeMap<usize, Load> =
-        leaders.iter().map(|&it| (it, Load::default())).collect();
+    let mut loads: BTreeMap<usize, Load> = leaders
+        .iter()
+        .map(|&it| (it, Load::default()))
+        .collect_map();
     for (&id, client) in &app.clients {
         let (placement, conversation) = (&client.placement, &client.conversation);
         let can_move = !conversation.is_bound() && !conversation.early_writes.are_uncounted();

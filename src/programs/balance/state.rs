@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::id::CommandId;
 use crate::command::{parse, resolve};
+use crate::compact::CompactSort;
 use crate::wire::encode::encode_request;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, Limits, Parser, Progress};
@@ -134,7 +135,7 @@ impl Settings {
     /// The requests that restore the settings, and how many there are.
     pub fn requests(&self) -> (Vec<u8>, usize) {
         let mut parts: Vec<(&Part, &Vec<u8>)> = self.parts.iter().collect();
-        parts.sort_by_key(|(part, _)| !self.early.contains(part));
+        parts.compact_sort_by_key(|(part, _)| !self.early.contains(part));
         let texts = parts.iter().flat_map(|(_, text)| *text);
         (texts.copied().collect(), parts.len())
     }

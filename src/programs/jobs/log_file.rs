@@ -26,6 +26,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::copies;
 use super::lines::{LINE_BYTES_MAX, LINES_MAX, too_long};
 use super::rotation::{self, Candidate, Content, modified_ns};
+use crate::compact::CompactSort;
 use crate::text::Encoding;
 use crate::tools::compression::Compression;
 
@@ -370,7 +371,7 @@ impl LogFile {
             .iter()
             .filter(|it| is_same(it) || may_be_copy(it))
             .collect();
-        likely.sort_by_key(|file| (!is_same(file), file.number_mark.is_some()));
+        likely.compact_sort_by_key(|file| (!is_same(file), file.number_mark.is_some()));
         for file in likely {
             match self.continue_in(file)? {
                 Some(true) if file.path != self.path => warn_of_skipped(&files, file, position),

@@ -11,6 +11,7 @@ use super::job::{Job, JobId};
 use super::queue::Queue;
 use super::{Failure, arguments, texts};
 use crate::client::error::Error;
+use crate::compact::CollectMap;
 use crate::tools::output::{counted, print_report};
 
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -130,7 +131,9 @@ pub(super) fn failures(
     let reasons = messages.filter(|(task, reason, _)| {
         !reason.is_empty() && state.fields.contains_key(&format!("aside:{task}"))
     });
-    Ok(reasons.map(|(task, reason, _)| (task, reason)).collect())
+    Ok(reasons
+        .map(|(task, reason, _)| (task, reason))
+        .collect_map())
 }
 
 fn show(id: &JobId, queue: &mut Queue) -> Result<Vec<u8>, Failure> {

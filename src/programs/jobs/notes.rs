@@ -13,6 +13,7 @@ use super::program::OutputMark;
 use super::replies::{fields, is_temporary, lossy, number};
 use super::retry::RetryingClient;
 use crate::client::error::Error;
+use crate::compact::CollectMap;
 use crate::wire::decode::Value;
 
 const SEPARATOR: &str = " unflushed ";
@@ -182,7 +183,7 @@ impl Notes {
         };
         let idle_ms: BTreeMap<String, u64> = (consumers.into_iter().map(fields))
             .filter_map(|it| Some((lossy(it.get("name")?), number(&it, "idle")?)))
-            .collect();
+            .collect_map();
         for name in idle_ms.keys() {
             let Some((owner, id)) = parse_name(name) else {
                 continue;

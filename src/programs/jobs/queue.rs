@@ -32,6 +32,7 @@ use super::scripts;
 use crate::client::Client;
 use crate::client::builder::Builder;
 use crate::client::error::{Cause, Error};
+use crate::compact::{CollectMap, CompactSort};
 use crate::wire::decode::Value;
 
 /// The hash with the creation time of each job, in ms since the Unix epoch.
@@ -248,7 +249,9 @@ impl Queue {
     pub(super) fn job(&mut self, job: &JobId) -> Result<Option<Job>, Error> {
         let value = self.call(&["HGETALL", &job.key("job")])?;
         let fields = fields(value).into_iter();
-        let fields: BTreeMap<_, _> = fields.map(|(name, value)| (name, lossy(&value))).collect();
+        let fields: BTreeMap<_, _> = fields
+            .map(|(name, value)| (name, lossy(&value)))
+            .collect_map();
         Ok((!fields.is_empty()).then_some(Job { fields }))
     }
 
@@ -265,7 +268,7 @@ impl Queue {
                 None => drop(self.call(&["HDEL", JOBS_KEY, &name])?),
             }
         }
-        found.sort_by_key(|(_, job)| job.number("created"));
+        found.compact_sort_by_key(|(_, job)| job.number("created"));
         Ok(found)
     }
 

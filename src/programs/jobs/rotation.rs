@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use super::series::Series;
+use crate::compact::CompactSort;
 use crate::tools::compression::{Compression, MAGIC_BYTES};
 
 /// Digits of a date. A shorter number before the extension may be that of a process.
@@ -92,7 +93,7 @@ pub(super) fn list(log: &Path, read: u64, moved: Option<&Path>) -> io::Result<Ve
         let reason = "it is not a regular file; pass its content on stdin instead of with --file";
         return Err(io::Error::new(ErrorKind::InvalidInput, reason));
     }
-    files.sort_by_key(|file| modified_ns(&file.metadata));
+    files.compact_sort_by_key(|file| modified_ns(&file.metadata));
     files.extend(latest.map(|metadata| Candidate {
         path: log.to_owned(),
         metadata,

@@ -1,6 +1,7 @@
 //! Files that tools write for their user. No other file is changed, and none is left behind except after SIGKILL.
 //! A temporary file is locked while its process lives, so that a later one can [remove](remove_abandoned) it.
 
+use crate::compact::CollectMap;
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -218,7 +219,7 @@ fn attributes(path: &Path) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let value = |name: &[u8]| read(&|bytes| rustix::fs::getxattr(path, name, bytes));
     let names = read(&|bytes| rustix::fs::listxattr(path, bytes));
     let names = names.split(|&byte| byte == 0).filter(|it| !it.is_empty());
-    names.map(|name| (name.to_vec(), value(name))).collect()
+    names.map(|name| (name.to_vec(), value(name))).collect_map()
 }
 
 /// Gives a file the content of another one. Its end is written first, so that a full disk leaves the old content.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use super::relocation::holders::state;
 use crate::command::encode::{self, Change};
 use crate::command::ranges::MAIN;
+use crate::compact::CompactSort;
 use crate::config::DATABASES;
 use crate::shard::recovery::Recovery;
 use crate::topology::map::META;
@@ -34,7 +35,7 @@ impl MissingDefinitions {
                 && state(it).last_serial() > state(main).last_returned(it.number())
         };
         let mut ahead: Vec<&Recovery> = shards.iter().filter(is_ahead).collect();
-        ahead.sort_by_key(|it| it.at_ms());
+        ahead.compact_sort_by_key(|it| it.at_ms());
         let mut changes = Vec::new();
         let mut names = BTreeSet::new();
         for db in 0..DATABASES {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
+use crate::compact::CollectMap;
 use crate::disk::encryption::KeyLookup;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::wal::Record;
@@ -352,7 +353,7 @@ pub fn load_shards(
     // Names are sorted, so a later snapshot of a shard is newer.
     let snapshots: BTreeMap<u16, &str> = (listed.iter())
         .filter_map(|file| Some((files::parse_snapshot_name(&file.name)?.0, &*file.name)))
-        .collect();
+        .collect_map();
     for (number, name) in snapshots {
         let mut keep = |shard| {
             if let Some(place) = find(&mut shards, number) {

@@ -31,6 +31,7 @@ use super::settlement::Settlement;
 use crate::command::encode::encode_op;
 use crate::command::layout::Layout;
 use crate::command::ranges::MAIN;
+use crate::compact::CollectMap;
 use crate::config::shell::word;
 use crate::disk::encryption::KeyLookup;
 use crate::disk::header::MOVES_FORMAT;
@@ -141,12 +142,14 @@ impl Survivor {
     pub fn load(disk: &Arc<dyn Disk>, keys: KeyLookup<'_>) -> Result<Survivor, String> {
         let (mut stored, map) = load_member(disk, keys)?;
         let replicas = stored.shards.iter().filter(|shard| has_data(shard));
-        let last_entries = replicas.map(|it| (it.number(), it.last_entry())).collect();
+        let last_entries = replicas
+            .map(|it| (it.number(), it.last_entry()))
+            .collect_map();
         let terms = stored
             .shards
             .iter()
             .map(|it| (it.number(), it.term()))
-            .collect();
+            .collect_map();
         loading::apply_all(&mut stored.shards).map_err(unchanged)?;
         Ok(Survivor {
             map: latest_map(&stored.shards, map),
@@ -235,7 +238,7 @@ impl Survivor {
         let shards = self.stored.shards.iter();
         let replicas: BTreeMap<u16, u64> = shards
             .map(|it| (it.number(), own_replica(it).unwrap_or(new)))
-            .collect();
+            .collect_map();
         let mut cluster = [0; 8];
         (files.entropy)()(&mut cluster);
         let replica = |shard| ReplicaId(replicas[&shard]);

@@ -19,6 +19,7 @@ use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
 use crate::command::layout::bundle::{Bundle, Stage};
 use crate::command::loan::Record;
+use crate::compact::CollectMap;
 use crate::date;
 use crate::shard::recovery::Recovery;
 use crate::store::{Entry, Stamp, images};
@@ -147,7 +148,7 @@ impl Relocation {
             ends: outlines
                 .iter()
                 .map(|it| (it.number(), LogEnd::of(it)))
-                .collect(),
+                .collect_map(),
             copies: outlines.iter().chain(abandoned).filter_map(copy).collect(),
             omits_copies: false,
             layout,
@@ -310,7 +311,7 @@ impl Relocation {
             .iter()
             .chain(&*shards)
             .map(|it| (LogEnd::of(it), it))
-            .collect();
+            .collect_map();
         // Later copies overwrite earlier ones, and whole values overwrite both.
         for end in self.copies.keys() {
             self.for_each(replicas[end], Fate::Spare, &mut |db, key, entry| {

@@ -15,6 +15,7 @@ use crate::command::encode::{self, Change};
 use crate::command::loan::{Lock, LockName, Record, Return};
 use crate::command::ranges::MAIN;
 use crate::command::remote::is_image;
+use crate::compact::CompactSort;
 use crate::shard::recovery::Recovery;
 use crate::store::ledger::State;
 
@@ -136,7 +137,7 @@ fn changes(main: &State, lender: u16, state: &State, keeps_bundle: bool) -> Vec<
     let mut missing: Vec<&Return> = returns_to(main, lender)
         .filter(|it| !state.has_ended(it.lock))
         .collect();
-    missing.sort_by_key(|it| it.at_ms);
+    missing.compact_sort_by_key(|it| it.at_ms);
     let mut out = Vec::new();
     for it in &missing {
         let has_lock = state.lock(it.lock).is_some();

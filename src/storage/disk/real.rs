@@ -22,6 +22,7 @@ use rustix::fs::{Mode, OFlags};
 
 use super::owner::Owner;
 use super::{DIRECTORY, Disk, FileInfo};
+use crate::compact::CompactSort;
 use crate::machine::usage;
 
 /// The file that is locked while a process uses the directory. [`Disk::list`] omits it.
@@ -300,7 +301,7 @@ impl Disk for RealDisk {
                 files.push(FileInfo { name, bytes });
             }
         }
-        files.sort_by(|a, b| a.name.cmp(&b.name));
+        files.compact_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(files)
     }
 

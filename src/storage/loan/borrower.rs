@@ -22,6 +22,7 @@ use super::{OVERDUE_TICKS, Replica, transfer_ticks};
 use crate::command::codec::Trailing;
 use crate::command::loan::{Claim, LockName, Record, Return};
 use crate::command::remote::{Answers, Queries};
+use crate::compact::CollectMap;
 use crate::store::ledger::Ledger;
 
 /// Ticks that the first attempt of a unit waits for its grants. Each further one waits twice as long.
@@ -52,7 +53,7 @@ impl Loan {
             ..Loan::default()
         };
         let demands = demands.into_iter();
-        demands.map(|(lender, it)| (lender, loan(it))).collect()
+        demands.map(|(lender, it)| (lender, loan(it))).collect_map()
     }
 
     /// Its queries and their answers, if it is granted and has some.

@@ -31,6 +31,7 @@ use super::members::Members;
 use super::peer::check::{Rejection, View, check, term_of};
 use super::section::{self, Base, Committed, HardState, RecordBuffer, STAMP_BYTES};
 use super::state::{AppliedState, Clocks, ELECTION_TICKS, Ready, Tick};
+use crate::compact::CollectMap;
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{META, ReplicaId, shard_name};
@@ -615,7 +616,7 @@ impl Group {
                 .map_or(0, |nanos| nanos + self.tick.elapsed_nanos);
             (replica, if it.recent_active { 0 } else { before })
         });
-        self.silent_nanos = silent_nanos.collect();
+        self.silent_nanos = silent_nanos.collect_map();
     }
 
     /// The last entry that all followers have or will have with a snapshot, and a follower that has no later one. Only

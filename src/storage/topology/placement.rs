@@ -38,6 +38,7 @@ use siphasher::sip::SipHasher24;
 
 use super::map::NodeId;
 use super::zones::Zones;
+use crate::compact::CompactSort;
 
 /// Points of a node on the ring. The bounds alone make loads even; but the more even the ring is, the fewer replicas
 /// the bounds displace. With 3 to 20 nodes the fullest is above the mean by 152 % with 1 point, by 33 %
@@ -286,7 +287,7 @@ impl Assignment {
         let mut full: Vec<usize> = (0..loads.len())
             .filter(|&node| loads[node] >= least + 2)
             .collect();
-        full.sort_by_key(|&node| Reverse(loads[node]));
+        full.compact_sort_by_key(|&node| Reverse(loads[node]));
         full.into_iter()
             .find_map(|node| self.chain_from(node, kind, loads, held))
     }
@@ -372,8 +373,8 @@ impl Assignment {
     ) -> Option<(usize, usize, usize)> {
         let mut emptiest: Vec<usize> = (0..self.loads.len()).collect();
         let mut fullest = emptiest.clone();
-        emptiest.sort_by_key(|&node| self.loads[node]);
-        fullest.sort_by_key(|&node| Reverse(self.loads[node]));
+        emptiest.compact_sort_by_key(|&node| self.loads[node]);
+        fullest.compact_sort_by_key(|&node| Reverse(self.loads[node]));
         fullest.into_iter().find_map(|from| {
             let mut emptier = emptiest
                 .iter()

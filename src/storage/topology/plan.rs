@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::growth::Growth;
 use crate::catalog::{Catalog, settings};
+use crate::compact::{CollectMap, CompactSort};
 use crate::config::NODES_MAX;
 use crate::config::address::Address;
 
@@ -109,7 +110,7 @@ pub fn bootstrap(
     let nodes: BTreeMap<NodeId, Member> = (1..)
         .zip(members)
         .map(|(node, (name, address))| (node, new_member(name, address)))
-        .collect();
+        .collect_map();
     let mut map = Map {
         cluster,
         epoch: 1,
@@ -315,7 +316,7 @@ pub fn choose_leaders(map: &Map, leaders: &[(u16, NodeId)]) -> Result<Map, Membe
     for &(shard, node) in leaders {
         if let Some(Placement { replicas, next }) = next.placement_mut(shard) {
             for list in [replicas].into_iter().chain(next) {
-                list.sort_by_key(|replica| replica.node() != node);
+                list.compact_sort_by_key(|replica| replica.node() != node);
             }
         }
     }
@@ -465,7 +466,8 @@ fn reordered(map: &Map, target: &Target<'_>) -> Option<Map> {
     for shard in (0..map.shards).chain([META]) {
         let nodes = target.nodes(shard);
         let replicas = &mut next.placement_mut(shard)?.replicas;
-        replicas.sort_by_key(|replica| nodes.iter().position(|&node| node == replica.node()));
+        replicas
+            .compact_sort_by_key(|replica| nodes.iter().position(|&node| node == replica.node()));
     }
     let is_changed = (&next.meta, &next.placements) != (&map.meta, &map.placements);
     Some(next).filter(|_| is_changed)

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::settings::{self, ZONE};
+use crate::compact::CollectMap;
 
 use super::map::{Map, Member, NodeId, Placement};
 
@@ -42,7 +43,7 @@ impl Map {
                 "" => (node, member.address.host()),
                 zone => (node, zone),
             });
-        zones.collect()
+        zones.collect_map()
     }
 
     /// What separates the replicas on these members: their zones or, if those are too few, their hosts.

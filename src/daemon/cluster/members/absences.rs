@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::compact::CollectMap;
 use crate::node::Node;
 use crate::node::stats::overview::number_in;
 use crate::reactor::timer::Nanos;
@@ -50,8 +51,10 @@ pub(in crate::cluster) fn too_small(
             .for_each(|&it| counts.entry(it).or_default()[1] += weight);
     }
     counts.retain(|id, _| !absences.unreachable.contains(id));
-    let states: BTreeMap<NodeId, String> =
-        counts.keys().map(|&id| (id, node.state_of(id))).collect();
+    let states: BTreeMap<NodeId, String> = counts
+        .keys()
+        .map(|&id| (id, node.state_of(id)))
+        .collect_map();
     let number = |id: &NodeId, name| number_in(&states[id], name);
     let keys = |id: &NodeId| {
         number(id, "memory")

@@ -17,6 +17,7 @@ use super::{commands, room};
 use crate::command::layout::{BUNDLES_VERSION, Layout, POSITIONS, PREPARING_STEPS};
 use crate::command::loan::{Claim, Extent};
 use crate::command::ranges::MAIN;
+use crate::compact::CollectMap;
 use crate::exec::blocking::can_write;
 use crate::exec::loans::replica::with_borrower;
 use crate::exec::loans::step::copying::Advance;
@@ -129,7 +130,7 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
         loans.borrower.add_reserved(
             (MAIN + 1..layout.shards_in_step())
                 .map(|it| (it, demand.clone()))
-                .collect(),
+                .collect_map(),
         )
     });
     let positions = positions.clone();

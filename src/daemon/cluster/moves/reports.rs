@@ -9,6 +9,7 @@ use super::warnings::Outlook;
 use crate::command::codec::Key;
 use crate::command::layout::{Layout, POSITIONS};
 use crate::command::ranges::{MAIN, Move, PREFIX_BYTES_MAX, Ranges, common_len};
+use crate::compact::{CollectMap, CompactSort};
 use crate::node::Node;
 use crate::node::stats::overview::number_in;
 use crate::store::census::Census;
@@ -61,8 +62,11 @@ pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mu
             .into_iter()
             .chain(goal.prefixes.clone()),
     );
-    let mut sizes: BTreeMap<&[u8], [u64; 2]> =
-        all.prefixes.keys().map(|it| (&it[..], [0; 2])).collect();
+    let mut sizes: BTreeMap<&[u8], [u64; 2]> = all
+        .prefixes
+        .keys()
+        .map(|it| (&it[..], [0; 2]))
+        .collect_map();
     for share in shards.iter().flat_map(|it| &it.shares) {
         let [keys, bytes] = sizes.entry(all.range_of(&share.name.text).0).or_default();
         (*keys, *bytes) = (*keys + share.keys, *bytes + share.bytes);
@@ -177,7 +181,7 @@ fn largest<'c>(goal: &Ranges, shards: &'c [Census]) -> Vec<(&'c [u8], u64, u64)>
         );
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_by_key(|(_, (.., bytes))| Reverse(*bytes));
+    groups.compact_sort_by_key(|(_, (.., bytes))| Reverse(*bytes));
     let rows = groups
         .into_iter()
         .take(ROWS_MAX)
@@ -301,7 +305,7 @@ pub(super) fn crossings(node: &Node, layout: &Layout, reply: &mut Reply<'_>) {
         }
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
-    counts.sort_by_key(|it| Reverse(it.1));
+    counts.compact_sort_by_key(|it| Reverse(it.1));
     counts.truncate(ROWS_MAX);
     reply.array(counts.len());
     for ((prefix, command), count) in counts {

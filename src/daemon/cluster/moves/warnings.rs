@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::forecast::{PERCENT_MAX, SAMPLES_MIN};
 use crate::command::ranges::Ranges;
+use crate::compact::CompactSort;
 use crate::node::moves::Moves;
 use crate::node::moves::samples::Sample;
 use crate::store::census::{Census, Name};
@@ -109,7 +110,7 @@ fn commands<'s>(samples: impl Iterator<Item = &'s Sample>, samples_min: u64) -> 
 /// The items with the greatest numbers, in falling order.
 fn greatest<T>(items: impl IntoIterator<Item = (T, u64)>) -> impl Iterator<Item = (T, u64)> {
     let mut items: Vec<(T, u64)> = items.into_iter().collect();
-    items.sort_by_key(|it| Reverse(it.1));
+    items.compact_sort_by_key(|it| Reverse(it.1));
     items.into_iter().take(WARNINGS_MAX)
 }
 

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::command::parse::{self, SYNTAX};
+use crate::compact::CollectMap;
 use crate::config::address::Address;
 use crate::exec::command::NO_CLUSTER;
 use crate::node::Node;
@@ -223,7 +224,7 @@ fn choose(
     };
     let shards = map.every_placement().map(|(shard, _)| shard);
     let shards = shards.filter(|&shard| map.voters(shard).iter().any(|it| it.node() == target));
-    let leaders: BTreeMap<u16, NodeId> = shards.map(|shard| (shard, target)).collect();
+    let leaders: BTreeMap<u16, NodeId> = shards.map(|shard| (shard, target)).collect_map();
     match () {
         () if leaders.is_empty() => Err(NOT_A_REPLICA),
         () if !can_lead(peers, map, target) => Err(NOT_ONLINE),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::command::layout::PREPARING_STEPS;
 use crate::command::ranges::MAIN;
+use crate::compact::CollectMap;
 use crate::directory::backup;
 use crate::directory::files::{self, Files};
 use crate::directory::formats::{keys_format, layout_format};
@@ -505,7 +506,11 @@ impl<T: Default + 'static> Engine<T> {
         let since = self.clock.now;
         self.snapshots.saved.insert(shard, Saved { index, since });
         let saved = self.snapshots.saved.iter();
-        self.recycle_log(saved.map(|(&shard, saved)| (shard, saved.index)).collect());
+        self.recycle_log(
+            saved
+                .map(|(&shard, saved)| (shard, saved.index))
+                .collect_map(),
+        );
         failpoint::reach(Point::LogTruncated);
         let Some(files) = &self.snapshots.files else {
             return;

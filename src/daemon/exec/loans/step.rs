@@ -18,6 +18,7 @@ use crate::command::layout::Layout;
 use crate::command::loan::Record;
 use crate::command::op::Op;
 use crate::command::session::united_numbers;
+use crate::compact::CollectMap;
 use crate::directory::formats::layout_format;
 use crate::engine::keyspace::KeyChanges;
 use crate::exec::eviction;
@@ -116,7 +117,7 @@ impl Handover {
             .flat_map(|(shard, it)| it.0.pinned.iter().map(move |key| (key.clone(), shard)));
         let pinned: BTreeMap<Key, u16> = all_pinned
             .filter(|it| layout.position(&it.0) < end)
-            .collect();
+            .collect_map();
         let next = Arc::new(
             (layout.with_copying(advance.copying.clone(), advance.stayed.as_ref())).after_step(
                 end,

@@ -22,6 +22,7 @@ use super::{parts, views};
 use crate::command::codec::Key;
 use crate::command::loan::{Claim, Extent};
 use crate::command::ranges::MAIN;
+use crate::compact::CollectMap;
 use crate::exec::admit;
 use crate::exec::blocking::can_write;
 use crate::exec::loans::borrow::UNAVAILABLE;
@@ -250,7 +251,7 @@ fn begin_repair(cx: &mut Cx<'_, Node>, name: &[u8], lenders: &[u16]) -> Stage {
         cx.app
             .loans
             .borrower
-            .add(lenders.iter().map(|&it| (it, demand.clone())).collect()),
+            .add(lenders.iter().map(|&it| (it, demand.clone())).collect_map()),
     )
 }
 

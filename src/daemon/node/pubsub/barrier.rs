@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::compact::CollectMap;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::shared::Insertion;
@@ -86,7 +87,7 @@ impl Barrier {
         assert!(self.is_due(), "one round runs at a time");
         let is_late = |node: &NodeId| self.late.values().any(|it| it == node);
         let prompt = nodes.iter().filter(|node| !is_late(node));
-        self.asked = prompt.map(|&node| (ask(node), node)).collect();
+        self.asked = prompt.map(|&node| (ask(node), node)).collect_map();
         self.round = Some(Round {
             delayed: std::mem::take(&mut self.waiting),
             until: now + ROUND_NANOS_MAX,

@@ -16,6 +16,7 @@ use super::finding::{Finding, KINDS, Level};
 use super::overview::{number_in, text_in};
 use crate::catalog::settings::LAST_BACKUP;
 use crate::command::ranges::SHARDS_MAX;
+use crate::compact::CompactSort;
 use crate::config::shell;
 use crate::node::Node;
 use crate::node::peers::Peers;
@@ -75,7 +76,7 @@ impl Node {
         health.findings.extend(self.standby_findings(now));
         health
             .findings
-            .sort_by_key(|finding| Reverse(finding.level));
+            .compact_sort_by_key(|finding| Reverse(finding.level));
         let problems = health
             .findings
             .iter()

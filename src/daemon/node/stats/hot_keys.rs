@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::spec::CommandSpec;
+use crate::compact::{CollectMap, CompactSort};
 use crate::machine::usage;
 use crate::reactor::timer::Nanos;
 use crate::slot;
@@ -34,7 +35,7 @@ impl Ranking {
         }
         if self.costs.len() >= KEYS_MAX || self.bytes >= BYTES_MAX {
             let kept = self.top(self.costs.len() / 2).into_iter();
-            self.costs = kept.map(|(key, cost)| (key.to_vec(), cost)).collect();
+            self.costs = kept.map(|(key, cost)| (key.to_vec(), cost)).collect_map();
             self.bytes = self.costs.keys().map(Vec::len).sum();
         }
         self.costs.insert(key.to_vec(), cost);
@@ -48,7 +49,7 @@ impl Ranking {
             .iter()
             .map(|(key, &cost)| (key.as_slice(), cost))
             .collect();
-        all.sort_by_key(|&(_, cost)| Reverse(cost));
+        all.compact_sort_by_key(|&(_, cost)| Reverse(cost));
         all.truncate(count);
         all
     }

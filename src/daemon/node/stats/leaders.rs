@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::overview::number_in;
+use crate::compact::CollectMap;
 use crate::node::Node;
 use crate::topology::map::{META, NodeId, ReplicaId};
 
@@ -32,7 +33,7 @@ impl Node {
             return BTreeMap::new();
         };
         let keyspace = &self.engine.keyspace;
-        let mut counts: BTreeMap<NodeId, u64> = map.nodes.keys().map(|&id| (id, 0)).collect();
+        let mut counts: BTreeMap<NodeId, u64> = map.nodes.keys().map(|&id| (id, 0)).collect_map();
         for leader in (0..map.shards).filter_map(|shard| keyspace.leader(shard)) {
             counts
                 .entry(ReplicaId(leader).node())

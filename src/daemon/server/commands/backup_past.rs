@@ -13,6 +13,7 @@ use std::fmt::Write;
 use std::io;
 use std::sync::Arc;
 
+use crate::compact::CollectMap;
 use crate::directory::backup;
 use crate::directory::files::Files;
 use crate::directory::opening;
@@ -58,7 +59,7 @@ pub(super) fn list_flushes(ctx: &mut Context<'_, '_, '_>, files: Files) -> Flow 
     let replicas = ctx.node.engine.keyspace.replicas();
     let applied: BTreeMap<u16, u64> = replicas
         .map(|it| (it.number(), it.applied().index))
-        .collect();
+        .collect_map();
     let list = move || {
         let mut text = String::new();
         for listed in read(&files)?.listed_flushes() {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::cluster::redirect::masters;
 use crate::command::id::CommandId;
 use crate::command::parse::{INVALID_SLOT, SYNTAX, is};
+use crate::compact::CompactSort;
 use crate::engine::keyspace::slots::SlotScan;
 use crate::exec::command::NO_CLUSTER;
 use crate::node::Node;
@@ -201,8 +202,8 @@ impl Counting {
         };
         let mut rows: Vec<_> = query.slots.clone().filter(is_own).map(row).collect();
         match query.order {
-            Some((metric, true)) => rows.sort_by_key(|(_, values)| Reverse(values[metric])),
-            Some((metric, false)) => rows.sort_by_key(|(_, values)| values[metric]),
+            Some((metric, true)) => rows.compact_sort_by_key(|(_, values)| Reverse(values[metric])),
+            Some((metric, false)) => rows.compact_sort_by_key(|(_, values)| values[metric]),
             None => {}
         }
         rows.truncate(query.limit);

@@ -13,6 +13,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
+use crate::compact::CollectMap;
 use crate::config::DATABASES;
 use crate::node::stats::finding::KINDS;
 use crate::node::stats::overview::text_in;
@@ -377,7 +378,7 @@ pub fn response(replies: &[Value]) -> Response {
     let fields = info
         .lines()
         .filter_map(|line| line.split_once(':'))
-        .collect();
+        .collect_map();
     let mut metrics = Metrics::default();
     metrics.add_info(&fields);
     let mut registry = Registry::default();

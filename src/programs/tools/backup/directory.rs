@@ -18,6 +18,7 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
 use crate::client::cluster_id::ClusterId;
+use crate::compact::CompactSort;
 use crate::tools::failure::Failure;
 use crate::tools::output::print_report;
 
@@ -46,7 +47,7 @@ impl<'p> Directory<'p> {
             let mark = name.strip_prefix('.').and_then(|it| it.rsplit_once('.'));
             marks.extend(mark.and_then(|(name, id)| time_of(name).zip(id.parse().ok())));
         }
-        marks.sort_by_key(|(at_s, _)| *at_s);
+        marks.compact_sort_by_key(|(at_s, _)| *at_s);
         let later = marks.split_off(marks.partition_point(|(at_s, _)| *at_s <= until_s));
         Ok(Directory {
             path,

@@ -12,6 +12,7 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 
 use crate::command::rows::ROWS;
+use crate::compact::CompactSort;
 
 /// Name, syntax and summary of the commands that the shell has and the node does not.
 const SHELL_COMMANDS: [(&str, &str, &str); 2] = [
@@ -52,7 +53,7 @@ impl Hints {
             summary,
         });
         let mut entries: Vec<Entry> = entries.collect();
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.compact_sort_by(|a, b| a.name.cmp(&b.name));
         Hints { entries }
     }
 

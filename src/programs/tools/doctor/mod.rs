@@ -16,6 +16,7 @@ use super::output::print;
 use super::recover::survey::{self, Survey};
 use super::spread::report;
 use super::{EXIT_OK, command_line};
+use crate::compact::{CollectMap, CompactSort};
 use crate::config::shell::{self, word};
 use crate::directory::recover;
 use crate::topology::map::{Map, NodeId};
@@ -96,12 +97,12 @@ fn query(connection: &mut Connection) -> Result<State, ConnectionError> {
     let fields = lines.lines().filter_map(|line| line.split_once(':'));
     let info: BTreeMap<String, String> = fields
         .map(|(name, value)| (name.into(), value.into()))
-        .collect();
+        .collect_map();
     let config = strings(members::value(connection, "CONFIG GET *")?);
     let config = config
         .chunks_exact(2)
         .map(|pair| (pair[0].clone(), pair[1].clone()));
-    let config = config.collect();
+    let config = config.collect_map();
     let users = strings(members::value(connection, "ACL LIST")?);
     let is_member = info
         .get("cluster_enabled")
@@ -277,7 +278,7 @@ fn examine(state: &State) -> Vec<Finding> {
     examine_connections(state, &mut add);
     examine_files(state, &mut add);
     examine_health(state, &mut add);
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+    findings.compact_sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings
 }
 

@@ -19,6 +19,7 @@ use super::position::{self, Position, Positions};
 use crate::catalog::standby_mark::REVERTED;
 use crate::client::error::Cause;
 use crate::command::ranges::MAIN;
+use crate::compact::CollectMap;
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
@@ -222,7 +223,7 @@ impl<'o> Changes<'o> {
             .leaders
             .values()
             .map(|it| (it.to_string(), it.clone()))
-            .collect()
+            .collect_map()
     }
 
     /// Number of the shards that are known so far.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::compact::CollectMap;
 use crate::tools::failure::Failure;
 use crate::tools::output::print_warning;
 use crate::tools::transfer::indexes;
@@ -30,7 +31,7 @@ impl Definitions {
         Ok(Definitions {
             copied: all
                 .map(|it| ((it.db, it.name.clone()), (it, true)))
-                .collect(),
+                .collect_map(),
             ..Definitions::default()
         })
     }
@@ -49,7 +50,7 @@ impl Definitions {
             Ok(all) => all
                 .into_iter()
                 .map(|it| ((it.db, it.name.clone()), it))
-                .collect(),
+                .collect_map(),
             Err(reason) => return self.report_unread(source, target, &reason),
         };
         let mut kept = BTreeMap::new();

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::compact::CollectMap;
 use crate::config::shell::quoted;
 use crate::tools::failure::Failure;
 use crate::tools::members;
@@ -35,7 +36,7 @@ impl Layout {
             shards: map.used_shards(),
             prefixes: ranges
                 .map(|it| (it.prefix().to_vec(), it.text("placement") == "spread"))
-                .collect(),
+                .collect_map(),
         })
     }
 

@@ -11,6 +11,7 @@ use crate::command::encode::Change;
 use crate::command::glob::Glob;
 use crate::command::loan::{self, Record};
 use crate::command::op::Action;
+use crate::compact::CompactSort;
 use crate::directory::past;
 use crate::shard::committed::Step;
 
@@ -89,7 +90,7 @@ fn list(line: &CommandLine) -> Result<i32, i32> {
             .into_iter()
             .map(|it| (it.at_ms, it.command.to_string())),
     );
-    lines.sort_by_key(|(at_ms, _)| *at_ms);
+    lines.compact_sort_by_key(|(at_ms, _)| *at_ms);
     let lines = lines
         .iter()
         .map(|(at_ms, text)| format!("{} {text}\n", time::format(*at_ms)));
@@ -127,7 +128,7 @@ impl Deletions {
 /// A line for each second and database, with its time. Each shard counts once, although several directories have it.
 fn deletion_lines(directories: Vec<Gathered>) -> Vec<(u64, String)> {
     let mut all: Vec<_> = directories.into_iter().flat_map(|it| it.seconds).collect();
-    all.sort_by_key(|(place, it)| (*place, u64::MAX - it.count));
+    all.compact_sort_by_key(|(place, it)| (*place, u64::MAX - it.count));
     all.dedup_by_key(|(place, _)| *place);
     let line = |shards: &[((u64, u8, u16), Deletions)]| {
         let (((_, db, _), _), shards) = (&shards[0], shards.iter().map(|(_, it)| it));

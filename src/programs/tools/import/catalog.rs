@@ -5,6 +5,7 @@
 
 use crate::access::user::DEFAULT;
 use crate::catalog::{Catalog, settings};
+use crate::compact::CompactSort;
 use crate::config::DATABASES;
 use crate::script::library::table_code;
 use crate::tools::failure::Failure;
@@ -72,7 +73,7 @@ impl CatalogImport {
         }
         let mut users: Vec<_> = self.catalog.users.iter().collect();
         // The rules of the default user may end the permissions of the connection.
-        users.sort_by_key(|(name, _)| *name == DEFAULT);
+        users.compact_sort_by_key(|(name, _)| *name == DEFAULT);
         for (name, rules) in users {
             if has_user(link, name)? {
                 print(format!("kept the target's user {name}\n").as_bytes())?;

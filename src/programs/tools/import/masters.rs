@@ -6,6 +6,7 @@
 
 use std::ops::RangeInclusive;
 
+use crate::compact::CompactSort;
 use crate::config::address::Address;
 use crate::slot::SLOTS;
 use crate::tools::connection::Target;
@@ -42,7 +43,7 @@ impl Node {
         };
         let mut slots: Vec<RangeInclusive<u16>> =
             ranges.into_iter().map(range).collect::<Option<_>>()?;
-        slots.sort_by_key(|range| *range.start());
+        slots.compact_sort_by_key(|range| *range.start());
         Some(Node {
             id: words[0].to_owned(),
             address: Address::new(host.unwrap_or(ip), port.parse().ok()?)

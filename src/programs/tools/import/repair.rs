@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::fetch::Fetched;
 use crate::command::resolve;
+use crate::compact::CollectMap;
 use crate::tools::transfer::reader::{BATCH_KEYS, Name, Stored};
 use crate::wire::number::parse_u64;
 use crate::wire::request::Args;
@@ -141,7 +142,7 @@ impl Repair {
         let stale = std::mem::take(&mut self.stale).into_iter();
         self.stale = stale
             .map(|((db, key), it)| ((swapped(db), key), it))
-            .collect();
+            .collect_map();
         self.by_age = self
             .stale
             .iter()

@@ -27,6 +27,7 @@ use super::members::{self, TIMEOUT};
 use super::options::Options;
 use super::output::{counted, print, print_error, progress_bar};
 use super::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool, command_line, interrupt_flag};
+use crate::compact::CollectMap;
 use crate::config::address::Address;
 use crate::topology::map::{Map, NodeId, shard_name};
 
@@ -118,7 +119,7 @@ impl Removal<'_> {
         let others = others.filter(|(node, member)| **node != self.node && !member.is_lost);
         let others: BTreeMap<NodeId, &Address> = others
             .map(|(&node, member)| (node, &member.address))
-            .collect();
+            .collect_map();
         let after = others.range(self.queried.map_or(0, |queried| queried + 1)..);
         let next = after.chain(&others).next();
         next.map(|(&node, &address)| (node, address.clone()))

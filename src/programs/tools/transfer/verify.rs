@@ -13,6 +13,7 @@ use super::link::Link;
 use super::reader::{self, Name, Scan, Stored};
 use super::slots::Slots;
 use crate::command::modules::{tdigest, topk};
+use crate::compact::CompactSort;
 use crate::store::modules;
 use crate::store::modules::json::text_of_dump;
 use crate::store::types::hyperloglog_ops;
@@ -224,7 +225,7 @@ fn content(value: &Value, now_ms: u64) -> Option<Content<'_>> {
         Value::Set(all) => Content::Set(sorted(all.args().iter())),
         Value::SortedSet(members, scores) => {
             let mut pairs: Vec<_> = members.args().iter().zip(scores.iter().copied()).collect();
-            pairs.sort_by_key(|(member, _)| *member);
+            pairs.compact_sort_by_key(|(member, _)| *member);
             Content::SortedSet(pairs)
         }
         Value::Hash(all) => hash_content(all, &[], now_ms)?,

@@ -5,6 +5,7 @@ use std::fmt;
 
 use crate::command::encode::Change;
 use crate::command::ranges::MAIN;
+use crate::compact::CollectMap;
 
 /// Longest time between the parts of one command: that for which a request waits for a leader.
 const SPREAD_MS_MAX: u64 = 10_000;
@@ -94,7 +95,7 @@ impl Listed {
         let words: BTreeMap<&str, &str> = line
             .split(' ')
             .filter_map(|it| it.split_once('='))
-            .collect();
+            .collect_map();
         let number = |name| words.get(name)?.parse::<u64>().ok();
         let part = Part {
             at_ms: number("at")?,
@@ -181,7 +182,7 @@ pub fn join(parts: BTreeSet<&Part>, main_is_first: bool) -> Vec<Flush> {
         at_ms: first.at_ms,
         command: first.command,
         earlier_writes: parts.values().map(|it| it.earlier_writes).sum(),
-        before: parts.values().map(|it| (it.shard, it.before)).collect(),
+        before: parts.values().map(|it| (it.shard, it.before)).collect_map(),
     };
     all.into_iter().map(flush).collect()
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::compact::CollectMap;
 use crate::directory::files::{self, Kind};
 use crate::disk::wal::segment_number;
 use crate::disk::{Damage, Disk, FileInfo, ReadOnly, history};
@@ -29,7 +30,7 @@ fn names(disk: &dyn Disk) -> io::Result<Names> {
     };
     // One listing may miss a file that is renamed meanwhile. The current files follow the history, and so replace it.
     let listed = disk.list()?.into_iter().chain(disk.list()?);
-    Ok(listed.map(|file| (original(&file), file)).collect())
+    Ok(listed.map(|file| (original(&file), file)).collect_map())
 }
 
 impl View {

@@ -23,6 +23,7 @@ use super::snapshots::write_snapshot;
 use super::strays::{StrayFile, Strays};
 use super::{FORMER_KEY, add_shards, has_data, load_member, unchanged};
 use crate::command::encode::encode_op;
+use crate::compact::CollectMap;
 use crate::directory::files::{Files, RECOVERED, RECOVERING};
 use crate::directory::identity;
 use crate::directory::loading::{self, Stored};
@@ -148,7 +149,7 @@ impl<'p> Takeover<'p> {
             stored,
             replicas: replicas
                 .map(|(shard, replica)| (shard, replica.0))
-                .collect(),
+                .collect_map(),
             record: Vec::new(),
         })
     }

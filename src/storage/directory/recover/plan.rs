@@ -26,6 +26,7 @@ use super::unchanged;
 use crate::command::codec::Encoded;
 use crate::command::layout::Layout;
 use crate::command::ranges::MAIN;
+use crate::compact::{CollectMap, CompactSort};
 use crate::directory::definitions::MissingDefinitions;
 use crate::directory::relocation::{self, Relocation};
 use crate::directory::settlement::{self, Settlement};
@@ -288,7 +289,7 @@ impl Plan {
             .active_nodes()
             .into_iter()
             .map(|it| (it, 0))
-            .collect();
+            .collect_map();
         let mut placements = BTreeMap::new();
         for (&shard, Group { source, .. }) in &self.groups {
             let Some(source) = source else { continue };
@@ -300,7 +301,9 @@ impl Plan {
             let mut voters: Vec<ReplicaId> =
                 replicas.map(|it| ReplicaId(it.part.replica)).collect();
             let former = self.former.voters(shard);
-            voters.sort_by_key(|id| former.iter().position(|it| it == id).unwrap_or(usize::MAX));
+            voters.compact_sort_by_key(|id| {
+                former.iter().position(|it| it == id).unwrap_or(usize::MAX)
+            });
             voters.truncate(self.map.replicas.into());
             for voter in &voters {
                 loads.entry(voter.node()).and_modify(|it| *it += 1);

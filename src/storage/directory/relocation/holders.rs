@@ -21,6 +21,7 @@ use crate::command::loan::{Record, Return};
 use crate::command::op::Action;
 use crate::command::ranges::MAIN;
 use crate::command::remote::is_image;
+use crate::compact::{CollectMap, CompactSort};
 use crate::shard::recovery::Recovery;
 use crate::store::HashSeed;
 use crate::store::databases::Databases;
@@ -139,7 +140,7 @@ impl Holders {
             }
         }
         let mut returns = Vec::from_iter(state(main).outbox().values());
-        returns.sort_by_key(|it| it.at_ms);
+        returns.compact_sort_by_key(|it| it.at_ms);
         for returned in returns {
             let lender = shards.iter().find(|it| it.number() == returned.lender);
             let lacks_lock =
@@ -181,7 +182,7 @@ impl Holders {
         let steps_by_shard: BTreeMap<u16, u64> = shards
             .iter()
             .map(|it| (it.number(), state(it).steps()))
-            .collect();
+            .collect_map();
         let latest = shards.iter().map(|it| (it, Place::Latest(LogEnd::of(it))));
         let others = earlier
             .iter()
@@ -224,7 +225,7 @@ impl Holders {
             });
         }
         self.cohorts
-            .sort_by_key(|it| Reverse(it.layout.boundary.steps));
+            .compact_sort_by_key(|it| Reverse(it.layout.boundary.steps));
     }
 
     fn add_to_cohort(&mut self, layout: &Arc<Layout>, shard: u16, holder: Holder) {

@@ -26,6 +26,7 @@ use std::ops::RangeInclusive;
 
 use crate::command::ranges::Slots;
 use crate::command::route::Owners;
+use crate::compact::{CollectMap, CompactSort};
 use crate::config::address::Address;
 use crate::config::renamed;
 use crate::slot::SLOTS;
@@ -248,7 +249,7 @@ impl View {
     fn replicas_by_master(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
         let masters = self.runs_by_master().into_keys();
         let mut replicas: BTreeMap<NodeId, Vec<NodeId>> =
-            masters.map(|it| (it, Vec::new())).collect();
+            masters.map(|it| (it, Vec::new())).collect_map();
         for &node in self.nodes.keys() {
             let follows = self.shards.iter().any(|it| it.followers.contains(&node));
             if follows
@@ -319,7 +320,7 @@ impl View {
         }
         let (ranges, replicas) = (self.runs_by_master(), self.replicas_by_master());
         let mut ranges: Vec<_> = ranges.into_iter().collect();
-        ranges.sort_by_key(|(_, slots)| *slots[0].start());
+        ranges.compact_sort_by_key(|(_, slots)| *slots[0].start());
         reply.array(ranges.len());
         for (master, slots) in ranges {
             let shards = self
