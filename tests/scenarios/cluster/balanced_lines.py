@@ -12,6 +12,7 @@ import tempfile
 import threading
 import time
 
+from support import moves
 from support.balancer import Balancer, balanced_cluster
 from support.harness import check, contains, equal, scenario
 from support.server import Server, eventually, patience
@@ -300,6 +301,43 @@ def netcat_writes_once_and_in_order_during_a_rolling_restart(_server):
                 wait_for_replies()
 
         count_with_netcat(cluster, balancer, restart_each_node)
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=240)
+def a_line_session_writes_once_while_its_keys_are_spread_and_leaders_are_killed(_server):
+    with balanced_cluster() as (cluster, balancer):
+        keys = [key.decode() for key in moves.COUNTERS]
+        moves.fill(cluster.nodes[0])
+        session, rounds = Session(balancer, "LINE"), []
+
+        def count(number):
+            session.send(*(f"INCR {key}" for key in keys * 2))
+            session.expect(*[2 * number + 1] * len(keys), *[2 * number + 2] * len(keys))
+            rounds.append(number)
+
+        def wait_for_rounds():
+            done = len(rounds)
+            eventually(lambda: len(rounds) > done + 3, "the session gets no replies", 40)
+
+        with moves.repeating(count):
+            moves.hold(cluster.nodes[0])
+            # Shard 0 gives the keys away, and shard 1 gets a part of them.
+            for shard in ("0", "1"):
+                wait_for_rounds()
+                leader = cluster.leader_of(shard)
+                survivor = next(it for it in cluster.nodes if it is not leader)
+                moves.set_rate(survivor, len(moves.KEYS) * moves.VALUE_BYTES // 100)
+                leader.kill()
+                wait_for_rounds()
+                check(moves.pending(survivor), "the move has ended before the failover")
+                moves.set_rate(survivor, 1)
+                leader.start()
+                cluster.wait_until_ready()
+            moves.finish(cluster.nodes[0])
+            wait_for_rounds()
+        check(len(moves.keys_by_shard(cluster)) > 1, "the keys are not spread")
+        equal(cluster.nodes[0].call("MGET", *keys), [b"%d" % (2 * len(rounds))] * len(keys), "number of writes")
+        moves.check_keys(cluster.nodes[0])
 
 
 @scenario(only_marline=True, counts_writes=True)
