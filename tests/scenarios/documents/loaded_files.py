@@ -220,6 +220,51 @@ def repeated_ids_keep_their_order_in_a_long_file(server):
 
 
 @scenario(only_marline=True, quick=True)
+def ids_are_compared_in_the_form_of_their_keys(server):
+    for ids, keys, repeats in [
+        (["1", "1.0", '"1,000"', "1000"], ["1", "1000"], {3: ("m:1", 2), 5: ("m:1000", 4)}),
+        (["31.12.2025", "01.02.2026", "1.2.2026"], ["2025-12-31", "2026-02-01"], {4: ("m:2026-02-01", 3)}),
+        (["true", "false", "TRUE"], ["false", "true"], {4: ("m:true", 2)}),
+        (["1", "1.0", "a", "1.0"], ["1", "1.0", "a"], {5: ("m:1.0", 3)}),
+    ]:
+        text = "id,name\n" + "".join(f"{it},row {number}\n" for number, it in enumerate(ids))
+        for options, code, verb in [
+            (("--dry-run",), 1, "repeats"),
+            ((), 1, "repeats"),
+            (("--replace",), 0, "replaces"),
+        ]:
+            server.call("FLUSHALL")
+            result = load(server, text, *BY_ID, *options, code=code)
+            equal(result.lines(), {at: f"{key} {verb} the key of line {line}" for at, (key, line) in repeats.items()})
+            contains(result.out, f" {len(keys)} documents")
+        equal(sorted(documents(server, "m:")), keys)
+
+
+@scenario(only_marline=True, quick=True)
+def a_stray_quote_is_reported_with_all_lines_of_its_row(server):
+    for last, end, ids in [('43,"d",4\n44,e,5\n', 44, [*range(40), 44]), ("43,d,4\n44,e,5\n", 46, [*range(40)])]:
+        server.call("FLUSHALL")
+        reported = load(server, numbered(40) + '40,"a,1\n41,b,2\n' + last + "\n" * (end == 46), *BY_ID, code=1).lines()
+        equal(list(reported), [42])
+        contains(reported[42], f"a quote makes lines 42 to {end} one row: ")
+        equal(sorted(map(int, documents(server, "m:"))), ids)
+
+
+@scenario(only_marline=True, quick=True)
+def a_repeated_header_gets_a_note(server):
+    header = "id,name,price\n"
+    for rest, notes in [
+        ("\n7,a,1\n\n", []),
+        (header + "7,a,1\n", ["line 5 repeats the header, and is skipped"]),
+        ("7,a,1\n" + header, ["line 6 repeats the header, and is skipped"]),
+        (f"\n{header}7,a,1\n{header}", ["2 lines repeat the header, and are skipped; the first is line 6"]),
+    ]:
+        server.call("FLUSHALL")
+        equal(re.findall("  (.* the header.*)", load(server, numbered(3) + rest, *BY_ID).out), notes)
+        equal(sorted(documents(server, "m:")), ["0", "1", "2", "7"])
+
+
+@scenario(only_marline=True, quick=True)
 def a_dry_run_reports_the_same_and_writes_nothing(server):
     server.call("SET", "m:2", "kept")
     text = "id,name\n1,Alice\n2,Bob\n1,Carol\nbad\n"
@@ -270,6 +315,30 @@ def a_shell_expands_nothing_in_the_printed_schema(server):
             server.call("FT.DROPINDEX", "i")
             run("bash", "-c", script, input=lines)
             equal(server.call("FT._DEFINITIONS"), definitions, script)
+
+
+@scenario(only_marline=True, quick=True)
+def an_interactive_shell_expands_no_history_in_the_printed_schema(server):
+    def typed(line):
+        script = f"set -o history -H\n: earlier command\n{line}\n"
+        return run("bash", input=script)
+
+    text = "id,it's!!,it's!x,wow!x\n1,one word,5,6\n2,other words,8,9\n"
+    cli = f"{marline_binary()} cli -p {server.port}"
+    contains(typed('echo "it\'s!!"'), "earlier command")
+    for key_type in ("json", "hash"):
+        server.call("FLUSHALL")
+        out = load(server, text, *BY_ID, "--index", "i", "--type", key_type).out
+        inline, for_shell = re.findall("FT.CREATE.*", out)
+        contains(out, f"In a shell, use this form: {for_shell}")
+        equal(typed(f"echo {inline}"), run("bash", "-c", f"echo {inline}"))
+        definitions = server.call("FT._DEFINITIONS")
+        server.call("FT.DROPINDEX", "i")
+        typed(f"{cli} {for_shell}")
+        equal(server.call("FT._DEFINITIONS"), definitions, for_shell)
+        server.call("FT.DROPINDEX", "i")
+        run("bash", "-c", cli, input=inline)
+        equal(server.call("FT._DEFINITIONS"), definitions, inline)
 
 
 @scenario(only_marline=True, quick=True)
@@ -349,6 +418,7 @@ def a_restricted_user_loads_over_tls_and_stops_at_a_refusal(_server):
         check_movies(server, MOVIES, *login)
         errors = load(server, numbered(20_000), "--prefix", "other:", *login, code=1).errors
         check("line 2: NOPERM" in errors and len(errors.splitlines()) == 2, errors[:500])
+        contains(errors, "Remove the cause, then repeat the command")
         server.call("SET", "m:0", "kept")
         contains(load(server, numbered(1), *BY_ID, *login, "--replace", code=1).errors, "NOPERM")
         equal(server.call("GET", "m:0"), b"kept")
@@ -362,6 +432,7 @@ def a_load_stops_when_the_memory_is_full(server):
     text = numbered(30_000, "x" * 500)
     result = load(server, text, *BY_ID, code=1)
     line = int(re.search(r"line (\d+): OOM", result.errors)[1])
+    contains(result.errors, "Remove the cause, then repeat the command")
     contains(result.out, f"Stored {server.call('DBSIZE')} documents")
     equal(server.call("EXISTS", *(f"m:{number}" for number in range(line - 2))), line - 2, "keys before the line")
     server.call("CONFIG", "SET", "maxmemory", 0)

@@ -2,6 +2,7 @@
 //!
 //! A set of all ids would grow with the file. So the first pass puts them into a Bloom filter of a fixed size, and
 //! keeps only those that it seems to have already. The second pass compares these suspects by a hash of 128 bits.
+//! Both use an id in the form that it has in the key, in which `1,000` and `1000.0` are the same.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -10,7 +11,9 @@ use marline_reader::json::{self, Value};
 use marline_reader::records::{Record, excerpt};
 use siphasher::sip128::SipHasher13;
 
+use super::columns::{Cell, Column};
 use super::numbers;
+use super::source::Source;
 
 /// Words of the filter: 8 MiB, for about 15 million ids.
 const FILTER_WORDS: usize = 1 << 20;
@@ -18,7 +21,7 @@ const FILTER_WORDS: usize = 1 << 20;
 const FILTER_BITS: u32 = 6;
 const SUSPECTS_MAX: usize = 500_000;
 /// What stands between the parts of an id.
-pub(super) const SEPARATOR: char = ':';
+const SEPARATOR: char = ':';
 
 /// Where the id of a row is.
 pub(super) enum IdSource {
@@ -82,6 +85,33 @@ impl IdSource {
             }
         }
     }
+}
+
+/// Appends the id of a row of CSV in the form of its stored values, which does not depend on how a spreadsheet has
+/// written them. `cell` returns the cell at a position.
+///
+/// # Errors
+/// A part of the id is a missing value.
+pub(super) fn push_stored_id<'a>(
+    source: &Source,
+    columns: &[Column],
+    positions: &[usize],
+    cell: impl Fn(usize) -> &'a str,
+    out: &mut String,
+) -> Result<(), Defect> {
+    for (at, &position) in positions.iter().enumerate() {
+        let column = columns.iter().find(|it| it.position == position);
+        out.extend((at > 0).then_some(SEPARATOR));
+        match column.map(|it| it.value(cell(position), &source.options)) {
+            Some(Cell::Text(part)) => out.push_str(part.trim()),
+            Some(Cell::Literal(part)) => out.push_str(numbers::without_zero_fraction(&part)),
+            Some(Cell::Missing) | None => {
+                let name = &source.columns[position];
+                return Err(Defect::MissingId(format!("no value for {name}")));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The JSON of a field; `null` if the row lacks it. Unless a field has the whole name, `a.b` is `b` in the object `a`.

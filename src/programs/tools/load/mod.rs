@@ -7,6 +7,7 @@
 //! ```
 //!
 //! The file is read twice, because its last row may change the type of a column. Memory does not depend on its length.
+//! The plan reads it again if ids are converted, or if lines were skipped that may repeat the header.
 //! The second pass has a thread of its own, which is at most two batches ahead of the node.
 
 mod columns;
@@ -214,6 +215,14 @@ fn prepare_index(
     }
     let words: Vec<String> = schema.command.iter().map(|it| report::inline(it)).collect();
     report.print(&format!("  {}", words.join(" ")));
+    if schema.command.iter().any(|it| report::differs_in_shell(it)) {
+        let words: Vec<String> = schema
+            .command
+            .iter()
+            .map(|it| report::for_shell(it))
+            .collect();
+        report.print(&format!("  In a shell, use this form: {}", words.join(" ")));
+    }
     if !schema.omitted.is_empty() {
         report.print(&format!("  Not indexed: {}", schema.omitted.join(", ")));
     }
@@ -251,11 +260,13 @@ fn store_batch(
     batch: &[Entry],
     report: &mut Report<'_>,
 ) -> Result<(), Failure> {
-    let stopped = |failure: Failure, line: u64| match request.is_dry_run {
+    let stopped = |failure: Failure, line: u64| {
+        match request.is_dry_run {
         true => failure,
         false => failure.followed_by(&format!(
-            "Stopped: rows from line {line} on may be missing. Repeat the command to store them."
+            "Stopped: rows from line {line} on may be missing. Remove the cause, then repeat the command to store them."
         )),
+    }
     };
     let is_sent = |it: &Entry| it.row.is_ok() && (it.earlier_line.is_none() || request.replaces);
     let sent = batch.iter().filter(|it| is_sent(it));

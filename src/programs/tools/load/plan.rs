@@ -8,10 +8,10 @@ use marline_reader::options::Format;
 use marline_reader::records::{Problem, Record};
 
 use super::columns::{self, Column, ColumnType, Evidence};
-use super::ids::{Defect, IdFilter, IdSource, Repeats};
+use super::ids::{Defect, IdFilter, IdSource, Repeats, push_stored_id};
 use super::outline::{JsonOutline, Outline, Texts};
 use super::request::Request;
-use super::source::Source;
+use super::source::{Omissions, Source};
 
 /// Names that a message lists.
 const LISTED_MAX: usize = 30;
@@ -44,6 +44,8 @@ struct Pass<'p> {
     has_misfits: bool,
     id: String,
     filter: IdFilter,
+    /// By position: whether a column of the id has had only digits.
+    has_only_digits: Vec<bool>,
     evidence: Vec<Evidence>,
     texts: Vec<Texts>,
     outline: Option<JsonOutline>,
@@ -74,6 +76,12 @@ impl Pass<'_> {
         }
         if !matches!(self.ids, IdSource::RowNumber) {
             self.filter.add(&self.id);
+        }
+        if let (IdSource::Columns(positions), Record::Cells(text, cells)) = (self.ids, &record) {
+            for &at in positions {
+                let cell = text[cells[at].clone()].trim();
+                self.has_only_digits[at] &= cell.bytes().all(|it| it.is_ascii_digit());
+            }
         }
         match (record, &mut self.outline) {
             (Record::Cells(text, cells), _) => {
@@ -112,11 +120,12 @@ impl Plan {
             has_misfits: false,
             id: String::new(),
             filter: IdFilter::new(),
+            has_only_digits: vec![true; source.columns.len()],
             evidence: source.columns.iter().map(|_| Evidence::default()).collect(),
             texts: source.columns.iter().map(|_| Texts::default()).collect(),
             outline: request.index.is_some().then(JsonOutline::default),
         };
-        let totals = source.for_each_row(&mut |line, record| {
+        let omissions = source.for_each_row(&mut |line, record| {
             pass.add(line, record);
             ControlFlow::Continue(())
         })?;
@@ -131,8 +140,12 @@ impl Plan {
         let columns = columns::decide(&source, pass.evidence, &id_positions, &text_positions);
         check_date_format(&source, &columns)?;
         let json = pass.outline.unwrap_or_default();
-        let (rows, repeats) = (pass.rows, pass.filter.repeats);
-        let mut notes = notes(totals, &json, &repeats);
+        let rows = pass.rows;
+        let repeats = match converts_ids(&columns, &id_positions, &pass.has_only_digits) {
+            true => converted_repeats(&source, &columns, &id_positions)?,
+            false => pass.filter.repeats,
+        };
+        let mut notes = notes(&source, omissions, &json, &repeats)?;
         notes.extend(pass.wrapper_note.filter(|_| request.key.is_none()));
         let outline = match source.format {
             Format::Csv => outline_of(&columns, pass.texts),
@@ -150,6 +163,38 @@ impl Plan {
     }
 }
 
+/// Whether an id may have another form in its key than in the file.
+fn converts_ids(columns: &[Column], positions: &[usize], has_only_digits: &[bool]) -> bool {
+    let mut parts = columns.iter().filter(|it| positions.contains(&it.position));
+    parts.any(|it| match it.column_type {
+        ColumnType::Text => false,
+        ColumnType::Number(_) => !has_only_digits[it.position],
+        ColumnType::Boolean | ColumnType::Date(_) => true,
+    })
+}
+
+/// Reads the file again for the ids that may be repeated. Their converted form depends on the types of the columns,
+/// which are known only at the end of the first pass.
+fn converted_repeats(
+    source: &Source,
+    columns: &[Column],
+    positions: &[usize],
+) -> io::Result<Repeats> {
+    let mut filter = IdFilter::new();
+    let mut id = String::new();
+    source.for_each_row(&mut |_, record| {
+        if let Ok(Record::Cells(text, cells)) = record {
+            id.clear();
+            let part = |at: usize| &text[cells[at].clone()];
+            if push_stored_id(source, columns, positions, part, &mut id).is_ok() {
+                filter.add(&id);
+            }
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(filter.repeats)
+}
+
 /// Checks that `--date-format`, if it is given, fits a column.
 fn check_date_format(source: &Source, columns: &[Column]) -> io::Result<()> {
     let has_dates = |column: &Column| matches!(column.column_type, ColumnType::Date(_));
@@ -161,9 +206,17 @@ fn check_date_format(source: &Source, columns: &[Column]) -> io::Result<()> {
     }
 }
 
-fn notes(totals: Option<u64>, outline: &JsonOutline, repeats: &Repeats) -> Vec<String> {
+fn notes(
+    source: &Source,
+    omissions: Omissions,
+    outline: &JsonOutline,
+    repeats: &Repeats,
+) -> io::Result<Vec<String>> {
     let mut notes = Vec::new();
-    if let Some(line) = totals {
+    if omissions.has_skipped_lines {
+        notes.extend(source.repeated_headers_note()?);
+    }
+    if let Some(line) = omissions.totals_line {
         notes.push(format!(
             "line {line} has totals, and ends the rows; --totals keep stores it"
         ));
@@ -175,7 +228,7 @@ fn notes(totals: Option<u64>, outline: &JsonOutline, repeats: &Repeats) -> Vec<S
         notes
             .push("too many ids to compare: a repeated id may count as an existing key".to_owned());
     }
-    notes
+    Ok(notes)
 }
 
 fn outline_of(columns: &[Column], mut texts: Vec<Texts>) -> Outline {

@@ -38,14 +38,22 @@ fn portable(word: &str) -> Option<String> {
     is_quotable.then(|| format!("'{word}'"))
 }
 
-/// A word of an inline command. `$` and backticks are escaped, because users also paste it into a shell.
+/// A word of an inline command. `$`, `!` and backticks are escaped, because users also paste it into a shell.
 pub(super) fn inline(word: &str) -> String {
     portable(word).unwrap_or_else(|| {
         let mut text = Vec::new();
         quote::double_quoted(word.as_bytes(), &mut text);
         let text = String::from_utf8_lossy(&text);
-        text.replace('$', "\\$").replace('`', "\\`")
+        text.replace('$', "\\$")
+            .replace('`', "\\`")
+            .replace('!', "\\x21")
     })
+}
+
+/// Whether a shell reads the [`inline`] form of a word as another word: it has no escapes such as `\x21` or `\n` in
+/// double quotes.
+pub(super) fn differs_in_shell(word: &str) -> bool {
+    portable(word).is_none() && word.contains(|it: char| it == '!' || it.is_control())
 }
 
 /// A word of a shell command.

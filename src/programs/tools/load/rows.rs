@@ -8,7 +8,7 @@ use marline_reader::json::{self, Value};
 use marline_reader::records::{Problem, Record};
 
 use super::columns::Cell;
-use super::ids::{Defect, IdSource, Repeats, SEPARATOR};
+use super::ids::{Defect, IdSource, Repeats, push_stored_id};
 use super::numbers;
 use super::plan::Plan;
 use super::request::{KeyType, Request};
@@ -99,7 +99,7 @@ pub(super) fn read(
         let mut earlier_line = None;
         if let Ok(row) = &row {
             bytes += row.text.capacity() + size_of_val(&row.ends[..]);
-            earlier_line = repeats.earlier_line(&converter.id, line);
+            earlier_line = repeats.earlier_line(&row.key()[request.prefix.len()..], line);
         }
         batch.push(Entry {
             line,
@@ -134,7 +134,8 @@ impl Converter<'_> {
         row.text.push_str(&self.request.prefix);
         match (&plan.ids, &record) {
             (IdSource::Columns(positions), Record::Cells(text, cells)) => {
-                self.push_id(positions, text, cells, &mut row)?;
+                let part = |at: usize| &text[cells[at].clone()];
+                push_stored_id(&plan.source, &plan.columns, positions, part, &mut row.text)?;
             }
             _ => row.text.push_str(&self.id),
         }
@@ -160,32 +161,6 @@ impl Converter<'_> {
             )),
             _ => Ok(row),
         }
-    }
-
-    /// Appends the id in the form of its stored values, which does not depend on how a spreadsheet has written them.
-    fn push_id(
-        &self,
-        positions: &[usize],
-        text: &str,
-        cells: &[Range<usize>],
-        row: &mut Row,
-    ) -> Result<(), Defect> {
-        for (at, &position) in positions.iter().enumerate() {
-            let cell = &text[cells[position].clone()];
-            let column = self.plan.columns.iter().find(|it| it.position == position);
-            row.text.extend((at > 0).then_some(SEPARATOR));
-            match column.map(|it| it.value(cell, &self.plan.source.options)) {
-                Some(Cell::Text(part)) => row.text.push_str(part.trim()),
-                Some(Cell::Literal(part)) => {
-                    row.text.push_str(numbers::without_zero_fraction(&part))
-                }
-                Some(Cell::Missing) | None => {
-                    let name = &self.plan.source.columns[position];
-                    return Err(Defect::MissingId(format!("no value for {name}")));
-                }
-            }
-        }
-        Ok(())
     }
 
     fn push_document(&self, text: &str, cells: &[Range<usize>], row: &mut Row) {

@@ -105,6 +105,15 @@ impl Contents for Stored {
     }
 }
 
+/// The lines after the header that were not visited as rows.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Omissions {
+    /// The line of a last row with the sums of the others.
+    pub(super) totals_line: Option<u64>,
+    /// Whether CSV has other lines that are not rows, such as empty ones and repeated headers.
+    pub(super) has_skipped_lines: bool,
+}
+
 /// A file whose rows can be read several times.
 pub(super) struct Source {
     /// Its name in messages.
@@ -200,25 +209,71 @@ impl Source {
         }
     }
 
-    /// Calls `visit` with the line and the content of each row, until it breaks. A last row with the sums of the others
-    /// is not visited: returns its line.
+    /// Calls `visit` with the line and the content of each row, until it breaks.
     ///
     /// # Errors
     /// The file cannot be read, is incomplete, or has a row that is too long.
     pub(super) fn for_each_row(
         &self,
         visit: &mut dyn FnMut(u64, Result<Record<'_>, Problem>) -> ControlFlow<()>,
-    ) -> io::Result<Option<u64>> {
+    ) -> io::Result<Omissions> {
         let mut records = Records::open(&self.file, &self.layout, 0..self.file.bytes())?;
+        let mut omissions = Omissions::default();
+        let mut last_line = lines_read(&records);
         while records.advance(&self.options)?.is_some() {
+            let line = records.line();
+            omissions.has_skipped_lines |= last_line.is_some_and(|it| line > it + 1);
             if records.totals().is_some() {
-                return Ok(Some(records.line()));
+                omissions.totals_line = Some(line);
+                return Ok(omissions);
             }
-            if visit(records.line(), records.current(&self.options)).is_break() {
+            last_line = lines_read(&records);
+            let mut record = records.current(&self.options);
+            // A stray quote joins all lines up to the next quote.
+            if let Err(Problem::Malformed(reason) | Problem::Misfit(reason)) = &mut record
+                && let Some(last) = last_line.filter(|it| *it > line)
+            {
+                *reason = format!("a quote makes lines {line} to {last} one row: {reason}");
+            }
+            if visit(line, record).is_break() {
                 break;
             }
         }
-        Ok(None)
+        omissions.has_skipped_lines |= lines_read(&records) != last_line;
+        Ok(omissions)
+    }
+
+    /// A note on the lines of CSV that repeat its header, if there are any. The reader skips them.
+    ///
+    /// # Errors
+    /// As [`Source::for_each_row`].
+    pub(super) fn repeated_headers_note(&self) -> io::Result<Option<String>> {
+        let records = Records::open(&self.file, &self.layout, 0..self.file.bytes())?;
+        let Records::Csv(mut rows, table, _) = records else {
+            return Ok(None);
+        };
+        let mut first = None;
+        let mut count = 0_u64;
+        while rows.advance()? {
+            if table.is_header(&rows) {
+                first.get_or_insert(rows.line);
+                count += 1;
+            }
+        }
+        Ok(first.map(|line| match count {
+            1 => format!("line {line} repeats the header, and is skipped"),
+            _ => format!(
+                "{count} lines repeat the header, and are skipped; the first is line {line}"
+            ),
+        }))
+    }
+}
+
+/// The number of lines of CSV up to the end of the current row.
+fn lines_read(records: &Records) -> Option<u64> {
+    match records {
+        Records::Csv(splitter, ..) => Some(splitter.lines),
+        _ => None,
     }
 }
 
