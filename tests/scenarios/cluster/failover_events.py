@@ -27,7 +27,7 @@ def settled_leader(cluster):
     leader = cluster.leader_of("0")
 
     def seconds():
-        return [len(node.call("INFO", "HISTORY").splitlines()) for node in cluster.nodes]
+        return [len(node.call("INFO", "HISTORY").splitlines()) for node in cluster.running()]
 
     before = seconds()
     eventually(lambda: all(now > then + 1 for now, then in zip(seconds(), before, strict=True)), "no second passes")
@@ -48,6 +48,42 @@ def a_killed_leader_is_a_failover_and_its_return_is_not():
         wait_for_event(new, f"{old.address} is back")
         wait_for_event(new, f"leader change: {old.address} has taken over as the leader from {new.address}")
         equal([it for it in events(new) if it.startswith("failover")], [failover])
+
+
+@scenario(only_marline=True, alone=True)
+def a_stopped_leader_is_a_planned_handover_and_its_later_crash_a_failover():
+    with Cluster() as cluster:
+        old = settled_leader(cluster)
+        equal(old.terminate(), 0, "exit code")
+        new = cluster.leader_of("0")
+        others = cluster.running()
+        for node in others:
+            wait_for_event(node, f"planned handover: {new.address} has taken over as the leader from {old.address}")
+            equal([it for it in events(node) if it.startswith("failover")], [])
+        levels = re.findall(r"level=(\d)\s+\w+:planned handover", new.call("INFO", "EVENTS").decode())
+        equal(levels, ["0"])
+        old.launch()
+        for node in others:
+            wait_for_event(node, f"leader change: {old.address} has taken over as the leader from {new.address}")
+        old.kill()
+        for node in others:
+            wait_for_event(node, rf"failover: \S+ has taken over as the leader from {old.address}, .*")
+
+
+@scenario(only_marline=True, alone=True, seconds=240)
+def a_rolling_restart_has_no_failover():
+    # With five nodes, each has shards without a replica of its own.
+    with Cluster(shards=6, places=(("127.0.0.1", ()),) * 5) as cluster:
+        for old in cluster.nodes[:3]:
+            eventually(cluster.has_preferred_leaders, "the leaders are not balanced", 60)
+            settled_leader(cluster)
+            equal(old.terminate(), 0, "exit code")
+            settled_leader(cluster)
+            for node in cluster.running():
+                wait_for_event(node, f"planned handover: .* from .*{old.address}.*")
+                equal([it for it in events(node) if it.startswith("failover")], [])
+            old.start()
+            cluster.wait_until_ready()
 
 
 @scenario(only_marline=True, alone=True)

@@ -47,6 +47,12 @@ fn own(node: &Node, peers: &Peers) -> Condition {
 /// Announces the condition, and updates the shortages of each shard.
 pub(in crate::cluster) fn tick(node: &mut Node) {
     let Some(peers) = &mut node.peers else { return };
+    let keyspace = &node.engine.keyspace;
+    let shards = peers.map.as_ref().map_or(0, |map| map.shards);
+    peers.conditions.withdrawn.retain(|&member| {
+        let mut leaders = (0..shards).filter_map(|shard| keyspace.leader(shard));
+        !leaders.any(|it| ReplicaId(it).node() == member)
+    });
     let critical = &mut peers.conditions.critical_ticks;
     *critical = (*critical + 1) * u64::from(node.memory.account.is_critical(0));
     if *critical == CRITICAL_TICKS_MAX {

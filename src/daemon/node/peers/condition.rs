@@ -6,7 +6,7 @@
 //!
 //! Earlier versions ignore the words that they do not know. `is_indexing` is new in version 22.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::reactor::id::ConnId;
 use crate::topology::map::NodeId;
@@ -95,6 +95,9 @@ pub enum Shortage {
 pub struct Conditions {
     /// By the link on which it has arrived, unless it is the default.
     announced: BTreeMap<ConnId, (NodeId, Condition)>,
+    /// The members that have closed their link while they were failing, as a node does that stops. The next tick
+    /// removes a member that leads a shard: it has not handed that over, or it is back.
+    pub withdrawn: BTreeSet<NodeId>,
     /// By shard, as of the last tick.
     pub shortages: BTreeMap<u16, Shortage>,
     /// For how many ticks the memory of this node has been critical.
@@ -106,6 +109,12 @@ pub struct Conditions {
 impl Conditions {
     /// Records the condition that has arrived on a link; `None`: it is closed, or not that of a member.
     pub fn note(&mut self, conn: ConnId, announced: Option<(NodeId, Condition)>) {
+        if announced.is_none()
+            && let Some((member, last)) = self.announced.get(&conn)
+            && last.is_failing
+        {
+            self.withdrawn.insert(*member);
+        }
         match announced.filter(|(_, it)| *it != Condition::default()) {
             Some(announced) => self.announced.insert(conn, announced),
             None => self.announced.remove(&conn),

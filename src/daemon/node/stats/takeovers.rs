@@ -19,6 +19,8 @@ pub(super) struct MemberView {
     pub(super) leads: u64,
     /// Whether it is unreachable or silent.
     pub(super) is_down: bool,
+    /// Whether it has announced that it stops, and hands over its shards or has done so.
+    pub(super) is_withdrawing: bool,
 }
 
 /// Shards that a member has led, and that have no new leader yet.
@@ -26,8 +28,10 @@ pub(super) struct MemberView {
 struct Vacancy {
     address: String,
     shards: u64,
-    /// Whether the member has been down since.
+    /// Whether the member has been down since, without a handover.
     has_failed: bool,
+    /// Whether the member has announced its stop.
+    is_planned: bool,
 }
 
 /// The former leaders that wait for a successor.
@@ -87,8 +91,10 @@ impl Takeovers {
             }
         }
         for (id, vacancy) in &mut self.vacancies {
-            let mut views = [before, now].into_iter().filter_map(|it| it.get(id));
-            vacancy.has_failed |= views.any(|it| it.is_down);
+            for member in [before, now].into_iter().filter_map(|it| it.get(id)) {
+                vacancy.has_failed |= member.is_down && !member.is_withdrawing;
+                vacancy.is_planned |= member.is_withdrawing;
+            }
         }
     }
 
@@ -112,7 +118,9 @@ impl Takeovers {
             let text = format!("failover: {taken} from {from}, which stopped answering");
             return (Level::Warning, text);
         }
+        let is_planned = self.vacancies.values().any(|it| it.is_planned);
         let text = match former.is_empty() {
+            false if is_planned => format!("planned handover: {taken} from {from}"),
             false => format!("leader change: {taken} from {from}"),
             true if shards == 1 => format!("{subject} is the leader"),
             true => format!("{subject} {verb} become the leader of {object}"),

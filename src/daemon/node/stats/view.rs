@@ -20,22 +20,39 @@ impl Node {
         }
     }
 
+    /// Whether a member is silent; `None` without a link to it.
+    fn is_member_silent(&self, id: NodeId) -> Option<bool> {
+        let Some(peers) = self.peers.as_ref().filter(|it| it.own.node != id) else {
+            return Some(false);
+        };
+        let link = peers.links.to(id).filter(|it| it.is_ready())?;
+        Some(peers.ticks.saturating_sub(link.ticks.received) > SILENT_TICKS_MAX)
+    }
+
+    /// Whether a member has announced that it cannot lead, as it does before a stop, and has not failed since.
+    fn is_member_withdrawing(&self, id: NodeId) -> bool {
+        self.peers.as_ref().is_some_and(|peers| {
+            let conditions = &peers.conditions;
+            let condition = match id == peers.own.node {
+                true => conditions.own,
+                false => conditions.of(id),
+            };
+            let is_announced = condition.is_failing && self.is_member_silent(id) != Some(true);
+            // A failing disk has the same announcement, but is not planned.
+            (is_announced || conditions.withdrawn.contains(&id))
+                && !self.state_of(id).contains("disk_slow=")
+        })
+    }
+
     fn view(&self) -> View {
         let (leaders, layout) = (self.leaders(), self.owners().layout());
         let members = self.place().into_iter().flat_map(|(map, _)| &map.nodes);
         let leads = |id: NodeId| leaders.get(&id).copied().unwrap_or(0);
-        let is_down = |id: NodeId| {
-            let peers = self.peers.as_ref();
-            peers.is_some_and(|peers| {
-                let link = peers.links.to(id).filter(|it| it.is_ready());
-                let silence = link.map(|it| peers.ticks.saturating_sub(it.ticks.received));
-                peers.own.node != id && silence.is_none_or(|it| it > SILENT_TICKS_MAX)
-            })
-        };
         let member = |id: NodeId, address: String| MemberView {
             address,
             leads: leads(id),
-            is_down: is_down(id),
+            is_down: self.is_member_silent(id).unwrap_or(true),
+            is_withdrawing: self.is_member_withdrawing(id),
         };
         let findings = self.metrics.logged_findings.iter();
         View {
