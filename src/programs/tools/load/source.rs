@@ -44,6 +44,9 @@ const OWN_OPTIONS: [(&str, &str); 21] = [
     ("a quote is not closed", "a quote is not closed until the end of the file"),
 ];
 
+/// Gets the line and the content of a row, and returns whether to continue.
+type RowVisitor<'v> = dyn FnMut(u64, Result<Record<'_>, Problem>) -> ControlFlow<()> + 'v;
+
 /// A message of the reader, with the options of this tool.
 pub(super) fn with_own_options(message: &str) -> String {
     let replace = |message: String, (old, new): &(&str, &str)| message.replace(old, new);
@@ -213,10 +216,7 @@ impl Source {
     ///
     /// # Errors
     /// The file cannot be read, is incomplete, or has a row that is too long.
-    pub(super) fn for_each_row(
-        &self,
-        visit: &mut dyn FnMut(u64, Result<Record<'_>, Problem>) -> ControlFlow<()>,
-    ) -> io::Result<Omissions> {
+    pub(super) fn for_each_row(&self, visit: &mut RowVisitor<'_>) -> io::Result<Omissions> {
         let mut records = Records::open(&self.file, &self.layout, 0..self.file.bytes())?;
         let mut omissions = Omissions::default();
         let mut last_line = lines_read(&records);

@@ -164,7 +164,7 @@ impl Writer<'_, '_> {
 
     fn push_write(&self, row: &Row, batch: &mut Batch) {
         with_command(self.request, row, |words| {
-            batch.push(self.request.db, words)
+            batch.push(self.request.db, words);
         });
     }
 
