@@ -53,7 +53,7 @@ pub(in crate::tools) fn run(
     // The steps of a recovery also apply to a standby. They give it only keys that it has had.
     if !copying.keep_existing && source.only_lost.is_none() {
         guards::refuse_standby(&mut link)?;
-    } else {
+    } else if guards::is_standby(&mut link)? {
         // A standby accepts their writes by the name of the connection.
         link.fence()?;
     }

@@ -28,15 +28,21 @@ pub(in crate::tools) fn require_marline(target: &mut Link<'_>) -> Result<(), Fai
 /// Fails if the target is a standby that is not promoted. It may have the only copy of its source, and its service
 /// would undo the writes. `--force` does not skip this: for a restore, it is the usual option.
 pub(in crate::tools) fn refuse_standby(target: &mut Link<'_>) -> Result<(), Failure> {
-    let info = target.info()?;
-    match info_field(&info, "marline_standby_phase") {
-        Some(phase) if phase != Phase::Promoted.name() => Err(Failure::error(format!(
+    match is_standby(target)? {
+        true => Err(Failure::error(format!(
             "the target {} is a standby, whose service would undo these writes. Nothing was changed. To write to it, \
              first run marline standby --promote",
             target.target()
         ))),
-        _ => Ok(()),
+        false => Ok(()),
     }
+}
+
+/// Whether the target is a standby that is not promoted.
+pub(in crate::tools) fn is_standby(target: &mut Link<'_>) -> Result<bool, Failure> {
+    let info = target.info()?;
+    let phase = info_field(&info, "marline_standby_phase");
+    Ok(phase.is_some_and(|it| it != Phase::Promoted.name()))
 }
 
 /// Fails if the target has keys in `slots`. For `--replace` from a source without keys, which may have lost its data.

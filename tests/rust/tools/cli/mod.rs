@@ -505,7 +505,7 @@ fn import_fails_if_the_node_does_not_reply() {
     // The checks before the first write get a reply.
     let failing = |reply: Option<Vec<u8>>| {
         server(move |args| match args[0].as_str() {
-            "INFO" | "CLUSTER" | "DBSIZE" | "SENTINEL" => redis(args),
+            "INFO" | "CLUSTER" | "DBSIZE" | "SENTINEL" | "REPL" => redis(args),
             _ => reply.clone(),
         })
     };
