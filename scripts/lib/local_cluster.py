@@ -63,7 +63,7 @@ def binary():
         if built.exists():
             return str(built)
         raise Failure("there is no release build and no cargo: install Rust, or set MARLINE_BIN to a binary")
-    text = "building the release binary, which takes up to 13 minutes on two cores; MARLINE_BIN=PATH uses another one"
+    text = "building the release binary, which takes up to 11 minutes on two cores; MARLINE_BIN=PATH uses another one"
     notice = threading.Timer(SILENT_BUILD_SECONDS, print, [text])
     notice.start()
     try:
