@@ -58,6 +58,15 @@ pub fn value_of_text(zone: &str, text: Expr, reading: &Reading) -> Expr {
     nominal::mark(instant, &DataType::Timestamp(nominal, None))
 }
 
+/// The sort key of a text of any kind, in a session with this zone. It has the order of [`value_of_text`].
+pub fn sort_key(zone: &str, text: Expr, reading: &Reading) -> Expr {
+    let mut reading = reading.clone();
+    if data_type(zone, &reading).is_some() {
+        reading.default_zone.get_or_insert_with(|| zone.to_owned());
+    }
+    Conversion::SortKey.call(text, &reading)
+}
+
 /// The `timestamptz` for a time in UTC. A single cast would read that in the zone.
 pub fn from_utc(zone: &str, time: Expr, unit: TimeUnit) -> Expr {
     let types = [zone::UTC, zone].map(|it| DataType::Timestamp(unit, Some(it.into())));

@@ -19,6 +19,7 @@ use marline_reader::reading::{Rank, Reading};
 use super::scope::{Scope, constant, text_literal};
 use super::{comparisons, fractions, meant, times, written};
 use crate::functions::sliding;
+use crate::instants;
 use crate::text::conversion::Conversion;
 
 /// Arguments of a call whose conversions are tried in all combinations.
@@ -171,7 +172,10 @@ fn sort_distinct(scope: &Scope, mut call: AggregateFunction, value: &Expr) -> Re
         Operator::StringConcat,
         cast(text.clone(), DataType::Utf8),
     );
-    let key = coalesce(vec![Conversion::SortKey.call(text.clone(), &reading), last]);
+    let key = coalesce(vec![
+        instants::sort_key(&scope.zone, text.clone(), &reading),
+        last,
+    ]);
     let separator = std::mem::replace(&mut call.params.args, vec![key.clone()])
         .into_iter()
         .nth(1);

@@ -17,6 +17,7 @@ use marline_reader::values::{self, Notation, Precision};
 
 use super::scope::{self, Scope, text_literal};
 use super::times;
+use crate::instants;
 use crate::postgres::literals;
 use crate::text::conversion::Conversion;
 use crate::zone;
@@ -262,7 +263,7 @@ fn of_texts(scope: &Scope, left: &mut Expr, right: &mut Expr) -> Result<()> {
         _ => return scope.as_value(left).and(scope.as_value(right)),
     };
     for (side, texts) in [left, right].into_iter().zip(readings) {
-        *side = Conversion::SortKey.call(std::mem::take(side), &texts.reading);
+        *side = instants::sort_key(&scope.zone, std::mem::take(side), &texts.reading);
     }
     Ok(())
 }

@@ -14,7 +14,6 @@ use super::written::{self, Cells};
 use crate::functions::intervals::Function;
 use crate::instants::{self, TimeTexts};
 use crate::misfit;
-use crate::text::conversion::Conversion;
 
 /// Functions that return one of the values of their first argument, or its sort key.
 const SELECTING: [&str; 11] = [
@@ -300,7 +299,7 @@ impl Scope {
             Sorting::Text => {}
             Sorting::Uniform(_) => require_all_rows(&texts)?,
             Sorting::Values { .. } => {
-                *expr = Conversion::SortKey.call(std::mem::take(expr), &texts.reading)
+                *expr = instants::sort_key(&self.zone, std::mem::take(expr), &texts.reading)
             }
             Sorting::Refused(message) | Sorting::Ambiguous(message) => refuse(&texts, message)?,
         }

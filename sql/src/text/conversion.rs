@@ -187,7 +187,11 @@ fn with_offset(text: &str, reading: &Reading) -> Result<Option<String>> {
 fn sort_keys(texts: &StringArray, reading: &Reading) -> Result<ArrayRef> {
     // A date in a local form may give the column another type than its sample.
     let needs_iso = reading.sampled != 0 && matches!(reading.kind, Kind::Moment(..));
-    let key = |text: &str| match reading.rank(text).filter(|_| !needs_iso || is_iso(text)) {
+    let rank = |text: &str| -> Result<Option<Rank>> {
+        let completed = with_offset(text.trim(), reading)?;
+        Ok(reading.rank(completed.as_deref().unwrap_or(text)))
+    };
+    let key = |text: &str| match rank(text)?.filter(|_| !needs_iso || is_iso(text)) {
         Some(rank) => Ok(Some(rank.key(text))),
         None if reading.options.is_missing(text.trim()) => Ok(None),
         // The query has added it, as in `UNION ALL SELECT 'Total'`.
