@@ -7,12 +7,14 @@
 //! - [`notices`]: what common libraries get instead of `MOVED`.
 //! - [`assignments`]: the content of the notice `SMIGRATED`.
 //! - [`node_redis`]: the programs that must not get such a notice.
+//! - [`turns`]: the order in which the members send it to node-redis.
 //! - This file: `MOVED` before a node stops or leaves, for the clients that `cluster-redirects` names.
 
 mod assignments;
 pub mod masters;
 mod node_redis;
 pub mod notices;
+mod turns;
 
 use crate::command::spec::CommandSpec;
 use crate::node::clients::client::Client;
@@ -26,21 +28,6 @@ use super::forwarding::forward;
 /// Whether `cluster-redirects` names any clients.
 pub fn is_enabled(node: &Node) -> bool {
     !node.config.values.get("cluster-redirects").is_empty()
-}
-
-/// Whether `cluster-redirects` names a client: by the beginning of its library or its name.
-fn is_named(node: &Node, client: &Client) -> bool {
-    let labels = client.connection.labels.as_deref();
-    let has_label = |name: &[u8]| {
-        labels.is_some_and(|it| it.library.starts_with(name) || it.name.starts_with(name))
-    };
-    let mut names = node
-        .config
-        .values
-        .get("cluster-redirects")
-        .split(',')
-        .map(str::trim);
-    names.any(|name| name == "*" || !name.is_empty() && has_label(name.as_bytes()))
 }
 
 /// The error that sends the current command, whose keys are in `shard`, to the master of their slot. Other nodes must
@@ -59,7 +46,10 @@ pub(super) fn moved(
     if !(is_stopping || peers.notices.is_departing()) {
         return None;
     }
-    let client = node.clients.get(ctx.conn).filter(|it| is_named(node, it))?;
+    // node-redis reports an error if it reads the slots while it applies a notice.
+    let is_redirected =
+        |it: &&Client| notices::is_named(node, it) && !peers.notices.dismissed.contains(&ctx.conn);
+    let client = node.clients.get(ctx.conn).filter(is_redirected)?;
     let is_direct = !client.connection.is_proxied && client.pending.unconverted.is_none();
     let other_leader = |it| {
         forward::leader_of(node, it).filter(|&it| it != peers.own.node && peers.is_reachable(it))

@@ -8,7 +8,7 @@ import time
 
 from support import moves
 from support.balancer import Balancer
-from support.cluster import Cluster
+from support.cluster import Cluster, Node
 from support.deployment import expect, has_reply, info
 from support.harness import check, contains, equal, scenario
 from support.server import eventually, marline_binary, wait_while
@@ -85,34 +85,40 @@ def running_cluster_clients_reach_each_leader_directly_after_the_setting(tmp_pat
         equal(len(masters(first)), 1, "masters without spread keys")
 
 
-def senders_of_first_notices(listeners, master):
-    """The nodes that name a master in a notice, within a second of the first one."""
-    senders, end = set(), time.monotonic() + 60
-    while time.monotonic() < end:
-        notices = [it.read_reply() for it in listeners if has_reply(it, 0.01)]
-        assignments = itertools.chain.from_iterable(it[2] for it in notices)
-        senders.update(source.decode() for source, target, _ in assignments if target.decode() == master.address)
-        if senders:
-            end = min(end, time.monotonic() + 1)
-    return senders
+def times_of_notices(listeners, master):
+    """When the first two listeners get a notice that names a master."""
+    times = {}
+
+    def has_all():
+        for client in listeners:
+            if has_reply(client, 0.01) and master.address.encode() in (it[1] for it in client.read_reply()[2]):
+                times.setdefault(client, time.monotonic())
+        return len(times) >= 2
+
+    eventually(has_all, "fewer than two nodes send a notice", 60, 0)
+    return sorted(times.values())[:2]
 
 
 @scenario(only_marline=True, seconds=120, alone=True, loopback="the notices contain addresses")
 def one_node_announces_a_further_master_before_the_others(_server):
-    with Cluster() as cluster:
-        first, second, third = cluster.nodes
+    """node-redis must have connected to that master before a second notice names it."""
+    with Cluster(["--cluster-notices=all"]) as cluster:
+        first, _, third = cluster.nodes
         moves.move(first, "SPREAD", "", "FORCE")
         settle(cluster)
-        equal(cluster.leader_of("0"), first)
         listeners = [it.connect() for it in cluster.nodes]
         for client in listeners:
             client.call("HELLO", 3)
-            expect(client, ("CLIENT MAINT_NOTIFICATIONS ON", "OK"))
+            expect(client, ("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type internal-ip", "OK"))
         equal(first.call("CONFIG", "SET", "cluster-masters", "all"), "OK")
-        equal(senders_of_first_notices(listeners, third), {first.address}, "after the setting")
-        equal(senders_of_first_notices(listeners, third), {second.address}, "the delayed notice")
-        grow(cluster, 1)
-        equal(senders_of_first_notices(listeners, cluster.nodes[3]), {first.address}, "after a join")
+        earlier, later = times_of_notices(listeners, third)
+        check(later - earlier > 0.5, f"after the setting, the notices are {later - earlier:.2f} s apart")
+        # The notices are read while the node joins.
+        joining = Node(4, ("--join", first.address))
+        cluster.nodes.append(joining)
+        joining.launch()
+        earlier, later = times_of_notices(listeners, joining)
+        check(later - earlier > 0.5, f"after a join, the notices are {later - earlier:.2f} s apart")
 
 
 def nodes_by_name(cluster):

@@ -3,7 +3,7 @@
 //! node-redis applies the entries in their order. It removes a source that has no slot left, and reports an error if a
 //! target is a known node without slots. Messages of several nodes may overlap and differ. So among several masters,
 //! **a node that node-redis knows keeps a slot until it departs.** Every node accepts every key, so that costs only the
-//! forwarding of a few commands.
+//! forwarding of a few commands. A member that is down or departs too gets no slot, and is removed as a further source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -15,7 +15,7 @@ use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
 use crate::wire::reply::{self, ReplyFormat};
 
-use super::masters;
+use super::turns;
 
 /// The distance between the *reserved* slots of a member. Those that it has stay with it while it is no master.
 const RESERVED_STEP: u16 = 256;
@@ -34,25 +34,38 @@ pub(super) fn usual(peers: &Peers) -> Option<Vec<u8>> {
     ))
 }
 
-/// The message for node-redis.
-pub(super) fn for_node_redis(now: Nanos, peers: &Peers) -> Option<Vec<u8>> {
-    let table = peers.notices.table.as_ref()?;
+/// The current table, in which members that stay replace the other masters. `None` if no member stays.
+fn lasting_table(peers: &Peers) -> Option<Table> {
+    let (mut table, map) = (peers.notices.table.clone()?, peers.map.as_ref()?);
+    let own = peers.own.node;
+    for (&shard, master) in &mut table.masters {
+        if *master != own && !turns::stays(peers, *master) {
+            let voters = map.voters(shard).iter().map(|it| it.node());
+            let mut members = voters.chain(map.nodes.keys().copied());
+            *master = members.find(|&it| it != own && turns::stays(peers, it))?;
+        }
+    }
+    Some(table)
+}
+
+/// The message for node-redis. `is_certain`: the client has named that library.
+pub(super) fn for_node_redis(now: Nanos, peers: &Peers, is_certain: bool) -> Option<Vec<u8>> {
+    let table = &lasting_table(peers)?;
     let own = peers.own.node;
     let members = peers.map.as_ref()?.nodes.keys().copied();
     let without_slots = members.filter(|&it| !table.has_master(it));
+    let others = (without_slots.clone()).filter(|&it| it != own && table.is_departing);
     let mut targets = other_masters(peers, table);
     if table.masters.len() == 1 {
-        // The client may still have several masters. As sources, they are removed instead of staying without slots.
-        let others = without_slots.filter(|&it| it != own && table.is_departing);
-        let sources = once(own_address(peers)).chain(others.filter_map(|it| address_of(peers, it)));
-        let all: Vec<_> = sources
-            .flat_map(|it| entries(peers, &text(it), &targets))
-            .collect();
-        return Some(encode(peers, &all));
+        // The client may still have several masters.
+        let sources = once(own).chain(others.filter(|_| is_certain));
+        return Some(encode(peers, &removals(peers, sources, &targets)));
     }
+    let (staying, gone): (Vec<NodeId>, Vec<NodeId>) =
+        others.partition(|&it| turns::stays(peers, it));
     if table.is_departing {
         // This node may have any slot in the client's table, so none can be left out.
-        for member in without_slots.filter(|&it| it != own && masters::stays(peers, it)) {
+        for member in staying {
             let slot = first_reserved(member);
             targets
                 .values_mut()
@@ -84,8 +97,24 @@ pub(super) fn for_node_redis(now: Nanos, peers: &Peers) -> Option<Vec<u8>> {
         &format!("{}:0{}", address.host(), address.port()),
         &firsts.collect(),
     );
-    all.extend(entries(peers, &text(address), &targets));
+    all.extend(removals(peers, once(own).chain(gone), &targets));
     Some(encode(peers, &all))
+}
+
+/// The entries for each source. node-redis removes those that have no slot afterwards.
+fn removals(
+    peers: &Peers,
+    sources: impl Iterator<Item = NodeId>,
+    targets: &Targets,
+) -> Vec<[String; 3]> {
+    let address = |member| match member == peers.own.node {
+        true => Some(own_address(peers)),
+        false => address_of(peers, member),
+    };
+    let addresses = sources.filter_map(address);
+    addresses
+        .flat_map(|it| entries(peers, &text(it), targets))
+        .collect()
 }
 
 fn first_reserved(member: NodeId) -> u16 {

@@ -13,9 +13,13 @@
 //!
 //! Without the message, it keeps using its nodes, which forward its commands.
 //!
+//! With `minimizeConnections`, `useReplicas` has no effect on any connection until the first read. Until then the
+//! program sends the same bytes as one with the default options, which needs the message, and as a standalone client,
+//! which fails with `MOVED`. If `cluster-redirects` rules out the last, `MOVED` is tried first: it suits all options.
+//!
 //! The connection that shows such a program may lead to another member, and only the IP address relates it to the
 //! others. So each member keeps sending the addresses that it finds: `HOSTS never=address departure=address …`. Earlier
-//! releases ignore these words.
+//! releases ignore these words. A member that has restarted gets its earlier findings back from the others.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,6 +27,7 @@ use std::net::IpAddr;
 use crate::command::id::CommandId;
 use crate::node::Node;
 use crate::node::clients::client::Client;
+use crate::node::peers::Peers;
 use crate::node::peers::frames::{self, Head};
 use crate::node::peers::notices::{Notices, Tolerance};
 use crate::reactor::id::ConnId;
@@ -30,6 +35,7 @@ use crate::reactor::timer::Nanos;
 use crate::wire::request::OwnedArgs;
 
 use super::masters::NOTICES_VERSION;
+use super::turns;
 
 /// Ticks between two searches for such programs.
 const SEARCH_TICKS: u64 = 5;
@@ -37,6 +43,10 @@ const SEARCH_TICKS: u64 = 5;
 const REPORTED_AGE: Nanos = 700_000_000;
 /// How long a report holds. It outlasts a restart of its sender.
 const REPORT_LIFETIME: Nanos = 60_000_000_000;
+/// Ticks after a start in which a new connection may belong to a program that has kept this node in its table.
+const RETURN_TICKS: u64 = 100;
+/// How long a client of a departing node must be silent to get the message instead of `MOVED`.
+const SILENCE: Nanos = 500_000_000;
 
 /// The address of a listener that may be node-redis: it has named no other library.
 fn host_of(client: &Client) -> Option<IpAddr> {
@@ -57,6 +67,11 @@ pub(super) fn is_too_new(now: Nanos, notices: &Notices, client: &Client) -> bool
     !notices.is_departing()
         && host_of(client).is_some()
         && now - client.connection.since < REPORTED_AGE
+}
+
+/// Whether a listener that `cluster-redirects` names may still get `MOVED`, or is following it.
+pub(super) fn may_follow_moved(now: Nanos, notices: &Notices, client: &Client) -> bool {
+    notices.is_departing() && now - client.connection.active.max(notices.changed_at) < SILENCE
 }
 
 /// Whether the current message may harm the program of a listener.
@@ -91,7 +106,22 @@ pub(super) fn tick(now: Nanos, node: &mut Node) {
     let Some(peers) = &mut node.peers else {
         return;
     };
+    return_reports(peers);
     let notices = &mut peers.notices;
+    if peers.ticks < RETURN_TICKS {
+        let fragile = &mut notices.fragile;
+        let is_reported = |conn: &&ConnId| {
+            let host = node.clients.get(**conn).and_then(host_of);
+            host.is_some_and(|it| fragile.hosts.contains_key(&(it, Tolerance::Never)))
+        };
+        let returned: Vec<ConnId> = notices
+            .listeners
+            .keys()
+            .filter(is_reported)
+            .copied()
+            .collect();
+        fragile.unsubscribed.extend(returned);
+    }
     if !notices.has_unsent && !peers.ticks.is_multiple_of(SEARCH_TICKS) {
         return;
     }
@@ -107,22 +137,31 @@ pub(super) fn tick(now: Nanos, node: &mut Node) {
     let hosts = &mut notices.fragile.hosts;
     hosts.retain(|_, reported_at| now - *reported_at < REPORT_LIFETIME);
     hosts.extend(found.iter().map(|&it| (it, now)));
-    if found.is_empty() {
-        return;
+    if !found.is_empty() {
+        turns::announce(peers, &found.iter().map(word).collect::<Vec<_>>());
     }
-    let mut request = OwnedArgs::default();
-    request.push(b"HOSTS");
-    for (host, tolerance) in found {
-        let word = match tolerance {
-            Tolerance::Never => format!("never={host}"),
-            Tolerance::Departure => format!("departure={host}"),
-        };
-        request.push(word.as_bytes());
-    }
+}
+
+/// Sends all reports on the new links. Their members may have restarted.
+fn return_reports(peers: &mut Peers) {
+    let hosts = std::mem::take(&mut peers.notices.fragile.hosts);
     for (_, link) in peers.other_links() {
-        if link.speaks(NOTICES_VERSION) {
+        if !hosts.is_empty() && !link.announced.has_hosts && link.speaks(NOTICES_VERSION) {
+            let mut request = OwnedArgs::default();
+            request.push(b"HOSTS");
+            for report in hosts.keys() {
+                request.push(word(report).as_bytes());
+            }
             frames::put_request(&mut link.requests, Head::of_node(0), request.args());
         }
+    }
+    peers.notices.fragile.hosts = hosts;
+}
+
+fn word((host, tolerance): &(IpAddr, Tolerance)) -> String {
+    match tolerance {
+        Tolerance::Never => format!("never={host}"),
+        Tolerance::Departure => format!("departure={host}"),
     }
 }
 

@@ -15,9 +15,8 @@
 //! members send each other these addresses: `HOSTS address …`. By default it is closed only if the node departs or
 //! ioredis lacks a member. With `cluster-notices all`, a change of masters suffices.
 //!
-//! By default, [node-redis](node_redis) gets a message only if the node departs. It reports an error if a message names
-//! a master to which it is still connecting. So one node [introduces](introducer) new masters, and the others delay
-//! their messages.
+//! By default, [node-redis](node_redis) gets a message only if the node departs. The members send theirs in
+//! [turns].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -41,12 +40,10 @@ use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::masters::{self, NOTICES_VERSION};
-use super::{assignments, node_redis};
+use super::{assignments, node_redis, turns};
 
 /// Least time between two changes, unless the node departs. Leaders often change in quick succession.
 const INTERVAL: Nanos = 1_000_000_000;
-/// The delay of messages while another node introduces a master: its [`INTERVAL`], and the time to connect.
-const INTRODUCTION: Nanos = INTERVAL + 2_000_000_000;
 /// Least age of a connection that is closed, unless the node departs.
 const CLOSED_AGE_MIN: Nanos = 2_000_000_000;
 /// A read of this length may have ended in the middle of what the client has written at once.
@@ -71,6 +68,16 @@ const NEEDS_RESP3: &str = "ERR maintenance notifications need RESP3: send HELLO 
 fn has_library(client: &Client, name: &[u8]) -> bool {
     let labels = client.connection.labels.as_deref();
     labels.is_some_and(|it| it.library.starts_with(name))
+}
+
+/// Whether `cluster-redirects` names a client: by the beginning of its library or its name.
+pub(super) fn is_named(node: &Node, client: &Client) -> bool {
+    let labels = client.connection.labels.as_deref();
+    let has_label = |name: &[u8]| {
+        labels.is_some_and(|it| it.library.starts_with(name) || it.name.starts_with(name))
+    };
+    let names = node.config.values.get("cluster-redirects").split(',');
+    (names.map(str::trim)).any(|name| name == "*" || !name.is_empty() && has_label(name.as_bytes()))
 }
 
 fn is_ioredis(client: &Client) -> bool {
@@ -140,24 +147,6 @@ fn table(node: &Node) -> Option<Table> {
     })
 }
 
-/// The master in `old` that sends its message first, if running nodes have passed slots to a further master.
-///
-/// A node that leaves or has no slots any more goes first: its clients need the message most.
-fn introducer(peers: &Peers, old: &Table, new: &Table) -> Option<NodeId> {
-    let map = peers.map.as_ref()?;
-    let is_passed = |(shard, &master): (&u16, &NodeId)| {
-        // Any other replica is a guess, or the successor of a node that stops and sends its own message at once.
-        let is_preferred = map.voters(*shard).first().map(|it| it.node()) == Some(master);
-        !old.has_master(master)
-            && (old.masters.get(shard)).is_none_or(|&it| is_preferred && is_up(peers, it))
-    };
-    if old == new || new.masters.len() == 1 || !new.masters.iter().any(is_passed) {
-        return None;
-    }
-    let former = old.masters.values().copied().filter(|&it| is_up(peers, it));
-    former.min_by_key(|&it| (masters::stays(peers, it) && new.has_master(it), it))
-}
-
 /// Compares the masters and members with those of the last comparison.
 fn compare(cx: &mut Cx<'_, Node>) {
     let (now, main) = (cx.net.now(), masters::master(cx.app, MAIN));
@@ -175,7 +164,6 @@ fn compare(cx: &mut Cx<'_, Node>) {
         .map(|it| it.node())
         .filter(|&it| masters::stays(peers, it));
     let (staying, own): (Vec<NodeId>, _) = (staying.collect(), peers.own.node);
-    let introducer = (peers.notices.table.as_ref()).and_then(|old| introducer(peers, old, &new));
     let notices = &mut peers.notices;
     notices.members.retain(|it, _| map.nodes.contains_key(it));
     let count = notices.members.len();
@@ -194,15 +182,8 @@ fn compare(cx: &mut Cx<'_, Node>) {
     if old.masters != new.masters && !old.masters.iter().any(is_kept) {
         notices.exchanged_at = Some(now);
     }
-    let introduces = introducer == Some(own);
-    if introduces || new.is_departing {
-        notices.delayed_until = 0;
-    } else if introducer.is_some() {
-        notices.delayed_until = now + INTRODUCTION;
-    }
     // node-redis pauses its commands for each message. With one shard, its former master forwards them instead.
-    let has_moved =
-        departs || introduces || old.slots != new.slots || has_lost && new.masters.len() > 1;
+    let has_moved = departs || old.slots != new.slots || has_lost && new.masters.len() > 1;
     let has_changed = has_moved || has_lost || notices.members.len() > count;
     if has_changed && cx.app.config.values.get("cluster-notices") != "no" {
         notices.version += 1;
@@ -224,38 +205,56 @@ fn is_due(notices: &Notices, client: &Client, version: u64) -> bool {
     version < latest && client.modes.format == ReplyFormat::Resp3 && !client.is_subscribed()
 }
 
+/// Whether a listener gets no message for the current change.
+fn is_withheld(node: &Node, peers: &Peers, conn: ConnId, client: &Client) -> bool {
+    let notices = &peers.notices;
+    let is_for_all = notices.is_departing() || node.config.values.get("cluster-notices") == "all";
+    // node-redis splits an address at its first colon.
+    let mut members = peers.map.iter().flat_map(|map| map.nodes.values());
+    !is_for_all && node_redis::is_possible(notices, conn, client)
+        || !is_redis_py(client) && members.any(|it| it.address.host().contains(':'))
+        || node_redis::may_be_harmed(notices, client)
+}
+
+/// Whether the message for a listener has to wait for this node's [turn](turns).
+fn needs_turn(node: &Node, conn: ConnId) -> bool {
+    let (Some(peers), Some(client)) = (&node.peers, node.clients.get(conn)) else {
+        return false;
+    };
+    node_redis::is_possible(&peers.notices, conn, client) && !is_withheld(node, peers, conn, client)
+}
+
 fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
     let Some(peers) = cx.app.peers.as_mut().filter(|_| !conns.is_empty()) else {
         return;
     };
     let version = peers.notices.version;
     (peers.notices.listeners).extend(conns.iter().map(|&conn| (conn, version)));
-    let messages = assignments::usual(peers).zip(assignments::for_node_redis(cx.net.now(), peers));
-    let Some((usual, for_node_redis)) = messages else {
-        return;
-    };
-    // node-redis splits an address at its first colon.
-    let mut members = peers.map.iter().flat_map(|map| map.nodes.values());
-    let has_ipv6 = members.any(|it| it.address.host().contains(':'));
-    let follows_masters = cx.app.config.values.get("cluster-notices") == "all";
-    let is_for_all = follows_masters || peers.notices.is_departing();
-    let has_several = (peers.notices.table.as_ref()).is_some_and(|it| it.masters.len() > 1);
+    let usual = assignments::usual(peers);
+    let [for_unnamed, for_named] = [false, true]
+        .map(|is_certain| assignments::for_node_redis(cx.net.now(), peers, is_certain));
     for &conn in conns {
         let (Some(peers), Some(client)) = (&cx.app.peers, cx.app.clients.get(conn)) else {
             continue;
         };
         let edits_slots = node_redis::is_possible(&peers.notices, conn, client);
-        if edits_slots && !is_for_all
-            || has_ipv6 && !is_redis_py(client)
-            || node_redis::may_be_harmed(&peers.notices, client)
-        {
-            continue;
-        }
-        let message = match has_library(client, b"node-redis") || edits_slots && has_several {
-            true => &for_node_redis,
+        let message = match edits_slots {
+            true if has_library(client, b"node-redis") => &for_named,
+            true => &for_unnamed,
             false => &usual,
         };
+        let Some(message) =
+            (message.as_ref()).filter(|_| !is_withheld(cx.app, peers, conn, client))
+        else {
+            continue;
+        };
         output::push(cx.app, &mut cx.net, conn, message);
+        if let Some(peers) = &mut cx.app.peers
+            && edits_slots
+            && peers.notices.is_departing()
+        {
+            peers.notices.dismissed.insert(conn);
+        }
     }
 }
 
@@ -268,31 +267,58 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     compare(cx);
     let now = cx.net.now();
     node_redis::tick(now, cx.app);
-    let (clients, blocked) = (&cx.app.clients, &cx.app.waiting.blocked.commands);
+    let is_stopping = cx.app.lifecycle.stopping != Stopping::No;
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
     send_hosts(peers);
-    let notices = &mut peers.notices;
-    if !notices.has_unsent || now < notices.delayed_until {
-        return;
+    turns::tick(now, peers, is_stopping);
+    if peers.notices.has_unsent {
+        send_due(cx);
     }
-    let listeners = notices.listeners.iter();
-    let due = listeners.filter(|&(&conn, &version)| {
-        clients.get(conn).is_some_and(|it| {
+}
+
+/// Whether the message for a listener has to wait for another reason than this node's turn.
+fn must_wait(now: Nanos, node: &Node, conn: ConnId) -> bool {
+    let (Some(peers), Some(client)) = (&node.peers, node.clients.get(conn)) else {
+        return false;
+    };
+    // node-redis fails the commands that have no reply five seconds after the message.
+    node.waiting.blocked.commands.contains_key(&conn)
+        || node_redis::is_too_new(now, &peers.notices, client)
+        || needs_turn(node, conn)
+            && is_named(node, client)
+            && node_redis::may_follow_moved(now, &peers.notices, client)
+}
+
+fn send_due(cx: &mut Cx<'_, Node>) {
+    let (now, node) = (cx.net.now(), &*cx.app);
+    let Some(notices) = node.peers.as_ref().map(|it| &it.notices) else {
+        return;
+    };
+    let due = notices.listeners.iter().filter(|&(&conn, &version)| {
+        node.clients.get(conn).is_some_and(|it| {
             is_due(notices, it, version) && (notices.is_departing() || !is_redis_py(it))
         })
     });
-    // node-redis fails the commands that have no reply five seconds after the message.
-    let must_wait = |conn: &ConnId| {
-        blocked.contains_key(conn)
-            || clients
-                .get(*conn)
-                .is_some_and(|it| node_redis::is_too_new(now, notices, it))
+    let (mut waiting, ready): (Vec<ConnId>, Vec<ConnId>) =
+        (due.map(|(&conn, _)| conn)).partition(|&it| must_wait(now, node, it));
+    let (in_turn, mut ready): (Vec<ConnId>, Vec<ConnId>) =
+        ready.into_iter().partition(|&it| needs_turn(node, it));
+    let Some(peers) = &mut cx.app.peers else {
+        return;
     };
-    let (waiting, ready): (Vec<ConnId>, Vec<ConnId>) =
-        (due.map(|(&conn, _)| conn)).partition(must_wait);
-    notices.has_unsent = !waiting.is_empty();
+    if in_turn.is_empty() {
+        peers.notices.turns.own = None;
+    } else {
+        // A node that stops stays for its turn, and until the clients have applied the message.
+        cx.app.lifecycle.redirected_at = Some(now);
+        match turns::take(now, peers) {
+            true => ready.extend(in_turn),
+            false => waiting.extend(in_turn),
+        }
+    }
+    peers.notices.has_unsent = !waiting.is_empty();
     push(cx, &ready);
 }
 
@@ -318,7 +344,14 @@ pub fn accepts_input(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bo
         && (notices.listeners.get(&conn)).is_some_and(|&it| is_due(notices, client, it))
         && is_between
     {
-        push(cx, &[conn]);
+        // A client that always has a blocking command gets its message only here.
+        let (now, is_redirected) = (cx.net.now(), is_named(node, client));
+        if !needs_turn(node, conn)
+            || !is_redirected
+                && (node.peers.as_mut()).is_some_and(|it| turns::take_at_once(now, it))
+        {
+            push(cx, &[conn]);
+        }
     }
     true
 }
@@ -392,6 +425,7 @@ pub fn on_closed(node: &mut Node, conn: ConnId) {
     let notices = &mut peers.notices;
     notices.listeners.remove(&conn);
     notices.with_endpoint_type.remove(&conn);
+    notices.dismissed.remove(&conn);
     let has_asked = matches!(
         client.connection.last_command,
         Some(
@@ -438,14 +472,17 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> bool {
             let sender = inbound::sender(ctx);
             masters::on_announced(ctx.node, sender, args);
         }
-        b"HOSTS" => on_hosts(ctx.net.now(), ctx.node, args),
+        b"HOSTS" => {
+            let sender = inbound::sender(ctx);
+            on_hosts(ctx.net.now(), ctx.node, sender, args);
+        }
         _ => return false,
     }
     true
 }
 
-/// HOSTS: adds the addresses that another member knows.
-fn on_hosts(now: Nanos, node: &mut Node, args: Args<'_>) {
+/// HOSTS: adds the addresses that another member knows, and its [turns].
+fn on_hosts(now: Nanos, node: &mut Node, sender: Option<NodeId>, args: Args<'_>) {
     let Some(peers) = &mut node.peers else {
         return;
     };
@@ -455,5 +492,10 @@ fn on_hosts(now: Nanos, node: &mut Node, args: Args<'_>) {
     }
     for report in args.skip(1).iter().filter_map(node_redis::parse_report) {
         peers.notices.fragile.hosts.insert(report, now);
+    }
+    if let Some(sender) = sender {
+        for word in args.skip(1).iter() {
+            turns::on_word(now, peers, sender, word);
+        }
     }
 }

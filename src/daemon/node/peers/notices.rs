@@ -80,6 +80,26 @@ pub struct FragilePrograms {
     pub unsubscribed: BTreeSet<ConnId>,
 }
 
+/// A member's place in the order of the messages for node-redis. The lowest number is first.
+#[derive(Debug, Clone, Copy)]
+pub struct Ticket {
+    /// The number that the member announces.
+    pub number: u64,
+    /// When this node has taken the ticket, or has last received it.
+    pub at: Nanos,
+}
+
+/// The members that have a message for node-redis, or stop.
+#[derive(Debug, Default)]
+pub struct Turns {
+    /// The ticket with which this node waits.
+    pub own: Option<Ticket>,
+    /// The tickets of the other members, and that of this node after it has sent its message.
+    pub tickets: BTreeMap<NodeId, Ticket>,
+    /// The members that stop, with the time at which each has last announced that.
+    pub stopping: BTreeMap<NodeId, Nanos>,
+}
+
 /// The changes of masters and members, and the clients that have to learn of them.
 #[derive(Debug, Default)]
 pub struct Notices {
@@ -105,8 +125,10 @@ pub struct Notices {
     pub with_endpoint_type: BTreeSet<ConnId>,
     /// Whether a listener may be due for a message that does not wait for its next request.
     pub has_unsent: bool,
-    /// Until when no tick sends `SMIGRATED`, because another node introduces a master.
-    pub delayed_until: Nanos,
+    /// The listeners that may be node-redis and have got the message of this node's departure.
+    pub dismissed: BTreeSet<ConnId>,
+    /// Which member sends to node-redis next.
+    pub turns: Turns,
     /// Where ioredis reads the slots or asks for the master.
     pub hosts: Hosts,
     /// Where node-redis gets fewer messages.
