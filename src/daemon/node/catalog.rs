@@ -8,7 +8,7 @@ pub mod state;
 use std::borrow::Cow;
 
 use crate::access::users;
-use crate::catalog::{CATALOG_VERSION, Catalog, settings, standby, standby_mark};
+use crate::catalog::{CATALOG_VERSION, Catalog, settings, standby};
 use crate::command::id::CommandId;
 use crate::command::table;
 use crate::config::values::Values;
@@ -66,13 +66,10 @@ pub fn changed(
             settings::set(&mut catalog.settings, name, value);
         }
     } else if command == CommandId::ReplStandby {
-        match words.as_slice() {
-            [_, expected, next] => standby::replace(&mut catalog.settings, expected, next)?,
-            [_, id, expected, next] => {
-                standby_mark::raise(&mut catalog.settings, id, expected, next)?;
-            }
-            _ => return Err("ERR syntax error".to_owned()),
-        }
+        let [_, expected, next] = words.as_slice() else {
+            return Err("ERR syntax error".to_owned());
+        };
+        standby::replace(&mut catalog.settings, expected, next)?;
     } else if command == CommandId::Table {
         let dropped = catalog.tables.remove(name);
         dropped.ok_or_else(|| format!("ERR there is no table {}", name.escape_debug()))?;

@@ -44,7 +44,7 @@ use crate::wire::reply::ReplyFormat;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of the last check whether the node is ready.
 const READY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-const WAKE_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 const READ_BYTES: usize = 64 * 1024;
 const LINE_BYTES_MAX: usize = 1 << 30;
 /// Replaces the limits of strings and lines in a connection that copies values: a line of `REPL TAIL` quotes one.
@@ -657,6 +657,11 @@ impl Connection {
             }
             self.read()?;
         }
+    }
+
+    /// Sets how long [`Connection::read`] waits, in place of [`WAKE_INTERVAL`].
+    pub(super) fn wake_after(&self, interval: Duration) -> Result<(), Cause> {
+        (self.stream.set_read_timeout(Some(interval))).map_err(Cause::Lost)
     }
 
     /// Waits a tenth of a second at most for input. Returns whether there was any.

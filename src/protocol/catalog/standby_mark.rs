@@ -1,33 +1,20 @@
-//! The number that a source stores for each standby. It only grows, so a lower one shows that the disks were reverted.
+//! The number that each shard of a source stores for a standby. It only grows, so a lower one shows that the disks
+//! were reverted.
+//!
+//! A shard stores it as the finished numbers of a [session](crate::command::session). So it is raised by an entry of
+//! the shard's own log, after the writes that it covers, and snapshots keep it. Moves do not carry it to other shards.
 
-use super::Entries;
-
-/// Precedes the id of a standby in the name of the setting with its mark.
-pub const PREFIX: &str = "standby-mark@";
 /// The error if the mark is lower than expected.
 pub const REVERTED: &str = "ERR this cluster is older than its standby";
+/// The upper half of the ids of these sessions.
+const SESSION_PREFIX: u64 = 0x6d61_726b;
 
-/// The mark of a standby; 0 if there is none.
-pub fn get(settings: &Entries, id: &str) -> u64 {
-    let text = settings.get(&format!("{PREFIX}{id}"));
-    text.and_then(|it| it.parse().ok()).unwrap_or(0)
+/// The session that stores the mark with this id.
+pub fn session(id: u32) -> u64 {
+    SESSION_PREFIX << 32 | u64::from(id)
 }
 
-/// Raises a mark of at least `expected` to at least `next`.
-///
-/// # Errors
-/// The reply if it is lower, or a number is invalid.
-pub fn raise(
-    settings: &mut Entries,
-    id: &str,
-    expected: &str,
-    next: &str,
-) -> Result<(), &'static str> {
-    let number = |text: &str| text.parse::<u64>().map_err(|_| "ERR syntax error");
-    let mark = get(settings, id);
-    if mark < number(expected)? {
-        return Err(REVERTED);
-    }
-    settings.insert(format!("{PREFIX}{id}"), mark.max(number(next)?).to_string());
-    Ok(())
+/// Whether a session stores a mark. It is never forgotten: a standby may return after any time.
+pub fn is_session(session: u64) -> bool {
+    session >> 32 == SESSION_PREFIX
 }

@@ -8,7 +8,7 @@ import threading
 from support import moves
 from support.balancer import Balancer
 from support.cluster import Cluster
-from support.copying import Tool, Tunnel, Writer, compare, connect_as_tool, content, tool, url
+from support.copying import LIBRARY, Tool, Tunnel, Writer, compare, connect_as_tool, content, tool, url
 from support.deployment import info
 from support.harness import check, contains, equal, scenario
 from support.monitoring import scrape
@@ -240,24 +240,105 @@ def a_rewritten_log_is_refused_after_a_further_election():
                 equal(target.call("GET", "entries"), b"30")
 
 
-@scenario(only_marline=True, seconds=180)
-def a_running_service_raises_the_mark_and_checks_it_on_each_connection():
-    def mark():
-        return target.call("REPL", "STANDBY", "GET")[0].split(b"positions=")[1].split(b"/")[0]
+def save_while_running(nodes):
+    """A snapshot of the disks, which has everything that the service has stored in the source so far."""
+    for node in nodes:
+        node.process.send_signal(signal.SIGSTOP)
+    for node in nodes:
+        save(node)
+    for node in nodes:
+        node.process.send_signal(signal.SIGCONT)
 
+
+def revert_and_hide_it(nodes):
+    """After the revert, each log grows beyond its former end, and then gets another leader."""
+    restart_all(nodes, revert)
+    with nodes[0].connect() as client:
+        for number in range(300):
+            client.call("INCR", f"other:{number}")
+    restart_all(nodes, lambda _: None)
+
+
+def check_revert_is_refused(nodes, command, has_arrived, is_killed):
+    """The snapshot lacks only `command`. The service is paused or killed as soon as the standby has that."""
+    with durable() as target, service(nodes, [target]) as running:
+        running.wait_for()
+        wait_for_copy(nodes[0], target, "in the snapshot")
+        save_while_running(nodes)
+        nodes[0].call(*command)
+        eventually(lambda: has_arrived(target), "the standby lacks the write", 60, 0.005)
+        running.process.send_signal(signal.SIGSTOP)
+        before = content(target)
+        revert_and_hide_it(nodes)
+        if is_killed:
+            running.restart()
+        else:
+            running.process.send_signal(signal.SIGCONT)
+        eventually(lambda: "stays unchanged" in running.output() or not has_arrived(target), "no refusal", 60, 0.2)
+        check(content(target) == before, "the standby has changed")
+        wait_for_finding(target, 2, "shorter or rewritten log")
+
+
+def check_lost_key_is_noticed(nodes, is_killed):
+    check_revert_is_refused(nodes, ("SET", "kept", 1), lambda it: it.call("EXISTS", "kept"), is_killed)
+
+
+@scenario(only_marline=True, seconds=180, counts_writes=True)
+def a_paused_service_refuses_a_node_that_lacks_only_the_last_write():
+    with durable() as source:
+        check_lost_key_is_noticed([source], is_killed=False)
+
+
+@scenario(only_marline=True, seconds=180, counts_writes=True)
+def the_next_service_refuses_a_cluster_whose_one_shard_lacks_only_the_last_write():
+    with Cluster(shards=3) as source:
+        check_lost_key_is_noticed(source.nodes, is_killed=True)
+
+
+@scenario(only_marline=True, seconds=180, counts_writes=True)
+def a_source_that_lacks_only_the_last_function_library_is_refused():
+    with durable() as source:
+        command = ("FUNCTION", "LOAD", LIBRARY.format(1, 1))
+        check_revert_is_refused([source], command, lambda it: it.call("FUNCTION", "LIST"), is_killed=True)
+
+
+@scenario(only_marline=True, seconds=180)
+def the_marks_outlast_compaction_restarts_and_elections():
+    with durable("--shards", 3) as single, Cluster(shards=3) as cluster:
+        for nodes in ([single], cluster.nodes):
+            with durable() as target:
+                fill(nodes[0], "old")
+                copy_once(nodes, target)
+                for value in ("new", "newer"):
+                    fill(nodes[0], value)
+                    for node in nodes:
+                        equal(node.call("SAVE"), "OK")
+                    restart_all(nodes, lambda _: None)
+                copy_once(nodes, target)
+                compare(target, nodes[0])
+
+
+@scenario(only_marline=True, seconds=120)
+def a_source_that_refuses_marks_is_not_copied():
     with durable() as source, durable() as target, service([source], [target]) as running:
         running.wait_for()
-        restart_all([source], save)
-        first = mark()
-        wait_for_copy(source, target, "kept")
-        eventually(lambda: mark() != first, "the mark stays", 60, 0.5)
-        running.process.send_signal(signal.SIGSTOP)
-        restart_all([source], revert)
-        add_entries(source, 100)
-        restart_all([source], lambda _: None)
-        running.process.send_signal(signal.SIGCONT)
-        wait_for_finding(target, 2, "shorter or rewritten log")
-        equal(target.call("GET", "last"), b"kept")
+        equal(source.call("ACL", "SETUSER", "default", "-repl|standby"), "OK")
+        source.call("SET", "unmarked", 1)
+        wait_for_finding(target, 1, "REPL STANDBY MARK")
+        equal(target.call("DBSIZE"), 0)
+        equal(source.call("ACL", "SETUSER", "default", "+repl|standby"), "OK")
+        wait_for_copy(source, target, "permitted")
+
+
+@scenario(only_marline=True, seconds=180)
+def a_source_with_full_disks_is_copied(deployment):
+    deployment.fill_disks()
+    with durable() as target, service(deployment.nodes, [target]) as running:
+        running.wait_for()
+        equal(deployment.front.call("DEL", "fill:0"), 1)
+        eventually(lambda: not target.call("EXISTS", "fill:0"), "the deletion is not copied", 30)
+        equal(target.call("DBSIZE"), deployment.front.call("DBSIZE"))
+    deployment.free_disks()
 
 
 @scenario(only_marline=True, seconds=120)

@@ -28,7 +28,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::catalog::{standby, standby_mark};
+use crate::catalog::standby;
 use crate::command::encode;
 use crate::command::id::CommandId;
 use crate::command::ranges::SHARDS_MAX;
@@ -222,11 +222,8 @@ fn moved_members(peers: &Peers, map: &Map) -> Vec<(NodeId, Address)> {
 /// Proposes `next` as the map after `map`. No node reads it before it is committed.
 fn propose(node: &mut Node, map: &Map, next: &Map) {
     let change = difference(map, next);
-    // The service of a standby reports every few seconds.
-    let is_report = |name: &str| {
-        name == standby::RECORD || name.starts_with(standby_mark::PREFIX) && !name.contains(' ')
-    };
-    let level = match change.strip_prefix("setting ").is_some_and(is_report) {
+    // The service of a standby reports several times a second.
+    let level = match change.strip_prefix("setting ") == Some(standby::RECORD) {
         true => log::Level::Debug,
         false => log::Level::Info,
     };

@@ -1,11 +1,11 @@
 //! REPL STANDBY: what the clusters [store](crate::catalog::standby) about `marline standby`.
 //!
 //! ```text
-//!   REPL STANDBY GET                   the record of this standby, and the time in Unix milliseconds
-//!   REPL STANDBY SET expected next     replaces that record
-//!   REPL STANDBY LAG id lag max-lag    to each node of the source: the lag of a standby, in seconds
-//!   REPL STANDBY MARK id least next    to the source: checks and raises the mark of a standby
-//!   REPL STANDBY FORGET id             the source no longer expects such reports
+//!   REPL STANDBY GET                         the record of this standby, and the time in Unix milliseconds
+//!   REPL STANDBY SET expected next           replaces that record
+//!   REPL STANDBY LAG id lag max-lag          to each node of the source: the lag of a standby, in seconds
+//!   REPL STANDBY MARK id shard least next    to a leader of the source: checks and raises the mark of a standby
+//!   REPL STANDBY FORGET id                   the source no longer expects such reports
 //! ```
 //!
 //! A standby [restricts](restriction) its clients to reads, because its service would undo their writes.
@@ -18,7 +18,9 @@ use crate::catalog::standby::{
 use crate::catalog::standby_mark;
 use crate::command::id::CommandId;
 use crate::command::parse;
+use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, flag};
+use crate::exec::{once, run};
 use crate::node::catalog::state::StandbyReport;
 use crate::node::clients::client::Client;
 use crate::node::context::{Context, Flow};
@@ -27,6 +29,7 @@ use crate::wire::number::parse_u64;
 use crate::wire::request::{Args, OwnedArgs};
 
 const SYNTAX: &str = "ERR syntax error";
+const NOT_LEADER: &str = "TRYAGAIN the shard has a new leader: the command was not executed";
 /// The error of a client's write before the promotion.
 pub const READ_ONLY: &str =
     "READONLY this cluster is a standby: it accepts writes after marline standby --promote";
@@ -76,7 +79,7 @@ pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         Flow::Continue
     } else if is("SET", 5) {
         change(ctx, args)
-    } else if is("MARK", 6) {
+    } else if is("MARK", 7) {
         mark(ctx, args).unwrap_or_else(|| ctx.error(SYNTAX))
     } else if is("LAG", 6) {
         note_lag(ctx, args).unwrap_or_else(|| ctx.error(SYNTAX))
@@ -99,16 +102,38 @@ fn change(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     catalog::change(ctx, CommandId::ReplStandby, args)
 }
 
+/// Raises a mark of at least `least` to at least `next`, and replies after the commit. Equal numbers only check it.
 /// Returns `None` if an argument is invalid.
 fn mark(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
-    let id = standby_id(args.at(3))?;
-    let needed = parse_u64(args.at(4))?.max(parse_u64(args.at(5))?);
-    // The catalog of this node may be behind, so only the leader can refuse.
-    if standby_mark::get(&ctx.node.catalog.current.settings, id) < needed {
-        return Some(change(ctx, args));
+    let number = |at| parse_u64(args.at(at)).filter(|&it| it < u64::MAX);
+    let session = standby_mark::session(number(3)?.try_into().ok()?);
+    let shard = u16::try_from(number(4)?).ok()?;
+    let (least, next) = (number(5)?, number(6)?);
+    let node = &*ctx.node;
+    let leads = shard < node.engine.keyspace.count() && node.engine.keyspace.is_leader(shard);
+    if !leads || node.is_transferring(shard) || !node.lifecycle.stopping.accepts_writes() {
+        return Some(ctx.error(NOT_LEADER));
     }
-    ctx.reply.ok();
-    Some(Flow::Continue)
+    // On a standalone node, shard 0 stands for all.
+    let place = if node.peers.is_some() { shard } else { 0 };
+    Some(run::effect(ctx, CommandId::ReplStandby, place, |ctx| {
+        let expected = RequestId {
+            session,
+            number: least,
+            owner: 0,
+        };
+        if least > 0 && !once::is_decided(ctx.node, shard, expected) {
+            return ctx.reply.error(standby_mark::REVERTED);
+        }
+        if next > least {
+            let at_ms = ctx.node.engine.at_ms();
+            let keyspace = &mut ctx.node.engine.keyspace;
+            let sessions = keyspace.shard_mut(shard).sessions_mut();
+            sessions.fence(session, std::slice::from_ref(&(1..next + 1)), at_ms);
+            keyspace.confirm(shard, at_ms);
+        }
+        ctx.reply.ok();
+    }))
 }
 
 /// Returns `None` if an argument is invalid.

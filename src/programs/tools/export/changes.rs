@@ -20,7 +20,7 @@ use crate::catalog::standby_mark::REVERTED;
 use crate::client::error::Cause;
 use crate::command::ranges::MAIN;
 use crate::compact::CollectMap;
-use crate::tools::connection::{Connection, Reply, Target};
+use crate::tools::connection::{Connection, Reply, Target, WAKE_INTERVAL};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::members::{self, Replica};
@@ -38,6 +38,9 @@ const KEY_BYTES: usize = 64;
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
 /// How soon an added shard gets its thread.
 const SPAWN_INTERVAL: Duration = Duration::from_millis(50);
+/// How soon a request and its confirmation are noticed while a standby gets writes, and for how long after the last.
+const BUSY_INTERVAL: Duration = Duration::from_millis(2);
+const BUSY_TIME: Duration = Duration::from_millis(100);
 /// The first words of a line of `REPL TAIL`.
 const LINE_START: &[u8] = b"shard=";
 const HEAD_WORDS: usize = 4;
@@ -125,6 +128,9 @@ struct State<'o> {
     has_lost_entries: bool,
     /// `None` unless the target is a standby.
     mark: Option<Mark>,
+    /// When the last [`Changes::cover`] has begun, and whether a shard has been followed on a new connection since.
+    covered_at: Option<Instant>,
+    has_resumed: bool,
 }
 
 impl State<'_> {
@@ -196,13 +202,48 @@ impl<'o> Changes<'o> {
         self.outwaits_strangers = false;
     }
 
-    /// The mark and the latest position of each shard, as a standby stores them.
+    /// The latest position and mark of each shard, as a standby stores them.
     pub(in crate::tools) fn positions(&self) -> String {
         let state = self.state();
-        position::encode(
-            state.mark.as_ref().map_or(0, |it| it.number),
-            &state.positions,
-        )
+        let marks = state.mark.as_ref().map(|it| it.acknowledged.clone());
+        position::encode(&state.positions, &marks.unwrap_or_default())
+    }
+
+    /// How often a mark was raised.
+    pub(in crate::tools) fn raises(&self) -> u64 {
+        self.state().mark.as_ref().map_or(0, |it| it.raises)
+    }
+
+    /// Returns when the marks cover all values that were read so far. `names`: the keys among them that are not
+    /// written yet.
+    pub(in crate::tools) fn cover(
+        &self,
+        names: &mut dyn Iterator<Item = &Name>,
+    ) -> Result<(), ConnectionError> {
+        self.state().covered_at = Some(Instant::now());
+        self.wait_for_confirmation()?;
+        let mut state = self.state();
+        // A revert between the reads and the marks would lose no marked write, but these values.
+        if std::mem::take(&mut state.has_resumed) {
+            names.for_each(|(db, key)| state.changed.add(*db, key));
+        }
+        Ok(())
+    }
+
+    /// Lets the next marks cover a change that the logs of the shards do not have.
+    pub(super) fn on_catalog_change(&self) {
+        self.state().mark.iter_mut().for_each(Mark::on_write_to_all);
+    }
+
+    fn wait_for_confirmation(&self) -> Result<(), ConnectionError> {
+        self.request();
+        while !self.is_closed() {
+            if self.state().is_confirmed() {
+                return Ok(());
+            }
+            thread::sleep(BUSY_INTERVAL);
+        }
+        Err(ConnectionError::Interrupted)
     }
 
     /// Whether the source has turned out to lack entries that it had before.
@@ -307,14 +348,7 @@ impl<'o> Changes<'o> {
 /// is used only after all shards have confirmed their positions.
 impl Gate for Changes<'_> {
     fn admit(&self, _: &mut Connection) -> Result<(), ConnectionError> {
-        self.request();
-        while !self.is_closed() {
-            if self.state().is_confirmed() {
-                return Ok(());
-            }
-            thread::sleep(SPAWN_INTERVAL);
-        }
-        Err(ConnectionError::Interrupted)
+        self.wait_for_confirmation()
     }
 
     fn is_closed(&self) -> bool {
@@ -358,8 +392,11 @@ impl<'o> Tail<'_, 'o> {
             .leaders
             .insert(self.shard, node.clone());
         // Before any key counts as changed.
-        self.check_mark(connection)?;
+        self.send_mark(connection, None)?;
         self.check_position(connection, leader.term)?;
+        if let Some(mark) = &mut self.changes.state().mark {
+            mark.on_write(self.shard);
+        }
         // A standalone node may have restarted with less data, and have written other entries since.
         let position = self
             .position
@@ -374,6 +411,8 @@ impl<'o> Tail<'_, 'o> {
             self.call(connection, &command)?.checked("REPL TAIL")?;
             self.position = None;
             self.changes.state().changed.is_all = true;
+        } else {
+            self.changes.state().has_resumed = true;
         }
         while !self.changes.state().is_stopped {
             let requested = self.changes.state().requested;
@@ -382,6 +421,13 @@ impl<'o> Tail<'_, 'o> {
                 self.confirm(connection, leader.term)?;
                 self.changes.state().confirmed[usize::from(self.shard)] = requested;
             }
+            let covered_at = self.changes.state().covered_at;
+            let is_busy = covered_at.is_some_and(|it| it.elapsed() < BUSY_TIME);
+            connection.wake_after(if is_busy {
+                BUSY_INTERVAL
+            } else {
+                WAKE_INTERVAL
+            })?;
             self.read_lines(connection)?;
         }
         Ok(())
@@ -389,42 +435,35 @@ impl<'o> Tail<'_, 'o> {
 
     /// Returns when the changes of all writes that were acknowledged before are collected.
     fn confirm(&mut self, connection: &mut Connection, term: u64) -> Result<(), ConnectionError> {
-        if self.shard == MAIN {
-            self.raise_mark(connection)?;
-        }
         let applied = self.check_position(connection, term)?;
         // The lines of an entry precede the reply to every later request.
         self.status(connection, Some(term))?;
+        let next = (self.changes.state().mark.as_mut()).and_then(|it| it.begin_raise(self.shard));
+        if next.is_some() {
+            self.send_mark(connection, next)?;
+        }
         (self.position, self.confirmed_at) = (Some(applied), Instant::now());
         Ok(())
     }
 
-    /// Fails unless the source has the mark of the standby.
-    fn check_mark(&self, connection: &mut Connection) -> Result<(), ConnectionError> {
+    /// For a standby: fails unless the shard has its mark, and raises that to `next` if given.
+    fn send_mark(
+        &self,
+        connection: &mut Connection,
+        next: Option<u64>,
+    ) -> Result<(), ConnectionError> {
         let command = match &self.changes.state().mark {
-            Some(mark) if mark.number > 0 => mark.command(mark.number),
-            _ => return Ok(()),
+            Some(mark) => mark.command(self.shard, next),
+            None => return Ok(()),
         };
         let reply = self.call(connection, &command)?;
         if reply.error() == Some(REVERTED.as_bytes()) {
             self.changes.state().has_lost_entries = true;
             return Err(ConnectionError::DataLost);
         }
-        reply.checked("REPL STANDBY MARK").map(drop)
-    }
-
-    /// Raises the mark if that is due. A source that refuses, for example with a full disk, is still copied.
-    fn raise_mark(&self, connection: &mut Connection) -> Result<(), ConnectionError> {
-        let positions = self.changes.state().positions.clone();
-        let due = self.changes.state().mark.as_mut().and_then(|mark| {
-            let next = mark.begin_raise(&positions)?;
-            Some((next, mark.command(next)))
-        });
-        if let Some((next, command)) = due
-            && self.call(connection, &command)?.error().is_none()
-            && let Some(mark) = &mut self.changes.state().mark
-        {
-            mark.on_raised(next, positions);
+        reply.checked("REPL STANDBY MARK")?;
+        if let Some((mark, next)) = self.changes.state().mark.as_mut().zip(next) {
+            mark.on_raised(self.shard, next);
         }
         Ok(())
     }
@@ -526,7 +565,11 @@ impl<'o> Tail<'_, 'o> {
     fn collect_line(&self, reply: Reply) -> Option<Reply> {
         match &reply {
             Reply::Value(Value::Simple(line)) if line.starts_with(LINE_START) => {
-                self.changes.state().changed.add_line(line);
+                let mut state = self.changes.state();
+                state.changed.add_line(line);
+                if let Some(mark) = &mut state.mark {
+                    mark.on_write(self.shard);
+                }
                 None
             }
             _ => Some(reply),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::keeper::Keeper;
 use crate::compact::CollectMap;
 use crate::tools::failure::Failure;
 use crate::tools::output::print_warning;
@@ -39,6 +40,7 @@ impl Definitions {
     /// Copies the changes. An index with other fields is created again.
     pub(super) fn copy(
         &mut self,
+        keeper: Option<&dyn Keeper>,
         source: &mut Link<'_>,
         target: &mut Writer<'_>,
     ) -> Result<(), Failure> {
@@ -53,6 +55,7 @@ impl Definitions {
                 .collect_map(),
             Err(reason) => return self.report_unread(source, target, &reason),
         };
+        keeper.map_or(Ok(()), |it| it.before_writing(&mut std::iter::empty()))?;
         let mut kept = BTreeMap::new();
         for (name, (old, is_own)) in std::mem::take(&mut self.copied) {
             match current

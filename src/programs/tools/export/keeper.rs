@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use crate::tools::failure::Failure;
+use crate::tools::transfer::reader::Name;
 
 /// A round that has ended.
 #[derive(Clone, Copy)]
@@ -28,6 +29,10 @@ pub(in crate::tools) trait Keeper {
 
     /// Notes that the target has rejected writes or evicted keys.
     fn on_rejected(&self);
+
+    /// Stores [marks](super::mark) that cover all that was read from the source. It must precede each write of that.
+    /// `names`: the keys that will be written.
+    fn before_writing(&self, names: &mut dyn Iterator<Item = &Name>) -> Result<(), Failure>;
 
     /// Stores that keys are written outside of a transaction from now on.
     fn before_mixing(&self) -> Result<(), Failure>;

@@ -1,55 +1,69 @@
-//! A number that the service of a standby raises in the catalog of the source, and then stores in the standby.
+//! The [marks](crate::catalog::standby_mark) that prove that a source has everything which its standby has.
 //!
-//! Elections and compaction keep it, so a source with a lower one was reverted. It is raised only if it is not lower.
+//! ```text
+//!   values are read ─▶ each shard with new writes commits a higher mark ─▶ the standby stores it ─▶ gets the values
+//! ```
+//!
+//! A mark follows the writes in the log of their shard, and is raised only if it is not lower than the known one. So a
+//! shard that has the stored mark has those writes, whatever was elected, restarted or compacted since.
 
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::position::Positions;
-use crate::client::cluster_id::ClusterId;
-use crate::tools::unix_ms;
+/// The highest mark that each shard has acknowledged.
+pub(in crate::tools) type Acknowledged = BTreeMap<u16, u64>;
 
-/// How often it is raised while the source has writes. Each time, the source gets a new cluster map.
-const INTERVAL: Duration = Duration::from_secs(30);
-/// The digits of an id that stay when a standalone node grows into a cluster.
-const LASTING_DIGITS: usize = 8;
-
-/// The mark of one standby.
+/// The marks of one standby.
 pub(in crate::tools) struct Mark {
-    standby: String,
-    /// The highest number that the source has acknowledged; 0 if there is none.
-    pub(super) number: u64,
-    tried_at: Option<Instant>,
-    /// The positions before the last raise.
-    covered: Positions,
+    id: u32,
+    /// The last number that was sent. None is used twice: an attempt without a reply may have stored it.
+    last: u64,
+    pub(super) acknowledged: Acknowledged,
+    /// How many raises were acknowledged.
+    pub(super) raises: u64,
+    /// The shards without a known write after their last raise.
+    covered: BTreeSet<u16>,
 }
 
 impl Mark {
-    pub(in crate::tools) fn new(standby: ClusterId, number: u64) -> Mark {
+    /// The marks of one of the services that share a session. Its numbers exceed those of the services before it.
+    pub(in crate::tools) fn new(session: u64, service: u32, acknowledged: Acknowledged) -> Mark {
         Mark {
-            standby: standby.to_string()[..LASTING_DIGITS].to_owned(),
-            number,
-            tried_at: None,
-            covered: Positions::new(),
+            id: session as u32,
+            last: u64::from(service) << 32,
+            acknowledged,
+            raises: 0,
+            covered: BTreeSet::new(),
         }
     }
 
-    /// The command that checks the mark, and raises it to `next`.
-    pub(super) fn command(&self, next: u64) -> String {
-        format!("REPL STANDBY MARK {} {} {next}", self.standby, self.number)
+    /// The command that checks the mark of a shard, and raises it to `next` if that is given.
+    pub(super) fn command(&self, shard: u16, next: Option<u64>) -> String {
+        let least = self.acknowledged.get(&shard).copied().unwrap_or(0);
+        let next = next.unwrap_or(least);
+        format!("REPL STANDBY MARK {} {shard} {least} {next}", self.id)
     }
 
-    /// The next number, if one is due. It is a time, so that it also exceeds those from before a `--reset`.
-    pub(super) fn begin_raise(&mut self, positions: &Positions) -> Option<u64> {
-        if self.covered == *positions || self.tried_at.is_some_and(|it| it.elapsed() < INTERVAL) {
-            return None;
-        }
-        self.tried_at = Some(Instant::now());
-        Some(unix_ms().cast_unsigned().max(self.number.saturating_add(1)))
+    /// Notes that a shard may have a write after its last raise.
+    pub(super) fn on_write(&mut self, shard: u16) {
+        self.covered.remove(&shard);
     }
 
-    /// The source has acknowledged `number`, after it had these positions.
-    pub(super) fn on_raised(&mut self, number: u64, positions: Positions) {
-        self.number = number;
-        self.covered = positions;
+    /// The same for all shards.
+    pub(super) fn on_write_to_all(&mut self) {
+        self.covered.clear();
+    }
+
+    /// The next number, if the shard needs one.
+    pub(super) fn begin_raise(&mut self, shard: u16) -> Option<u64> {
+        self.covered.insert(shard).then(|| {
+            self.last += 1;
+            self.last
+        })
+    }
+
+    /// The shard has acknowledged `number`.
+    pub(super) fn on_raised(&mut self, shard: u16, number: u64) {
+        self.acknowledged.insert(shard, number);
+        self.raises += 1;
     }
 }

@@ -46,6 +46,8 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a cut as a multiple of its duration, and its limit.
 const REST_FACTOR: u32 = 10;
 const REST_MAX: Duration = Duration::from_secs(15);
+/// The pause between two rounds of a standby. Each is a change of its catalog.
+const STANDBY_REST: Duration = Duration::from_millis(100);
 /// How often a standby gets the later spreads of its source.
 const LAYOUT_INTERVAL: Duration = Duration::from_secs(15);
 const STANDBY_CAUGHT_UP: &str = "the target has all data, and follows the source";
@@ -223,8 +225,11 @@ impl<'s, 't> Mirror<'s, 't> {
             has_started |= is_confirmed;
             self.definitions.is_stale |= changed.has_definitions;
             if has_started {
-                self.definitions
-                    .copy(&mut self.source, &mut self.target.writer)?;
+                self.definitions.copy(
+                    self.target.keeper,
+                    &mut self.source,
+                    &mut self.target.writer,
+                )?;
             }
             let count = changed.keys.len() as u64;
             self.updating(|it| it.copy(&Vec::from_iter(changed.keys)))?;
@@ -238,7 +243,7 @@ impl<'s, 't> Mirror<'s, 't> {
             } else if let Some(since) = requested.take_if(|_| is_confirmed) {
                 is_due = !self.updating(|it| it.end_round(changes))?;
                 if !is_due {
-                    self.copy_libraries()?;
+                    self.copy_libraries(changes)?;
                     if is_ending || !follows {
                         return Ok(());
                     }
@@ -361,6 +366,9 @@ impl<'s, 't> Mirror<'s, 't> {
         if changes.needs_cuts() {
             self.next_round = Instant::now() + REST_MAX.min(REST_FACTOR * begun.elapsed());
         }
+        if self.target.keeper.is_some() {
+            self.next_round = self.next_round.max(Instant::now() + STANDBY_REST);
+        }
         let is_quiet = std::mem::replace(&mut self.is_quiet, true);
         match values {
             Ok(values) => {
@@ -422,11 +430,15 @@ impl<'s, 't> Mirror<'s, 't> {
         })
     }
 
-    fn copy_libraries(&mut self) -> Result<(), Failure> {
+    fn copy_libraries(&mut self, changes: &Changes<'_>) -> Result<(), Failure> {
         let libraries = reader::libraries(&mut self.source)?;
         if self.libraries.as_ref() != Some(&libraries)
             && reader::libraries(&mut self.target.writer.link)? != libraries
         {
+            if let Some(keeper) = self.target.keeper {
+                changes.on_catalog_change();
+                keeper.before_writing(&mut std::iter::empty())?;
+            }
             let payload = libraries_payload(libraries.iter().map(Vec::as_slice));
             self.target
                 .writer

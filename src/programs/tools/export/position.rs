@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use super::mark::Acknowledged;
+
 /// By shard.
 pub(in crate::tools) type Positions = BTreeMap<u16, Position>;
 
@@ -47,30 +49,28 @@ fn field(line: &str, name: &str) -> Option<u64> {
         .find_map(|word| word.strip_prefix(name)?.parse().ok())
 }
 
-/// The mark and the positions as one word: `MARK/SHARD:INDEX:TERM:RUN,…`.
-pub(super) fn encode(mark: u64, positions: &Positions) -> String {
-    let texts = positions
-        .iter()
-        .map(|(shard, it)| format!("{shard}:{}:{}:{}", it.index, it.term, it.run));
-    format!("{mark}/{}", texts.collect::<Vec<_>>().join(","))
+/// The positions and the marks as one word: `SHARD:INDEX:TERM:RUN:MARK,…`.
+pub(super) fn encode(positions: &Positions, marks: &Acknowledged) -> String {
+    let texts = positions.iter().map(|(shard, it)| {
+        let mark = marks.get(shard).unwrap_or(&0);
+        format!("{shard}:{}:{}:{}:{mark}", it.index, it.term, it.run)
+    });
+    texts.collect::<Vec<_>>().join(",")
 }
 
-/// Reverses [`encode`].
-pub(in crate::tools) fn decode(text: &str) -> Option<(u64, Positions)> {
-    let (mark, text) = text.split_once('/').unwrap_or(("0", text));
+/// Reverses [`encode`]. An earlier form has `NUMBER/` at its start, and no marks.
+pub(in crate::tools) fn decode(text: &str) -> Option<(Positions, Acknowledged)> {
     let one = |text: &str| {
-        let mut words = text.split(':');
+        let mut words = text.split(':').chain(["0"]);
         let mut next = || words.next()?.parse::<u64>().ok();
         let shard = u16::try_from(next()?).ok()?;
-        Some((
-            shard,
-            Position {
-                index: next()?,
-                term: next()?,
-                run: next()?,
-            },
-        ))
+        let position = Position {
+            index: next()?,
+            term: next()?,
+            run: next()?,
+        };
+        Some(((shard, position), (shard, next()?)))
     };
-    let positions: Option<Positions> = text.split_terminator(',').map(one).collect();
-    mark.parse().ok().zip(positions)
+    let shards = text.rsplit('/').next()?.split_terminator(',');
+    shards.map(one).collect()
 }

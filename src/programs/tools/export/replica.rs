@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::equality::is_same;
 use super::keeper::Keeper;
+use super::moment::Values;
 use super::witnesses::Witnesses;
 use crate::tools::failure::Failure;
 use crate::tools::output::print_warning;
@@ -140,13 +141,9 @@ impl<'t> Replica<'t> {
         values: impl IntoIterator<Item = (Name, Option<Stored>)>,
     ) -> Result<(), Failure> {
         let Some(held) = &mut self.held else {
-            self.keeper.map_or(Ok(()), Keeper::before_mixing)?;
-            for (name, stored) in values {
-                self.witnesses.on_write(&name, stored.as_ref());
-                self.writer.mirror(&name, stored.as_ref())?;
-            }
-            self.writer.flush()?;
-            return self.check_rejections();
+            let values: Values = values.into_iter().collect();
+            self.before_writing(&mut values.iter().map(|(name, _)| name))?;
+            return self.write(values);
         };
         for (name, stored) in values {
             let of_name = KEY_BYTES + name.1.len();
@@ -172,6 +169,7 @@ impl<'t> Replica<'t> {
             if held.bytes > BYTES_MAX {
                 return self.commit_in_pieces();
             }
+            self.before_writing(&mut held.keys.keys())?;
             let mut result = self.writer.mirror_together(&held.keys, Memory::Limited)?;
             if self.keeper.is_some()
                 && result.as_ref().is_err_and(|it| is_out_of_memory(it))
@@ -246,12 +244,35 @@ impl<'t> Replica<'t> {
     }
 
     fn write_held(&mut self) -> Result<(), Failure> {
-        let held = self.held.take().unwrap_or_default().keys.into_iter();
+        let held = self.held.take().unwrap_or_default().keys;
+        self.before_writing(&mut held.keys())?;
         let deletes_first = self.deletes_first();
-        let (first, last): (Vec<_>, Vec<_>) =
-            held.partition(|(_, stored)| stored.is_none() == deletes_first);
-        self.put(first)?;
-        self.put(last)
+        let (first, last) =
+            (held.into_iter()).partition(|(_, stored)| stored.is_none() == deletes_first);
+        self.write(first)?;
+        self.write(last)
+    }
+
+    /// Lets a standby [prepare](Keeper::before_writing) for these keys, if there are any.
+    fn before_writing(
+        &self,
+        names: &mut dyn ExactSizeIterator<Item = &Name>,
+    ) -> Result<(), Failure> {
+        match self.keeper {
+            Some(keeper) if names.len() > 0 => keeper.before_writing(names),
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives distinct keys these values without a transaction.
+    fn write(&mut self, values: Values) -> Result<(), Failure> {
+        self.keeper.map_or(Ok(()), Keeper::before_mixing)?;
+        for (name, stored) in values {
+            self.witnesses.on_write(&name, stored.as_ref());
+            self.writer.mirror(&name, stored.as_ref())?;
+        }
+        self.writer.flush()?;
+        self.check_rejections()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::process::exit;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,7 +19,8 @@ use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::standby::Serving;
 use crate::tools::output::print_error;
 use crate::tools::transfer::late_writes::ConnectionNumbers;
-use crate::tools::transfer::link::Gate;
+use crate::tools::transfer::link::{Gate, RETRY_PAUSE, RETRY_TIME};
+use crate::tools::transfer::reader::Name;
 use crate::tools::{EXIT_OK, Tool};
 
 pub(super) const PROMOTED: &str = "the standby was promoted, so the service ends";
@@ -47,6 +48,8 @@ pub(super) struct Claim<'c, 'o> {
     /// Locked before `progress` is read, so that no report overtakes a later one.
     ledger: Mutex<Ledger<'o>>,
     progress: Mutex<Progress>,
+    /// How many raises of marks the record has.
+    stored_raises: AtomicU64,
 }
 
 impl<'c, 'o> Claim<'c, 'o> {
@@ -69,6 +72,7 @@ impl<'c, 'o> Claim<'c, 'o> {
                 round: None,
                 is_full,
             }),
+            stored_raises: AtomicU64::new(0),
         }
     }
 
@@ -155,12 +159,14 @@ impl<'c, 'o> Claim<'c, 'o> {
             record.service = service.to_owned();
             record.phase = progress.phase;
             record.reported_ms = reading.now_ms;
+            let raises = self.changes.raises();
             record.positions = self.changes.positions();
             if let Some(round) = progress.round {
                 record.complete_ms = reading.time_ms(round.begun);
                 record.problem = if round.has_indexes { "" } else { LOST_INDEX }.to_owned();
             }
             if ledger.replace(&reading, Some(&record))? {
+                self.stored_raises.store(raises, Ordering::SeqCst);
                 return Ok(record);
             }
         }
@@ -182,6 +188,23 @@ impl Keeper for Claim<'_, '_> {
 
     fn on_rejected(&self) {
         self.progress().is_full = true;
+    }
+
+    fn before_writing(&self, names: &mut dyn Iterator<Item = &Name>) -> Result<(), Failure> {
+        self.changes.cover(names)?;
+        let raises = self.changes.raises();
+        let timeout = self.changes.nodes[0].given_timeout().unwrap_or(RETRY_TIME);
+        let begun = Instant::now();
+        while self.stored_raises.load(Ordering::SeqCst) < raises {
+            if let Err(failure) = self.report(&self.id) {
+                // An election in the standby is no reason to compare all keys again.
+                if self.changes.is_closed() || begun.elapsed() >= timeout {
+                    return Err(failure);
+                }
+                thread::sleep(RETRY_PAUSE);
+            }
+        }
+        Ok(())
     }
 
     fn before_mixing(&self) -> Result<(), Failure> {

@@ -170,9 +170,9 @@ impl Service<'_> {
         let mut changes = Changes::new(&node)?;
         let source = self.source.id(changes.data_id.as_ref())?;
         let record = self.claimed_record(&reading, source, target)?;
-        let (mark, positions) = position::decode(&record.positions)
+        let (positions, marks) = position::decode(&record.positions)
             .ok_or_else(|| Failure::error("the stored position has another format"))?;
-        changes.continue_after(Mark::new(target, mark), positions);
+        changes.continue_after(Mark::new(record.session, record.claims, marks), positions);
         self.is_idle.store(false, Ordering::SeqCst);
         if !ledger.replace(&reading, Some(&record))? {
             return Err(Ending::Served);

@@ -20,6 +20,7 @@ pub(super) mod transaction;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use crate::catalog::standby_mark;
 use crate::command::binary::{Malformed, Reader, put_fixed, put_string};
 use crate::command::encode::{self, Change};
 use crate::command::session::OF_BALANCER;
@@ -53,7 +54,7 @@ pub struct Sessions {
     by_id: BTreeMap<u64, Session>,
     /// Time of the last use and id of each session whose replies have not expired.
     active: BTreeSet<(u64, u64)>,
-    /// The same for the others.
+    /// The same for the others, if they may be forgotten.
     expired: BTreeSet<(u64, u64)>,
     bytes: usize,
     /// The latest use of a session that was forgotten.
@@ -343,7 +344,9 @@ impl Sessions {
 
     fn expire_session(&mut self, used_ms: u64, id: u64) {
         self.active.remove(&(used_ms, id));
-        self.expired.insert((used_ms, id));
+        if !standby_mark::is_session(id) {
+            self.expired.insert((used_ms, id));
+        }
         self.edit(id, Session::expire);
     }
 
@@ -652,5 +655,20 @@ mod tests {
         let forgotten = RequestId::single(0);
         assert_eq!(sessions.find(forgotten, true, 5), Found::Unknown);
         assert_eq!(sessions.find(id(1), false, 5), Found::New);
+    }
+
+    #[test]
+    fn the_mark_of_a_standby_outlasts_later_sessions() {
+        let mark = RequestId {
+            session: standby_mark::session(7),
+            ..id(1)
+        };
+        let mut sessions = Sessions::default();
+        sessions.finish(mark.session, &encode_numbers(&[1..2, 2..3]), 0);
+        for id in 0..=SESSIONS_MAX as u64 {
+            sessions.add_single(id, b":1", COMMITTED, 5);
+        }
+        sessions.expire(2 * KEPT_MS);
+        assert_eq!(restored(&sessions).find(mark, false, 0), Found::Unknown);
     }
 }
