@@ -12,7 +12,7 @@ use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{resolve, sort, table};
 use crate::node::Node;
-use crate::node::auth::lockout::Rejection;
+use crate::node::auth::lockout::{LoginKind, Rejection};
 use crate::node::auth::login::Login;
 use crate::node::auth::logins::end_login_with_token;
 use crate::node::auth::passwords::{self, cache::Id};
@@ -148,11 +148,10 @@ pub fn authenticate(
     password: &[u8],
 ) -> Result<(), Flow> {
     let now = passwords::seconds(ctx.net.now());
-    let is_relogin = ctx.client().modes.is_relogin_next;
+    let kind = ctx.client().modes.next_login;
     let ip = ctx.client().connection.peer.ip();
     let (lockout, options) = (&ctx.node.access.lockout, &ctx.node.config.options);
-    if let Some(seconds) =
-        ip.and_then(|ip| lockout.wait(now, options.auth_failures_max, ip, is_relogin))
+    if let Some(seconds) = ip.and_then(|ip| lockout.wait(now, options.auth_failures_max, ip, kind))
     {
         return Err(ctx.error(&format!(
             "ERR too many failed authentications from this address: try again in {seconds} seconds"
@@ -162,7 +161,7 @@ pub fn authenticate(
     let user = name.as_deref().unwrap_or(DEFAULT);
     let (has_token, access) = (is_token(ctx, password), &ctx.node.access);
     // A token names its user itself, so another name does not make it new.
-    let relogin = is_relogin.then(|| {
+    let relogin = (kind != LoginKind::New).then(|| {
         access
             .passwords
             .id(if has_token { "" } else { user }, password)
@@ -174,8 +173,9 @@ pub fn authenticate(
             .map(Login::new)
             .ok_or(Rejection::Password),
     };
-    ctx.client().modes.is_relogin_next = false;
-    let login = login.map_err(|rejection| reject(ctx, command, user, relogin, rejection))?;
+    let login = login.map_err(|rejection| reject(ctx, command, user, relogin, rejection));
+    ctx.client().modes.next_login = LoginKind::New;
+    let login = login?;
     audit::authentication(ctx, &login.user.name, true);
     let is_tailing = ctx.node.listeners.tails.contains(ctx.conn);
     if !may_receive(ctx.client(), &login, is_tailing) {
@@ -200,11 +200,14 @@ fn reject(
     rejection: Rejection,
 ) -> Flow {
     let now = passwords::seconds(ctx.net.now());
+    let kind = ctx.client().modes.next_login;
     let mut is_new = true;
     if let Some(ip) = ctx.client().connection.peer.ip() {
         let lockout = &mut ctx.node.access.lockout;
         match relogin {
-            Some(credentials) => is_new = lockout.note_relogin(now, ip, credentials, rejection),
+            Some(credentials) => {
+                is_new = lockout.note_relogin(now, ip, kind, credentials, rejection)
+            }
             None => lockout.note_login(now, ip),
         }
     }

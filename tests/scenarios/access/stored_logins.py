@@ -3,7 +3,7 @@
 import contextlib
 
 from support import moves
-from support.balancer import balanced_cluster
+from support.balancer import Balancer, balanced_cluster
 from support.copying import Tool, Tunnel, tool, url
 from support.deployment import Error, expect, info
 from support.harness import check, contains, equal, run, scenario
@@ -114,10 +114,10 @@ def guesses_lock_out_an_address_also_if_they_claim_to_be_stored_logins(_server):
     with balanced_cluster(options=["--insecure"]) as (cluster, balancer):
         leader = cluster.leader_of("0")
         set_password(leader, "secret")
-        for client, claim in ((logged_in(balancer, "secret"), Error("must precede")), (remote(leader), "OK")):
-            guesses = [it for number in range(20) for it in (("REPL", "RELOGIN"), ("AUTH", "app", number))]
+        for client, numbers in ((logged_in(balancer, "secret"), range(20)), (remote(leader), range(20, 40))):
+            guesses = [it for number in numbers for it in (("REPL", "RELOGIN"), ("AUTH", "app", number))]
             replies = list(client.pipeline(guesses))
-            equal(replies[:20], [claim, Error("WRONGPASS")] * 10)
+            equal(replies[:20], ["OK", Error("WRONGPASS")] * 10)
             check(LOCKED in replies[20:], "the address is not locked out")
 
 
@@ -167,6 +167,20 @@ def a_standby_service_with_the_old_password_does_not_lock_out_its_machine(tmp_pa
         outdated_service(tmp_path) as (node, options, password),
         Server() as target,
         Tool("standby", *options, url(target)) as service,
+    ):
+        check_not_locked_out(node)
+        password.write_text("new")
+        service.wait_for()
+
+
+@scenario(only_marline=True, loopback=HEADERS)
+def a_service_behind_a_balancer_does_not_lock_out_its_machine(tmp_path):
+    with (
+        outdated_service(tmp_path) as (node, _, password),
+        Server() as source,
+        Balancer([node]) as balancer,
+        Tunnel(balancer, REMOTE) as tunnel,
+        Tool("standby", "--target-password-file", password, source.address, f"redis://app@{tunnel.address}") as service,
     ):
         check_not_locked_out(node)
         password.write_text("new")

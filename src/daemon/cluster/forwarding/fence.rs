@@ -11,7 +11,8 @@
 //!
 //! The writes that a balancer only passes on have no numbers, so each of its connections has one: its *guard*, which
 //! the writes of that connection carry to their leader. The balancer sends every node the guards of its closed
-//! connections before it sends that node anything else.
+//! connections before it sends that node anything else. A tool that copies keys has guards of its own, also behind a
+//! balancer.
 //!
 //! A fence is an acknowledgement that is committed, so the log has no change of its own for it.
 
@@ -39,11 +40,12 @@ const MALFORMED: &str = "ERR REPL FENCE needs a session and ranges of numbers";
 
 /// REPL GUARD session:number \[numbers\]. Returns the limits that the balancer has to know.
 pub fn guard(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    let may_set = ctx.client().may_set_guard();
     let (connection, guard) = (&mut ctx.client().connection, RequestId::parse(args.at(2)));
     let pipeline = args.get(3);
     let is_malformed = args.len() > 4
         || pipeline.is_some_and(|it| it.len() > PIPELINE_BYTES_MAX || decode_numbers(it).is_err());
-    if guard.is_none() || connection.guard.is_some() || is_malformed {
+    if guard.is_none() || !may_set || is_malformed {
         return ctx.error("ERR REPL GUARD needs session:number, once for each connection");
     }
     (connection.guard, connection.pipeline) = (guard, pipeline.map(Into::into));

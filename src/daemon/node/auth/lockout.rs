@@ -11,6 +11,9 @@
 //! | a password | once | once | no hash |
 //! | an *outdated* token, whose signature is valid | never: all may expire at once | once | one check a second |
 //! | any other token | always | once | one check |
+//!
+//! The table also holds for a client of a balancer that claims one, but its failures count as those of new logins. So
+//! it gains no guess, and cannot delay the balancer's relogins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,6 +29,18 @@ const REJECTED_MAX: usize = 128;
 const OUTDATED_MAX: usize = 10_000;
 /// Time after its last check for which an outdated token is remembered at least.
 const OUTDATED_SECONDS: u64 = 60;
+
+/// How the failure of a login counts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum LoginKind {
+    /// Each time.
+    #[default]
+    New,
+    /// Without its repetitions, in the count of the relogins.
+    Relogin,
+    /// Without its repetitions, in the count of the new logins.
+    StoredBehindBalancer,
+}
 
 /// Why a login has failed. A token has the reason for the reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,17 +64,19 @@ struct Outdated {
 pub struct Lockout {
     logins: Failures,
     relogins: Failures,
-    /// The credentials that `relogins` has counted.
+    /// The credentials of the stored logins that were counted.
     rejected: BTreeSet<Id>,
     outdated: BTreeMap<Id, Outdated>,
 }
 
 impl Lockout {
     /// Seconds that an address has to wait; `None` if it may log in. `free`: `auth-max-failures`.
-    pub fn wait(&self, now: u64, free: u32, address: IpAddr, is_relogin: bool) -> Option<u64> {
-        match is_relogin {
-            true => self.relogins.wait(address, free, now),
-            false => self.logins.wait(address, free, now),
+    pub fn wait(&self, now: u64, free: u32, address: IpAddr, kind: LoginKind) -> Option<u64> {
+        match kind {
+            LoginKind::Relogin => self.relogins.wait(address, free, now),
+            LoginKind::New | LoginKind::StoredBehindBalancer => {
+                self.logins.wait(address, free, now)
+            }
         }
     }
 
@@ -79,6 +96,7 @@ impl Lockout {
         &mut self,
         now: u64,
         address: IpAddr,
+        kind: LoginKind,
         credentials: Id,
         rejection: Rejection,
     ) -> bool {
@@ -104,7 +122,10 @@ impl Lockout {
         }
         let is_new = self.rejected.insert(credentials);
         if is_new || rejection != Rejection::Password {
-            self.relogins.note(address, now);
+            match kind {
+                LoginKind::Relogin => self.relogins.note(address, now),
+                LoginKind::New | LoginKind::StoredBehindBalancer => self.logins.note(address, now),
+            }
         }
         is_new
     }

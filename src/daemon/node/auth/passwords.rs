@@ -70,7 +70,7 @@ fn run_next(node: &mut Node, net: &mut Net<'_, Node>) {
         let is_needed = |conn: &ConnId| {
             let client = node.clients.get(*conn);
             client.is_some_and(|client| {
-                let wait = |ip| lockout.wait(now, free, ip, client.modes.is_relogin_next);
+                let wait = |ip| lockout.wait(now, free, ip, client.modes.next_login);
                 let connection = &client.connection;
                 connection.login.is_authenticated || connection.peer.ip().and_then(wait).is_none()
             })

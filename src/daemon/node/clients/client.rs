@@ -26,6 +26,7 @@ use super::marks::Marks;
 use super::pending::PendingReplies;
 use super::transaction::{Transaction, Watcher};
 use super::written::Written;
+use crate::node::auth::lockout::LoginKind;
 use crate::node::auth::login::Login;
 use crate::node::peers::identity::PeerIdentity;
 use crate::node::pubsub::tracking::{ClientTracking, Mode};
@@ -162,8 +163,8 @@ pub struct Modes {
     pub is_sentinel_client: bool,
     /// It has sent REPL FENCE: a balancer watches the node on this connection.
     pub is_watch: bool,
-    /// REPL RELOGIN: its next login is a stored one that a balancer repeats.
-    pub is_relogin_next: bool,
+    /// What REPL RELOGIN has announced.
+    pub next_login: LoginKind,
 }
 
 /// Keys that a client watches.
@@ -257,6 +258,11 @@ impl Client {
     /// Whether it is a balancer's connection for commands.
     pub fn is_guarded(&self) -> bool {
         self.connection.guard.is_some() && self.pending.unconverted.is_none()
+    }
+
+    /// Whether it may set its guard. After REPL RAW its balancer repeats no request, so it may replace that one's.
+    pub fn may_set_guard(&self) -> bool {
+        self.connection.guard.is_none() || self.connection.marks == Marks::Ended
     }
 
     /// Its identity in the watches and queues of this node.

@@ -1,6 +1,7 @@
 //! REPL MARKS and REPL RAW: a connection begins and ceases to get [marks](crate::order::mark). REPL COMMANDS:
-//! the commands that its balancer knows. REPL RELOGIN: its balancer repeats a stored login.
+//! the commands that its balancer knows. REPL RELOGIN: its next login is a stored one.
 
+use crate::node::auth::lockout::LoginKind;
 use crate::node::clients::client::Client;
 use crate::node::clients::marks::Marks;
 use crate::node::context::{Context, Flow};
@@ -27,10 +28,11 @@ pub fn begin(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
     Flow::Continue
 }
 
-/// REPL COMMANDS version. A balancer sends it before its guard, so that its client cannot.
+/// REPL COMMANDS version. A balancer sends it before its guard, so that its client cannot while
+/// requests may be repeated.
 pub fn note_commands(client: &mut Client, args: Args<'_>, reply: &mut Reply<'_>) -> Flow {
     let version = parse_u64(args.at(2)).and_then(|it| u32::try_from(it).ok());
-    match version.filter(|_| client.connection.guard.is_none()) {
+    match version.filter(|_| client.may_set_guard()) {
         Some(version) => {
             client.connection.known_commands = version;
             reply.ok();
@@ -40,14 +42,13 @@ pub fn note_commands(client: &mut Client, args: Args<'_>, reply: &mut Reply<'_>)
     Flow::Continue
 }
 
-/// REPL RELOGIN. A balancer sends it before its guard, so that its client cannot.
+/// REPL RELOGIN. A balancer sends it before its guard, so its client cannot use the count of the relogins.
 pub fn note_relogin(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
-    if client.connection.guard.is_some() {
-        reply.error("ERR REPL RELOGIN must precede REPL GUARD");
-    } else {
-        client.modes.is_relogin_next = true;
-        reply.ok();
-    }
+    client.modes.next_login = match client.connection.guard {
+        Some(_) => LoginKind::StoredBehindBalancer,
+        None => LoginKind::Relogin,
+    };
+    reply.ok();
     Flow::Continue
 }
 

@@ -142,7 +142,7 @@ impl<'o> Link<'o> {
         Ok(())
     }
 
-    /// Lets a cluster of Marline reject the [late writes](super::late_writes) of lost connections from now on.
+    /// Lets Marline reject the [late writes](super::late_writes) of lost connections from now on.
     pub(super) fn number_connections(&mut self) {
         if self.numbers.is_none() {
             self.numbers = Some(ConnectionNumbers::random());
@@ -157,10 +157,9 @@ impl<'o> Link<'o> {
 
     fn assign_number(&mut self, connection: &mut Connection) -> Result<(), ConnectionError> {
         let expected = self.targets[0].cluster().expected();
-        let may_be_cluster =
-            expected == Expected::Any || expected.id().is_some_and(|it| !it.is_standalone());
+        let may_be_marline = expected == Expected::Any || expected.id().is_some();
         match &mut self.numbers {
-            Some(numbers) if may_be_cluster => numbers.assign(connection),
+            Some(numbers) if may_be_marline => numbers.assign(connection),
             _ => Ok(()),
         }
     }
