@@ -51,6 +51,7 @@ use crate::pulse;
 use crate::shared::SHARED_BYTES_MIN;
 use crate::store::database::DeferredFree;
 use crate::store::databases::Databases;
+use crate::store::departure;
 use crate::store::memory::prefetch::Step;
 use crate::store::memory::usage::Tracking;
 use crate::store::sessions::Sessions;
@@ -575,7 +576,8 @@ impl Shard {
 }
 
 /// Applies the changes of a committed entry. The keys of several operations are prefetched together, so that their
-/// cache misses overlap.
+/// cache misses overlap. `touched` gets no key that only moves between shards: a new leader would report that as deleted
+/// or restored.
 fn apply_changes(
     store: &mut Databases,
     entry: &section::Committed,
@@ -588,6 +590,7 @@ fn apply_changes(
     });
     let (mut rest, mut unread) = (&entry.changes[..], Vec::new());
     let mut next: Vec<(Change<'_>, Option<(u8, KeyHash)>)> = Vec::new();
+    let mut is_moved = false;
     while !rest.is_empty() {
         while next.len() < PREFETCH_MAX && !rest.is_empty() {
             let (change, used) =
@@ -605,6 +608,14 @@ fn apply_changes(
             Step::take_all(&keys, |(db, hash), step| store.prefetch(db, hash, step));
         }
         for (change, key) in next.drain(..) {
+            if let Change::Loan(record) = change {
+                is_moved = departure::begins_step(record);
+            }
+            let mut touched = |db: u8, key: &[u8], effect: Effect| {
+                if !is_moved {
+                    touched(db, key, effect);
+                }
+            };
             match (&change, key) {
                 (Change::One(op), Some((_, hash))) if !store.keeps_next_reply() => {
                     unread.clear();
@@ -612,7 +623,7 @@ fn apply_changes(
                         store.run(hash, op, source, at, &mut Reply::discarded(&mut unread));
                     touched(op.db, op.key, effect);
                 }
-                _ => store.change(&change, at, touched),
+                _ => store.change(&change, at, &mut touched),
             }
         }
     }

@@ -23,6 +23,7 @@ use crate::command::codec::{Encoded, Key, Trailing, encoded, unknown};
 use crate::command::encode;
 use crate::command::layout::bundle::{Bundle, Copying, Stage};
 use crate::command::layout::{Layout, POSITIONS};
+use crate::command::loan::{self, Record};
 use crate::command::ranges::MAIN;
 use crate::command::session::RequestId;
 use crate::command::session::{decode_numbers, encode_numbers};
@@ -371,4 +372,9 @@ impl Databases {
         }
         all
     }
+}
+
+/// Whether an encoded [`Record`] begins a step. The changes up to the next record then only move keys between shards.
+pub fn begins_step(record: &[u8]) -> bool {
+    loan::is_of_move(record) && matches!(Record::decode(record), Ok(Record::Step(_)))
 }

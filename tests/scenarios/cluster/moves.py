@@ -1,8 +1,10 @@
 """CLUSTER SPREAD, GATHER and RESHARD as applications see them, also with failures and at the limits."""
 
 import contextlib
+import itertools
 import random
 import re
+import time
 
 from redis.cluster import RedisCluster
 
@@ -115,6 +117,26 @@ def only_writes_notify_and_invalidate_during_a_move():
                 equal(node.call("SET", key, "new"), "OK")
                 equal(subscriber.read_reply()[2:], [b"__keyevent@0__:set", key])
                 equal(cache.read_reply(), [b"invalidate", [key]])
+
+
+@scenario(only_marline=True)
+def a_new_leader_reports_no_moved_key_as_deleted_or_restored():
+    with Cluster() as cluster, cluster.nodes[1].connect() as subscriber:
+        node = cluster.nodes[0]
+        fill(node)
+        equal(node.call("CONFIG", "SET", "notify-keyspace-events", "EA"), "OK")
+        subscriber.call("PSUBSCRIBE", "__keyevent@0__:*")
+        moves.set_rate(node, len(KEYS) * moves.VALUE_BYTES // 10)
+        moves.request(node, "SPREAD", PREFIX, "FORCE")
+        # A successor often applies the last step of the former leader only after its election.
+        for successor in itertools.cycle(cluster.nodes):
+            if not moves.pending(node):
+                break
+            successor.call("CLUSTER", "FAILOVER")
+            time.sleep(0.2)
+        check_keys(node)
+        subscriber.send(encode(("PING",)))
+        equal(subscriber.read_reply(), [b"pong", b""])
 
 
 @scenario(only_marline=True, counts_writes=True)

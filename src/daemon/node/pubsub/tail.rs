@@ -9,14 +9,13 @@
 //! memory; on a standalone node none is. Changes of members, time stamps and kept replies have no line. `moved=1`
 //! marks the changes by which a key only leaves its shard or arrives in another one.
 
-use crate::command::codec::Encoded;
 use crate::command::encode;
 use crate::command::encode::Change;
 use crate::command::encode::describe;
-use crate::command::loan::{self, Record};
 use crate::engine::AppliedEntry;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
+use crate::store::departure;
 use crate::topology::map::{META, shard_name};
 use crate::wire::reply::Reply;
 
@@ -53,8 +52,7 @@ fn append_lines(lines: &mut Vec<String>, head: &str, mut changes: &[u8]) {
     let mut moved = "";
     while let Ok((change, used)) = encode::decode(changes) {
         if let Change::Loan(record) = change {
-            let is_step =
-                loan::is_of_move(record) && matches!(Record::decode(record), Ok(Record::Step(_)));
+            let is_step = departure::begins_step(record);
             moved = if is_step { " moved=1" } else { "" };
         }
         let db = match change.db() {
