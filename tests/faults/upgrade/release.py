@@ -8,8 +8,21 @@ import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "marline/releases"
-# The releases whose clusters are upgraded under load: the first with clusters, and protocols 12, 13 and 16 to 21.
-UPGRADED = ("1480b58", "4d173b0", "b1d2e93", "d4206d9", "cb5b69d", "1bd6fb6e", "47c84916", "46a1e976", "2693065e")
+# The releases whose clusters are upgraded under load: the first with clusters, and protocols 12, 13 and 16 to 22.
+UPGRADED = (
+    "1480b58",
+    "4d173b0",
+    "b1d2e93",
+    "d4206d9",
+    "cb5b69d",
+    "1bd6fb6e",
+    "47c84916",
+    "46a1e976",
+    "2693065e",
+    "04fa9beb",
+)
+# The tests need the behaviour of a release, not its speed. Optimisation would take most of the build's time.
+UNOPTIMISED = {"CARGO_PROFILE_RELEASE_OPT_LEVEL": "0", "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "4"}
 
 
 def binary(commit: str) -> str:
@@ -28,7 +41,7 @@ def build(commit: str) -> str:
             # The releases share their dependencies. With -m, Cargo sees that their own files are new.
             subprocess.run(["tar", "-xm"], input=archive.stdout, cwd=source, check=True)
             cargo = ["cargo", "build", "--quiet", "--release", "--locked", "--target-dir", CACHE / "target"]
-            subprocess.run(cargo, cwd=source, check=True)
+            subprocess.run(cargo, cwd=source, env=os.environ | UNOPTIMISED, check=True)
             shutil.move(CACHE / "target/release/marline", binary(commit))
     return binary(commit)
 
