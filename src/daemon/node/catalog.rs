@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod lease;
 pub mod renewal;
+pub mod standby_mark;
 pub mod state;
 
 use std::borrow::Cow;
@@ -66,10 +67,11 @@ pub fn changed(
             settings::set(&mut catalog.settings, name, value);
         }
     } else if command == CommandId::ReplStandby {
-        let [_, expected, next] = words.as_slice() else {
-            return Err("ERR syntax error".to_owned());
-        };
-        standby::replace(&mut catalog.settings, expected, next)?;
+        match words.as_slice() {
+            [_, expected, next] => standby::replace(&mut catalog.settings, expected, next)?,
+            [_, id, least, next] => standby_mark::raise(&mut catalog.settings, id, least, next)?,
+            _ => return Err("ERR syntax error".to_owned()),
+        }
     } else if command == CommandId::Table {
         let dropped = catalog.tables.remove(name);
         dropped.ok_or_else(|| format!("ERR there is no table {}", name.escape_debug()))?;

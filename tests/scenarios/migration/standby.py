@@ -13,18 +13,22 @@ from support.deployment import info
 from support.harness import check, contains, equal, scenario
 from support.monitoring import scrape
 from support.server import Server, eventually
+from support.standby import (
+    copy_once,
+    durable,
+    restart_all,
+    revert,
+    revert_and_hide_it,
+    save,
+    save_while_running,
+    service,
+    wait_for_copy,
+    wait_for_finding,
+)
 
 KEYS = [f"key:{number}" for number in range(3000)]
 FENCE_KEY = "marline:standby:fence"
 FIVE = [("127.0.0.1", ())] * 5
-
-
-def durable(*options):
-    return Server(data="data", options=options)
-
-
-def service(sources, targets, *options):
-    return Tool("standby", *options, "-h", ",".join(it.address for it in sources), url(*targets))
 
 
 def replacing(node):
@@ -36,28 +40,8 @@ def fill(node, value, keys=KEYS):
         equal(set(client.pipeline([("SET", key, value) for key in keys])), {"OK"})
 
 
-def wait_for_copy(source, target, value):
-    eventually(lambda: source.call("SET", "last", value) == "OK", "the source accepts no write", 30)
-    eventually(lambda: target.call("GET", "last") == value.encode(), f"the standby lacks {value!r}", 60, 0.1)
-
-
 def phase(node):
     return info(node, "replication").get("marline_standby_phase")
-
-
-def wait_for_finding(node, level, text):
-    def is_found():
-        fields = info(node, "nodes")
-        names = [name for name, it in fields.items() if str(it).startswith(f"level={level},kind=standby")]
-        return any(text in fields[f"{name}_text"] for name in names)
-
-    eventually(is_found, f"no finding of level {level} has {text!r}", 30, 0.2)
-
-
-def copy_once(sources, target):
-    with service(sources, [target]) as running:
-        running.wait_for()
-        running.interrupt()
 
 
 def spread_prefixes(node):
@@ -163,24 +147,6 @@ def recovered_clusters_are_refused_and_stay_promoted():
             equal(target.call("DBSIZE"), 5)
 
 
-def restart_all(nodes, change):
-    for node in nodes:
-        node.kill()
-    for node in nodes:
-        change(node)
-        node.launch()
-    eventually(lambda: all(it.answers() for it in nodes) and isinstance(nodes[0].call("DBSIZE"), int), "no start", 30)
-
-
-def save(node):
-    shutil.copytree(node.data, node.home / "saved")
-
-
-def revert(node):
-    shutil.rmtree(node.data)
-    (node.home / "saved").rename(node.data)
-
-
 def add_entries(node, count):
     with node.connect() as client:
         for _ in range(count):
@@ -238,25 +204,6 @@ def a_rewritten_log_is_refused_after_a_further_election():
                 with service(nodes, [target]):
                     wait_for_finding(target, 2, "shorter or rewritten log")
                 equal(target.call("GET", "entries"), b"30")
-
-
-def save_while_running(nodes):
-    """A snapshot of the disks, which has everything that the service has stored in the source so far."""
-    for node in nodes:
-        node.process.send_signal(signal.SIGSTOP)
-    for node in nodes:
-        save(node)
-    for node in nodes:
-        node.process.send_signal(signal.SIGCONT)
-
-
-def revert_and_hide_it(nodes):
-    """After the revert, each log grows beyond its former end, and then gets another leader."""
-    restart_all(nodes, revert)
-    with nodes[0].connect() as client:
-        for number in range(300):
-            client.call("INCR", f"other:{number}")
-    restart_all(nodes, lambda _: None)
 
 
 def check_revert_is_refused(nodes, command, has_arrived, is_killed):
@@ -319,7 +266,7 @@ def the_marks_outlast_compaction_restarts_and_elections():
 
 
 @scenario(only_marline=True, seconds=120)
-def a_source_that_refuses_marks_is_not_copied():
+def a_source_that_refuses_to_check_its_mark_is_not_copied():
     with durable() as source, durable() as target, service([source], [target]) as running:
         running.wait_for()
         equal(source.call("ACL", "SETUSER", "default", "-repl|standby"), "OK")
@@ -332,12 +279,15 @@ def a_source_that_refuses_marks_is_not_copied():
 
 @scenario(only_marline=True, seconds=180)
 def a_source_with_full_disks_is_copied(deployment):
+    equal(deployment.front.call("SET", "deleted", 1), "OK")
+    equal(deployment.front.call("FUNCTION", "LOAD", LIBRARY.format(1, 1)), b"lib1")
     deployment.fill_disks()
     with durable() as target, service(deployment.nodes, [target]) as running:
         running.wait_for()
-        equal(deployment.front.call("DEL", "fill:0"), 1)
-        eventually(lambda: not target.call("EXISTS", "fill:0"), "the deletion is not copied", 30)
+        equal(deployment.front.call("DEL", "deleted"), 1)
+        eventually(lambda: not target.call("EXISTS", "deleted"), "the deletion is not copied", 30)
         equal(target.call("DBSIZE"), deployment.front.call("DBSIZE"))
+        equal(len(target.call("FUNCTION", "LIST")), 1)
     deployment.free_disks()
 
 

@@ -38,6 +38,7 @@ use crate::directory::map_file::put_text;
 use crate::engine::keyspace::KeyChanges;
 use crate::exec::run;
 use crate::node::Node;
+use crate::node::catalog::standby_mark;
 use crate::node::catalog::{self, renewal};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Message;
@@ -223,7 +224,10 @@ fn moved_members(peers: &Peers, map: &Map) -> Vec<(NodeId, Address)> {
 fn propose(node: &mut Node, map: &Map, next: &Map) {
     let change = difference(map, next);
     // The service of a standby reports several times a second.
-    let level = match change.strip_prefix("setting ") == Some(standby::RECORD) {
+    let is_report = |name: &str| {
+        name == standby::RECORD || name.starts_with(standby_mark::PREFIX) && !name.contains(' ')
+    };
+    let level = match change.strip_prefix("setting ").is_some_and(is_report) {
         true => log::Level::Debug,
         false => log::Level::Info,
     };

@@ -5,6 +5,7 @@
 //!   REPL STANDBY SET expected next           replaces that record
 //!   REPL STANDBY LAG id lag max-lag          to each node of the source: the lag of a standby, in seconds
 //!   REPL STANDBY MARK id shard least next    to a leader of the source: checks and raises the mark of a standby
+//!   REPL STANDBY MARK id least next          to any node of the source: the same for the mark in the catalog
 //!   REPL STANDBY FORGET id                   the source no longer expects such reports
 //! ```
 //!
@@ -21,6 +22,7 @@ use crate::command::parse;
 use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::{once, run};
+use crate::node::catalog::standby_mark as catalog_mark;
 use crate::node::catalog::state::StandbyReport;
 use crate::node::clients::client::Client;
 use crate::node::context::{Context, Flow};
@@ -81,6 +83,8 @@ pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         change(ctx, args)
     } else if is("MARK", 7) {
         mark(ctx, args).unwrap_or_else(|| ctx.error(SYNTAX))
+    } else if is("MARK", 6) {
+        mark_in_catalog(ctx, args).unwrap_or_else(|| ctx.error(SYNTAX))
     } else if is("LAG", 6) {
         note_lag(ctx, args).unwrap_or_else(|| ctx.error(SYNTAX))
     } else if is("FORGET", 4) {
@@ -134,6 +138,18 @@ fn mark(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
         }
         ctx.reply.ok();
     }))
+}
+
+/// Returns `None` if an argument is invalid.
+fn mark_in_catalog(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
+    let id = standby_id(args.at(3))?;
+    let needed = parse_u64(args.at(4))?.max(parse_u64(args.at(5))?);
+    // The catalog of this node may be behind, so only the leader can refuse.
+    if catalog_mark::get(&ctx.node.catalog.current.settings, id) < needed {
+        return Some(change(ctx, args));
+    }
+    ctx.reply.ok();
+    Some(Flow::Continue)
 }
 
 /// Returns `None` if an argument is invalid.

@@ -14,9 +14,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::mark::Mark;
+use super::mark::{Call, Mark};
 use super::position::{self, Position, Positions};
-use crate::catalog::standby_mark::REVERTED;
 use crate::client::error::Cause;
 use crate::command::ranges::MAIN;
 use crate::compact::CollectMap;
@@ -27,7 +26,7 @@ use crate::tools::members::{self, Replica};
 use crate::tools::transfer::data_id::DataId;
 use crate::tools::transfer::link::{Gate, REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::reader::Name;
-use crate::topology::map::Map;
+use crate::topology::map::{META, Map};
 use crate::wire::decode::Value;
 use crate::wire::quote::split_line;
 
@@ -126,8 +125,6 @@ struct State<'o> {
     /// The latest position of each shard, and whether a leader has lacked one.
     positions: Positions,
     has_lost_entries: bool,
-    /// `None` unless the target is a standby.
-    mark: Option<Mark>,
     /// When the last [`Changes::cover`] has begun, and whether a shard has been followed on a new connection since.
     covered_at: Option<Instant>,
     has_resumed: bool,
@@ -152,6 +149,8 @@ pub(in crate::tools) struct Changes<'o> {
     outwaits_strangers: bool,
     /// `None`: the user may not read it.
     pub(in crate::tools) data_id: Option<DataId>,
+    /// `None` unless the target is a standby.
+    pub(in crate::tools) mark: Option<Mark>,
     state: Mutex<State<'o>>,
 }
 
@@ -187,6 +186,7 @@ impl<'o> Changes<'o> {
             is_cluster,
             outwaits_strangers: true,
             data_id: DataId::read(&mut connection)?,
+            mark: None,
             state: Mutex::new(state),
         })
     }
@@ -197,7 +197,7 @@ impl<'o> Changes<'o> {
 
     /// For a standby: fails unless the source still has the mark and the positions, and at once if it is replaced.
     pub(in crate::tools) fn continue_after(&mut self, mark: Mark, positions: Positions) {
-        self.state().mark = Some(mark);
+        self.mark = Some(mark);
         self.state().positions = positions;
         self.outwaits_strangers = false;
     }
@@ -205,13 +205,13 @@ impl<'o> Changes<'o> {
     /// The latest position and mark of each shard, as a standby stores them.
     pub(in crate::tools) fn positions(&self) -> String {
         let state = self.state();
-        let marks = state.mark.as_ref().map(|it| it.acknowledged.clone());
+        let marks = self.mark.as_ref().map(Mark::acknowledged);
         position::encode(&state.positions, &marks.unwrap_or_default())
     }
 
     /// How often a mark was raised.
     pub(in crate::tools) fn raises(&self) -> u64 {
-        self.state().mark.as_ref().map_or(0, |it| it.raises)
+        self.mark.as_ref().map_or(0, Mark::raises)
     }
 
     /// Returns when the marks cover all values that were read so far. `names`: the keys among them that are not
@@ -228,11 +228,6 @@ impl<'o> Changes<'o> {
             names.for_each(|(db, key)| state.changed.add(*db, key));
         }
         Ok(())
-    }
-
-    /// Lets the next marks cover a change that the logs of the shards do not have.
-    pub(super) fn on_catalog_change(&self) {
-        self.state().mark.iter_mut().for_each(Mark::on_write_to_all);
     }
 
     fn wait_for_confirmation(&self) -> Result<(), ConnectionError> {
@@ -392,9 +387,12 @@ impl<'o> Tail<'_, 'o> {
             .leaders
             .insert(self.shard, node.clone());
         // Before any key counts as changed.
-        self.send_mark(connection, None)?;
+        self.with_mark(connection, |mark, call| {
+            mark.check(META, call)?;
+            mark.check(self.shard, call)
+        })?;
         self.check_position(connection, leader.term)?;
-        if let Some(mark) = &mut self.changes.state().mark {
+        if let Some(mark) = &self.changes.mark {
             mark.on_write(self.shard);
         }
         // A standalone node may have restarted with less data, and have written other entries since.
@@ -418,7 +416,7 @@ impl<'o> Tail<'_, 'o> {
             let requested = self.changes.state().requested;
             let is_requested = requested > self.changes.state().confirmed[usize::from(self.shard)];
             if is_requested || self.confirmed_at.elapsed() >= CONFIRM_INTERVAL {
-                self.confirm(connection, leader.term)?;
+                self.confirm(connection, leader.term, nodes)?;
                 self.changes.state().confirmed[usize::from(self.shard)] = requested;
             }
             let covered_at = self.changes.state().covered_at;
@@ -434,38 +432,39 @@ impl<'o> Tail<'_, 'o> {
     }
 
     /// Returns when the changes of all writes that were acknowledged before are collected.
-    fn confirm(&mut self, connection: &mut Connection, term: u64) -> Result<(), ConnectionError> {
+    fn confirm(
+        &mut self,
+        connection: &mut Connection,
+        term: u64,
+        nodes: &[Target<'o>],
+    ) -> Result<(), ConnectionError> {
         let applied = self.check_position(connection, term)?;
         // The lines of an entry precede the reply to every later request.
         self.status(connection, Some(term))?;
-        let next = (self.changes.state().mark.as_mut()).and_then(|it| it.begin_raise(self.shard));
-        if next.is_some() {
-            self.send_mark(connection, next)?;
-        }
+        let members = if self.changes.is_cluster { nodes } else { &[] };
+        self.with_mark(connection, |mark, call| {
+            mark.raise(self.shard, members, call)?;
+            match self.shard {
+                MAIN => mark.raise_in_catalog(call),
+                _ => Ok(()),
+            }
+        })?;
         (self.position, self.confirmed_at) = (Some(applied), Instant::now());
         Ok(())
     }
 
-    /// For a standby: fails unless the shard has its mark, and raises that to `next` if given.
-    fn send_mark(
+    /// For a standby: lets `step` check or raise marks on this connection.
+    fn with_mark(
         &self,
         connection: &mut Connection,
-        next: Option<u64>,
+        step: impl FnOnce(&Mark, Call<'_>) -> Result<(), ConnectionError>,
     ) -> Result<(), ConnectionError> {
-        let command = match &self.changes.state().mark {
-            Some(mark) => mark.command(self.shard, next),
-            None => return Ok(()),
+        let Some(mark) = &self.changes.mark else {
+            return Ok(());
         };
-        let reply = self.call(connection, &command)?;
-        if reply.error() == Some(REVERTED.as_bytes()) {
-            self.changes.state().has_lost_entries = true;
-            return Err(ConnectionError::DataLost);
-        }
-        reply.checked("REPL STANDBY MARK")?;
-        if let Some((mark, next)) = self.changes.state().mark.as_mut().zip(next) {
-            mark.on_raised(self.shard, next);
-        }
-        Ok(())
+        let result = step(mark, &mut |command: &str| self.call(connection, command));
+        self.changes.state().has_lost_entries |= matches!(result, Err(ConnectionError::DataLost));
+        result
     }
 
     /// Waits until the leader has applied its entries, and returns the last index. Fails if it lacks earlier ones.
@@ -565,11 +564,10 @@ impl<'o> Tail<'_, 'o> {
     fn collect_line(&self, reply: Reply) -> Option<Reply> {
         match &reply {
             Reply::Value(Value::Simple(line)) if line.starts_with(LINE_START) => {
-                let mut state = self.changes.state();
-                state.changed.add_line(line);
-                if let Some(mark) = &mut state.mark {
+                if let Some(mark) = &self.changes.mark {
                     mark.on_write(self.shard);
                 }
+                self.changes.state().changed.add_line(line);
                 None
             }
             _ => Some(reply),

@@ -435,8 +435,8 @@ impl<'s, 't> Mirror<'s, 't> {
         if self.libraries.as_ref() != Some(&libraries)
             && reader::libraries(&mut self.target.writer.link)? != libraries
         {
-            if let Some(keeper) = self.target.keeper {
-                changes.on_catalog_change();
+            if let Some((keeper, mark)) = self.target.keeper.zip(changes.mark.as_ref()) {
+                mark.on_new_libraries();
                 keeper.before_writing(&mut std::iter::empty())?;
             }
             let payload = libraries_payload(libraries.iter().map(Vec::as_slice));

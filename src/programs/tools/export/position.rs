@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::mark::Acknowledged;
+use crate::topology::map::META;
 
 /// By shard.
 pub(in crate::tools) type Positions = BTreeMap<u16, Position>;
@@ -49,16 +50,17 @@ fn field(line: &str, name: &str) -> Option<u64> {
         .find_map(|word| word.strip_prefix(name)?.parse().ok())
 }
 
-/// The positions and the marks as one word: `SHARD:INDEX:TERM:RUN:MARK,…`.
+/// The positions and the marks as one word: `CATALOG-MARK/SHARD:INDEX:TERM:RUN:MARK,…`.
 pub(super) fn encode(positions: &Positions, marks: &Acknowledged) -> String {
     let texts = positions.iter().map(|(shard, it)| {
         let mark = marks.get(shard).unwrap_or(&0);
         format!("{shard}:{}:{}:{}:{mark}", it.index, it.term, it.run)
     });
-    texts.collect::<Vec<_>>().join(",")
+    let of_catalog = marks.get(&META).unwrap_or(&0);
+    format!("{of_catalog}/{}", texts.collect::<Vec<_>>().join(","))
 }
 
-/// Reverses [`encode`]. An earlier form has `NUMBER/` at its start, and no marks.
+/// Reverses [`encode`]. Earlier services store no marks of shards, and ignore them.
 pub(in crate::tools) fn decode(text: &str) -> Option<(Positions, Acknowledged)> {
     let one = |text: &str| {
         let mut words = text.split(':').chain(["0"]);
@@ -71,6 +73,10 @@ pub(in crate::tools) fn decode(text: &str) -> Option<(Positions, Acknowledged)> 
         };
         Some(((shard, position), (shard, next()?)))
     };
-    let shards = text.rsplit('/').next()?.split_terminator(',');
-    shards.map(one).collect()
+    let (of_catalog, shards) = text.split_once('/').unwrap_or(("0", text));
+    let shards = shards.split_terminator(',').map(one);
+    let (positions, mut marks) = shards.collect::<Option<(Positions, Acknowledged)>>()?;
+    marks.insert(META, of_catalog.parse().ok()?);
+    marks.retain(|_, mark| *mark > 0);
+    Some((positions, marks))
 }

@@ -14,6 +14,7 @@ use crate::catalog::standby::{CLIENT_PREFIX, FENCE_KEY, Phase, Record};
 use crate::tools::connection::Connection;
 use crate::tools::export::changes::Changes;
 use crate::tools::export::keeper::{Keeper, Round};
+use crate::tools::export::mark::Mark;
 use crate::tools::export::mirror;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::standby::Serving;
@@ -25,6 +26,7 @@ use crate::tools::{EXIT_OK, Tool};
 
 pub(super) const PROMOTED: &str = "the standby was promoted, so the service ends";
 const LOST_INDEX: &str = "it lacks a search index, which the output of the service names";
+const PROBLEM_CHARS_MAX: usize = 400;
 /// Time between two reports, and the same while the position changes. Each report is a new map of the standby.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const POSITION_INTERVAL: Duration = Duration::from_secs(2);
@@ -161,9 +163,14 @@ impl<'c, 'o> Claim<'c, 'o> {
             record.reported_ms = reading.now_ms;
             let raises = self.changes.raises();
             record.positions = self.changes.positions();
+            let warning = self.changes.mark.as_ref().and_then(Mark::warning);
             if let Some(round) = progress.round {
                 record.complete_ms = reading.time_ms(round.begun);
-                record.problem = if round.has_indexes { "" } else { LOST_INDEX }.to_owned();
+                let lost = (!round.has_indexes).then(|| LOST_INDEX.to_owned());
+                let problems = Vec::from_iter(lost.into_iter().chain(warning));
+                record.problem = as_problem(&problems.join("; "));
+            } else if let Some(warning) = warning.filter(|_| record.problem.is_empty()) {
+                record.problem = as_problem(&warning);
             }
             if ledger.replace(&reading, Some(&record))? {
                 self.stored_raises.store(raises, Ordering::SeqCst);
@@ -171,6 +178,12 @@ impl<'c, 'o> Claim<'c, 'o> {
             }
         }
     }
+}
+
+/// A message as a record can store it.
+pub(super) fn as_problem(message: &str) -> String {
+    let line = message.replace(char::is_control, " ");
+    line.chars().take(PROBLEM_CHARS_MAX).collect()
 }
 
 impl Keeper for Claim<'_, '_> {

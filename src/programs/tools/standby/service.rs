@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use signal_hook::consts::SIGINT;
 
-use super::claim::{Claim, PROMOTED};
+use super::claim::{Claim, PROMOTED, as_problem};
 use super::ledger::{self, Ledger, Reading};
 use super::site::Site;
 use crate::catalog::standby::{Mismatch, Phase, Record};
@@ -32,7 +32,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How often an unchanged message is printed.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-const PROBLEM_CHARS_MAX: usize = 400;
 
 /// Why an attempt has ended.
 enum Ending {
@@ -172,7 +171,7 @@ impl Service<'_> {
         let record = self.claimed_record(&reading, source, target)?;
         let (positions, marks) = position::decode(&record.positions)
             .ok_or_else(|| Failure::error("the stored position has another format"))?;
-        changes.continue_after(Mark::new(record.session, record.claims, marks), positions);
+        changes.continue_after(Mark::new(&record, marks), positions);
         self.is_idle.store(false, Ordering::SeqCst);
         if !ledger.replace(&reading, Some(&record))? {
             return Err(Ending::Served);
@@ -306,6 +305,5 @@ fn one_line(failure: Failure, source: &Options) -> String {
         Failure::Connection(error) => error.message(source),
         Failure::Stdin(error) | Failure::Stdout(error) => error.to_string(),
     };
-    let line = message.replace(char::is_control, " ");
-    line.chars().take(PROBLEM_CHARS_MAX).collect()
+    as_problem(&message)
 }
