@@ -206,7 +206,7 @@ fn reject(
         let lockout = &mut ctx.node.access.lockout;
         match relogin {
             Some(credentials) => {
-                is_new = lockout.note_relogin(now, ip, kind, credentials, rejection)
+                is_new = lockout.note_relogin(now, ip, kind, credentials, rejection);
             }
             None => lockout.note_login(now, ip),
         }
