@@ -11,6 +11,7 @@ mod balancer;
 mod clients;
 pub mod connection;
 mod contract;
+mod delays;
 mod failpoints;
 mod faults;
 pub mod plan;
@@ -236,6 +237,7 @@ pub struct World {
     steps_without_time: (Nanos, u32),
     pub troubles: Troubles,
     late_results: contract::LateResults,
+    delays: delays::Delays,
     /// When the waiting requests are logged next.
     next_trace_at: Nanos,
     /// Whether every shard keeps a majority if any one node fails, at all times.
@@ -319,6 +321,7 @@ impl World {
             steps_without_time: (0, 0),
             troubles,
             late_results: contract::LateResults::default(),
+            delays: delays::Delays::default(),
             next_trace_at: 0,
             survives_loss: false,
             replies: 0,

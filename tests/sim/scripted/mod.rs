@@ -18,6 +18,7 @@ mod clients;
 mod clocks;
 mod commit_notices;
 mod confinement;
+mod delays;
 mod disks;
 mod elections;
 mod eviction;

@@ -197,3 +197,40 @@ fn the_health_shows_a_graph_that_is_built_and_a_failover_prefers_a_ready_replica
         assert_eq!(world.leader(0), Some(ready));
     }
 }
+
+#[test]
+fn a_sole_replica_of_main_serves_no_query_until_its_node_has_loaded_the_layout() {
+    let mut world = World::bootstrapped(Plan {
+        shards: 1,
+        replicas: 1,
+        ..Plan::new(seed())
+    });
+    let main = world.leader(0).unwrap();
+    assert_eq!(world.request(main, "FT.CREATE i SCHEMA n NUMERIC"), "OK");
+    assert_eq!(world.request(main, "HSET b n 1"), "1");
+    assert_eq!(world.request(main, "CLUSTER RESHARD 3"), "OK");
+    // The new shards are created, but no step gives them the index.
+    assert_eq!(world.request(main, "CLIENT PAUSE 3000 WRITE"), "OK");
+    world.run_for(2 * SECOND);
+    assert!(world.leader(1).is_some_and(|it| it != main));
+    assert_eq!(world.layout().unwrap().shards, 1, "a step has been taken");
+    world.kill(main);
+    world.steady_disk(main, SECOND / 10);
+    world.start(main);
+    // Until it has the layout, the node counts all shards of its directory, although the new ones lack the index.
+    world.run_until("the log is replayed", |it| {
+        it.node(main).unwrap().owners().shards() == 3 && it.leader(0).is_some()
+    });
+    replicas::check_leaders(&mut world);
+    let query = "FT.SEARCH i * NOCONTENT";
+    let early = world.connect_silently(main);
+    world.send(early, query);
+    let reply = world.wait_for_line(early, SECOND).unwrap();
+    assert!(reply.starts_with("-LOADING"), "{reply}");
+    world.run_until("the move has ended", |it| {
+        replicas::check_leaders(it);
+        it.layout().is_some_and(|it| it.moves.is_empty())
+    });
+    let reply = world.request(main, query);
+    assert!(reply.contains(" total_results 1 "), "{reply}");
+}

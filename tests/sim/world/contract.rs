@@ -15,6 +15,8 @@
 //! | the same, after `CLUSTERDOWN` | a transaction was open, or its `EXEC` has got that error |
 //! | no reply for [`PROGRESS_NS`] | more than a minority, or its own node, had trouble meanwhile |
 //! | the same | it waits in a queue that moves: a command that was queued earlier has just got its result |
+//! | the same | the seed's small messages have let commits take more than a second |
+//! | no reply at all | a forced move holds the clients of one of its keys; its time counts from the end of that |
 //! | no reply for [`SILENCE_NS`] | its own node stood still, or a disk had trouble |
 //! | the same | it waits in a queue that moves, its links work, and a node is at the limit of uncommitted bytes |
 //! | the same | a command that was sent earlier has got a late result meanwhile, and there is trouble again |
@@ -60,19 +62,19 @@ impl LateResults {
 /// A command without a reply.
 struct Pending {
     sent_at: Nanos,
-    /// Its first bytes, filled up with blanks.
-    beginning: [u8; 24],
+    /// Its words, each followed by a blank. Those of `EXEC` continue with the commands of its transaction.
+    text: String,
 }
 
 impl Pending {
     fn is_blocking(&self) -> bool {
-        [&b"BL"[..], b"BZ", b"XREAD"]
+        ["BL", "BZ", "XREAD"]
             .iter()
-            .any(|name| self.beginning.starts_with(name))
+            .any(|name| self.text.starts_with(name))
     }
 
     fn describe(&self) -> String {
-        let beginning = String::from_utf8_lossy(&self.beginning);
+        let beginning = format!("{:.24}", self.text);
         format!(
             "`{}` of {:.3} s",
             beginning.trim_end(),
@@ -95,8 +97,8 @@ pub(super) struct Contract {
     /// When the last error arrived, and the last one after a wait for a leader.
     failed_at: Option<Nanos>,
     timed_out_at: Option<Nanos>,
-    /// Whether the client has sent MULTI, and no EXEC after it.
-    is_in_transaction: bool,
+    /// The commands since MULTI, if the client has sent no EXEC after it.
+    transaction: Option<String>,
     /// When the last EXEC has got an error.
     exec_failed_at: Option<Nanos>,
     /// Whether the client has sent QUIT or closed its sending side.
@@ -114,7 +116,7 @@ impl Contract {
             answered_at: now,
             failed_at: None,
             timed_out_at: None,
-            is_in_transaction: false,
+            transaction: None,
             exec_failed_at: None,
             has_ended: false,
         }
@@ -122,14 +124,14 @@ impl Contract {
 
     pub(super) fn on_sent(&mut self, command: &str, now: Nanos) {
         self.has_ended |= command == "QUIT";
-        self.is_in_transaction = command == "MULTI" || self.is_in_transaction && command != "EXEC";
-        let mut beginning = [b' '; 24];
-        let length = command.len().min(beginning.len());
-        beginning[..length].copy_from_slice(&command.as_bytes()[..length]);
-        self.pending.push_back(Pending {
-            sent_at: now,
-            beginning,
-        });
+        let mut text = format!("{command} ");
+        match (command, &mut self.transaction) {
+            ("MULTI", None) => self.transaction = Some(String::new()),
+            ("EXEC", _) => text.extend(self.transaction.take()),
+            (_, Some(queued)) => queued.push_str(&text),
+            (_, None) => {}
+        }
+        self.pending.push_back(Pending { sent_at: now, text });
     }
 
     /// Checks a reply.
@@ -144,9 +146,7 @@ impl Contract {
             panic!("{}: a reply without a command: {reply}", self.name());
         };
         self.answered_at = now;
-        let is_imitation = command
-            .beginning
-            .starts_with(imitations::BEGINNING.as_bytes());
+        let is_imitation = command.text.starts_with(imitations::BEGINNING);
         if !reply.starts_with('-')
             || reply.as_bytes().get(1).is_some_and(u8::is_ascii_digit)
             || is_imitation && imitations::result(reply).is_some()
@@ -201,7 +201,7 @@ impl Contract {
             command.describe()
         );
         self.failed_at = Some(now);
-        if command.beginning.starts_with(b"EXEC ") {
+        if command.text.starts_with("EXEC ") {
             self.exec_failed_at = Some(now);
         }
         if now - sent_at >= NO_LEADER_NS
@@ -227,7 +227,7 @@ impl Contract {
         let has_failover =
             has_loss || troubles.any_since(recently, |it| matches!(it, Trouble::Deposed(_)));
         let is_recent = |at: Option<Nanos>| at.is_some_and(|at| now <= at + SECOND / 5);
-        let has_transaction = self.is_in_transaction || is_recent(self.exec_failed_at);
+        let has_transaction = self.transaction.is_some() || is_recent(self.exec_failed_at);
         let is_allowed = first.is_some() && (is_deposed || self.may_fail(sent_at, troubles, now))
             || first.is_some() && self.is_repeated_without_space(sent_at, troubles)
             || troubles.any_since(recently, |it| it == Trouble::Unready(self.machine))
@@ -310,6 +310,10 @@ impl Contract {
             return;
         };
         let since = first.sent_at.max(self.answered_at);
+        if now - since < PROGRESS_NS {
+            return;
+        }
+        let since = since.max(world.delays.held_until(&first.text));
         if now - since < PROGRESS_NS || self.has_lost_entrance(troubles) {
             return;
         }
@@ -403,6 +407,7 @@ fn is_healthy(troubles: &Troubles, machine: usize, survives_loss: bool, since: N
             }
             Trouble::Flaky(_)
             | Trouble::SlowLinks
+            | Trouble::SlowCommits
             | Trouble::Link(..)
             | Trouble::Disk(_)
             | Trouble::Space(_) => {
@@ -440,7 +445,8 @@ fn seconds(time: Nanos) -> f64 {
 
 impl World {
     /// Checks that no client has waited for too long.
-    pub fn check_silences(&self) {
+    pub fn check_silences(&mut self) {
+        self.observe_delays();
         let open = self.connections.values().filter(|it| !it.is_closed);
         for contract in open.filter_map(|it| it.contract.as_ref()) {
             contract.check_silence(self);

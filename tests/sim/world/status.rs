@@ -87,7 +87,9 @@ impl World {
                 now: self.net.clock(at),
                 wall_ms: self.net.wall_ms(at),
             };
-            let shards = self.node(node).map(|it| it.readable_shards(clocks));
+            // A sole replica leads before its node has loaded the layout, but the node returns LOADING until then.
+            let loaded = self.node(node).filter(|it| !it.is_loading());
+            let shards = loaded.map(|it| it.readable_shards(clocks));
             shards.into_iter().flatten().map(move |shard| (node, shard))
         };
         let has_clocks = |node: &usize| self.machines[node - 1].hidden_until <= self.net.now();

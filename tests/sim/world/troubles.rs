@@ -19,6 +19,8 @@ pub enum Trouble {
     Flaky(usize),
     /// Links have a high latency or lose messages.
     SlowLinks,
+    /// A leader commits, but needs more than a second for it: the seed has replaced its window by a few tiny messages.
+    SlowCommits,
     /// The link between two machines, the lower number first, is cut, clogged or reset in at least one direction.
     Link(usize, usize),
     /// The disk of a node is slow, hangs or fails.
