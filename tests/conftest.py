@@ -4,6 +4,7 @@ import contextlib
 import inspect
 import os
 import random
+import zlib
 
 import pytest
 
@@ -20,9 +21,18 @@ WORKERS_PER_CPU, WORKERS_MAX = 3, 12
 STANDALONE, FOLLOWER = "_standalone", "_through_a_follower"
 
 
+def share(text):
+    """Returns a function that is true for the ids of the tests in a share. A test stays in it when others are added."""
+    number, count = map(int, text.split("/"))
+    if not 1 <= number <= count:
+        raise ValueError(text)
+    return lambda test: zlib.crc32(test.encode()) % count == number - 1
+
+
 def pytest_addoption(parser):
     add = parser.getgroup("marline").addoption
     add("--seed", type=int, default=1, help="seed of loads and faults (1)")
+    add("--share", type=share, default="1/1", help="I/N: only the I-th of N shares of the tests, by their names")
     add("--timed", action="store_true", help="also check time bounds; needs an idle machine, and uses one worker")
     add("--balanced", action="store_true", help="scenarios with one node: their clients connect through a balancer")
     add("--loopback", action="store_true", help="cluster scenarios: on loopback without TLS, not on named hosts")
@@ -81,6 +91,7 @@ def pytest_pycollect_makeitem(collector, name, obj):
 def pytest_collection_modifyitems(config, items):
     """Long tests begin first, so that the workers end together: by time limit, then clusters before single nodes.
     Those that run alone come last."""
+    items[:] = [item for item in items if config.option.share(item.nodeid)]
     for item in items:
         if not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(max(600, 20 * config.option.cycles)))

@@ -69,6 +69,13 @@ build_tests() {
     RUSTC_WRAPPER="${RUSTC_WRAPPER:-$ROOT/scripts/lib/rustc-for-tests}" cargo test --locked --workspace --no-run --quiet
 }
 
+# with_shared_crates COMMAND...: its builds reuse the crates that any checkout has built from the same sources, and wait
+# for other such builds. Incremental compilation, and several code units, would make a whole crate compile more slowly.
+with_shared_crates() {
+    CARGO_BUILD_BUILD_DIR="$CACHE/ci" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 \
+        python3 scripts/lib/reuse_crates.py "$CACHE/ci" bash -c 'source scripts/lib/common.sh && "$@"' bash "$@"
+}
+
 # rust_tests ARGUMENTS OF CARGO TEST: runs the Rust tests that build_tests has built, each with a time limit.
 rust_tests() {
     python3 scripts/lib/time_limit.py cargo test --locked --workspace --no-fail-fast "$@"
@@ -79,7 +86,7 @@ reader_tests() {
     python3 scripts/lib/time_limit.py cargo test --locked --manifest-path sql/reader/Cargo.toml --target-dir "$SQL_TARGET"
 }
 
-passed=0 failed=0 failed_steps=() table=()
+passed=0 failed=0 failed_steps=()
 
 # step NAME COMMAND...: runs a command under a heading, and remembers a failure for `finish`.
 step() {
@@ -93,7 +100,6 @@ step() {
         failed_steps+=("$name")
     fi
     printf -- '-- %s: %s (%d s)\n' "$name" "$result" $((SECONDS - start))
-    table+=("$(printf '%-18s %5d s  %s' "$name" $((SECONDS - start)) "$result")")
     [ "$result" = ok ]
 }
 
@@ -117,11 +123,6 @@ count_tests() {
         }'
 }
 
-# Prints the names of the failed tests in the output of pytest or of cargo test.
-failed_tests() {
-    sed -En 's/^(FAILED|ERROR) (tests\/[^ ]+).*/    \2/p; s/^test ([^ ]+) \.\.\. FAILED.*/    \1/p' | sort -u
-}
-
 # suite NAME COMMAND...: a step that counts as the tests that it reports. If it fails or reports none, one has failed.
 suite() {
     local log status=0 good bad passed_before=$passed failed_before=$failed
@@ -129,19 +130,11 @@ suite() {
     step "$1" logged "$log" "${@:2}" || status=1
     read -r good bad < <(count_tests < "$log")
     if [ $((good + status)) -eq 0 ]; then
-        status=1 && failed_steps+=("$1: no test has run") && table[-1]="${table[-1]%ok}FAILED"
+        status=1 && failed_steps+=("$1: no test has run")
     fi
-    table[-1]+=", $good passed"
-    mapfile -t -O ${#table[@]} table < <(failed_tests < "$log")
     rm "$log"
     passed=$((passed_before + good)) failed=$((failed_before + (bad > status ? bad : status)))
     return $status
-}
-
-# Prints each step with its time, its result and its failed tests.
-print_table() {
-    printf '\n'
-    printf '%s\n' "${table[@]}"
 }
 
 # Prints the totals of all steps as the last line. Exits with 1 if a step has failed.

@@ -256,6 +256,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/soak mutations", description="Tests the simulator with known bugs.")
     parser.add_argument("names", nargs="*", metavar="NAME", help="the mutations to run (default: all)")
     parser.add_argument("--seeds", type=seed_range, default="1..200", metavar="A..B", help="default: %(default)s")
+    parser.add_argument("--build", action="store_true", help="only compile the mutations")
     parser.add_argument("--check", action="store_true", help="only check that the patches fit the sources")
     options = parser.parse_args()
     names = sorted(patch.stem for patch in PATCHES.glob("*.patch"))
@@ -269,6 +270,8 @@ def main() -> int:
     except MutationError as error:
         print(f"{error}\nsee tests/sim/mutations/README.md", file=sys.stderr)
         return 2
+    if options.build:
+        return 0
     return 0 if report(options.names or names, scenarios, options.seeds, executables) else 1
 
 

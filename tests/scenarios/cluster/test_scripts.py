@@ -1,6 +1,5 @@
 """The scripts that run clusters and tests."""
 
-import re
 import shutil
 import sys
 
@@ -45,22 +44,6 @@ def test_cluster_demo_ends_with_equal_replicas_without_the_tests_directory(tmp_p
 def test_last_line_counts_all_steps(steps, passed, failed):
     output = run("bash", "-c", f"source scripts/lib/common.sh; {steps}; finish", fails=failed > 0)
     assert output.splitlines()[-1] == f"{passed} passed, {failed} failed"
-
-
-@pytest.mark.core
-def test_table_has_each_step_and_its_failed_tests():
-    python = r"printf 'FAILED tests/a.py::b[1] - error\n== 1 failed, 2 passed in 1.0s ==\n'; false"
-    rust = r"printf 'test c::d ... FAILED\ntest result: FAILED. 3 passed; 1 failed\n'; false"
-    steps = f'step one true; suite two sh -c "{python}"; suite three sh -c "{rust}"; suite four true'
-    output = run("bash", "-c", f"source scripts/lib/common.sh; {steps}; print_table")
-    assert [re.sub(r" +\d+ s ", "", line) for line in output.splitlines()[-6:]] == [
-        "one ok",
-        "two FAILED, 2 passed",
-        "    tests/a.py::b[1]",
-        "three FAILED, 3 passed",
-        "    c::d",
-        "four FAILED, 0 passed",
-    ]
 
 
 @pytest.mark.core

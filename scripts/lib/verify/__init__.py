@@ -1,0 +1,1 @@
+"""scripts/verify: the slices, their last results, and which of them run next."""
