@@ -1,0 +1,211 @@
+"""Runs all loads on full nodes, with an operator and a bad neighbour. See docs/internals/endurance.md."""
+
+import argparse
+import contextlib
+import dataclasses
+import os
+import pathlib
+import random
+import shutil
+import signal
+import sys
+import tempfile
+import time
+
+from endurance import chart, expected, neighbour, routine, series
+from endurance.faults import Journal
+from endurance.loads import all_loads
+from endurance.site import Site
+from endurance.sizes import Sizes
+from support.harness import Skip, check
+from support.server import ROOT
+
+# The parts of the time: each quiet phase, and the end of the routine and of the disturbances.
+QUIET_SHARE, ROUTINE_END, DISTURBANCES_END = 0.15, 0.28, 0.78
+# The pause after each activity, in which its late effects still count as its own.
+PAUSE_SECONDS = 2
+ROUTINE = [routine.rolling_restart, routine.join_and_leave, routine.spread, routine.kill]
+DISTURBANCES = [*neighbour.ACTS, routine.mass_deletion, routine.new_password]
+
+
+@dataclasses.dataclass
+class Plan:
+    """What the seed and the options have chosen."""
+
+    seed: int
+    seconds: float
+    nodes: int
+    spread: list
+    rng: random.Random
+
+    @property
+    def quiet_seconds(self):
+        return self.seconds * QUIET_SHARE
+
+
+def title(action):
+    return action.__name__.replace("_", " ")
+
+
+class Run:
+    def __init__(self, site, plan, only):
+        self.site, self.plan, self.only, self.journal = site, plan, only, site.journal
+        self.loads, self.series, self.phases, self.is_complete = [], None, [], False
+
+    def perform(self, action):
+        if self.only and action.__name__ not in self.only:
+            return
+        with self.journal.activity(title(action)):
+            with self.journal.checking(title(action)):
+                if action in neighbour.ACTS:
+                    with self.site.client("neighbour", stall_seconds=60) as client:
+                        action(self.site, client, self.plan.rng)
+                else:
+                    action(self.site, self.plan, self.loads)
+            time.sleep(PAUSE_SECONDS)
+            self.restore_limits()
+
+    def restore_limits(self):
+        """Restarts the nodes that the watchdog has given more memory."""
+        for node in filter(self.site.has_emergency_memory, self.site.nodes):
+            with self.journal.activity("rolling restart"), self.journal.checking("rolling restart"):
+                routine.restart(self.site, node)
+
+    def repeat(self, actions, share):
+        """Performs further actions while the longest one would end before that share of the time."""
+        names, end = set(map(title, actions)), self.plan.seconds * share
+        lengths = [it.end - it.start for it in self.journal.activities if it.name in names and it.end]
+        while lengths and self.journal.now() + max(lengths) < end:
+            self.perform(self.plan.rng.choice(actions))
+
+    def be_quiet(self, name):
+        with self.journal.activity(name):
+            self.phases.append(self.series.measure(self.plan.quiet_seconds))
+
+    def start(self, stack):
+        with self.journal.activity("setup"):
+            self.site.start(self.plan.nodes)
+            self.loads = [load(self.site, self.plan) for load in all_loads().values()]
+            self.series = stack.enter_context(series.Series(self.site, self.loads))
+            for load in self.loads:
+                stack.callback(load.close)
+                stack.callback(load.stopped.set)
+            # The cache comes last, because it fills the memory that is left.
+            for load in sorted(self.loads, key=lambda load: load.name == "cache"):
+                load.prepare()
+        for load in self.loads:
+            load.thread.start()
+
+    def endure(self):
+        """No node is restarted between the quiet phases, because that would hide a leak."""
+        for action in ROUTINE:
+            self.perform(action)
+        self.repeat([routine.rolling_restart, routine.kill], ROUTINE_END)
+        self.be_quiet("early quiet phase")
+        for action in self.plan.rng.sample(DISTURBANCES, len(DISTURBANCES)):
+            self.perform(action)
+        self.repeat(DISTURBANCES, DISTURBANCES_END)
+        self.be_quiet("late quiet phase")
+        series.compare(self.journal, *self.phases)
+        with self.journal.checking("full nodes"):
+            check(any(int(it.info("stats").get("evicted_keys", 0)) for it in self.site.nodes), "no key was evicted")
+        # The nodes must load what they have stored, and the balancer must restore the new logins.
+        self.perform(routine.rolling_restart)
+
+    def finish(self):
+        with self.journal.activity("last checks"):
+            for load in self.loads:
+                load.stopped.set()
+            for load in self.loads:
+                load.thread.join(120)
+                with self.journal.checking(load.name), self.site.client("app") as client:
+                    check(load.steps and not load.thread.is_alive(), "the load has completed no step, or hangs")
+                    load.verify(client)
+            with self.journal.checking("restore drill"):
+                routine.restore_drill(self.site, self.plan, self.loads)
+        self.is_complete = True
+
+
+def report(run, heading, directory):
+    journal = run.journal
+    lines = ["", *series.table(*run.phases), ""] if len(run.phases) == 2 else [""]
+    for name, it in expected.EXPECTED.items():
+        faults = journal.expected.get(name)
+        lines.append(f"expected, {len(faults)} times: {name}. {it.description}" if faults else f"not seen: {name}")
+    for name, faults in journal.unexpected.items():
+        lines.append(f"FAILED {name} ({len(faults)} times), first {faults[0]}")
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / "chart.svg").write_text(chart.draw(heading, run.series.samples if run.series else [], journal))
+    (directory / "report.md").write_text("\n".join([heading, *lines, ""]))
+    faults = [(it, name) for group in (journal.expected, journal.unexpected) for name in group for it in group[name]]
+    faults.sort(key=lambda pair: pair[0].seconds)
+    (directory / "faults.log").write_text("".join(f"[{name}] {it.name} {it}\n" for it, name in faults))
+    for log in run.site.home.glob("*.log"):
+        shutil.copy(log, directory)
+    print(*lines, f"the chart and the logs are in {directory}", sep="\n")
+    print("{} passed, {} failed".format(*journal.totals()))
+
+
+def parse_options():
+    parser = argparse.ArgumentParser(prog="scripts/soak endurance", description=__doc__)
+    add, names = parser.add_argument, [it.__name__ for it in ROUTINE + DISTURBANCES]
+    add("--minutes", type=float, default=10, help="length of the run; each activity takes place at least once (10)")
+    add("--seed", type=int, default=random.randrange(10**9), help="chooses the nodes, what is spread, and the loads")
+    add("--nodes", type=int, choices=(1, 3, 5), help="number of nodes, instead of the seed's")
+    add("--maxmemory", type=int, default=128, metavar="MIB", help="all other sizes follow from it (128)")
+    add("--only", nargs="+", choices=names, metavar="ACTIVITY", help=f"only these of: {', '.join(names)}")
+    add("--output", type=pathlib.Path, metavar="DIRECTORY", help="for the chart and the logs (target/endurance/SEED)")
+    options = parser.parse_args()
+    if options.minutes < 0.5 or options.maxmemory < 32:
+        parser.error("a run needs at least half a minute, and a maxmemory of 32 MiB")
+    if os.geteuid() != 0:
+        parser.error("the run mounts file systems: start it as root, or with unshare --map-root-user --mount")
+    return options
+
+
+def interrupt(number, _):
+    ignore_signals()
+    sys.exit(128 + number)
+
+
+def ignore_signals():
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: None)
+
+
+def main():
+    options = parse_options()
+    rng, sizes = random.Random(options.seed), Sizes(options.maxmemory)
+    nodes = rng.choice([1, 3, 5])
+    spread = [load.spreadable for load in all_loads().values() if load.spreadable and rng.random() < 0.5]
+    plan = Plan(options.seed, options.minutes * 60, options.nodes or nodes, spread, rng)
+    heading = (
+        f"seed {plan.seed}, {options.minutes:g} minutes, nodes: {plan.nodes}, maxmemory {sizes.maxmemory} MiB, "
+        f"memory {sizes.memory} MiB, disk {sizes.disk} MiB, spread: {' '.join(['account:', *spread])}"
+    )
+    print(heading, flush=True)
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, interrupt)
+    journal = Journal(expected.explain)
+    with tempfile.TemporaryDirectory(prefix="marline-endurance-") as home:
+        try:
+            run = Run(Site(pathlib.Path(home), sizes, journal), plan, options.only)
+        except Skip as reason:
+            sys.exit(f"FAILED setup: {reason}\n0 passed, 1 failed")
+        with run.site, contextlib.ExitStack() as stack:
+            try:
+                with journal.checking("run"):
+                    run.start(stack)
+                    run.endure()
+                    run.finish()
+                if not run.is_complete:
+                    journal.record("run", "incomplete", "a fault has ended the run early")
+            finally:
+                ignore_signals()
+                journal.is_closed = True
+        report(run, heading, options.output or ROOT / f"target/endurance/{plan.seed}")
+    return 1 if journal.unexpected else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,43 @@
+"""Known faults of the product, which do not fail a run. Remove each entry with its cure.
+
+A signature is as narrow as the fault allows, so that it hides no other one.
+"""
+
+import dataclasses
+import re
+
+
+@dataclasses.dataclass
+class Signature:
+    """Patterns for the whole name of a fault and for a part of its text, and the activities that it must overlap."""
+
+    name: str
+    text: str = ""
+    during: tuple = ()
+
+    def matches(self, fault):
+        is_during = set(self.during) <= set(fault.during)
+        return is_during and re.fullmatch(self.name, fault.name) and re.search(self.text, fault.text)
+
+
+@dataclasses.dataclass
+class Expected:
+    description: str
+    signatures: list
+
+
+EXPECTED = {
+    "full cache rejects writes": Expected(
+        "A node at its hard limit returns OOM for small writes, although its policy has keys to evict.",
+        [Signature(r".*: (error OOM|repeated job)", "OOM the node would exceed the memory of its process")],
+    ),
+    "cursor cannot read a large index": Expected(
+        "An aggregation with a cursor computes all its rows at once, and gets OOM on a full node.",
+        [Signature("cursors: error OOM", "FT.AGGREGATE docs: OOM the query needs more memory than the node can spare")],
+    ),
+}
+
+
+def explain(fault):
+    """The name of the expected fault that this is an occurrence of, or None."""
+    return next((name for name, it in EXPECTED.items() if any(one.matches(fault) for one in it.signatures)), None)

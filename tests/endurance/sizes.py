@@ -1,0 +1,33 @@
+"""The sizes of a node, by the table "Capacity planning" of docs/operations.md. Change them only with that table."""
+
+import dataclasses
+
+from support.caps import MEBIBYTE
+
+# The cache writes as much as `maxmemory` in this time. The other loads together write less than a fifth of that.
+TURNOVER_SECONDS, OTHER_WRITES = 45, 0.2
+HISTORY_SECONDS = 20
+SNAPSHOT_LOG_MEBIBYTES = 32
+
+
+@dataclasses.dataclass
+class Sizes:
+    """All in MiB. The cache fills a node, so `maxmemory` stands for the length of keys and values."""
+
+    maxmemory: int
+
+    @property
+    def memory(self):
+        """The limit applies to each process, so the SQL engine has its `sql-memory` in addition."""
+        return self.maxmemory + max(self.maxmemory // 3, 128)
+
+    @property
+    def disk(self):
+        data = self.maxmemory
+        writes = data * (1 + OTHER_WRITES) * HISTORY_SECONDS / TURNOVER_SECONDS
+        node, backup, history = 3 * data + 2 * SNAPSHOT_LOG_MEBIBYTES + 256e6 / MEBIBYTE, data, 2 * writes + data
+        return round(node + backup + history)
+
+    def share(self, fraction):
+        """That part of `maxmemory`, in bytes."""
+        return int(self.maxmemory * MEBIBYTE * fraction)
