@@ -576,8 +576,8 @@ impl Shard {
 }
 
 /// Applies the changes of a committed entry. The keys of several operations are prefetched together, so that their
-/// cache misses overlap. `touched` gets no key that only moves between shards: a new leader would report that as deleted
-/// or restored.
+/// cache misses overlap. `touched` gets no key that only moves between shards: a new leader would report that as
+/// deleted or restored.
 fn apply_changes(
     store: &mut Databases,
     entry: &section::Committed,

@@ -1,7 +1,7 @@
 //! The mark of a standby in the catalog of its source: `REPL STANDBY MARK id least next`.
 //!
-//! Like the [marks of the shards](crate::catalog::standby_mark), it only grows. It covers the function libraries, and is
-//! the only mark that earlier services and nodes know.
+//! Like the [marks of the shards](crate::catalog::standby_mark), it only grows. It covers the function libraries, and
+//! is the only mark that earlier services and nodes know.
 
 use crate::catalog::Entries;
 use crate::catalog::standby_mark::REVERTED;

@@ -664,7 +664,8 @@ mod tests {
             ..id(1)
         };
         let mut sessions = Sessions::default();
-        sessions.finish(mark.session, &encode_numbers(&[1..2, 2..3]), 0);
+        let numbers = encode_numbers(std::slice::from_ref(&(1..3)));
+        sessions.finish(mark.session, &numbers, 0);
         for id in 0..=SESSIONS_MAX as u64 {
             sessions.add_single(id, b":1", COMMITTED, 5);
         }
