@@ -12,7 +12,7 @@ use super::state::Topic;
 pub enum Kind {
     /// It reads keys. It needs a number if a write follows before its reply.
     Read,
-    /// It reads an index. No node keeps its reply, so it gets no number, and a later write waits for it.
+    /// It reads an index, or is SQL. No node keeps its reply, so it gets no number, and a later write waits for it.
     Query,
     /// It may change keys, and needs a number.
     Write,
@@ -129,6 +129,7 @@ pub fn kind_of(spec: Option<&CommandSpec>, args: Args<'_>) -> Option<Kind> {
         Effect::Message => Kind::Publish,
         Effect::Read | Effect::Write if resolve::is_unit(spec) => kind_of_unit(spec),
         Effect::Read | Effect::ScriptCache => Kind::Repeatable,
+        Effect::AdminUnless(only_reads) if only_reads(args) => Kind::Query,
         Effect::Write
         | Effect::Statistics
         | Effect::Admin
