@@ -125,12 +125,22 @@ struct State<'o> {
     /// The latest position of each shard, and whether a leader has lacked one.
     positions: Positions,
     has_lost_entries: bool,
-    /// When the last [`Changes::cover`] has begun, and whether a shard has been followed on a new connection since.
+    /// When the last [`Changes::cover`] has begun.
     covered_at: Option<Instant>,
+    /// Whether a shard has been followed on a new connection since keys were last covered.
     has_resumed: bool,
 }
 
 impl State<'_> {
+    /// A revert between the reads and the marks would lose no marked write, but the values of these keys. Without keys,
+    /// definitions are written, and the values that wait for the end of their round are still in doubt.
+    fn on_covered(&mut self, names: &mut dyn Iterator<Item = &Name>) {
+        let mut names = names.peekable();
+        if names.peek().is_some() && std::mem::take(&mut self.has_resumed) {
+            names.for_each(|(db, key)| self.changed.add(*db, key));
+        }
+    }
+
     fn is_confirmed(&self) -> bool {
         self.confirmed
             .iter()
@@ -222,11 +232,7 @@ impl<'o> Changes<'o> {
     ) -> Result<(), ConnectionError> {
         self.state().covered_at = Some(Instant::now());
         self.wait_for_confirmation()?;
-        let mut state = self.state();
-        // A revert between the reads and the marks would lose no marked write, but these values.
-        if std::mem::take(&mut state.has_resumed) {
-            names.for_each(|(db, key)| state.changed.add(*db, key));
-        }
+        self.state().on_covered(names);
         Ok(())
     }
 
@@ -584,6 +590,19 @@ mod tests {
         let mut changed = Changed::default();
         changed.add_line(format!("shard=3 index=17 term=2 at=5 {command}").as_bytes());
         (changed.keys.into_iter().collect(), changed.is_all)
+    }
+
+    #[test]
+    fn keys_are_read_again_after_a_new_connection_although_definitions_are_written_first() {
+        let mut state = State {
+            has_resumed: true,
+            ..State::default()
+        };
+        let (held, later): (Name, Name) = ((0, b"held".to_vec()), (0, b"later".to_vec()));
+        state.on_covered(&mut std::iter::empty());
+        state.on_covered(&mut std::iter::once(&held));
+        state.on_covered(&mut std::iter::once(&later));
+        assert_eq!(Vec::from_iter(state.changed.keys), [held]);
     }
 
     #[test]
