@@ -178,7 +178,8 @@ impl Contract {
             "-TRYAGAIN" => self.is_deposed(sent_at, troubles),
             // The ten seconds count from the beginning of the lock.
             "-CLUSTERDOWN" if reply.contains("a key is locked") => {
-                troubles.any_since(sent_at.saturating_sub(AFTERMATH_NS), |_| true)
+                let since = sent_at.saturating_sub(AFTERMATH_NS);
+                troubles.any_since(since, |it| it != Trouble::SlowCommits)
             }
             "-CLUSTERDOWN"
                 if reply.contains("keys of another shard") && now - sent_at >= NO_LOAN_NS =>

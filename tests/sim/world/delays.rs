@@ -42,7 +42,8 @@ impl World {
     /// Notes the delays of this moment.
     pub(super) fn observe_delays(&mut self) {
         self.observe_held_bundles();
-        if buggify::size(Size::Inflight, usize::MAX) < usize::MAX {
+        let is_small = |size| buggify::size(size, usize::MAX) < usize::MAX;
+        if is_small(Size::Inflight) && is_small(Size::Message) {
             self.observe_commits();
         }
     }
