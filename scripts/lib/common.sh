@@ -8,6 +8,8 @@ TARGET="${CARGO_TARGET_DIR:-$ROOT/target}"
 CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/marline"
 # The SQL engine is built once per machine, outside of the checkout.
 SQL_TARGET="$CACHE/sql"
+# This checkout's copy of the unoptimised engine, which the builds of other checkouts do not replace.
+DEBUG_ENGINE="$TARGET/engine/marline-sql"
 # Recent versions of Redis and Valkey for benchmarks, each in a directory of its own.
 export MARLINE_PEERS="${MARLINE_PEERS:-$CACHE/peers}"
 # The Rust tests that start real clusters, and the longest other ones. They belong to scripts/verify.
@@ -74,6 +76,14 @@ build_tests() {
 with_shared_crates() {
     CARGO_BUILD_BUILD_DIR="$CACHE/ci" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 \
         python3 scripts/lib/reuse_crates.py "$CACHE/ci" bash -c 'source scripts/lib/common.sh && "$@"' bash "$@"
+}
+
+# Builds $DEBUG_ENGINE. The caller holds the lock of reuse_crates.py, so the copy is that of this checkout.
+debug_engine() {
+    # Clippy is the compiler of our package: `cargo clippy` would analyse all dependencies a second time.
+    RUSTC_WORKSPACE_WRAPPER=clippy-driver \
+        cargo rustc --quiet --locked --manifest-path sql/Cargo.toml --target-dir "$SQL_TARGET" -- -D warnings \
+        && install -D --preserve-timestamps "$SQL_TARGET/debug/marline-sql" "$DEBUG_ENGINE"
 }
 
 # rust_tests ARGUMENTS OF CARGO TEST: runs the Rust tests that build_tests has built, each with a time limit.

@@ -186,6 +186,8 @@ def main() -> int:
         for standing in due:
             print(f"{standing.slice.name:<18} {standing.seconds / 60:4.1f} min  {standing.describe()}")
         return 0
+    if options.minutes and git("status", "--porcelain", "--", "scripts/lib/verify"):
+        parser.error("commit the changes in scripts/lib/verify: the results would name a commit that lacks them")
     if options.minutes and not options.names:
         due = [it for it in due if it.reason != Reason.NONE]
     return run_slices(due, commit, options.minutes)

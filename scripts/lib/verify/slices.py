@@ -21,8 +21,7 @@ PREREQUISITES = {
     "binary": "with_shared_crates cargo test --locked --workspace --no-run --test kernel",
     "rust-tests": "with_shared_crates build_tests",
     "simulator": "SIM_PROFILE=test with_shared_crates scripts/sim --help",
-    # A copy, because other checkouts replace the original.
-    "engine": 'scripts/install sql-debug && install -D "$SQL_TARGET/debug/marline-sql" "$SQL_ENGINE"',
+    "engine": "scripts/install sql-debug",
     "release-binary": "cargo build --release --locked",
     "fuzz-targets": "scripts/fuzz 0",
     "mutants": "scripts/soak mutations --build",
@@ -123,7 +122,8 @@ SLICES = [
     Slice(
         "hundred",
         4,
-        "with_shared_crates cargo test --locked --workspace --test main -- --ignored --nocapture scripted::scale::",
+        "suite tests with_shared_crates cargo test --locked --workspace --test main -- --ignored --nocapture "
+        "scripted::scale::",
         RUST_TESTS,
         ("src/storage/topology/", "src/daemon/cluster/", "tests/sim/"),
     ),
