@@ -169,15 +169,20 @@ def deletions_continue_a_long_compaction_also_after_a_restart(deployment):
 
 
 @scenario(seconds=240)
-def filters_move_while_they_grow_are_borrowed_and_outlast_their_leader():
+def filters_move_while_they_grow_are_borrowed_and_outlast_their_leader(server):
+    """The small Bloom filter takes some new items for known ones, so a standalone node supplies the replies."""
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer, balancer.connect() as client:
+        alone = server.connect()
         keys, added = {f"f:{kind}{size}": kind for kind in KINDS for size in (8, 2_000_000)}, []
         for key, kind in keys.items():
-            equal(client.call(f"{kind}.RESERVE", key, *[1e-9] * (kind == "BF"), key[4:], "EXPANSION", 2), "OK")
+            reserve = (f"{kind}.RESERVE", key, *[1e-9] * (kind == "BF"), key[4:], "EXPANSION", 2)
+            equal([client.call(*reserve), alone.call(*reserve)], ["OK", "OK"])
 
         def add(item):
             added.append(item)
-            equal(transaction(client, *((f"{kind}.ADD", key, item) for key, kind in keys.items())), [1] * 4)
+            commands = [(f"{kind}.ADD", key, item) for key, kind in keys.items()]
+            replies = transaction(client, *commands)
+            equal((replies, replies[1:]), (transaction(alone, *commands), [1] * 3), f"the replies for {item}")
 
         with moves.repeating(add):
             moves.move(cluster.nodes[0], "SPREAD", "f:", "FORCE")
@@ -188,7 +193,7 @@ def filters_move_while_they_grow_are_borrowed_and_outlast_their_leader():
         add("repeated")
         for key, kind in keys.items():
             expect(client, (("RENAME", key, "k"), "OK"), ((f"{kind}.MEXISTS", "k", *added), [1] * len(added)))
-            equal(client.call(f"{kind}.INFO", "k")[7], len(added))
+            equal(client.call(f"{kind}.INFO", "k"), alone.call(f"{kind}.INFO", key))
 
 
 @scenario()
