@@ -5,13 +5,13 @@ import os
 import signal
 
 from support.balancer import Balancer, has_sessions
-from support.harness import check, contains, equal, scenario
+from support.harness import contains, equal, scenario
 from support.resp import encode
 from support.server import eventually
 from support.sql import engines, rows, sql_cluster
 
 QUERY = "SELECT value FROM keys WHERE key = 'n'"
-STORING = "SELECT value AS id FROM keys WHERE key = 'n' INTO key:copy:"
+STORING = "SELECT key, value FROM keys WHERE key = 'n' INTO key:copy:"
 
 
 @contextlib.contextmanager
@@ -25,7 +25,7 @@ def balanced(home):
 
 def has_query(node):
     lines = node.call("CLIENT", "LIST").decode().splitlines()
-    return any("cmd=sql " in line or "cmd=table " in line for line in lines)
+    return any(f"laddr={node.address} " in line and "cmd=sql " in line for line in lines)
 
 
 @contextlib.contextmanager
@@ -89,4 +89,6 @@ def query_that_stores_its_result_is_not_repeated(tmp_path):
             with lost_during(cluster, client, f"SQL {STORING}\n".encode(), "kill"):
                 contains(str(client.read_line()), "UNKNOWN")
         with balancer.connect() as client:
-            check(not client.call("KEYS", "copy:*"), "the result was stored")
+            equal(client.call("KEYS", "copy:*"), [])
+            client.call("SQL", STORING)
+            equal(client.call("KEYS", "copy:*"), [b"copy:n"])
