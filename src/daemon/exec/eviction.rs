@@ -28,6 +28,8 @@ const PENDING_KEYS_MAX: usize = 8_000;
 /// While keys are pending, writes wait if the excess is above this part of `maxmemory`, and above so many bytes.
 const TOLERATED_DIVISOR: usize = 16;
 const TOLERATED_BYTES_MIN: usize = 256 << 10;
+/// How long a loaded shard that has a leader delays the choice of keys, until its usage is copied.
+const USAGE_WAIT_MS: u64 = 3_000;
 /// Longest key whose usage is sent to other nodes without a request for its eviction, in bytes.
 pub const USAGE_KEY_BYTES_MAX: usize = 4 << 10;
 
@@ -59,9 +61,12 @@ pub fn is_out_of_memory(node: &mut Node) -> bool {
 /// Whether writes have to wait until other leaders have evicted keys.
 #[inline]
 pub fn is_behind(node: &Node) -> bool {
-    let tolerated = node.config.options.memory.bytes_max / TOLERATED_DIVISOR;
-    node.memory.evictions.pending.bytes > 0
-        && excess_bytes(node) > tolerated.max(TOLERATED_BYTES_MIN)
+    node.memory.evictions.pending.bytes > 0 && excess_bytes(node) > tolerated_bytes(node)
+}
+
+/// The excess that a node accepts while it waits for other nodes.
+fn tolerated_bytes(node: &Node) -> usize {
+    (node.config.options.memory.bytes_max / TOLERATED_DIVISOR).max(TOLERATED_BYTES_MIN)
 }
 
 /// Whether a shard that this node leads must not grow, because a follower is full and has nothing to evict.
@@ -159,6 +164,9 @@ fn evict_excess(node: &mut Node) -> bool {
     if shards.is_empty() || bytes == 0 || !may_evict(node) || is_overloaded(node) {
         return false;
     }
+    if awaits_usage(node, &shards) {
+        return false;
+    }
     let mut candidates = std::mem::take(&mut node.memory.evictions.candidates);
     let (pending, samples) = (
         &node.memory.evictions.pending.keys,
@@ -179,6 +187,19 @@ fn evict_excess(node: &mut Node) -> bool {
         }
     }
     has_chosen && unchosen_bytes(node, is_shared) > 0
+}
+
+/// Whether the node is about to learn from another replica which keys of these shards are hot, and can wait for that.
+/// Until then, all keys of a loaded shard seem equally cold, and its leader would evict whichever the node chooses.
+fn awaits_usage(node: &Node, shards: &[u16]) -> bool {
+    let is_copying = |(shard, loaded_ms): (&u16, &u64)| {
+        node.engine.at_ms().saturating_sub(*loaded_ms) < USAGE_WAIT_MS
+            && shards.contains(shard)
+            && node.engine.keyspace.members(*shard).len() > 1
+    };
+    node.memory.evictions.loaded_ms.iter().any(is_copying)
+        && ranking(node).is_some_and(|it| it.depends_on_usage())
+        && excess_of_keys(node) <= tolerated_bytes(node)
 }
 
 /// The bytes for which keys have to be chosen now. `is_shared`: other leaders will evict some of them.

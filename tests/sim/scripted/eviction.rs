@@ -294,6 +294,21 @@ fn reads_are_remembered_through_a_rolling_restart() {
 }
 
 #[test]
+fn a_node_that_is_full_when_it_starts_evicts_no_hot_key() {
+    let mut cache = Cache::new(3, "allkeys-lru");
+    for node in 1..=3 {
+        let limit = bytes(&cache.world, node) * 95 / 100;
+        cache.world.kill(node);
+        cache.world.start(node);
+        cache.world.set_maxmemory(node, limit);
+        cache.world.run_for(5 * SECOND);
+        cache.world.wait_until_replicas_are_equal();
+        assert_eq!(cache.sessions(), SESSIONS, "after the start of {node}");
+        assert!(bytes(&cache.world, node) <= limit);
+    }
+}
+
+#[test]
 fn after_a_restart_of_all_nodes_no_shard_is_colder_than_the_others() {
     let mut cache = Cache::new(3, "allkeys-lru");
     (1..=3).for_each(|node| cache.world.kill(node));
