@@ -38,6 +38,12 @@ use crate::server::session::SessionFactory;
 
 /// The name of the program.
 const PROGRAM: &str = "marline-sql";
+/// The engine uses the allocator of the C library, which raises these thresholds to 32 and 64 MiB unless they are set
+/// (mallopt(3)). It then keeps the buffers of past queries, which count for `sql-memory`.
+const ALLOCATOR_VARIABLES: [(&str, &str); 2] = [
+    ("MALLOC_MMAP_THRESHOLD_", "4194304"),
+    ("MALLOC_TRIM_THRESHOLD_", "8388608"),
+];
 /// The socket on which the engine opens an ordinary session for each client of PostgreSQL's protocol.
 const RELAY_SOCKET: &str = "relay";
 /// The variable with the configuration of the engine.
@@ -282,8 +288,10 @@ fn supervise(
 ) -> io::Result<String> {
     let (mut heartbeats, output) = UnixStream::pair()?;
     heartbeats.set_read_timeout(Some(HEARTBEAT_TIMEOUT))?;
+    let is_absent = |(name, _): &(&str, &str)| std::env::var_os(name).is_none();
     let mut process = Command::new(program)
         .env(CONFIGURATION, &configuration)
+        .envs(ALLOCATOR_VARIABLES.into_iter().filter(is_absent))
         .stdin(Stdio::piped())
         .stdout(OwnedFd::from(output))
         .spawn()?;

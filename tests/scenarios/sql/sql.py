@@ -574,6 +574,21 @@ def a_query_that_takes_too_much_memory_ends_alone(tmp_path):
 
 
 @scenario(only_marline=True, seconds=120)
+def an_idle_engine_does_not_keep_the_buffers_of_past_queries(tmp_path):
+    """They would count for sql-memory. Each batch of this result takes 16 MB."""
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        status = pathlib.Path(f"/proc/{engines(cluster)[0]}/status")
+
+        def mebibytes():
+            return int(re.search(r"RssAnon:\s+(\d+)", status.read_text())[1]) >> 10
+
+        before = mebibytes()
+        for _ in range(3):
+            equal(len(ask(cluster.nodes[0], "SELECT value, repeat('x', 2000) FROM range(20000)")), 20_001)
+        eventually(lambda: mebibytes() < before + 16, "the engine keeps its memory")
+
+
+@scenario(only_marline=True, seconds=120)
 def a_query_that_takes_too_long_ends_alone(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1, options=("--sql-timeout", "2")) as cluster:
         node, before = cluster.nodes[0], engines(cluster)
