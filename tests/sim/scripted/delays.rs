@@ -137,3 +137,38 @@ fn units_get_their_keys_in_turn_while_the_commits_of_a_lender_take_seconds() {
     let count = replies.len();
     assert_eq!(world.request(1, "MGET b c"), format!("*2 {count} {count}"));
 }
+
+/// The pops keep the leader at its limit, but a blocking command shows no progress: it may have waited for an element.
+#[test]
+fn a_queue_at_the_limit_of_uncommitted_bytes_moves_although_its_writes_get_oom() {
+    const PAIRS: usize = 250;
+    buggify::set(Size::Uncommitted, Some(100));
+    let mut world = World::bootstrapped(Plan {
+        shards: 1,
+        resolution_ns: 20_000_000,
+        ..Plan::new(seed())
+    });
+    let leader = world.leader(0).unwrap();
+    let list = "l".repeat(200);
+    let fill = format!("RPUSH {list}{}", " job".repeat(PAIRS));
+    assert_eq!(world.request(leader, &fill), PAIRS.to_string());
+    world.set_maxmemory(leader, 1);
+    let mut clients = Vec::new();
+    for _ in 0..PAIRS {
+        for command in [&format!("BLPOP {list} 0"), "SET k v"] {
+            let client = world.open(Entrance::Node(leader), Format::Line);
+            world.send(client, command);
+            clients.push(client);
+        }
+    }
+    let (start, mut replies) = (world.net.now(), Vec::new());
+    while !clients.is_empty() {
+        assert!(world.net.now() - start < 20 * LONG_NS);
+        advance(&mut world);
+        clients.retain(|&it| world.line(it).map(|reply| replies.push(reply)).is_none());
+    }
+    let took = world.net.now() - start;
+    assert!(took > LONG_NS, "{took}");
+    let count = |part: &str| replies.iter().filter(|it| it.contains(part)).count();
+    assert_eq!([count(" job"), count("-OOM")], [PAIRS; 2]);
+}

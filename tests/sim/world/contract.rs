@@ -14,7 +14,7 @@
 //! | a disconnect by the balancer | also after a failover, if it blocks after a half-close |
 //! | the same, after `CLUSTERDOWN` | a transaction was open, or its `EXEC` has got that error |
 //! | no reply for [`PROGRESS_NS`] | more than a minority, or its own node, had trouble meanwhile |
-//! | the same | it waits in a queue that moves: a command that was queued earlier has just got its result |
+//! | the same | it waits in a queue that moves: a command that was queued earlier has just got its result, or `OOM` |
 //! | the same | the seed's small messages have let commits take more than a second |
 //! | no reply at all | a forced move holds the clients of one of its keys; its time counts from the end of that |
 //! | no reply for [`SILENCE_NS`] | its own node stood still, or a disk had trouble |
@@ -147,13 +147,15 @@ impl Contract {
         };
         self.answered_at = now;
         let is_imitation = command.text.starts_with(imitations::BEGINNING);
-        if !reply.starts_with('-')
+        let is_result = !reply.starts_with('-')
             || reply.as_bytes().get(1).is_some_and(u8::is_ascii_digit)
-            || is_imitation && imitations::result(reply).is_some()
-        {
-            if now - command.sent_at > SECOND && !command.is_blocking() {
-                late.0.push((command.sent_at, now));
-            }
+            || is_imitation && imitations::result(reply).is_some();
+        // A write gets OOM when its turn has come, and never by a timeout.
+        let had_turn = is_result || reply.starts_with("-OOM");
+        if had_turn && now - command.sent_at > SECOND && !command.is_blocking() {
+            late.0.push((command.sent_at, now));
+        }
+        if is_result {
             return;
         }
         let (machine, sent_at) = (self.machine, command.sent_at);
