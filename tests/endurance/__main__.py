@@ -66,8 +66,8 @@ class Run:
             self.restore_limits()
 
     def restore_limits(self):
-        """Restarts the nodes that the watchdog has given more memory."""
-        for node in filter(self.site.has_emergency_memory, self.site.nodes):
+        """Restarts the nodes that the watchdog has given more memory after repeated crashes."""
+        for node in [it for it in self.site.nodes if it.factor > 1]:
             with self.journal.activity("rolling restart"), self.journal.checking("rolling restart"):
                 routine.restart(self.site, node)
 
@@ -119,7 +119,9 @@ class Run:
             for load in self.loads:
                 load.thread.join(120)
                 with self.journal.checking(load.name), self.site.client("app") as client:
-                    check(load.steps and not load.thread.is_alive(), "the load has completed no step, or hangs")
+                    check(not load.thread.is_alive(), "the load hangs")
+                    # Expected faults must not leave a load without its checks.
+                    check(load.steps > load.attempts / 2, f"only {load.steps} of {load.attempts} steps have succeeded")
                     load.verify(client)
             with self.journal.checking("restore drill"):
                 routine.restore_drill(self.site, self.plan, self.loads)
@@ -132,6 +134,7 @@ def report(run, heading, directory):
     for name, it in expected.EXPECTED.items():
         faults = journal.expected.get(name)
         lines.append(f"expected, {len(faults)} times: {name}. {it.description}" if faults else f"not seen: {name}")
+    lines.append(f"memory of the nodes at the end: {', '.join(str(it.limit) for it in run.site.nodes)} MiB")
     for name, faults in journal.unexpected.items():
         lines.append(f"FAILED {name} ({len(faults)} times), first {faults[0]}")
     directory.mkdir(parents=True, exist_ok=True)
@@ -189,7 +192,9 @@ def main():
     journal = Journal(expected.explain)
     with tempfile.TemporaryDirectory(prefix="marline-endurance-") as home:
         try:
-            run = Run(Site(pathlib.Path(home), sizes, journal), plan, options.only)
+            # Each quiet phase then has the writes of one backup.
+            site = Site(pathlib.Path(home), sizes, journal, backup_seconds=round(plan.quiet_seconds))
+            run = Run(site, plan, options.only)
         except Skip as reason:
             sys.exit(f"FAILED setup: {reason}\n0 passed, 1 failed")
         with run.site, contextlib.ExitStack() as stack:

@@ -23,8 +23,9 @@ def pairs(items):
 
 
 def label(command):
-    """The name and the first argument of a command."""
-    return " ".join(it[:60].decode("latin-1") if isinstance(it, bytes) else str(it)[:60] for it in command[:2])
+    """The name and the first argument of a command, and the second one if that is text."""
+    words = [*command[:2], *(it for it in command[2:3] if isinstance(it, str))]
+    return " ".join(it[:60].decode("latin-1") if isinstance(it, bytes) else str(it)[:60] for it in words)
 
 
 class Client:

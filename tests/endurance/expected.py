@@ -26,14 +26,53 @@ class Expected:
     signatures: list
 
 
+HARD_LIMIT = "OOM (the node|other nodes) would exceed the memory of"
+NO_MEMORY_FOR_QUERY = "OOM the (query needs more memory than the node can spare|part of one shard in the result is too)"
+ONLY_NODE_STARTS = ("start of the only node",)
+
 EXPECTED = {
     "full cache rejects writes": Expected(
         "A node at its hard limit returns OOM for small writes, although its policy has keys to evict.",
-        [Signature(r".*: (error OOM|repeated job)", "OOM the node would exceed the memory of its process")],
+        [
+            Signature(r".*: (error OOM|error EXECABORT|repeated job)", HARD_LIMIT),
+            # A unit across shards reports the hard limit of a lender with this text.
+            Signature("transfers: error (OOM|EXECABORT)", "OOM command not allowed"),
+            Signature("processes: hard limit"),
+        ],
     ),
     "cursor cannot read a large index": Expected(
         "An aggregation with a cursor computes all its rows at once, and gets OOM on a full node.",
-        [Signature("cursors: error OOM", "FT.AGGREGATE docs: OOM the query needs more memory than the node can spare")],
+        [Signature("cursors: error OOM", rf"FT.AGGREGATE docs \*: {NO_MEMORY_FOR_QUERY}")],
+    ),
+    "page of a spread index gets OOM": Expected(
+        "For a late page, each shard sends the content of all earlier rows, also after an unrelated prefix was spread.",
+        [Signature("documents: error OOM", rf"FT.SEARCH docs \*: {NO_MEMORY_FOR_QUERY}")],
+    ),
+    "long SQL ends the engine": Expected(
+        "A long expression overflows the stack of the engine, which ends every session of PostgreSQL's protocol.",
+        [
+            Signature("processes: SQL engine ended", "stack overflow", during=("long sql",)),
+            Signature("postgres: disconnect", during=("long sql",)),
+        ],
+    ),
+    "unread SQL stops SQL": Expected(
+        "Clients that do not read their results keep all places for queries, or use up the memory of the engine.",
+        [
+            Signature("(sql|postgres): stall", during=("unread sql",)),
+            Signature("processes: SQL engine ended", "more than sql-memory", during=("unread sql",)),
+            Signature("postgres: disconnect", during=("unread sql",)),
+        ],
+    ),
+    "long text breaks its index": Expected(
+        "A long text is accepted although its words do not fit, and every query of the index then gets OOM.",
+        [Signature("long texts: error OOM", "the index does not fit into the memory")],
+    ),
+    "restart forgets which keys are hot": Expected(
+        "Files have no idle times, so a full node without replicas evicts hot keys as likely as cold ones at first.",
+        [
+            Signature("sessions: wrong reply", r": \{\}, expected", during=ONLY_NODE_STARTS),
+            Signature("jobs: (error|repeated job)", "could not renew lock|Missing lock", during=ONLY_NODE_STARTS),
+        ],
     ),
 }
 

@@ -13,15 +13,18 @@ import psycopg
 from endurance.client import expect
 from endurance.faults import Failure
 from endurance.loads.postgres import open_session
+from endurance.site import TRIES_MAX
 from support.caps import MEBIBYTE
 from support.resp import encode
-from support.server import Connection, eventually
+from support.server import Connection
 
 PREFIX, INDEX = "neighbour:", "neighbour"
 # An act that holds something does so for longer than an ordinary client waits.
 HOLD_SECONDS = 20
 # More than the queries that a node runs at once.
 CONNECTIONS = 6
+# More than the sockets and the balancer hold.
+UNREAD_BYTES = 40 * MEBIBYTE
 
 
 def attempt(client, *command):
@@ -33,7 +36,11 @@ def attempt(client, *command):
 
 def insist(client, *command):
     """Repeats a command that cleans up until it succeeds, since a node may be down."""
-    eventually(lambda: attempt(client, *command) is not None, f"{command[0]} fails", 40, interval=1)
+    for _ in range(TRIES_MAX):
+        if attempt(client, *command) is not None:
+            return
+        time.sleep(1)
+    client.call(*command)
 
 
 @contextlib.contextmanager
@@ -80,7 +87,7 @@ def wide_index(site, client, rng):
 def long_texts(site, client, rng):
     """Texts of growing length in an index. If one is accepted, the other documents must still be found."""
     with index(client, "text", "TEXT"):
-        client.call("HSET", f"{PREFIX}doc:short", "text", "needle")
+        site.insist(client, [("HSET", f"{PREFIX}doc:short", "text", "needle")])
         for part in (16, 4, 2):
             vocabulary = rng.choice([10**4, 10**9])
             words = (b"w%x" % rng.randrange(vocabulary) for _ in range(longest_value(site) // part // 5))
@@ -107,7 +114,7 @@ def slow_searches(site, client, rng):
     with index(client, "number", "NUMERIC"):
         for number in range(20):
             keys = [f"{PREFIX}doc:{number}:{at}" for at in range(100)]
-            client.pipeline([("HSET", key, "number", number, "text", "Éé" * 500) for key in keys])
+            site.insist(client, [("HSET", key, "number", number, "text", "Éé" * 500) for key in keys])
         with concurrent.futures.ThreadPoolExecutor(CONNECTIONS) as pool:
             list(pool.map(ask, range(CONNECTIONS)))
 
@@ -128,24 +135,24 @@ def unread_replies(site, client, rng):
 
 
 def unread_sql(site, client, rng):
-    """Sessions of PostgreSQL's protocol request long results, and stop reading."""
+    """Sessions of PostgreSQL's protocol, and clients of the balancer, request long results, and stop reading."""
+    login, row_bytes = site.logins["neighbour"], rng.choice([100, 300, 1000])
+    query = b"SELECT value, repeat('x', %d) FROM generate_series(1, %d)" % (row_bytes, UNREAD_BYTES // row_bytes)
     with contextlib.ExitStack() as stack:
-        for _ in range(CONNECTIONS):
+        sessions = [stack.enter_context(contextlib.closing(open_session(site, login))) for _ in range(CONNECTIONS)]
+        for session in sessions:
             with contextlib.suppress(psycopg.Error):
-                session = stack.enter_context(contextlib.closing(open_session(site, site.logins["neighbour"])))
-                session.pgconn.send_query(b"SELECT value, repeat('x', 200) FROM generate_series(1, 200000)")
+                session.pgconn.send_query(query)
+            stack.enter_context(Connection(site.port, login=login)).send(encode(("SQL", query)))
         time.sleep(HOLD_SECONDS)
 
 
 def long_sql(site, client, rng):
     """Long expressions, as programs generate them. No limit on their length is documented."""
-    end = time.monotonic() + HOLD_SECONDS
-    for terms in (30, 100, 300, 1000):
+    for terms in (10, 100, 1000):
         for column in [" OR ".join(f"value = {at}" for at in range(terms)), " + ".join(["value"] * terms)]:
             with contextlib.suppress(psycopg.Error), open_session(site, site.logins["neighbour"]) as session:
                 session.execute(f"SELECT {column} FROM generate_series(1, 10)")
-            if time.monotonic() > end:
-                return
 
 
 ACTS = [long_requests, wide_index, long_texts, slow_searches, unread_replies, unread_sql, long_sql]

@@ -5,10 +5,12 @@ import time
 
 from endurance.client import expect
 from endurance.loads import transfers
-from support.harness import run
+from support.harness import check, run
 from support.server import Server, eventually, marline_binary
 
 BULK_SHARE, BULK_VALUE_BYTES, BATCH = 0.15, 400, 500
+# A rolling restart may delay a backup for so long.
+BACKUP_DELAY_SECONDS = 60
 
 
 def rolling_restart(site, plan, loads):
@@ -64,7 +66,7 @@ def mass_deletion(site, plan, loads):
     with site.client("admin", stall_seconds=60) as client:
         try:
             for batch in batches:
-                client.pipeline([("SET", key, plan.rng.randbytes(BULK_VALUE_BYTES)) for key in batch])
+                site.insist(client, [("SET", key, plan.rng.randbytes(BULK_VALUE_BYTES)) for key in batch])
             listed, *counts = client.pipeline([("KEYS", "bulk:*"), *deletions])
         except Exception:
             client.pipeline(deletions)
@@ -86,7 +88,9 @@ def new_password(site, plan, loads):
 def restore_drill(site, plan, loads):
     """Adds a last backup to the scheduled ones when the loads have stopped. A new node must have all their data."""
     site.backup_service.kill()
-    expect(any(site.backups.glob("*.backup")), True, "the service has made a backup")
+    # The service tries again after a failure, so only the age of its last backup shows that.
+    age = time.time() - max((it.stat().st_mtime for it in site.backups.glob("*.backup")), default=0)
+    check(age < 2 * site.backup_seconds + BACKUP_DELAY_SECONDS, f"the last scheduled backup is {age:.0f} s old")
     keys = ["--encryption-keys", site.backup_keys]
     run(marline_binary(), "backup", "--verify", max(site.backups.glob("*.backup")), *keys)
     run(marline_binary(), *site.backup_arguments())

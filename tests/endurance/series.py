@@ -13,7 +13,7 @@ from support.caps import MEBIBYTE
 
 SAMPLE_SECONDS = 1
 DIFFERENCE_MAX = 0.2
-# The series, with their units. The figure of a phase is the mean of a level, and the rate of a counter.
+# The series, with their units. The figure of a phase is the median of a level, and the rate of a counter.
 LEVELS = {
     "memory of the nodes": "MiB",
     "memory of the SQL engines": "MiB",
@@ -60,7 +60,7 @@ class Sample:
 
 @dataclasses.dataclass
 class Phase:
-    """`figures`: the means and rates of the series. `commands`: (calls, microseconds) of each command."""
+    """`figures`: the medians and rates of the series. `commands`: (calls, microseconds) of each command."""
 
     figures: dict
     commands: dict
@@ -126,7 +126,7 @@ class Series:
         for (pid, name), (calls, micros) in self.command_statistics().items():
             (old_calls, old_micros), total = before.get((pid, name), (0, 0)), commands.get(name, (0, 0))
             commands[name] = total[0] + calls - old_calls, total[1] + micros - old_micros
-        figures = {name: statistics.mean(it.values[name] for it in samples) for name in LEVELS}
+        figures = {name: statistics.median(it.values[name] for it in samples) for name in LEVELS}
         length = sum(it.length for it in samples)
         figures |= {name: sum(it.values[name] for it in samples) / length for name in COUNTERS}
         figures[AMPLIFICATION] = figures[WRITTEN] / max(figures[PAYLOAD], 1e-6)

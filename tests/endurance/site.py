@@ -1,12 +1,14 @@
 """The processes of a run, set up as in docs/production.md: nodes, a balancer and scheduled backups.
 
 Each node has a limit on its memory and a file system of its own. The limit is `ulimit -d`, because a cgroup would also
-count the files of a tmpfs. A watchdog records each process that ends by itself, and starts it again.
+count the files of a tmpfs. A watchdog records each process that ends by itself, and starts it again. It also gives
+more memory to a node that rejects writes at its hard limit, since the rest of the run would otherwise test nothing.
 """
 
 import contextlib
 import os
 import pathlib
+import resource
 import secrets
 import shutil
 import signal
@@ -19,7 +21,7 @@ from endurance.client import Client
 from endurance.faults import Failure
 from endurance.sizes import HISTORY_SECONDS, SNAPSHOT_LOG_MEBIBYTES
 from support.balancer import Balancer
-from support.caps import ulimit
+from support.caps import MEBIBYTE
 from support.cluster import Node, Unavailable, query_shards, write_secret
 from support.harness import run
 from support.resp import ErrorReply
@@ -34,21 +36,27 @@ USERS = {
 # These are created by ACL SETUSER, so that their passwords can change without a file.
 TENANTS = {
     "app": "~* &* +@all -@admin -@dangerous +info +sql",
-    "neighbour": "~neighbour:* &neighbour:* +@all -@admin -@dangerous +sql",
+    "neighbour": "~neighbour:* &neighbour:* +@all -@admin -@dangerous +sql +ft.dropindex",
 }
-BACKUP_SECONDS = 60
 WAIT_SECONDS = 120
 # A node that ends twice within this time gets more memory, so that the run can go on.
 CRASH_LOOP_SECONDS, EMERGENCY_FACTOR = 60, 8
 # After a node has ended and is ready again, its clients may take this long to notice both.
 AFTERMATH_SECONDS = 5
+# A node with less memory left than this is at its hard limit, and gets so many MiB more.
+LEFT_BYTES_MIN, RELIEF_MEBIBYTES = 2 * MEBIBYTE, 16
+# So often a request that the run needs is tried, once a second.
+TRIES_MAX = 30
 
 
 class Member(Node):
-    """A node with users. `is_watched`: it is meant to run, so the watchdog starts it again if it ends."""
+    """A node with users. `is_watched`: it is meant to run, so the watchdog starts it again if it ends.
 
-    def __init__(self, number, login):
+    `limit`: its memory in MiB, which `factor` multiplies after repeated crashes."""
+
+    def __init__(self, number, login, limit):
         super().__init__(number, [])
+        self.limit, self.factor = limit, 1
         self.login, self.postgres_port = login, free_port()
         self.is_watched, self.ended_at, self.outage, self.engine = False, None, None, None
         self.data = self.home / "disk/data"
@@ -68,6 +76,9 @@ class Member(Node):
             if not isinstance(reply := self.call("INFO", section, timeout=5), ErrorReply):
                 return dict(line.split(":", 1) for line in reply.decode().splitlines() if ":" in line)
         return {}
+
+    def limit_bytes(self):
+        return self.limit * self.factor * MEBIBYTE
 
     def pid(self):
         process = self.process
@@ -103,8 +114,8 @@ class Service:
 class Site:
     """Use it with `with`, and then call `start`. `home` gets the secrets, the backups and all logs."""
 
-    def __init__(self, home, sizes, journal):
-        self.home, self.sizes, self.journal = home, sizes, journal
+    def __init__(self, home, sizes, journal, backup_seconds):
+        self.home, self.sizes, self.journal, self.backup_seconds = home, sizes, journal, backup_seconds
         self.logins = {user: (user, secrets.token_hex(16)) for user in [*USERS, *TENANTS]}
         self.nodes, self.created, self.services = [], [], []
         self.authority, self.backup_keys, self.backups = home / "tls/ca.pem", home / "backup.keys", home / "backups"
@@ -127,7 +138,8 @@ class Site:
         for node in self.nodes:
             node.options += ["--cluster", self.addresses()] * (count > 1)
             self.launch(node)
-        threading.Thread(target=self.watch, daemon=True).start()
+        for watch in (self.watch, self.watch_memory):
+            threading.Thread(target=watch, daemon=True).start()
         self.wait_until_settled()
         with self.admin() as admin:
             for user, rules in TENANTS.items():
@@ -135,7 +147,7 @@ class Site:
         balancer = Balancer(self.nodes, self.access("monitor"))
         self.port, self.balancer = balancer.port, self.start_service("balancer", balancer.command)
         eventually(balancer.answers, "the balancer does not answer")
-        command = [marline_binary(), *self.backup_arguments(), "--every", f"{BACKUP_SECONDS}s"]
+        command = [marline_binary(), *self.backup_arguments(), "--every", f"{self.backup_seconds}s"]
         self.backup_service = self.start_service("backup", command)
 
     def write_private(self, name, text):
@@ -149,7 +161,7 @@ class Site:
 
     def new_node(self):
         """A node that is neither running nor a member."""
-        self.created.append(node := Member(len(self.created) + 1, self.logins["admin"]))
+        self.created.append(node := Member(len(self.created) + 1, self.logins["admin"], self.sizes.memory))
         node.data.parent.mkdir()
         run("mount", "-t", "tmpfs", "-o", f"size={self.sizes.disk}m", "marline-endurance", node.data.parent)
         node.tls = ssl.create_default_context(cafile=self.authority)
@@ -174,9 +186,13 @@ class Site:
 
     def launch(self, node, memory_factor=1):
         with self.lock:
-            node.prefix = ulimit("data", self.sizes.memory * memory_factor)
+            node.factor = memory_factor
+            # Only the soft limit, which the watchdog may raise.
+            node.prefix = ("prlimit", f"--data={node.limit_bytes()}:")
             node.launch()
             node.is_watched, node.engine = True, None
+            if self.nodes == [node] and node.outage is None:
+                node.outage = self.journal.begin("start of the only node")
 
     def stop(self, node, is_graceful=True):
         with self.lock:
@@ -185,9 +201,6 @@ class Site:
             node.kill()
         elif (code := node.terminate()) != 0:
             self.journal.record("processes", "no clean stop", f"{node}: exit code {code}: {node.log_text()[-400:]}")
-
-    def has_emergency_memory(self, node):
-        return node.prefix != ulimit("data", self.sizes.memory)
 
     def addresses(self):
         return ",".join(node.address for node in self.nodes)
@@ -206,6 +219,14 @@ class Site:
     def client(self, user, **options):
         """A client of the balancer."""
         return Client(self.port, self.logins[user], **options)
+
+    def insist(self, client, commands):
+        """Repeats commands without which an activity would check nothing. Each failure is a fault of its own."""
+        for _ in range(TRIES_MAX):
+            with self.journal.checking("preparation"):
+                return client.pipeline(commands)
+            time.sleep(1)
+        raise Failure("no preparation", f"{commands[0][0]} has failed {TRIES_MAX} times")
 
     def admin(self):
         """A client of the first node."""
@@ -231,6 +252,23 @@ class Site:
                     self.watch_outage(node)
                 for service in list(self.services):
                     self.watch_service(service)
+
+    def watch_memory(self):
+        while not self.closed.wait(1):
+            if self.journal.has_recent("error OOM", seconds=1):
+                for node in list(self.created):
+                    with self.journal.checking("processes"):
+                        self.relieve(node)
+
+    def relieve(self, node):
+        left = node.info("memory").get("marline_memory_left") if node.is_watched else None
+        if left is None or int(left) >= LEFT_BYTES_MIN:
+            return
+        node.limit += RELIEF_MEBIBYTES
+        if pid := node.pid():
+            with contextlib.suppress(ProcessLookupError):
+                resource.prlimit(pid, resource.RLIMIT_DATA, (node.limit_bytes(), resource.RLIM_INFINITY))
+        raise Failure("hard limit", f"{node} has no memory left, and gets {node.limit} MiB")
 
     def watch_node(self, node):
         with self.lock:

@@ -20,7 +20,9 @@ class Load:
     def __init__(self, site, plan):
         self.site, self.plan, self.name = site, plan, type(self).__module__.rpartition(".")[2]
         self.rng, self.client = random.Random(f"{plan.seed} {self.name}"), site.client("app")
-        self.steps, self.login, self.stopped = 0, self.client.login, threading.Event()
+        self.login, self.stopped = self.client.login, threading.Event()
+        # The steps that have begun, and those that have succeeded.
+        self.attempts = self.steps = 0
         self.thread = threading.Thread(target=self.work, daemon=True)
 
     def prepare(self):
@@ -48,6 +50,7 @@ class Load:
         while not self.stopped.wait(max(0, due - time.monotonic())):
             # A load that was held up catches up on one second at most.
             due = max(due, time.monotonic() - 1) + self.seconds
+            self.attempts += 1
             with journal.checking(self.name):
                 if (login := self.site.logins["app"]) != self.login:
                     self.log_in(login)

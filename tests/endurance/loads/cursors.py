@@ -1,4 +1,4 @@
-"""Exports through cursors: of all documents with FT.AGGREGATE, and of the accounts with SCAN.
+"""Exports through cursors: of the documents with FT.AGGREGATE, and of the accounts with SCAN.
 
 Each key is returned with consistent content. An aggregation may begin again if the leader of shard 0 has changed.
 """
@@ -9,23 +9,30 @@ from endurance.loads import Load, documents, transfers
 
 
 class Cursors(Load):
-    seconds = 10
+    seconds = 3
+
+    def prepare(self):
+        self.numbers = range(documents.document_count(self.site.sizes))
 
     def step(self):
-        [self.export_numbers, self.export_documents, self.scan_accounts][self.rng.randrange(3)]()
+        steps = [self.export_tenant, self.export_numbers, self.export_tenant, self.scan_accounts, self.export_documents]
+        steps[self.attempts % len(steps)]()
+
+    def export_tenant(self):
+        tenant = self.rng.randrange(documents.TENANTS)
+        self.export(f"@tenant:{{t{tenant}}}", ["*"], self.numbers[tenant :: documents.TENANTS], page_rows=30)
 
     def export_numbers(self):
-        self.export(1, "@number")
+        self.export("*", [1, "@number"], self.numbers, page_rows=500)
 
     def export_documents(self):
-        for row in self.export("*")[::50]:
-            expect(row, documents.document(int(row[b"number"]), int(row[b"version"])), "an exported document")
+        self.export("*", ["*"], self.numbers, page_rows=500)
 
-    def export(self, *fields):
-        """Returns the rows; none if the cursor has gone with its leader."""
+    def export(self, query, fields, numbers, page_rows):
+        """Checks that the rows are those of these documents, unless the cursor has gone with its leader."""
         leadership = self.site.leadership()
         (_, *rows), cursor = self.client.call(
-            "FT.AGGREGATE", documents.INDEX, "*", "LOAD", *fields, "WITHCURSOR", "COUNT", 500
+            "FT.AGGREGATE", documents.INDEX, query, "LOAD", *fields, "WITHCURSOR", "COUNT", page_rows
         )
         while cursor:
             self.stopped.wait(0.1)
@@ -33,12 +40,13 @@ class Cursors(Load):
                 (_, *page), cursor = self.client.call("FT.CURSOR", "READ", documents.INDEX, cursor)
             except Failure as failure:
                 if "cursor not found" in failure.text.lower() and self.site.leadership() != leadership:
-                    return []
+                    return
                 raise
             rows += page
-        rows, count = [pairs(row) for row in rows], documents.document_count(self.site.sizes)
-        expect(sorted(int(row[b"number"]) for row in rows), list(range(count)), "the exported documents")
-        return rows
+        rows = [pairs(row) for row in rows]
+        expect(sorted(int(row[b"number"]) for row in rows), list(numbers), "the exported documents")
+        for row in rows[::50] if fields == ["*"] else []:
+            expect(row, documents.document(int(row[b"number"]), int(row[b"version"])), "an exported document")
 
     def scan_accounts(self):
         keys, cursor = set(), 0
