@@ -120,6 +120,16 @@ def commands_in_info_and_the_log_work_on_the_node_and_with_the_variables_of_an_o
         wait_for_members(it, 1, 2, 4)
 
 
+@scenario(only_marline=True)
+def the_log_has_a_finding_that_replaces_another_one_of_its_kind():
+    with Cluster() as cluster:
+        node = cluster.nodes[0]
+        equal(node.call("CONFIG", "SET", "replicas", 4), "OK")
+        eventually(lambda: "a shard has 3 of 4 replicas" in node.log_text(), "the log lacks the first finding")
+        equal(node.call("CONFIG", "SET", "replicas", 2), "OK")
+        eventually(lambda: printed(node.log_text(), "config set replicas 3"), "the log lacks the second finding")
+
+
 @scenario(only_marline=True, seconds=240)
 def forget_takes_a_host_and_an_error_names_the_address():
     with site() as it:

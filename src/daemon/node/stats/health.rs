@@ -107,16 +107,22 @@ impl Node {
         Some((self.engine.unix_ms() / 1000).saturating_sub(at_s))
     }
 
-    /// Logs the findings that have appeared or ended since the last call.
+    /// Logs the findings that have appeared, got another next step, or ended since the last call.
     pub fn log_health(&mut self, now: Nanos) {
         let (findings, logged) = (self.health(now).findings, &self.metrics.logged_findings);
         let is_among = |all: &[Finding], it: &Finding| all.iter().any(|other| other.is_like(it));
         for ended in logged.iter().filter(|it| !is_among(&findings, it)) {
             log::info!("health: no longer the case: {}", ended.text);
         }
+        // Conditions of one kind differ by their next step, such as a slow disk and one that fills.
+        let is_logged = |it: &Finding| {
+            logged
+                .iter()
+                .any(|old| old.is_like(it) && old.fix == it.fix)
+        };
         for Finding {
             level, text, fix, ..
-        } in findings.iter().filter(|it| !is_among(logged, it))
+        } in findings.iter().filter(|it| !is_logged(it))
         {
             let level = if *level == Notice {
                 log::Level::Info
