@@ -2,7 +2,6 @@
 
 import contextlib
 import http.client
-import json
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
@@ -151,7 +150,7 @@ def write_of_a_client_that_the_balancer_has_given_up_does_not_arrive_late():
             cluster.wait_until_ready()
             eventually(cluster.has_preferred_leaders, "the leadership has not returned", 30)
             leader = cluster.busiest_leader()
-            eventually(lambda leader=leader: leads_all(balancer, leader), "the balancer does not know the leader")
+            eventually(lambda leader=leader: gets_clients(balancer, leader), "the balancer does not use the leader")
             with balancer.connect() as client:
                 if opening:
                     client.send(opening)
@@ -174,6 +173,7 @@ def write_of_a_client_that_the_balancer_has_given_up_does_not_arrive_late():
                 expect(client, ("GET k", b"new"))
 
 
-def leads_all(balancer, node):
-    nodes = json.loads(balancer.get("/health")[1])["nodes"]
-    return any(it["address"] == node.address and it["is_answering"] and it["slots"] == 16384 for it in nodes)
+def gets_clients(balancer, node):
+    """The balancer may know the slots of a leader before it knows that this is ready, and use a follower until then."""
+    with balancer.connect() as client:
+        return client.call("CLUSTER", "MYID") == node.call("CLUSTER", "MYID")
