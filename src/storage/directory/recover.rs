@@ -184,14 +184,18 @@ impl Survivor {
             let earlier = if let Some(entry) = other.last_entries.get(&number)
                 && Some(entry) > self.last_entries.get(&number)
             {
-                self.last_entries.insert(number, *entry);
+                // Not `has_data`: a shard that this member lacks may have been taken from another one before.
+                let had_data = self.last_entries.insert(number, *entry).is_some();
                 self.taken.insert(number, name.clone());
                 // A shard with `NO_REPLICA` would count as missing, and its loans would not be settled.
-                own.replace_by(theirs, own_replica(own).unwrap_or(SOLE_REPLICA))
+                let replaced = own.replace_by(theirs, own_replica(own).unwrap_or(SOLE_REPLICA));
+                had_data.then_some(replaced)
             } else {
-                theirs
+                has_data(&theirs).then_some(theirs)
             };
-            if has_data(&earlier) && relocation::may_have_moved_keys(&earlier, own) {
+            if let Some(earlier) = earlier
+                && relocation::may_have_moved_keys(&earlier, own)
+            {
                 self.earlier.push(earlier);
             }
         }
