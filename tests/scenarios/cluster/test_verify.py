@@ -124,7 +124,9 @@ def test_uncommitted_changes_get_no_result(project):
         (project.path / "scripts/lib/verify/slices.py").read_text().replace("../../../", "../"),
     )
     project.verify("a", code=1)
+    project.verify("--minutes", "1", "a", code=2)
     assert project.results() == []
+    project.git("checkout", "--quiet", "scripts/lib/verify/slices.py")
     project.verify("--minutes", "1", "a")
     assert project.results()[0][:3] == ["a", "passed", project.git("rev-parse", "HEAD")[:12]]
 
