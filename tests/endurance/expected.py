@@ -28,7 +28,6 @@ class Expected:
 
 HARD_LIMIT = "OOM (the node|other nodes) would exceed the memory of"
 NO_MEMORY_FOR_QUERY = "OOM the (query needs more memory than the node can spare|part of one shard in the result is too)"
-ONLY_NODE_STARTS = ("start of the only node",)
 
 EXPECTED = {
     "full cache rejects writes": Expected(
@@ -66,13 +65,6 @@ EXPECTED = {
     "long text breaks its index": Expected(
         "A long text is accepted although its words do not fit, and every query of the index then gets OOM.",
         [Signature("long texts: error OOM", "the index does not fit into the memory")],
-    ),
-    "restart forgets which keys are hot": Expected(
-        "Files have no idle times, so a full node without replicas evicts hot keys as likely as cold ones at first.",
-        [
-            Signature("sessions: wrong reply", r": \{\}, expected", during=ONLY_NODE_STARTS),
-            Signature("jobs: (error|repeated job)", "could not renew lock|Missing lock", during=ONLY_NODE_STARTS),
-        ],
     ),
 }
 

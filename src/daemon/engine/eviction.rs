@@ -32,6 +32,15 @@ pub struct Victim {
     pub bytes: u64,
 }
 
+/// A replica that was loaded from files.
+#[derive(Debug, Clone, Copy)]
+pub struct LoadedShard {
+    /// When it was loaded, in Unix milliseconds. [`u64::MAX`], which means now, until the shard has a leader.
+    pub at_ms: u64,
+    /// Whether its keys have their usage from before the stop. Otherwise they count as created at the load.
+    pub knows_usage: bool,
+}
+
 /// The order in which a policy evicts the keys of all replicas on a node.
 pub struct Ranking<'a> {
     /// The replicas.
@@ -40,8 +49,8 @@ pub struct Ranking<'a> {
     pub policy: Eviction,
     /// What the stores record for it.
     pub tracking: Tracking,
-    /// By shard whose earlier usage is unknown: the time at which its keys count as created.
-    pub loaded_ms: &'a BTreeMap<u16, u64>,
+    /// The shards that have not copied the usage of their keys since they were loaded.
+    pub loaded: &'a BTreeMap<u16, LoadedShard>,
     /// The time of the node, in Unix milliseconds.
     pub at_ms: u64,
 }
@@ -56,7 +65,7 @@ impl<'a> Ranking<'a> {
     }
 
     /// The time of a shard. The clock of its leader may be ahead.
-    fn time_of(&self, shard: u16) -> u64 {
+    pub fn time_of(&self, shard: u16) -> u64 {
         self.at_ms.max(self.keyspace.shard(shard).applied().at_ms)
     }
 
@@ -75,20 +84,29 @@ impl<'a> Ranking<'a> {
         is_evictable.then_some(sample)
     }
 
+    /// The time before which the usage of a shard is unknown, if there is one.
+    fn unknown_before_ms(&self, shard: u16) -> Option<u64> {
+        let loaded = self.loaded.get(&shard)?;
+        (!loaded.knows_usage).then(|| loaded.at_ms.min(self.time_of(shard)))
+    }
+
     /// Whether the last use of a key is unknown, because its shard was loaded since.
     pub fn is_unknown(&self, shard: u16, sample: &Sample<'_>) -> bool {
-        let seconds = |loaded_ms: &u64| self.time_of(shard).saturating_sub(*loaded_ms) / 1_000;
-        let known_seconds = self.loaded_ms.get(&shard).map(seconds);
+        let seconds = |loaded_ms: u64| (self.time_of(shard) - loaded_ms) / 1_000;
+        let known_seconds = self.unknown_before_ms(shard).map(seconds);
         self.depends_on_usage()
             && known_seconds.is_some_and(|it| u64::from(sample.idle_seconds) > it)
     }
 
-    /// The coldness of a key. In a loaded shard, no key is colder than one that was created at the load.
+    /// The highest coldness in a shard: no key of unknown usage is colder than one that was created at the load.
+    pub fn coldness_max(&self, shard: u16) -> u32 {
+        let of_new = |loaded_ms| (self.tracking).coldness_of_new(loaded_ms, self.time_of(shard));
+        self.unknown_before_ms(shard).map_or(u32::MAX, of_new)
+    }
+
+    /// The coldness of a key.
     pub fn coldness(&self, shard: u16, sample: &Sample<'_>) -> u32 {
-        let at_ms = self.time_of(shard);
-        let of_new = |loaded_ms: &u64| self.tracking.coldness_of_new(at_ms.min(*loaded_ms), at_ms);
-        let most = self.loaded_ms.get(&shard).map_or(u32::MAX, of_new);
-        sample.coldness.min(most)
+        sample.coldness.min(self.coldness_max(shard))
     }
 
     /// The score of a key. The highest is evicted first.

@@ -25,7 +25,7 @@ use crate::directory::backup::is_fetched;
 use crate::directory::files::{self, BALLAST, Files, IDENTITY, Kind, MAP};
 use crate::directory::identity::{self, Identity};
 use crate::directory::repair::{self, Prognosis};
-use crate::directory::{loading, map_file};
+use crate::directory::{loading, map_file, usage_file};
 use crate::disk::publish::is_temporary;
 use crate::disk::wal::is_full;
 use crate::disk::wal::manifest::{self, MANIFEST};
@@ -37,6 +37,7 @@ use crate::shard::Shard;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::SOLE_REPLICA;
 use crate::store::HashSeed;
+use crate::store::memory::usage::Tracking;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{META, Map};
 
@@ -66,6 +67,8 @@ struct Replayed {
     segments: Segments,
     /// Number and last index of each shard's snapshot.
     saved: Vec<(u16, u64)>,
+    /// Whether the keys have their usage from before the stop.
+    knows_usage: bool,
 }
 
 /// Reads the contents of the directory, which gets `options.identity` if it is new.
@@ -189,6 +192,8 @@ fn replay_log(
     files: &Files,
     node: &str,
     mut shards: Vec<Recovery>,
+    tracking: Option<Tracking>,
+    now_ms: u64,
     progress: &Progress,
 ) -> Result<Replayed, Damage> {
     let disk = &*files.disk;
@@ -201,6 +206,7 @@ fn replay_log(
         })?;
     failpoint::reach(Point::LogReplayed);
     Ok(Replayed {
+        knows_usage: usage_file::restore(files, tracking, now_ms, &mut shards),
         shards,
         end,
         segments,
@@ -281,6 +287,7 @@ impl<T: Default + 'static> Engine<T> {
             shards: Vec::new(),
             map: None,
             damage: None,
+            knows_usage: false,
         });
         self.defer(
             Thread::Pool,
@@ -375,9 +382,10 @@ impl<T: Default + 'static> Engine<T> {
         let shards: Vec<Recovery> = loading.shards.drain(..).flatten().collect();
         let (files, progress) = (loading.files.clone(), Arc::clone(&loading.progress));
         let node = loading.options.identity.node.clone();
+        let (tracking, now_ms) = (loading.options.tracking, self.at_ms());
         self.defer(
             Thread::Pool,
-            move || replay_log(&files, &node, shards, &progress),
+            move || replay_log(&files, &node, shards, tracking, now_ms, &progress),
             Engine::on_log_replayed,
         );
     }
@@ -388,9 +396,10 @@ impl<T: Default + 'static> Engine<T> {
             Ok(replayed) => replayed,
             Err(damage) => return self.fail_loading(damage),
         };
-        let Some(loading) = &self.startup.loading else {
+        let Some(loading) = &mut self.startup.loading else {
             return;
         };
+        loading.knows_usage = replayed.knows_usage;
         if let Some(torn) = &replayed.end.torn {
             log::warn!(
                 "{}: ignoring a torn record at byte {}: with --sync always it was never acknowledged",
@@ -494,6 +503,7 @@ impl<T: Default + 'static> Engine<T> {
         self.events.push_back(Event::Loaded(Box::new(Loaded {
             identity: loading.options.identity,
             map: loading.map,
+            knows_usage: loading.knows_usage,
         })));
     }
 

@@ -11,6 +11,7 @@ use crate::disk::wal::manifest::Snapshots;
 use crate::disk::wal::replay::End;
 use crate::reactor::timer::Nanos;
 use crate::shard::recovery::Recovery;
+use crate::store::memory::usage::Tracking;
 use crate::topology::map::Map;
 
 /// Progress of loading; threads add to it.
@@ -46,6 +47,8 @@ pub struct LoadOptions {
     pub address: String,
     /// When records are synced.
     pub sync: Sync,
+    /// What the eviction policy needs to know about the use of keys, if anything.
+    pub tracking: Option<Tracking>,
 }
 
 /// What was loaded, beside the shards.
@@ -54,6 +57,8 @@ pub struct Loaded {
     pub identity: Identity,
     /// The last cluster map that was stored.
     pub map: Option<Map>,
+    /// Whether the keys have their usage from before the stop.
+    pub knows_usage: bool,
 }
 
 /// The state of a start.
@@ -87,6 +92,7 @@ pub(super) struct Loading {
     pub(super) map: Option<Map>,
     /// The first damage in a snapshot.
     pub(super) damage: Option<Damage>,
+    pub(super) knows_usage: bool,
 }
 
 /// The first record of the new segment.

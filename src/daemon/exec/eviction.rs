@@ -12,7 +12,7 @@ use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
 use crate::command::loan::Record;
 use crate::command::op::{Action, Event, Op};
-use crate::engine::eviction::{Ranking, Victim};
+use crate::engine::eviction::{LoadedShard, Ranking, Victim};
 use crate::engine::keyspace::DbKey;
 use crate::node::Node;
 use crate::node::eviction::messages::{Message, Receipt, Request, SHARED_EVICTION_VERSION, Usage};
@@ -115,7 +115,7 @@ pub fn ranking(node: &Node) -> Option<Ranking<'_>> {
         keyspace: &node.engine.keyspace,
         policy: node.config.options.memory.eviction?,
         tracking: node.tracking(),
-        loaded_ms: &node.memory.evictions.loaded_ms,
+        loaded: &node.memory.evictions.loaded,
         at_ms: node.engine.at_ms(),
     })
 }
@@ -190,14 +190,14 @@ fn evict_excess(node: &mut Node) -> bool {
 }
 
 /// Whether the node is about to learn from another replica which keys of these shards are hot, and can wait for that.
-/// Until then, all keys of a loaded shard seem equally cold, and its leader would evict whichever the node chooses.
+/// Until then, a loaded shard lacks the reads since the stop, or all of them.
 fn awaits_usage(node: &Node, shards: &[u16]) -> bool {
-    let is_copying = |(shard, loaded_ms): (&u16, &u64)| {
-        node.engine.at_ms().saturating_sub(*loaded_ms) < USAGE_WAIT_MS
+    let is_copying = |(shard, loaded): (&u16, &LoadedShard)| {
+        node.engine.at_ms().saturating_sub(loaded.at_ms) < USAGE_WAIT_MS
             && shards.contains(shard)
             && node.engine.keyspace.members(*shard).len() > 1
     };
-    node.memory.evictions.loaded_ms.iter().any(is_copying)
+    node.memory.evictions.loaded.iter().any(is_copying)
         && ranking(node).is_some_and(|it| it.depends_on_usage())
         && excess_of_keys(node) <= tolerated_bytes(node)
 }

@@ -15,7 +15,7 @@
 //!
 //! - [`unit`](mod@unit): a request as a value. [`run`](mod@run): its steps. [`admit`]: leadership, memory and log
 //!   space, before the first write. [`eviction`]: keys are removed for `maxmemory`.
-//!   [`sizes`]: values that would not fit.
+//!   [`usage_file`]: a restart remembers which are hot. [`sizes`]: values that would not fit.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
 //! - [`call`], [`script`]: Lua. [`blocking`], [`wake`]: blocked clients. [`later`]: reads that take long.
 //!   [`migrate`]: transfers to other servers. [`loans`]: units across shards. [`documents`]: long JSON commands.
@@ -41,4 +41,5 @@ pub mod script;
 pub mod search;
 pub mod sizes;
 pub mod unit;
+pub mod usage_file;
 pub mod wake;

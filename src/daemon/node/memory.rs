@@ -177,6 +177,13 @@ impl Node {
         self.engine.keyspace.set_tracking(self.tracking());
     }
 
+    /// As [`tracking`](Self::tracking), but `None` if the order of eviction does not depend on it.
+    pub fn needed_tracking(&self) -> Option<Tracking> {
+        let policy = self.config.options.memory.eviction?;
+        let is_needed = !matches!(policy.order, EvictionOrder::Random | EvictionOrder::Ttl);
+        is_needed.then(|| self.tracking())
+    }
+
     /// What the policy needs to know about the use of keys.
     pub fn tracking(&self) -> Tracking {
         let limit = &self.config.options.memory;

@@ -462,6 +462,7 @@ impl Node {
                 .unwrap_or(&options.bind)
                 .to_string(),
             sync: options.sync,
+            tracking: self.needed_tracking(),
         };
         self.engine.load(files, load, now);
     }

@@ -12,6 +12,7 @@ use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
 use crate::exec::search::graph_files;
+use crate::exec::usage_file;
 use crate::exec::{admit, eviction, release};
 use crate::node::catalog::renewal;
 use crate::node::clients::answer;
@@ -159,7 +160,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             snapshot_send::forget(cx.app, shard);
             scan::forget(cx.app, shard);
             dump::forget(cx.app, shard);
-            cx.app.memory.evictions.on_loaded(shard);
+            cx.app.memory.evictions.on_loaded(shard, false);
         }
         Event::SnapshotsFinished(is_done) => {
             cx.app
@@ -170,11 +171,15 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             cx.app.on_backup_finished(&name, result, &mut cx.net);
         }
         Event::Loaded(loaded) => {
-            let Loaded { identity, map } = *loaded;
+            let Loaded {
+                identity,
+                map,
+                knows_usage,
+            } = *loaded;
             take_shard_count(cx.app, identity.shards, map.is_some());
             cx.app.lifecycle.name = identity.node;
             for shard in (0..cx.app.engine.keyspace.count()).filter(|_| map.is_some()) {
-                cx.app.memory.evictions.on_loaded(shard);
+                cx.app.memory.evictions.on_loaded(shard, knows_usage);
             }
             cluster::start(cx, map);
             // A member needs neither --cluster nor --join, so its options have not shown this. Its command line must
@@ -257,7 +262,7 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
     }
     if let Stopping::Draining(since) = cx.app.lifecycle.stopping
         && cx.net.now() - since < FORWARDED_MAX
-        && (graph_files::save_before_stop(cx)
+        && (graph_files::save_before_stop(cx) | usage_file::save_before_stop(cx)
             || has_pending_writes(cx.app)
             || !cx.app.waiting.searches.unanswered.is_empty())
     {

@@ -151,6 +151,7 @@ fn resolve_bind(backend: &mut impl Backend, options: &Options) -> io::Result<Soc
 fn tick(cx: &mut Cx<'_, Node>) {
     cx.net.call_later(TICK, tick);
     crate::exec::search::graph_files::tick(cx);
+    crate::exec::usage_file::tick(cx);
     let now = cx.net.clock();
     let node = &mut *cx.app;
     let ticks = (cx.net.now() - node.lifecycle.started) / TICK_NANOS;

@@ -7,6 +7,7 @@
 //!   spare-<number>               preallocated segments
 //!   snapshot-<shard>-<index>     one per shard; older ones are removed
 //!   graph-<shard>-<db>-<hash>    the vector graphs of an index, as a cache
+//!   usage                        which keys are hot, as a cache
 //!   map                          the cluster map, if the node is a member of a cluster
 //!   catalog                      users, functions, tables and settings, if it is not
 //!   ballast                      removed when the disk is full, so that snapshots can be written and the log shortened
@@ -24,7 +25,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::disk::Disk;
-use crate::disk::cache::GraphName;
+use crate::disk::cache::{GraphName, USAGE};
 use crate::disk::encryption::{Entropy, KEY_BYTES, Keyring};
 use crate::disk::history::{self, Reclaiming, Shortener};
 use crate::disk::publish::is_temporary;
@@ -81,6 +82,8 @@ pub enum Kind {
     Snapshot(u16, u64),
     /// The vector graphs of an index.
     Graph,
+    /// The usage of keys.
+    Usage,
     /// A replaced segment or snapshot.
     History,
     /// Disk space to release when the disk is full.
@@ -174,6 +177,7 @@ pub fn kind(name: &str) -> Kind {
         MANIFEST => return Kind::Manifest,
         CATALOG | USERS | FUNCTIONS => return Kind::Catalog,
         BALLAST => return Kind::Ballast,
+        USAGE => return Kind::Usage,
         OLD_BALLAST => return Kind::Temporary,
         _ => {}
     }
@@ -238,6 +242,7 @@ mod tests {
             ("users", Kind::Catalog),
             ("functions", Kind::Catalog),
             ("ballast", Kind::Ballast),
+            ("usage", Kind::Usage),
             (snapshot.as_str(), Kind::Snapshot(10, 0xabc)),
             ("wal-00000000000000ff", Kind::Segment),
             ("spare-0000000000000001", Kind::Preallocated),

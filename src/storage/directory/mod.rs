@@ -3,7 +3,7 @@
 //! - [`files`]: names, and the handles that jobs on other threads share.
 //! - [`identity`]: the node and the number of shards that the directory belongs to.
 //! - [`map_file`]: the last known cluster map; [`catalog_file`]: the catalog of a standalone node.
-//! - [`graph_file`]: the vector graphs of an index, as a cache.
+//! - [`graph_file`]: the vector graphs of an index; [`usage_file`]: which keys are hot. Both are a `cache_file`.
 //! - [`loading`]: from files to shards.
 //! - [`backup`]: files with all shards of a node or cluster; [`restore`]: from a backup to a directory.
 //! - [`past`]: earlier states of a directory, from its log and its history.
@@ -15,6 +15,7 @@
 //! Both the running node and the offline tools use this module.
 
 pub mod backup;
+mod cache_file;
 pub mod catalog_file;
 mod definitions;
 pub mod files;
@@ -30,3 +31,4 @@ pub mod relocation;
 pub mod repair;
 pub mod restore;
 pub mod settlement;
+pub mod usage_file;

@@ -59,7 +59,7 @@ pub fn require_usable(directory: &Path) -> Result<(), String> {
             _ if name == BACKUPS => false,
             Kind::Segment | Kind::Preallocated | Kind::Manifest | Kind::Ballast => true,
             Kind::Identity | Kind::Map | Kind::Catalog | Kind::Snapshot(..) => false,
-            Kind::Graph | Kind::History | Kind::Temporary | Kind::Unknown => continue,
+            Kind::Graph | Kind::Usage | Kind::History | Kind::Temporary | Kind::Unknown => continue,
         };
         require_access(&entry.path(), to_write, directory)?;
     }

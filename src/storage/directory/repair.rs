@@ -91,7 +91,12 @@ pub fn begin_again(files: &Files, identity: &Identity, map: &Map) -> io::Result<
             Kind::Segment | Kind::Manifest | Kind::Snapshot(..) | Kind::Catalog => {
                 put_aside(&file.name)?;
             }
-            Kind::Preallocated | Kind::Graph | Kind::History | Kind::Ballast | Kind::Temporary => {
+            Kind::Preallocated
+            | Kind::Graph
+            | Kind::Usage
+            | Kind::History
+            | Kind::Ballast
+            | Kind::Temporary => {
                 disk.remove(&file.name)?;
             }
             Kind::Identity | Kind::Map | Kind::Unknown => {}

@@ -125,6 +125,7 @@ fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
             | Kind::Preallocated
             | Kind::Snapshot(..)
             | Kind::Graph
+            | Kind::Usage
             | Kind::History
             | Kind::Ballast
             | Kind::Temporary => disk.remove(&file.name)?,

@@ -1,6 +1,10 @@
-//! The names of the files with vector graphs. They are a cache: any of them may be removed at any time.
+//! The names of the files with vector graphs and with the usage of keys. They are a cache: any of them may be removed
+//! at any time.
 
 use super::{Disk, FileInfo};
+
+/// The name of the file with the usage of keys.
+pub const USAGE: &str = "usage";
 
 /// The name of the file with the graphs of one index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +46,8 @@ impl GraphName {
 
 /// Whether a file belongs to the cache. It may be incomplete.
 pub(super) fn contains(name: &str) -> bool {
-    GraphName::parse(name.strip_suffix(super::publish::TEMPORARY).unwrap_or(name)).is_some()
+    let name = name.strip_suffix(super::publish::TEMPORARY).unwrap_or(name);
+    name == USAGE || GraphName::parse(name).is_some()
 }
 
 /// The bytes of the cache among these files.
@@ -66,7 +71,7 @@ pub(super) fn shrink(disk: &dyn Disk) -> bool {
         .filter(|it| disk.discard(&it.name).is_ok());
     if let Some(file) = &removed {
         log::warn!(
-            "the disk is short of space: removed {}, a cache of vector graphs",
+            "the disk is short of space: removed {}, which is only a cache",
             file.name
         );
     }

@@ -28,6 +28,7 @@ use super::section::{self, Base, HardState, NUMBER_MAX, Section};
 use super::state::{AppliedState, LastEntry, LogBudget, NO_REPLICA, SOLE_REPLICA};
 use crate::command::encode::{self, Change};
 use crate::store::databases::Databases;
+use crate::store::usage_summary::UsageSummary;
 use crate::store::{HashSeed, Stamp};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::shard_name;
@@ -45,6 +46,8 @@ pub struct Recovery {
     log: Log,
     /// The memory that applied entries may take.
     budget: LogBudget,
+    /// The time of the loaded snapshot, in Unix milliseconds; 0: none.
+    snapshot_ms: u64,
 }
 
 /// A complete snapshot of the leader.
@@ -77,6 +80,7 @@ impl Recovery {
             log_term: 0,
             log: Log::new(Members::from_voters(&[SOLE_REPLICA]), 0, 0),
             budget: LogBudget::of_data(0),
+            snapshot_ms: 0,
         }
     }
 
@@ -144,6 +148,7 @@ impl Recovery {
     pub fn begin_load(&mut self, part: &Part, keys: usize) {
         (self.applied, self.state) = (part.applied, part.state);
         self.replica = part.replica;
+        self.snapshot_ms = part.applied.at_ms;
         let members = match part.replica {
             NO_REPLICA => Members::default(),
             _ => part.members.clone(),
@@ -158,6 +163,11 @@ impl Recovery {
     /// The block is malformed.
     pub fn load(&mut self, block: &[u8]) -> Result<usize, String> {
         self.store.load(block, self.applied.at_ms)
+    }
+
+    /// Gives the keys their usage, after the log is replayed.
+    pub fn restore_usage(&mut self, summary: &UsageSummary) {
+        (self.store).restore_usage(summary, self.snapshot_ms, self.applied.at_ms);
     }
 
     /// Sets the memory that the applied entries of the log may take.

@@ -46,6 +46,7 @@ mod snapshot;
 pub mod structures;
 pub mod types;
 pub mod undo;
+pub mod usage_summary;
 mod visit;
 #[doc(hidden)]
 pub mod working;

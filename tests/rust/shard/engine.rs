@@ -63,6 +63,7 @@ fn loaded() -> Engine<()> {
         directory: "data".to_owned(),
         address: "127.0.0.1:8001".to_owned(),
         sync: Sync::Always,
+        tracking: None,
     };
     engine.load(files, options, 0);
     let events = run(&mut engine, 0);

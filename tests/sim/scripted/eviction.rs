@@ -319,6 +319,40 @@ fn after_a_restart_of_all_nodes_no_shard_is_colder_than_the_others() {
     assert!(cache.sessions() > 60, "{} are left", cache.sessions());
 }
 
+/// Ends all nodes at once, and starts them again after longer than any key has been idle.
+fn restart_all(cache: &mut Cache, end: fn(&mut World, usize)) {
+    let nodes: Vec<usize> = cache.world.nodes().collect();
+    nodes.iter().for_each(|&node| end(&mut cache.world, node));
+    cache.world.run_for(30 * SECOND);
+    nodes.iter().for_each(|&node| cache.world.start(node));
+    cache.world.wait_until_balanced(60 * SECOND);
+}
+
+#[test]
+fn hot_keys_stay_after_all_nodes_have_stopped_or_crashed() {
+    for (nodes, policy) in [(1, "allkeys-lru"), (1, "volatile-lfu"), (3, "volatile-lru")] {
+        for end in [World::stop, World::crash] {
+            let mut cache = Cache::new(nodes, policy);
+            cache.run(40, true);
+            restart_all(&mut cache, end);
+            cache.run_without_reads();
+            assert_eq!(cache.sessions(), SESSIONS, "{nodes} nodes, {policy}");
+        }
+    }
+}
+
+#[test]
+fn hot_keys_stay_after_a_crash_that_follows_a_snapshot() {
+    for policy in ["allkeys-lru", "allkeys-lrm"] {
+        let mut cache = Cache::new(1, policy);
+        cache.run(40, true);
+        assert_eq!(cache.world.request(1, "SAVE"), "OK");
+        restart_all(&mut cache, World::crash);
+        cache.run_without_reads();
+        assert_eq!(cache.sessions(), SESSIONS, "{policy}");
+    }
+}
+
 #[test]
 fn hot_keys_stay_while_a_full_cache_is_resharded() {
     let mut cache = Cache::new(3, "allkeys-lru");

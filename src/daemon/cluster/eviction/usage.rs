@@ -4,8 +4,8 @@
 //! So it passes over each shard again and again, and asks the leader for the keys that were used since its last pass.
 //! A read costs nothing for this. The passes keep pace with eviction: one takes a fraction of the life of a cold key.
 //!
-//! Files have no usage. The keys of a loaded replica count as new until it has completed a pass over all keys. If it
-//! leads before that, it asks another replica.
+//! A loaded replica has the usage in the node's [file](crate::exec::usage_file), or else its keys count as new, until it
+//! has completed a pass over all keys. If it leads before that, it asks another replica.
 
 use super::replicas::{holds, receiver, remote_leader, ticks};
 use crate::engine::eviction::Ranking;
@@ -41,10 +41,10 @@ pub(super) fn tick(node: &mut Node) {
     let (now, at_ms, keyspace) = (ticks(node), node.engine.at_ms(), &node.engine.keyspace);
     let (evictions, evicted) = (&mut node.memory.evictions, node.engine.changes.evicted);
     (evictions.passes).retain(|&shard, _| !keyspace.is_absent(shard));
-    evictions.loaded_ms.retain(|&shard, loaded_ms| {
+    evictions.loaded.retain(|&shard, loaded| {
         // After a restart of all nodes, the keys of all shards thus have about the same age.
         if keyspace.leader(shard).is_some() {
-            *loaded_ms = at_ms.min(*loaded_ms);
+            loaded.at_ms = at_ms.min(loaded.at_ms);
         }
         shard < keyspace.count() && !keyspace.is_absent(shard)
     });
@@ -53,7 +53,7 @@ pub(super) fn tick(node: &mut Node) {
         !arrivals.is_empty()
     });
     let evicted = evicted.saturating_sub(std::mem::replace(&mut evictions.evicted, evicted));
-    let mut budget = match evictions.loaded_ms.is_empty() {
+    let mut budget = match evictions.loaded.is_empty() {
         true => TICK_KEYS_MAX.min(TICK_KEYS + KEYS_PER_EVICTION * evicted as usize),
         false => TICK_KEYS_MAX,
     };
@@ -79,7 +79,7 @@ fn query(node: &mut Node, shard: u16, keys: usize) -> bool {
         &mut node.memory.evictions,
     );
     let pass = evictions.passes.entry(shard).or_default();
-    if replica.is_leader() && !evictions.loaded_ms.contains_key(&shard) {
+    if replica.is_leader() && !evictions.loaded.contains_key(&shard) {
         *pass = Pass {
             known_ms: at_ms,
             ..Pass::default()
@@ -115,7 +115,7 @@ fn query(node: &mut Node, shard: u16, keys: usize) -> bool {
 /// The node to ask: the leader. A leader asks the node that has answered before, or else the other replicas in turn.
 fn source(node: &Node, shard: u16) -> Option<NodeId> {
     let (keyspace, evictions) = (&node.engine.keyspace, &node.memory.evictions);
-    if !keyspace.is_leader(shard) || !evictions.loaded_ms.contains_key(&shard) {
+    if !keyspace.is_leader(shard) || !evictions.loaded.contains_key(&shard) {
         return remote_leader(node, shard);
     }
     let former = evictions.passes.get(&shard).and_then(|it| it.source);
@@ -174,7 +174,7 @@ pub(super) fn on_page(node: &mut Node, from: NodeId, shard: u16, page: &Page) {
     }
     merge(node, shard, &page.usages);
     if page.next.is_none() {
-        node.memory.evictions.loaded_ms.remove(&shard);
+        node.memory.evictions.loaded.remove(&shard);
     }
 }
 

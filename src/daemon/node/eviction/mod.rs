@@ -8,9 +8,11 @@ pub mod messages;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::config::memory::Eviction;
-use crate::engine::eviction::{Candidates, Victim};
+use crate::engine::eviction::{Candidates, LoadedShard, Victim};
 use crate::engine::keyspace::DbKey;
+use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
+use crate::store::usage_summary::UsageSummary;
 use crate::topology::map::NodeId;
 
 use messages::{Message, Position, Receipt, Usage};
@@ -152,6 +154,37 @@ pub struct Pass {
     pub source: Option<NodeId>,
 }
 
+/// A pass over all keys of the node that builds the summary of their usage.
+pub struct Summarizing {
+    /// The keys so far.
+    pub summary: UsageSummary,
+    /// The shard of the next table.
+    pub shard: u16,
+    /// The database of the next table.
+    pub db: u8,
+    /// The number of the next table.
+    pub table: u32,
+}
+
+/// The state of the [file](crate::exec::usage_file) with the usage of keys.
+#[derive(Default)]
+pub struct UsageFile {
+    /// The pass in progress.
+    pub pass: Option<Summarizing>,
+    /// When the last pass began; before the first one, when the node first needed the usage.
+    pub began: Option<Nanos>,
+    /// The number of evicted keys at that time.
+    pub evicted_before_pass: u64,
+    /// The number of evicted keys at the last tick.
+    pub evicted_before_tick: u64,
+    /// Whether a thread writes the file.
+    pub is_writing: bool,
+    /// Whether the pass of a node that stops has begun.
+    pub is_final: bool,
+    /// Whether the last write has failed.
+    pub has_failed: bool,
+}
+
 /// What a leader knows of a follower that is full.
 #[derive(Default)]
 pub struct FullFollower {
@@ -176,9 +209,10 @@ pub struct Evictions {
     pub queues: BTreeMap<u16, Queue>,
     /// By shard that this node leads: its recent evictions.
     pub histories: BTreeMap<u16, History>,
-    /// By shard that was loaded from files and has not copied the usage of its keys since: the time at which its keys
-    /// count as created, in Unix milliseconds. [`u64::MAX`], which means now, until the shard has a leader.
-    pub loaded_ms: BTreeMap<u16, u64>,
+    /// The shards that were loaded from files, and have not copied the usage of their keys since.
+    pub loaded: BTreeMap<u16, LoadedShard>,
+    /// The saving of the usage.
+    pub usage_file: UsageFile,
     /// By shard: the progress in copying the usage.
     pub passes: BTreeMap<u16, Pass>,
     /// The shard that was queried last.
@@ -212,9 +246,11 @@ impl Evictions {
         }
     }
 
-    /// Notes that the keys of a shard were loaded from files, which do not have their usage.
-    pub fn on_loaded(&mut self, shard: u16) {
-        self.loaded_ms.insert(shard, u64::MAX);
+    /// Notes that the keys of a shard were loaded from files, with or without their usage from before the stop.
+    pub fn on_loaded(&mut self, shard: u16, knows_usage: bool) {
+        let at_ms = u64::MAX;
+        self.loaded
+            .insert(shard, LoadedShard { at_ms, knows_usage });
         self.passes.remove(&shard);
     }
 }

@@ -146,6 +146,7 @@ impl Check {
                     };
                     findings.other_file(file, text);
                 }
+                Kind::Usage => findings.other_file(file, "which keys are hot; a cache"),
                 Kind::History => {
                     findings.other_file(file, "history; marline history verifies its log");
                 }

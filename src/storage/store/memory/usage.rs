@@ -109,13 +109,18 @@ impl Tracking {
         }
     }
 
-    /// The coldness of a key that was not used after its creation.
-    pub fn coldness_of_new(self, created_ms: u64, at_ms: u64) -> u32 {
+    /// The record of a key that was not used after its creation.
+    pub(in crate::store) fn record_of_new(self, created_ms: u64) -> u32 {
         let usage = Usage {
             tracking: self,
             ..Usage::UNRECORDED
         };
-        self.coldness(usage.next(|| None, created_ms), at_ms)
+        usage.next(|| None, created_ms)
+    }
+
+    /// The coldness of a key that was not used after its creation.
+    pub fn coldness_of_new(self, created_ms: u64, at_ms: u64) -> u32 {
+        self.coldness(self.record_of_new(created_ms), at_ms)
     }
 
     /// How well a key can be missed: the seconds since its last access, or 255 minus its counter.

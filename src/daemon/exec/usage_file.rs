@@ -1,0 +1,143 @@
+//! Saves which keys are hot, so that a restart does not evict them: reads are neither in the log nor in snapshots.
+//!
+//! A *pass* adds all keys of the node to a [summary](UsageSummary), some in each tick, and a thread then writes the
+//! [file](usage_file). Passes keep pace with eviction, so that after a crash a hot key still seems newer than most cold
+//! ones. A node that stops has a last pass. No error stops the node.
+
+use std::time::Duration;
+
+use super::eviction::ranking;
+use crate::directory::usage_file;
+use crate::node::eviction::Summarizing;
+use crate::node::{Node, Stopping};
+use crate::reactor::app::Cx;
+use crate::reactor::timer::Nanos;
+use crate::store::usage_summary::UsageSummary;
+
+/// Time from the beginning of a pass to that of the next one, at least and at most.
+const PASS_NANOS_MIN: Nanos = 1_000_000_000;
+const PASS_NANOS_MAX: Nanos = 60_000_000_000;
+/// A pass adds so many keys for each evicted one, and the next one is due when this part of the keys was evicted.
+const KEYS_PER_EVICTION: usize = 4;
+/// Keys of a tick without evictions.
+const TICK_KEYS: usize = 1_000;
+/// Keys of one turn at most: a few milliseconds.
+const TURN_KEYS_MAX: usize = 40_000;
+
+/// Ten times a second: begins or continues a pass.
+pub fn tick(cx: &mut Cx<'_, Node>) {
+    let (node, now) = (&mut *cx.app, cx.net.now());
+    if node.lifecycle.stopping != Stopping::No {
+        return;
+    }
+    if !is_needed(node) {
+        node.memory.evictions.usage_file.pass = None;
+        return;
+    }
+    let (keys, evicted) = (keys_of(node), node.engine.changes.evicted);
+    let state = &mut node.memory.evictions.usage_file;
+    let keys_after = |before: u64| evicted.saturating_sub(before) as usize * KEYS_PER_EVICTION;
+    let budget = TICK_KEYS + keys_after(std::mem::replace(&mut state.evicted_before_tick, evicted));
+    let elapsed = now - *state.began.get_or_insert(now);
+    let is_due = elapsed >= PASS_NANOS_MAX
+        || elapsed >= PASS_NANOS_MIN && keys_after(state.evicted_before_pass) > keys;
+    if is_due && state.pass.is_none() && !state.is_writing {
+        begin(node, now);
+    }
+    advance(cx, budget.min(TURN_KEYS_MAX));
+}
+
+/// On a node that stops: returns true until the file of the last pass is written.
+pub fn save_before_stop(cx: &mut Cx<'_, Node>) -> bool {
+    let state = &mut cx.app.memory.evictions.usage_file;
+    if !state.is_writing && !std::mem::replace(&mut state.is_final, true) && is_needed(cx.app) {
+        begin(cx.app, cx.net.now());
+    }
+    advance(cx, TURN_KEYS_MAX);
+    let state = &cx.app.memory.evictions.usage_file;
+    if state.pass.is_some() {
+        cx.net.call_later(Duration::ZERO, |_| {});
+    }
+    state.pass.is_some() || state.is_writing
+}
+
+fn is_needed(node: &Node) -> bool {
+    node.needed_tracking().is_some()
+        && !node.is_loading()
+        && node.engine.snapshots.files().is_some()
+        && !node.engine.is_disk_failing()
+}
+
+fn keys_of(node: &Node) -> usize {
+    let replicas = node.engine.keyspace.replicas();
+    replicas.map(|it| it.store().len()).sum()
+}
+
+/// Begins a pass, unless the process cannot spare its memory.
+fn begin(node: &mut Node, now: Nanos) {
+    let (keys, tracking) = (keys_of(node), node.tracking());
+    let fits = UsageSummary::bytes_for(keys) <= node.memory.account.spare_bytes();
+    let state = &mut node.memory.evictions.usage_file;
+    state.began = Some(now);
+    state.evicted_before_pass = node.engine.changes.evicted;
+    state.pass = fits.then(|| Summarizing {
+        summary: UsageSummary::new(tracking, keys),
+        shard: 0,
+        db: 0,
+        table: 0,
+    });
+}
+
+/// Adds about `keys` keys to the pass, and writes the file after the last one.
+fn advance(cx: &mut Cx<'_, Node>, keys: usize) {
+    let node = &mut *cx.app;
+    let Some(mut pass) = node.memory.evictions.usage_file.pass.take() else {
+        return;
+    };
+    if node.needed_tracking() != Some(pass.summary.tracking) {
+        return;
+    }
+    if !summarize(node, &mut pass, keys) {
+        node.memory.evictions.usage_file.pass = Some(pass);
+        return;
+    }
+    let Some(files) = node.engine.snapshots.files().cloned() else {
+        return;
+    };
+    // The keys of the first tables thus seem hotter than they are, rather than the others colder.
+    pass.summary.at_ms = node.engine.at_ms();
+    node.memory.evictions.usage_file.is_writing = true;
+    let save = move || usage_file::save(&files, &pass.summary);
+    cx.net.defer_to_thread(save, |cx, saved| {
+        let state = &mut cx.app.memory.evictions.usage_file;
+        state.is_writing = false;
+        let had_failed = std::mem::replace(&mut state.has_failed, saved.is_err());
+        if !had_failed && let Err(error) = saved {
+            log::warn!("cannot save which keys are hot ({error}): a restart may forget that");
+        }
+    });
+}
+
+/// Adds tables with about `keys` keys. Returns true after the last table.
+fn summarize(node: &Node, pass: &mut Summarizing, mut keys: usize) -> bool {
+    let ranking = ranking(node).expect("the policy needs the usage");
+    while pass.shard < ranking.keyspace.count() {
+        if keys == 0 {
+            return false;
+        }
+        let Some(store) = ranking.keyspace.shard(pass.shard).store().get(pass.db) else {
+            (pass.shard, pass.db, pass.table) = (pass.shard + 1, 0, 0);
+            continue;
+        };
+        let at_ms = ranking.time_of(pass.shard);
+        let coldness_max = ranking.coldness_max(pass.shard);
+        match store.summarize(pass.table, at_ms, coldness_max, &mut pass.summary) {
+            Some(added) => {
+                keys = keys.saturating_sub(added.max(1));
+                pass.table += 1;
+            }
+            None => (pass.db, pass.table) = (pass.db + 1, 0),
+        }
+    }
+    true
+}

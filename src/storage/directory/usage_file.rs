@@ -1,0 +1,87 @@
+//! The [summary](crate::store::usage_summary) of the usage of keys as a file of the [cache](crate::disk::cache).
+//!
+//! The meta block has [`TITLE`], one byte for what was recorded, and the time of the summary in eight bytes. The data
+//! blocks together have the slots.
+
+use std::io::{self, Read, Write};
+
+use super::cache_file;
+use super::files::Files;
+use crate::disk::cache::USAGE;
+use crate::shard::recovery::Recovery;
+use crate::store::memory::usage::Tracking;
+use crate::store::usage_summary::UsageSummary;
+
+const TITLE: &[u8] = b"usage";
+
+fn code_of(tracking: Tracking) -> u8 {
+    match tracking {
+        Tracking::Recency => 0,
+        Tracking::Modification => 1,
+        Tracking::Frequency { .. } => 2,
+    }
+}
+
+/// Replaces the file.
+///
+/// # Errors
+/// The disk's, or it is nearly full.
+pub fn save(files: &Files, summary: &UsageSummary) -> io::Result<()> {
+    let code = code_of(summary.tracking);
+    let meta = [TITLE, &[code], &summary.at_ms.to_le_bytes()].concat();
+    cache_file::save(files, USAGE, &meta, |out| out.write_all(&summary.slots))
+}
+
+/// Reads the file; `None` if it is for another policy.
+fn load(files: &Files, tracking: Tracking) -> io::Result<Option<UsageSummary>> {
+    let (mut input, [code, at_ms @ ..]) = cache_file::open::<9>(files, USAGE, TITLE)?;
+    if code != code_of(tracking) {
+        return Ok(None);
+    }
+    let mut slots = Vec::new();
+    input.read_to_end(&mut slots)?;
+    Ok(Some(UsageSummary {
+        tracking,
+        at_ms: u64::from_le_bytes(at_ms),
+        slots,
+    }))
+}
+
+/// Reads the file if there is one, and removes it if it is of no use.
+fn take(files: &Files, tracking: Option<Tracking>) -> Option<UsageSummary> {
+    files.disk.list().ok()?.iter().find(|it| it.name == USAGE)?;
+    let summary = match tracking.map(|it| load(files, it)) {
+        Some(Ok(summary)) => summary,
+        Some(Err(error)) => {
+            log::warn!(
+                "cannot use the cache {USAGE} ({error}): eviction learns again which keys are hot"
+            );
+            None
+        }
+        None => None,
+    };
+    if summary.is_none() {
+        // After a failure, the next start finds the file again.
+        let _ = files.disk.remove(USAGE);
+    }
+    summary
+}
+
+/// Gives the keys of loaded shards the usage that the policy needs. Returns true if the file had it.
+pub fn restore(
+    files: &Files,
+    tracking: Option<Tracking>,
+    now_ms: u64,
+    shards: &mut [Recovery],
+) -> bool {
+    let saved = take(files, tracking);
+    let is_known = saved.is_some();
+    // Loaded keys have the time of a write, which would be misread as a frequency.
+    let frequency = tracking.filter(|it| matches!(it, Tracking::Frequency { .. }));
+    if let Some(mut summary) = saved.or(frequency.map(|it| UsageSummary::new(it, 0))) {
+        // If the clock was set back, a use in the future would count as one long ago.
+        summary.at_ms = summary.at_ms.min(now_ms);
+        shards.iter_mut().for_each(|it| it.restore_usage(&summary));
+    }
+    is_known
+}
