@@ -39,7 +39,9 @@ class Cursors(Load):
             try:
                 (_, *page), cursor = self.client.call("FT.CURSOR", "READ", documents.INDEX, cursor)
             except Failure as failure:
-                if "cursor not found" in failure.text.lower() and self.site.leadership() != leadership:
+                # The balancer cannot repeat a read that was in flight: it would skip a page.
+                is_lost = failure.kind == "disconnect" or "cursor not found" in failure.text.lower()
+                if is_lost and self.site.leadership() != leadership:
                     return
                 raise
             rows += page
