@@ -62,10 +62,6 @@ EXPECTED = {
             Signature("postgres: disconnect", during=("unread sql",)),
         ],
     ),
-    "long text breaks its index": Expected(
-        "A long text is accepted although its words do not fit, and every query of the index then gets OOM.",
-        [Signature("long texts: error OOM", "the index does not fit into the memory")],
-    ),
 }
 
 

@@ -1,10 +1,11 @@
 //! This process on its machine.
 //!
 //! - [`usage`]: its memory, CPU time and disk space, and their limits.
-//! - [`allocator`]: what it has allocated. [`account`]: how much more it may.
+//! - [`allocator`]: what it has allocated. [`account`]: how much more it may. [`reservation`]: what a job will.
 //! - [`systemd`]: notifications to its service manager.
 
 pub mod account;
 pub mod allocator;
+pub mod reservation;
 pub mod systemd;
 pub mod usage;

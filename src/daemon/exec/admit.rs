@@ -24,6 +24,7 @@ use crate::wire::reply::{NO_MEMORY_LEFT, encoded};
 use super::eviction::{self, evict};
 use super::once;
 use super::overload::{UNCOMMITTED_BYTES_MAX, is_overloaded};
+use super::search::long_documents::{self, WORDS_DO_NOT_FIT};
 use super::sizes::{LONG_BYTES, Limits, REPLICAS_LACK_MEMORY};
 
 /// Bytes that one unit may log: enough for the longest value, and for the units before it in the same record.
@@ -219,6 +220,20 @@ pub fn limit_error(ctx: &Context<'_, '_, '_>, space: Space) -> Option<&'static s
         }
         _ => None,
     }
+}
+
+/// The error of a unit that has ended, if it has written a long document for which an index lacks the memory.
+#[inline]
+pub fn index_error(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> Option<&'static str> {
+    // The commands of a script are not known in advance.
+    let may_add = needs.may_write && !needs.is_due && needs.space != Some(Space::Little);
+    if !may_add || !ctx.node.engine.keyspace.has_long_writes() {
+        return None;
+    }
+    let room = long_documents::room(Limits::of(ctx.node));
+    let keyspace = &mut ctx.node.engine.keyspace;
+    let fits = ctx.net.keep_alive_during(|| keyspace.promise_room(room));
+    (!fits).then_some(WORDS_DO_NOT_FIT)
 }
 
 /// The error of a unit whose messages, which are held until its end, exhaust the memory.

@@ -228,7 +228,8 @@ fn end_compound(
         return false;
     }
     let space = plan.needs.space.unwrap_or(Space::Little);
-    if let Some(text) = ctx.abort.take().or_else(|| admit::limit_error(ctx, space)) {
+    let error = ctx.abort.take().or_else(|| admit::limit_error(ctx, space));
+    if let Some(text) = error.or_else(|| admit::index_error(ctx, plan.needs)) {
         hold::abort(ctx, running, text);
     }
     if !ctx.pushed.is_empty() {

@@ -63,7 +63,7 @@ impl<'n> Limits<'n> {
             .or_else(|| self.removal_error(db, command))
     }
 
-    fn spare_of_others(self) -> usize {
+    pub(super) fn spare_of_others(self) -> usize {
         self.peers
             .map_or(usize::MAX, |it| it.conditions.spare_bytes())
     }

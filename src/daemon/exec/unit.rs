@@ -23,9 +23,10 @@ use crate::node::pubsub::invalidation;
 use crate::slot;
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::admit::Needs;
+use super::admit::{Needs, Space};
 use super::command::{self, Handle, Step};
 use super::run::{self, Place, Plan};
+use super::search::long_documents::may_write_document;
 use super::{blocking, call, once};
 
 /// What is executed whole or not at all.
@@ -241,7 +242,10 @@ impl<'a> Unit<'a> {
         }
         let (is_single, is_unconditional) = match step {
             Step::Data(Ok(command)) => (
-                !self.needs.may_write || matches!(command, Command::One(_)),
+                !self.needs.may_write
+                    || matches!(command, Command::One(_))
+                        && !(self.needs.space == Some(Space::Memory)
+                            && may_write_document(&ctx.node.engine.keyspace, command)),
                 always_answers_ok(command),
             ),
             Step::Data(Err(_)) => (true, false),

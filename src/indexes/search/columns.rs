@@ -4,6 +4,7 @@ use std::ops::{Bound, Range, RangeBounds};
 
 /// Lists in one allocation, by their positions.
 #[derive(Default)]
+#[cfg_attr(test, derive(PartialEq))]
 pub(super) struct Lists<T> {
     items: Vec<T>,
     count: usize,
@@ -23,13 +24,25 @@ impl<T: Copy> Lists<T> {
         if self.count == 0 {
             self.width = list.len();
         } else if self.starts.is_empty() && list.len() != self.width {
-            self.starts = (0..=self.count).map(|at| at * self.width).collect();
+            let width = self.width;
+            self.starts.extend((0..=self.count).map(|at| at * width));
         }
         self.items.extend(list);
         self.count += 1;
         if !self.starts.is_empty() {
             self.starts.push(self.items.len());
         }
+    }
+
+    /// Makes room in empty lists for so many, with so many items together.
+    pub(super) fn reserve(&mut self, count: usize, items: usize) {
+        self.starts.reserve_exact(count + 1);
+        self.items.reserve_exact(items);
+    }
+
+    /// The number of the items of all lists.
+    pub(super) fn items(&self) -> usize {
+        self.items.len()
     }
 
     pub(super) fn count(&self) -> usize {

@@ -138,13 +138,23 @@ impl<'a> Source<'a> {
     /// The matches in a JSON document.
     pub(super) fn matches<'d>(&'d self, document: &'d dyn Document) -> Result<Vec<Value<'d>>> {
         let mut all = Vec::new();
+        self.each_match(document, |value| all.push(value))?;
+        Ok(all)
+    }
+
+    /// Calls `visit` for each match in a JSON document.
+    pub(super) fn each_match<'d>(
+        &'d self,
+        document: &'d dyn Document,
+        mut visit: impl FnMut(Value<'d>),
+    ) -> Result<()> {
         if let Some((root, path)) = document.root().zip(self.path.as_ref()) {
             select::each(&budget(document), root, path, |value| {
-                all.push(value);
+                visit(value);
                 Ok(())
             })?;
         }
-        Ok(all)
+        Ok(())
     }
 
     /// Its value in a document, as a sort key.

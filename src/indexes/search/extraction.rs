@@ -34,6 +34,46 @@ pub(super) struct Extract<'d> {
     pub(super) score: f32,
 }
 
+/// The sizes of what an index takes from a document.
+#[derive(Default)]
+pub(super) struct Sizes {
+    /// The bytes of the values.
+    pub(super) bytes: usize,
+    /// The most bytes of their lists, in an [`Extract`] and in a segment.
+    pub(super) memory: usize,
+    pub(super) longest_text: usize,
+    /// The position of the field with the most bytes.
+    pub(super) largest_field: usize,
+}
+
+impl Sizes {
+    /// The bytes of one value in lists that double: as a match, as a value of a field, and in a column.
+    const LISTED_BYTES: usize = 128;
+    /// The same for an element of a vector.
+    const ELEMENT_BYTES: usize = 32;
+
+    fn add_text(&mut self, text: &[u8]) {
+        self.bytes += text.len() + 1;
+        self.memory += Sizes::LISTED_BYTES;
+        self.longest_text = self.longest_text.max(text.len());
+    }
+
+    fn add_json(&mut self, kind: &Type, value: Value<'_>) {
+        match (kind, value.kind()) {
+            (_, Kind::Array) => value.children().for_each(|it| self.add_json(kind, it.1)),
+            (_, Kind::String(text)) => self.add_text(text),
+            (Type::Vector(_), _) => {
+                self.bytes += size_of::<f32>();
+                self.memory += Sizes::ELEMENT_BYTES;
+            }
+            _ => {
+                self.bytes += size_of::<f64>();
+                self.memory += Sizes::LISTED_BYTES;
+            }
+        }
+    }
+}
+
 /// Why a key is not indexed: the position of a field with its error, or `None` for the filter.
 pub(super) type Exclusion = Option<(usize, Error)>;
 
@@ -172,6 +212,24 @@ impl<'a> Extractor<'a> {
                 0,
             )?
             .is_true())
+    }
+
+    /// The sizes of the values of a document. This allocates nothing for them.
+    pub(super) fn sizes(&self, document: &dyn Document) -> Sizes {
+        let (mut sizes, mut largest) = (Sizes::default(), 0);
+        for (at, (field, source)) in self.definition.fields.iter().zip(&self.sources).enumerate() {
+            let before = sizes.bytes;
+            if let Some(text) = document.field(&field.identifier) {
+                sizes.add_text(text);
+            }
+            // A path that exceeds its budget also ends the extraction there.
+            let _ = source.each_match(document, |it| sizes.add_json(&field.kind, it));
+            if sizes.bytes - before > largest {
+                largest = sizes.bytes - before;
+                sizes.largest_field = at;
+            }
+        }
+        sizes
     }
 
     pub(super) fn extract<'d>(

@@ -14,6 +14,7 @@ use super::document::{Changes, Document};
 use super::extraction::Extractor;
 use super::graph::{self, Attached, Graph, Graphs};
 use super::graphs::{Coded, JOB_BYTES_MAX, Pace, Progress, reloaded};
+use super::long_documents::is_long;
 use super::memory::{Footprint, Load, Room};
 use super::part::{self, Merged, Part};
 use super::vectors::PRIVATE_BUILD;
@@ -22,6 +23,9 @@ use super::vectors::PRIVATE_BUILD;
 const MERGED_PARTS: usize = 8;
 /// The most documents of a merged part, and bytes of their values.
 const PART_MAX: (usize, usize) = (1 << 19, 256 << 20);
+
+/// A document that is left out is tried again if this part more than its memory is free.
+const RETRY_MARGIN_DIVISOR: usize = 8;
 
 /// Work for another thread.
 pub type Job = Box<dyn FnOnce() + Send>;
@@ -54,6 +58,8 @@ struct Build {
     result: Slot<Vec<Part>>,
     installs_merge: bool,
     is_whole: bool,
+    /// Whether it repeats a long document that the build before it has left out.
+    is_repeated: bool,
 }
 
 /// Tests whether a view leaves out a key.
@@ -230,6 +236,7 @@ impl Index {
     /// Whether it has neither a tail nor a postponed job.
     pub fn is_tidy(&self) -> bool {
         self.tail.is_empty()
+            && self.left_out().next().is_none()
             && !self.may_merge
             && (self.linking.1.is_some()
                 || !self
@@ -251,6 +258,49 @@ impl Index {
     pub fn counts(&self) -> (u64, u64) {
         let add = |sum: (u64, u64), it: &Part| (sum.0 + it.indexed.0, sum.1 + it.failed);
         self.parts.iter().fold((0, 0), add)
+    }
+
+    /// The keys that are left out for lack of memory.
+    pub fn left_out(&self) -> impl Iterator<Item = &[u8]> {
+        let parts = self.parts.iter();
+        parts.flat_map(|part| part.left_out().map(|it| part.segment.key(it.0)))
+    }
+
+    /// Puts the documents that are left out into the tail again, if `is_due` for their key and the bytes that they
+    /// need. Returns whether there was one.
+    fn put_left_out(&mut self, is_due: impl Fn(&[u8], usize) -> bool) -> bool {
+        assert!(self.build.is_none(), "it might have a later document");
+        let mut due = Vec::new();
+        for part in &self.parts {
+            for (doc, needed) in part.left_out() {
+                let key = part.segment.key(doc);
+                if is_due(key, needed) && !self.tail.contains_key(key) {
+                    due.push((
+                        key.to_vec(),
+                        Arc::clone(&part.segment.documents[doc as usize]),
+                    ));
+                }
+            }
+        }
+        for (key, document) in &due {
+            self.put(key, Some(Arc::clone(document)));
+        }
+        !due.is_empty()
+    }
+
+    /// Installs the result of the running build, if it has ended. Returns whether a document of it is repeated.
+    fn end_build(&mut self, builds: &mut Vec<Job>) -> Option<bool> {
+        let parts = self.build.as_ref()?.result.take()?;
+        let build = self.build.take()?;
+        let replaced = std::mem::replace(&mut self.parts, parts);
+        self.merge.take_if(|_| build.installs_merge);
+        self.may_merge = self.merge.is_none();
+        // The memory may suffice once the former version of the document is freed. Queries wait for that attempt.
+        let repeats =
+            !build.is_repeated && self.put_left_out(|key, _| build.frozen.contains_key(key));
+        self.builds += u64::from(build.is_whole && !repeats);
+        builds.push(Box::new(move || drop((replaced, build))));
+        Some(repeats)
     }
 
     /// The number of builds that have ended. The second next one has all changes so far: one that
@@ -281,15 +331,12 @@ impl Index {
         room: &mut Room,
         [builds, merges]: &mut [Vec<Job>; 2],
     ) -> bool {
-        if let Some(build) = &self.build {
-            let Some(parts) = build.result.take() else {
-                return true;
-            };
-            self.merge.take_if(|_| build.installs_merge);
-            self.builds += u64::from(build.is_whole);
-            let replaced = (std::mem::replace(&mut self.parts, parts), self.build.take());
-            builds.push(Box::new(move || drop(replaced)));
-            self.may_merge = self.merge.is_none();
+        let repeats = self.end_build(builds) == Some(true);
+        if self.build.is_some() {
+            return true;
+        }
+        if tail_min <= 1 {
+            self.put_left_out(|_, needed| needed + needed / RETRY_MARGIN_DIVISOR <= room.left());
         }
         if self.may_merge {
             merges.extend(self.begin_merge(room));
@@ -297,6 +344,7 @@ impl Index {
         let merged = self.merge.as_ref().and_then(|it| it.0.take());
         if self.tail.len() < tail_min.max(1)
             && self.tail_bytes() < room.job_max / 2
+            && self.left_out().all(|key| !self.tail.contains_key(key))
             && merged.is_none()
         {
             return true;
@@ -305,7 +353,7 @@ impl Index {
         if frozen.is_empty() && !installs_merge {
             return false;
         }
-        room.taken[0] += load.build_bytes;
+        room.taken[0] += load.build_bytes.min(room.left());
         self.begun += 1;
         let number = self.begun;
         let (definition, changes, mut parts) = (
@@ -324,6 +372,7 @@ impl Index {
             result,
             installs_merge,
             is_whole: self.tail.is_empty(),
+            is_repeated: repeats,
         });
         builds.push(job);
         true
@@ -439,10 +488,11 @@ impl Index {
         let mut load = Load::default();
         let fitting = Arc::make_mut(&mut self.tail).extract_if(.., |key, document| {
             let own = Load::of(&self.definition, key, document.as_ref());
-            let most = if load.build_bytes == 0 {
-                room.left()
-            } else {
-                most
+            let most = match load.build_bytes {
+                // The build of a single long document counts its memory itself.
+                0 if is_long(own.build_bytes) => usize::MAX,
+                0 => room.left(),
+                _ => most,
             };
             let fits = own.build_bytes <= most.saturating_sub(load.build_bytes);
             if fits {

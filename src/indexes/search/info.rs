@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use frostem::Algorithm;
 
 use super::definition::{Definition, OPTIONS};
-use super::error::{Error, Result, at_most};
+use super::error::{Error, LEFT_OUT, Result, at_most};
 use super::graphs::{Pace, Progress};
 use super::limits::ROWS_MAX;
 use super::part::Part;
@@ -182,7 +182,8 @@ impl Summary {
             .entry(field)
             .or_insert_with(|| (0, (key.into(), error.clone())));
         *count = count.saturating_add(more);
-        if *key > *last.0 {
+        // The health refers to this key for a document that is left out.
+        if (*error == LEFT_OUT, key) > (last.1 == LEFT_OUT, &last.0) {
             *last = (key.into(), error.clone());
         }
     }

@@ -4,12 +4,16 @@ use std::sync::Arc;
 
 use super::definition::Definition;
 use super::document::Document;
-use super::extraction::{Extractor, Values};
+use super::extraction::Extractor;
 use super::part::Part;
 use super::schema::Field;
 
-/// A build takes up to so many times the bytes of its values: each word of a text may be a new term.
-const BUILD_COPIES: usize = 16;
+/// A build takes up to so many times the bytes of its values: six for its runs if each word is a new term, as many for
+/// their join, and the rest for a piece. That of a [long document](super::long_documents) is counted instead.
+pub(super) const BUILD_COPIES: usize = 16;
+/// The part of a build's memory that is for its pieces, as a multiple of its values, and the least bytes of these.
+pub(super) const PIECE_COPIES: usize = 4;
+pub(super) const PIECE_BYTES_MIN: usize = 2 << 20;
 /// A merge takes up to so many times the bytes of its segments.
 const MERGE_COPIES: usize = 4;
 /// The bytes of a change besides its key and its document.
@@ -77,13 +81,7 @@ pub fn build_bytes(definition: &Definition, key: &[u8], document: &dyn Document)
             .filter_map(|it| document.field(&it.identifier));
         bytes = values.map(<[u8]>::len).sum();
     } else if bytes > WHOLE_JSON_BYTES_MAX && !definition.fields.iter().any(is_recursive) {
-        let extractor = Extractor::new(definition);
-        let fields = extractor.extract(key, document).map(|it| it.fields);
-        let of_field = |it: &Values<'_>| {
-            let texts = it.texts.iter().map(|text| text.len() + 1).sum::<usize>();
-            texts + it.vectors.len() + size_of_val(&it.numbers[..])
-        };
-        bytes = fields.iter().flatten().map(of_field).sum();
+        bytes = Extractor::new(definition).sizes(document).bytes;
     }
     BUILD_COPIES * (bytes + definition.fields.len()) + 2 * (key.len() + CHANGE_BYTES)
 }

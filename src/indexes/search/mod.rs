@@ -34,6 +34,7 @@ mod lexer;
 pub mod limits;
 mod linking;
 mod loading;
+pub mod long_documents;
 mod lookup;
 mod matching;
 pub mod memory;
@@ -60,6 +61,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 mod text;
+mod texts;
 mod vector;
 mod vectors;
 mod walk;

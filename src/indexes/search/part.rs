@@ -152,6 +152,12 @@ impl Part {
         self.graphs.as_ref().map(Arc::as_ptr) == other.graphs.as_ref().map(Arc::as_ptr)
     }
 
+    /// Its living documents that are left out for lack of memory, with the bytes that their build needs.
+    pub(super) fn left_out(&self) -> impl Iterator<Item = (u32, usize)> {
+        let all = self.segment.left_out.iter().copied();
+        all.filter(|it| !self.dead.contains(it.0))
+    }
+
     pub(super) fn has_dead(&self) -> bool {
         self.alive < self.segment.documents.len()
     }

@@ -8,6 +8,8 @@
 //! details    varints: the length of the rest; frequency and fields if the mark is 0; the distances of the positions
 //! ```
 
+pub(super) mod building;
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -166,6 +168,7 @@ pub(super) fn leading<T>(sorted: &[T], is_before: impl Fn(&T) -> bool) -> usize 
 
 /// The terms of all text fields, or the tags of one field. A term is known by its position.
 #[derive(Default)]
+#[cfg_attr(test, derive(PartialEq))]
 pub(super) struct Dictionary {
     pub(super) terms: Lists<u8>,
     /// By term.
@@ -200,17 +203,23 @@ impl Dictionary {
             self.docs.extend(postings.iter().map(|it| it.0));
         }
         for &(_, mark, details) in postings {
-            if self.marks.len().is_multiple_of(SKIP_POSTINGS) {
-                crate::pulse::tick(1);
-                self.skips.push(self.details.len());
-            }
-            self.marks.push(mark);
-            put(&mut self.details, details.len() as u128);
-            self.details.extend_from_slice(details);
-            let distances = distances(mark, details);
-            self.positions.0 += distances.iter().filter(|&&it| it < 0x80).count();
-            self.positions.1 += distances.len();
+            self.push_posting(mark, details);
         }
+    }
+
+    /// Adds the mark and the details of the next posting.
+    #[inline]
+    fn push_posting(&mut self, mark: u8, details: &[u8]) {
+        if self.marks.len().is_multiple_of(SKIP_POSTINGS) {
+            crate::pulse::tick(1);
+            self.skips.push(self.details.len());
+        }
+        self.marks.push(mark);
+        put(&mut self.details, details.len() as u128);
+        self.details.extend_from_slice(details);
+        let distances = distances(mark, details);
+        self.positions.0 += distances.iter().filter(|&&it| it < 0x80).count();
+        self.positions.1 += distances.len();
     }
 
     fn sealed(mut self) -> Dictionary {
@@ -248,91 +257,6 @@ impl Dictionary {
                 postings.clear();
             }
             heads.extend(head(source, term + 1));
-        }
-        all.sealed()
-    }
-}
-
-#[derive(Default)]
-struct Growing {
-    /// For each posting: the distance from the last document, the mark and the details.
-    bytes: Vec<u8>,
-    doc: u32,
-}
-
-/// A dictionary whose documents are added in ascending order.
-#[derive(Default)]
-pub(super) struct Builder {
-    #[expect(
-        clippy::disallowed_types,
-        reason = "its entries are sorted before their order matters"
-    )]
-    numbers: std::collections::HashMap<Box<[u8]>, u32>,
-    terms: Vec<Growing>,
-    details: Vec<u8>,
-}
-
-impl Builder {
-    /// The number of a term. New ones count up from 0.
-    pub(super) fn number(&mut self, term: &[u8]) -> u32 {
-        self.numbers.get(term).copied().unwrap_or_else(|| {
-            let number = self.terms.len() as u32;
-            self.numbers.insert(term.into(), number);
-            self.terms.push(Growing::default());
-            number
-        })
-    }
-
-    /// Adds a posting, unless the term has one for that document.
-    pub(super) fn add(
-        &mut self,
-        (term, doc): (u32, u32),
-        (frequency, fields): (u32, Mask),
-        positions: impl Iterator<Item = u32>,
-    ) {
-        let (term, mut last) = (&mut self.terms[term as usize], 0);
-        if term.doc == doc && !term.bytes.is_empty() {
-            return;
-        }
-        let mark = if frequency < 16 && fields < 16 {
-            (frequency as u8) << 4 | fields as u8
-        } else {
-            0
-        };
-        if mark == 0 {
-            put(&mut self.details, frequency.into());
-            put(&mut self.details, fields);
-        }
-        for position in positions {
-            put(&mut self.details, (position - last).into());
-            last = position;
-        }
-        for value in [
-            (doc - term.doc).into(),
-            mark.into(),
-            self.details.len() as u128,
-        ] {
-            put(&mut term.bytes, value);
-        }
-        term.bytes.append(&mut self.details);
-        term.doc = doc;
-    }
-
-    pub(super) fn finish(self) -> Dictionary {
-        let (mut sorted, mut all, mut postings) = (
-            Vec::from_iter(self.numbers),
-            Dictionary::default(),
-            Vec::new(),
-        );
-        sorted.sort_unstable();
-        for (text, number) in sorted {
-            let (mut rest, mut doc) = (&self.terms[number as usize].bytes[..], 0);
-            while !rest.is_empty() {
-                doc += take(&mut rest) as u32;
-                postings.push((doc, take(&mut rest) as u8, take_details(&mut rest)));
-            }
-            all.push(&text, &postings);
-            postings.clear();
         }
         all.sealed()
     }

@@ -2,21 +2,22 @@
 
 use std::sync::Arc;
 
-use frostem::Algorithm;
-
 use super::columns::{Bits, Lists};
 use super::definition::Definition;
 use super::document::Document;
-use super::error::Error;
+use super::error::{Error, LEFT_OUT};
 use super::extraction::{Extract, Extractor, Values};
-use super::postings::{Builder, Dictionary};
+use super::long_documents::{self, PIECE_WORDS};
+use super::memory::{BUILD_COPIES, PIECE_BYTES_MIN, PIECE_COPIES, build_bytes};
+use super::postings::Dictionary;
+use super::postings::building::{Budget, Builder, Frequencies};
 use super::schema::{Field, Flag, Type};
-use super::text::{self, STEMMED_BYTES, VALUE_GAP};
+use super::text;
+use super::texts::Texts;
 use super::vectors::Vectors;
 use crate::command::geohash::Position;
-
-/// What the occurrence of a stem counts, relative to that of a word.
-const STEM_WEIGHT: f32 = 0.2;
+use crate::machine::account;
+use crate::machine::reservation::Reservation;
 
 /// One field of all documents. Its type decides which parts are filled.
 #[derive(Default)]
@@ -51,6 +52,8 @@ pub(super) struct Segment {
     pub(super) excluded: Bits,
     /// Those of them that have an invalid value, with its field.
     pub(super) failures: Vec<(u32, usize, Error)>,
+    /// Those of them that are left out for lack of memory, with the bytes that their build needs.
+    pub(super) left_out: Vec<(u32, usize)>,
     /// The documents of which something expires, by that time.
     pub(super) expiring: Vec<(u64, u32)>,
     pub(super) text: Dictionary,
@@ -59,115 +62,15 @@ pub(super) struct Segment {
     pub(super) bytes: usize,
 }
 
-#[derive(Clone, Copy)]
-struct Occurrence {
-    term: u32,
-    position: u32,
-    weight: u32,
-    bit: u8,
-}
-
-/// Builds the dictionary of the text fields.
-#[derive(Default)]
-struct Texts {
-    terms: Builder,
-    /// The terms below this number are the stop words.
-    stop_words: u32,
-    /// By term: the language in which it was last stemmed, and its stem if that differs.
-    stems: Vec<Option<(Algorithm, Option<u32>)>>,
-    /// Those of the current document.
-    occurrences: Vec<Occurrence>,
-}
-
-impl Texts {
-    fn stem(&mut self, language: Algorithm, term: usize, word: &[u8]) -> Option<u32> {
-        self.stems.resize(self.stems.len().max(term + 1), None);
-        if self.stems[term].is_none_or(|it| it.0 != language) {
-            let stem = text::stem(language, word);
-            self.stems[term] = Some((
-                language,
-                (stem[1..] != *word).then(|| self.terms.number(&stem)),
-            ));
-        }
-        self.stems[term]?.1
-    }
-
-    /// Adds the occurrences in one field. Returns their length.
-    fn add_field(&mut self, field: &Field, texts: &[&[u8]], language: Algorithm) -> u32 {
-        let (Type::Text { weight, bit }, false) = (&field.kind, field.is(Flag::NoIndex)) else {
-            return 0;
-        };
-        let [weight, of_stem] =
-            [1.0, STEM_WEIGHT].map(|share| ((share * *weight as f32) as u32).max(1));
-        let (mut position, mut length) =
-            (self.occurrences.last().map_or(0, |it| it.position), 0u32);
-        for text in texts {
-            let mut add = |word: &[u8]| {
-                let term = self.terms.number(word);
-                if term < self.stop_words {
-                    return;
-                }
-                (position, length) = (position.saturating_add(1), length.saturating_add(weight));
-                let occurrence = Occurrence {
-                    term,
-                    position,
-                    weight,
-                    bit: *bit,
-                };
-                self.occurrences.push(occurrence);
-                if !field.is(Flag::NoStem)
-                    && STEMMED_BYTES.contains(&word.len())
-                    && let Some(term) = self.stem(language, term as usize, word)
-                {
-                    self.occurrences.push(Occurrence {
-                        term,
-                        weight: of_stem,
-                        ..occurrence
-                    });
-                }
-            };
-            match text.is_empty() && field.is(Flag::Empty) {
-                true => add(b""),
-                false => text::each_word(text, add),
-            }
-            position = position.saturating_add(VALUE_GAP - 1);
-        }
-        length
-    }
-
-    fn add(&mut self, definition: &Definition, doc: u32, extract: &Extract<'_>) -> Measures {
-        let (mut length, mut peak) = (0u32, 0);
-        for (field, values) in definition.fields.iter().zip(&extract.fields) {
-            length = length.saturating_add(self.add_field(field, &values.texts, extract.language));
-        }
-        let (has_frequencies, has_positions) =
-            (!definition.has("NOFREQS"), !definition.has("NOOFFSETS"));
-        self.occurrences
-            .sort_unstable_by_key(|it| u64::from(it.term) << 32 | u64::from(it.position));
-        for all in self.occurrences.chunk_by(|one, next| one.term == next.term) {
-            let frequency = all
-                .iter()
-                .fold(0u32, |sum, it| sum.saturating_add(it.weight));
-            let fields = all.iter().fold(0, |mask, it| mask | 1 << it.bit);
-            let positions = all.iter().filter(|_| has_positions).map(|it| it.position);
-            self.terms.add(
-                (all[0].term, doc),
-                (if has_frequencies { frequency } else { 1 }, fields),
-                positions,
-            );
-            peak = peak.max(frequency);
-        }
-        self.occurrences.clear();
-        Measures {
-            length,
-            peak,
-            score: extract.score,
-        }
-    }
-}
-
 impl Column {
-    fn add(&mut self, field: &Field, tags: &mut Builder, doc: u32, values: &Values<'_>) {
+    fn add(
+        &mut self,
+        field: &Field,
+        tags: &mut Builder,
+        doc: u32,
+        values: &Values<'_>,
+        budget: &mut Budget,
+    ) {
         self.numbers.push(&values.numbers);
         if values.is_missing && field.is(Flag::Missing) {
             self.missing.insert(doc);
@@ -176,9 +79,15 @@ impl Column {
             _ if field.is(Flag::NoIndex) => {}
             Type::Tag { separator } => {
                 let all = values.texts.iter().flat_map(|it| text::tags(it, separator));
-                for tag in all.filter(|it| !it.is_empty() || field.is(Flag::Empty)) {
+                for (count, tag) in
+                    (1_usize..).zip(all.filter(|it| !it.is_empty() || field.is(Flag::Empty)))
+                {
                     let term = tags.number(&field.tag(tag));
                     tags.add((term, doc), (1, 1), std::iter::empty());
+                    if count.is_multiple_of(PIECE_WORDS) && tags.piece_bytes() > budget.piece_bytes
+                    {
+                        tags.cut(budget);
+                    }
                 }
             }
             Type::Numeric => self
@@ -195,6 +104,35 @@ impl Column {
     }
 }
 
+/// The memory for the build of some documents.
+///
+/// # Errors
+/// The bytes that a single long one needs, if the process cannot spare them.
+fn budget(
+    definition: &Definition,
+    documents: &[(&[u8], &Arc<dyn Document>)],
+) -> Result<Budget, usize> {
+    let bound = documents
+        .iter()
+        .map(|it| build_bytes(definition, it.0, &**it.1))
+        .sum();
+    match documents {
+        [(key, document)] if long_documents::is_long(bound) => {
+            let need = long_documents::count(definition, key, &***document, &account::can_spare);
+            let reservation =
+                account::can_spare(need.total()).then(|| Reservation::new(need.reserved));
+            Ok(Budget {
+                piece_bytes: 0,
+                reservation: reservation.flatten().ok_or(need.total())?,
+            })
+        }
+        _ => Ok(Budget {
+            piece_bytes: PIECE_BYTES_MIN.max(bound / BUILD_COPIES * PIECE_COPIES),
+            reservation: Reservation::default(),
+        }),
+    }
+}
+
 impl Segment {
     /// Indexes documents with ascending keys.
     pub(super) fn new(
@@ -202,59 +140,92 @@ impl Segment {
         build: u64,
         documents: &[(&[u8], &Arc<dyn Document>)],
     ) -> Segment {
+        Segment::within(definition, build, documents, budget(definition, documents))
+    }
+
+    /// As [`new`](Self::new), with this memory. Without it, the only document is left out.
+    pub(super) fn within(
+        definition: &Definition,
+        build: u64,
+        documents: &[(&[u8], &Arc<dyn Document>)],
+        budget: Result<Budget, usize>,
+    ) -> Segment {
         debug_assert!(
             documents.is_sorted_by(|one, next| one.0 < next.0),
             "each key is in a segment once"
         );
-        let (extractor, mut all, mut texts) = (
-            Extractor::new(definition),
-            Segment::default(),
-            Texts::default(),
-        );
-        for word in &definition.stop_words {
-            texts.stop_words = texts.terms.number(word) + 1;
-        }
-        let mut columns = Vec::from_iter(
-            definition
-                .fields
-                .iter()
-                .map(|it| (it, Column::default(), Builder::default())),
-        );
+        let (extractor, mut all) = (Extractor::new(definition), Segment::default());
+        let mut budget = budget.unwrap_or_else(|needed| {
+            assert_eq!(documents.len(), 1, "a long document is built alone");
+            all.left_out.push((0, needed));
+            Budget::default()
+        });
+        let mut texts = Texts::new(definition);
+        let fields = definition.fields.iter();
+        let mut columns =
+            Vec::from_iter(fields.map(|it| (it, Column::default(), Builder::default())));
         all.documents = documents.iter().map(|it| Arc::clone(it.1)).collect();
         all.measures.reserve_exact(documents.len());
         for (doc, &(key, document)) in (0..).zip(documents) {
             crate::pulse::tick(document.bytes() / 8);
-            all.keys.push(key);
-            all.expiring
-                .extend(Some((document.whole_until_ms(), doc)).filter(|it| it.0 < u64::MAX));
-            let extract = extractor
-                .extract(key, &**document)
-                .unwrap_or_else(|failure| {
-                    all.excluded.insert(doc);
-                    all.failures
-                        .extend(failure.map(|(field, error)| (doc, field, error)));
-                    Extract {
-                        fields: columns.iter().map(|_| Values::default()).collect(),
-                        language: definition.language,
-                        score: 0.0,
-                    }
-                });
-            all.measures.push(texts.add(definition, doc, &extract));
+            let extract = all.add_key(definition, &extractor, key, &**document);
+            all.measures.push(texts.add(doc, &extract, &mut budget));
+            let mut piece_bytes = texts.piece_bytes();
             for ((field, column, tags), values) in columns.iter_mut().zip(&extract.fields) {
-                column.add(field, tags, doc, values);
+                column.add(field, tags, doc, values, &mut budget);
+                piece_bytes += tags.piece_bytes();
                 if let Type::Vector(space) = &field.kind {
                     let source = (!definition.is_json).then_some(&field.identifier[..]);
                     column.vectors.push(space, source, build, &values.vectors);
                 }
             }
+            if piece_bytes > budget.piece_bytes && doc as usize + 1 < documents.len() {
+                texts.cut(&mut budget);
+                columns.iter_mut().for_each(|it| it.2.cut(&mut budget));
+            }
         }
-        all.text = texts.terms.finish();
-        all.columns
-            .extend(columns.into_iter().map(|(_, column, tags)| Column {
-                tags: tags.finish(),
-                ..column
-            }));
+        all.text = texts.finish(&mut all.measures, &mut budget);
+        for (_, column, tags) in columns {
+            let frequencies = Frequencies {
+                are_kept: false,
+                on_sum: &mut |_, _| {},
+            };
+            let tags = tags.finish(&mut budget, frequencies);
+            all.columns.push(Column { tags, ..column });
+        }
         all.sealed()
+    }
+
+    /// Adds the key of the next document, and returns its values. One that is excluded has none.
+    fn add_key<'d>(
+        &mut self,
+        definition: &Definition,
+        extractor: &'d Extractor<'_>,
+        key: &[u8],
+        document: &'d dyn Document,
+    ) -> Extract<'d> {
+        let doc = self.keys.count() as u32;
+        self.keys.push(key);
+        self.expiring
+            .extend(Some((document.whole_until_ms(), doc)).filter(|it| it.0 < u64::MAX));
+        let extract = match self.left_out.is_empty() {
+            true => extractor.extract(key, document),
+            false => Err(Some((extractor.sizes(document).largest_field, LEFT_OUT))),
+        };
+        extract.unwrap_or_else(|failure| {
+            self.excluded.insert(doc);
+            self.failures
+                .extend(failure.map(|(field, error)| (doc, field, error)));
+            Extract {
+                fields: definition
+                    .fields
+                    .iter()
+                    .map(|_| Values::default())
+                    .collect(),
+                language: definition.language,
+                score: 0.0,
+            }
+        })
     }
 
     /// Joins segments without their dead documents. It reads no value.
@@ -289,6 +260,9 @@ impl Segment {
                     .iter()
                     .filter_map(|it| Some((new(it.0)?, it.1, it.2.clone()))),
             );
+            let left_out = segment.left_out.iter();
+            all.left_out
+                .extend(left_out.filter_map(|it| Some((new(it.0)?, it.1))));
             all.expiring.extend(
                 segment
                     .expiring

@@ -3,6 +3,7 @@
 mod collection;
 mod graphs;
 mod limits;
+mod long_documents;
 mod model;
 mod parties;
 mod replies;

@@ -71,6 +71,34 @@ impl Keyspace {
             .for_each(|it| it.set_log_budget(share));
     }
 
+    /// Whether a key may have an index.
+    #[inline]
+    pub fn may_index(&self, db: u8, key: &[u8]) -> bool {
+        self.shards[self.index_of_key(key)]
+            .store()
+            .may_index(db, key)
+    }
+
+    /// Whether the present unit has changed a long value in a database with indexes.
+    #[inline]
+    pub fn has_long_writes(&self) -> bool {
+        let mut open = self.writes.open.iter();
+        open.any(|index| self.shards[index].store().has_long_writes(self.writes.mark))
+    }
+
+    /// Whether the indexes can take the long documents of the present unit, besides those of other uncommitted writes,
+    /// in `room` bytes. If so, later units count them.
+    pub fn promise_room(&mut self, room: usize) -> bool {
+        let promised: usize = self
+            .shards
+            .iter()
+            .map(|it| it.store().promised_bytes())
+            .sum();
+        let (mut room, mark) = (room.saturating_sub(promised), self.writes.mark);
+        let mut open = self.writes.open.iter();
+        open.all(|index| self.shards[index].store_mut().promise_room(mark, &mut room))
+    }
+
     /// Sets what is recorded about the use of keys.
     pub fn set_tracking(&mut self, tracking: Tracking) {
         let shards = self.shards.iter_mut();

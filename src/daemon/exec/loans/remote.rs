@@ -9,7 +9,8 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve};
 use crate::engine::interpreter::{Interpreter, Scope};
 use crate::engine::keyspace::{KeyChanges, Keyspace, View};
-use crate::exec::admit;
+use crate::exec::admit::{self, Space};
+use crate::exec::search::long_documents;
 use crate::exec::sizes::{LONG_BYTES, Limits};
 use crate::loan::BYTES_MAX;
 use crate::loan::message::{Demand, Refusal};
@@ -141,8 +142,15 @@ fn answer(
             all.expiring() > 0,
         ),
     };
+    let takes_space = |call: &Call| match &call.task {
+        Task::Command(args) | Task::Stored(args) if !args.args().is_empty() => {
+            resolve::command(args.args()).is_some_and(|it| Space::of(it) > Space::Little)
+        }
+        _ => false,
+    };
+    let may_add = tasks.iter().any(|it| takes_space(it.1));
     node.engine.keyspace.try_out(shard, |keyspace| {
-        let mut left = bytes_max;
+        let (mut left, mut index_room) = (bytes_max, usize::MAX);
         for (place, call, command) in tasks {
             let limits = Limits {
                 memory,
@@ -159,6 +167,7 @@ fn answer(
             {
                 return Err(Refusal::NoMemory);
             }
+            index_room = long_documents::room(limits);
             let task = (call, command.as_ref());
             let answer = execute(keyspace, time, (place.0, &place.1), task, left);
             let answer = answer.filter(|it| it.bytes() <= left);
@@ -167,7 +176,10 @@ fn answer(
             let key = answers.keys.get_mut(place).expect("the key is remote");
             key.answers.push(answer);
         }
-        Ok(())
+        match may_add && keyspace.has_long_writes() && !keyspace.promise_room(index_room) {
+            true => Err(Refusal::NoMemory),
+            false => Ok(()),
+        }
     })
 }
 

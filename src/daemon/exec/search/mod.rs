@@ -12,6 +12,7 @@ mod cursors;
 pub mod graph_files;
 mod in_unit;
 mod jobs;
+pub mod long_documents;
 mod moments;
 pub mod parts;
 pub mod pressure;

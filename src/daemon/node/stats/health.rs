@@ -241,7 +241,7 @@ impl Health {
         }
     }
 
-    /// Only notices: a build ends by itself, and invalid values are a matter of the application.
+    /// Mostly notices: a build ends by itself, and invalid values are a matter of the application.
     fn examine_indexes(&mut self, node: &Node, states: &[(NodeId, String)]) {
         let all = |field| {
             states
@@ -267,6 +267,18 @@ impl Health {
                 text,
                 "its queries scan the other vectors, and are slower until then",
             );
+        }
+        for (count, id) in all("left_out") {
+            let text = format!(
+                "{} lacks the memory to index long documents, which its queries do not find: {count}{}",
+                node.describe(id),
+                node.describe_left_out(id),
+            );
+            let fix = format!(
+                "shorten them, delete keys, or add memory; for a key: {} ft.info INDEX",
+                node.command_line("cli")
+            );
+            self.add((Warning, "unindexed", id), text, &fix);
         }
         if let Some(count) = all("unindexed").map(|it| it.0).reduce(u64::saturating_add) {
             let text =

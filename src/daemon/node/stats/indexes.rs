@@ -3,6 +3,11 @@
 
 use crate::node::Node;
 use crate::store::indexing::report::IndexReport;
+use crate::topology::map::NodeId;
+use crate::wire::quote;
+
+/// The bytes of a key or of the name of an index that a finding shows.
+const NAME_BYTES_MAX: usize = 128;
 
 impl Node {
     /// Samples some shards: each one in every `period`th tick.
@@ -19,14 +24,29 @@ impl Node {
         self.metrics.indexes.iter().copied().sum()
     }
 
+    /// The end of a sentence that names a key which an index leaves out, if `id` is this node.
+    pub(super) fn describe_left_out(&self, id: NodeId) -> String {
+        let is_own = self.place().is_none_or(|it| it.1 == id);
+        let mut replicas = self.engine.keyspace.replicas().filter(|_| is_own);
+        let Some((index, key)) = replicas.find_map(|it| it.store().first_left_out()) else {
+            return String::new();
+        };
+        let mut text = b", such as ".to_vec();
+        quote::ascii_quoted(&key[..key.len().min(NAME_BYTES_MAX)], &mut text);
+        text.extend_from_slice(b" in ");
+        quote::ascii_quoted(&index[..index.len().min(NAME_BYTES_MAX)], &mut text);
+        String::from_utf8_lossy(&text).into_owned()
+    }
+
     /// The fields of the [state](Node::state). Only leaders report failures, so that their sum has each key once.
-    pub(super) fn index_fields(&self) -> [(&'static str, Option<i64>); 3] {
+    pub(super) fn index_fields(&self) -> [(&'static str, Option<i64>); 4] {
         let keyspace = &self.engine.keyspace;
         let reports = (0..keyspace.count()).zip(&self.metrics.indexes);
         let led = reports.filter(|it| keyspace.is_leader(it.0));
         let fields = [
             ("unscanned", self.index_report().percent_left),
             ("unlinked", self.index_report().percent_waiting),
+            ("left_out", self.index_report().left_out),
             ("unindexed", led.map(|it| it.1.failures).sum()),
         ];
         fields.map(|(name, value)| (name, (value > 0).then_some(value.cast_signed())))

@@ -5,7 +5,8 @@ use std::ops::RangeBounds;
 
 use super::{ask, index};
 use crate::search::columns::within;
-use crate::search::postings::{Builder, Dictionary};
+use crate::search::postings::Dictionary;
+use crate::search::postings::building::{Budget, Builder, Frequencies};
 use crate::search::vector::{Space, widen};
 
 #[test]
@@ -31,7 +32,14 @@ fn postings_keep_their_details_in_a_merge() {
             expected[term].extend(is_alive.then_some((doc, frequency, fields, positions)));
         }
     }
-    let merged = Dictionary::merged(&builders.map(Builder::finish).each_ref(), &numbers);
+    let finish = |builder: Builder| {
+        let frequencies = Frequencies {
+            are_kept: true,
+            on_sum: &mut |_, _| {},
+        };
+        builder.finish(&mut Budget::default(), frequencies)
+    };
+    let merged = Dictionary::merged(&builders.map(finish).each_ref(), &numbers);
     for (term, step) in (0..3).flat_map(|term| [1, 4, 45].map(|step| (term, step))) {
         let mut postings = merged.postings(term);
         let mut found = postings

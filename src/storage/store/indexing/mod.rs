@@ -9,6 +9,7 @@
 //!
 //! Invariant: each key that the first scan of an index has passed is marked, or the index has its committed value.
 
+mod admission;
 mod captured;
 mod definitions;
 mod graphs;

@@ -14,6 +14,8 @@ pub struct IndexReport {
     pub documents: u64,
     /// The keys that an invalid value keeps out.
     pub failures: u64,
+    /// The long documents that are left out for lack of memory.
+    pub left_out: u64,
     /// The changes that are not in a segment yet.
     pub backlog: u64,
     /// The first scans that are incomplete.
@@ -35,6 +37,7 @@ impl Sum for IndexReport {
         reports.fold(IndexReport::default(), |sum, it| IndexReport {
             documents: sum.documents + it.documents,
             failures: sum.failures + it.failures,
+            left_out: sum.left_out + it.left_out,
             backlog: sum.backlog + it.backlog,
             scans: sum.scans + it.scans,
             percent_left: sum.percent_left.max(it.percent_left),
@@ -53,6 +56,13 @@ impl Databases {
         catalogs.map(|it| it.definitions().len()).sum()
     }
 
+    /// The name of an index and a key that it leaves out for lack of memory, if there is one.
+    pub fn first_left_out(&self) -> Option<(&[u8], &[u8])> {
+        let all = self.iter().filter_map(|(_, it)| it.dict.indexing.as_ref());
+        let mut indexes = all.flat_map(|it| &it.live);
+        indexes.find_map(|(name, live)| Some((&name[..], live.index.left_out().next()?)))
+    }
+
     /// The totals of these indexes.
     pub fn index_report(&self) -> IndexReport {
         let all = self.iter().filter_map(|(_, it)| it.dict.indexing.as_ref());
@@ -60,10 +70,12 @@ impl Databases {
             .flat_map(|it| it.live.iter().map(move |live| (it, live)))
             .map(|(indexing, (name, live))| {
                 let (documents, failures) = live.index.counts();
+                let left_out = live.index.left_out().count() as u64;
                 let graphs = live.index.graph_progress();
                 IndexReport {
                     documents,
-                    failures,
+                    failures: failures - left_out,
+                    left_out,
                     backlog: live.index.backlog() as u64,
                     scans: (!indexing.is_scanned(name)).into(),
                     percent_left: 100 - (100.0 * indexing.progress(name)) as u64,

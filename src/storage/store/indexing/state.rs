@@ -104,6 +104,8 @@ pub(in crate::store) struct Indexing {
     pub(super) marked_bytes: usize,
     /// The number of uncommitted evictions, and their bytes in the indexes.
     pub(super) evicted: (usize, usize),
+    /// The bytes that the indexes will take for the long documents of uncommitted writes, the oldest first.
+    pub(super) promised: VecDeque<(Mark, usize)>,
     /// The sums of the footprints.
     pub(super) living_bytes: usize,
     pub(super) dead_bytes: usize,
@@ -182,6 +184,7 @@ impl Indexing {
             let left = count.saturating_sub(log.keys_until(mark).count());
             self.evicted = (left, bytes / count * left);
         }
+        while self.promised.pop_front_if(|it| it.0 <= mark).is_some() {}
         while self.replaced.pop_front_if(|it| it.0 <= mark).is_some() {
             self.is_current = false;
         }
@@ -189,6 +192,7 @@ impl Indexing {
 
     /// Undoes the definitions with this mark and later ones.
     pub(in crate::store) fn undo(&mut self, mark: Mark) {
+        while self.promised.pop_back_if(|it| it.0 >= mark).is_some() {}
         while let Some((_, catalog)) = self.replaced.pop_back_if(|it| it.0 >= mark) {
             self.latest = catalog;
         }

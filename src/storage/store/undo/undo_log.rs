@@ -157,6 +157,21 @@ impl UndoLog {
             .map(|it| self.key_of(it))
     }
 
+    /// The hashes and keys of the records from a mark on, unless only the expiry has changed.
+    pub(in crate::store) fn values_changed_since(
+        &self,
+        mark: Mark,
+    ) -> impl Iterator<Item = (u64, &[u8])> {
+        let records = self
+            .records
+            .iter()
+            .rev()
+            .take_while(move |it| it.mark >= mark);
+        records
+            .filter(|it| it.kind != Kind::Expiry)
+            .map(|it| (it.hash, self.key_of(it)))
+    }
+
     #[inline]
     fn bucket(&self, hash: u64) -> usize {
         hash as usize & self.buckets.len().wrapping_sub(1)

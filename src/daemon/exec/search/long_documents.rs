@@ -1,0 +1,25 @@
+//! Refuses a write before its commit if an index would lack the memory for one of its long documents.
+
+use crate::command::data::Command;
+use crate::command::op::ValueType;
+use crate::engine::keyspace::Keyspace;
+use crate::exec::sizes::Limits;
+
+/// The error of such a write.
+pub const WORDS_DO_NOT_FIT: &str =
+    "OOM an index lacks the memory for the words of a long document: nothing was changed";
+
+/// Whether a command is a single operation that may write a document. It then has to run as a unit that can be undone.
+#[inline]
+pub fn may_write_document(keyspace: &Keyspace, command: &Command<'_>) -> bool {
+    matches!(command, Command::One(op)
+        if op.action.value_type() == Some(ValueType::Hash) && keyspace.may_index(op.db, op.key))
+}
+
+/// The bytes that the build of a long document may take on every replica. Half of them stay, so only the rest may
+/// come from the reserve.
+pub(in crate::exec) fn room(limits: Limits<'_>) -> usize {
+    let (room, spare) = (limits.account.room().max(0), limits.account.spare());
+    let own = (2 * room).min(room.midpoint(spare)).max(0).cast_unsigned();
+    own.min(limits.spare_of_others())
+}

@@ -1,0 +1,115 @@
+"""Long documents on a node with little memory: each is indexed, refused, or left out, and other keys are found."""
+
+import json
+import random
+import re
+import resource
+
+from support import caps
+from support.cluster import Cluster
+from support.deployment import Error, expect, script, transaction
+from support.harness import check, contains, equal, scenario
+from support.server import Server, eventually
+
+CREATE = "FT.CREATE texts PREFIX 1 d: SCHEMA t TEXT g TAG"
+REFUSED = Error("OOM an index lacks the memory for the words")
+SMALL = ("HSET d:small t needle", 1)
+
+
+def distinct_words(megabytes, separator=" "):
+    """Words of five letters, each of which a stemmer shortens."""
+    letters = "bcdfghjklmnpqrtvwxz0123456789aeiouy"
+    count, base = int(megabytes * 1e6) // 6, len(letters)
+    pairs = [one + other for one in letters for other in letters]
+    return separator.join(f"{pairs[it % base**2]}{pairs[it // base**2 % base**2]}s" for it in range(count))
+
+
+def prose(megabytes):
+    rng = random.Random(1)
+    words = ["the", "of", *(f"word{it:x}ing" for it in range(30_000))]
+    return " ".join(rng.choices(words, [1 / (rank + 1) for rank in range(len(words))], k=int(megabytes * 1e6) // 9))
+
+
+def found(node, query, index="texts"):
+    reply = node.call("FT.SEARCH", index, query, "NOCONTENT", "TIMEOUT", 200_000, "DIALECT", 2, timeout=240)
+    return sorted(reply[1:]) if isinstance(reply, list) else reply
+
+
+def index_errors(node):
+    fields = node.call("FT.INFO", "texts", timeout=240)
+    return fields[fields.index("Index Errors") + 1][1::2]
+
+
+def limited(mebibytes):
+    """The command prefix for a limit that the test may raise."""
+    return "prlimit", f"--data={mebibytes << 20}:"
+
+
+@scenario(only_marline=True, seconds=400)
+def a_long_text_that_fits_is_indexed_in_pieces_also_after_a_restart():
+    with Server(data="data", prefix=caps.ulimit("data", 256)) as node:
+        expect(node, (CREATE, "OK"), SMALL)
+        equal(node.call("HSET", "d:long", "t", f"first {prose(16)} very last"), 1)
+        for _ in range(2):
+            equal([found(node, it) for it in ("needle", "first", '"very last"')], [[b"d:small"], *[[b"d:long"]] * 2])
+            node.kill()
+            node.start()
+
+
+@scenario(only_marline=True, seconds=300)
+def every_write_of_a_document_whose_words_do_not_fit_is_refused():
+    words, tags = distinct_words(8), distinct_words(15, ",")
+    with Server(prefix=caps.ulimit("data", 256)) as node, node.connect() as client:
+        expect(client, (CREATE, "OK"), ("FT.CREATE json ON JSON SCHEMA $.t AS t TEXT $.n AS n NUMERIC", "OK"), SMALL)
+        equal(client.call("HSET", "outside", "t", words), 1)
+        for command in (
+            ("HSET", "d:long", "t", words),
+            ("HSET", "d:small", "g", tags),
+            ("HSETNX", "d:long", "t", words),
+            ("RENAME", "outside", "d:long"),
+            ("COPY", "outside", "d:long"),
+            ("RESTORE", "d:long", 0, client.call("DUMP", "outside")),
+            ("JSON.SET", "d:long", "$", json.dumps({"t": words})),
+            ("JSON.SET", "d:long", "$", json.dumps({"n": [1] * 1_500_000}, separators=",:")),
+            script("redis.call('SET', 'other', 1) redis.call('HSET', 'd:long', 't', ARGV[1])", 0, words),
+        ):
+            equal(client.call(*command), REFUSED, command[0])
+        equal(transaction(client, "SET other 1", ("HSET", "d:long", "t", words)), REFUSED)
+        equal(sorted(client.call("KEYS", "*")), [b"d:small", b"outside"])
+        expect(client, ("HGETALL d:small", [b"t", b"needle"]), ("DEL outside", 1))
+        equal(client.call("HSET", "d:long", "t", "needle", "unindexed", words), 2)
+        equal(found(node, "needle"), [b"d:long", b"d:small"])
+
+
+@scenario(only_marline=True, seconds=400)
+def a_stored_document_that_does_not_fit_is_named_and_indexed_when_there_is_memory():
+    with Server(data="data", prefix=limited(256)) as node:
+        equal(node.call("HSET", "d:long", "t", f"{distinct_words(7)} needle"), 1)
+        expect(node, SMALL, (CREATE, "OK"))
+        for is_restarted in (False, True):
+            equal(found(node, "needle"), [b"d:small"])
+            count, error, key = index_errors(node)
+            equal([count, error[:3], key], [1, b"OOM", b"d:long"])
+            eventually(lambda: 'such as "d:long" in "texts"' in node.process_log(), "the health names no key")
+            contains(str(node.call("INFO", "health")), "kind=unindexed")
+            expect(node, ("EXPIRE d:long 9000", 1), ("HSET d:long n 1", REFUSED), ("HSET d:small n 1", 1 - is_restarted))
+            if not is_restarted:
+                node.kill()
+                node.start()
+        resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (1 << 30, resource.RLIM_INFINITY))
+        eventually(lambda: found(node, "needle") == [b"d:long", b"d:small"], "the document is left out", 200, 0.5)
+        equal(index_errors(node)[0], 0)
+        eventually(lambda: re.search("no longer the case: .* long documents", node.process_log()), "the finding stays")
+
+
+@scenario(only_marline=True, seconds=400)
+def three_nodes_index_distinct_words_that_fit_and_refuse_more():
+    with Cluster(prefix=caps.ulimit("data", 384)) as cluster:
+        node = cluster.nodes[0]
+        expect(node, (CREATE, "OK"), SMALL)
+        equal(node.call("HSET", "d:long", "t", distinct_words(15), timeout=120), REFUSED)
+        equal(node.call("HSET", "d:long", "t", f"{distinct_words(3)} needle", timeout=120), 1)
+        equal(found(node, "needle"), [b"d:long", b"d:small"])
+        for it in cluster.nodes:
+            eventually(lambda it=it: b"marline_search_documents:2" in it.call("INFO", "all"), "no index", 120, 0.5)
+            check(b"kind=unindexed" not in it.call("INFO", "health"), "a replica has left the document out")
