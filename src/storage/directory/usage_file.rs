@@ -79,8 +79,10 @@ pub fn restore(
     // Loaded keys have the time of a write, which would be misread as a frequency.
     let frequency = tracking.filter(|it| matches!(it, Tracking::Frequency { .. }));
     if let Some(mut summary) = saved.or(frequency.map(|it| UsageSummary::new(it, 0))) {
+        // The reads between the summary and a crash are unknown, so its keys do not age until the last write.
+        let written_ms = shards.iter().map(Recovery::at_ms).max().unwrap_or(0);
         // If the clock was set back, a use in the future would count as one long ago.
-        summary.at_ms = summary.at_ms.min(now_ms);
+        summary.at_ms = summary.at_ms.max(written_ms).min(now_ms);
         shards.iter_mut().for_each(|it| it.restore_usage(&summary));
     }
     is_known
