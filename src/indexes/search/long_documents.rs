@@ -51,6 +51,8 @@ impl Need {
 struct Counter {
     /// Hashes of words of the current piece. A word whose hash was replaced counts as new again.
     seen: Vec<u64>,
+    /// Whether it counts the words of texts, and not tags.
+    has_positions: bool,
     words: usize,
     piece_bytes: usize,
     piece_bytes_max: usize,
@@ -58,8 +60,9 @@ struct Counter {
 }
 
 impl Counter {
-    fn new() -> Counter {
+    fn new(has_positions: bool) -> Counter {
         Counter {
+            has_positions,
             seen: vec![0; SEEN_SLOTS],
             words: 0,
             piece_bytes: 0,
@@ -79,9 +82,11 @@ impl Counter {
             self.reserved += 2 * terms * (RUN_TERM_BYTES + word.len());
             self.piece_bytes += terms * (PIECE_TERM_BYTES + WORD_COPIES * word.len());
         }
-        // The join copies the positions of a term once more.
-        self.reserved += 3 * terms * POSITION_BYTES;
-        self.piece_bytes += terms * (2 * OCCURRENCE_BYTES + 2 * POSITION_BYTES);
+        if self.has_positions {
+            // The join copies the positions of a term once more.
+            self.reserved += 3 * terms * POSITION_BYTES;
+            self.piece_bytes += terms * (2 * OCCURRENCE_BYTES + 2 * POSITION_BYTES);
+        }
         self.piece_bytes_max = self.piece_bytes_max.max(self.piece_bytes);
         self.words += 1;
         if self.words.is_multiple_of(PIECE_WORDS) {
@@ -139,11 +144,11 @@ pub(super) fn count(
     let Ok(extract) = extractor.extract(key, document) else {
         return need;
     };
-    let mut of_texts = Counter::new();
+    let mut of_texts = Counter::new(true);
     let fields = definition.fields.iter().zip(&extract.fields);
     for (field, values) in fields.filter(|it| !it.0.is(Flag::NoIndex) && !it.1.texts.is_empty()) {
         if let Type::Tag { .. } = field.kind {
-            let mut of_tags = Counter::new();
+            let mut of_tags = Counter::new(false);
             of_tags.add_field(field, values, definition);
             of_tags.add_to(&mut need);
         } else {

@@ -70,10 +70,10 @@ def every_write_of_a_document_whose_words_do_not_fit_is_refused():
             ("COPY", "outside", "d:long"),
             ("RESTORE", "d:long", 0, client.call("DUMP", "outside")),
             ("JSON.SET", "d:long", "$", json.dumps({"t": words})),
-            ("JSON.SET", "d:long", "$", json.dumps({"n": [1] * 1_500_000}, separators=",:")),
-            script("redis.call('SET', 'other', 1) redis.call('HSET', 'd:long', 't', ARGV[1])", 0, words),
+            script("redis.call('SET', 'other', 1) redis.call('HSET', 'd:long', 't', ARGV[1])", words),
         ):
             equal(client.call(*command), REFUSED, command[0])
+        equal(client.call("JSON.SET", "d:long", "$", json.dumps({"n": [1] * 1_500_000})), Error("OOM"))
         equal(transaction(client, "SET other 1", ("HSET", "d:long", "t", words)), REFUSED)
         equal(sorted(client.call("KEYS", "*")), [b"d:small", b"outside"])
         expect(client, ("HGETALL d:small", [b"t", b"needle"]), ("DEL outside", 1))
@@ -91,7 +91,7 @@ def a_stored_document_that_does_not_fit_is_named_and_indexed_when_there_is_memor
             count, error, key = index_errors(node)
             equal([count, error[:3], key], [1, b"OOM", b"d:long"])
             eventually(lambda: 'such as "d:long" in "texts"' in node.process_log(), "the health names no key")
-            contains(str(node.call("INFO", "health")), "kind=unindexed")
+            contains(str(node.call("INFO", "NODES")), "kind=unindexed")
             expect(node, ("EXPIRE d:long 9000", 1), ("HSET d:long n 1", REFUSED), ("HSET d:small n 1", 1 - is_restarted))
             if not is_restarted:
                 node.kill()
@@ -104,12 +104,12 @@ def a_stored_document_that_does_not_fit_is_named_and_indexed_when_there_is_memor
 
 @scenario(only_marline=True, seconds=400)
 def three_nodes_index_distinct_words_that_fit_and_refuse_more():
-    with Cluster(prefix=caps.ulimit("data", 384)) as cluster:
+    with Cluster(places=[("127.0.0.1", caps.ulimit("data", 384))] * 3) as cluster:
         node = cluster.nodes[0]
         expect(node, (CREATE, "OK"), SMALL)
         equal(node.call("HSET", "d:long", "t", distinct_words(15), timeout=120), REFUSED)
         equal(node.call("HSET", "d:long", "t", f"{distinct_words(3)} needle", timeout=120), 1)
         equal(found(node, "needle"), [b"d:long", b"d:small"])
         for it in cluster.nodes:
-            eventually(lambda it=it: b"marline_search_documents:2" in it.call("INFO", "all"), "no index", 120, 0.5)
-            check(b"kind=unindexed" not in it.call("INFO", "health"), "a replica has left the document out")
+            eventually(lambda it=it: b"search_total_num_docs_in_indexes:2" in it.call("INFO", "all"), "no index", 120, 0.5)
+            check(b"kind=unindexed" not in it.call("INFO", "NODES"), "a replica has left the document out")
