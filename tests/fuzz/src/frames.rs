@@ -19,7 +19,8 @@ fn commands(mut frame: &[u8]) {
         };
         let used = &before[..before.len() - frame.len()];
         let mut encoded = Vec::new();
-        frames::put_request(&mut encoded, command.head, command.args);
+        frames::put_head(&mut encoded, command.head, command.pipeline);
+        frames::put_args(&mut encoded, command.args);
         assert_eq!(encoded, used);
         let two = command
             .args

@@ -14,6 +14,7 @@ use marline::node::Node;
 use marline_fuzz::sim::{Client, World};
 use simulation::net::{Faults, SimNet};
 
+const TLS_HANDSHAKE: u8 = 0x16;
 const HEALTH: &[u8] = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 fuzz_target!(|data: &[u8]| {
@@ -41,8 +42,12 @@ fuzz_target!(|data: &[u8]| {
         .for_each(|client| client.receive(&mut world));
     assert!(clients[1].received.starts_with(b"HTTP/1.1 200 OK\r\n"));
     let received = &clients[0].received;
+    // A client of the Redis protocol gets an error that it can read.
+    let is_redirected = script.starts_with(b"*") || script.starts_with(&[TLS_HANDSHAKE]);
+    let is_response = received.starts_with(b"HTTP/1.1 ")
+        || is_redirected && received.starts_with(b"-ERR this port is for HTTP");
     assert!(
-        received.is_empty() || received.starts_with(b"HTTP/1.1 "),
+        received.is_empty() || is_response,
         "{}",
         received.escape_ascii()
     );

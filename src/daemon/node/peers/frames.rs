@@ -267,7 +267,7 @@ fn take_head<'f>(frame: &mut &'f [u8]) -> Result<(Head, &'f [u8]), &'static str>
     let mut number = || array(frame).map(u64::from_le_bytes);
     let client = match db_and_format & OF_CLIENT {
         0 => 0,
-        _ => number()?,
+        _ => Some(number()?).filter(|&it| it != 0).ok_or(MALFORMED)?,
     };
     let request = match flags & NUMBERED {
         0 => None,
