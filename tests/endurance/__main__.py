@@ -134,7 +134,6 @@ def report(run, heading, directory):
     for name, it in expected.EXPECTED.items():
         faults = journal.expected.get(name)
         lines.append(f"expected, {len(faults)} times: {name}. {it.description}" if faults else f"not seen: {name}")
-    lines.append(f"memory of the nodes at the end: {', '.join(str(it.limit) for it in run.site.nodes)} MiB")
     for name, faults in journal.unexpected.items():
         lines.append(f"FAILED {name} ({len(faults)} times), first {faults[0]}")
     directory.mkdir(parents=True, exist_ok=True)

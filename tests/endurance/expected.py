@@ -26,19 +26,9 @@ class Expected:
     signatures: list
 
 
-HARD_LIMIT = "OOM (the node|other nodes) would exceed the memory of"
 NO_MEMORY_FOR_QUERY = "OOM the (query needs more memory than the node can spare|part of one shard in the result is too)"
 
 EXPECTED = {
-    "full cache rejects writes": Expected(
-        "A node at its hard limit returns OOM for small writes, although its policy has keys to evict.",
-        [
-            Signature(r".*: (error OOM|error EXECABORT|repeated job)", HARD_LIMIT),
-            # A unit across shards reports the hard limit of a lender with this text.
-            Signature("transfers: error (OOM|EXECABORT)", "OOM command not allowed"),
-            Signature("processes: hard limit"),
-        ],
-    ),
     "cursor cannot read a large index": Expected(
         "An aggregation with a cursor computes all its rows at once, and gets OOM on a full node.",
         [Signature("cursors: error OOM", rf"FT.AGGREGATE docs \*: {NO_MEMORY_FOR_QUERY}")],

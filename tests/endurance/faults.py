@@ -54,7 +54,7 @@ class Journal:
         self.start, self.explain, self.lock = time.monotonic(), explain, threading.Lock()
         self.checks, self.activities, self.expected, self.unexpected = set(), [], {}, {}
         # When each kind of fault has last occurred.
-        self.latest, self.is_closed = {}, False
+        self.is_closed = False
 
     def now(self):
         return time.monotonic() - self.start
@@ -84,14 +84,10 @@ class Journal:
         expected = self.explain(fault)
         with self.lock:
             self.checks.add(source)
-            self.latest[kind] = now
             faults = self.expected.setdefault(expected, []) if expected else self.unexpected.setdefault(fault.name, [])
             faults.append(fault)
             if len(faults) <= PRINTED_MAX:
                 self.note(f"  {f'expected ({expected})' if expected else 'UNEXPECTED'} {fault.name} {fault}")
-
-    def has_recent(self, kind, seconds):
-        return kind in self.latest and self.now() - self.latest[kind] < seconds
 
     @contextlib.contextmanager
     def checking(self, source):

@@ -1,14 +1,12 @@
 """The processes of a run, set up as in docs/production.md: nodes, a balancer and scheduled backups.
 
 Each node has a limit on its memory and a file system of its own. The limit is `ulimit -d`, because a cgroup would also
-count the files of a tmpfs. A watchdog records each process that ends by itself, and starts it again. It also gives
-more memory to a node that rejects writes at its hard limit, since the rest of the run would otherwise test nothing.
+count the files of a tmpfs. A watchdog records each process that ends by itself, and starts it again.
 """
 
 import contextlib
 import os
 import pathlib
-import resource
 import secrets
 import shutil
 import signal
@@ -43,8 +41,6 @@ WAIT_SECONDS = 120
 CRASH_LOOP_SECONDS, EMERGENCY_FACTOR = 60, 8
 # After a node has ended and is ready again, its clients may take this long to notice both.
 AFTERMATH_SECONDS = 5
-# A node with less memory left than this is at its hard limit, and gets so many MiB more.
-LEFT_BYTES_MIN, RELIEF_MEBIBYTES = 2 * MEBIBYTE, 16
 # So often a request that the run needs is tried, once a second.
 TRIES_MAX = 30
 
@@ -138,8 +134,7 @@ class Site:
         for node in self.nodes:
             node.options += ["--cluster", self.addresses()] * (count > 1)
             self.launch(node)
-        for watch in (self.watch, self.watch_memory):
-            threading.Thread(target=watch, daemon=True).start()
+        threading.Thread(target=self.watch, daemon=True).start()
         self.wait_until_settled()
         with self.admin() as admin:
             for user, rules in TENANTS.items():
@@ -187,8 +182,7 @@ class Site:
     def launch(self, node, memory_factor=1):
         with self.lock:
             node.factor = memory_factor
-            # Only the soft limit, which the watchdog may raise.
-            node.prefix = ("prlimit", f"--data={node.limit_bytes()}:")
+            node.prefix = ("prlimit", f"--data={node.limit_bytes()}")
             node.launch()
             node.is_watched, node.engine = True, None
             if self.nodes == [node] and node.outage is None:
@@ -252,23 +246,6 @@ class Site:
                     self.watch_outage(node)
                 for service in list(self.services):
                     self.watch_service(service)
-
-    def watch_memory(self):
-        while not self.closed.wait(1):
-            if self.journal.has_recent("error OOM", seconds=1):
-                for node in list(self.created):
-                    with self.journal.checking("processes"):
-                        self.relieve(node)
-
-    def relieve(self, node):
-        left = node.info("memory").get("marline_memory_left") if node.is_watched else None
-        if left is None or int(left) >= LEFT_BYTES_MIN:
-            return
-        node.limit += RELIEF_MEBIBYTES
-        if pid := node.pid():
-            with contextlib.suppress(ProcessLookupError):
-                resource.prlimit(pid, resource.RLIMIT_DATA, (node.limit_bytes(), resource.RLIM_INFINITY))
-        raise Failure("hard limit", f"{node} has no memory left, and gets {node.limit} MiB")
 
     def watch_node(self, node):
         with self.lock:

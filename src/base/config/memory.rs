@@ -31,6 +31,8 @@ pub struct MemoryLimit {
     pub log_factor: u32,
     /// `lfu-decay-time`: minutes after which an unused counter is decremented; 0: never.
     pub decay_minutes: u32,
+    /// `activedefrag`: whether values are moved out of sparse pages before memory is short.
+    pub defragments: bool,
 }
 
 /// Which keys are evicted.
@@ -67,6 +69,7 @@ impl MemoryLimit {
             samples: number("maxmemory-samples") as usize,
             log_factor: number("lfu-log-factor"),
             decay_minutes: number("lfu-decay-time"),
+            defragments: values.get("activedefrag") == "yes",
         }
     }
 }

@@ -103,7 +103,7 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 123] = [
+pub static SETTINGS: [Setting; 124] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -171,6 +171,7 @@ pub static SETTINGS: [Setting; 123] = [
     row("maxmemory-samples", "5", Integer(1, 64), Shared, "keys that are examined for each evicted one: more find better ones, and take longer"),
     row("lfu-log-factor", "10", Integer(0, 1_000_000), Shared, "how slowly the access counter of a key grows (policies with lfu)"),
     row("lfu-decay-time", "1", Integer(0, 1_000_000), Shared, "minutes after which the counter of an unused key is decremented; 0: never"),
+    row("activedefrag", "yes", Choice(&["yes", "no"]), Shared, "whether values are moved in the background, so that the memory of deleted ones returns to the system; no: only near the hard limit"),
     row("tracking-table-max-keys", "1000000", Integer(0, i64::MAX), Shared, "keys that are remembered for client-side caching; beyond, clients remove keys from their caches; 0: no limit"),
     row("cluster-slot-stats-enabled", "no", Words(&["no", "yes", "cpu", "net", "mem"]), Shared, "what CLUSTER SLOT-STATS reports besides key counts, separated by blanks: CPU time (cpu), traffic (net), memory (mem), or all (yes); with cpu or net, every command is timed"),
     row("notify-keyspace-events", "", Events, Shared, "keyspace events to publish, in Redis's letters"),

@@ -51,7 +51,7 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 24] = [
       ignore-warnings="),
     ("the node manages its memory and threads itself", Info,
      "lazyfree-lazy-eviction=no, lazyfree-lazy-expire=no, lazyfree-lazy-server-del=no, lazyfree-lazy-user-del=no, \
-      lazyfree-lazy-user-flush=no, activerehashing=yes, activedefrag=no, active-defrag-cycle-min=1, \
+      lazyfree-lazy-user-flush=no, activerehashing=yes, active-defrag-cycle-min=1, \
       active-defrag-cycle-max=25, active-defrag-cycle-us=500, active-defrag-ignore-bytes=104857600, \
       active-defrag-max-scan-fields=1000, active-defrag-threshold-lower=10, active-defrag-threshold-upper=100, \
       active-expire-effort=1, maxmemory-eviction-tenacity=10, jemalloc-bg-thread=yes, disable-thp=yes, hz=10, \

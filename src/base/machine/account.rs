@@ -63,6 +63,7 @@ struct Measured {
     /// The requested bytes at which the reserve begins.
     ceiling: isize,
     rounding: usize,
+    unused: usize,
     is_short: bool,
 }
 
@@ -99,6 +100,7 @@ impl Default for Account {
                 step: UNLIMITED,
                 ceiling: UNLIMITED.cast_signed(),
                 rounding: 0,
+                unused: 0,
                 is_short: false,
             }),
         }
@@ -211,6 +213,11 @@ impl Account {
         self.measured.get().rounding
     }
 
+    /// Unused bytes in the pages of the allocator that also had allocations, at the last measurement.
+    pub fn unused_bytes(&self) -> usize {
+        self.measured.get().unused
+    }
+
     /// Whether the process was so near its limit or its target that it should be measured often.
     pub fn is_short(&self) -> bool {
         self.measured.get().is_short
@@ -261,6 +268,7 @@ impl Account {
             step,
             ceiling: end - kept,
             rounding: excess.rounding,
+            unused: excess.unused,
             is_short,
         });
     }

@@ -35,6 +35,19 @@ pub struct Excess {
     pub rounding: usize,
     /// Bytes of free pages that it has not returned yet.
     pub free: usize,
+    /// Unused bytes in pages that also have allocations.
+    pub unused: usize,
+}
+
+/// The allocations of one size that share pages.
+#[derive(Debug, Clone, Copy)]
+pub struct SizeClass {
+    /// The size to which they are rounded up.
+    pub bytes: usize,
+    /// The bytes of all of them.
+    pub used_bytes: usize,
+    /// The bytes of their pages.
+    pub page_bytes: usize,
 }
 
 /// Registers the global allocator, which counts the requested bytes. The binary declares it: a library that did would
@@ -68,6 +81,35 @@ pub fn excess() -> Excess {
     Excess::default()
 }
 
+/// The size classes in ascending order, as of the last call of [`excess`]. The allocator of the C library reports none.
+pub fn size_classes() -> Vec<SizeClass> {
+    #[cfg(feature = "jemalloc")]
+    if let Some(Ok(classes)) = ALLOCATOR.get().map(|_| jemalloc::size_classes()) {
+        return classes;
+    }
+    Vec::new()
+}
+
+/// Calls `run` while this thread keeps no freed allocations for itself.
+pub fn without_thread_cache<T>(run: impl FnOnce() -> T) -> T {
+    #[cfg(feature = "jemalloc")]
+    if let Some(Ok(true)) = ALLOCATOR.get().map(|_| jemalloc::set_thread_cache(false)) {
+        let result = run();
+        if let Err(error) = jemalloc::set_thread_cache(true) {
+            log::warn!("cannot enable the cache of the allocator again: {error}");
+        }
+        return result;
+    }
+    run()
+}
+
+/// The bytes that jemalloc gives to an allocation of so many: it has four sizes in each doubling.
+#[inline]
+pub fn rounded(bytes: usize) -> usize {
+    const STEP_BYTES_MIN: usize = 16;
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(STEP_BYTES_MIN))
+}
+
 /// Returns free pages to the system now, instead of within ten seconds.
 pub fn return_free_pages() {
     #[cfg(feature = "jemalloc")]
@@ -89,11 +131,34 @@ mod jemalloc {
         let before = super::requested_bytes();
         epoch::advance()?;
         let requested = before.max(super::requested_bytes());
-        let used = stats::active::read()? + stats::metadata::read()?;
+        let (allocated, active) = (stats::allocated::read()?, stats::active::read()?);
         Ok(super::Excess {
-            rounding: stats::allocated::read()?.saturating_sub(requested),
-            free: stats::resident::read()?.saturating_sub(used),
+            rounding: allocated.saturating_sub(requested),
+            free: stats::resident::read()?.saturating_sub(active + stats::metadata::read()?),
+            unused: active.saturating_sub(allocated),
         })
+    }
+
+    pub(super) fn size_classes() -> Result<Vec<super::SizeClass>> {
+        /// The number that stands for the sum of all arenas.
+        const ALL: u32 = 4096;
+        let read = |name: String| -> Result<usize> { name.name().read() };
+        let count: u32 = "arenas.nbins\0".name().read()?;
+        let class = |bin: u32| {
+            let bytes = read(format!("arenas.bin.{bin}.size\0"))?;
+            let slabs = read(format!("stats.arenas.{ALL}.bins.{bin}.curslabs\0"))?;
+            Ok(super::SizeClass {
+                bytes,
+                used_bytes: bytes * read(format!("stats.arenas.{ALL}.bins.{bin}.curregs\0"))?,
+                page_bytes: slabs * read(format!("arenas.bin.{bin}.slab_size\0"))?,
+            })
+        };
+        (0..count).map(class).collect()
+    }
+
+    /// Returns whether the cache was enabled before.
+    pub(super) fn set_thread_cache(is_enabled: bool) -> Result<bool> {
+        "thread.tcache.enabled\0".name().update(is_enabled)
     }
 
     /// An arena whose decay time is set to 0 returns all of its free pages. One that was never used has no settings.

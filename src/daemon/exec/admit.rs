@@ -25,6 +25,7 @@ use super::eviction::{self, evict};
 use super::once;
 use super::overload::{UNCOMMITTED_BYTES_MAX, is_overloaded};
 use super::search::long_documents::{self, WORDS_DO_NOT_FIT};
+use super::shortage;
 use super::sizes::{LONG_BYTES, Limits, REPLICAS_LACK_MEMORY};
 
 /// Bytes that one unit may log: enough for the longest value, and for the units before it in the same record.
@@ -155,7 +156,12 @@ fn shortage_error(node: &Node, shard: u16, space: Space, lack: Lack) -> Option<&
     match space {
         Space::Little => log.rejects_deletes().then_some(NO_SPACE_LEFT.text),
         Space::Memory if is_exhausted(node, shard, lack) => Some(OUT_OF_MEMORY),
-        Space::Memory if lacks_memory(node) => Some(NO_MEMORY_LEFT),
+        Space::Memory
+            if has_exceeded_memory(node)
+                || node.memory.hard_limit.is_overdue && lacks_memory(node) =>
+        {
+            Some(NO_MEMORY_LEFT)
+        }
         _ if node.engine.keyspace.is_full() => Some(STORE_FULL),
         _ if log.is_full() || lack.space => Some(DISK_FULL),
         _ => match node.peers.as_ref()?.conditions.shortages.get(&shard)? {
@@ -194,6 +200,17 @@ fn lacks_memory(node: &Node) -> bool {
     node.memory.account.room() < 0
 }
 
+/// Whether a unit has taken memory that the process cannot keep. Evictions give the reserve back after the unit.
+fn has_exceeded_memory(node: &Node) -> bool {
+    lacks_memory(node) && (node.memory.account.spare() < 0 || !shortage::can_evict(node))
+}
+
+/// Whether writes that need memory wait until keys are evicted or values are moved.
+#[inline]
+fn awaits_memory(node: &Node) -> bool {
+    eviction::is_behind(node) || shortage::awaits_room(node)
+}
+
 /// The error of a request of so many bytes, if this node or another one lacks the memory for it.
 pub fn length_error(node: &Node, bytes: usize) -> Option<&'static str> {
     Limits::of(node).length_error(bytes)
@@ -213,7 +230,7 @@ pub fn limit_error(ctx: &Context<'_, '_, '_>, space: Space) -> Option<&'static s
     match logged as usize {
         bytes if bytes > CHANGES_BYTES_MAX => Some(TOO_LONG),
         1.. if ctx.reply.is_over_limit() && ctx.reply.has_lowered_limit() => Some(NO_MEMORY_LEFT),
-        1.. if space == Space::Memory && lacks_memory(ctx.node) => Some(NO_MEMORY_LEFT),
+        1.. if space == Space::Memory && has_exceeded_memory(ctx.node) => Some(NO_MEMORY_LEFT),
         // The changes are copied twice on their way to the disk.
         bytes if bytes > LONG_BYTES && space > Space::Little => {
             (2 * bytes > ctx.node.memory.account.spare_bytes()).then_some(NO_MEMORY_LEFT)
@@ -315,7 +332,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
         // A blocked command runs again at ticks, at which other writers may always have taken the room.
         true if is_overloaded(node) && ctx.request.tally != Tally::Again => Stall::Commit,
         true if evict(node) && needs.space != Some(Space::Little) => Stall::Turn,
-        true if eviction::is_behind(node) && needs.space != Some(Space::Little) => Stall::Eviction,
+        true if awaits_memory(node) && needs.space != Some(Space::Little) => Stall::Eviction,
         true => return None,
     });
     Some(Flow::Locked)
@@ -348,7 +365,7 @@ pub fn resume_stalled(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
                 is_lost(node, shard) || has_lease(node, net, shard) || is_lease_overdue(node, shard)
             }
             Stall::Commit => !is_overloaded(node),
-            Stall::Eviction => !eviction::is_behind(node),
+            Stall::Eviction => !awaits_memory(node),
             Stall::Turn | Stall::Keys => true,
         };
         if is_over {

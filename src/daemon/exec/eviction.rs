@@ -109,6 +109,11 @@ fn evictable_keys(node: &Node, shard: u16) -> usize {
     })
 }
 
+/// Whether the node has a key that the policy may evict.
+pub(super) fn has_evictable_keys(node: &Node) -> bool {
+    (0..node.engine.keyspace.count()).any(|shard| evictable_keys(node, shard) > 0)
+}
+
 /// The order of eviction; `None` if the policy is `noeviction`.
 pub fn ranking(node: &Node) -> Option<Ranking<'_>> {
     Some(Ranking {
@@ -157,7 +162,7 @@ fn evict_excess(node: &mut Node) -> bool {
         .filter(|&shard| evictable_keys(node, shard) > 0)
         .filter(|&shard| can_remove(node, shard) || is_voter(shard) && !is_silent(shard))
         .collect();
-    node.memory.is_exhausted = shards.is_empty();
+    node.memory.is_exhausted = shards.is_empty() && node.exceeds_maxmemory();
     shards.retain(|&shard| can_remove(node, shard) || takes_requests(node, shard));
     let is_shared = shards.iter().any(|&shard| !can_remove(node, shard));
     let bytes = unchosen_bytes(node, is_shared);

@@ -16,6 +16,7 @@
 //! - [`unit`](mod@unit): a request as a value. [`run`](mod@run): its steps. [`admit`]: leadership, memory and log
 //!   space, before the first write. [`eviction`]: keys are removed for `maxmemory`.
 //!   [`usage_file`]: a restart remembers which are hot. [`sizes`]: values that would not fit.
+//! - [`shortage`]: what precedes a refusal at the hard limit. [`defragment`]: the memory of deleted values returns.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
 //! - [`call`], [`script`]: Lua. [`blocking`], [`wake`]: blocked clients. [`later`]: reads that take long.
 //!   [`migrate`]: transfers to other servers. [`loans`]: units across shards. [`documents`]: long JSON commands.
@@ -26,6 +27,7 @@ pub mod admit;
 pub mod blocking;
 pub mod call;
 pub mod command;
+pub mod defragment;
 pub mod documents;
 pub mod eviction;
 pub mod hold;
@@ -39,6 +41,7 @@ pub mod release;
 pub mod run;
 pub mod script;
 pub mod search;
+pub mod shortage;
 pub mod sizes;
 pub mod unit;
 pub mod usage_file;

@@ -706,4 +706,8 @@ pub struct Memory {
     pub(super) overhead: usize,
     /// Whether writes that need memory are rejected, as of the start of the last unit that may write.
     pub is_exhausted: bool,
+    /// The state near the hard limit.
+    pub hard_limit: memory::HardLimit,
+    /// The state of defragmentation.
+    pub defragmentation: memory::Defragmentation,
 }

@@ -12,8 +12,7 @@ use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
 use crate::exec::search::graph_files;
-use crate::exec::usage_file;
-use crate::exec::{admit, eviction, release};
+use crate::exec::{admit, defragment, eviction, release, shortage, usage_file};
 use crate::node::catalog::renewal;
 use crate::node::clients::answer;
 use crate::node::clients::client::Client;
@@ -73,6 +72,8 @@ impl App for Node {
             cx.net.call_later(Duration::ZERO, |_| {});
         }
         cx.app.watch_memory(&mut cx.net);
+        defragment::advance(cx);
+        shortage::watch(cx.app, cx.net.now());
     }
 }
 

@@ -28,6 +28,7 @@ pub mod census;
 pub mod columns;
 pub mod database;
 pub mod databases;
+pub mod defragment;
 pub mod departure;
 pub mod gatherer;
 pub mod images;

@@ -262,6 +262,13 @@ fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         it.node.config.values.get("maxmemory-policy"),
     );
     out.add("mem_fragmentation_ratio", format!("{ratio:.2}"));
+    out.add("allocator_frag_bytes", account.unused_bytes());
+    let defragmentation = &it.node.memory.defragmentation;
+    out.add(
+        "active_defrag_running",
+        u8::from(defragmentation.pass.is_some()),
+    );
+    out.add("active_defrag_hits", defragmentation.moved);
     out.add("mem_allocator", allocator::NAME);
     out.add("lazyfree_pending_objects", it.net.stats().jobs_pending);
     out.add("marline_value_bytes_max", VALUE_BYTES_MAX);

@@ -431,7 +431,12 @@ impl Heap {
         &self.outside[place]
     }
 
-    /// A reference to that value.
+    /// All outside values, for changes that keep their bytes and the memory that they take.
+    pub(in crate::store) fn outside_values(&mut self) -> &mut Slab<Long> {
+        &mut self.outside
+    }
+
+    /// A reference to an outside value.
     pub(in crate::store) fn share_outside(&mut self, place: usize) -> Shared {
         self.outside[place].share()
     }
@@ -454,13 +459,16 @@ impl Heap {
     pub(in crate::store) fn take_large(&mut self, place: usize) -> Large {
         let value = &mut self.outside[place];
         self.bytes -= value.allocated();
-        match value {
-            Long::Large(large) => std::mem::take(large),
+        let elements = match value {
+            Long::Large(large) => std::mem::take(&mut **large),
             _ => Large::default(),
-        }
+        };
+        self.bytes += value.allocated();
+        elements
     }
 
     pub(in crate::store) fn give_large(&mut self, place: usize, elements: Large) {
+        self.bytes -= self.outside[place].allocated();
         if let Long::Large(large) = &mut self.outside[place] {
             **large = elements;
         }

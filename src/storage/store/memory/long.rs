@@ -44,7 +44,7 @@ impl Long {
         match self {
             Long::Owned(value) => value.capacity(),
             Long::Shared(value) => value.allocated(),
-            Long::Large(large) => large.allocated(),
+            Long::Large(large) => large.memory_bytes(),
         }
     }
 

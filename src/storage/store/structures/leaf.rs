@@ -12,6 +12,8 @@ use prefetch_index::prefetch_index;
 
 use super::cursor::Cursor;
 use super::records::{self, LEAF_BYTES_MAX, Parts, Records};
+use crate::machine::allocator;
+use crate::machine::fragmentation::Mover;
 
 const SHORTCUTS: usize = 8;
 /// Size of a line of the processor's cache.
@@ -38,6 +40,24 @@ impl Leaf {
     #[inline]
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// The bytes that its records may take without a new allocation.
+    pub(super) fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Makes room for records of so many bytes, and for no more than the allocator gives anyway.
+    #[inline]
+    pub(super) fn reserve_tightly(&mut self, bytes: usize) {
+        if bytes > self.bytes.capacity() && bytes <= LEAF_BYTES_MAX {
+            (self.bytes).reserve_exact(allocator::rounded(bytes) - self.bytes.len());
+        }
+    }
+
+    /// Moves its records out of a sparse page.
+    pub(super) fn defragment(&mut self, mover: &mut Mover) {
+        mover.move_vector(&mut self.bytes);
     }
 
     /// The number and the position of the last shortcut up to record number `index`.

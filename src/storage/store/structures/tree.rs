@@ -37,6 +37,9 @@ const CHILDREN_MAX: usize = 1 << LEVEL_BITS;
 /// Bytes that each record takes besides its own, estimated: free capacity, and its share of the nodes.
 const OVERHEAD_DIVISOR: usize = 6;
 
+/// The bytes of the allocation of a node, with the two counters of its `Arc`.
+const NODE_BYTES: usize = size_of::<(Node, [usize; 2])>();
+
 /// Before more records are removed at once, the tree is cloned for an undo instead of their being copied.
 const NOTED_RECORDS_MAX: usize = 256;
 /// The same for more bytes of long records, if memory for their copies is lacking: a clone shares their leaves.
@@ -172,6 +175,15 @@ impl Tree {
     /// Bytes of memory, estimated.
     pub(in crate::store) fn allocated(&self) -> usize {
         self.bytes + self.bytes / OVERHEAD_DIVISOR
+    }
+
+    /// The bytes of memory on this replica. Those of a single leaf are exact: a store may have millions of them.
+    pub(in crate::store) fn memory_bytes(&self) -> usize {
+        match self.root.as_ref().map(|root| &*root.node) {
+            None => 0,
+            Some(Node::Leaf(leaf)) => NODE_BYTES + leaf.capacity(),
+            Some(Node::Inner(_)) => NODE_BYTES + self.allocated(),
+        }
     }
 
     /// The records of one leaf from number `index` or an earlier one on, and the number of the first of them.
@@ -529,6 +541,7 @@ impl Child {
     }
 }
 
+mod defragment;
 #[cfg(test)]
 mod tests;
 mod write;

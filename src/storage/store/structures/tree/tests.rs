@@ -186,3 +186,29 @@ fn a_few_records_share_a_leaf_with_a_long_one() {
         }
     }
 }
+
+#[test]
+fn a_pass_in_slices_moves_each_leaf_once_unless_it_is_shared() {
+    use crate::machine::fragmentation::Mover;
+
+    let mut tree = Tree::default();
+    for index in 0..20_000_usize {
+        tree.insert(index / 2, &[&[index as u8; 50]]);
+    }
+    let (model, bytes) = (records(&tree), tree.memory_bytes());
+    let pass = |tree: &mut Tree, work: usize| {
+        let (mut mover, mut next, mut moved) = (Mover::of_all(), Some(0), 0);
+        while let Some(from) = next {
+            let (rest, count) = mover.slice(work, |it| tree.defragment(from, it));
+            assert!(rest.is_none_or(|it| it > from));
+            (next, moved) = (rest, moved + count);
+        }
+        moved
+    };
+    let all = pass(&mut tree, usize::MAX);
+    assert!(all > 1_000);
+    assert_eq!([pass(&mut tree, 1), pass(&mut tree, 10_000)], [all; 2]);
+    let clone = tree.clone();
+    assert_eq!(pass(&mut tree, 1), 0);
+    assert!(tree.is_same(&clone) && records(&tree) == model && tree.memory_bytes() == bytes);
+}

@@ -97,6 +97,10 @@ impl Tree {
         } else {
             let first = (at.in_leaf == 0).then(|| first_of(record));
             let leaf = root.descend(at, old.is_empty().into(), first);
+            // Most trees stay a single leaf, such as the hash of a job.
+            if at.leaf_bytes + added - old.len() == self.bytes {
+                leaf.reserve_tightly(self.bytes);
+            }
             note(&mut noted, &leaf.bytes()[old.clone()]);
             match leaf.put(at.in_leaf, old.clone(), record) && may_split {
                 true => root.add_leaf(at.path, 0, &Child::split_leaf),

@@ -1,0 +1,135 @@
+"""A node at the hard limit of its memory: a cache goes on, and the memory of deleted values is used again."""
+
+import random
+
+from support import caps
+from support.cluster import Cluster
+from support.deployment import Error, expect, info, pipeline, script, transaction
+from support.harness import check, equal, scenario
+from support.server import Server, wait_while
+
+MEBIBYTE = 1 << 20
+SHAPES = {
+    "strings": lambda key, value: ("SET", key, value),
+    "hashes": lambda key, value: ("HSET", key, "name", "job", "data", value, "attempts", 0),
+    "lists": lambda key, value: ("RPUSH", key, value[: len(value) // 2], value[len(value) // 2 :]),
+}
+
+
+def value_of(number, length):
+    return (b"%d," % number * length)[:length]
+
+
+def errors_of(client, commands):
+    commands, errors = list(commands), []
+    for start in range(0, len(commands), 200):
+        errors += [it for it in pipeline(client, *commands[start : start + 200]) if it == Error("")]
+    return errors
+
+
+def write(client, shape, name, megabytes, length):
+    """Writes keys with so many megabytes of values. Returns their number, and fails at an error."""
+    count = int(megabytes * 1e6) // length
+    for start in range(0, count, 2000):
+        numbers = range(start, min(count, start + 2000))
+        errors = errors_of(client, (SHAPES[shape](f"{name}:{it}", value_of(it, length)) for it in numbers))
+        equal(errors[:1], [], f"errors at {start} of {count} values of {length} bytes")
+    return count
+
+
+def delete_nine_tenths(client, name, count):
+    kept = set(random.Random(1).sample(range(count), count // 10))
+    equal(errors_of(client, (("DEL", f"{name}:{it}") for it in range(count) if it not in kept)), [])
+    return sorted(kept)
+
+
+def field(node, name):
+    return int(info(node, "memory")[name])
+
+
+def wait_for_memory(node, most, shape):
+    def problem():
+        return f"{shape}: {node.memory() >> 20} MiB are resident, not {int(most) >> 20}" if node.memory() > most else None
+
+    wait_while(problem, 60, 0.5)
+
+
+def drift(client, shape, megabytes):
+    """Fills a cache, and then writes longer and longer values while a fifth of the first ones is read."""
+    count = write(client, shape, "first", megabytes, 1_200)
+    for length in (2_400, 4_000, 6_000):
+        equal(errors_of(client, (("TOUCH", f"first:{it}") for it in range(0, count, 5))), [])
+        write(client, shape, length, megabytes * 0.7, length)
+
+
+@scenario(only_marline=True, seconds=400)
+def a_cache_of_the_size_in_the_manual_takes_values_of_drifting_lengths():
+    options = ["--maxmemory", "128mb", "--maxmemory-policy", "allkeys-lru"]
+    for shape in SHAPES:
+        with Server(options=options, prefix=caps.ulimit("data", 256)) as node, node.connect() as client:
+            most = node.memory() + 1.2 * 128 * MEBIBYTE
+            drift(client, shape, 130)
+            check(field(node, "used_memory_dataset") > 90 * MEBIBYTE, f"too many {shape} were evicted")
+            wait_for_memory(node, most, shape)
+
+
+@scenario(only_marline=True, seconds=400)
+def the_hard_limit_evicts_keys_on_every_replica_if_maxmemory_is_too_high():
+    options = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]
+    with Cluster(options, places=[("127.0.0.1", caps.ulimit("data", 256))] * 3) as cluster:
+        node = cluster.nodes[0]
+        with node.connect() as client:
+            drift(client, "strings", 200)
+            long = b"x" * MEBIBYTE
+            for number in range(30):
+                equal(transaction(client, ("SET", f"a{number}", long), ("SET", f"b{number}", long)), ["OK"] * 2)
+                expect(client, (script(f"return redis.call('SET', 'c{number}', ARGV[1])", long), "OK"))
+        for it in cluster.nodes:
+            check(90 * MEBIBYTE < field(it, "used_memory_dataset") < 192 * MEBIBYTE, "the size of the cache")
+
+
+@scenario(only_marline=True, seconds=300)
+def the_hard_limit_evicts_no_key_without_maxmemory_or_without_an_expiry():
+    for options in (["allkeys-lru"], ["volatile-lru", "--maxmemory", "1gb"]):
+        limited = Server(options=["--maxmemory-policy", *options], prefix=caps.ulimit("data", 256))
+        with limited as node, node.connect() as client:
+            errors = errors_of(client, (("SET", f"k{it}", b"x" * 10_000) for it in range(25_000)))
+            equal(errors[:1], [Error("OOM the node would exceed")])
+            equal(client.call("DBSIZE"), 25_000 - len(errors))
+            check(field(node, "marline_memory_left") < 4 * MEBIBYTE, "writes were refused early")
+
+
+@scenario(only_marline=True, seconds=400)
+def the_memory_of_deleted_values_takes_longer_ones():
+    """Near the hard limit, values are moved even without `activedefrag`."""
+    for shape in SHAPES:
+        limited = Server(options=["--activedefrag", "no"], prefix=caps.ulimit("data", 256))
+        with limited as node, node.connect() as client:
+            for length in (1_200, 2_400, 4_800):
+                delete_nine_tenths(client, length, write(client, shape, length, 100, length))
+
+
+@scenario(only_marline=True, seconds=300)
+def deleted_values_return_their_memory_unless_activedefrag_is_off():
+    with Server(options=["--activedefrag", "no"]) as node, node.connect() as client:
+        empty = node.memory()
+        kept = delete_nine_tenths(client, "s", write(client, "strings", "s", 100, 1_200))
+        delete_nine_tenths(client, "h", write(client, "hashes", "h", 100, 1_000))
+        expect(client, ("MEMORY PURGE", "OK"))
+        data = field(node, "used_memory_dataset")
+        check(node.memory() - empty > 3 * data and field(node, "active_defrag_hits") == 0, "values were moved")
+        expect(client, ("CONFIG SET activedefrag yes", "OK"))
+        wait_for_memory(node, empty + 1.5 * data, "strings and hashes")
+        equal(field(node, "used_memory_dataset"), data)
+        equal(pipeline(client, *(f"GET s:{it}" for it in kept)), [value_of(it, 1_200) for it in kept])
+
+
+@scenario(only_marline=True, seconds=300)
+def a_cache_of_hashes_keeps_its_maxmemory():
+    options = ["--maxmemory", "48mb", "--maxmemory-policy", "allkeys-lru"]
+    for length in (70, 200, 1_000):
+        with Server(options=options) as node, node.connect() as client:
+            write(client, "hashes", "h", 60 * length / (length + 200), length)
+            equal(client.call("DBSIZE") < 60e6 // (length + 200), True, "keys were evicted")
+            used = field(node, "used_memory")
+            check(used < 1.03 * 48 * MEBIBYTE, f"values of {length} bytes take {used / MEBIBYTE:.1f} MiB")
