@@ -203,6 +203,7 @@ impl Log {
         if let Some(synced) = self.background_sync.finished.take() {
             wal.note_synced(&synced);
         }
+        self.space.spare_segment_bytes = wal.spare_bytes();
         if self.space.full_until.is_some() {
             self.space.room_bytes = Some(wal.room() as usize);
         }
@@ -301,6 +302,16 @@ impl LogWriter {
         Some(room.saturating_sub(log.queue.bytes))
     }
 
+    /// The length of the ballast.
+    pub(super) fn ballast_bytes(&self) -> u64 {
+        self.log.as_ref().map_or(0, |log| log.space.ballast_bytes)
+    }
+
+    /// The bytes of the segments that wait for their use.
+    pub(super) fn spare_segment_bytes(&self) -> u64 {
+        (self.log.as_ref()).map_or(0, |log| log.space.spare_segment_bytes)
+    }
+
     /// Whether deletes are rejected as well: there was no space to begin the log.
     pub fn rejects_deletes(&self) -> bool {
         self.is_full() && self.log.as_ref().is_some_and(|log| !log.is_open)
@@ -346,7 +357,9 @@ pub(in crate::engine::log_writer) struct Space {
     /// A segment that was allocated while a job held the log.
     pub(in crate::engine::log_writer) next_segment: Option<Preallocated>,
     /// Length of the ballast, or the length that it could not reach for lack of space; 0: there is none.
-    ballast_bytes: u64,
+    pub(in crate::engine::log_writer) ballast_bytes: u64,
+    /// The bytes of the preallocated segments when a job last returned the log.
+    pub(in crate::engine::log_writer) spare_segment_bytes: u64,
     /// Whether a job is removing the ballast.
     is_removing_ballast: bool,
 }

@@ -45,14 +45,15 @@ use super::keyspace::Keyspace;
 use super::log_writer::LogWriter;
 use super::log_writer::segments::Segments;
 use super::snapshots::Snapshots;
+use super::snapshots::plan::SavedSize;
 use super::startup::{FirstRecord, LoadOptions, Loaded, Loading, Progress};
 use super::{Engine, Event, Thread};
 
 /// The contents of a data directory.
 struct Directory {
     identity: Identity,
-    /// The name of the newest snapshot of each shard that has one.
-    snapshots: BTreeMap<u16, String>,
+    /// The newest snapshot of each shard that has one.
+    snapshots: BTreeMap<u16, FileInfo>,
     map: Option<Map>,
     /// Bytes of snapshots and log.
     bytes: u64,
@@ -130,7 +131,10 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
     Ok(Directory {
         identity,
         snapshots: snapshots
-            .map(|(shard, (index, _))| (shard, files::snapshot_name(shard, index)))
+            .map(|(shard, (index, bytes))| {
+                let name = files::snapshot_name(shard, index);
+                (shard, FileInfo { name, bytes })
+            })
             .collect_map(),
         map: has_map
             .then(|| map_file::read(Arc::clone(&files.disk)))
@@ -288,6 +292,7 @@ impl<T: Default + 'static> Engine<T> {
             map: None,
             damage: None,
             knows_usage: false,
+            sizes: BTreeMap::new(),
         });
         self.defer(
             Thread::Pool,
@@ -319,7 +324,7 @@ impl<T: Default + 'static> Engine<T> {
         let (count, seed) = (identity.shards, identity.seed);
         let has_shard = |&shard: &u16| shard < count || shard == META;
         if let Some(shard) = snapshots.keys().find(|shard| !has_shard(shard)) {
-            let damage = Damage::new(&snapshots[shard], 0, "there is no such shard");
+            let damage = Damage::new(&snapshots[shard].name, 0, "there is no such shard");
             return self.fail_loading(damage);
         }
         if has_history {
@@ -338,7 +343,7 @@ impl<T: Default + 'static> Engine<T> {
         if snapshots.is_empty() {
             return self.replay();
         }
-        for (number, name) in snapshots {
+        for (number, FileInfo { name, bytes }) in snapshots {
             let Some(loading) = &self.startup.loading else {
                 return;
             };
@@ -346,12 +351,12 @@ impl<T: Default + 'static> Engine<T> {
             self.defer(
                 Thread::Pool,
                 move || load_snapshot(&files, number, &name, seed, &progress),
-                Engine::on_snapshot_loaded,
+                move |engine, loaded| engine.on_snapshot_loaded(loaded, bytes),
             );
         }
     }
 
-    fn on_snapshot_loaded(&mut self, recovery: Result<Recovery, Damage>) {
+    fn on_snapshot_loaded(&mut self, recovery: Result<Recovery, Damage>, file_bytes: u64) {
         let Some(loading) = &mut self.startup.loading else {
             return;
         };
@@ -361,6 +366,11 @@ impl<T: Default + 'static> Engine<T> {
                     META => loading.shards.len() - 1,
                     number => number.into(),
                 };
+                let size = SavedSize {
+                    file_bytes,
+                    ..SavedSize::of(recovery.store())
+                };
+                loading.sizes.insert(recovery.number(), size);
                 loading.shards[index] = Some(recovery);
             }
             Err(damage) => loading.damage = loading.damage.take().or(Some(damage)),
@@ -400,6 +410,7 @@ impl<T: Default + 'static> Engine<T> {
             return;
         };
         loading.knows_usage = replayed.knows_usage;
+        let sizes = std::mem::take(&mut loading.sizes);
         if let Some(torn) = &replayed.end.torn {
             log::warn!(
                 "{}: ignoring a torn record at byte {}: with --sync always it was never acknowledged",
@@ -441,7 +452,7 @@ impl<T: Default + 'static> Engine<T> {
         self.log.raise_version(version);
         let earlier = std::mem::replace(
             &mut self.snapshots,
-            Snapshots::new(files.clone(), &saved, &self.clock),
+            Snapshots::new(files.clone(), &saved, &sizes, &self.clock),
         );
         self.snapshots.has_graphs = earlier.has_graphs;
         self.write_first(FirstRecord {

@@ -8,16 +8,17 @@
 //!
 //! A snapshot holds one shard, so that the log can be shortened step by step; a backup holds several at one moment.
 //! This node must lead them, with a valid lease, so that the backup contains every write that was acknowledged before
-//! it was requested. Snapshots are taken when the log has grown by [`snapshot-log-size`] and by the size of the last
-//! snapshot, for all changed shards: so little is written for few changes, and a start reads a log that is no longer
-//! than the snapshots. Also when a shard has changed and was not saved for [`snapshot-interval`], if that is set; while
-//! the disk is full, because a shorter log is new space; after a key rotation; and by SAVE and BGSAVE.
+//! it was requested. Snapshots are taken for all changed shards when the [`plan`] says so: with ample space, when the
+//! log has grown by [`snapshot-log-size`] and by the size of all snapshots. Also when a shard has changed and was not
+//! saved for [`snapshot-interval`], if that is set; while the disk is full, because a shorter log is new space; after a
+//! key rotation; and by SAVE and BGSAVE.
 //!
 //! One snapshot is taken at a time. On a full disk it is abandoned and retried later; any other error stops the node.
 //!
 //! [`snapshot-log-size`]: crate::config::Options::snapshot_log_bytes
 //! [`snapshot-interval`]: crate::config::Options::snapshot_interval
 
+pub mod plan;
 mod take;
 mod tombstone;
 
@@ -36,6 +37,7 @@ use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::reactor::timer::Nanos;
 
 use super::clock::Clock;
+use plan::{DiskPlan, SavedSize};
 
 /// Bytes that may wait for the writer before the next slice is taken.
 const AHEAD_BYTES_MAX: usize = 4 << 20;
@@ -105,6 +107,8 @@ struct Active {
     writer: Option<SnapshotWriter>,
     started: Nanos,
     keys: u64,
+    /// The size of its first shard, without the bytes of the file.
+    size: SavedSize,
     /// Whether a shard was replaced meanwhile: the snapshot would be incomplete.
     is_invalid: bool,
     /// Whether it is invalid because the process had no memory for the old values of changed keys.
@@ -131,6 +135,8 @@ struct Saved {
     index: u64,
     /// When it was taken, or loaded.
     since: Nanos,
+    /// `None` if it was received from the leader.
+    size: Option<SavedSize>,
 }
 
 /// A backup to be made.
@@ -181,6 +187,10 @@ pub struct Snapshots {
     pub saved_writes: u64,
     /// The result of the last snapshot or backup.
     pub last: LastSnapshot,
+    /// The plan for the disk, as of the last tick.
+    pub plan: DiskPlan,
+    /// Since when a round of snapshots would free much space.
+    shrunk_since: Option<Nanos>,
     /// Whether the directory may have files of vector graphs.
     pub has_graphs: bool,
 }
@@ -202,18 +212,27 @@ impl Snapshots {
             saved_ms: 0,
             saved_writes: 0,
             last: LastSnapshot::default(),
+            plan: DiskPlan::default(),
+            shrunk_since: None,
             has_graphs: false,
         }
     }
 
-    /// Continues after snapshots up to these indices, by shard.
-    pub(super) fn new(files: Files, saved: &[(u16, u64)], clock: &Clock) -> Snapshots {
-        let (saved, since) = (saved.iter(), clock.now);
+    /// Continues after snapshots up to these indices, by shard. Those without a size have no file.
+    pub(super) fn new(
+        files: Files,
+        saved: &[(u16, u64)],
+        sizes: &BTreeMap<u16, SavedSize>,
+        clock: &Clock,
+    ) -> Snapshots {
+        let of_shard = |&(shard, index): &(u16, u64)| {
+            let size = Some(sizes.get(&shard).copied().unwrap_or_default());
+            let since = clock.now;
+            (shard, Saved { index, since, size })
+        };
         Snapshots {
             files: Some(files),
-            saved: saved
-                .map(|&(shard, index)| (shard, Saved { index, since }))
-                .collect_map(),
+            saved: saved.iter().map(of_shard).collect_map(),
             saved_ms: clock.at_ms,
             ..Snapshots::none()
         }
@@ -224,7 +243,11 @@ impl Snapshots {
         self.saved.retain(|shard, _| shards.contains(shard));
         if self.files.is_some() {
             for &shard in shards {
-                self.saved.entry(shard).or_insert(Saved { index: 0, since });
+                self.saved.entry(shard).or_insert(Saved {
+                    index: 0,
+                    since,
+                    size: Some(SavedSize::default()),
+                });
             }
         }
         self.queue.shards.retain(|shard| shards.contains(shard));

@@ -1,8 +1,10 @@
 //! The state of a node while [`recovery`](super::recovery) loads its data.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::snapshots::plan::SavedSize;
 use crate::config::Sync;
 use crate::directory::files::Files;
 use crate::directory::identity::Identity;
@@ -93,6 +95,8 @@ pub(super) struct Loading {
     /// The first damage in a snapshot.
     pub(super) damage: Option<Damage>,
     pub(super) knows_usage: bool,
+    /// By shard: the size of its loaded snapshot.
+    pub(super) sizes: BTreeMap<u16, SavedSize>,
 }
 
 /// The first record of the new segment.

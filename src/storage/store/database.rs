@@ -52,6 +52,8 @@ pub struct Store {
     pub(super) fields: Option<VecDeque<ChangedFields>>,
     /// The latest file format of the indexes and the values of module types that it has or has had.
     pub(super) modules_format: Option<u16>,
+    /// How often it was cleared.
+    pub(super) flushes: u64,
 }
 
 /// The content of a cleared store, or long values that were removed. Dropping it takes long and belongs on another
@@ -119,6 +121,7 @@ impl Store {
             replaced: VecDeque::new(),
             fields: None,
             modules_format: None,
+            flushes: 0,
         }
     }
 
@@ -445,6 +448,7 @@ impl Store {
 
     /// The memory of a former dictionary, unless a snapshot still reads it.
     pub(super) fn discard(&mut self, old: Dict) -> DeferredFree {
+        self.flushes += 1;
         if !old.is_snapshotting() {
             return DeferredFree::dict(old);
         }

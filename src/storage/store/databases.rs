@@ -463,6 +463,17 @@ impl Databases {
         self.stores.iter().map(Store::memory_bytes).sum()
     }
 
+    /// The bytes of memory of the entries and their values alone, which a snapshot is proportional to.
+    pub fn key_bytes(&self) -> usize {
+        let heaps = self.stores.iter().map(|it| it.dict.heap());
+        heaps.map(|it| it.bytes() - it.free_bytes()).sum()
+    }
+
+    /// A number that grows with each flush of a database.
+    pub fn flushes(&self) -> u64 {
+        self.stores.iter().map(|it| it.flushes).sum()
+    }
+
     /// See [`Store::free_bytes`].
     pub fn free_bytes(&self) -> usize {
         self.stores.iter().map(Store::free_bytes).sum()

@@ -6,7 +6,7 @@
 //!      └── segment and ballast allocated ─────┘
 //! ```
 //!
-//! The ballast grows until it is as long as the last snapshot, so that a full disk has space for the next one.
+//! The ballast has the length in the [plan](crate::engine::snapshots::plan): space for snapshots on a full disk.
 //!
 //! A batch is proposed only if its record has space ([`Engine::room_for`]), so that a batch without space can be
 //! rejected before anything of it is done.
@@ -26,6 +26,8 @@ use super::{Log, Room};
 
 /// Time between two attempts on a full disk.
 const RETRY_NANOS: Nanos = 1_000_000_000;
+/// A ballast that is more than so many times as long as needed is created again.
+const SHRINK_FACTOR: u64 = 2;
 
 impl Log {
     /// Whether a record of at most `bytes` bytes can be written without allocating space.
@@ -102,6 +104,11 @@ impl<T: Default + 'static> Engine<T> {
                 "disk full ({error}): writes are rejected until there is space; reads and deletes go on"
             );
         }
+        self.remove_ballast();
+    }
+
+    fn remove_ballast(&mut self) {
+        let Some(log) = &mut self.log.log else { return };
         if std::mem::take(&mut log.space.ballast_bytes) > 0 {
             let disk = log.files.disk.clone();
             log.space.is_removing_ballast = true;
@@ -117,6 +124,36 @@ impl<T: Default + 'static> Engine<T> {
                     }
                 },
             );
+        }
+    }
+
+    /// The bytes of released segments that are kept for reuse now.
+    pub(super) fn spare_segment_bytes_max(&self) -> u64 {
+        match self.log.is_full() {
+            true => 0,
+            false => self.snapshots.plan.spare_segment_bytes,
+        }
+    }
+
+    /// Removes the spare segments that the plan does not want, and a ballast that is far longer than it needs.
+    pub(in crate::engine) fn release_unplanned_space(&mut self) {
+        let (spare_max, wanted) = (
+            self.spare_segment_bytes_max(),
+            self.snapshots.plan.ballast_bytes,
+        );
+        let is_saving = self.snapshots.is_busy();
+        let Some(log) = self.log.log.as_mut().filter(|it| it.is_open) else {
+            return;
+        };
+        let has_surplus = (log.wal.as_ref()).is_some_and(|it| it.has_more_spare_than(spare_max));
+        // No segment has a lower number than 1.
+        log.recycle_below = log.recycle_below.max(has_surplus.into());
+        let is_idle = !is_saving && !log.space.is_allocating && log.space.full_until.is_none();
+        if is_idle && log.space.ballast_bytes > SHRINK_FACTOR * wanted {
+            self.remove_ballast();
+        }
+        if has_surplus {
+            self.run_log();
         }
     }
 
@@ -142,7 +179,7 @@ impl<T: Default + 'static> Engine<T> {
         // The batch grows while it waits.
         let plan = needs_segment.then(|| wal.plan_preallocation(bytes + bytes / 4));
         let step = log.files.ballast_bytes;
-        let wanted = step.max(self.snapshots.last.bytes);
+        let wanted = step.max(self.snapshots.plan.ballast_bytes);
         // On a full disk, snapshots use the space of the ballast to shorten the log.
         let is_used = is_saving || log.space.is_removing_ballast;
         let needs_ballast = log.space.ballast_bytes < wanted && !is_used;

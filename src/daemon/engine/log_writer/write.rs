@@ -81,6 +81,7 @@ impl<T: Default + 'static> Engine<T> {
 
     fn write_queued(&mut self) {
         let (now, history_ms) = (self.clock.now, self.history_ms());
+        let spare_bytes_max = self.spare_segment_bytes_max();
         let Some(log) = &mut self.log.log else { return };
         if log.queue.records.is_empty() && log.recycle_below == 0 && log.new_key.is_none() {
             return;
@@ -89,6 +90,7 @@ impl<T: Default + 'static> Engine<T> {
             return;
         };
         wal.history_ms = history_ms;
+        wal.spare_bytes_max = spare_bytes_max;
         let job = WriteJob {
             records: std::mem::take(&mut log.queue.records),
             sync: log.sync == Sync::Always,

@@ -19,6 +19,7 @@ use crate::reactor::timer::Nanos;
 use crate::shard::meta::{Meta, split_block};
 use crate::testing::failpoint::{self, Point};
 
+use super::plan::{DiskPlan, SavedSize, ShardSize, Space};
 use super::{
     AHEAD_BYTES_MAX, Active, BackupError, LastSnapshot, Policy, QueuedBackup, RETRY_PAUSE, Saved,
     Target, tombstone,
@@ -29,6 +30,9 @@ const HELD_NANOS: Nanos = 2_000_000_000;
 /// The longest time by which the cuts of queries delay one snapshot, and those of backups.
 const HELD_NANOS_MAX: Nanos = 10_000_000_000;
 const RESERVED_NANOS_MAX: Nanos = 600_000_000_000;
+
+/// How long after a mass deletion its space is returned. It may continue, or be undone from the files.
+const SHRUNK_NANOS: Nanos = 30_000_000_000;
 
 /// Begins a file of the format `version`.
 fn create_file(
@@ -88,6 +92,7 @@ impl<T: Default + 'static> Engine<T> {
             // A new snapshot replaces their files.
             unused.into_iter().for_each(|it| self.snapshots.requeue(it));
             self.tick_history(policy.keep_ms);
+            self.plan_disk(policy);
             self.queue_due(policy);
             self.begin_next();
         }
@@ -136,10 +141,39 @@ impl<T: Default + 'static> Engine<T> {
         self.keyspace.is_leader(shard) && self.keyspace.is_snapshotting(shard)
     }
 
+    /// Derives the plan for the disk from the present sizes.
+    fn plan_disk(&mut self, policy: &Policy) {
+        let Some(files) = &self.snapshots.files else {
+            return;
+        };
+        let size_of = |(&shard, saved): (&u16, &Saved)| {
+            let store = self.keyspace.shard(shard).store();
+            ShardSize::new(saved.size, store.key_bytes() as u64, store.flushes())
+        };
+        let shards = Vec::from_iter(self.snapshots.saved.iter().map(size_of));
+        let space = Space {
+            log_bytes_min: policy.log_bytes_max,
+            log_bytes: self.log.stats.bytes_since_snapshot,
+            segment_bytes: files.segment_bytes,
+            spare_segment_bytes: self.log.spare_segment_bytes(),
+            ballast_bytes: self.log.ballast_bytes(),
+            ballast_bytes_min: files.ballast_bytes,
+            free_bytes: files.disk.free_bytes().map(|it| it + self.history.bytes),
+        };
+        // A running round has used a part of the free space already.
+        if !self.snapshots.is_busy() || self.snapshots.plan == DiskPlan::default() {
+            self.snapshots.plan = DiskPlan::new(&shards, space);
+        }
+        self.release_unplanned_space();
+    }
+
     fn queue_due(&mut self, policy: &Policy) {
         let (snapshots, now) = (&mut self.snapshots, self.clock.now);
-        let log_bytes_max = policy.log_bytes_max.max(snapshots.last.bytes);
-        let is_log_long = self.log.stats.bytes_since_snapshot >= log_bytes_max;
+        let shrunk_since = snapshots.shrunk_since.unwrap_or(now);
+        let has_shrunk = snapshots.plan.has_shrunk && now - shrunk_since >= SHRUNK_NANOS;
+        snapshots.shrunk_since = (snapshots.plan.has_shrunk && !has_shrunk).then_some(shrunk_since);
+        let is_log_long =
+            self.log.stats.bytes_since_snapshot >= snapshots.plan.log_bytes_max || has_shrunk;
         let interval_ms = match self.log.is_full() {
             true => Some(RETRY_PAUSE.as_millis() as u64),
             false => policy.interval_ms,
@@ -233,6 +267,9 @@ impl<T: Default + 'static> Engine<T> {
         if let Target::Backup(backup) = &target {
             self.snapshots.last_begun.clone_from(&backup.name);
         }
+        let size = shards
+            .front()
+            .map(|&shard| SavedSize::of(self.keyspace.shard(shard).store()));
         let parts = shards
             .iter()
             .map(|&shard| self.keyspace.begin_snapshot(shard));
@@ -262,6 +299,7 @@ impl<T: Default + 'static> Engine<T> {
             writer: None,
             started: self.clock.now,
             keys,
+            size: size.unwrap_or_default(),
             is_invalid: false,
             lacks_memory: false,
         });
@@ -483,7 +521,11 @@ impl<T: Default + 'static> Engine<T> {
                 if self.keyspace.is_absent(shard) && !active.is_invalid {
                     self.log.segments.forget(shard);
                 }
-                self.on_shard_saved(shard, index);
+                let size = SavedSize {
+                    file_bytes: bytes,
+                    ..active.size
+                };
+                self.on_shard_saved(shard, index, Some(size));
             }
             Target::Backup(QueuedBackup { name, .. }) => {
                 log::info!("backup {name}: {keys} keys, {bytes} bytes, {took_ms} ms");
@@ -497,14 +539,16 @@ impl<T: Default + 'static> Engine<T> {
     pub(in crate::engine) fn record_installed(&mut self, shard: u16, index: u64) {
         self.snapshots.on_shard_replaced(shard);
         if self.snapshots.files.is_some() {
-            self.on_shard_saved(shard, index);
+            self.on_shard_saved(shard, index, None);
         }
     }
 
     /// Removes the log segments and older snapshots that a new snapshot replaces.
-    fn on_shard_saved(&mut self, shard: u16, index: u64) {
+    fn on_shard_saved(&mut self, shard: u16, index: u64, size: Option<SavedSize>) {
         let since = self.clock.now;
-        self.snapshots.saved.insert(shard, Saved { index, since });
+        self.snapshots
+            .saved
+            .insert(shard, Saved { index, since, size });
         let saved = self.snapshots.saved.iter();
         self.recycle_log(
             saved

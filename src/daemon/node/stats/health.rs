@@ -181,9 +181,9 @@ impl Health {
                 &fix(),
             );
         }
-        // The next snapshot, and the log until then. Earlier releases do not send their `snapshot-log-size`.
+        // Earlier releases send neither their need nor their `snapshot-log-size`.
         let log_bytes = number("log_size").unwrap_or(node.config.options.snapshot_log_bytes);
-        let needed = keys.saturating_add(log_bytes);
+        let needed = number("disk_needed").unwrap_or(keys.saturating_add(log_bytes));
         let fix = "free space or enlarge the disk; no restart is needed";
         if has("disk_full") {
             self.add(

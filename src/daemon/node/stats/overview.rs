@@ -84,6 +84,11 @@ impl Node {
                     .map(u64::cast_signed),
             ),
             (
+                "disk_needed",
+                (engine.snapshots.files())
+                    .map(|_| engine.snapshots.plan.needed_bytes.cast_signed()),
+            ),
+            (
                 "certificate_days",
                 expires_ms.map(|it| expiry::days_left(it, engine.unix_ms())),
             ),

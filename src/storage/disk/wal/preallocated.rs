@@ -8,8 +8,8 @@ use super::{NUMBER_MAX, number_in};
 use crate::testing::failpoint::{self, Point};
 
 const PREFIX: &str = "spare-";
-/// Old segments are kept for reuse up to this number of files.
-const FILES_MAX: usize = 2;
+/// So many old segments are kept for reuse, however little space there is.
+const FILES_MIN: usize = 2;
 
 /// A preallocated segment.
 pub struct Preallocated {
@@ -95,9 +95,34 @@ impl Pool {
         self.ready.iter().map(|file| file.bytes).max().unwrap_or(0)
     }
 
+    /// The bytes of all segments that are ready.
+    pub(super) fn bytes(&self) -> u64 {
+        self.ready.iter().map(|file| file.bytes).sum()
+    }
+
+    /// The number of files that so many bytes allow.
+    fn files_max(&self, bytes_max: u64) -> usize {
+        FILES_MIN.max(bytes_max.div_ceil(self.bytes) as usize)
+    }
+
     /// Returns true if an old segment should be kept for reuse.
-    pub(super) fn has_room(&self) -> bool {
-        self.ready.len() < FILES_MAX
+    pub(super) fn has_room(&self, bytes_max: u64) -> bool {
+        self.ready.len() < self.files_max(bytes_max)
+    }
+
+    /// The position of a segment of the usual length, if there are more of these than so many bytes allow.
+    pub(super) fn surplus(&self, bytes_max: u64) -> Option<usize> {
+        let mut usual = (0..self.ready.len()).filter(|&at| self.ready[at].bytes == self.bytes);
+        usual.nth(self.files_max(bytes_max))
+    }
+
+    /// Removes the segments of the usual length beyond so many bytes.
+    pub(super) fn trim(&mut self, bytes_max: u64) -> io::Result<()> {
+        while let Some(at) = self.surplus(bytes_max) {
+            self.disk.remove(&self.ready[at].name)?;
+            self.ready.swap_remove(at);
+        }
+        Ok(())
     }
 
     /// An unused file name.

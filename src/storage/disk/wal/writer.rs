@@ -91,6 +91,8 @@ pub struct Wal {
     manifest: Option<manifest::Writer>,
     /// The time with which released segments enter the [`history`]; `None`: they are reused or removed.
     pub history_ms: Option<u64>,
+    /// The bytes of released segments that are kept for reuse. Two segments always are.
+    pub spare_bytes_max: u64,
     /// The bytes to write next; kept for its capacity.
     buffer: Vec<u8>,
 }
@@ -136,6 +138,7 @@ impl Wal {
             is_broken: Arc::default(),
             manifest: None,
             history_ms: None,
+            spare_bytes_max: 0,
             buffer: Vec::new(),
         })
     }
@@ -275,6 +278,17 @@ impl Wal {
         self.preallocated.add(segment);
     }
 
+    /// The bytes of all preallocated segments.
+    pub fn spare_bytes(&self) -> u64 {
+        self.preallocated.bytes()
+    }
+
+    /// Whether [`recycle`](Self::recycle) would remove preallocated segments with this
+    /// [`spare_bytes_max`](Self::spare_bytes_max).
+    pub fn has_more_spare_than(&self, bytes_max: u64) -> bool {
+        self.preallocated.surplus(bytes_max).is_some()
+    }
+
     /// Largest payload that the next append can take without allocating disk space.
     pub fn room(&self) -> u64 {
         let first = record::first_offset(self.key.is_some());
@@ -317,7 +331,8 @@ impl Wal {
                 .map_err(|error| self.fail_unless_full(error))?;
             self.segments.remove(0);
         }
-        Ok(())
+        let trimmed = self.preallocated.trim(self.spare_bytes_max);
+        trimmed.map_err(|error| self.fail_unless_full(error))
     }
 
     /// Encrypts all later records with another key, or not at all: the next append starts a segment. Removes
@@ -519,7 +534,7 @@ impl Wal {
         let is_reusable = first.bytes == self.segment_bytes
             && first.key_id == self.key_id()
             && self.history_ms.is_none()
-            && self.preallocated.has_room();
+            && self.preallocated.has_room(self.spare_bytes_max);
         if !is_reusable {
             history::retire(&*self.disk, &name, self.history_ms)?;
             failpoint::reach(Point::SegmentRemoved);

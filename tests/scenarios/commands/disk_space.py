@@ -1,0 +1,132 @@
+"""The plan for the disk: the bytes that a node writes, the space that it takes, and a disk that is small or full."""
+
+import contextlib
+import itertools
+import pathlib
+import random
+import time
+
+from support.deployment import NOSPACE, expect, info, pipeline
+from support.harness import check, equal, run, scenario
+from support.server import Server, eventually
+
+MEBIBYTE = 1 << 20
+VALUE_BYTES, BATCH_KEYS = 64 << 10, 16
+
+
+@contextlib.contextmanager
+def small_disk(path, mebibytes):
+    run("mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "marline-test", path)
+    try:
+        yield path / "data"
+    finally:
+        run("umount", path)
+
+
+def write(client, mebibyte):
+    """Writes the keys of one mebibyte, whose values cannot be compressed. Returns the replies."""
+    numbers = range(mebibyte * BATCH_KEYS, (mebibyte + 1) * BATCH_KEYS)
+    return pipeline(client, *(("SET", f"k{it}", random.randbytes(VALUE_BYTES)) for it in numbers))
+
+
+def write_all(client, mebibytes, times=1):
+    for _ in range(times):
+        for mebibyte in range(mebibytes):
+            equal(set(write(client, mebibyte)), {"OK"})
+
+
+def wait_for_snapshots(node):
+    eventually(lambda: info(node, "persistence")["rdb_bgsave_in_progress"] == "0", "a snapshot is running", 60)
+
+
+def written_bytes(node):
+    lines = pathlib.Path(f"/proc/{node.process.pid}/io").read_text().splitlines()
+    return int(dict(line.split(": ") for line in lines)["wchar"])
+
+
+def mebibytes_of(node, pattern="*"):
+    total = 0
+    for file in node.data.glob(pattern):
+        with contextlib.suppress(FileNotFoundError):
+            total += file.stat().st_size
+    return total / MEBIBYTE
+
+
+@scenario(only_marline=True, seconds=400)
+def a_byte_is_written_about_twice_on_any_number_of_shards():
+    for shards in (1, 16):
+        options = ["--shards", shards, "--snapshot-log-size", "16mb", "--sync", "never"]
+        with Server(data="data", options=options) as node, node.connect() as client:
+            write_all(client, 128, times=4)
+            wait_for_snapshots(node)
+            before = written_bytes(node)
+            write_all(client, 128, times=6)
+            wait_for_snapshots(node)
+            ratio = (written_bytes(node) - before) / (6 * 128 * MEBIBYTE)
+            check(ratio < 2.3, f"{shards} shards: {ratio:.2f} bytes for each byte")
+
+
+@scenario(only_marline=True, seconds=200)
+def a_restart_begins_no_snapshot_while_the_log_is_shorter_than_the_snapshots():
+    with Server(data="data", options=["--snapshot-log-size", "16mb"]) as node:
+        with node.connect() as client:
+            write_all(client, 128)
+            expect(client, ("SAVE", "OK"))
+            write_all(client, 20)
+        snapshots = sorted(node.data.glob("snapshot-*"))
+        node.kill()
+        node.start()
+        expect(node, ("BLPOP none 1", None))
+        wait_for_snapshots(node)
+        equal(sorted(node.data.glob("snapshot-*")), snapshots)
+
+
+@scenario(only_marline=True, seconds=400)
+def a_full_disk_with_uneven_shards_accepts_writes_after_half_of_the_keys_are_deleted(tmp_path):
+    options = ["--shards", 4, "--snapshot-log-size", "32mb"]
+    with small_disk(tmp_path, 600) as data, Server(data=data, options=options) as node, node.connect() as client:
+        names, refusals = [], 0
+        # A disk that was full only for the log recovers by itself.
+        while refusals < 25:
+            # Nearly all keys are in one shard, and a small shard is saved after it.
+            name = f"small{len(names)}" if len(names) % 50 == 0 else f"{{b}}{len(names)}"
+            if client.call("SET", name, random.randbytes(VALUE_BYTES)) == NOSPACE:
+                refusals += 1
+                time.sleep(0.2)
+            else:
+                names.append(name)
+                refusals = 0
+        equal(set(pipeline(client, *(("DEL", it) for it in names[::2]))), {1})
+        eventually(lambda: client.call("SET", "later", 1) == "OK", "the disk stays full", 60, 0.2)
+        equal(client.call("DBSIZE"), len(names[1::2]) + 1)
+
+
+@scenario(only_marline=True, seconds=400)
+def a_disk_of_the_size_in_the_manual_never_rejects_a_write(tmp_path):
+    """The keys take more than twice the rest of the formula, so a log as long as they are does not fit."""
+    keys, log = 600, 16
+    options = ["--shards", 1, "--snapshot-log-size", f"{log}mb"]
+    with small_disk(tmp_path, 3 * keys + 2 * log + 244) as data, Server(data=data, options=options) as node:
+        with node.connect() as client:
+            for mebibyte in itertools.islice(itertools.cycle(range(keys)), 3 * keys):
+                equal(set(write(client, mebibyte)), {"OK"})
+                # A client that writes faster than snapshots are written fills any disk.
+                if mebibyte % 32 == 0:
+                    wait_for_snapshots(node)
+        check("disk full" not in node.process_log(), "the disk was full")
+
+
+@scenario(only_marline=True, seconds=400)
+def deleted_keys_return_their_space_and_flushed_ones_stay_in_the_files():
+    with Server(data="data", options=["--snapshot-log-size", "16mb"]) as node, Server(data="data") as flushed:
+        for it in (flushed, node):
+            with it.connect() as client:
+                write_all(client, 200)
+                expect(client, ("SAVE", "OK"))
+        expect(flushed, ("FLUSHALL", "OK"))
+        flushed.kill()
+        flushed.start()
+        with node.connect() as client:
+            pipeline(client, *(f"DEL k{it}" for it in range(20 * BATCH_KEYS, 200 * BATCH_KEYS)))
+        eventually(lambda: mebibytes_of(node) < 20 + 32 + 4 * 16, "the space is not returned", 90, 0.5)
+        check(mebibytes_of(flushed, "snapshot-*") > 100, "the flush cannot be undone")
