@@ -45,9 +45,8 @@ EXPECTED = {
         ],
     ),
     "unread SQL stops SQL": Expected(
-        "Clients that do not read their results keep all places for queries, or use up the memory of the engine.",
+        "Clients that do not read their results use up the memory of the engine.",
         [
-            Signature("(sql|postgres): stall", during=("unread sql",)),
             Signature("processes: SQL engine ended", "more than sql-memory", during=("unread sql",)),
             Signature("postgres: disconnect", during=("unread sql",)),
         ],

@@ -21,6 +21,7 @@ use serde_json::json;
 use crate::command::spec::CommandSpec;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
@@ -39,6 +40,9 @@ pub const NOT_INSTALLED: &str = "ERR SQL needs the program marline-sql beside ma
 /// The error of a client whose query was running when the engine ended.
 const ENGINE_LOST: &str =
     "ERR the SQL engine has ended while it ran this query: the log of the node has the reason";
+
+/// How long a query waits for its client to read, while other queries wait for the engine.
+const PAUSE_NANOS_MAX: Nanos = 1_000_000_000;
 
 /// The rules whose patterns decide which keys a query may read: those of the user, and of its token. Empty: all keys.
 fn readers(login: &Login, spec: &CommandSpec, args: Args<'_>) -> Vec<String> {
@@ -115,7 +119,8 @@ fn assign(node: &mut Node, conn: ConnId, query: Query) -> Vec<u8> {
     let running = Running {
         query,
         has_output: false,
-        is_paused: false,
+        paused_at: None,
+        is_buffered: false,
     };
     node.waiting
         .queries
@@ -147,18 +152,19 @@ pub fn rows(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) -> Flow {
     };
     let client = running.query.client.conn;
     let is_first = !std::mem::replace(&mut running.has_output, true);
+    let is_buffered = running.is_buffered;
     if !running.query.client.is_silent {
         let begun = (is_first && running.query.client.has_begun).then(|| bytes.strip_prefix(b"\n"));
         let mut bytes = begun.flatten().unwrap_or(bytes).to_vec();
         let clients = &mut ctx.node.clients;
         output::send(clients, ctx.net, client, &mut bytes, Vec::new());
     }
-    if !ctx.net.is_congested_of(client) {
+    if is_buffered || !ctx.net.is_congested_of(client) {
         ctx.reply.ok();
         return Flow::Continue;
     }
     if let Some((_, query)) = ctx.node.waiting.queries.query_of(client) {
-        query.is_paused = true;
+        query.paused_at = Some(ctx.net.now());
     }
     Flow::Wait(Wait::FOR_TASK)
 }
@@ -179,10 +185,36 @@ pub fn end(ctx: &mut Context<'_, '_, '_>, error: Option<&[u8]>) -> Flow {
 
 /// The client has read enough of its replies.
 pub fn on_drained(cx: &mut Cx<'_, Node>, client: ConnId) {
-    if let Some((conn, query)) = cx.app.waiting.queries.query_of(client)
-        && std::mem::take(&mut query.is_paused)
-    {
-        cx.net.post(conn, Message::Done(TaskResult::Ok));
+    if let Some((conn, query)) = cx.app.waiting.queries.query_of(client) {
+        query.is_buffered = false;
+        if query.paused_at.take().is_some() {
+            cx.net.post(conn, Message::Done(TaskResult::Ok));
+        }
+    }
+}
+
+/// Ten times a second: a client that does not read must not keep the engine from other queries, nor from its timeout.
+/// Its result is then buffered like any other reply, within the limits of its output.
+pub fn tick(cx: &mut Cx<'_, Node>) {
+    let (queries, now) = (&mut cx.app.waiting.queries, cx.net.now());
+    if queries.engines.is_empty() {
+        return;
+    }
+    let timeout = cx.app.config.values.number("sql-timeout") * 1_000_000_000;
+    let is_buffered = |task: &&Task| matches!(task, Task::Query(it) if it.is_buffered);
+    let buffered = queries.engines.values().filter(is_buffered).count();
+    let mut wanted = queries.waiting.len().saturating_sub(buffered);
+    for (&conn, task) in &mut queries.engines {
+        let Task::Query(running) = task else { continue };
+        let Some(paused) = running.paused_at.map(|it| now - it) else {
+            continue;
+        };
+        if wanted > 0 && paused > PAUSE_NANOS_MAX || (1..paused).contains(&timeout) {
+            wanted = wanted.saturating_sub(1);
+            running.is_buffered = true;
+            running.paused_at = None;
+            cx.net.post(conn, Message::Done(TaskResult::Ok));
+        }
     }
 }
 

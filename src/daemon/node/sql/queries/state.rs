@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::node::sql::scan::state::Scan;
 use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
 
 /// What a connection of the engine does.
 #[derive(Default)]
@@ -35,8 +36,10 @@ pub(super) struct ReplyTo {
 pub struct Running {
     pub(super) query: Query,
     pub(super) has_output: bool,
-    /// Whether the engine waits until the client has read enough.
-    pub(super) is_paused: bool,
+    /// Since when the engine waits until the client has read enough.
+    pub(super) paused_at: Option<Nanos>,
+    /// Whether the engine continues although the client does not read.
+    pub(super) is_buffered: bool,
 }
 
 /// A query.
