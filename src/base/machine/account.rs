@@ -20,6 +20,8 @@ use super::usage::{LIMITS_INTERVAL, Memory};
 const RESERVE_DIVISOR: usize = 10;
 /// It has at least so many bytes, unless that is more than a quarter of the limit.
 const RESERVE_BYTES_MIN: usize = 64 << 20;
+/// The margin is this part of the reserve.
+const MARGIN_DIVISOR: usize = 4;
 /// A step is this part of the limit or of the target.
 const STEP_DIVISOR: usize = 64;
 const STEP_BYTES_MIN: usize = 1 << 20;
@@ -174,6 +176,16 @@ impl Account {
             self.measure();
         }
         self.measured.get().ceiling - requested.cast_signed()
+    }
+
+    /// The room that a node tries to keep for the writes that arrive while it makes room.
+    pub fn margin(&self) -> isize {
+        (self.reserve / MARGIN_DIVISOR).cast_signed()
+    }
+
+    /// Whether there is less room than that.
+    pub fn is_near_limit(&self) -> bool {
+        self.room() < self.margin()
     }
 
     /// Bytes that can still be taken for a while: requests, replies, copies, and the values of scripts.

@@ -155,6 +155,18 @@ pub fn cpu_seconds() -> (f64, f64) {
     })
 }
 
+/// The CPU time that this thread has used.
+pub fn thread_cpu_time() -> Duration {
+    #[cfg(target_os = "linux")]
+    const THREAD: UsageWho = UsageWho::RUSAGE_THREAD;
+    #[cfg(not(target_os = "linux"))]
+    const THREAD: UsageWho = UsageWho::RUSAGE_SELF;
+    let micros = getrusage(THREAD).map_or(0, |it| {
+        (it.user_time() + it.system_time()).num_microseconds()
+    });
+    Duration::from_micros(micros.cast_unsigned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,7 +12,7 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::{self, Handle, Step};
 use crate::exec::loans::gate;
 use crate::exec::run::Place;
-use crate::exec::search::{pressure, purge};
+use crate::exec::search::{pressure, purge, waiting_units};
 use crate::exec::unit::{self, Unit};
 use crate::exec::{account, once, wake};
 use crate::node::Stall;
@@ -58,18 +58,25 @@ pub fn submit(
     {
         return flow;
     }
+    let may_query = place == Place::Leader(MAIN) && waiting_units::may_query(ctx.node, unit);
+    if may_query && let Some(flow) = waiting_units::begin(ctx, unit) {
+        return flow;
+    }
     let is_counted = place == Place::Leader(MAIN) && ctx.node.peers.is_some();
     if is_counted {
         sampling::begin(ctx.node, unit);
     } else if matches!(place, Place::Leader(shard) if shard != MAIN) {
         ctx.node.moves.spread_writes += u64::from(unit.needs.may_write);
     }
-    let flow = match place {
+    let mut flow = match place {
         Place::Leader(shard) if ctx.node.may_have_loans() && !gate::is_free(ctx, unit, shard) => {
             run_with_loans(ctx, unit, (shard, to), handle)
         }
         _ => unit.run(ctx, place, handle),
     };
+    if may_query {
+        flow = waiting_units::end(ctx, flow);
+    }
     if is_counted {
         let samples = ctx.node.moves.samples(unit.needs.may_write);
         samples.end(flow.is_retried() || flow == Flow::Pending);
@@ -121,8 +128,8 @@ pub fn command(
     unit::advance_time(ctx);
     let step = Step::parse(ctx, spec, args);
     if !matches!(step, Step::Server) {
-        // A query opens its views later, so no other request of its connection may be pending.
-        let is_alone = spec.is_search() && ctx.request.ticket.is_none();
+        // It reads its keys later, so no other request of its connection may be pending.
+        let is_alone = spec.reads_later() && ctx.request.ticket.is_none();
         if is_alone && ctx.has_earlier_replies() {
             return Flow::Drain;
         }

@@ -68,8 +68,8 @@ struct Replayed {
     segments: Segments,
     /// Number and last index of each shard's snapshot.
     saved: Vec<(u16, u64)>,
-    /// Whether the keys have their usage from before the stop.
-    knows_usage: bool,
+    /// If the keys have their usage from before the stop: that of the entries which are not applied yet.
+    usage: Option<Vec<usage_file::Tail>>,
 }
 
 /// Reads the contents of the directory, which gets `options.identity` if it is new.
@@ -113,29 +113,11 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
         }
     };
     failpoint::reach(Point::IdentityKnown);
-    let mut bytes = 0;
-    let mut newest: BTreeMap<u16, (u64, u64)> = BTreeMap::new();
-    for file in &listed {
-        match files::kind(&file.name) {
-            Kind::Snapshot(shard, index) => {
-                let entry = newest.entry(shard).or_default();
-                *entry = (*entry).max((index, file.bytes));
-            }
-            Kind::Segment => bytes += file.bytes,
-            _ => {}
-        }
-    }
-    bytes += newest.values().map(|(_, bytes)| bytes).sum::<u64>();
-    let snapshots = newest.into_iter();
+    let (snapshots, bytes) = newest_snapshots(&listed);
     let has_map = listed.iter().any(|file| file.name == MAP);
     Ok(Directory {
         identity,
-        snapshots: snapshots
-            .map(|(shard, (index, bytes))| {
-                let name = files::snapshot_name(shard, index);
-                (shard, FileInfo { name, bytes })
-            })
-            .collect_map(),
+        snapshots,
         map: has_map
             .then(|| map_file::read(Arc::clone(&files.disk)))
             .transpose()?,
@@ -147,6 +129,28 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
             .iter()
             .any(|file| files::kind(&file.name) == Kind::Graph),
     })
+}
+
+/// The newest snapshot of each shard, and the bytes of these and of the log.
+fn newest_snapshots(listed: &[FileInfo]) -> (BTreeMap<u16, FileInfo>, u64) {
+    let mut bytes = 0;
+    let mut newest: BTreeMap<u16, (u64, u64)> = BTreeMap::new();
+    for file in listed {
+        match files::kind(&file.name) {
+            Kind::Snapshot(shard, index) => {
+                let entry = newest.entry(shard).or_default();
+                *entry = (*entry).max((index, file.bytes));
+            }
+            Kind::Segment => bytes += file.bytes,
+            _ => {}
+        }
+    }
+    bytes += newest.values().map(|(_, bytes)| bytes).sum::<u64>();
+    let snapshots = newest.into_iter().map(|(shard, (index, bytes))| {
+        let name = files::snapshot_name(shard, index);
+        (shard, FileInfo { name, bytes })
+    });
+    (snapshots.collect_map(), bytes)
 }
 
 /// Checks that `--shards` does not contradict the directory.
@@ -210,7 +214,7 @@ fn replay_log(
         })?;
     failpoint::reach(Point::LogReplayed);
     Ok(Replayed {
-        knows_usage: usage_file::restore(files, tracking, now_ms, &mut shards),
+        usage: usage_file::restore(files, tracking, now_ms, &mut shards),
         shards,
         end,
         segments,
@@ -291,7 +295,7 @@ impl<T: Default + 'static> Engine<T> {
             shards: Vec::new(),
             map: None,
             damage: None,
-            knows_usage: false,
+            usage: None,
             sizes: BTreeMap::new(),
         });
         self.defer(
@@ -409,7 +413,7 @@ impl<T: Default + 'static> Engine<T> {
         let Some(loading) = &mut self.startup.loading else {
             return;
         };
-        loading.knows_usage = replayed.knows_usage;
+        loading.usage = replayed.usage;
         let sizes = std::mem::take(&mut loading.sizes);
         if let Some(torn) = &replayed.end.torn {
             log::warn!(
@@ -514,7 +518,7 @@ impl<T: Default + 'static> Engine<T> {
         self.events.push_back(Event::Loaded(Box::new(Loaded {
             identity: loading.options.identity,
             map: loading.map,
-            knows_usage: loading.knows_usage,
+            usage: loading.usage,
         })));
     }
 

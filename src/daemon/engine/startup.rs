@@ -8,6 +8,7 @@ use super::snapshots::plan::SavedSize;
 use crate::config::Sync;
 use crate::directory::files::Files;
 use crate::directory::identity::Identity;
+use crate::directory::usage_file::Tail;
 use crate::disk::Damage;
 use crate::disk::wal::manifest::Snapshots;
 use crate::disk::wal::replay::End;
@@ -59,8 +60,8 @@ pub struct Loaded {
     pub identity: Identity,
     /// The last cluster map that was stored.
     pub map: Option<Map>,
-    /// Whether the keys have their usage from before the stop.
-    pub knows_usage: bool,
+    /// If the keys have their usage from before the stop: that of the entries which are not applied yet.
+    pub usage: Option<Vec<Tail>>,
 }
 
 /// The state of a start.
@@ -94,7 +95,7 @@ pub(super) struct Loading {
     pub(super) map: Option<Map>,
     /// The first damage in a snapshot.
     pub(super) damage: Option<Damage>,
-    pub(super) knows_usage: bool,
+    pub(super) usage: Option<Vec<Tail>>,
     /// By shard: the size of its loaded snapshot.
     pub(super) sizes: BTreeMap<u16, SavedSize>,
 }

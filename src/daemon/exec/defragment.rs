@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
-use super::shortage;
 use crate::machine::allocator;
 use crate::machine::fragmentation::Mover;
 use crate::node::Node;
-use crate::node::memory::DefragmentPass;
+use crate::node::shortage::DefragmentPass;
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::store::defragment::DefragmentCursor;
@@ -28,7 +27,7 @@ const REPEAT_NANOS_MAX: Nanos = 3_600_000_000_000;
 
 /// The unused bytes that are worth a pass; `None` if the node has none now.
 fn threshold(node: &Node) -> Option<usize> {
-    let divisor = match shortage::is_near(node) {
+    let divisor = match node.memory.account.is_near_limit() {
         true => SHORT_UNUSED_DIVISOR,
         false if node.config.options.memory.defragments => UNUSED_DIVISOR,
         false => return None,
@@ -39,7 +38,7 @@ fn threshold(node: &Node) -> Option<usize> {
 /// Whether a pass is running, or about to begin because of new unused bytes.
 pub(super) fn is_pending(node: &Node) -> bool {
     node.memory.defragmentation.pass.is_some()
-        || threshold(node).is_some_and(|it| node.memory.movable_bytes() > it)
+        || threshold(node).is_some_and(|it| node.movable_bytes() > it)
 }
 
 /// At the end of each turn: begins or continues a pass.
@@ -60,7 +59,7 @@ fn begin(node: &mut Node, now: Nanos) {
     let Some(threshold) = threshold(node).filter(|_| !node.is_loading()) else {
         return;
     };
-    let has_grown = node.memory.movable_bytes() > threshold;
+    let has_grown = node.movable_bytes() > threshold;
     let unused = node.memory.account.unused_bytes();
     let state = &mut node.memory.defragmentation;
     if !has_grown && (unused <= threshold || now < state.next_at) {
@@ -91,7 +90,7 @@ fn end(node: &mut Node, now: Nanos) {
 
 fn run_slice(cx: &mut Cx<'_, Node>) {
     let (node, now) = (&mut *cx.app, cx.net.now());
-    let is_urgent = shortage::is_near(node);
+    let is_urgent = node.memory.account.is_near_limit();
     let (keyspace, state) = (&mut node.engine.keyspace, &mut node.memory.defragmentation);
     let Some(pass) = state
         .pass

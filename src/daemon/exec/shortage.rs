@@ -16,23 +16,12 @@ use crate::node::Node;
 use crate::node::peers::condition::Shortage;
 use crate::reactor::timer::Nanos;
 
-/// The margin is this part of the reserve.
-const MARGIN_DIVISOR: usize = 4;
 /// Keys keep this part of the lower limit: if other memory takes the rest, evicting them would not end the shortage.
 const KEPT_DIVISOR: usize = 2;
 /// The time that indexes need to free what evicted documents took. The limit of the keys is not lowered again before.
 const SETTLE_NANOS: Nanos = 500_000_000;
 /// How long a shortage lets writes wait.
 const WAIT_NANOS_MAX: Nanos = 5_000_000_000;
-
-fn margin_bytes(node: &Node) -> isize {
-    (reserve_of(node.memory.account.bytes_max()) / MARGIN_DIVISOR).cast_signed()
-}
-
-/// Whether the node is within its margin of the hard limit.
-pub(super) fn is_near(node: &Node) -> bool {
-    node.memory.account.room() < margin_bytes(node)
-}
 
 /// The bytes of keys that the hard limit does not evict; `None` if it evicts no keys at all.
 fn kept_bytes(node: &Node) -> Option<usize> {
@@ -84,8 +73,8 @@ pub fn watch(node: &mut Node, now: Nanos) {
     let freed_soon = engine.uncommitted_bytes()
         + engine.keyspace.reserved().removed
         + indexes.freeing_bytes
-        + node.memory.movable_bytes();
-    let room = node.memory.account.room() - margin_bytes(node);
+        + node.movable_bytes();
+    let room = node.memory.account.room() - node.memory.account.margin();
     let fitting = (dataset + freed_soon).saturating_add_signed(room).max(kept);
     let state = &mut node.memory.hard_limit;
     if fitting >= dataset {

@@ -27,6 +27,7 @@ const TURN_KEYS_MAX: usize = 40_000;
 /// Ten times a second: begins or continues a pass.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let (node, now) = (&mut *cx.app, cx.net.now());
+    restore_tails(node);
     if node.lifecycle.stopping != Stopping::No {
         return;
     }
@@ -45,6 +46,26 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         begin(node, now);
     }
     advance(cx, budget.min(TURN_KEYS_MAX));
+}
+
+/// After a start: gives the keys in the last entries of the logs their saved usage, once these are applied.
+pub fn restore_tails(node: &mut Node) {
+    if node.memory.evictions.usage_file.tails.is_empty() {
+        return;
+    }
+    let (tracking, at_ms) = (node.tracking(), node.engine.at_ms());
+    let keyspace = &mut node.engine.keyspace;
+    node.memory.evictions.usage_file.tails.retain(|tail| {
+        if tail.shard >= keyspace.count() || keyspace.is_absent(tail.shard) {
+            return false;
+        }
+        let replica = keyspace.shard_mut(tail.shard);
+        let applied = replica.applied();
+        if applied.index >= tail.last_index {
+            (tail.usages).apply(replica.store_mut(), tracking, at_ms.max(applied.at_ms));
+        }
+        applied.index < tail.last_index
+    });
 }
 
 /// On a node that stops: returns true until the file of the last pass is written.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::results::Cursor;
 
+use super::documents::Requester;
 use crate::command::codec::Key;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -64,6 +65,37 @@ pub struct Dropping {
     pub has_failed: bool,
 }
 
+/// An index or an alias in a database.
+#[derive(Debug, Clone)]
+pub struct IndexName {
+    /// The database.
+    pub db: u8,
+    /// The name.
+    pub name: Key,
+}
+
+/// A transaction or script that waits for an index.
+#[derive(Debug, Clone)]
+pub struct UnitWait {
+    /// The index.
+    pub index: IndexName,
+    /// When it has begun to wait.
+    pub since: Nanos,
+}
+
+/// What the queries of the present transaction or script do if their index is not ready.
+#[derive(Debug, Default)]
+pub struct RunningUnit {
+    /// Whether it can be undone, and wait.
+    pub may_wait: bool,
+    /// Whether it has waited for too long.
+    pub is_overdue: bool,
+    /// Whether it has changed a definition.
+    pub has_defined: bool,
+    /// The index for which it is undone.
+    pub awaited: Option<IndexName>,
+}
+
 /// The state of the rounds that load, save and remove the files of vector graphs.
 #[derive(Default)]
 pub struct GraphFiles {
@@ -88,6 +120,10 @@ pub struct Indexes {
     pub cursors: BTreeMap<(u8, u64), OpenCursor>,
     /// Those that the present transaction or script has opened.
     pub opened: Vec<(u8, u64)>,
+    /// The present transaction or script.
+    pub unit: RunningUnit,
+    /// The transactions and scripts that wait for an index.
+    pub unit_waits: BTreeMap<Requester, UnitWait>,
     /// By shard, database and name.
     pub purges: BTreeMap<(u16, u8, Key), Purge>,
     /// The requests of clients of this node that wait for them.

@@ -3,15 +3,13 @@
 use crate::config::memory::EvictionOrder;
 use crate::engine::keyspace::memory::Reserved;
 use crate::machine::allocator;
-use crate::machine::fragmentation::Mover;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::state::LogBudget;
-use crate::store::defragment::DefragmentCursor;
 use crate::store::memory::usage::Tracking;
 use crate::wire::reply::{Reply, ReplyFormat};
 
-use super::{Memory, Node};
+use super::Node;
 
 /// Keys are evicted for memory that is not theirs up to this part of `maxmemory`: evicting more would not free it.
 const OVERHEAD_DIVISOR: usize = 4;
@@ -27,51 +25,6 @@ const SELDOM_NANOS: Nanos = 1_000_000_000;
 const REPLY_BYTES_MIN: usize = 1 << 20;
 /// The logs may take this part of the memory, however little of it is left.
 const LOG_DIVISOR: usize = 32;
-
-/// The state of a node [near its hard limit](crate::exec::shortage).
-#[derive(Default)]
-pub struct HardLimit {
-    /// The bytes of keys beyond which it evicts some, whatever `maxmemory` allows.
-    pub key_bytes_max: Option<usize>,
-    /// When that was last set below the bytes of the keys.
-    pub lowered_at: Nanos,
-    /// Since when writes lack memory.
-    pub short_since: Option<Nanos>,
-    /// Whether they have waited for too long, and are refused.
-    pub is_overdue: bool,
-}
-
-/// A pass that moves values out of sparse pages.
-pub struct DefragmentPass {
-    /// The sparse sizes at its start.
-    pub mover: Mover,
-    /// The shard with which it continues.
-    pub shard: u16,
-    /// Its position in that shard.
-    pub cursor: DefragmentCursor,
-}
-
-/// The state of [defragmentation](crate::exec::defragment).
-#[derive(Default)]
-pub struct Defragmentation {
-    /// The pass in progress.
-    pub pass: Option<DefragmentPass>,
-    /// When its next slice is due, or else the repetition of the last pass.
-    pub next_at: Nanos,
-    /// The time from the end of a pass to its repetition.
-    pub repeat_nanos: Nanos,
-    /// The unused bytes in pages that the last pass has left.
-    pub unmoved_bytes: usize,
-    /// The number of allocations that were moved.
-    pub moved: u64,
-}
-
-impl Memory {
-    /// The bytes that the next pass of defragmentation is expected to free.
-    pub fn movable_bytes(&self) -> usize {
-        (self.account.unused_bytes()).saturating_sub(self.defragmentation.unmoved_bytes)
-    }
-}
 
 impl Node {
     /// Bytes of memory in use: all that the process has allocated, except memory that new keys can use now or soon, and
@@ -208,6 +161,18 @@ impl Node {
         let dataset = self.engine.keyspace.dataset_bytes();
         let fitting = self.memory.hard_limit.key_bytes_max;
         (self.excess_with(dataset)).max(fitting.map_or(0, |it| dataset.saturating_sub(it)))
+    }
+
+    /// Whether the process has no memory for writes, and no eviction is about to make room.
+    pub fn is_at_hard_limit(&self) -> bool {
+        let limit = &self.config.options.memory;
+        let evicts = limit.eviction.is_some() && limit.bytes_max > 0;
+        self.memory.account.room() < 0 && (!evicts || self.memory.hard_limit.is_overdue)
+    }
+
+    /// The bytes that the next pass of defragmentation is expected to free.
+    pub fn movable_bytes(&self) -> usize {
+        (self.memory.defragmentation).movable_bytes(&self.memory.account)
     }
 
     /// Whether the node exceeds `maxmemory`.

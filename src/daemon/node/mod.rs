@@ -34,6 +34,7 @@ pub mod prefetch;
 pub mod pubsub;
 pub mod searches;
 pub mod sharing;
+pub mod shortage;
 pub mod sql;
 pub mod stats;
 mod waiting_units;
@@ -707,7 +708,7 @@ pub struct Memory {
     /// Whether writes that need memory are rejected, as of the start of the last unit that may write.
     pub is_exhausted: bool,
     /// The state near the hard limit.
-    pub hard_limit: memory::HardLimit,
+    pub hard_limit: shortage::HardLimit,
     /// The state of defragmentation.
-    pub defragmentation: memory::Defragmentation,
+    pub defragmentation: shortage::Defragmentation,
 }

@@ -30,6 +30,8 @@ pub struct Pending {
     pub since: Nanos,
     /// When it times out.
     pub deadline: Nanos,
+    /// Whether a trial has not sufficed for it.
+    pub is_long: bool,
 }
 
 /// By shard: the builds that an index had ended when a request first found it scanned.
@@ -60,6 +62,8 @@ pub struct Query {
     pub rounds: Vec<Vec<Vec<u8>>>,
     /// The token of the present round.
     pub poll: Option<u64>,
+    /// When that round began.
+    pub asked_at: Nanos,
 }
 
 /// A request on another thread.
@@ -70,6 +74,8 @@ pub struct Running {
     pub is_stopped: Arc<AtomicBool>,
     /// Whether another node answers it, or none.
     pub is_abandoned: bool,
+    /// Whether it has a thread for short jobs.
+    pub is_trial: bool,
 }
 
 /// A view that the leader of a shard keeps for that of `main`.

@@ -175,13 +175,15 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             let Loaded {
                 identity,
                 map,
-                knows_usage,
+                usage,
             } = *loaded;
             take_shard_count(cx.app, identity.shards, map.is_some());
             cx.app.lifecycle.name = identity.node;
             for shard in (0..cx.app.engine.keyspace.count()).filter(|_| map.is_some()) {
-                cx.app.memory.evictions.on_loaded(shard, knows_usage);
+                cx.app.memory.evictions.on_loaded(shard, usage.is_some());
             }
+            cx.app.memory.evictions.usage_file.tails = usage.unwrap_or_default();
+            usage_file::restore_tails(cx.app);
             cluster::start(cx, map);
             // A member needs neither --cluster nor --join, so its options have not shown this. Its command line must
             // keep working.

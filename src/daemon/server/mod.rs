@@ -152,6 +152,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
     cx.net.call_later(TICK, tick);
     crate::exec::search::graph_files::tick(cx);
     crate::exec::usage_file::tick(cx);
+    crate::node::sql::queries::tick(cx);
     let now = cx.net.clock();
     let node = &mut *cx.app;
     let ticks = (cx.net.now() - node.lifecycle.started) / TICK_NANOS;

@@ -28,6 +28,10 @@ pub(super) const MALFORMED: Error = Error(Cow::Borrowed(
 pub const NO_MEMORY: Error = Error(Cow::Borrowed(
     "OOM the index does not fit into the memory: drop it, delete keys, or add memory",
 ));
+/// The error of a query that exceeds its memory.
+pub const QUERY_TOO_LARGE: Error = Error(Cow::Borrowed(
+    "OOM the query needs more memory than the node can spare",
+));
 /// Why a long document is left out of its index.
 pub const LEFT_OUT: Error = Error(Cow::Borrowed(
     "OOM the words of the document do not fit into the memory: shorten it, delete keys, or add memory",

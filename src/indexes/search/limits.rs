@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use super::error::{Error, Result, TIMEOUT};
+use super::error::{QUERY_TOO_LARGE, Result, TIMEOUT};
 
 /// The indexes of a database, and its aliases.
 pub const INDEXES_MAX: usize = 10_000;
@@ -53,9 +53,7 @@ impl<'a> Allowance<'a> {
         match (self.is_stopped)() {
             true => Err(TIMEOUT),
             false if bytes <= self.bytes.get() => Ok(()),
-            false => Err(Error(
-                "OOM the query needs more memory than the node can spare".into(),
-            )),
+            false => Err(QUERY_TOO_LARGE),
         }
     }
 

@@ -6,10 +6,10 @@
 
 use std::hash::{DefaultHasher, Hasher};
 
+use super::build_bound::{BUILD_COPIES, build_bytes};
 use super::definition::Definition;
 use super::document::Document;
 use super::extraction::{Extractor, Values};
-use super::memory::build_bytes;
 use super::postings::building::PIECE_TERM_BYTES;
 use super::schema::{Field, Flag, Type};
 use super::text::{self, STEMMED_BYTES};
@@ -119,7 +119,7 @@ impl Counter {
 
 /// Whether a document with this [bound](build_bytes) is long.
 pub(super) fn is_long(bound: usize) -> bool {
-    bound > super::memory::BUILD_COPIES * LONG_BYTES
+    bound > BUILD_COPIES * LONG_BYTES
 }
 
 /// Counts the memory for the build of a document. `fits` tests whether so many bytes may be allocated for the count.

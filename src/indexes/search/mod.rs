@@ -10,6 +10,7 @@
 //! count live documents, sums have a fixed order, and ties are ordered by key. Only a graph may miss a neighbour.
 
 mod aggregate;
+pub mod build_bound;
 mod candidates;
 pub mod catalog;
 mod cell;

@@ -7,7 +7,7 @@ use super::error::{Error, Result, at_most, shown};
 use super::limits::{Allowance, EXPANSIONS_MAX};
 use super::part::Part;
 use super::query::{Kind, Node};
-use super::segment::Measures;
+use super::texts::Measures;
 use crate::command::binary::{Malformed, Reader};
 use crate::command::codec::{Encoded, Key, encoded};
 

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
+use super::build_bound::{BUILD_COPIES, PIECE_BYTES_MIN, PIECE_COPIES, build_bytes};
 use super::columns::{Bits, Lists};
 use super::definition::Definition;
 use super::document::Document;
 use super::error::{Error, LEFT_OUT};
 use super::extraction::{Extract, Extractor, Values};
 use super::long_documents::{self, PIECE_WORDS};
-use super::memory::{BUILD_COPIES, PIECE_BYTES_MIN, PIECE_COPIES, build_bytes};
 use super::postings::Dictionary;
 use super::postings::building::{Budget, Builder, Frequencies};
 use super::schema::{Field, Flag, Type};
 use super::text;
-use super::texts::Texts;
+use super::texts::{Measures, Texts};
 use super::vectors::Vectors;
 use crate::command::geohash::Position;
 use crate::machine::account;
@@ -29,16 +29,6 @@ pub(super) struct Column {
     /// The same numbers, or the latitudes, in ascending order and with their documents.
     pub(super) sorted: Vec<(f64, u32)>,
     pub(super) vectors: Vectors,
-}
-
-/// What scores need of a document.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Measures {
-    /// The number of its words, each times its weight.
-    pub(super) length: u32,
-    /// The greatest frequency of a term.
-    pub(super) peak: u32,
-    pub(super) score: f32,
 }
 
 #[derive(Default)]

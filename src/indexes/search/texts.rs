@@ -8,11 +8,20 @@ use super::long_documents::PIECE_WORDS;
 use super::postings::Dictionary;
 use super::postings::building::{Budget, Builder, Frequencies};
 use super::schema::{Field, Flag, Type};
-use super::segment::Measures;
 use super::text::{self, STEMMED_BYTES, VALUE_GAP};
 
 /// What the occurrence of a stem counts, relative to that of a word.
 const STEM_WEIGHT: f32 = 0.2;
+
+/// What scores need of a document.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Measures {
+    /// The number of its words, each times its weight.
+    pub(super) length: u32,
+    /// The greatest frequency of a term.
+    pub(super) peak: u32,
+    pub(super) score: f32,
+}
 
 #[derive(Clone, Copy)]
 struct Occurrence {

@@ -54,7 +54,7 @@ impl Background {
     /// The number of its threads.
     pub const fn threads(self) -> usize {
         match self {
-            Background::Requests => 4,
+            Background::Requests => 6,
             Background::Documents
             | Background::Upkeep
             | Background::Compaction

@@ -342,13 +342,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Change<'_>, usize), Malformed> {
             Change::Finished(session, numbers)
         }
         LOAN => Change::Loan(checked_loan(reader.string()?)?),
-        INDEX => match (database(&mut reader)?, Strings::decode(&mut reader)?) {
-            (_, command) if command.is_empty() => {
-                let field = "the number of words that define an index";
-                return Err(Malformed::Code { field, code: 0 });
-            }
-            (db, command) => Change::Index(db, command),
-        },
+        INDEX => Change::Index(database(&mut reader)?, Strings::decode(&mut reader)?),
         tag => decode_op(0, tag, &mut reader)?,
     };
     Ok((change, bytes.len() - reader.left()))

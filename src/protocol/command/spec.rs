@@ -66,6 +66,12 @@ impl CommandSpec {
         self.group == Group::Module && self.is_on_all_keys()
     }
 
+    /// Whether it may read keys after its turn, in slices or on another thread.
+    #[inline]
+    pub fn reads_later(&self) -> bool {
+        self.is_search() || self.id == CommandId::Keys
+    }
+
     /// The arguments by which a client of a cluster chooses the node: the keys, or the shard channels.
     pub fn routing_arguments(&self) -> Keys {
         match self.key_access.has(key_access::NOT_KEY) {

@@ -10,7 +10,7 @@ use super::files::Files;
 use crate::disk::cache::USAGE;
 use crate::shard::recovery::Recovery;
 use crate::store::memory::usage::Tracking;
-use crate::store::usage_summary::UsageSummary;
+use crate::store::usage_summary::{SavedUsages, UsageSummary};
 
 const TITLE: &[u8] = b"usage";
 
@@ -67,23 +67,45 @@ fn take(files: &Files, tracking: Option<Tracking>) -> Option<UsageSummary> {
     summary
 }
 
-/// Gives the keys of loaded shards the usage that the policy needs. Returns true if the file had it.
+/// The usage of the keys in the last entries of a shard's log, which are applied only after an election.
+#[derive(Debug)]
+pub struct Tail {
+    /// The shard.
+    pub shard: u16,
+    /// The index of the last of these entries.
+    pub last_index: u64,
+    /// Their keys.
+    pub usages: SavedUsages,
+}
+
+/// Gives the keys of loaded shards the usage that the policy needs. `None`: the file did not have it.
 pub fn restore(
     files: &Files,
     tracking: Option<Tracking>,
     now_ms: u64,
     shards: &mut [Recovery],
-) -> bool {
-    let saved = take(files, tracking);
-    let is_known = saved.is_some();
-    // Loaded keys have the time of a write, which would be misread as a frequency.
-    let frequency = tracking.filter(|it| matches!(it, Tracking::Frequency { .. }));
-    if let Some(mut summary) = saved.or(frequency.map(|it| UsageSummary::new(it, 0))) {
-        // The reads between the summary and a crash are unknown, so its keys do not age until the last write.
-        let written_ms = shards.iter().map(Recovery::at_ms).max().unwrap_or(0);
-        // If the clock was set back, a use in the future would count as one long ago.
-        summary.at_ms = summary.at_ms.max(written_ms).min(now_ms);
-        shards.iter_mut().for_each(|it| it.restore_usage(&summary));
-    }
-    is_known
+) -> Option<Vec<Tail>> {
+    let Some(mut summary) = take(files, tracking) else {
+        // Loaded keys have the time of a write, which would be misread as a frequency.
+        if let Some(frequency @ Tracking::Frequency { .. }) = tracking {
+            let empty = UsageSummary::new(frequency, 0);
+            shards.iter_mut().for_each(|it| it.restore_usage(&empty));
+        }
+        return None;
+    };
+    // The reads between the summary and a crash are unknown, so its keys do not age until the last write.
+    let written_ms = shards.iter().map(Recovery::at_ms).max().unwrap_or(0);
+    // If the clock was set back, a use in the future would count as one long ago.
+    summary.at_ms = summary.at_ms.max(written_ms).min(now_ms);
+    let restore = |shard: &mut Recovery| {
+        shard.restore_usage(&summary);
+        let mut usages = SavedUsages::new(summary.tracking);
+        shard.for_each_unapplied_key(&mut |db, key| usages.add(&summary, db, key));
+        Tail {
+            shard: shard.number(),
+            last_index: shard.last_index(),
+            usages,
+        }
+    };
+    Some(shards.iter_mut().map(restore).collect())
 }

@@ -170,6 +170,21 @@ impl Recovery {
         (self.store).restore_usage(summary, self.snapshot_ms, self.applied.at_ms);
     }
 
+    /// Calls `visit` for the database and the key of each operation in the entries that are left to raft.
+    pub fn for_each_unapplied_key(&self, visit: &mut dyn FnMut(u8, &[u8])) {
+        let is_normal = |it: &RaftEntry| it.get_entry_type() == EntryType::EntryNormal;
+        for entry in self.unapplied().filter(is_normal) {
+            let body = section::body(&entry.data).ok().flatten();
+            let mut rest = body.map_or(&[][..], |it| it.1);
+            while let Ok((change, used)) = encode::decode(rest) {
+                if let Change::One(op) = change {
+                    visit(op.db, op.key);
+                }
+                rest = &rest[used..];
+            }
+        }
+    }
+
     /// Sets the memory that the applied entries of the log may take.
     pub fn set_log_budget(&mut self, budget: LogBudget) {
         self.budget = budget;

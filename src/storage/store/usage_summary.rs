@@ -28,6 +28,51 @@ pub struct UsageSummary {
     pub slots: Vec<u8>,
 }
 
+/// The usage that a summary has for some keys.
+#[derive(Debug)]
+pub struct SavedUsages {
+    tracking: Tracking,
+    keys: Vec<SavedUsage>,
+}
+
+#[derive(Debug)]
+struct SavedUsage {
+    db: u8,
+    key: Box<[u8]>,
+    record: u32,
+}
+
+impl SavedUsages {
+    /// None yet.
+    pub fn new(tracking: Tracking) -> SavedUsages {
+        let keys = Vec::new();
+        SavedUsages { tracking, keys }
+    }
+
+    /// Adds a key, if the summary has its usage.
+    pub fn add(&mut self, summary: &UsageSummary, db: u8, key: &[u8]) {
+        let saved = summary.record_of(key).map(|record| SavedUsage {
+            db,
+            key: key.into(),
+            record,
+        });
+        self.keys.extend(saved);
+    }
+
+    /// Gives the keys in a store their usage, unless they are hotter already, or `tracking` has changed.
+    pub fn apply(&self, store: &mut Databases, tracking: Tracking, at_ms: u64) {
+        for SavedUsage { db, key, record } in self.keys.iter().filter(|_| tracking == self.tracking)
+        {
+            let dict = &mut store.get_mut(*db).dict;
+            if let Some(at) = dict.find(dict.place(key), key)
+                && tracking.coldness(*record, at_ms) < tracking.coldness(dict.access(at), at_ms)
+            {
+                entry::write_access(dict.bytes_mut(at), *record);
+            }
+        }
+    }
+}
+
 impl UsageSummary {
     /// An empty summary for so many keys.
     pub fn new(tracking: Tracking, keys: usize) -> UsageSummary {

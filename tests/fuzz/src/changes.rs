@@ -32,7 +32,8 @@ fn check(change: &Change<'_>, bytes: &[u8]) {
     let line = format!("{}\n", describe(change));
     split_line(one_line(line.as_bytes()), &mut text, &mut ranges)
         .expect("a description is a valid command line");
-    assert!(!ranges.is_empty());
+    // A definition is described as its words, whatever they are.
+    assert!(!ranges.is_empty() || matches!(change, Change::Index(_, words) if words.is_empty()));
 }
 
 fn apply(store: &mut Databases, change: &Change<'_>, at_ms: u64) {

@@ -49,7 +49,9 @@ def field(node, name):
 
 def wait_for_memory(node, most, shape):
     def problem():
-        return f"{shape}: {node.memory() >> 20} MiB are resident, not {int(most) >> 20}" if node.memory() > most else None
+        return (
+            f"{shape}: {node.memory() >> 20} MiB are resident, not {int(most) >> 20}" if node.memory() > most else None
+        )
 
     wait_while(problem, 60, 0.5)
 

@@ -22,9 +22,6 @@ def use(node, pause):
             equal(set(pipeline(client, *sets)), {"OK"})
             if half == 0:
                 equal(client.call("SAVE"), "OK")
-        # The last entry of the log is applied after the usage is restored, so its keys count as just written.
-        equal(client.call("DEL", "cold0"), 1)
-        equal(client.call("SET", "cold0", 1), "OK")
         time.sleep(pause)
         pipeline(client, *(("GET", f"hot{it}") for it in range(KEYS) for _ in range(20)))
 

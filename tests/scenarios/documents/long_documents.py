@@ -60,8 +60,11 @@ def a_long_text_that_fits_is_indexed_in_pieces_also_after_a_restart():
 def every_write_of_a_document_whose_words_do_not_fit_is_refused():
     words, tags = distinct_words(8), distinct_words(15, ",")
     with Server(prefix=caps.ulimit("data", 256)) as node, node.connect() as client:
-        expect(client, (CREATE, "OK"), ("FT.CREATE json ON JSON SCHEMA $.t AS t TEXT $.n AS n NUMERIC", "OK"), SMALL)
+        expect(client, (CREATE, "OK"), ("FT.CREATE json ON JSON PREFIX 1 d: SCHEMA $[*] AS t TEXT", "OK"), SMALL)
         equal(client.call("HSET", "outside", "t", words), 1)
+        expect(client, ("JSON.SET document $ []", "OK"))
+        for count, start in enumerate(range(0, len(words), 500_000), 1):
+            equal(client.call("JSON.ARRAPPEND", "document", "$", json.dumps(words[start : start + 500_000])), [count])
         for command in (
             ("HSET", "d:long", "t", words),
             ("HSET", "d:small", "g", tags),
@@ -69,14 +72,13 @@ def every_write_of_a_document_whose_words_do_not_fit_is_refused():
             ("RENAME", "outside", "d:long"),
             ("COPY", "outside", "d:long"),
             ("RESTORE", "d:long", 0, client.call("DUMP", "outside")),
-            ("JSON.SET", "d:long", "$", json.dumps({"t": words})),
+            ("RENAME", "document", "d:long"),
             script("redis.call('SET', 'other', 1) redis.call('HSET', 'd:long', 't', ARGV[1])", words),
         ):
             equal(client.call(*command), REFUSED, command[0])
-        equal(client.call("JSON.SET", "d:long", "$", json.dumps({"n": [1] * 1_500_000})), Error("OOM"))
         equal(transaction(client, "SET other 1", ("HSET", "d:long", "t", words)), REFUSED)
-        equal(sorted(client.call("KEYS", "*")), [b"d:small", b"outside"])
-        expect(client, ("HGETALL d:small", [b"t", b"needle"]), ("DEL outside", 1))
+        equal(sorted(client.call("KEYS", "*")), [b"d:small", b"document", b"outside"])
+        expect(client, ("HGETALL d:small", [b"t", b"needle"]), ("DEL outside document", 2))
         equal(client.call("HSET", "d:long", "t", "needle", "unindexed", words), 2)
         equal(found(node, "needle"), [b"d:long", b"d:small"])
 
@@ -92,7 +94,9 @@ def a_stored_document_that_does_not_fit_is_named_and_indexed_when_there_is_memor
             equal([count, error[:3], key], [1, b"OOM", b"d:long"])
             eventually(lambda: 'such as "d:long" in "texts"' in node.process_log(), "the health names no key")
             contains(str(node.call("INFO", "NODES")), "kind=unindexed")
-            expect(node, ("EXPIRE d:long 9000", 1), ("HSET d:long n 1", REFUSED), ("HSET d:small n 1", 1 - is_restarted))
+            expect(
+                node, ("EXPIRE d:long 9000", 1), ("HSET d:long n 1", REFUSED), ("HSET d:small n 1", 1 - is_restarted)
+            )
             if not is_restarted:
                 node.kill()
                 node.start()
@@ -111,5 +115,7 @@ def three_nodes_index_distinct_words_that_fit_and_refuse_more():
         equal(node.call("HSET", "d:long", "t", f"{distinct_words(3)} needle", timeout=120), 1)
         equal(found(node, "needle"), [b"d:long", b"d:small"])
         for it in cluster.nodes:
-            eventually(lambda it=it: b"search_total_num_docs_in_indexes:2" in it.call("INFO", "all"), "no index", 120, 0.5)
+            eventually(
+                lambda it=it: b"search_total_num_docs_in_indexes:2" in it.call("INFO", "all"), "no index", 120, 0.5
+            )
             check(b"kind=unindexed" not in it.call("INFO", "NODES"), "a replica has left the document out")

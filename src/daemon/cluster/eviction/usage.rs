@@ -4,8 +4,8 @@
 //! So it passes over each shard again and again, and asks the leader for the keys that were used since its last pass.
 //! A read costs nothing for this. The passes keep pace with eviction: one takes a fraction of the life of a cold key.
 //!
-//! A loaded replica has the usage in the node's [file](crate::exec::usage_file), or else its keys count as new, until it
-//! has completed a pass over all keys. If it leads before that, it asks another replica.
+//! A loaded replica has the usage in the node's [file](crate::exec::usage_file), or else its keys count as new, until
+//! it has completed a pass over all keys. If it leads before that, it asks another replica.
 
 use super::replicas::{holds, receiver, remote_leader, ticks};
 use crate::engine::eviction::Ranking;
@@ -130,7 +130,10 @@ fn source(node: &Node, shard: u16) -> Option<NodeId> {
 /// Sends the node `from` the page that it asks for.
 pub(super) fn on_query(node: &mut Node, from: NodeId, shard: u16, query: Query) {
     let replica = node.engine.keyspace.shard(shard);
-    let Some(ranking) = ranking(node).filter(|_| replica.was_complete()) else {
+    // Keys that only count as new would hide the usage that the leader has from its file.
+    let loaded = node.memory.evictions.loaded.get(&shard);
+    let has_usage = replica.is_leader() || loaded.is_none_or(|it| it.knows_usage);
+    let Some(ranking) = ranking(node).filter(|_| replica.was_complete() && has_usage) else {
         return;
     };
     let (mut left, mut bytes) = (TICK_KEYS_MAX.min(query.keys as usize), 0);

@@ -12,10 +12,12 @@
 //! ```
 
 use crate::cluster::redirect::notices;
+use crate::command::id::CommandId;
 use crate::command::modules::json;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
+use crate::exec::search::waiting_units;
 use crate::exec::wake;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
@@ -176,11 +178,14 @@ fn attempt(
     request: &Request<'_>,
     handle: Handle,
 ) -> bool {
+    let has_commands = |spec: &CommandSpec| spec.is_script() || spec.id == CommandId::Exec;
     // With one shard, only the requests that wait for an index or a large document are set aside.
     let may_wait = node.may_have_loans()
         || node.waiting.indexes.congestions > 0
         || !node.loans.aside.is_empty()
         || messages::has_permit(request.args)
+        || waiting_units::has_indexes(node)
+            && resolve::command(request.args).is_some_and(has_commands)
         || request
             .args
             .get(0)

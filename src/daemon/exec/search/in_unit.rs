@@ -31,7 +31,7 @@ use crate::wire::request::{Args, OwnedArgs};
 const TIMEOUT_MS: u64 = 5_000;
 
 /// The error in a run that is undone, and so reaches no client.
-const UNDONE: Error = Error(Cow::Borrowed("the unit runs again"));
+pub(super) const UNDONE: Error = Error(Cow::Borrowed("the unit runs again"));
 
 /// The result of a query.
 pub(super) fn query(

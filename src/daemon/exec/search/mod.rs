@@ -20,8 +20,10 @@ pub mod purge;
 pub mod queue;
 mod room;
 mod rounds;
+mod unready;
 mod upkeep;
 mod views;
+pub mod waiting_units;
 
 use std::time::Duration;
 
@@ -58,7 +60,10 @@ pub fn execute(
         return ctx.error(&error.0);
     }
     let result = match kind {
-        SearchKind::Define => in_unit::define(ctx, args).map(|()| ctx.reply.ok()),
+        SearchKind::Define => {
+            ctx.node.waiting.indexes.unit.has_defined = true;
+            in_unit::define(ctx, args).map(|()| ctx.reply.ok())
+        }
         SearchKind::List => {
             let (mut interpreter, reply) = ctx.interpreter();
             match spec.id {
@@ -78,6 +83,7 @@ pub fn execute(
 }
 
 fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -> Result<()> {
+    unready::check(ctx, args.at(1))?;
     let (since, format) = (ctx.net.clock(), ctx.reply.format());
     let outcome = in_unit::query(ctx, args, format)?;
     let definition = ctx.interpreter().0.catalog().find(args.at(1)).cloned()?;
@@ -121,6 +127,7 @@ fn enqueue(
         ticket: ctx.reserve_reply(spec.id, MAIN),
         since,
         deadline,
+        is_long: false,
     };
     let query = Query {
         permit,

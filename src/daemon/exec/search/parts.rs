@@ -137,6 +137,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
             ticket,
             since,
             deadline,
+            is_long: false,
         },
         task,
     ));
@@ -204,11 +205,13 @@ fn answer_of(
 
 /// Answers a question about a view on another thread.
 pub(super) fn start(cx: &mut Cx<'_, Node>, pending: Pending, kept: Arc<Kept>, question: Question) {
+    let again =
+        jobs::is_next_trial(cx.app).then(|| Task::Answer(Arc::clone(&kept), question.clone()));
     let work = move |allowance: &Allowance<'_>| {
         let bytes = answer_of(&kept.definition, kept.views.clone(), &question, allowance)?;
         Ok(encoded(ReplyFormat::Resp2, |it| it.bulk(&bytes)))
     };
-    jobs::start(cx, pending, work, move |cx, reply| {
+    jobs::start(cx, pending, again, work, move |cx, reply| {
         answer::deliver_long(cx, &pending.ticket, reply);
     });
 }

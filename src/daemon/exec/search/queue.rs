@@ -7,6 +7,7 @@ use marline_indexes::search::error::{Error, Result, TIMEOUT};
 use marline_indexes::search::limits::Allowance;
 
 use super::jobs::{self, Finished};
+use super::rounds::Polls;
 use super::{access, moments, parts, rounds, upkeep, views};
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
@@ -69,7 +70,7 @@ fn advance_waiting(cx: &mut Cx<'_, Node>) {
         Task::Open(..) | Task::Answer(..) => None,
     };
     let waiting = &cx.app.waiting.searches.waiting;
-    let mut polls = waiting.iter().filter_map(|it| poll_of(&it.1)).count();
+    let mut polls = Polls::of(waiting.iter().map(|it| &it.1), cx.net.now());
     for _ in 0..waiting.len() {
         let (pending, task) = cx
             .app
@@ -96,7 +97,7 @@ fn advance_task(
     cx: &mut Cx<'_, Node>,
     pending: Pending,
     task: Task,
-    polls: &mut usize,
+    polls: &mut Polls,
 ) -> Result<Option<Task>> {
     Ok(match task {
         Task::Open(opening, mut builds) => (!parts::open(cx, pending, &opening, &mut builds)?)
@@ -107,7 +108,7 @@ fn advance_task(
             }
             rounds::advance(cx, pending, query, polls)?.map(Task::Query)
         }
-        _ if !jobs::has_thread(cx.app) => Some(task),
+        _ if !jobs::has_thread(cx.app, pending.is_long) => Some(task),
         Task::Query(query) => start(cx, pending, query)?.map(Task::Query),
         Task::Answer(kept, question) => {
             parts::start(cx, pending, kept, question);
@@ -128,13 +129,20 @@ fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Op
     let Some(views) = views::open(cx.app, shards, subject, &mut query.builds)? else {
         return Ok(Some(query));
     };
+    let again = jobs::is_next_trial(cx.app).then(|| {
+        Task::Query(Query {
+            permit: query.permit.clone(),
+            args: query.args.clone(),
+            ..Query::default()
+        })
+    });
     let (args, permit, used) = (query.args, query.permit, Arc::clone(&definition));
     let work = move |allowance: &Allowance<'_>| {
         let request = (args.args(), ticket.format != ReplyFormat::Resp2);
         jobs::with_request(&definition, request, |it| it.run(views, allowance))
             .map(|it| Finished::new(ticket.format, it))
     };
-    jobs::start(cx, pending, work, move |cx, it| {
+    jobs::start(cx, pending, again, work, move |cx, it| {
         it.deliver(cx, &pending, (&permit, &used));
     });
     Ok(None)

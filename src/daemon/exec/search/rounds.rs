@@ -10,14 +10,57 @@ use super::jobs::{self, Finished};
 use super::{access, moments, parts};
 use crate::command::id::CommandId;
 use crate::node::Node;
-use crate::node::peers::gathering::Gathering;
 use crate::node::peers::search::{Part, Question};
 use crate::node::searches::{Pending, Query, Stage, Task};
 use crate::reactor::app::Cx;
+use crate::reactor::timer::Nanos;
 use crate::wire::reply::ReplyFormat;
 
-/// The queries that wait for answers at the same time.
+/// The queries that wait for answers at the same time, and the same with those that have waited for long.
 const POLLS_MAX: usize = 2 * jobs::THREADS;
+const ALL_POLLS_MAX: usize = 16 * POLLS_MAX;
+const LONG_POLL_NANOS: Nanos = 100_000_000;
+/// Answers of so many bytes are combined quickly.
+const SHORT_ANSWERS_BYTES_MAX: usize = 256 << 10;
+
+/// The number of the queries that wait for answers.
+#[derive(Default)]
+pub(super) struct Polls {
+    recent: usize,
+    all: usize,
+}
+
+impl Polls {
+    pub(super) fn of<'t>(tasks: impl Iterator<Item = &'t Task>, now: Nanos) -> Polls {
+        let mut polls = Polls::default();
+        for task in tasks {
+            if let Task::Query(query) = task
+                && query.poll.is_some()
+            {
+                polls.all += 1;
+                polls.recent += usize::from(now - query.asked_at < LONG_POLL_NANOS);
+            }
+        }
+        polls
+    }
+
+    /// Counts a further one, if there may be one.
+    fn add(&mut self) -> bool {
+        let has_room = self.recent < POLLS_MAX && self.all < ALL_POLLS_MAX;
+        self.recent += usize::from(has_room);
+        self.all += usize::from(has_room);
+        has_room
+    }
+}
+
+/// Whether a poll is complete, and a thread can combine its answers.
+fn can_combine(node: &Node, query: &Query, token: u64) -> bool {
+    node.poll(token).is_some_and(|poll| {
+        let answers = poll.replies.iter().chain(query.rounds.iter().flatten());
+        let is_long = answers.map(Vec::len).sum::<usize>() > SHORT_ANSWERS_BYTES_MAX;
+        poll.is_complete() && jobs::has_thread(node, is_long)
+    })
+}
 
 /// The result of a round.
 enum Combined {
@@ -28,12 +71,12 @@ enum Combined {
     Lost,
 }
 
-/// Continues a query. Returns it if it has to wait. `polls`: the number of the queries that wait for answers.
+/// Continues a query. Returns it if it has to wait.
 pub(super) fn advance(
     cx: &mut Cx<'_, Node>,
     pending: Pending,
     mut query: Query,
-    polls: &mut usize,
+    polls: &mut Polls,
 ) -> Result<Option<Query>> {
     let Some(moment) = query.moment.clone() else {
         let subject = (
@@ -46,20 +89,16 @@ pub(super) fn advance(
     };
     match (&moment.borrow().stage, query.poll) {
         (Stage::Failed(error), _) => return Err(error.clone()),
-        (Stage::Open, None) if *polls < POLLS_MAX => {
+        (Stage::Open, None) if polls.add() => {
             access::check(
                 cx.app,
                 &cx.net,
                 (pending.ticket.conn, &query.permit),
                 &moment.borrow().definition,
             )?;
-            *polls += 1;
             ask(cx, &pending, &mut query, Vec::new())?;
         }
-        (_, Some(token))
-            if jobs::has_thread(cx.app)
-                && cx.app.poll(token).is_some_and(Gathering::is_complete) =>
-        {
+        (_, Some(token)) if can_combine(cx.app, &query, token) => {
             combine(cx, pending, query);
             return Ok(None);
         }
@@ -89,6 +128,7 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
         .views
         .iter()
         .map(|(&shard, &id)| (shard, Part::Ask(id, question.clone())));
+    query.asked_at = cx.net.now();
     query.poll = Some(parts::send(cx.app, &mut cx.net, pending.ticket.db, all));
     Ok(())
 }
@@ -128,7 +168,7 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
             },
         )
     };
-    jobs::start(cx, pending, work, move |cx, combined| {
+    jobs::start(cx, pending, None, work, move |cx, combined| {
         match combined {
             Combined::Done(finished) => {
                 return finished.deliver(cx, &pending, (&query.permit, &used));

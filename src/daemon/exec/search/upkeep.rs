@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{cursors, parts, pressure, purge, room};
+use super::{cursors, parts, pressure, purge, room, waiting_units};
 use crate::exec::documents;
 use crate::node::Node;
 use crate::reactor::app::Cx;
@@ -32,6 +32,7 @@ pub(super) fn advance(cx: &mut Cx<'_, Node>) {
         cx.app.waiting.indexes.tidy_at = now + TIDY_NANOS;
         cursors::expire(cx.app, &mut cx.net);
         parts::expire(cx);
+        waiting_units::expire(cx.app, now);
         documents::expire(cx.app, &mut cx.net);
     }
     let mut upkeep = Upkeep::of_turn(room::for_jobs(cx.app), room::may_scan(cx.app));

@@ -8,6 +8,7 @@ pub mod messages;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::config::memory::Eviction;
+use crate::directory::usage_file::Tail;
 use crate::engine::eviction::{Candidates, LoadedShard, Victim};
 use crate::engine::keyspace::DbKey;
 use crate::reactor::timer::Nanos;
@@ -169,6 +170,8 @@ pub struct Summarizing {
 /// The state of the [file](crate::exec::usage_file) with the usage of keys.
 #[derive(Default)]
 pub struct UsageFile {
+    /// After a start: the usage of the keys in entries that are not applied yet.
+    pub tails: Vec<Tail>,
     /// The pass in progress.
     pub pass: Option<Summarizing>,
     /// When the last pass began; before the first one, when the node first needed the usage.

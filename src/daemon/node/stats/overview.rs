@@ -56,11 +56,7 @@ impl Node {
         let is_stuck = self.memory.is_exhausted
             && (self.led_shards().any(|(shard, _)| shard != META)
                 || !self.memory.evictions.warned.is_empty());
-        // A cache evicts keys at the hard limit, too.
-        let is_full = room < 0
-            && (options.memory.eviction.is_none()
-                || options.memory.bytes_max == 0
-                || self.memory.hard_limit.is_overdue)
+        let is_full = self.is_at_hard_limit()
             || engine.keyspace.is_full()
             || self.excess_bytes() > 0 && (!evicts || is_stuck);
         let limit = limit.unwrap_or(hard_limit);

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::{Arc, PoisonError};
 
+use marline_indexes::search::build_bound::build_bytes;
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::document::Changes;
 use marline_indexes::search::error::{NO_MEMORY, Result};
 use marline_indexes::search::graphs::Pace;
 use marline_indexes::search::index::{Index, Job, View};
-use marline_indexes::search::memory::{self, Room};
+use marline_indexes::search::memory::Room;
 
 use super::captured::Captured;
 use super::prefixes::Name;
@@ -451,7 +452,7 @@ impl Databases {
                 pulse::tick(1);
                 changes.entry(key).or_insert_with_key(|key| {
                     let document = Captured::of(dict, key)?.for_index(definition)?;
-                    bytes += memory::build_bytes(definition, key, &*document);
+                    bytes += build_bytes(definition, key, &*document);
                     Some(document)
                 });
             }

@@ -1,0 +1,60 @@
+//! What a query in a transaction or script does if its index is not ready.
+//! [`waiting_units`](super::waiting_units) lets its unit wait.
+
+use std::sync::Arc;
+
+use marline_indexes::search::error::{Result, TIMEOUT};
+
+use super::{in_unit, jobs, room};
+use crate::node::Node;
+use crate::node::context::Context;
+use crate::node::indexes::IndexName;
+use crate::store::indexing::upkeep::LAGGING;
+
+/// Whether a replica on this node is still building an index, and will complete it.
+pub(super) fn is_unready(node: &mut Node, index: &IndexName) -> bool {
+    let (db, name, spare_bytes) = (index.db, &index.name[..], jobs::spare_bytes(node));
+    (0..node.engine.keyspace.count()).any(|shard| {
+        let replica = node.engine.keyspace.shard(shard);
+        let latest = replica.store().catalog(db).find(name).cloned();
+        let Some(latest) = latest.ok().filter(|_| !replica.is_absent()) else {
+            return false;
+        };
+        if room::check_index(node, (shard, db), name).is_err() {
+            return false;
+        }
+        let store = node.engine.keyspace.shard_mut(shard).store_mut();
+        store
+            .committed_index(db, name)
+            .is_none_or(|(index, progress)| {
+                !Arc::ptr_eq(index.definition(), &latest)
+                    || progress < LAGGING
+                    || index.backlog_bytes() > spare_bytes
+            })
+    })
+}
+
+/// Precedes a query of the present unit.
+///
+/// # Errors
+/// The index is not ready, and the unit is undone or has waited for too long.
+pub(super) fn check(ctx: &mut Context<'_, '_, '_>, name: &[u8]) -> Result<()> {
+    let unit = &ctx.node.waiting.indexes.unit;
+    let may_wait = unit.may_wait && ctx.node.engine.keyspace.borrowed().is_none();
+    if unit.awaited.is_some() {
+        return Err(in_unit::UNDONE);
+    }
+    if unit.has_defined || !may_wait && !unit.is_overdue {
+        return Ok(());
+    }
+    let (db, name) = (ctx.db, name.into());
+    let index = IndexName { db, name };
+    match is_unready(ctx.node, &index) {
+        false => Ok(()),
+        true if may_wait => {
+            ctx.node.waiting.indexes.unit.awaited = Some(index);
+            Err(in_unit::UNDONE)
+        }
+        true => Err(TIMEOUT),
+    }
+}

@@ -1,0 +1,121 @@
+//! Transactions and scripts wait for an index that is not ready, having done nothing.
+//!
+//! Their queries run on the reactor, so each would otherwise build an index of its own while all clients wait. A
+//! transaction is examined before it begins. A script is undone at its first such query, and runs again when the index
+//! is ready. A unit that has changed a definition, or has borrowed keys, cannot wait.
+
+use super::unready::is_unready;
+use super::{TIMEOUT_MS, pressure};
+use crate::command::data::{Command, Many, SearchKind};
+use crate::command::id::CommandId;
+use crate::command::parse;
+use crate::command::ranges::MAIN;
+use crate::exec::command::Step;
+use crate::exec::unit::{Exec, Unit, Work};
+use crate::node::Node;
+use crate::node::context::{Context, Flow};
+use crate::node::documents::Requester;
+use crate::node::indexes::{IndexName, RunningUnit, UnitWait};
+use crate::reactor::timer::Nanos;
+
+/// How long a unit waits. Its queries then get the error of a timeout.
+const WAIT_NANOS_MAX: Nanos = TIMEOUT_MS * 1_000_000;
+
+/// Whether a unit on the leader of `main` may have queries.
+#[inline]
+pub fn may_query(node: &Node, unit: &Unit<'_>) -> bool {
+    let has_commands = matches!(
+        unit.work,
+        Work::Transaction(_) | Work::Command(_, Step::Script(_))
+    );
+    has_commands && has_indexes(node)
+}
+
+/// Whether `main` has an index.
+#[inline]
+pub fn has_indexes(node: &Node) -> bool {
+    node.engine.keyspace.shard(MAIN).store().index_count() > 0
+}
+
+/// The first index that a transaction queries and that is not ready.
+fn first_unready(ctx: &mut Context<'_, '_, '_>, exec: &Exec<'_>) -> Option<IndexName> {
+    let mut db = ctx.db;
+    for part in &exec.parts {
+        if part.spec.id == CommandId::Select {
+            db = parse::selected(part.args).unwrap_or(db);
+        } else if part.spec.is_search() {
+            match part.parse(ctx) {
+                Step::Data(Ok(Command::Many(Many::Search(SearchKind::Define, _)))) => return None,
+                Step::Data(Ok(Command::Many(Many::Search(SearchKind::Query, args)))) => {
+                    let name = args.at(1).into();
+                    let index = IndexName { db, name };
+                    if is_unready(ctx.node, &index) {
+                        return Some(index);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+    None
+}
+
+fn requester(ctx: &Context<'_, '_, '_>) -> Requester {
+    (ctx.conn, ctx.request.ticket.map(|it| it.number))
+}
+
+/// Lets the present unit wait for an index.
+fn wait(ctx: &mut Context<'_, '_, '_>, index: IndexName) -> Flow {
+    let (requester, now) = (requester(ctx), ctx.net.now());
+    let waits = &mut ctx.node.waiting.indexes.unit_waits;
+    let since = waits.get(&requester).map_or(now, |it| it.since);
+    waits.insert(requester, UnitWait { index, since });
+    pressure::stall(ctx)
+}
+
+/// Precedes a unit that [may query](may_query). Returns its flow if it waits; otherwise [`end`] has to follow.
+pub fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+    let earlier = ctx
+        .node
+        .waiting
+        .indexes
+        .unit_waits
+        .get(&requester(ctx))
+        .cloned();
+    let is_overdue = (earlier.as_ref()).is_some_and(|it| ctx.net.now() - it.since > WAIT_NANOS_MAX);
+    let may_wait = !is_overdue && ctx.can_stall();
+    let awaited = match unit.work {
+        _ if !may_wait => None,
+        Work::Transaction(exec) => first_unready(ctx, exec),
+        _ => earlier
+            .map(|it| it.index)
+            .filter(|it| is_unready(ctx.node, it)),
+    };
+    if let Some(index) = awaited {
+        return Some(wait(ctx, index));
+    }
+    ctx.node.waiting.indexes.unit = RunningUnit {
+        may_wait: may_wait && matches!(unit.work, Work::Command(..)),
+        is_overdue,
+        ..RunningUnit::default()
+    };
+    None
+}
+
+/// Follows the run of such a unit, and returns its flow.
+pub fn end(ctx: &mut Context<'_, '_, '_>, flow: Flow) -> Flow {
+    if let Some(index) = std::mem::take(&mut ctx.node.waiting.indexes.unit).awaited {
+        assert_eq!(flow, Flow::Locked, "the unit was undone");
+        return wait(ctx, index);
+    }
+    if !flow.is_retried() {
+        let requester = requester(ctx);
+        ctx.node.waiting.indexes.unit_waits.remove(&requester);
+    }
+    flow
+}
+
+/// Forgets the waits of units that have not run again.
+pub(super) fn expire(node: &mut Node, now: Nanos) {
+    (node.waiting.indexes.unit_waits).retain(|_, it| now - it.since < 2 * WAIT_NANOS_MAX);
+}

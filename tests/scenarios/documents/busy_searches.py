@@ -1,0 +1,92 @@
+"""Queries beside slow queries, and in transactions and scripts while their index is being built."""
+
+import contextlib
+import time
+
+from support import moves
+from support.cluster import Cluster
+from support.deployment import expect, has_reply, pipeline, script, transaction
+from support.harness import check, equal, scenario
+from support.resp import encode
+from support.server import Server
+
+DOCUMENTS = 60_000
+CREATE = "FT.CREATE docs PREFIX 1 d: SCHEMA n NUMERIC t TEXT"
+COUNT = "FT.SEARCH docs * LIMIT 0 0"
+STEPS = ["APPLY", "strlen(upper(lower(@t)))", "AS", "length"] * 250
+SLOW = ["FT.AGGREGATE", "docs", "*", "LOAD", 1, "@t", *STEPS, "GROUPBY", 1, "@length", "TIMEOUT", 200_000]
+
+
+def fill(client, count, text):
+    for start in range(0, count, 2000):
+        commands = (("HSET", f"d:{it}", "n", it, "t", text(it)) for it in range(start, start + 2000))
+        equal(set(pipeline(client, *commands)), {2})
+
+
+def words(number):
+    return " ".join(f"w{number * it % 99_991}" for it in range(1, 20))
+
+
+def check_short_query_beside_slow_ones(node):
+    with node.connect() as client, contextlib.ExitStack() as stack:
+        expect(client, (CREATE, "OK"), ("FT.CREATE one PREFIX 1 one: SCHEMA n NUMERIC", "OK"), ("HSET one:1 n 1", 1))
+        fill(client, 4000, lambda _: "Éé" * 2000)
+        expect(client, (COUNT, [4000]))
+        slow = [stack.enter_context(node.connect()) for _ in range(12)]
+        for it in slow:
+            it.send(encode(SLOW))
+        for _ in range(20):
+            expect(client, ("FT.SEARCH one * NOCONTENT", [1, b"one:1"]))
+        check(not any(has_reply(it) for it in slow), "the short queries have waited for a slow one")
+
+
+@scenario(only_marline=True, seconds=200)
+def a_short_query_does_not_wait_for_slow_ones(server):
+    check_short_query_beside_slow_ones(server)
+
+
+@scenario(only_marline=True, seconds=200)
+def a_short_query_across_shards_does_not_wait_for_slow_ones():
+    with Cluster() as cluster:
+        moves.move(cluster.nodes[0], "RESHARD", 4)
+        moves.move(cluster.nodes[0], "SPREAD", "d:", "FORCE")
+        check_short_query_beside_slow_ones(cluster.nodes[1])
+
+
+@scenario(only_marline=True, seconds=200)
+def slow_queries_that_begin_again_have_the_right_reply():
+    with Server() as node, node.connect() as client, contextlib.ExitStack() as stack:
+        expect(client, (CREATE, "OK"))
+        fill(client, 2000, lambda it: "Éé" * (it % 2 + 1))
+        slow = [stack.enter_context(node.connect(timeout=150)) for _ in range(10)]
+        for it in slow:
+            it.send(encode(SLOW))
+        equal([it.read_reply() for it in slow], [[2, [b"length", b"4"], [b"length", b"8"]]] * len(slow))
+
+
+@scenario(only_marline=True, seconds=300)
+def units_wait_for_their_index_while_other_clients_go_on(deployment):
+    client, other = deployment.connect(), deployment.connect()
+    fill(client, DOCUMENTS, words)
+    count = "redis.call('FT.SEARCH', 'docs', '*', 'LIMIT', 0, 0)"
+    counting = script(f"return {{redis.call('INCR', 'runs'), redis.call('GET', 'later'), {count}}}")
+    units = [("MULTI", "INCR runs", "GET later", *[COUNT] * 10, "EXEC"), (counting,)]
+    for runs, unit in enumerate(units, 1):
+        expect(client, (CREATE, "OK"))
+        client.send(b"".join(encode(it.split() if isinstance(it, str) else it) for it in unit))
+        # A unit that builds an index of its own has begun by then, and delays this write.
+        time.sleep(0.05)
+        equal(other.call("SET", "later", runs), "OK")
+        reply = [client.read_reply() for _ in unit][-1]
+        equal(reply, [runs, b"%d" % runs, *[[DOCUMENTS]] * (len(reply) - 2)])
+        expect(client, ("FT.DROPINDEX docs", "OK"))
+    equal(transaction(client, CREATE, COUNT), ["OK", [DOCUMENTS]])
+
+
+@scenario(seconds=120)
+def a_long_keys_does_not_see_the_later_writes_of_its_pipeline(deployment):
+    client = deployment.connect()
+    for start in range(0, DOCUMENTS, 2000):
+        equal(client.call("MSET", *(word for it in range(start, start + 2000) for word in (f"k{it}", 1))), "OK")
+    keys, *others = pipeline(client, "KEYS k*", "SET key 1", "FLUSHDB", "KEYS *")
+    equal([len(keys), b"key" in keys, others], [DOCUMENTS, False, ["OK", "OK", []]])
