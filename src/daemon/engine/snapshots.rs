@@ -37,7 +37,7 @@ use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::reactor::timer::Nanos;
 
 use super::clock::Clock;
-use plan::{DiskPlan, SavedSize};
+use plan::{DiskPlan, SavedSize, Space};
 
 /// Bytes that may wait for the writer before the next slice is taken.
 const AHEAD_BYTES_MAX: usize = 4 << 20;
@@ -189,6 +189,8 @@ pub struct Snapshots {
     pub last: LastSnapshot,
     /// The plan for the disk, as of the last tick.
     pub plan: DiskPlan,
+    /// The space at the last tick without a snapshot in progress.
+    space_at_rest: Space,
     /// Since when a round of snapshots would free much space.
     shrunk_since: Option<Nanos>,
     /// Whether the directory may have files of vector graphs.
@@ -213,6 +215,7 @@ impl Snapshots {
             saved_writes: 0,
             last: LastSnapshot::default(),
             plan: DiskPlan::default(),
+            space_at_rest: Space::default(),
             shrunk_since: None,
             has_graphs: false,
         }

@@ -130,3 +130,13 @@ def deleted_keys_return_their_space_and_flushed_ones_stay_in_the_files():
             pipeline(client, *(f"DEL k{it}" for it in range(20 * BATCH_KEYS, 200 * BATCH_KEYS)))
         eventually(lambda: mebibytes_of(node) < 20 + 32 + 4 * 16, "the space is not returned", 90, 0.5)
         check(mebibytes_of(flushed, "snapshot-*") > 100, "the flush cannot be undone")
+
+
+@scenario(only_marline=True, seconds=400)
+def keys_that_expire_on_an_idle_node_return_their_space():
+    with Server(data="data") as node, node.connect() as client:
+        write_all(client, 100)
+        equal(set(pipeline(client, *(f"EXPIRE k{it} 15" for it in range(100 * BATCH_KEYS)))), {1})
+        expect(client, ("SAVE", "OK"))
+        check(mebibytes_of(node, "snapshot-*") > 90, "the keys have expired before their snapshot")
+        eventually(lambda: mebibytes_of(node, "snapshot-*") < 1, "the space is not returned", 120, 0.5)

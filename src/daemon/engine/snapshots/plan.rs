@@ -69,6 +69,11 @@ impl ShardSize {
             is_flushed: flushes != saved.flushes,
         }
     }
+
+    /// Whether its next snapshot would free at least half of the latest one, which nothing else needs.
+    pub(super) fn has_halved(self) -> bool {
+        !self.is_flushed && 2 * self.next < self.saved
+    }
 }
 
 /// The files besides the snapshots.
@@ -85,6 +90,16 @@ pub(super) struct Space {
     pub(super) ballast_bytes_min: u64,
     /// With the files that give way to a write; `None`: unknown.
     pub(super) free_bytes: Option<u64>,
+}
+
+impl Space {
+    /// During a round: counts as free what the round has taken since `at_rest`, and will return.
+    pub(super) fn include_round(&mut self, at_rest: &Space) {
+        let for_log = |it: &Space| Some(it.free_bytes? + it.spare_segment_bytes + it.log_bytes);
+        if let (Some(then), Some(now)) = (for_log(at_rest), for_log(self)) {
+            self.free_bytes = self.free_bytes.map(|it| it + then.saturating_sub(now));
+        }
+    }
 }
 
 /// What follows from the sizes.
@@ -185,6 +200,22 @@ mod tests {
         assert_eq!(plan.log_bytes_max, 384 * MB);
         assert!(plan.needed_bytes <= space.free_bytes.unwrap());
         assert!(plan.spare_segment_bytes + keys <= space.free_bytes.unwrap());
+    }
+
+    #[test]
+    fn a_running_round_plans_with_the_space_that_it_will_return_or_that_was_added() {
+        let log_bytes_max = |at_rest: u64, now: u64| {
+            let with = |free: u64| Space {
+                ballast_bytes: 1024 * MB,
+                free_bytes: Some(free * MB),
+                ..SPACE
+            };
+            let mut space = with(now);
+            space.include_round(&with(at_rest));
+            DiskPlan::new(&[shard(2048, 2048)], space).log_bytes_max
+        };
+        assert_eq!(log_bytes_max(2048, 1100), 512 * MB);
+        assert_eq!(log_bytes_max(1100, 2048), 512 * MB);
     }
 
     #[test]

@@ -141,17 +141,21 @@ impl<T: Default + 'static> Engine<T> {
         self.keyspace.is_leader(shard) && self.keyspace.is_snapshotting(shard)
     }
 
+    fn size_of(&self, shard: u16) -> ShardSize {
+        let (saved, store) = (
+            self.snapshots.saved[&shard],
+            self.keyspace.shard(shard).store(),
+        );
+        ShardSize::new(saved.size, store.key_bytes() as u64, store.flushes())
+    }
+
     /// Derives the plan for the disk from the present sizes.
     fn plan_disk(&mut self, policy: &Policy) {
         let Some(files) = &self.snapshots.files else {
             return;
         };
-        let size_of = |(&shard, saved): (&u16, &Saved)| {
-            let store = self.keyspace.shard(shard).store();
-            ShardSize::new(saved.size, store.key_bytes() as u64, store.flushes())
-        };
-        let shards = Vec::from_iter(self.snapshots.saved.iter().map(size_of));
-        let space = Space {
+        let shards = Vec::from_iter(self.snapshots.saved.keys().map(|&it| self.size_of(it)));
+        let mut space = Space {
             log_bytes_min: policy.log_bytes_max,
             log_bytes: self.log.stats.bytes_since_snapshot,
             segment_bytes: files.segment_bytes,
@@ -160,18 +164,34 @@ impl<T: Default + 'static> Engine<T> {
             ballast_bytes_min: files.ballast_bytes,
             free_bytes: files.disk.free_bytes().map(|it| it + self.history.bytes),
         };
-        // A running round has used a part of the free space already.
-        if !self.snapshots.is_busy() || self.snapshots.plan == DiskPlan::default() {
-            self.snapshots.plan = DiskPlan::new(&shards, space);
+        if self.snapshots.is_busy() {
+            space.include_round(&self.snapshots.space_at_rest);
+        } else {
+            self.snapshots.space_at_rest = space;
         }
+        self.snapshots.plan = DiskPlan::new(&shards, space);
         self.release_unplanned_space();
     }
 
-    fn queue_due(&mut self, policy: &Policy) {
+    /// Returns whether the keys have been much smaller than their snapshots for a while, and queues their shards.
+    fn queue_shrunk(&mut self) -> bool {
         let (snapshots, now) = (&mut self.snapshots, self.clock.now);
-        let shrunk_since = snapshots.shrunk_since.unwrap_or(now);
-        let has_shrunk = snapshots.plan.has_shrunk && now - shrunk_since >= SHRUNK_NANOS;
-        snapshots.shrunk_since = (snapshots.plan.has_shrunk && !has_shrunk).then_some(shrunk_since);
+        let is_small = snapshots.plan.has_shrunk && !snapshots.is_busy();
+        let since = snapshots.shrunk_since.unwrap_or(now);
+        let is_due = is_small && now - since >= SHRUNK_NANOS;
+        snapshots.shrunk_since = (is_small && !is_due).then_some(since);
+        if is_due {
+            // Keys also expire in a shard that has no new entries.
+            let shards = self.snapshots.saved.keys().copied();
+            let shrunk = Vec::from_iter(shards.filter(|&it| self.size_of(it).has_halved()));
+            shrunk.into_iter().for_each(|it| self.snapshots.requeue(it));
+        }
+        is_due
+    }
+
+    fn queue_due(&mut self, policy: &Policy) {
+        let has_shrunk = self.queue_shrunk();
+        let (snapshots, now) = (&mut self.snapshots, self.clock.now);
         let is_log_long =
             self.log.stats.bytes_since_snapshot >= snapshots.plan.log_bytes_max || has_shrunk;
         let interval_ms = match self.log.is_full() {
