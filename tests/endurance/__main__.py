@@ -24,6 +24,7 @@ from support.server import ROOT
 QUIET_SHARE, ROUTINE_END, DISTURBANCES_END = 0.15, 0.28, 0.78
 # The pause after each activity, in which its late effects still count as its own.
 PAUSE_SECONDS = 2
+CACHE_AGE_SECONDS = 4
 ROUTINE = [routine.rolling_restart, routine.join_and_leave, routine.spread, routine.kill]
 DISTURBANCES = [*neighbour.ACTS, routine.mass_deletion, routine.new_password]
 
@@ -93,6 +94,8 @@ class Run:
             # The cache comes last, because it fills the memory that is left.
             for load in sorted(self.loads, key=lambda load: load.name == "cache"):
                 load.prepare()
+            # Idle times have whole seconds, as in Redis: until the cache has aged, no key is hotter than its keys.
+            time.sleep(CACHE_AGE_SECONDS)
         for load in self.loads:
             load.thread.start()
 

@@ -41,7 +41,7 @@ class Cursors(Load):
             except Failure as failure:
                 # The balancer cannot repeat a read that was in flight: it would skip a page.
                 is_lost = failure.kind == "disconnect" or "cursor not found" in failure.text.lower()
-                if is_lost and self.site.leadership() != leadership:
+                if is_lost and (not leadership or self.site.leadership() != leadership):
                     return
                 raise
             rows += page
