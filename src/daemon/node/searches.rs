@@ -47,6 +47,16 @@ pub enum Task {
     Answer(Arc<Kept>, Question),
 }
 
+/// The limit of the answers of shards to a query.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum AnswerLength {
+    /// As long as the memory allows.
+    #[default]
+    Any,
+    /// A part of that, so that many queries can wait.
+    Small,
+}
+
 /// The query of a client.
 #[derive(Default)]
 pub struct Query {
@@ -62,8 +72,10 @@ pub struct Query {
     pub rounds: Vec<Vec<Vec<u8>>>,
     /// The token of the present round.
     pub poll: Option<u64>,
-    /// When that round began.
-    pub asked_at: Nanos,
+    /// The answers that its rounds take.
+    pub answers: AnswerLength,
+    /// Whether it has found that small ones do not suffice.
+    pub has_long_answers: bool,
 }
 
 /// A request on another thread.

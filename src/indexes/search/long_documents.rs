@@ -34,7 +34,7 @@ const SEEN_SLOTS: usize = 2 * PIECE_WORDS;
 
 /// The bytes that the build of a long document takes.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Need {
+pub struct Need {
     /// For the values and the largest piece.
     pub(super) working: usize,
     /// For the runs and their join.
@@ -42,8 +42,14 @@ pub(super) struct Need {
 }
 
 impl Need {
-    pub(super) fn total(self) -> usize {
+    /// The most bytes during the build.
+    pub fn total(self) -> usize {
         self.working + self.reserved
+    }
+
+    /// The most bytes that stay after it, when its runs are freed.
+    pub fn kept(self) -> usize {
+        self.reserved / 2
     }
 }
 
@@ -159,17 +165,21 @@ pub(super) fn count(
     need
 }
 
-/// The most bytes that the build of a document takes if it is long, or else 0. Its words are counted only if `most`
-/// bytes may not suffice.
-pub fn needed_bytes(
+/// What the build of a document takes if it is long; otherwise nothing. Its words are counted, in at most `room` bytes,
+/// only if a quick estimate exceeds `estimate_max`.
+pub fn need(
     definition: &Definition,
     key: &[u8],
     document: &dyn Document,
-    most: usize,
-) -> usize {
+    room: usize,
+    estimate_max: usize,
+) -> Need {
     match build_bytes(definition, key, document) {
-        bound if !is_long(bound) => 0,
-        bound if BOUND_FACTOR * bound <= most => BOUND_FACTOR * bound,
-        _ => count(definition, key, document, &|bytes| bytes <= most).total(),
+        bound if !is_long(bound) => Need::default(),
+        bound if BOUND_FACTOR * bound <= estimate_max => Need {
+            working: 0,
+            reserved: BOUND_FACTOR * bound,
+        },
+        _ => count(definition, key, document, &|bytes| bytes <= room),
     }
 }

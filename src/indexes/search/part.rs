@@ -209,7 +209,8 @@ pub(super) fn expire(definition: &Definition, parts: &mut Vec<Part>, at_ms: u64)
             .expiring
             .iter()
             .take_while(|it| it.0 < at_ms)
-            .filter(|it| !dead.contains(it.1));
+            .filter(|it| !dead.contains(it.1))
+            .filter(|it| segment.left_out.iter().all(|out| out.0 != it.1));
         changes.extend(due.map(|&(_, doc)| {
             (
                 segment.key(doc).into(),

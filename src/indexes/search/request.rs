@@ -2,7 +2,7 @@
 
 use super::aggregate::Aggregation;
 use super::definition::Definition;
-use super::error::{Error, Result, at_most};
+use super::error::{Error, QUERY_TOO_LARGE, Result, at_most};
 use super::exchange::{Exchange, Role};
 use super::hybrid::Hybrid;
 use super::index::View;
@@ -156,6 +156,9 @@ impl<'a> Request<'a> {
                 .into_iter()
                 .flat_map(|it| it.into_parts(options.definition, views.at_ms)),
         );
+        if parts.iter().any(|it| it.segment.is_incomplete) {
+            return Err(QUERY_TOO_LARGE);
+        }
         let search = Search {
             parts: &parts,
             options,

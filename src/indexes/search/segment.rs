@@ -14,7 +14,7 @@ use super::postings::building::{Budget, Builder, Frequencies};
 use super::schema::{Field, Flag, Type};
 use super::text;
 use super::texts::{Measures, Texts};
-use super::vectors::Vectors;
+use super::vectors::{PRIVATE_BUILD, Vectors};
 use crate::command::geohash::Position;
 use crate::machine::account;
 use crate::machine::reservation::Reservation;
@@ -44,6 +44,8 @@ pub(super) struct Segment {
     pub(super) failures: Vec<(u32, usize, Error)>,
     /// Those of them that are left out for lack of memory, with the bytes that their build needs.
     pub(super) left_out: Vec<(u32, usize)>,
+    /// Whether a query has built it for itself, and left one out. The index would not report that.
+    pub(super) is_incomplete: bool,
     /// The documents of which something expires, by that time.
     pub(super) expiring: Vec<(u64, u32)>,
     pub(super) text: Dictionary,
@@ -148,6 +150,7 @@ impl Segment {
         let mut budget = budget.unwrap_or_else(|needed| {
             assert_eq!(documents.len(), 1, "a long document is built alone");
             all.left_out.push((0, needed));
+            all.is_incomplete = build == PRIVATE_BUILD;
             Budget::default()
         });
         let mut texts = Texts::new(definition);

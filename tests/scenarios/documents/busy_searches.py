@@ -3,7 +3,7 @@
 import contextlib
 import time
 
-from support import moves
+from support import caps, moves
 from support.cluster import Cluster
 from support.deployment import expect, has_reply, pipeline, script, transaction
 from support.harness import check, equal, scenario
@@ -62,6 +62,25 @@ def slow_queries_that_begin_again_have_the_right_reply():
         for it in slow:
             it.send(encode(SLOW))
         equal([it.read_reply() for it in slow], [[2, [b"length", b"4"], [b"length", b"8"]]] * len(slow))
+
+
+@scenario(only_marline=True, seconds=200)
+def a_long_result_across_shards_is_whole_beside_slow_queries():
+    with Cluster(places=[("127.0.0.1", caps.ulimit("data", 256))] * 3) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.nodes[0]
+        moves.move(node, "RESHARD", 4)
+        moves.move(node, "SPREAD", "d:", "FORCE")
+        client = stack.enter_context(node.connect())
+        expect(client, (CREATE, "OK"))
+        fill(client, 4000, lambda _: "Éé" * 1000)
+        expect(client, (COUNT, [4000]))
+        for _ in range(8):
+            stack.enter_context(node.connect()).send(encode([*SLOW[:-1], 3000]))
+        expect(client, ("BLPOP none 0.5", None))
+        # Each shard sends 800 kB, which is more than a further query gets at first.
+        reply = client.call("FT.SEARCH", "docs", "*", "SORTBY", "n", "LIMIT", 0, 200)
+        check(isinstance(reply, list), reply)
+        equal(reply[1::2], [b"d:%d" % number for number in range(200)])
 
 
 @scenario(only_marline=True, seconds=300)

@@ -77,10 +77,21 @@ def every_write_of_a_document_whose_words_do_not_fit_is_refused():
         ):
             equal(client.call(*command), REFUSED, command[0])
         equal(transaction(client, "SET other 1", ("HSET", "d:long", "t", words)), REFUSED)
+        writing = script("redis.call('HSET', 'd:long', 't', ARGV[1])", words)
+        equal(transaction(client, "DEL outside", writing), REFUSED)
         equal(sorted(client.call("KEYS", "*")), [b"d:small", b"document", b"outside"])
         expect(client, ("HGETALL d:small", [b"t", b"needle"]), ("DEL outside document", 2))
         equal(client.call("HSET", "d:long", "t", "needle", "unindexed", words), 2)
         equal(found(node, "needle"), [b"d:long", b"d:small"])
+
+
+@scenario(only_marline=True, seconds=300)
+def a_transaction_of_many_long_documents_that_fit_is_not_refused():
+    text = "needle " + " ".join(f"word{it % 100}" for it in range(45_000))
+    with Server(prefix=caps.ulimit("data", 256)) as node, node.connect() as client:
+        expect(client, (CREATE, "OK"))
+        equal(transaction(client, *(("HSET", f"d:{it}", "t", text) for it in range(40))), [1] * 40)
+        expect(client, ("FT.SEARCH texts needle LIMIT 0 0", [40]))
 
 
 @scenario(only_marline=True, seconds=400)

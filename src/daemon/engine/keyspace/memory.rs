@@ -94,9 +94,14 @@ impl Keyspace {
             .iter()
             .map(|it| it.store().promised_bytes())
             .sum();
+        let counted = room - room / 8;
         let (mut room, mark) = (room.saturating_sub(promised), self.writes.mark);
         let mut open = self.writes.open.iter();
-        open.all(|index| self.shards[index].store_mut().promise_room(mark, &mut room))
+        open.all(|index| {
+            self.shards[index]
+                .store_mut()
+                .promise_room(mark, &mut room, counted)
+        })
     }
 
     /// Sets what is recorded about the use of keys.

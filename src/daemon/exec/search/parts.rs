@@ -32,7 +32,7 @@ const OPENING_NANOS: Nanos = 2_000_000_000;
 /// The limit of the length of an answer, which depends on the memory of its receiver.
 const ANSWER_BYTES: Range<usize> = 1 << 20..256 << 20;
 
-const TOO_LONG: &str =
+pub(super) const TOO_LONG: &str =
     "OOM the part of one shard in the result is too long: request fewer rows or fields";
 
 /// Sends parts to their shards. Returns the token of the poll.

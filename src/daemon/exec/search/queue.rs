@@ -70,7 +70,7 @@ fn advance_waiting(cx: &mut Cx<'_, Node>) {
         Task::Open(..) | Task::Answer(..) => None,
     };
     let waiting = &cx.app.waiting.searches.waiting;
-    let mut polls = Polls::of(waiting.iter().map(|it| &it.1), cx.net.now());
+    let mut polls = Polls::of(waiting.iter().map(|it| &it.1));
     for _ in 0..waiting.len() {
         let (pending, task) = cx
             .app

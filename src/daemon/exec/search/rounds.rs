@@ -11,45 +11,54 @@ use super::{access, moments, parts};
 use crate::command::id::CommandId;
 use crate::node::Node;
 use crate::node::peers::search::{Part, Question};
-use crate::node::searches::{Pending, Query, Stage, Task};
+use crate::node::searches::{AnswerLength, Pending, Query, Stage, Task};
 use crate::reactor::app::Cx;
-use crate::reactor::timer::Nanos;
 use crate::wire::reply::ReplyFormat;
 
-/// The queries that wait for answers at the same time, and the same with those that have waited for long.
-const POLLS_MAX: usize = 2 * jobs::THREADS;
-const ALL_POLLS_MAX: usize = 16 * POLLS_MAX;
-const LONG_POLL_NANOS: Nanos = 100_000_000;
+/// The queries that wait at the same time for answers of any length, and the further ones whose answers are small.
+const FULL_POLLS_MAX: usize = 2 * jobs::THREADS;
+const SMALL_POLLS_MAX: usize = SMALL_DIVISOR * FULL_POLLS_MAX / 2;
+/// A small answer has at most this part of the longest one.
+const SMALL_DIVISOR: usize = 16;
 /// Answers of so many bytes are combined quickly.
 const SHORT_ANSWERS_BYTES_MAX: usize = 256 << 10;
 
 /// The number of the queries that wait for answers.
 #[derive(Default)]
 pub(super) struct Polls {
-    recent: usize,
-    all: usize,
+    full: usize,
+    small: usize,
 }
 
 impl Polls {
-    pub(super) fn of<'t>(tasks: impl Iterator<Item = &'t Task>, now: Nanos) -> Polls {
+    pub(super) fn of<'t>(tasks: impl Iterator<Item = &'t Task>) -> Polls {
         let mut polls = Polls::default();
         for task in tasks {
             if let Task::Query(query) = task
                 && query.poll.is_some()
             {
-                polls.all += 1;
-                polls.recent += usize::from(now - query.asked_at < LONG_POLL_NANOS);
+                polls.count(query.answers);
             }
         }
         polls
     }
 
-    /// Counts a further one, if there may be one.
-    fn add(&mut self) -> bool {
-        let has_room = self.recent < POLLS_MAX && self.all < ALL_POLLS_MAX;
-        self.recent += usize::from(has_room);
-        self.all += usize::from(has_room);
-        has_room
+    fn count(&mut self, answers: AnswerLength) {
+        match answers {
+            AnswerLength::Small => self.small += 1,
+            AnswerLength::Any => self.full += 1,
+        }
+    }
+
+    /// Counts the poll of a query, if there may be a further one. Slow queries thus do not delay a small one.
+    fn add(&mut self, query: &mut Query) -> bool {
+        query.answers = match query.has_long_answers {
+            _ if self.full < FULL_POLLS_MAX => AnswerLength::Any,
+            false if self.small < SMALL_POLLS_MAX => AnswerLength::Small,
+            _ => return false,
+        };
+        self.count(query.answers);
+        true
     }
 }
 
@@ -69,6 +78,8 @@ enum Combined {
     Done(Finished),
     /// A shard has another leader, which lacks the view.
     Lost,
+    /// An answer is not small. The query begins again.
+    Long,
 }
 
 /// Continues a query. Returns it if it has to wait.
@@ -89,7 +100,7 @@ pub(super) fn advance(
     };
     match (&moment.borrow().stage, query.poll) {
         (Stage::Failed(error), _) => return Err(error.clone()),
-        (Stage::Open, None) if polls.add() => {
+        (Stage::Open, None) if polls.add(&mut query) => {
             access::check(
                 cx.app,
                 &cx.net,
@@ -116,7 +127,10 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
             .deadline
             .saturating_sub(cx.net.now())
             .div_ceil(1_000_000),
-        bytes_max: parts::answer_bytes_max(cx.app),
+        bytes_max: match query.answers {
+            AnswerLength::Any => parts::answer_bytes_max(cx.app),
+            AnswerLength::Small => parts::answer_bytes_max(cx.app) / SMALL_DIVISOR as u64,
+        },
     };
     parts::check_length(cx.app, &question)?;
     let moment = query
@@ -128,7 +142,6 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
         .views
         .iter()
         .map(|(&shard, &id)| (shard, Part::Ask(id, question.clone())));
-    query.asked_at = cx.net.now();
     query.poll = Some(parts::send(cx.app, &mut cx.net, pending.ticket.db, all));
     Ok(())
 }
@@ -154,9 +167,13 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
         pending.ticket.format,
     );
     let (replies, used) = (poll.replies, Arc::clone(&definition));
+    let is_small = query.answers == AnswerLength::Small;
     let work = move |allowance: &Allowance<'_>| {
-        let Some(answers) = parts::answers(&replies)? else {
-            return Ok(Combined::Lost);
+        let answers = match parts::answers(&replies) {
+            Ok(Some(answers)) => answers,
+            Ok(None) => return Ok(Combined::Lost),
+            Err(error) if is_small && error.0 == parts::TOO_LONG => return Ok(Combined::Long),
+            Err(error) => return Err(error),
         };
         drop(replies);
         rounds.push(answers);
@@ -174,6 +191,7 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
                 return finished.deliver(cx, &pending, (&query.permit, &used));
             }
             Combined::Lost => query.moment = None,
+            Combined::Long => query.has_long_answers = true,
             Combined::Ask(rounds, text) => {
                 query.rounds = rounds;
                 if let Err(error) = ask(cx, &pending, &mut query, text) {

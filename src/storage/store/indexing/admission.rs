@@ -48,8 +48,8 @@ impl Databases {
     }
 
     /// Deducts from `room` what the indexes will take for the long documents that the writes with this mark have
-    /// changed. Returns false if one does not fit.
-    pub fn promise_room(&mut self, mark: Mark, room: &mut usize) -> bool {
+    /// changed. Returns false if one does not fit. The last `counted` bytes are not spent on estimates, which are high.
+    pub fn promise_room(&mut self, mark: Mark, room: &mut usize, counted: usize) -> bool {
         for db in 0..self.stores.len() as u8 {
             let catalog = self.catalog(db).clone();
             let dict = &mut self.get_mut(db).dict;
@@ -58,16 +58,18 @@ impl Databases {
                     continue;
                 };
                 for definition in catalog.definitions().filter(|it| it.covers(&key)) {
-                    let needed = captured.for_index(definition).map_or(0, |it| {
-                        long_documents::needed_bytes(definition, &key, &*it, *room)
+                    let estimate_max = room.saturating_sub(counted);
+                    let need = captured.for_index(definition).map(|it| {
+                        long_documents::need(definition, &key, &*it, *room, estimate_max)
                     });
-                    if needed > *room {
+                    let need = need.unwrap_or_default();
+                    if need.total() > *room {
                         return false;
                     }
-                    // Builds follow each other, and each frees its runs, which are half of its memory.
-                    *room -= needed / 2;
+                    // Builds follow each other.
+                    *room -= need.kept();
                     let indexing = dict.indexing.as_mut().expect("the database has an index");
-                    indexing.promised.push_back((mark, needed / 2));
+                    indexing.promised.push_back((mark, need.kept()));
                 }
             }
         }
