@@ -39,6 +39,8 @@ pub struct LoadedShard {
     pub at_ms: u64,
     /// Whether its keys have their usage from before the stop. Otherwise they count as created at the load.
     pub knows_usage: bool,
+    /// The ticks since the load, in a cluster.
+    pub ticks: u64,
 }
 
 /// The order in which a policy evicts the keys of all replicas on a node.

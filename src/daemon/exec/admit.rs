@@ -93,6 +93,8 @@ pub struct Needs {
     pub may_write: bool,
     /// What its commands take, except those of scripts, which are checked when they run.
     pub space: Option<Space>,
+    /// Whether it has a script that may write.
+    pub has_script: bool,
     /// Whether it has a script whose flags do not allow it to begin above `maxmemory`.
     pub denies_oom: bool,
     /// Whether it cannot run on the committed state.
@@ -112,6 +114,7 @@ impl Needs {
     pub const LATEST: Needs = Needs {
         may_write: false,
         space: None,
+        has_script: false,
         denies_oom: false,
         sees_latest: true,
         reads_other_keys: false,
@@ -131,6 +134,7 @@ impl Needs {
         Needs {
             may_write: self.may_write || other.may_write,
             space: self.space.max(other.space),
+            has_script: self.has_script || other.has_script,
             denies_oom: self.denies_oom || other.denies_oom,
             sees_latest: self.sees_latest || other.sees_latest,
             reads_other_keys: self.reads_other_keys || other.reads_other_keys,
@@ -158,7 +162,7 @@ fn shortage_error(node: &Node, shard: u16, space: Space, lack: Lack) -> Option<&
         Space::Memory if is_exhausted(node, shard, lack) => Some(OUT_OF_MEMORY),
         Space::Memory
             if has_exceeded_memory(node)
-                || node.memory.hard_limit.is_overdue && lacks_memory(node) =>
+                || node.memory.hard_limit.own.is_overdue && lacks_memory(node) =>
         {
             Some(NO_MEMORY_LEFT)
         }
@@ -202,13 +206,13 @@ fn lacks_memory(node: &Node) -> bool {
 
 /// Whether a unit has taken memory that the process cannot keep. Evictions give the reserve back after the unit.
 fn has_exceeded_memory(node: &Node) -> bool {
-    lacks_memory(node) && (node.memory.account.spare() < 0 || !shortage::can_evict(node))
+    lacks_memory(node) && (node.memory.account.spare() < 0 || !shortage::can_make_room(node))
 }
 
 /// Whether writes that need memory wait until keys are evicted or values are moved.
 #[inline]
-fn awaits_memory(node: &Node) -> bool {
-    eviction::is_behind(node) || shortage::awaits_room(node)
+fn awaits_memory(node: &Node, shard: u16) -> bool {
+    eviction::is_behind(node) || shortage::awaits_room(node, shard)
 }
 
 /// The error of a request of so many bytes, if this node or another one lacks the memory for it.
@@ -243,7 +247,8 @@ pub fn limit_error(ctx: &Context<'_, '_, '_>, space: Space) -> Option<&'static s
 #[inline]
 pub fn index_error(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> Option<&'static str> {
     // The commands of a script are not known in advance.
-    let may_add = needs.may_write && !needs.is_due && needs.space != Some(Space::Little);
+    let only_deletes = needs.space == Some(Space::Little) && !needs.has_script;
+    let may_add = needs.may_write && !needs.is_due && !only_deletes;
     if !may_add || !ctx.node.engine.keyspace.has_long_writes() {
         return None;
     }
@@ -332,7 +337,10 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
         // A blocked command runs again at ticks, at which other writers may always have taken the room.
         true if is_overloaded(node) && ctx.request.tally != Tally::Again => Stall::Commit,
         true if evict(node) && needs.space != Some(Space::Little) => Stall::Turn,
-        true if awaits_memory(node) && needs.space != Some(Space::Little) => Stall::Eviction,
+        true if awaits_memory(node, shard) && needs.space != Some(Space::Little) => {
+            node.memory.hard_limit.has_waiting_writes = true;
+            Stall::Eviction(shard)
+        }
         true => return None,
     });
     Some(Flow::Locked)
@@ -365,7 +373,7 @@ pub fn resume_stalled(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
                 is_lost(node, shard) || has_lease(node, net, shard) || is_lease_overdue(node, shard)
             }
             Stall::Commit => !is_overloaded(node),
-            Stall::Eviction => !awaits_memory(node),
+            Stall::Eviction(shard) => !awaits_memory(node, shard),
             Stall::Turn | Stall::Keys => true,
         };
         if is_over {

@@ -83,12 +83,14 @@ impl<'a> Step<'a> {
             },
             Step::Script(Ok(call)) if !call.is_readonly => Needs {
                 may_write: true,
+                has_script: true,
                 denies_oom: call.flags.is_some_and(|flags| flags & ALLOW_OOM == 0),
                 ..latest
             },
             // A script that the transaction loads before may write.
             Step::Script(Err(_)) if !call::only_reads(spec) => Needs {
                 may_write: true,
+                has_script: true,
                 ..latest
             },
             Step::Script(_) | Step::Server => latest,

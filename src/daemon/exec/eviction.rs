@@ -30,6 +30,8 @@ const TOLERATED_DIVISOR: usize = 16;
 const TOLERATED_BYTES_MIN: usize = 256 << 10;
 /// How long a loaded shard that has a leader delays the choice of keys, until its usage is copied.
 const USAGE_WAIT_MS: u64 = 3_000;
+/// The same for one without a leader, in ticks.
+const USAGE_WAIT_TICKS_MAX: u64 = 100;
 /// Longest key whose usage is sent to other nodes without a request for its eviction, in bytes.
 pub const USAGE_KEY_BYTES_MAX: usize = 4 << 10;
 
@@ -164,6 +166,9 @@ fn evict_excess(node: &mut Node) -> bool {
         .collect();
     node.memory.is_exhausted = shards.is_empty() && node.exceeds_maxmemory();
     shards.retain(|&shard| can_remove(node, shard) || takes_requests(node, shard));
+    // Keys from the end of a loaded log seem as old as their last write until they have their saved usage.
+    let tails = &node.memory.evictions.usage_file.tails;
+    shards.retain(|&shard| tails.iter().all(|it| it.shard != shard));
     let is_shared = shards.iter().any(|&shard| !can_remove(node, shard));
     let bytes = unchosen_bytes(node, is_shared);
     if shards.is_empty() || bytes == 0 || !may_evict(node) || is_overloaded(node) {
@@ -199,12 +204,14 @@ fn evict_excess(node: &mut Node) -> bool {
 fn awaits_usage(node: &Node, shards: &[u16]) -> bool {
     let is_copying = |(shard, loaded): (&u16, &LoadedShard)| {
         node.engine.at_ms().saturating_sub(loaded.at_ms) < USAGE_WAIT_MS
+            && loaded.ticks < USAGE_WAIT_TICKS_MAX
             && shards.contains(shard)
             && node.engine.keyspace.members(*shard).len() > 1
     };
     node.memory.evictions.loaded.iter().any(is_copying)
         && ranking(node).is_some_and(|it| it.depends_on_usage())
         && excess_of_keys(node) <= tolerated_bytes(node)
+        && !node.memory.account.is_near_limit()
 }
 
 /// The bytes for which keys have to be chosen now. `is_shared`: other leaders will evict some of them.

@@ -1,8 +1,8 @@
 //! What a node does near the hard limit of its memory, before it refuses a write.
 //!
 //! ```text
-//!   return free pages ─▶ move values out of sparse pages ─▶ evict by the policy ─▶ refuse
-//!   (account)            (defragment)                       (eviction)             (admit)
+//!   return free pages ─▶ move values ─▶ evict by the policy ─▶ close clients that do not read ─▶ refuse
+//!   (account)            (defragment)   (eviction)             (client_memory)                   (admit)
 //! ```
 //!
 //! For eviction, the hard limit becomes a limit of the keys: what they take now, plus what is free or soon will be,
@@ -13,15 +13,16 @@
 use super::{defragment, eviction};
 use crate::machine::account::reserve_of;
 use crate::node::Node;
+use crate::node::clients::client_memory::UNREAD_BYTES_MIN;
 use crate::node::peers::condition::Shortage;
+use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 
 /// Keys keep this part of the lower limit: if other memory takes the rest, evicting them would not end the shortage.
 const KEPT_DIVISOR: usize = 2;
-/// The time that indexes need to free what evicted documents took. The limit of the keys is not lowered again before.
+/// The limit of the keys is lowered after so long a lack, and not again before: most queries and replies free their
+/// memory in that time, and so do indexes that of evicted documents.
 const SETTLE_NANOS: Nanos = 500_000_000;
-/// How long a shortage lets writes wait.
-const WAIT_NANOS_MAX: Nanos = 5_000_000_000;
 
 /// The bytes of keys that the hard limit does not evict; `None` if it evicts no keys at all.
 fn kept_bytes(node: &Node) -> Option<usize> {
@@ -31,39 +32,48 @@ fn kept_bytes(node: &Node) -> Option<usize> {
 }
 
 /// Whether evictions can still make room.
-pub(super) fn can_evict(node: &Node) -> bool {
+fn can_evict(node: &Node) -> bool {
     kept_bytes(node).is_some_and(|it| node.engine.keyspace.dataset_bytes() > it)
         && eviction::has_evictable_keys(node)
 }
 
-/// Whether no majority of the replicas of a shard that this node leads has memory.
-#[inline]
-fn do_replicas_lack_memory(node: &Node) -> bool {
-    let mut shortages = node
-        .peers
-        .iter()
-        .flat_map(|it| it.conditions.shortages.values());
-    shortages.any(|it| matches!(it, Shortage::Memory))
+/// Whether evictions or the end of unread replies can give the reserve back.
+pub(super) fn can_make_room(node: &Node) -> bool {
+    let lacking = node.memory.account.room().min(0).unsigned_abs();
+    node.memory.hard_limit.unsent_bytes > lacking.max(UNREAD_BYTES_MIN) || can_evict(node)
 }
 
-/// Whether writes that need memory would be refused now, but wait because there will be room.
+/// The shards of which no majority of the replicas has memory.
 #[inline]
-pub fn awaits_room(node: &Node) -> bool {
-    let lacks_memory = node.memory.account.room() < 0;
-    (lacks_memory || do_replicas_lack_memory(node))
-        && !node.memory.hard_limit.is_overdue
-        && (can_evict(node) || lacks_memory && defragment::is_pending(node))
+fn shards_without_memory(node: &Node) -> impl Iterator<Item = u16> {
+    let shortages = node.peers.iter().flat_map(|it| &it.conditions.shortages);
+    shortages.filter_map(|(&shard, it)| matches!(it, Shortage::Memory).then_some(shard))
+}
+
+/// Whether writes to a shard that need memory would be refused now, but wait because there will be room.
+#[inline]
+pub fn awaits_room(node: &Node, shard: u16) -> bool {
+    let state = &node.memory.hard_limit;
+    if node.memory.account.room() < 0 {
+        return !state.own.is_overdue && (can_make_room(node) || defragment::is_pending(node));
+    }
+    // The other replicas have the same policy and the same keys.
+    shards_without_memory(node).any(|it| it == shard)
+        && !state.of_replicas.is_overdue
+        && can_evict(node)
 }
 
 /// At the end of each turn: derives the limit of the keys, and notes how long a shortage lasts.
 #[inline]
-pub fn watch(node: &mut Node, now: Nanos) {
-    let is_short = node.memory.account.room() < 0 || do_replicas_lack_memory(node);
+pub fn watch(node: &mut Node, net: &Net<'_, Node>) {
+    let now = net.now();
+    let is_short = node.memory.account.room() < 0;
+    let are_replicas_short = shards_without_memory(node).next().is_some();
     let state = &mut node.memory.hard_limit;
-    state.short_since = is_short.then(|| state.short_since.unwrap_or(now));
-    state.is_overdue = state
-        .short_since
-        .is_some_and(|it| now - it > WAIT_NANOS_MAX);
+    state.unsent_bytes = net.unsent_bytes();
+    state.has_waiting_writes &= is_short;
+    state.own.update(is_short, now);
+    state.of_replicas.update(are_replicas_short, now);
     let Some(kept) = kept_bytes(node) else {
         node.memory.hard_limit.key_bytes_max = None;
         return;
@@ -77,11 +87,9 @@ pub fn watch(node: &mut Node, now: Nanos) {
     let room = node.memory.account.room() - node.memory.account.margin();
     let fitting = (dataset + freed_soon).saturating_add_signed(room).max(kept);
     let state = &mut node.memory.hard_limit;
-    if fitting >= dataset {
+    if fitting >= dataset || now >= state.derived_at + SETTLE_NANOS {
         state.key_bytes_max = Some(fitting);
-    } else if now >= state.lowered_at + SETTLE_NANOS {
-        state.key_bytes_max = Some(fitting);
-        state.lowered_at = now;
+        state.derived_at = now;
     } else {
         state.key_bytes_max = Some(state.key_bytes_max.map_or(dataset, |it| it.min(dataset)));
     }

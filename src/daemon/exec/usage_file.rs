@@ -32,8 +32,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         return;
     }
     if !is_needed(node) {
-        node.memory.evictions.usage_file.pass = None;
-        return;
+        return end(cx);
     }
     let (keys, evicted) = (keys_of(node), node.engine.changes.evicted);
     let state = &mut node.memory.evictions.usage_file;
@@ -41,11 +40,31 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let budget = TICK_KEYS + keys_after(std::mem::replace(&mut state.evicted_before_tick, evicted));
     let elapsed = now - *state.began.get_or_insert(now);
     let is_due = elapsed >= PASS_NANOS_MAX
-        || elapsed >= PASS_NANOS_MIN && keys_after(state.evicted_before_pass) > keys;
+        || elapsed >= PASS_NANOS_MIN && keys_after(state.evicted_before_pass) > keys
+        || state.has_old_key;
     if is_due && state.pass.is_none() && !state.is_writing {
         begin(node, now);
     }
     advance(cx, budget.min(TURN_KEYS_MAX));
+}
+
+/// Gives up the pass, and removes the file if the policy no longer needs it.
+fn end(cx: &mut Cx<'_, Node>) {
+    let is_obsolete = cx.app.needed_tracking().is_none();
+    let state = &mut cx.app.memory.evictions.usage_file;
+    state.pass = None;
+    if is_obsolete
+        && !state.is_writing
+        && state.began.take().is_some()
+        && let Some(files) = cx.app.engine.snapshots.files().cloned()
+    {
+        state.is_writing = true;
+        let on_removed = |cx: &mut Cx<'_, Node>, ()| {
+            cx.app.memory.evictions.usage_file.is_writing = false;
+        };
+        cx.net
+            .defer_to_thread(move || usage_file::remove(&files), on_removed);
+    }
 }
 
 /// After a start: gives the keys in the last entries of the logs their saved usage, once these are applied.
@@ -61,10 +80,12 @@ pub fn restore_tails(node: &mut Node) {
         }
         let replica = keyspace.shard_mut(tail.shard);
         let applied = replica.applied();
-        if applied.index >= tail.last_index {
+        // A new leader may have removed some of the entries.
+        let is_applied = applied.index >= tail.last_index.min(replica.last_index());
+        if is_applied {
             (tail.usages).apply(replica.store_mut(), tracking, at_ms.max(applied.at_ms));
         }
-        applied.index < tail.last_index
+        !is_applied
     });
 }
 
@@ -99,7 +120,7 @@ fn begin(node: &mut Node, now: Nanos) {
     let (keys, tracking) = (keys_of(node), node.tracking());
     let fits = UsageSummary::bytes_for(keys) <= node.memory.account.spare_bytes();
     let state = &mut node.memory.evictions.usage_file;
-    state.began = Some(now);
+    (state.began, state.has_old_key) = (Some(now), false);
     state.evicted_before_pass = node.engine.changes.evicted;
     state.pass = fits.then(|| Summarizing {
         summary: UsageSummary::new(tracking, keys),

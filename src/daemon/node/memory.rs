@@ -167,7 +167,7 @@ impl Node {
     pub fn is_at_hard_limit(&self) -> bool {
         let limit = &self.config.options.memory;
         let evicts = limit.eviction.is_some() && limit.bytes_max > 0;
-        self.memory.account.room() < 0 && (!evicts || self.memory.hard_limit.is_overdue)
+        self.memory.account.room() < 0 && (!evicts || self.memory.hard_limit.own.is_overdue)
     }
 
     /// The bytes that the next pass of defragmentation is expected to free.

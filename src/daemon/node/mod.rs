@@ -184,8 +184,8 @@ pub enum Stall {
     Commit,
     /// Keys that are lent, or in another shard. Only a forwarded unit waits for them.
     Keys,
-    /// The eviction of keys that other nodes lead.
-    Eviction,
+    /// Memory for a write to this shard, which evictions will free.
+    Eviction(u16),
     /// The next turn.
     Turn,
 }

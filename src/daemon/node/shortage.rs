@@ -1,21 +1,50 @@
 //! The state of a node that makes room in its memory.
 
+use std::collections::BTreeMap;
+
 use crate::machine::account::Account;
 use crate::machine::fragmentation::Mover;
+use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::store::defragment::DefragmentCursor;
+
+/// How long a shortage lets writes wait.
+const WAIT_NANOS_MAX: Nanos = 5_000_000_000;
+
+/// How long writes have lacked memory.
+#[derive(Default)]
+pub struct ShortageClock {
+    since: Option<Nanos>,
+    /// Whether they have waited for too long, and are refused.
+    pub is_overdue: bool,
+}
+
+impl ShortageClock {
+    /// Notes whether they lack it now.
+    #[inline]
+    pub fn update(&mut self, is_short: bool, now: Nanos) {
+        self.since = is_short.then(|| self.since.unwrap_or(now));
+        self.is_overdue = self.since.is_some_and(|it| now - it > WAIT_NANOS_MAX);
+    }
+}
 
 /// The state of a node [near its hard limit](crate::exec::shortage).
 #[derive(Default)]
 pub struct HardLimit {
     /// The bytes of keys beyond which it evicts some, whatever `maxmemory` allows.
     pub key_bytes_max: Option<usize>,
-    /// When that was last set below the bytes of the keys.
-    pub lowered_at: Nanos,
-    /// Since when writes lack memory.
-    pub short_since: Option<Nanos>,
-    /// Whether they have waited for too long, and are refused.
-    pub is_overdue: bool,
+    /// When that was last derived from the room.
+    pub derived_at: Nanos,
+    /// The unsent output of all connections at the end of the last turn.
+    pub unsent_bytes: usize,
+    /// Whether a write has waited in the present shortage.
+    pub has_waiting_writes: bool,
+    /// The clients with much unsent output in that time: its length, and since when that has not fallen.
+    pub unread: BTreeMap<ConnId, (usize, Nanos)>,
+    /// The shortage of this node.
+    pub own: ShortageClock,
+    /// That of the other replicas of any shard.
+    pub of_replicas: ShortageClock,
 }
 
 /// A pass that moves values out of sparse pages.

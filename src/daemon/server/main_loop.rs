@@ -73,7 +73,7 @@ impl App for Node {
         }
         cx.app.watch_memory(&mut cx.net);
         defragment::advance(cx);
-        shortage::watch(cx.app, cx.net.now());
+        shortage::watch(cx.app, &cx.net);
     }
 }
 
@@ -171,30 +171,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             let result = backup::result(result);
             cx.app.on_backup_finished(&name, result, &mut cx.net);
         }
-        Event::Loaded(loaded) => {
-            let Loaded {
-                identity,
-                map,
-                usage,
-            } = *loaded;
-            take_shard_count(cx.app, identity.shards, map.is_some());
-            cx.app.lifecycle.name = identity.node;
-            for shard in (0..cx.app.engine.keyspace.count()).filter(|_| map.is_some()) {
-                cx.app.memory.evictions.on_loaded(shard, usage.is_some());
-            }
-            cx.app.memory.evictions.usage_file.tails = usage.unwrap_or_default();
-            usage_file::restore_tails(cx.app);
-            cluster::start(cx, map);
-            // A member needs neither --cluster nor --join, so its options have not shown this. Its command line must
-            // keep working.
-            let options = &cx.app.config.options;
-            if cx.app.peers.is_some()
-                && options.has_users()
-                && options.cluster_secret_file.is_none()
-            {
-                log::warn!("cluster-secret-file: {PASSWORDS_WITHOUT_SECRET}");
-            }
-        }
+        Event::Loaded(loaded) => on_loaded(cx, *loaded),
         Event::Damaged(damage, remains) => repair::start(cx, &damage, *remains),
         Event::DiskLatency(nanos) => cx.app.record_latency("disk", nanos / 1_000_000),
         Event::Fatal(reason) => fail(cx, reason),
@@ -307,4 +284,27 @@ fn has_pending_writes(node: &Node) -> bool {
         .into_iter()
         .flat_map(|(shard, _)| peers.requests.of_shard(shard));
     requests.any(|it| it.is_write) || node.clients.iter().any(|it| waits(it, is_parked(&it.conn)))
+}
+
+/// Takes over what the data directory has besides the keys, and starts the cluster.
+fn on_loaded(cx: &mut Cx<'_, Node>, loaded: Loaded) {
+    let Loaded {
+        identity,
+        map,
+        usage,
+    } = loaded;
+    take_shard_count(cx.app, identity.shards, map.is_some());
+    cx.app.lifecycle.name = identity.node;
+    for shard in (0..cx.app.engine.keyspace.count()).filter(|_| map.is_some()) {
+        cx.app.memory.evictions.on_loaded(shard, usage.is_some());
+    }
+    cx.app.memory.evictions.usage_file.tails = usage.unwrap_or_default();
+    usage_file::restore_tails(cx.app);
+    cluster::start(cx, map);
+    // A member needs neither --cluster nor --join, so its options have not shown this. Its command line must
+    // keep working.
+    let options = &cx.app.config.options;
+    if cx.app.peers.is_some() && options.has_users() && options.cluster_secret_file.is_none() {
+        log::warn!("cluster-secret-file: {PASSWORDS_WITHOUT_SECRET}");
+    }
 }

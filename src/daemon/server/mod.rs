@@ -153,6 +153,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
     crate::exec::search::graph_files::tick(cx);
     crate::exec::usage_file::tick(cx);
     crate::node::sql::queries::tick(cx);
+    client_memory::evict_unread(cx.app, &mut cx.net);
     let now = cx.net.clock();
     let node = &mut *cx.app;
     let ticks = (cx.net.now() - node.lifecycle.started) / TICK_NANOS;

@@ -61,10 +61,15 @@ fn take(files: &Files, tracking: Option<Tracking>) -> Option<UsageSummary> {
         None => None,
     };
     if summary.is_none() {
-        // After a failure, the next start finds the file again.
-        let _ = files.disk.remove(USAGE);
+        remove(files);
     }
     summary
+}
+
+/// Removes the file, if there is one.
+pub fn remove(files: &Files) {
+    // After a failure, the next start finds the file again.
+    let _ = files.disk.remove(USAGE);
 }
 
 /// The usage of the keys in the last entries of a shard's log, which are applied only after an election.

@@ -1,7 +1,8 @@
 //! A summary of the [usage](super::memory::usage) of all keys of a node, in two bytes a key, that outlasts a restart.
 //!
 //! A key is hashed to one of twice as many slots as there are keys, and a slot has the usage of its hottest key. So a
-//! cold key may seem hotter than it is, but a hot key never seems colder.
+//! cold key may seem hotter than it is, but never colder than at the summary. A key that was written after the summary
+//! and is in a snapshot gets the usage of other keys in its slot.
 
 use siphasher::sip::SipHasher13;
 

@@ -5,7 +5,7 @@ import random
 from support import caps
 from support.cluster import Cluster
 from support.deployment import Error, expect, info, pipeline, script, transaction
-from support.harness import check, equal, scenario
+from support.harness import check, contains, equal, scenario
 from support.server import Server, wait_while
 
 MEBIBYTE = 1 << 20
@@ -135,3 +135,17 @@ def a_cache_of_hashes_keeps_its_maxmemory():
             equal(client.call("DBSIZE") < 60e6 // (length + 200), True, "keys were evicted")
             used = field(node, "used_memory")
             check(used < 1.03 * 48 * MEBIBYTE, f"values of {length} bytes take {used / MEBIBYTE:.1f} MiB")
+
+
+@scenario(only_marline=True, seconds=200)
+def a_client_that_does_not_read_gives_way_to_writes_and_only_to_them():
+    with Server(prefix=caps.ulimit("data", 256)) as node, node.connect() as client, node.connect() as subscriber:
+        subscriber.call("SUBSCRIBE", "news")
+        count = 0
+        while client.call("SET", count, bytes(50_000)) == "OK":
+            count += 1
+        equal(errors_of(client, (("DEL", it) for it in range(count - 100, count))), [])
+        equal({client.call("PUBLISH", "news", bytes(30_000)) for _ in range(700)}, {1})
+        expect(client, ("BLPOP none 2", None), ("PUBLISH news last", 1))
+        expect(client, ("SET later 1", "OK"), ("PUBLISH news none", 0))
+        contains(node.process_log(), "it does not read, and writes wait")

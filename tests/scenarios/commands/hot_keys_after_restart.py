@@ -4,7 +4,7 @@ import time
 
 from support.deployment import pipeline
 from support.harness import check, contains, equal, run, scenario
-from support.server import Server
+from support.server import Server, eventually
 
 KEYS = 200
 
@@ -74,3 +74,16 @@ def a_file_that_is_damaged_or_for_another_policy_is_removed():
             node.options = ["--maxmemory-policy", policy]
             node.start()
             equal([node.call("DBSIZE"), file.exists()], [2 * KEYS, False], policy)
+
+
+@scenario(only_marline=True)
+def the_file_follows_a_new_encryption_key_and_ends_with_its_policy():
+    with Server(data="data", options=["--maxmemory-policy", "allkeys-lru", "--encryption-keys", "keys"]) as node:
+        use(node, 0)
+        restart(node)
+        file = node.data / "usage"
+        saved = file.read_bytes()
+        node.call("KEY", "ROTATE")
+        eventually(lambda: file.read_bytes() != saved, "the file keeps the old key")
+        equal(node.call("CONFIG", "SET", "maxmemory-policy", "noeviction"), "OK")
+        eventually(lambda: not file.exists(), "the file stays")

@@ -42,6 +42,7 @@ pub(super) fn tick(node: &mut Node) {
     let (evictions, evicted) = (&mut node.memory.evictions, node.engine.changes.evicted);
     (evictions.passes).retain(|&shard, _| !keyspace.is_absent(shard));
     evictions.loaded.retain(|&shard, loaded| {
+        loaded.ticks += 1;
         // After a restart of all nodes, the keys of all shards thus have about the same age.
         if keyspace.leader(shard).is_some() {
             loaded.at_ms = at_ms.min(loaded.at_ms);

@@ -4,10 +4,12 @@
 //! what it has not read. Adding it up for every client takes time, so it is done only when the limit may be exceeded:
 //! since the last time, memory has grown by no more than what was received and what was added to the output.
 //!
-//! Whatever the limit is, large clients are closed when the process has no memory to spare.
+//! Whatever the limit is, large clients are closed when the process has no memory to spare, and those that do not read
+//! when writes wait for their memory.
 
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
 
 use super::answer;
 use super::client::{Client, Measured};
@@ -17,6 +19,9 @@ use crate::node::Node;
 const LARGE_BYTES: usize = 64 << 10;
 /// Bytes that all clients together may keep, however little memory the process has.
 const TOTAL_BYTES_MIN: usize = 4 << 20;
+/// A client does not read if it has so much unsent output, which has not fallen for so long.
+pub const UNREAD_BYTES_MIN: usize = 1 << 20;
+const UNREAD_NANOS: Nanos = 1_000_000_000;
 
 /// Clients other than nodes, and the memory of each in bytes.
 fn clients<'n>(
@@ -84,4 +89,39 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
         received: net.stats().bytes_read,
         unsent: net.unsent_bytes(),
     };
+}
+
+/// Ten times a second: closes the largest clients that do not read, if writes wait and that gives them the memory.
+pub fn evict_unread(node: &mut Node, net: &mut Net<'_, Node>) {
+    let earlier = std::mem::take(&mut node.memory.hard_limit.unread);
+    if !node.memory.hard_limit.has_waiting_writes {
+        return;
+    }
+    let (now, mut stopped) = (net.now(), Vec::new());
+    let evictable = clients(node, net).filter(|(client, _)| !client.modes.no_evict);
+    for (conn, bytes) in Vec::from_iter(evictable.map(|(client, bytes)| (client.conn, bytes))) {
+        let length = net.out_len_of(conn);
+        if length >= UNREAD_BYTES_MIN {
+            let unfallen = earlier.get(&conn).filter(|it| it.0 <= length);
+            let since = unfallen.map_or(now, |it| it.1);
+            node.memory.hard_limit.unread.insert(conn, (length, since));
+            stopped.extend((now - since >= UNREAD_NANOS).then_some((bytes, conn)));
+        }
+    }
+    let mut lacking = node.memory.account.room().min(0).unsigned_abs();
+    if stopped.iter().map(|it| it.0).sum::<usize>() < lacking {
+        return;
+    }
+    stopped.sort_unstable();
+    while lacking > 0
+        && let Some((bytes, conn)) = stopped.pop()
+    {
+        log::warn!(
+            "closing client {}: it does not read, and writes wait for its {bytes} bytes of memory",
+            node.clients.address_of(conn)
+        );
+        lacking = lacking.saturating_sub(bytes);
+        node.metrics.stats.evicted_clients += 1;
+        net.abort(conn);
+    }
 }

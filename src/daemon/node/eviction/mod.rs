@@ -180,6 +180,8 @@ pub struct UsageFile {
     pub evicted_before_pass: u64,
     /// The number of evicted keys at the last tick.
     pub evicted_before_tick: u64,
+    /// Whether the encryption key was rotated since that pass began.
+    pub has_old_key: bool,
     /// Whether a thread writes the file.
     pub is_writing: bool,
     /// Whether the pass of a node that stops has begun.
@@ -251,9 +253,12 @@ impl Evictions {
 
     /// Notes that the keys of a shard were loaded from files, with or without their usage from before the stop.
     pub fn on_loaded(&mut self, shard: u16, knows_usage: bool) {
-        let at_ms = u64::MAX;
-        self.loaded
-            .insert(shard, LoadedShard { at_ms, knows_usage });
+        let loaded = LoadedShard {
+            at_ms: u64::MAX,
+            knows_usage,
+            ticks: 0,
+        };
+        self.loaded.insert(shard, loaded);
         self.passes.remove(&shard);
     }
 }
