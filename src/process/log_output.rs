@@ -83,8 +83,7 @@ fn json_line(time: impl Display, level: &str, message: &str) -> String {
 
 /// Starts to log to stderr, at the level in `MARLINE_LOG`, as text or as lines of JSON. A panic is logged as well.
 pub fn start(is_json: bool) {
-    #[expect(clippy::disallowed_methods, reason = "this thread only writes the log")]
-    std::thread::spawn(write_lines);
+    crate::reactor::pool::spawn_waiting("log", write_lines);
     let has_colors = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let style = match has_colors {
         true => WriteStyle::Always,

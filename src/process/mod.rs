@@ -380,11 +380,7 @@ fn handle_signals(reactor: &Reactor<MioBackend, Node>, mut reload: Reload) {
         reason = "a reload waits for files and for the event loop, which must not delay other signals"
     )]
     std::thread::spawn(move || received.iter().for_each(|()| reload.run(&reloading)));
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "this thread only waits for signals"
-    )]
-    std::thread::spawn(move || {
+    crate::reactor::pool::spawn_waiting("signals", move || {
         let mut is_stopping = false;
         for signal in signals.forever() {
             if signal == SIGHUP {

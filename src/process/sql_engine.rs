@@ -173,11 +173,9 @@ fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
     let configuration = configuration(cx.app, &launch.directory);
     let (sender, updates) = mpsc::channel();
     watch(cx, Basis::of(cx.app), launch.directory.clone(), sender);
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "this thread only waits for the process"
-    )]
-    std::thread::spawn(move || run(&launch, configuration, &updates));
+    crate::reactor::pool::spawn_waiting("sql-engine", move || {
+        run(&launch, configuration, &updates);
+    });
 }
 
 /// A new configuration.

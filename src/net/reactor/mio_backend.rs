@@ -102,7 +102,7 @@ impl MioBackend {
             reserved: open_reserved(),
             pool: Pool::new("pool", threads),
             disk: Pool::new("disk", 1),
-            lookups: Pool::new("lookup", LOOKUP_THREADS),
+            lookups: Pool::new("lookup", LOOKUP_THREADS).with_small_stacks(),
             computations: Pool::new("compute", 1),
             background: [
                 ("request", Background::Requests),

@@ -58,7 +58,9 @@ impl Pacemaker {
     pub(super) fn start(interval: Duration) -> Arc<Pacemaker> {
         let pacemaker = Arc::new(Pacemaker::default());
         let weak = Arc::downgrade(&pacemaker);
-        let builder = thread::Builder::new().name("keepalive".to_owned());
+        let builder = thread::Builder::new()
+            .name("keepalive".to_owned())
+            .stack_size(super::pool::SMALL_STACK_BYTES);
         if let Err(error) = builder.spawn(move || run(&weak, interval)) {
             log::error!("cannot start the thread for keep-alives: {error}");
         }

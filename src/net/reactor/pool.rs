@@ -24,6 +24,19 @@ const LOW_PRIORITY: i32 = 5;
 /// How long a thread with a low priority runs before it yields.
 const SLICE: Duration = Duration::from_micros(700);
 
+/// The stack of a thread that does not recurse. `ulimit -d` also counts the part that is never used.
+pub(super) const SMALL_STACK_BYTES: usize = 512 << 10;
+
+/// Starts a thread with a small stack, for work that mostly waits.
+///
+/// # Panics
+/// The system cannot create a thread.
+pub fn spawn_waiting(name: &str, work: impl FnOnce() + Send + 'static) {
+    let builder = thread::Builder::new().name(name.to_owned());
+    let started = builder.stack_size(SMALL_STACK_BYTES).spawn(work);
+    started.expect("the system can create a thread");
+}
+
 /// A fixed number of threads and one queue.
 pub struct Pool {
     name: &'static str,
@@ -31,6 +44,7 @@ pub struct Pool {
     threads: usize,
     started: bool,
     has_low_priority: bool,
+    has_small_stacks: bool,
 }
 
 struct Shared {
@@ -59,12 +73,19 @@ impl Pool {
             threads: threads.max(1),
             started: false,
             has_low_priority: false,
+            has_small_stacks: false,
         }
     }
 
     /// The same pool, whose threads yield the processor to others. Only Linux has a priority for each thread.
     pub fn with_low_priority(mut self) -> Self {
         self.has_low_priority = cfg!(target_os = "linux");
+        self
+    }
+
+    /// The same pool, for jobs that do not recurse.
+    pub fn with_small_stacks(mut self) -> Self {
+        self.has_small_stacks = true;
         self
     }
 
@@ -81,7 +102,11 @@ impl Pool {
     fn start(&self) {
         for number in 0..self.threads {
             let (shared, has_low_priority) = (Arc::clone(&self.shared), self.has_low_priority);
-            let started = thread::Builder::new()
+            let builder = match self.has_small_stacks {
+                true => thread::Builder::new().stack_size(SMALL_STACK_BYTES),
+                false => thread::Builder::new(),
+            };
+            let started = builder
                 .name(format!("{}-{number}", self.name))
                 .spawn(move || {
                     if has_low_priority {
