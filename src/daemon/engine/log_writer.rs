@@ -360,6 +360,8 @@ pub(in crate::engine::log_writer) struct Space {
     pub(in crate::engine::log_writer) ballast_bytes: u64,
     /// The bytes of the preallocated segments when a job last returned the log.
     pub(in crate::engine::log_writer) spare_segment_bytes: u64,
+    /// Since when the ballast is longer than it needs to be.
+    long_ballast_since: Option<Nanos>,
     /// Whether a job is removing the ballast.
     is_removing_ballast: bool,
 }

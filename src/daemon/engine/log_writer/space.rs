@@ -26,8 +26,9 @@ use super::{Log, Room};
 
 /// Time between two attempts on a full disk.
 const RETRY_NANOS: Nanos = 1_000_000_000;
-/// A ballast that is more than so many times as long as needed is created again.
-const SHRINK_FACTOR: u64 = 2;
+/// A ballast that has been longer than needed by this part, and for so long, is created again.
+const SURPLUS_DIVISOR: u64 = 4;
+const SURPLUS_NANOS: Nanos = 20_000_000_000;
 
 impl Log {
     /// Whether a record of at most `bytes` bytes can be written without allocating space.
@@ -135,13 +136,13 @@ impl<T: Default + 'static> Engine<T> {
         }
     }
 
-    /// Removes the spare segments that the plan does not want, and a ballast that is far longer than it needs.
+    /// Removes the spare segments that the plan does not want, and a ballast that is longer than it needs.
     pub(in crate::engine) fn release_unplanned_space(&mut self) {
         let (spare_max, wanted) = (
             self.spare_segment_bytes_max(),
             self.snapshots.plan.ballast_bytes,
         );
-        let is_saving = self.snapshots.is_busy();
+        let (is_saving, now) = (self.snapshots.is_busy(), self.clock.now);
         let Some(log) = self.log.log.as_mut().filter(|it| it.is_open) else {
             return;
         };
@@ -149,7 +150,10 @@ impl<T: Default + 'static> Engine<T> {
         // No segment has a lower number than 1.
         log.recycle_below = log.recycle_below.max(has_surplus.into());
         let is_idle = !is_saving && !log.space.is_allocating && log.space.full_until.is_none();
-        if is_idle && log.space.ballast_bytes > SHRINK_FACTOR * wanted {
+        let is_long = log.space.ballast_bytes > wanted + wanted / SURPLUS_DIVISOR;
+        let since = log.space.long_ballast_since.unwrap_or(now);
+        log.space.long_ballast_since = is_long.then_some(since);
+        if is_idle && is_long && now - since >= SURPLUS_NANOS {
             self.remove_ballast();
         }
         if has_surplus {
