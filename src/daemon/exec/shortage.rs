@@ -14,6 +14,7 @@ use super::{defragment, eviction};
 use crate::machine::account::reserve_of;
 use crate::node::Node;
 use crate::node::clients::client_memory::UNREAD_BYTES_MIN;
+use crate::node::peers::Peers;
 use crate::node::peers::condition::Shortage;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -31,16 +32,15 @@ fn kept_bytes(node: &Node) -> Option<usize> {
     (limit.bytes_max > 0 && limit.eviction.is_some()).then_some(lower / KEPT_DIVISOR)
 }
 
-/// Whether evictions can still make room.
-fn can_evict(node: &Node) -> bool {
-    kept_bytes(node).is_some_and(|it| node.engine.keyspace.dataset_bytes() > it)
-        && eviction::has_evictable_keys(node)
+/// Whether the node is a cache with keys to evict. If they keep their part, it waits for the other memory to pass.
+fn is_cache(node: &Node) -> bool {
+    kept_bytes(node).is_some() && eviction::has_evictable_keys(node)
 }
 
 /// Whether evictions or the end of unread replies can give the reserve back.
 pub(super) fn can_make_room(node: &Node) -> bool {
     let lacking = node.memory.account.room().min(0).unsigned_abs();
-    node.memory.hard_limit.unsent_bytes > lacking.max(UNREAD_BYTES_MIN) || can_evict(node)
+    node.memory.hard_limit.unsent_bytes > lacking.max(UNREAD_BYTES_MIN) || is_cache(node)
 }
 
 /// The shards of which no majority of the replicas has memory.
@@ -57,10 +57,11 @@ pub fn awaits_room(node: &Node, shard: u16) -> bool {
     if node.memory.account.room() < 0 {
         return !state.own.is_overdue && (can_make_room(node) || defragment::is_pending(node));
     }
-    // The other replicas have the same policy and the same keys.
+    // The other replicas have the same policy and the same keys. The own condition counts until the next tick.
+    let was_short = |peers: &Peers| peers.conditions.own.lacks_memory;
     shards_without_memory(node).any(|it| it == shard)
         && !state.of_replicas.is_overdue
-        && can_evict(node)
+        && (is_cache(node) || node.peers.as_deref().is_some_and(was_short))
 }
 
 /// At the end of each turn: derives the limit of the keys, and notes how long a shortage lasts.
@@ -71,7 +72,6 @@ pub fn watch(node: &mut Node, net: &Net<'_, Node>) {
     let are_replicas_short = shards_without_memory(node).next().is_some();
     let state = &mut node.memory.hard_limit;
     state.unsent_bytes = net.unsent_bytes();
-    state.has_waiting_writes &= is_short;
     state.own.update(is_short, now);
     state.of_replicas.update(are_replicas_short, now);
     let Some(kept) = kept_bytes(node) else {

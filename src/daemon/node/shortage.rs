@@ -9,7 +9,7 @@ use crate::reactor::timer::Nanos;
 use crate::store::defragment::DefragmentCursor;
 
 /// How long a shortage lets writes wait.
-const WAIT_NANOS_MAX: Nanos = 5_000_000_000;
+pub const WAIT_NANOS_MAX: Nanos = 5_000_000_000;
 
 /// How long writes have lacked memory.
 #[derive(Default)]
@@ -37,9 +37,9 @@ pub struct HardLimit {
     pub derived_at: Nanos,
     /// The unsent output of all connections at the end of the last turn.
     pub unsent_bytes: usize,
-    /// Whether a write has waited in the present shortage.
-    pub has_waiting_writes: bool,
-    /// The clients with much unsent output in that time: its length, and since when that has not fallen.
+    /// When a write last began to wait for memory.
+    pub waited_at: Option<Nanos>,
+    /// The clients with much unsent output, while memory is short: its length, and since when that has not fallen.
     pub unread: BTreeMap<ConnId, (usize, Nanos)>,
     /// The shortage of this node.
     pub own: ShortageClock,

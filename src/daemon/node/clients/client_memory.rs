@@ -14,6 +14,7 @@ use crate::reactor::timer::Nanos;
 use super::answer;
 use super::client::{Client, Measured};
 use crate::node::Node;
+use crate::node::shortage::WAIT_NANOS_MAX;
 
 /// Clients with fewer bytes are not closed for the memory of the process: that would not help.
 const LARGE_BYTES: usize = 64 << 10;
@@ -94,7 +95,7 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
 /// Ten times a second: closes the largest clients that do not read, if writes wait and that gives them the memory.
 pub fn evict_unread(node: &mut Node, net: &mut Net<'_, Node>) {
     let earlier = std::mem::take(&mut node.memory.hard_limit.unread);
-    if !node.memory.hard_limit.has_waiting_writes {
+    if !node.memory.account.is_near_limit() {
         return;
     }
     let (now, mut stopped) = (net.now(), Vec::new());
@@ -108,10 +109,12 @@ pub fn evict_unread(node: &mut Node, net: &mut Net<'_, Node>) {
             stopped.extend((now - since >= UNREAD_NANOS).then_some((bytes, conn)));
         }
     }
-    let mut lacking = node.memory.account.room().min(0).unsigned_abs();
-    if stopped.iter().map(|it| it.0).sum::<usize>() < lacking {
+    let (account, waited_at) = (&node.memory.account, node.memory.hard_limit.waited_at);
+    let freed = stopped.iter().map(|it| it.0).sum::<usize>().cast_signed();
+    if waited_at.is_none_or(|it| now - it > WAIT_NANOS_MAX) || account.room() + freed < 0 {
         return;
     }
+    let mut lacking = (account.margin() - account.room()).max(0).cast_unsigned();
     stopped.sort_unstable();
     while lacking > 0
         && let Some((bytes, conn)) = stopped.pop()

@@ -51,14 +51,14 @@ impl Node {
         let (used, room) = (self.used_bytes(), self.memory.account.room());
         let hard_limit = used.saturating_add_signed(room);
         let limit = Some(options.memory.bytes_max).filter(|it| (1..hard_limit).contains(it));
-        let evicts = limit.is_some() && options.memory.eviction.is_some();
+        let is_cache = options.memory.bytes_max > 0 && options.memory.eviction.is_some();
         // Writes are rejected in the shards that it leads, and by the leaders that it has warned.
         let is_stuck = self.memory.is_exhausted
             && (self.led_shards().any(|(shard, _)| shard != META)
                 || !self.memory.evictions.warned.is_empty());
         let is_full = self.is_at_hard_limit()
             || engine.keyspace.is_full()
-            || self.excess_bytes() > 0 && (!evicts || is_stuck);
+            || self.excess_bytes() > 0 && (!is_cache || is_stuck);
         let limit = limit.unwrap_or(hard_limit);
         let (keys, log_size) = (self.key_fields(), options.snapshot_log_bytes);
         let mut state = format!(
@@ -99,7 +99,7 @@ impl Node {
             ),
             ("move_paused", self.moves.mover.pause.as_ref().map(|_| 1)),
             ("tags_stayed", self.stayed_tags()),
-            ("evicts", evicts.then_some(1)),
+            ("evicts", is_cache.then_some(1)),
             (
                 "no_ttls",
                 (needs_ttls && engine.keyspace.expiring() == 0).then_some(1),
