@@ -16,9 +16,9 @@ from endurance import chart, expected, neighbour, routine, series
 from endurance.faults import Journal
 from endurance.loads import all_loads
 from endurance.site import Site
-from endurance.sizes import Sizes
-from support.harness import Skip, check
-from support.server import ROOT
+from endurance.sizes import TURNOVER_SECONDS, Sizes
+from support.harness import PROGRAMS, Skip, check
+from support.server import ROOT, marline_binary
 
 # The parts of the time: each quiet phase, and the end of the routine and of the disturbances.
 QUIET_SHARE, ROUTINE_END, DISTURBANCES_END = 0.15, 0.28, 0.78
@@ -109,7 +109,8 @@ class Run:
             self.perform(action)
         self.repeat(DISTURBANCES, DISTURBANCES_END)
         self.be_quiet("late quiet phase")
-        series.compare(self.journal, *self.phases)
+        if self.plan.quiet_seconds >= TURNOVER_SECONDS:
+            series.compare(self.journal, *self.phases)
         with self.journal.checking("full nodes"):
             check(any(int(it.info("stats").get("evicted_keys", 0)) for it in self.site.nodes), "no key was evicted")
         # The nodes must load what they have stored, and the balancer must restore the new logins.
@@ -136,15 +137,19 @@ def report(run, heading, directory):
     lines = ["", *series.table(*run.phases), ""] if len(run.phases) == 2 else [""]
     for name, it in expected.EXPECTED.items():
         faults = journal.expected.get(name)
-        lines.append(f"expected, {len(faults)} times: {name}. {it.description}" if faults else f"not seen: {name}")
+        lines.append(f"expected ({len(faults)}): {name}. {it.description}" if faults else f"not seen: {name}")
     for name, faults in journal.unexpected.items():
-        lines.append(f"FAILED {name} ({len(faults)} times), first {faults[0]}")
+        lines.append(f"FAILED {name} (count: {len(faults)}), first {faults[0]}")
     directory.mkdir(parents=True, exist_ok=True)
     (directory / "chart.svg").write_text(chart.draw(heading, run.series.samples if run.series else [], journal))
-    (directory / "report.md").write_text("\n".join([heading, *lines, ""]))
+    start = time.strftime("%H:%M:%S", time.gmtime(time.time() - journal.now()))
+    origin = f"{' '.join(['scripts/soak endurance', *sys.argv[1:]])}, with {marline_binary()}, from {start} UTC"
+    (directory / "report.md").write_text("\n".join([heading, origin, *lines, ""]))
     faults = [(it, name) for group in (journal.expected, journal.unexpected) for name in group for it in group[name]]
     faults.sort(key=lambda pair: pair[0].seconds)
-    (directory / "faults.log").write_text("".join(f"[{name}] {it.name} {it}\n" for it, name in faults))
+    (directory / "faults.log").write_text(
+        "".join(f"[{name}] {it}\n" if name == it.name else f"[{name}] {it.name} {it}\n" for it, name in faults)
+    )
     for log in run.site.home.glob("*.log"):
         shutil.copy(log, directory)
     print(*lines, f"the chart and the logs are in {directory}", sep="\n")
@@ -178,6 +183,13 @@ def ignore_signals():
         signal.signal(number, lambda *_: None)
 
 
+def check_programs():
+    if not os.access(marline_binary(), os.X_OK):
+        raise Skip(f"{marline_binary()} is no program")
+    if not (PROGRAMS / "node/node_modules/bullmq").exists():
+        raise Skip("BullMQ is not installed: scripts/install")
+
+
 def main():
     options = parse_options()
     rng, sizes = random.Random(options.seed), Sizes(options.maxmemory)
@@ -185,15 +197,16 @@ def main():
     spread = [load.spreadable for load in all_loads().values() if load.spreadable and rng.random() < 0.5]
     plan = Plan(options.seed, options.minutes * 60, options.nodes or nodes, spread, rng)
     heading = (
-        f"seed {plan.seed}, {options.minutes:g} minutes, nodes: {plan.nodes}, maxmemory {sizes.maxmemory} MiB, "
-        f"memory {sizes.memory} MiB, disk {sizes.disk} MiB, spread: {' '.join(['account:', *spread])}"
+        f"seed {plan.seed}, {options.minutes:g} minutes, nodes: {plan.nodes}, each with maxmemory {sizes.maxmemory} "
+        f"MiB, memory {sizes.memory} MiB, disk {sizes.disk} MiB; spread prefixes: {' '.join(['account:', *spread])}"
     )
     print(heading, flush=True)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, interrupt)
-    journal = Journal(expected.explain)
+    journal, exit_code = Journal(expected.explain), 0
     with tempfile.TemporaryDirectory(prefix="marline-endurance-") as home:
         try:
+            check_programs()
             # Each quiet phase then has the writes of one backup.
             site = Site(pathlib.Path(home), sizes, journal, backup_seconds=round(plan.quiet_seconds))
             run = Run(site, plan, options.only)
@@ -207,11 +220,14 @@ def main():
                     run.finish()
                 if not run.is_complete:
                     journal.record("run", "incomplete", "a fault has ended the run early")
+            except SystemExit as interruption:
+                exit_code = interruption.code
+                journal.record("run", "incomplete", "it was interrupted")
             finally:
                 ignore_signals()
                 journal.is_closed = True
         report(run, heading, options.output or ROOT / f"target/endurance/{plan.seed}")
-    return 1 if journal.unexpected else 0
+    return exit_code or int(bool(journal.unexpected))
 
 
 if __name__ == "__main__":

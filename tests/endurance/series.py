@@ -127,6 +127,8 @@ class Series:
             (old_calls, old_micros), total = before.get((pid, name), (0, 0)), commands.get(name, (0, 0))
             commands[name] = total[0] + calls - old_calls, total[1] + micros - old_micros
         figures = {name: statistics.median(it.values[name] for it in samples) for name in LEVELS}
+        # Each round of snapshots raises the disk space for a while, so its median jumps between two levels.
+        figures["disk space"] = statistics.fmean(it.values["disk space"] for it in samples)
         length = sum(it.length for it in samples)
         figures |= {name: sum(it.values[name] for it in samples) / length for name in COUNTERS}
         figures[AMPLIFICATION] = figures[WRITTEN] / max(figures[PAYLOAD], 1e-6)

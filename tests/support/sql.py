@@ -14,7 +14,7 @@ def engine():
     """The engine in SQL_ENGINE, or the one beside the binary under test."""
     path = pathlib.Path(os.environ.get("SQL_ENGINE") or pathlib.Path(marline_binary()).with_name("marline-sql"))
     if not path.exists():
-        raise Skip("marline-sql is not built: scripts/install sql")
+        raise Skip(f"{path} is not built: scripts/install sql")
     return path
 
 

@@ -15,7 +15,8 @@ from .slices import ROOT
 GRACE_SECONDS = 30
 # In the output of pytest and the endurance run, of `cargo test`, of the simulator, and of the mutations.
 FAILED_TEST = re.compile(
-    r"^(?:FAILED|ERROR) ([^\s:]\S*)|^test (\S+) \.\.\. FAILED|^(seed \d+) failed|^\| (\S+) \| \*\*not detected",
+    r"^FAILED (.+?) \(count: |^(?:FAILED|ERROR) ([^\s:]\S*)"
+    r"|^test (\S+) \.\.\. FAILED|^(seed \d+) failed|^\| (\S+) \| \*\*not detected",
     re.MULTILINE,
 )
 

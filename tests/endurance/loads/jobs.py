@@ -81,7 +81,9 @@ class Jobs(Load):
             raise Failure("lost jobs", f"{len(lost)}, such as {lost[:10]}")
 
     def verify(self, client):
-        expect(int(client.call("GET", "bull:mail:id")) >= len(self.enqueued), True, "the counter of jobs is complete")
+        expect(
+            int(client.call("GET", "bull:mail:id") or 0) >= len(self.enqueued), True, "the counter of jobs is complete"
+        )
         expect(client.call("LLEN", "bull:mail:wait"), 0, "waiting jobs")
 
     def close(self):
