@@ -338,7 +338,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
         true if is_overloaded(node) && ctx.request.tally != Tally::Again => Stall::Commit,
         true if evict(node) && needs.space != Some(Space::Little) => Stall::Turn,
         true if awaits_memory(node, shard) && needs.space != Some(Space::Little) => {
-            node.memory.hard_limit.waited_at = Some(ctx.net.now());
+            node.memory.hard_limit.is_awaited = true;
             Stall::Eviction(shard)
         }
         true => return None,

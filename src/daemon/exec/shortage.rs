@@ -72,6 +72,9 @@ pub fn watch(node: &mut Node, net: &Net<'_, Node>) {
     let are_replicas_short = shards_without_memory(node).next().is_some();
     let state = &mut node.memory.hard_limit;
     state.unsent_bytes = net.unsent_bytes();
+    if std::mem::take(&mut state.is_awaited) {
+        state.waited_at = Some(now);
+    }
     state.own.update(is_short, now);
     state.of_replicas.update(are_replicas_short, now);
     let Some(kept) = kept_bytes(node) else {

@@ -37,7 +37,9 @@ pub struct HardLimit {
     pub derived_at: Nanos,
     /// The unsent output of all connections at the end of the last turn.
     pub unsent_bytes: usize,
-    /// When a write last began to wait for memory.
+    /// Whether a write has begun to wait for memory in this turn.
+    pub is_awaited: bool,
+    /// When one last did.
     pub waited_at: Option<Nanos>,
     /// The clients with much unsent output, while memory is short: its length, and since when that has not fallen.
     pub unread: BTreeMap<ConnId, (usize, Nanos)>,

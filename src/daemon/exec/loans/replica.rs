@@ -16,7 +16,7 @@ use crate::disk::header::{self, LOANS_FORMAT, REMOTE_FORMAT};
 use crate::engine::keyspace::replicas::Keeping;
 use crate::engine::keyspace::{DbKey, KeyChanges};
 use crate::exec::admit::{self, Space};
-use crate::exec::{eviction, once};
+use crate::exec::{eviction, once, shortage};
 use crate::loan::Replica;
 use crate::loan::borrower::Borrower;
 use crate::loan::lender::{Admission, Keys, Lender};
@@ -150,6 +150,10 @@ impl Keys for Leading<'_> {
                 && !self.ledger().has_paused()
                 && node.loans.is_awaited(shard, &demand.claim, arrival)
         {
+            return Admission::Wait;
+        }
+        if !demand.only_reads && request.round == 0 && shortage::awaits_room(node, shard) {
+            self.node.memory.hard_limit.is_awaited = true;
             return Admission::Wait;
         }
         if let Some(refusal) = self.refusal(demand) {
