@@ -45,8 +45,10 @@ EXPECTED = {
         ],
     ),
     "unread SQL stops SQL": Expected(
-        "Clients that do not read their results use up the memory of the engine.",
+        "Clients that do not read their results keep the engine busy, or use up its memory.",
         [
+            Signature("(sql|postgres): stall", during=("unread sql",)),
+            Signature("(sql|postgres): error .*", "took longer than sql-timeout", during=("unread sql",)),
             Signature("processes: SQL engine ended", "more than sql-memory", during=("unread sql",)),
             Signature("postgres: disconnect", during=("unread sql",)),
         ],

@@ -13,11 +13,14 @@ TEXT_CHARS_MAX = 700
 
 
 class Failure(Exception):
-    """A check has failed. `kind` is a few words without figures, such as "error OOM" or "wrong reply"."""
+    """A check has failed. `kind` is a few words without figures, such as "error OOM" or "wrong reply".
 
-    def __init__(self, kind, text):
+    `since`: the time from which it may have happened, if that is before the start of the check.
+    """
+
+    def __init__(self, kind, text, since=None):
         super().__init__(f"{kind}: {text}")
-        self.kind, self.text = kind, text
+        self.kind, self.text, self.since = kind, text, since
 
 
 @dataclasses.dataclass
@@ -53,7 +56,6 @@ class Journal:
         """`explain` returns the name of the expected fault that a Fault belongs to, or None."""
         self.start, self.explain, self.lock = time.monotonic(), explain, threading.Lock()
         self.checks, self.activities, self.expected, self.unexpected = set(), [], {}, {}
-        # When each kind of fault has last occurred.
         self.is_closed = False
 
     def now(self):
@@ -98,7 +100,7 @@ class Journal:
         try:
             yield
         except Failure as failure:
-            self.record(source, failure.kind, failure.text, since)
+            self.record(source, failure.kind, failure.text, failure.since or since)
         except (AssertionError, subprocess.TimeoutExpired) as error:
             self.record(source, "check failed", str(error), since)
         except Exception as error:

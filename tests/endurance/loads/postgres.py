@@ -23,7 +23,7 @@ class Postgres(Load):
     seconds = 3
 
     def prepare(self):
-        self.session, self.pid, self.new_since = None, None, 0
+        self.session, self.pid, self.new_since, self.answered = None, None, 0, None
 
     def step(self):
         node, start = self.site.nodes[0], time.monotonic()
@@ -40,7 +40,12 @@ class Postgres(Load):
                 self.finish()
             if is_starting or not node.is_watched or node.pid() != self.pid:
                 return
-            raise Failure("disconnect" if is_lost else f"error {error.sqlstate}", str(error)) from None
+            if is_lost:
+                # An idle session notices its end only with the next query.
+                answered, self.answered = self.answered, None
+                raise Failure("disconnect", str(error), since=answered) from None
+            raise Failure(f"error {error.sqlstate}", str(error)) from None
+        self.answered = self.site.journal.now()
         expect([list(map(int, row)) for row in rows], [sql.RESULT], sql.QUERY)
         if (seconds := time.monotonic() - start) > STALL_SECONDS:
             raise Failure("stall", f"the reply took {seconds:.0f} s")
