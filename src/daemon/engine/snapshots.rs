@@ -8,7 +8,7 @@
 //!
 //! A snapshot holds one shard, so that the log can be shortened step by step; a backup holds several at one moment.
 //! This node must lead them, with a valid lease, so that the backup contains every write that was acknowledged before
-//! it was requested. Snapshots are taken for all changed shards when the [`plan`] says so: with ample space, when the
+//! it was requested. Snapshots are taken for all changed shards as the [`plan`] requires: with ample space, when the
 //! log has grown by [`snapshot-log-size`] and by the size of all snapshots. Also when a shard has changed and was not
 //! saved for [`snapshot-interval`], if that is set; while the disk is full, because a shorter log is new space; after a
 //! key rotation; and by SAVE and BGSAVE.

@@ -87,7 +87,7 @@ def a_large_document_needs_memory_only_for_its_indexed_values():
         for number in range(20):
             equal(client.call("JSON.ARRAPPEND", "a", "rest", f'"{"x" * 1_000_000}"'), number + 1)
         expect(client, ("FT.CREATE h ON JSON SCHEMA $.n NUMERIC", "OK"), (COUNT, [1]))
-        expect(client, ("FT.ALTER h SCHEMA ADD $.rest[*] TEXT", "OK"), (COUNT, Error("OOM")))
+        expect(client, ("FT.ALTER h SCHEMA ADD $.rest[*] TEXT", "OK"), (COUNT, [1]))
         expect(client, (DROP, "OK"), ("DBSIZE", 0))
 
 
