@@ -29,6 +29,8 @@ const RETRY_NANOS: Nanos = 1_000_000_000;
 /// A ballast that has been longer than needed by this part, and for so long, is created again.
 const SURPLUS_DIVISOR: u64 = 4;
 const SURPLUS_NANOS: Nanos = 20_000_000_000;
+/// One that is more than so many times as long gives way at once: after a deletion, writes may need its space.
+const SHRINK_FACTOR: u64 = 2;
 
 impl Log {
     /// Whether a record of at most `bytes` bytes can be written without allocating space.
@@ -153,7 +155,8 @@ impl<T: Default + 'static> Engine<T> {
         let is_long = log.space.ballast_bytes > wanted + wanted / SURPLUS_DIVISOR;
         let since = log.space.long_ballast_since.unwrap_or(now);
         log.space.long_ballast_since = is_long.then_some(since);
-        if is_idle && is_long && now - since >= SURPLUS_NANOS {
+        let is_far_too_long = log.space.ballast_bytes > SHRINK_FACTOR * wanted;
+        if is_idle && (is_far_too_long || is_long && now - since >= SURPLUS_NANOS) {
             self.remove_ballast();
         }
         if has_surplus {
