@@ -12,7 +12,7 @@ use crate::disk::wal::SEGMENT_BYTES;
 use crate::shard::meta::Meta;
 use crate::shard::recovery::Recovery;
 
-/// Space that a backup of earlier states leaves for the log.
+/// Space that a backup of earlier states leaves for the log. A shorter backup leaves as much as it takes.
 const FREE_BYTES_MIN: u64 = 2 * SEGMENT_BYTES;
 
 /// Writes and publishes a section without a catalog from shards in memory, of a cluster that had `count` shards.
@@ -38,11 +38,13 @@ pub fn write(
         .map(|it| store_format(it.store()))
         .fold(MOVES_FORMAT, u16::max);
     let mut writer = backup::create(files, name, &meta, None, format, keyring)?;
+    let mut written = 0;
     for mut shard in shards {
         shard.store_mut().begin_snapshot();
         write_blocks(shard.number(), shard.store_mut(), &mut |tag, block| {
             let free = files.backups.free_bytes().unwrap_or(u64::MAX);
-            match free >= block.len() as u64 + FREE_BYTES_MIN {
+            written += block.len() as u64;
+            match free >= block.len() as u64 + FREE_BYTES_MIN.min(written) {
                 true => writer.block(tag, block),
                 false => Err(io::Error::other(
                     "the disk lacks the space for a copy of the earlier keys; enlarge it, or use marline restore --until \
