@@ -5,6 +5,7 @@
     job      memory of a job hash of 1 kB
     disk     bytes written for each byte, on 1 and on 16 shards
     queries  p99 of a small query beside eight slow ones
+    turns    the longest turn of the event loop during background work on four times that size, in all shapes
 
 --mebibytes is the maxmemory of the cache, and the size of the other data. Resident memory excludes that of the empty
 server.
@@ -172,6 +173,50 @@ def queries(benchmark: Benchmark) -> None:
     goal_row(benchmark, "p99 of a small query beside eight slow ones", f"{p99:.1f} ms", "50 ms", p99 <= 50)
 
 
+# Each shape takes about so many bytes for a number.
+SHAPES: dict[str, tuple[int, Callable[[int], Command]]] = {
+    "short strings": (200, lambda it: ("SET", f"short:{it}", NOISE[:150], "EX", 86_400)),
+    "long strings": (4000, lambda it: ("SET", f"long:{it}", NOISE[:4000])),
+    "hashes": (1200, lambda it: WRITES["hashes"](f"job:{it}", NOISE[:1000])),
+    "documents": (1200, lambda it: ("JSON.SET", f"json:{it}", "$", f'{{"n":{it},"text":"{"x" * 1000}"}}')),
+    "one hash": (550, lambda it: ("HSET", "hash", it, NOISE[:500])),
+    "one list": (500, lambda it: ("RPUSH", "list", NOISE[:500])),
+    "one set": (550, lambda it: ("SADD", "set", b"%d%s" % (it, NOISE[:500]))),
+    "one sorted set": (1100, lambda it: ("ZADD", "zset", it, b"%d%s" % (it, NOISE[:500]))),
+    "one stream": (520, lambda it: ("XADD", "stream", "*", "data", NOISE[:500])),
+}
+
+
+def turns(benchmark: Benchmark) -> None:
+    share = 4 * benchmark.options.mebibytes * MEBIBYTE // (len(SHAPES) + 1)
+    server = Server(options=["--sync", "1s"], data="data")
+    with running({MARLINE: server}), server.connect(600) as client:
+
+        def measure(name: str, *commands: Command) -> None:
+            written_bytes(server)
+            send(client, [("CONFIG", "RESETSTAT"), *commands])
+            time.sleep(3 if benchmark.options.quick else 15)
+            written_bytes(server)
+            longest = int(info(server, "stats")["marline_loop_turn_us_max"]) / 1000
+            goal_row(benchmark, f"longest turn: {name}", f"{longest:.1f} ms", "10 ms", longest <= 10)
+
+        for size, command in SHAPES.values():
+            send(client, map(command, range(share // size)))
+        send(client, (("APPEND", "string", NOISE) for _ in range(min(share, 400_000_000) // MEBIBYTE)))
+        measure("snapshot", ("BGSAVE",))
+        measure("backup", ("BACKUP", "all"))
+        send(client, (("DEL", f"long:{it}") for it in range(share // 4000) if it % 10))
+        measure("defragmentation")
+        at_ms = int(1000 * time.time()) + share // 10_000 + 2000
+        send(client, (("PEXPIREAT", f"short:{it}", at_ms) for it in range(share // 200)))
+        written_bytes(server)
+        time.sleep(max(0, at_ms / 1000 - time.time() - 1))
+        measure("expiry at one time")
+        measure("deletion of large keys", ("DEL", "hash", "list", "string"))
+        measure("eviction of half", ("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", 3 * share))
+        measure("FLUSHALL", ("FLUSHALL",))
+
+
 if __name__ == "__main__":
-    cases = {"cache": cache, "deleted": deleted, "job": job, "disk": disk, "queries": queries}
+    cases = {"cache": cache, "deleted": deleted, "job": job, "disk": disk, "queries": queries, "turns": turns}
     main("scripts/bench limits", __doc__, cases, add_options=add_options)

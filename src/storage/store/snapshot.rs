@@ -25,7 +25,8 @@
 //! A large collection is emitted in parts, from a copy that shares its nodes, so that it may change meanwhile. All but
 //! the first of them add elements to the collection.
 //!
-//! A long string is shared until the next slice emits it, so that removing or replacing it takes no memory.
+//! A long string is shared until it is emitted, so that removing or replacing it takes no memory. One that exceeds a
+//! slice is copied over several slices, to a block of its own.
 //! If the process has no memory for a copy that is necessary, the snapshot [fails](Snapshot::has_failed).
 //!
 //! A block is a list of entries. Blocks are loaded in their order:
@@ -62,6 +63,8 @@ use crate::shared::{SHARED_BYTES_MIN, Shared};
 
 /// Bytes that one slice gathers, plus the rest of its last entry.
 const SLICE_BYTES: usize = 256 << 10;
+/// Bytes before the key of an entry, with those that name the database of its block.
+const HEAD_BYTES_MAX: usize = 32;
 const ENCODING: u8 = 0b11_1011;
 const EXPIRY: u8 = 0b100;
 const CONTINUES: u8 = 0b100_0000;
@@ -87,6 +90,10 @@ pub(super) struct Snapshot {
     large: VecDeque<Part>,
     /// Long strings that are not emitted yet, as they were at the beginning.
     strings: Vec<OldString>,
+    /// The string that is being copied to a block of its own.
+    copy: Option<LongCopy>,
+    /// Such blocks that are complete.
+    long_blocks: VecDeque<Vec<u8>>,
     has_failed: bool,
 }
 
@@ -96,6 +103,14 @@ struct OldString {
     expire_at_ms: Option<u64>,
     encoding: Encoding,
     value: Shared,
+}
+
+/// The block of one string, with the capacity for all of it.
+struct LongCopy {
+    block: Vec<u8>,
+    value: Shared,
+    /// Bytes of the value that are in the block.
+    copied: usize,
 }
 
 /// A large collection of which some elements are emitted.
@@ -144,6 +159,8 @@ impl Snapshot {
             taken: 0,
             large: VecDeque::new(),
             strings: Vec::new(),
+            copy: None,
+            long_blocks: VecDeque::new(),
             has_failed: false,
         }
     }
@@ -160,6 +177,8 @@ impl Snapshot {
         let needed = bytes + self.gathered.len();
         if needed > UNCHECKED_BYTES_MAX && !account::can_take(needed) {
             (self.gathered, self.taken, self.strings) = (Vec::new(), 0, Vec::new());
+            self.copy = None;
+            self.long_blocks.clear();
             self.has_failed = true;
         }
         !self.has_failed
@@ -167,37 +186,84 @@ impl Snapshot {
 
     /// Bytes that are gathered and not yet taken.
     pub(super) fn bytes(&self) -> usize {
+        self.short_bytes() + self.long_blocks.iter().map(Vec::len).sum::<usize>()
+    }
+
+    fn short_bytes(&self) -> usize {
         self.gathered.len() - self.taken
     }
 
     pub(super) fn capacity(&self) -> usize {
-        self.gathered.capacity()
+        let copy = self.copy.iter().map(|it| &it.block);
+        let blocks = copy.chain(&self.long_blocks).chain([&self.gathered]);
+        blocks.map(Vec::capacity).sum()
     }
 
     /// Whether every entry of `tables` tables is gathered.
     pub(super) fn is_complete(&self, tables: u32) -> bool {
-        let has_rest = !self.large.is_empty() || !self.strings.is_empty();
+        let has_rest = !self.large.is_empty() || self.has_strings();
         !self.has_failed && !has_rest && self.next_table(tables).is_none()
+    }
+
+    fn has_strings(&self) -> bool {
+        !self.strings.is_empty() || self.copy.is_some()
+    }
+
+    /// Emits a shared string, or begins its copy.
+    fn emit_string(&mut self, old: OldString, heap: &mut Heap, budget: &mut Budget) {
+        let entry = Entry {
+            value: &old.value,
+            expire_at_ms: old.expire_at_ms,
+            encoding: old.encoding,
+            large: None,
+            continues: false,
+        };
+        let len = old.value.len();
+        if self.admit(len) && len > SLICE_BYTES {
+            let mut block = Vec::with_capacity(HEAD_BYTES_MAX + old.key.len() + len);
+            put_head(&old.key, entry, &mut block);
+            let (value, copied) = (old.value, 0);
+            self.copy = Some(LongCopy {
+                block,
+                value,
+                copied,
+            });
+            return;
+        }
+        if !self.has_failed {
+            put_entry(&old.key, entry, &mut self.gathered);
+        }
+        budget.spend(len);
+        heap.free_value(Long::Shared(old.value));
+    }
+
+    /// Copies a further part of a string.
+    fn continue_copy(&mut self, mut copy: LongCopy, heap: &mut Heap, budget: &mut Budget) {
+        let end = copy.value.len().min(copy.copied + SLICE_BYTES);
+        copy.block.extend_from_slice(&copy.value[copy.copied..end]);
+        budget.spend(end - copy.copied);
+        copy.copied = end;
+        if end < copy.value.len() {
+            self.copy = Some(copy);
+        } else {
+            self.long_blocks.push_back(copy.block);
+            heap.free_value(Long::Shared(copy.value));
+        }
     }
 
     /// Emits the shared strings and the rest of large collections. Returns false if the budget is spent before their
     /// end. What has changed meanwhile exists only here: it is freed with the removed values of the heap.
     pub(super) fn emit_parts(&mut self, heap: &mut Heap, budget: &mut Budget) -> bool {
-        while let Some(old) = self.strings.pop_if(|_| !budget.is_spent()) {
-            if self.admit(old.value.len()) {
-                let entry = Entry {
-                    value: &old.value,
-                    expire_at_ms: old.expire_at_ms,
-                    encoding: old.encoding,
-                    large: None,
-                    continues: false,
-                };
-                put_entry(&old.key, entry, &mut self.gathered);
+        while !budget.is_spent() {
+            if let Some(copy) = self.copy.take() {
+                self.continue_copy(copy, heap, budget);
+            } else if let Some(old) = self.strings.pop() {
+                self.emit_string(old, heap, budget);
+            } else {
+                break;
             }
-            budget.spend(old.value.len());
-            heap.free_value(Long::Shared(old.value));
         }
-        if self.has_failed || !self.strings.is_empty() {
+        if self.has_failed || self.has_strings() {
             return false;
         }
         while let Some(part) = self.large.front_mut() {
@@ -221,6 +287,10 @@ impl Snapshot {
             .for_each(|it| heap.free_later(it.elements));
         for old in self.strings {
             heap.free_value(Long::Shared(old.value));
+        }
+        if let Some(copy) = self.copy {
+            heap.free_value(Long::Shared(copy.value));
+            heap.free_value(Long::Shared(copy.block.into()));
         }
     }
 
@@ -331,11 +401,14 @@ impl Snapshot {
         Some(self.gathered.len().saturating_sub(before))
     }
 
-    /// Returns a block of `block_bytes` or up to one entry more, or everything that is gathered.
+    /// Returns the block of a long string, one of `block_bytes` or up to one entry more, or everything that is gathered.
     pub(super) fn take(&mut self, block_bytes: usize) -> Vec<u8> {
+        if let Some(block) = self.long_blocks.pop_front() {
+            return block;
+        }
         let block = self.first_entries(block_bytes);
         // The longer part keeps the buffer: a long value is not copied.
-        if block * 2 >= self.bytes() {
+        if block * 2 >= self.short_bytes() {
             let rest = self.gathered.split_off(self.taken + block);
             let mut taken = std::mem::replace(&mut self.gathered, rest);
             taken.drain(..std::mem::take(&mut self.taken));
@@ -344,7 +417,7 @@ impl Snapshot {
         let taken = self.gathered[self.taken..][..block].to_vec();
         self.taken += block;
         // The taken part is cut off once it is as long as the rest, so that each byte moves once or twice.
-        if self.taken >= self.bytes() {
+        if self.taken >= self.short_bytes() {
             self.gathered = self.gathered.split_off(self.taken);
             self.taken = 0;
         }
@@ -395,6 +468,13 @@ impl Part {
 }
 
 fn put_entry(key: &[u8], entry: Entry<'_>, out: &mut Vec<u8>) {
+    put_head(key, entry, out);
+    out.extend_from_slice(entry.value);
+}
+
+/// Appends all of an entry but its value.
+#[inline]
+fn put_head(key: &[u8], entry: Entry<'_>, out: &mut Vec<u8>) {
     let expiry = if entry.expire_at_ms.is_some() {
         EXPIRY
     } else {
@@ -408,7 +488,6 @@ fn put_entry(key: &[u8], entry: Entry<'_>, out: &mut Vec<u8>) {
         put_fixed(at_ms, out);
     }
     out.extend_from_slice(key);
-    out.extend_from_slice(entry.value);
 }
 
 /// The next entry of a block and its key.
