@@ -1,12 +1,15 @@
 //! Limits of this process: it must never be a burden for the node beside it.
 
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 
+/// Queries that run at the same time; others wait in the node, which also divides the slots among its users.
+pub const SLOTS: usize = 6;
 /// The nice value: a tenth of a CPU that another process wants as well.
 const NICE: i32 = 10;
 /// The heartbeat. The node warns of an engine that sends `u`: it was built without optimisation. The newline flushes it.
@@ -29,6 +32,17 @@ const EXIT_MEMORY: i32 = 3;
 const EXIT_STUCK: i32 = 4;
 /// Processor time of each thread after which that is the case. Time in which other processes run does not count.
 const STUCK_SECONDS: i64 = 5;
+
+/// The slots whose query has ended, but whose thread has not.
+static STUCK_SLOTS: AtomicUsize = AtomicUsize::new(0);
+
+/// Waits for the thread of a query that has ended.
+pub async fn await_thread<T>(end: impl Future<Output = T>) -> T {
+    STUCK_SLOTS.fetch_add(1, Ordering::Relaxed);
+    let result = end.await;
+    STUCK_SLOTS.fetch_sub(1, Ordering::Relaxed);
+    result
+}
 
 /// Lowers the priority of this thread and all later ones, and ends the process together with the node.
 ///
@@ -68,8 +82,8 @@ pub fn apply() -> io::Result<()> {
 /// also runs on a busy machine, and send the runtime to it afterwards.
 ///
 /// The thread ends the process if it uses more than `memory` bytes, or `with_node` bytes together with the node, or if
-/// no thread takes another task. DataFusion can neither limit nor cancel some operations, such as a function that
-/// returns very long texts.
+/// no thread takes another task or query. DataFusion can neither limit nor cancel some operations, such as a function
+/// that returns very long texts.
 pub fn start_watchdog(memory: usize, with_node: usize) -> mpsc::Sender<Handle> {
     let (sender, runtimes) = mpsc::channel::<Handle>();
     let tick = move || {
@@ -105,7 +119,7 @@ pub fn start_watchdog(memory: usize, with_node: usize) -> mpsc::Sender<Handle> {
             let deadline = used_seconds() + STUCK_SECONDS * runtime.metrics().num_workers() as i64;
             let probe = runtime.spawn(async {});
             tick();
-            while !probe.is_finished() {
+            while !probe.is_finished() || STUCK_SLOTS.load(Ordering::Relaxed) == SLOTS {
                 if used_seconds() > deadline {
                     eprintln!("marline-sql: a query that cannot be cancelled occupies all threads");
                     std::process::exit(EXIT_STUCK);

@@ -16,6 +16,7 @@
 //! - [`typing`], [`zone`]: dialects and time zones. [`definitions`], [`columns`]: tables that users declare.
 //! - [`postgres`]: PostgreSQL's protocol.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
+//!   [`depth`]: of a statement.
 
 mod channels;
 mod columns;
@@ -23,6 +24,7 @@ mod config;
 mod corrections;
 mod cut;
 mod definitions;
+mod depth;
 mod dialects;
 mod documents;
 mod engine;
@@ -70,9 +72,7 @@ use std::sync::Arc;
 use crate::engine::Engine;
 use config::Config;
 
-/// Queries that run at the same time; others wait in the node.
-const QUERIES_MAX: usize = 4;
-/// The stack of a thread in bytes: the planner is recursive.
+/// The stack of a thread of the runtime, in bytes: plans run recursively.
 const STACK_BYTES: usize = 8 << 20;
 
 fn main() {
@@ -94,7 +94,7 @@ fn run() -> Result<(), Box<dyn Error>> {
     runtime.block_on(async {
         let engine = Arc::new(Engine::new(config)?);
         postgres::listener::start(&engine).await?;
-        for _ in 0..QUERIES_MAX {
+        for _ in 0..limits::SLOTS {
             tokio::spawn(serving::serve(Arc::clone(&engine)));
         }
         workers::serve(engine).await

@@ -32,9 +32,11 @@ use crate::postgres::rows::Encoder;
 use crate::spreadsheet::{self, Workbook};
 
 /// Results up to this size are kept in memory, in bytes.
-const MEMORY_BYTES: usize = 8 << 20;
+const MEMORY_BYTES: usize = 1 << 20;
 /// Bytes that are sent at a time.
 const CHUNK_BYTES: usize = 256 << 10;
+/// Rows that are encoded at a time at least. A batch may share large buffers with others.
+const ENCODED_ROWS_MIN: usize = 128;
 /// Characters to which the cells of a table are padded at most. Longer values are complete, but not aligned.
 const WIDTH_MAX: usize = 200;
 /// Rows of a Parquet file that are encoded together, in memory.
@@ -130,19 +132,23 @@ impl Writer {
     /// # Errors
     /// They cannot be written, or the client is gone.
     pub async fn add(&mut self, batch: &RecordBatch) -> Result<()> {
-        if batch.num_rows() == 0 {
-            return Ok(());
+        let rows = batch.num_rows();
+        // The text of a whole batch of long rows would take several times its memory.
+        let step = (rows * CHUNK_BYTES).div_ceil(batch.get_array_memory_size().max(1));
+        let step = step.max(ENCODED_ROWS_MIN);
+        for first in (0..rows).step_by(step) {
+            let (part, mut bytes) = (batch.slice(first, step.min(rows - first)), Vec::new());
+            if self.count == 0 {
+                self.begin(Some(batch), &mut bytes)?;
+            }
+            self.count += part.num_rows();
+            match &self.postgres {
+                Some(encoder) => encoder.write_rows(&part, &mut bytes)?,
+                None => write_rows(self.rows, self.connection, &part, &self.widths, &mut bytes)?,
+            }
+            self.pass(bytes).await?;
         }
-        let mut bytes = Vec::new();
-        if self.count == 0 {
-            self.begin(Some(batch), &mut bytes)?;
-        }
-        self.count += batch.num_rows();
-        match &self.postgres {
-            Some(encoder) => encoder.write_rows(batch, &mut bytes)?,
-            None => write_rows(self.rows, self.connection, batch, &self.widths, &mut bytes)?,
-        }
-        self.pass(bytes).await
+        Ok(())
     }
 
     /// Writes the names of the columns.

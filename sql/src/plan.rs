@@ -31,10 +31,10 @@ use crate::session::Session;
 use crate::sift;
 use crate::statement::split_word;
 use crate::syntax::names::Spellings;
-use crate::syntax::{ordinals, parse, repeated};
+use crate::syntax::{chains, ordinals, parse, repeated};
 use crate::tables::{self, Table};
 use crate::typing::{json, marks, place::Typing};
-use crate::{laterals, orders, parquet, zone};
+use crate::{depth, laterals, orders, parquet, zone};
 
 /// A query that can run.
 pub struct Plan {
@@ -359,6 +359,19 @@ fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> R
 
 /// The rows of a statement, and the traits of their columns.
 async fn to_rows(context: &SessionContext, statement: Statement) -> Result<(DataFrame, Traits)> {
+    match plan_with_times(context, statement.clone()).await {
+        Err(_) if let Some(nested) = chains::nested(&statement) => {
+            plan_with_times(context, nested).await
+        }
+        planned => planned,
+    }
+}
+
+/// Repeats [`plan_widened`] if it finds texts with times.
+async fn plan_with_times(
+    context: &SessionContext,
+    statement: Statement,
+) -> Result<(DataFrame, Traits)> {
     let typing = typing_of(context);
     let mut found = TimeTexts::default();
     if !typing.has_one_zone() {
@@ -415,6 +428,7 @@ async fn plan_once(
         }
     }
     let plan = plan?;
+    depth::check_plan(&plan)?;
     // Only queries: no statement may read, write or configure anything else.
     let allowed = SQLOptions::new()
         .with_allow_ddl(false)

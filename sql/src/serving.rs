@@ -1,13 +1,19 @@
 //! Takes statements from the node, and passes their results on.
 //!
 //! A statement ends as soon as the node closes the connection: the client has left.
+//!
+//! Each statement has a thread of its own. Planning cannot yield, and would otherwise hold up the tasks of other
+//! queries, and the sessions of PostgreSQL's protocol. Its stack grows with the statement.
 
 use std::io;
 use std::sync::Arc;
+use std::thread;
 
 use datafusion::common::{Result, exec_err};
 use futures::FutureExt;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Sender, channel};
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use tokio::task::JoinSet;
 
 use crate::engine::Engine;
@@ -16,23 +22,30 @@ use crate::output::{Connection, Step};
 use crate::query::{NO_FILES, PAUSE, attempt_until_done};
 use crate::request::Request;
 use crate::statement::Statement;
-use crate::{definitions, errors};
+use crate::{definitions, depth, errors, limits};
 
 /// Steps that may wait for the node.
 const STEPS_AHEAD: usize = 4;
 
 /// Runs one query after the other until the process ends.
 pub async fn serve(engine: Arc<Engine>) {
+    // The thread of a query holds this until it ends.
+    let slot = Arc::new(Mutex::new(()));
     loop {
         if let Ok(mut node) = node::Connection::open(&engine.config.socket).await {
-            while run_next(&engine, &mut node).await.is_ok() {}
+            while run_next(&engine, &mut node, &slot).await.is_ok() {}
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Waits for a query and runs it. An error: the connection is closed, and the query cancelled.
-async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Result<()> {
+async fn run_next(
+    engine: &Arc<Engine>,
+    node: &mut node::Connection,
+    slot: &Arc<Mutex<()>>,
+) -> io::Result<()> {
+    let slot = limits::await_thread(Arc::clone(slot).lock_owned()).await;
     let text = node
         .call(&[b"REPL", b"SQL", b"NEXT"])
         .await?
@@ -42,12 +55,19 @@ async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Resu
     let (sender, mut steps) = channel(STEPS_AHEAD);
     // Dropped with the query, which ends its tasks on all engines.
     let mut job = JoinSet::new();
-    job.spawn(run(Arc::clone(engine), request, sender));
-    let (mut has_sent, mut error) = (false, None);
+    job.spawn(run(Arc::clone(engine), request, sender, slot));
+    let (mut has_sent, mut error, mut ended) = (false, None, None);
     loop {
         let step = tokio::select! {
-            step = steps.recv() => step,
+            biased;
             () = node.closed() => return Err(io::ErrorKind::ConnectionAborted.into()),
+            step = steps.recv() => step,
+            // After a timeout, the thread may still be planning.
+            result = job.join_next(), if ended.is_none() => {
+                ended = result;
+                steps.close();
+                continue;
+            }
         };
         match step {
             None => break,
@@ -68,7 +88,7 @@ async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Resu
     }
     steps.close();
     if error.is_none() {
-        error = match job.join_next().await {
+        error = match job.join_next().await.or(ended) {
             Some(Ok(Ok(()))) | None => None,
             Some(Ok(Err(error))) => Some(match errors::message(&error) {
                 text if text == NO_FILES => text,
@@ -92,8 +112,15 @@ async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Resu
     reply.map(drop).map_err(io::Error::other)
 }
 
-async fn run(engine: Arc<Engine>, request: Request, steps: Sender<Step>) -> Result<()> {
-    let work = async {
+async fn run(
+    engine: Arc<Engine>,
+    request: Request,
+    steps: Sender<Step>,
+    slot: OwnedMutexGuard<()>,
+) -> Result<()> {
+    let timeout = engine.config.timeout;
+    let stack_bytes = depth::stack_bytes(&request.text, &request.tables);
+    let statement = async move {
         if definitions::tag(&request.text).is_some() {
             return definitions::run(&engine, &request, &steps).boxed().await;
         }
@@ -102,7 +129,26 @@ async fn run(engine: Arc<Engine>, request: Request, steps: Sender<Step>) -> Resu
             .boxed()
             .await
     };
-    match engine.config.timeout {
+    // Dropping the sender cancels the statement.
+    let (_is_wanted, cancelled) = oneshot::channel::<()>();
+    let (finished, result) = oneshot::channel();
+    let runtime = Handle::current();
+    let run = move || {
+        let _slot = slot;
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                _ = cancelled => {}
+                result = statement => drop(finished.send(result)),
+            }
+        });
+    };
+    if let Err(cause) = thread::Builder::new().stack_size(stack_bytes).spawn(run) {
+        return exec_err!("the engine cannot start a thread for this query: {cause}");
+    }
+    let panicked = |_| exec_err!("the query has failed: the log of the node has the reason");
+    let work = result.map(|it| it.unwrap_or_else(panicked));
+    match timeout {
         None => work.await,
         Some(timeout) => match tokio::time::timeout(timeout, work).await {
             Ok(result) => result,

@@ -37,22 +37,6 @@ EXPECTED = {
         "For a late page, each shard sends the content of all earlier rows, also after an unrelated prefix was spread.",
         [Signature("documents: error OOM", rf"FT.SEARCH docs \*: {NO_MEMORY_FOR_QUERY}")],
     ),
-    "long SQL ends the engine": Expected(
-        "A long expression overflows the stack of the engine, which ends every session of PostgreSQL's protocol.",
-        [
-            Signature("processes: SQL engine ended", "stack overflow", during=("long sql",)),
-            Signature("postgres: disconnect", during=("long sql",)),
-        ],
-    ),
-    "unread SQL stops SQL": Expected(
-        "Clients that do not read their results keep the engine busy, or use up its memory.",
-        [
-            Signature("(sql|postgres): stall", during=("unread sql",)),
-            Signature("(sql|postgres): error .*", "took longer than sql-timeout", during=("unread sql",)),
-            Signature("processes: SQL engine ended", "more than sql-memory", during=("unread sql",)),
-            Signature("postgres: disconnect", during=("unread sql",)),
-        ],
-    ),
 }
 
 

@@ -148,8 +148,8 @@ def unread_sql(site, client, rng):
 
 
 def long_sql(site, client, rng):
-    """Long expressions, as programs generate them. No limit on their length is documented."""
-    for terms in (10, 100, 1000):
+    """Long expressions, as programs generate them, up to the limit."""
+    for terms in (10, 100, 1000, 10_000):
         for column in [" OR ".join(f"value = {at}" for at in range(terms)), " + ".join(["value"] * terms)]:
             with contextlib.suppress(psycopg.Error), open_session(site, site.logins["neighbour"]) as session:
                 session.execute(f"SELECT {column} FROM generate_series(1, 10)")

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::arrow::compute::kernels::numeric;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::tree_node::Transformed;
-use datafusion::common::{DFSchema, Result, exec_datafusion_err};
+use datafusion::common::{DFSchema, DataFusionError, Result, exec_datafusion_err};
 use datafusion::config::ConfigOptions;
 use datafusion::execution::FunctionRegistry;
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
@@ -88,15 +88,17 @@ impl ScalarUDFImpl for Checked {
             Operator::Minus => numeric::sub,
             _ => numeric::mul,
         };
-        apply(&call.args[0], &call.args[1], kernel).map_err(|cause| {
-            let operands = cause.to_string();
-            let operands = operands.rsplit(": ").next().unwrap_or_default();
-            exec_datafusion_err!(
-                "overflow of {} in {operands}: cast an operand to DECIMAL(38, 0) or DOUBLE",
-                call.return_type()
-            )
-        })
+        apply(&call.args[0], &call.args[1], kernel).map_err(|it| overflow(&it, call.return_type()))
     }
+}
+
+/// The error for people, after that of an operation on integers of this type.
+pub fn overflow(cause: &DataFusionError, data_type: &DataType) -> DataFusionError {
+    let text = cause.to_string();
+    let operands = text.rsplit(": ").next().unwrap_or_default();
+    exec_datafusion_err!(
+        "overflow of {data_type} in {operands}: cast an operand to DECIMAL(38, 0) or DOUBLE"
+    )
 }
 
 #[derive(Debug)]

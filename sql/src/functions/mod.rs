@@ -2,6 +2,7 @@
 
 mod arithmetic;
 pub mod casts;
+pub mod chain;
 mod common;
 pub mod declared;
 pub mod intervals;
@@ -41,11 +42,11 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
     registry.register_expr_planner(Arc::new(CommonColumns))?;
     registry.register_expr_planner(Arc::new(Aliases))?;
     let intervals = intervals::Function::ALL.map(intervals::Function::function);
-    for function in common::functions()
-        .into_iter()
-        .chain(intervals)
-        .chain([scalars::function(), declared::Column::function()])
-    {
+    for function in common::functions().into_iter().chain(intervals).chain([
+        scalars::function(),
+        declared::Column::function(),
+        chain::function(),
+    ]) {
         registry.register_udf(Arc::new(function))?;
     }
     let others = [declared::OBJECT, templates::FORMAT, templates::PARSE];

@@ -20,7 +20,7 @@ pub const LIMIT: &str = "54000";
 pub const SYNTAX: &str = "42601";
 
 /// The codes for the errors of queries, by a part of their text.
-const CODES: [(&str, &str); 16] = [
+const CODES: [(&str, &str); 17] = [
     ("max number of clients", "53300"),
     ("there is no table", "42P01"),
     ("there is no column", "42703"),
@@ -35,6 +35,7 @@ const CODES: [(&str, &str); 16] = [
     ("Divide by zero", "22012"),
     ("division by zero", "22012"),
     ("the statement is longer than", LIMIT),
+    ("compute it in steps", "54001"),
     ("needs more than sql-memory", "53200"),
     ("took longer than sql-timeout", "57014"),
 ];

@@ -18,6 +18,7 @@ use marline_reader::reading::{Rank, Reading};
 
 use super::scope::{Scope, constant, text_literal};
 use super::{comparisons, fractions, meant, times, written};
+use crate::functions::chain;
 use crate::functions::sliding;
 use crate::instants;
 use crate::text::conversion::Conversion;
@@ -36,6 +37,11 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
     let parses_time = name.starts_with("to_time") || matches!(name, "to_date" | "to_unixtime");
     match (name, &mut call.args[..]) {
         ("concat" | "concat_ws", all) => all.iter_mut().for_each(|it| scope.as_written(it)),
+        (chain::NAME, [operators, all @ ..]) => {
+            if text_literal(operators).is_some_and(|it| it.starts_with("||")) {
+                all.iter_mut().for_each(|it| scope.as_written(it));
+            }
+        }
         (_, [text, _, ..]) if parses_time => scope.as_written(text),
         ("nullif", [value, other]) => {
             if scope.is_value(other) {

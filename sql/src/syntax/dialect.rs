@@ -16,7 +16,8 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, Tokenizer};
 
-use crate::dialects;
+use super::chains;
+use crate::{depth, dialects};
 
 const DEFAULT: Marline = Marline { is_postgres: false };
 
@@ -49,8 +50,9 @@ pub fn parse_columns(sql: &str) -> Result<Vec<ColumnDef>> {
 /// Parses one statement.
 ///
 /// # Errors
-/// Its syntax is invalid, or there are several.
+/// Its syntax is invalid, it is too deep, or there are several.
 pub fn parse(sql: &str, dialect: dialects::Dialect) -> Result<Statement> {
+    depth::check_queries(sql)?;
     let is_postgres = dialect == dialects::Dialect::Postgres;
     let mut statements = DFParserBuilder::new(sql)
         .with_dialect(&Marline { is_postgres })
@@ -59,7 +61,12 @@ pub fn parse(sql: &str, dialect: dialects::Dialect) -> Result<Statement> {
     let (Some(statement), true) = (statements.pop_front(), statements.is_empty()) else {
         return plan_err!("SQL takes exactly one statement");
     };
-    Ok(statement)
+    match &statement {
+        Statement::Statement(tree) if depth::is_too_deep(&**tree) => {
+            plan_err!("{}", depth::too_deep())
+        }
+        _ => Ok(statement),
+    }
 }
 
 /// The tokens of a text before the first invalid one, without blanks and comments, each with its bytes.
@@ -145,12 +152,13 @@ impl Dialect for Marline {
         precedence: u8,
     ) -> Option<Result<Expr, ParserError>> {
         use Keyword::{DISTINCT, FROM, IS, NOT};
+        if let Some(chain) = chains::parse(parser, left, precedence) {
+            return Some(chain);
+        }
         if let Some(op) = self.take_operator(parser) {
-            let (left, right) = (left.clone().into(), parser.parse_subexpr(precedence));
-            return Some(right.map(|it| Expr::BinaryOp {
-                left,
-                op,
-                right: it.into(),
+            return Some(chains::copy(left).and_then(|left| {
+                let right = parser.parse_subexpr(precedence)?.into();
+                Ok(Expr::BinaryOp { left, op, right })
             }));
         }
         let compare = if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
@@ -161,9 +169,8 @@ impl Dialect for Marline {
             return None;
         };
         Some(
-            parser
-                .parse_subexpr(precedence)
-                .map(|right| compare(left.clone().into(), right.into())),
+            chains::copy(left)
+                .and_then(|left| Ok(compare(left, parser.parse_subexpr(precedence)?.into()))),
         )
     }
 

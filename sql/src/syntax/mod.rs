@@ -1,6 +1,7 @@
 //! The syntax tree of a query, before DataFusion plans it.
 
 mod aggregates;
+pub mod chains;
 pub mod dialect;
 mod macros;
 pub mod mentions;

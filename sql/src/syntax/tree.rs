@@ -54,7 +54,7 @@ pub fn arguments(call: &Function) -> impl Iterator<Item = &Expr> {
 }
 
 /// A call of a scalar function.
-pub fn call(name: &str, arguments: [Expr; 2]) -> Expr {
+pub fn call(name: &str, arguments: impl IntoIterator<Item = Expr>) -> Expr {
     let unnamed = |it| FunctionArg::Unnamed(FunctionArgExpr::Expr(it));
     Expr::Function(Function {
         name: ObjectName::from(vec![Ident::new(name)]),
@@ -62,7 +62,7 @@ pub fn call(name: &str, arguments: [Expr; 2]) -> Expr {
         parameters: FunctionArguments::None,
         args: FunctionArguments::List(FunctionArgumentList {
             duplicate_treatment: None,
-            args: arguments.map(unnamed).into(),
+            args: arguments.into_iter().map(unnamed).collect(),
             clauses: Vec::new(),
         }),
         filter: None,

@@ -5,7 +5,7 @@
 //!
 //! In the default dialect, a rewritten operation keeps its name. Where PostgreSQL has another meaning, a notice is kept.
 //!
-//! - [`operators`], [`casts`], [`calls`], [`aggregates`]: the rewrites.
+//! - [`operators`], [`casts`], [`calls`], [`aggregates`], [`chains`]: the rewrites.
 //! - [`json`], [`times`], [`numbers`], [`texts`]: their parts for these types.
 //! - [`planner`]: the hook. [`place`]: what it knows. [`common`]: the type of several values together.
 //! - [`names`]: the types that names such as `TIMESTAMPTZ` stand for.
@@ -13,6 +13,7 @@
 mod aggregates;
 mod calls;
 mod casts;
+mod chains;
 mod common;
 pub mod json;
 pub mod marks;

@@ -8,7 +8,8 @@ use datafusion::logical_expr::{Expr, ExprSchemable};
 
 use super::marks::Mark;
 use super::place::{Place, Typing};
-use super::{calls, casts, numbers, operators, texts, times};
+use super::{calls, casts, chains, numbers, operators, texts, times};
+use crate::functions::chain;
 use crate::rules::text_literal;
 
 /// Operations in an operand that a rewrite may repeat.
@@ -64,6 +65,11 @@ impl ExprPlanner for Typing {
         let Some(mark) = Mark::of(operator) else {
             return Ok(PlannerResult::Original(expr));
         };
+        if let Expr::ScalarFunction(call) = &expr.left
+            && call.name() == chain::NAME
+        {
+            return chains::rewrite(&place, call.clone()).map(PlannerResult::Planned);
+        }
         if place.is_postgres()
             && matches!(
                 &expr.left,

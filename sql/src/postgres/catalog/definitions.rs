@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use crate::depth;
 use datafusion::common::Result;
 use datafusion::sql::sqlparser::ast::{Ident, ObjectName};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
@@ -42,8 +43,9 @@ pub fn schema_of(name: &str) -> &'static str {
 /// A parser of PostgreSQL's dialect.
 ///
 /// # Errors
-/// The text has an invalid token.
+/// The text has an invalid token, or is too deep.
 pub fn parser(sql: &str) -> Result<Parser<'static>> {
+    depth::check_operators(sql)?;
     Ok(Parser::new(&PostgreSqlDialect {}).try_with_sql(sql)?)
 }
 
