@@ -36,7 +36,8 @@ def field(path, name):
 
 
 def resident(pid):
-    return field(f"/proc/{pid}/status", "VmRSS") / 1024
+    """Without the pages of the program: all processes share them, and each new kind of request adds some for good."""
+    return field(f"/proc/{pid}/status", "RssAnon") / 1024
 
 
 def counters(pid):
