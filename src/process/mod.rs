@@ -48,7 +48,7 @@ use crate::tls::watch::Watch;
 
 use crate::server::certificates;
 use crate::server::entrance::Port;
-use crate::server::session::SessionFactory;
+use crate::server::session_factory::SessionFactory;
 use crate::server::shutdown;
 use crate::server::user_files;
 

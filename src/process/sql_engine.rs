@@ -34,7 +34,7 @@ use crate::store::HashSeed;
 
 use super::unix_socket;
 use crate::server::entrance::Port;
-use crate::server::session::SessionFactory;
+use crate::server::session_factory::SessionFactory;
 
 /// The name of the program.
 const PROGRAM: &str = "marline-sql";

@@ -340,7 +340,7 @@ fn check_stalls(world: &mut World) {
     let is_stalled = |world: &World, node| {
         let pending = world.node(node).map(Node::pending_work);
         let mut pending = pending.into_iter().flatten();
-        pending.any(|(what, count)| what == "stalled" && count > 0)
+        pending.any(|(what, count)| what == "waits" && count > 0)
     };
     let holder = |world: &World| world.nodes().find(|&node| is_stalled(world, node));
     world.run_within(OUTCOMES, |world| holder(world).is_none());

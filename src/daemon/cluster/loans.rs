@@ -198,7 +198,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         return;
     }
     replica::update_roles(node, &mut cx.net);
-    node.loans.is_due = true;
+    node.waiting.requests.are_forwarded_due = true;
     cut::tick(node);
     contention::tick(node, cx.net.now());
     for shard in MAIN + 1..node.engine.keyspace.count() {

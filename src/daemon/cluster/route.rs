@@ -3,8 +3,6 @@
 //! [`Owners`](crate::command::route::Owners) finds the shards of its keys; this file adds what the node knows of their
 //! leaders, and of the client.
 
-use std::time::Duration;
-
 use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
 use crate::command::layout::MOVES_VERSION;
@@ -22,9 +20,9 @@ use crate::exec::command::Step;
 use crate::exec::run::{self, Place};
 use crate::exec::unit::{Unit, Work};
 use crate::node::clients::answer;
-use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::monitor;
+use crate::node::waits::Reason;
 use crate::node::{Node, peers};
 use crate::order::outcome::{Failure, Outcome};
 use crate::slot;
@@ -36,9 +34,6 @@ use super::health::isolation;
 use super::loans::{across, deferred};
 use super::members::bootstrap;
 use super::redirect;
-
-/// Time between two checks of a read that waits for a leader, or for the certainty that there is none.
-const LEADER_PAUSE: Duration = Duration::from_millis(50);
 
 /// The error of a command that must be atomic and whose keys are in several shards.
 pub const CROSSSLOT: &str =
@@ -147,7 +142,7 @@ pub fn route(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) ->
 #[cold]
 fn refuse_while_stopping(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Flow {
     if answer::disconnects_if_unknown(ctx.node, ctx.conn) && !ctx.client().is_guarded() {
-        return Flow::Locked;
+        return Flow::Waits(Reason::Stop);
     }
     run::refuse(ctx, spec, STOPPING);
     Flow::Continue
@@ -330,12 +325,8 @@ fn route_stale_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
         return None;
     }
     if !replica.has_caught_up() && !isolation::lacks_quorum(ctx.node.peers.as_ref()?, shard) {
-        let conn = ctx.conn;
-        return replica.leader().is_none().then(|| {
-            ctx.net
-                .call_later(LEADER_PAUSE, move |cx| cx.net.post(conn, Message::Resume));
-            Route::Done(Flow::Locked)
-        });
+        let waits = Route::Done(Flow::Waits(Reason::Leader));
+        return replica.leader().is_none().then_some(waits);
     }
     Some(on_node(ctx))
 }

@@ -6,16 +6,13 @@
 //!   retry  ─┘                      └─ elsewhere ─▶ message ─▶ submit there
 //! ```
 
-use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::{self, Handle, Step};
 use crate::exec::loans::gate;
 use crate::exec::run::Place;
-use crate::exec::search::{pressure, purge, waiting_units};
 use crate::exec::unit::{self, Unit};
-use crate::exec::{account, once, wake};
-use crate::node::Stall;
+use crate::exec::{account, once, preconditions, wake};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
 use crate::order::outcome::Outcome;
@@ -47,40 +44,15 @@ pub fn submit(
     if let (Some(id), Place::Leader(shard)) = (ctx.request.id, place) {
         once::mark_unlogged(ctx.node, shard, id);
     }
-    if ctx.node.waiting.indexes.congestions > 0
-        && let Some(flow) = pressure::wait(ctx, unit)
-    {
-        return flow;
-    }
-    if matches!(unit.spec.id, CommandId::FtDropindex | CommandId::FtDrop)
-        && place == Place::Leader(MAIN)
-        && let Some(flow) = wait_for_purge(ctx, unit, to)
-    {
-        return flow;
-    }
-    let may_query = place == Place::Leader(MAIN) && waiting_units::may_query(ctx.node, unit);
-    if may_query && let Some(flow) = waiting_units::begin(ctx, unit) {
-        return flow;
-    }
-    let is_counted = place == Place::Leader(MAIN) && ctx.node.peers.is_some();
-    if is_counted {
-        sampling::begin(ctx.node, unit);
-    } else if matches!(place, Place::Leader(shard) if shard != MAIN) {
-        ctx.node.moves.spread_writes += u64::from(unit.needs.may_write);
-    }
-    let mut flow = match place {
-        Place::Leader(shard) if ctx.node.may_have_loans() && !gate::is_free(ctx, unit, shard) => {
-            run_with_loans(ctx, unit, (shard, to), handle)
+    let run = |ctx: &mut Context<'_, '_, '_>| run_here(ctx, unit, place, handle);
+    let flow = match (preconditions::around(ctx, unit, place, run), place) {
+        (Flow::Waits(reason), Place::Leader(shard))
+            if reason.needs_forwarding() && to != Destination::Here(shard) =>
+        {
+            route::forward(ctx, unit, shard)
         }
-        _ => unit.run(ctx, place, handle),
+        (flow, _) => flow,
     };
-    if may_query {
-        flow = waiting_units::end(ctx, flow);
-    }
-    if is_counted {
-        let samples = ctx.node.moves.samples(unit.needs.may_write);
-        samples.end(flow.is_retried() || flow == Flow::Pending);
-    }
     // A read that runs again serves no blocked command: further reads may precede one in its pipeline.
     if ctx.node.waiting.blocked.queues.has_ready()
         && !flow.is_retried()
@@ -91,29 +63,26 @@ pub fn submit(
     flow
 }
 
-/// A purge needs the number of its request, by which the next leader continues it. A request without one gets it when
-/// this node forwards it to itself.
-#[cold]
-fn wait_for_purge(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) -> Option<Flow> {
-    match ctx.node.peers.is_some() && ctx.request.id.is_none() && to != Destination::Here(MAIN) {
-        true => Some(route::forward(ctx, unit, MAIN)),
-        false => purge::wait(ctx, unit),
+/// Runs a unit on this node, and counts it for the advice on moves.
+#[inline]
+fn run_here(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, place: Place, handle: Handle) -> Flow {
+    let is_counted = place == Place::Leader(MAIN) && ctx.node.peers.is_some();
+    if is_counted {
+        sampling::begin(ctx.node, unit);
+    } else if matches!(place, Place::Leader(shard) if shard != MAIN) {
+        ctx.node.moves.spread_writes += u64::from(unit.needs.may_write);
     }
-}
-
-/// Runs a unit in a shard whose keys may be lent. If it has to wait for keys, this node forwards it to itself.
-#[inline(never)]
-fn run_with_loans(
-    ctx: &mut Context<'_, '_, '_>,
-    unit: &Unit<'_>,
-    (shard, to): (u16, Destination),
-    handle: Handle,
-) -> Flow {
-    let flow = gate::run(ctx, unit, shard, handle);
-    match ctx.stall.take_if(|it| *it == Stall::Keys) {
-        Some(_) if to != Destination::Here(shard) => route::forward(ctx, unit, shard),
-        _ => flow,
+    let flow = match place {
+        Place::Leader(shard) if ctx.node.may_have_loans() && !gate::is_free(ctx, unit, shard) => {
+            gate::run(ctx, unit, shard, handle)
+        }
+        _ => unit.run(ctx, place, handle),
+    };
+    if is_counted {
+        let samples = ctx.node.moves.samples(unit.needs.may_write);
+        samples.end(flow.is_retried() || flow == Flow::Pending);
     }
+    flow
 }
 
 /// Parses a command, and submits it if it is on keys or a script. Any other one runs on this node.

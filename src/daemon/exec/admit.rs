@@ -1,19 +1,19 @@
 //! Admission: leadership, memory and log space are settled before the first write of a unit.
 //!
-//! A unit that is not admitted yet has done nothing. Its session is [stalled](Stall) and retries it; a forwarded one is
-//! parked. `maxmemory` gates the start of a unit only. The [hard limits](limit_error) also end it, and undo all of it.
+//! A unit that is not admitted yet has done nothing. It [waits](crate::node::waits), and runs again.
+//! `maxmemory` gates the start of a unit only. The [hard limits](limit_error) also end it, and undo all of it.
 
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::disk::wal::PAYLOAD_BYTES_MAX;
-use crate::node::clients::message::Message;
+use crate::node::Node;
 use crate::node::context::{Context, Flow, Request};
 use crate::node::loans::Lack;
 use crate::node::peers::condition::Shortage;
 use crate::node::peers::messages::Attempt;
 use crate::node::stats::tally::Tally;
-use crate::node::{Node, Stall};
+use crate::node::waits::Reason;
 use crate::order::outcome::{Failure, Refusal};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -211,7 +211,7 @@ fn has_exceeded_memory(node: &Node) -> bool {
 
 /// Whether writes that need memory wait until keys are evicted or values are moved.
 #[inline]
-fn awaits_memory(node: &Node, shard: u16) -> bool {
+pub(super) fn awaits_memory(node: &Node, shard: u16) -> bool {
     eviction::is_behind(node) || shortage::awaits_room(node, shard)
 }
 
@@ -287,7 +287,7 @@ pub fn has_lease(node: &mut Node, net: &Net<'_, Node>, shard: u16) -> bool {
 }
 
 /// Whether reads have waited too long for the lease that [`has_lease`] has just missed.
-fn is_lease_overdue(node: &Node, shard: u16) -> bool {
+pub(super) fn is_lease_overdue(node: &Node, shard: u16) -> bool {
     let time = node.waiting.leaseless.get(&shard);
     time.is_some_and(|time| time.end.saturating_sub(time.start) > LEASELESS_NANOS_MAX)
 }
@@ -311,11 +311,11 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
         && !needs.is_due
         && ctx.request.attempt != Attempt::Withdraw
     {
-        return Some(Flow::Paused);
+        return Some(Flow::Waits(Reason::Pause));
     }
-    ctx.stall = Some(match needs.may_write {
+    let reason = match needs.may_write {
         false if ctx.request.id.is_some() && !node.engine.keyspace.can_execute(shard) => {
-            Stall::Log(shard)
+            Reason::Log(shard)
         }
         false if needs.is_due || has_lease(node, ctx.net, shard) => return None,
         false if is_lease_overdue(node, shard) => {
@@ -323,9 +323,9 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
             once::keep_error(node, shard, ctx.request.id, &error);
             return Some(ctx.fail(Failure::failed(NO_LEASE)));
         }
-        false => Stall::Lease(shard),
+        false => Reason::Lease(shard),
         true if node.engine.batches.is_split() && !node.engine.keyspace.can_execute(shard) => {
-            Stall::Log(shard)
+            Reason::Log(shard)
         }
         true if needs.is_due => {
             if needs.space == Some(Space::Memory) {
@@ -333,54 +333,15 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
             }
             return None;
         }
-        true if awaits_lease(node, ctx.net, &ctx.request, shard) => Stall::Lease(shard),
+        true if awaits_lease(node, ctx.net, &ctx.request, shard) => Reason::Lease(shard),
         // A blocked command runs again at ticks, at which other writers may always have taken the room.
-        true if is_overloaded(node) && ctx.request.tally != Tally::Again => Stall::Commit,
-        true if evict(node) && needs.space != Some(Space::Little) => Stall::Turn,
+        true if is_overloaded(node) && ctx.request.tally != Tally::Again => Reason::Commit,
+        true if evict(node) && needs.space != Some(Space::Little) => Reason::Eviction,
         true if awaits_memory(node, shard) && needs.space != Some(Space::Little) => {
             node.memory.hard_limit.is_awaited = true;
-            Stall::Eviction(shard)
+            Reason::Memory(shard)
         }
         true => return None,
-    });
-    Some(Flow::Locked)
-}
-
-/// At the end of a turn: resumes the sessions whose commands can be admitted, or have to be routed again.
-///
-/// After a commit, the first writer may take all the room again. So their order is random, and half of the time this
-/// returns true: the commands of other nodes must then wait until the resumed clients have run.
-pub fn resume_stalled(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
-    if node.waiting.stalled.is_empty() {
-        return false;
-    }
-    let mut stalled = std::mem::take(&mut node.waiting.stalled);
-    let has_room = stalled
-        .iter()
-        .any(|(_, stall)| matches!(stall, Stall::Commit))
-        && !is_overloaded(node);
-    if has_room {
-        let first = net.random() as usize % stalled.len();
-        stalled.rotate_left(first);
-    }
-    stalled.retain(|&(conn, stall)| {
-        let is_lost = |node: &Node, shard| {
-            !node.engine.keyspace.is_leader(shard) || node.is_transferring(shard)
-        };
-        let is_over = match stall {
-            Stall::Log(shard) => is_lost(node, shard) || node.engine.keyspace.can_execute(shard),
-            Stall::Lease(shard) => {
-                is_lost(node, shard) || has_lease(node, net, shard) || is_lease_overdue(node, shard)
-            }
-            Stall::Commit => !is_overloaded(node),
-            Stall::Eviction(shard) => !awaits_memory(node, shard),
-            Stall::Turn | Stall::Keys => true,
-        };
-        if is_over {
-            net.post(conn, Message::Resume);
-        }
-        !is_over && node.clients.get(conn).is_some()
-    });
-    node.waiting.stalled = stalled;
-    has_room && net.random().is_multiple_of(2)
+    };
+    Some(Flow::Waits(reason))
 }

@@ -161,13 +161,13 @@ fn execute_data(
             return super::search::execute(ctx, spec, kind, args);
         }
         if documents::is_json(command) && !ctx.in_transaction && !is_borrowing {
-            return documents::execute(ctx, command);
+            return documents::execute(ctx, spec, args, command);
         }
     }
     if let Command::Many(many) = command
         && !ctx.in_transaction
         && let Some(flow) =
-            blocking::wait(ctx, spec, args, many).or_else(|| later::start(ctx, spec, many))
+            blocking::wait(ctx, spec, args, many).or_else(|| later::start(ctx, spec, args, many))
     {
         return flow;
     }

@@ -3,8 +3,6 @@
 //! A pass begins when the unused bytes in the allocator's pages have grown by a part of the memory. Some of them stay,
 //! such as those beside a value that an index shares. For these, passes are repeated at growing intervals.
 
-use std::time::Duration;
-
 use crate::machine::allocator;
 use crate::machine::fragmentation::Mover;
 use crate::node::Node;
@@ -117,5 +115,5 @@ fn run_slice(cx: &mut Cx<'_, Node>) {
     }
     // The turn after the last slice resumes the writes that have waited.
     let pause = if is_urgent { 0 } else { PAUSE_NANOS };
-    cx.net.call_later(Duration::from_nanos(pause), |_| {});
+    cx.net.request_turn_at(cx.net.now() + pause);
 }

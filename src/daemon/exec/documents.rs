@@ -4,27 +4,31 @@
 //!   a run with a small budget ─ exceeded ─▶ job on the versions of the keys ─▶ the request runs again
 //! ```
 //!
-//! The request waits as if it were not admitted yet. So later ones of its client wait too, and its second run passes
-//! every check again. A read of committed keys takes effect at its first run. Any other result counts only if the keys
-//! are unchanged; otherwise the command runs on this thread, as it does in a transaction or a script.
+//! The request [waits](crate::node::waits) for its [task](super::tasks). So later ones of its client wait too, and its
+//! second run passes every check again. A read of committed keys takes effect at its first run. Any other result counts
+//! only if the keys are unchanged; otherwise the command runs on this thread, as it does in a transaction or a script.
 
 use std::sync::Arc;
 
+use super::tasks::{self, Work};
 use crate::command::data::{Command, Many};
 use crate::command::modules::{ModuleCall, json};
 use crate::command::op::{Action, Op};
+use crate::command::spec::CommandSpec;
 use crate::engine::keyspace::View;
 use crate::node::Node;
-use crate::node::clients::message::Message;
 use crate::node::context::{self, Context, Flow};
-use crate::node::documents::{Job, Requester};
-use crate::node::loans::Awaited;
-use crate::reactor::backend::Background;
+use crate::node::documents::{Finished, Job};
+use crate::node::tasks::Task;
+use crate::node::waits::Reason;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
-use crate::store::modules::json::briefly;
-use crate::store::modules::json::detached::{Detached, Part};
+use crate::store::modules::Rejection;
+use crate::store::modules::json::detached::{Detached, Output, Part};
+use crate::store::modules::json::{as_trial, briefly};
 use crate::store::working;
+use crate::wire::reply::ReplyFormat;
+use crate::wire::request::Args;
 
 /// The time after which a result is dropped if its request has not run again.
 const UNCLAIMED_NANOS: Nanos = 10_000_000_000;
@@ -75,42 +79,58 @@ fn job_bytes(command: &Command<'_>) -> usize {
     }
 }
 
-fn requester(ctx: &Context<'_, '_, '_>) -> Requester {
-    (ctx.conn, ctx.request.ticket.map(|it| it.number))
+/// The job that an earlier run of the present request has started.
+fn job<'c>(ctx: &'c Context<'_, '_, '_>) -> Option<&'c Job> {
+    let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
+    carried?.document.as_ref()
 }
 
 /// Whether the present request has run before, and has started a job.
 pub(super) fn has_job(ctx: &Context<'_, '_, '_>) -> bool {
-    ctx.node.waiting.documents.all.contains_key(&requester(ctx))
+    job(ctx).is_some()
 }
 
 /// Executes a JSON command that is a unit of its own, or lets it wait.
 #[inline(never)]
-pub(super) fn execute(ctx: &mut Context<'_, '_, '_>, command: &Command<'_>) -> Flow {
-    let (requester, before) = (requester(ctx), ctx.reply.len());
-    let job = ctx.node.waiting.documents.all.get(&requester);
-    match job.map(|it| it.result.is_some()) {
+pub(super) fn execute(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    command: &Command<'_>,
+) -> Flow {
+    let before = ctx.reply.len();
+    match job(ctx).map(|it| it.result.is_some()) {
         _ if !ctx.can_stall() => ctx.interpret(command),
         None if briefly(|| ctx.interpret(command)) => {}
         None => {
             ctx.reply.discard_from(before);
             if working::ask(job_bytes(command)).is_ok() {
                 start(ctx, command);
-                return wait(ctx);
+                return Flow::Waits(Reason::Task);
             }
             ctx.interpret(command);
         }
-        Some(false) => return wait(ctx),
-        Some(true) => finish(ctx, command),
+        Some(false) => return Flow::Waits(Reason::Task),
+        Some(true) => finish(ctx, spec, args, command),
     }
     Flow::Continue
 }
 
-fn wait(ctx: &mut Context<'_, '_, '_>) -> Flow {
-    if let Some(progress) = &mut ctx.progress {
-        progress.awaited = Some(Awaited::Tick);
+/// A command with the format and the limit of its reply.
+struct DocumentWork {
+    command: Detached,
+    format: ReplyFormat,
+    bytes_max: usize,
+    baseline: Arc<usize>,
+}
+
+impl Work for DocumentWork {
+    type Output = Result<Output, Rejection>;
+
+    fn run(&mut self, is_trial: bool) -> Option<Self::Output> {
+        let mut run = || self.command.run(self.format, self.bytes_max);
+        if is_trial { as_trial(run) } else { Some(run()) }
     }
-    Flow::Locked
 }
 
 /// The term of the shard that this node leads for the present unit; 0 without one.
@@ -122,12 +142,12 @@ fn term(ctx: &Context<'_, '_, '_>) -> u64 {
 
 #[cold]
 fn start(ctx: &mut Context<'_, '_, '_>, command: &Command<'_>) {
-    let (calls, requester, is_write) = (calls(command), requester(ctx), command.is_write());
-    let baseline = ctx.node.waiting.documents.baseline.upgrade();
+    let (calls, requester, is_write) = (calls(command), ctx.requester(), command.is_write());
+    let baseline = ctx.node.waiting.baseline.upgrade();
     let baseline = baseline.unwrap_or_else(|| Arc::new(ctx.node.other_bytes()));
-    ctx.node.waiting.documents.baseline = Arc::downgrade(&baseline);
+    ctx.node.waiting.baseline = Arc::downgrade(&baseline);
     let distinct = calls.iter().take(if is_write { calls.len() } else { 1 });
-    let mut detached = Detached {
+    let detached = Detached {
         operation: calls[0].1.operation,
         args: distinct.map(|it| it.1.args.iter().collect()).collect(),
         parts: calls
@@ -140,79 +160,75 @@ fn start(ctx: &mut Context<'_, '_, '_>, command: &Command<'_>) {
             .iter()
             .any(|it| ctx.node.engine.keyspace.is_pending(ctx.db, it.0));
     // An invalidation would precede the reply. After a forwarded read, the client's node sends it again.
-    let may_be_cached = requester.1.is_none() && ctx.client().tracking.is_some();
+    let may_be_cached = requester.number.is_none() && ctx.client().tracking.is_some();
     let job = Job {
-        token: Arc::default(),
+        task: Task::new(ctx.net.clock(), None),
         read_in_term: (is_committed && !is_write && !may_be_cached).then(|| term(ctx)),
         result: None,
         expires_at: Nanos::MAX,
     };
-    let (token, format, bytes_max) = (
-        Arc::downgrade(&job.token),
-        ctx.reply.format(),
-        ctx.reply.bytes_max(),
-    );
-    ctx.node.waiting.documents.all.insert(requester, job);
-    let work = move || {
-        let output = (token.strong_count() > 0).then(|| detached.run(format, bytes_max));
-        (token, output.map(|it| (detached, it, baseline)))
+    let (stop, own) = (job.task.stop.clone(), job.task.stop.clone());
+    let work = DocumentWork {
+        command: detached,
+        format: ctx.reply.format(),
+        bytes_max: ctx.reply.bytes_max(),
+        baseline,
     };
-    ctx.net
-        .defer_to_background(Background::Documents, work, move |cx, (token, result)| {
-            let jobs = &mut cx.app.waiting.documents.all;
-            let Some(job) = jobs
-                .get_mut(&requester)
-                .filter(|_| token.strong_count() > 0)
-            else {
-                return cx.net.defer_to_thread(move || drop(result), |_, ()| {});
-            };
-            (job.result, job.expires_at) = (result, cx.net.now() + UNCLAIMED_NANOS);
-            match requester {
-                (conn, None) => cx.net.post(conn, Message::Resume),
-                (_, Some(_)) => cx.app.loans.is_due = true,
-            }
-        });
+    let carried = ctx.node.waiting.requests.carried.entry(requester);
+    carried.or_default().document = Some(job);
+    tasks::compute(ctx.node, ctx.net, stop, work, move |cx, work, output| {
+        let result = Finished {
+            command: work.command,
+            output,
+            baseline: work.baseline,
+        };
+        // A later request of the same session may have a job by now.
+        if own.is_set() {
+            return cx.net.defer_to_thread(move || drop(result), |_, ()| {});
+        }
+        let waits = &mut cx.app.waiting.requests;
+        let carried = waits.carried.get_mut(&requester);
+        let job = carried.and_then(|it| it.document.as_mut());
+        let job = job.expect("dropping a job stops its task");
+        job.result = Some(result);
+        job.expires_at = cx.net.now() + UNCLAIMED_NANOS;
+        waits.wake(&mut cx.net, requester, Reason::Task);
+    });
 }
 
 #[cold]
-fn finish(ctx: &mut Context<'_, '_, '_>, command: &Command<'_>) {
-    let requester = requester(ctx);
-    let job = ctx.node.waiting.documents.all.remove(&requester);
+fn finish(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    command: &Command<'_>,
+) {
+    let requester = ctx.requester();
+    let carried = ctx.node.waiting.requests.carried.get_mut(&requester);
+    let job = carried.and_then(|it| it.document.take());
     let job = job.expect("the request has a job");
-    let (detached, output, baseline) = job.result.expect("the job has ended");
-    let holds = job.read_in_term == Some(term(ctx)) || ctx.interpreter().0.is_unchanged(&detached);
-    match &output {
+    tasks::account(ctx, spec, args, job.task.since);
+    let result = job.result.expect("the job has ended");
+    let detached = &result.command;
+    let holds = job.read_in_term == Some(term(ctx)) || ctx.interpreter().0.is_unchanged(detached);
+    match &result.output {
         _ if !holds => ctx.interpret(command),
         Err(text) => ctx.reply.error(text),
         Ok(output) => {
             output.write(&mut ctx.reply);
             let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);
             ctx.net
-                .keep_alive_during(|| interpreter.apply_detached(&detached));
+                .keep_alive_during(|| interpreter.apply_detached(detached));
         }
     }
-    ctx.net
-        .defer_to_thread(move || drop((detached, output, baseline)), |_, ()| {});
-}
-
-/// Removes the job of a request that has ended without it, if there is one.
-#[cold]
-pub fn remove(node: &mut Node, net: &mut Net<'_, Node>, requester: Requester) {
-    if let Some(result) = node
-        .waiting
-        .documents
-        .all
-        .remove(&requester)
-        .and_then(|it| it.result)
-    {
-        net.defer_to_thread(move || drop(result), |_, ()| {});
-    }
+    ctx.net.defer_to_thread(move || drop(result), |_, ()| {});
 }
 
 /// Drops the results of requests that have not run again, for example during `CLIENT PAUSE`.
 pub(super) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
-    let (jobs, now) = (&mut node.waiting.documents.all, net.now());
-    for job in jobs.extract_if(.., |_, it| it.expires_at <= now) {
-        net.defer_to_thread(move || drop(job), |_, ()| {});
+    for carried in node.waiting.requests.carried.values_mut() {
+        if let Some(job) = carried.document.take_if(|it| it.expires_at <= net.now()) {
+            net.defer_to_thread(move || drop(job), |_, ()| {});
+        }
     }
 }

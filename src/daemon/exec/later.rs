@@ -1,35 +1,38 @@
-//! Reads that take long: the commands of other clients run meanwhile, and the reply follows.
+//! `KEYS` over many keys, and `LCS` of long values, as [tasks](super::tasks).
 //!
-//! | command | |
-//! |---|---|
-//! | `LCS` of long values | computed on another thread, which holds references to the values |
-//! | `KEYS` over many keys | searched in slices, one in each turn |
-//!
-//! Both read committed keys. One LCS runs at a time: snapshots need the other threads as well. A transaction or a
-//! script runs everything at once.
+//! Both read committed keys. A transaction or a script runs them at once.
 
 use std::time::Duration;
 
-use crate::command::data::Many;
+use super::tasks::{self, Work};
+use crate::command::data::{LcsAnswer, Many};
 use crate::command::spec::CommandSpec;
 use crate::engine::keyspace::keys::KeysScan;
 use crate::node::Node;
-use crate::node::clients::answer;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
+use crate::node::tasks::StopFlag;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
+use crate::shared::Shared;
 use crate::store::types::lcs;
 use crate::testing::buggify::{self, Size};
-use crate::wire::reply::{Reply, encoded};
+use crate::wire::reply::{ReplyFormat, encoded};
+use crate::wire::request::Args;
 
-/// Pairs of bytes that LCS compares at once: about two milliseconds.
+/// Pairs of bytes that LCS compares at once: about two milliseconds. A trial compares ten times as many.
 const LCS_PAIRS_MAX: usize = 1 << 18;
+const TRIAL_FACTOR: usize = 10;
 /// The error of KEYS if the node has lost a replica in between.
 const MOVED: &str = "TRYAGAIN a shard was moved to another node while its keys were searched";
 
 /// Starts a command that takes long. `None`: it is executed at once.
-pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, many: &Many<'_>) -> Option<Flow> {
+pub fn start(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    many: &Many<'_>,
+) -> Option<Flow> {
     let (db, only, at_ms) = (ctx.db, ctx.scope.only, ctx.node.engine.at_ms());
     let keyspace = &mut ctx.node.engine.keyspace;
     match *many {
@@ -43,81 +46,70 @@ pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, many: &Many<'_>)
             if has_uncommitted && ctx.request.follows_write {
                 return ctx.has_earlier_replies().then_some(Flow::Drain);
             }
-            let ticket = ctx.reserve_reply(spec.id, only.unwrap_or(0));
-            schedule_slice(ctx.net, ticket, Box::new(scan));
+            let (ticket, stop) = tasks::begin(ctx, spec, args, only.unwrap_or(0));
+            schedule_slice(ctx.net, ticket, stop, Box::new(scan));
         }
         Many::Lcs { keys, answer } if !keys.iter().any(|key| keyspace.is_pending(db, key)) => {
             let entry = |key| keyspace.lookup(db, key, at_ms);
             let [a, b] =
                 keys.map(|key| entry(key).and_then(|it| it.string()).map_or(0, <[u8]>::len));
-            if a * b <= buggify::size(Size::Job, LCS_PAIRS_MAX) {
+            let pairs_max = buggify::size(Size::Job, LCS_PAIRS_MAX);
+            if a * b <= pairs_max {
                 return None;
             }
+            let is_long = a * b > TRIAL_FACTOR * pairs_max;
             let [a, b] = keys.map(|key| keyspace.share(db, key, at_ms));
-            let (a, b) = (a?, b?);
-            let work = move |reply: &mut Reply<'_>| lcs::reply(&a, &b, answer, reply);
-            let ticket = ctx.reserve_reply(spec.id, only.unwrap_or(0));
-            ctx.node
-                .waiting
-                .jobs
-                .waiting
-                .push_back((ticket, Box::new(work)));
-            run_next_job(ctx.node, ctx.net);
+            let comparison = Comparison {
+                values: [a?, b?],
+                answer,
+                format: ctx.reply.format(),
+                is_long,
+            };
+            let (ticket, stop) = tasks::begin(ctx, spec, args, only.unwrap_or(0));
+            tasks::compute(ctx.node, ctx.net, stop, comparison, move |cx, _, reply| {
+                tasks::finish(cx, &ticket, reply);
+            });
         }
         _ => return None,
     }
     Some(Flow::Pending)
 }
 
-/// Runs the next job, unless one is running. Jobs whose client has disconnected are dropped.
-fn run_next_job(node: &mut Node, net: &mut Net<'_, Node>) {
-    let (jobs, clients) = (&mut node.waiting.jobs, &node.clients);
-    while !jobs.is_running
-        && let Some((ticket, work)) = jobs.waiting.pop_front()
-    {
-        jobs.is_running = clients.get(ticket.conn).is_some();
-        if jobs.is_running {
-            compute(net, ticket, work, |cx| {
-                cx.app.waiting.jobs.is_running = false;
-                run_next_job(cx.app, &mut cx.net);
-            });
-        }
+/// LCS of two values that stay as they are.
+struct Comparison {
+    values: [Shared; 2],
+    answer: LcsAnswer,
+    format: ReplyFormat,
+    is_long: bool,
+}
+
+impl Work for Comparison {
+    type Output = Vec<u8>;
+
+    fn run(&mut self, is_trial: bool) -> Option<Vec<u8>> {
+        let [a, b] = &self.values;
+        let fits = !is_trial || !self.is_long;
+        fits.then(|| encoded(self.format, |reply| lcs::reply(a, b, self.answer, reply)))
     }
 }
 
-/// Computes a reply on another thread and sends it. `then` follows.
-fn compute(
-    net: &mut Net<'_, Node>,
-    ticket: Ticket,
-    work: impl FnOnce(&mut Reply<'_>) + Send + 'static,
-    then: impl FnOnce(&mut Cx<'_, Node>) + 'static,
-) {
-    net.defer_to_thread(
-        move || encoded(ticket.format, work),
-        move |cx, out| {
-            answer::deliver_long(cx, &ticket, out);
-            then(cx);
-        },
-    );
+fn schedule_slice(net: &mut Net<'_, Node>, ticket: Ticket, stop: StopFlag, scan: Box<KeysScan>) {
+    net.call_later(Duration::ZERO, move |cx| run_slice(cx, ticket, stop, scan));
 }
 
-fn schedule_slice(net: &mut Net<'_, Node>, ticket: Ticket, scan: Box<KeysScan>) {
-    net.call_later(Duration::ZERO, move |cx| run_slice(cx, ticket, scan));
-}
-
-fn run_slice(cx: &mut Cx<'_, Node>, ticket: Ticket, mut scan: Box<KeysScan>) {
-    let engine = &mut cx.app.engine;
-    if cx.app.clients.get(ticket.conn).is_none() {
+fn run_slice(cx: &mut Cx<'_, Node>, ticket: Ticket, stop: StopFlag, mut scan: Box<KeysScan>) {
+    let (engine, format) = (&mut cx.app.engine, ticket.format);
+    if stop.is_set() {
         return;
     }
     if engine.keyspace.has_lost(&scan) {
-        return compute(&mut cx.net, ticket, |reply| reply.error(MOVED), |_| {});
+        return tasks::finish(cx, &ticket, encoded(format, |reply| reply.error(MOVED)));
     }
-    match engine
-        .keyspace
-        .continue_committed_keys(&mut scan, engine.at_ms())
-    {
-        true => compute(&mut cx.net, ticket, move |reply| scan.reply(reply), |_| {}),
-        false => schedule_slice(&mut cx.net, ticket, scan),
+    let at_ms = engine.at_ms();
+    if !engine.keyspace.continue_committed_keys(&mut scan, at_ms) {
+        return schedule_slice(&mut cx.net, ticket, stop, scan);
     }
+    let encode = move || encoded(format, |reply| scan.reply(reply));
+    cx.net
+        .defer_to_thread(encode, move |cx, reply| tasks::finish(cx, &ticket, reply));
 }

@@ -18,8 +18,10 @@
 //!   [`usage_file`]: a restart remembers which are hot. [`sizes`]: values that would not fit.
 //! - [`shortage`]: what precedes a refusal at the hard limit. [`defragment`]: the memory of deleted values returns.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
-//! - [`call`], [`script`]: Lua. [`blocking`], [`wake`]: blocked clients. [`later`]: reads that take long.
-//!   [`migrate`]: transfers to other servers. [`loans`]: units across shards. [`documents`]: long JSON commands.
+//! - [`waits`]: units that have done nothing yet run again. [`preconditions`]: what features let them wait for.
+//! - [`tasks`]: requests that take long, such as those of [`later`], [`documents`] and [`search`].
+//! - [`call`], [`script`]: Lua. [`blocking`], [`wake`]: blocked clients.
+//!   [`migrate`]: transfers to other servers. [`loans`]: units across shards.
 //! - [`hold`]: the end of a unit. [`release`]: the end of its batch.
 
 pub mod account;
@@ -36,6 +38,7 @@ pub mod loans;
 pub mod migrate;
 pub mod once;
 mod overload;
+pub mod preconditions;
 pub mod reads;
 pub mod release;
 pub mod run;
@@ -43,6 +46,8 @@ pub mod script;
 pub mod search;
 pub mod shortage;
 pub mod sizes;
+pub mod tasks;
 pub mod unit;
 pub mod usage_file;
+pub mod waits;
 pub mod wake;

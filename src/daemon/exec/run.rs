@@ -15,6 +15,7 @@ use crate::node::clients::transaction::{LeaderTerm, Watcher};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
 use crate::node::pubsub::notifications;
+use crate::node::waits::Reason;
 use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::net::Net;
 
@@ -118,7 +119,8 @@ pub fn run(
         return suspend(ctx, plan, &running, flow);
     }
     if !is_single && !end_compound(ctx, plan, &running) {
-        return Flow::Locked;
+        // The caller knows what it has lacked.
+        return Flow::Waits(Reason::Turn);
     }
     if view == View::Latest {
         running.flags |= flags(ctx, plan, flow);

@@ -4,8 +4,6 @@
 //! [file](usage_file). Passes keep pace with eviction, so that after a crash a hot key still seems newer than most cold
 //! ones. A node that stops has a last pass. No error stops the node.
 
-use std::time::Duration;
-
 use super::eviction::ranking;
 use crate::directory::usage_file;
 use crate::node::eviction::Summarizing;
@@ -98,7 +96,7 @@ pub fn save_before_stop(cx: &mut Cx<'_, Node>) -> bool {
     advance(cx, TURN_KEYS_MAX);
     let state = &cx.app.memory.evictions.usage_file;
     if state.pass.is_some() {
-        cx.net.call_later(Duration::ZERO, |_| {});
+        cx.net.request_turn();
     }
     state.pass.is_some() || state.is_writing
 }

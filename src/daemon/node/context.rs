@@ -17,15 +17,16 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::Reply;
 
+use super::Node;
 use super::auth::permit::Permit;
 use super::clients::blocked::Waiter;
 use super::clients::client::{Client, ReplyMode};
 use super::clients::message::{Message, TaskResult};
 use super::clients::output;
-use super::clients::ticket::{Origin, SILENT, Ticket};
+use super::clients::ticket::{Origin, Requester, SILENT, Ticket};
 use super::clients::transaction::Watcher;
 use super::peers::messages::Attempt;
-use super::{Node, Stall};
+use super::waits::Reason;
 
 /// How a session continues after a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,12 +36,9 @@ pub enum Flow {
     /// It closes after its replies are sent.
     Close,
     /// The reply follows later, and then the next command.
-    Wait(Wait),
-    /// CLIENT PAUSE: nothing was done. The command is retried when the pause ends.
-    Paused,
-    /// The command has to wait for a leader, a lease, memory or the hash of a password: nothing was done. It is
-    /// retried.
-    Locked,
+    Later(LateReply),
+    /// Nothing was done. The command [waits](super::waits), and is retried.
+    Waits(Reason),
     /// Nothing was done. The command is retried when all pending replies of the client are sent.
     Drain,
     /// The reply follows later; the next command may run now.
@@ -58,7 +56,7 @@ impl Flow {
     /// Whether nothing was done, and the command is retried.
     #[inline]
     pub fn is_retried(self) -> bool {
-        matches!(self, Flow::Paused | Flow::Locked | Flow::Drain)
+        matches!(self, Flow::Waits(_) | Flow::Drain)
     }
 
     /// This flow, unless `other` is stricter.
@@ -69,22 +67,22 @@ impl Flow {
 
 /// A reply that follows later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wait {
+pub struct LateReply {
     /// When it is sent.
     pub until: Until,
     /// What it is.
     pub answer: DelayedReply,
 }
 
-impl Wait {
-    /// Until a task on another thread returns the reply.
-    pub const FOR_TASK: Wait = Wait {
+impl LateReply {
+    /// The one that a [`Message::Done`] brings.
+    pub const WHEN_DONE: LateReply = LateReply {
         until: Until::Done,
         answer: DelayedReply::Ok,
     };
 }
 
-/// When a [`Wait`] ends.
+/// When a [`LateReply`] is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
     /// At this time.
@@ -95,7 +93,7 @@ pub enum Until {
     Never,
 }
 
-/// The reply after a [`Wait`].
+/// The content of a [`LateReply`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DelayedReply {
     /// `OK`.
@@ -193,8 +191,6 @@ pub struct Context<'c, 'n, 'o> {
     pub is_typed: bool,
     /// Messages to send after the reply of EXEC.
     pub pushed: Vec<u8>,
-    /// What the present unit waits for, if it was not admitted.
-    pub stall: Option<Stall>,
     /// What earlier runs of the present unit have left, if it is forwarded and keys may be lent.
     pub progress: Option<&'c mut Progress>,
     /// What has stopped a script of the present unit, which is undone and runs again.
@@ -236,7 +232,6 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             permit: None,
             is_typed: false,
             pushed: Vec::new(),
-            stall: None,
             progress: None,
             obstacle: None,
             monitored: None,
@@ -309,6 +304,12 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         self.request.ticket.is_none() && self.client().pending.count > 0
     }
 
+    /// Identifies the present request.
+    pub fn requester(&self) -> Requester {
+        let ticket = self.request.ticket.as_ref();
+        ticket.map_or(Requester::of_session(self.conn), Requester::of_ticket)
+    }
+
     /// Whether the present request can wait without delaying other clients.
     pub fn can_stall(&self) -> bool {
         self.request.attempt == Attempt::Wait
@@ -348,7 +349,7 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             let result = result.unwrap_or_else(|error| TaskResult::Error(format!("ERR {error}")));
             cx.net.post(conn, Message::Done(result));
         });
-        Flow::Wait(Wait::FOR_TASK)
+        Flow::Later(LateReply::WHEN_DONE)
     }
 
     /// Answers with an error.

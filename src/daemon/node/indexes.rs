@@ -1,14 +1,12 @@
 //! What a node keeps for the upkeep of its indexes, for their cursors, and for the deletion of their documents.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::results::Cursor;
 
-use super::documents::Requester;
 use crate::command::codec::Key;
-use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 
 /// The error of a [`Dropping`] request that has failed.
@@ -122,16 +120,8 @@ pub struct Indexes {
     pub opened: Vec<(u8, u64)>,
     /// The present transaction or script.
     pub unit: RunningUnit,
-    /// The transactions and scripts that wait for an index.
-    pub unit_waits: BTreeMap<Requester, UnitWait>,
     /// By shard, database and name.
     pub purges: BTreeMap<(u16, u8, Key), Purge>,
-    /// The requests of clients of this node that wait for them.
-    pub dropping: BTreeMap<ConnId, Box<Dropping>>,
-    /// The clients whose commands wait for a build or a purge.
-    pub stalled: BTreeSet<ConnId>,
-    /// When these commands run again at the latest, and those of other nodes.
-    pub resume_at: Option<Nanos>,
     /// The number of reasons for which writes wait.
     pub congestions: usize,
     /// When short tails are indexed next, and idle cursors removed.

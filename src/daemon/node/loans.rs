@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::indexes::Dropping;
 use super::peers::forwarded::{Lane, ParkedCommand};
 use super::sharing::{Open, Sharing};
+use super::waits::Reason;
 use crate::command::codec::Key;
 use crate::command::loan::{Claim, LockName};
 use crate::command::session::RequestId;
@@ -22,30 +23,13 @@ use crate::store::types::excerpts::Excerpt;
 use crate::topology::map::NodeId;
 use crate::wire::request::OwnedArgs;
 
-/// What a unit waits for. It also runs again at each tick.
-#[derive(Debug)]
-pub enum Awaited {
-    /// The end of the locks on these keys.
-    Unlock(Claim),
-    /// The end of the pause of `main`.
-    Pause,
-    /// The keys that it borrows.
-    Loan,
-    /// The outcome of its referral to `main`.
-    Referral,
-    /// The replies of the poll with this token.
-    Poll(u64),
-    /// The end of the present step of a move.
-    Step,
-    /// Nothing else.
-    Tick,
-}
-
 /// What lasts from one run of a forwarded unit to the next.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// What its last run has lacked; `None`: no keys.
-    pub awaited: Option<Awaited>,
+    /// Why it is set aside. It also runs again at each tick.
+    pub awaited: Option<Reason>,
+    /// The claim for whose locks it has waited last.
+    pub locked: Option<Claim>,
     /// Set if its sender or an earlier run has found that it needs several shards.
     pub crossing: Option<Crossing>,
     /// In `main`: its number at the borrower.
@@ -79,6 +63,14 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// The keys for whose locks it waits.
+    pub fn awaited_claim(&self) -> Option<&Claim> {
+        match self.awaited {
+            Some(Reason::Lock) => self.locked.as_ref(),
+            _ => None,
+        }
+    }
+
     /// The open shared loan, if the unit has no loan of its own.
     pub fn shared_loan(&mut self) -> Option<&mut Open> {
         let has_own = self.unit.is_some();
@@ -228,8 +220,6 @@ pub struct Loans {
     pub outgoing: Vec<(u16, Message)>,
     /// The units that wait, by lane and client.
     pub aside: BTreeMap<(Lane, u64), Aside>,
-    /// Whether all of them run again at the end of this turn.
-    pub is_due: bool,
     /// The referred units, by token.
     pub referrals: BTreeMap<u64, Referral>,
     /// The unit of the present cut, and the ticks that it has left.
@@ -261,8 +251,9 @@ impl Loans {
     /// Whether a unit has waited since before `arrival` for keys of a claim.
     pub fn is_awaited(&self, shard: u16, claim: &Claim, arrival: u64) -> bool {
         self.aside.iter().any(|(((_, of), _), it)| {
-            *of == shard && it.arrival < arrival
-                && matches!(&it.progress.awaited, Some(Awaited::Unlock(own)) if own.conflicts(claim))
+            *of == shard
+                && it.arrival < arrival
+                && (it.progress.awaited_claim()).is_some_and(|own| own.conflicts(claim))
         })
     }
 

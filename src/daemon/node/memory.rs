@@ -43,7 +43,7 @@ impl Node {
     /// uncommitted work, the replies of client sessions, Lua's memory, the earlier states that a thread builds,
     /// the jobs of JSON commands, and the jobs and dead documents of indexes.
     pub fn uncounted_bytes(&self) -> usize {
-        let of_documents = self.waiting.documents.baseline.upgrade().map(|it| *it);
+        let of_documents = self.waiting.baseline.upgrade().map(|it| *it);
         let before = self.waiting.reading_past.or(of_documents);
         self.working_bytes() + before.map_or(0, |it| self.other_bytes().saturating_sub(it))
     }

@@ -8,7 +8,7 @@
 //! - [`functions`]: function libraries. [`long_script`]: a script that takes long. [`memory`]: `maxmemory`.
 //! - [`catalog`]: stored users, functions, tables and settings. [`migrating`]: the keys that MIGRATE is sending.
 //! - [`eviction`]: the keys to evict. [`sql`]: SQL, which another process computes.
-//! - [`stats`]: what is measured and reported.
+//! - [`waits`], [`tasks`]: requests that wait, or take long. [`stats`]: what is measured and reported.
 //! - [`peers`]: the other nodes of the cluster. [`loans`]: units across shards. [`moves`]: keys change shards.
 //! - [`context`]: what a command runs with, and what it returns.
 //!
@@ -37,11 +37,14 @@ pub mod sharing;
 pub mod shortage;
 pub mod sql;
 pub mod stats;
+pub mod tasks;
 mod waiting_units;
+pub mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::Weak;
 
 use crate::access::token::TokenKeys;
 use crate::access::user::User;
@@ -65,7 +68,6 @@ use crate::script::Scripts;
 use crate::store::HashSeed;
 use crate::tls::expiry::Expiry;
 use crate::tls::hosts::Hosts;
-use crate::wire::reply::Reply;
 use crate::wire::request::Parser;
 
 use auth::passwords::cache::Passwords;
@@ -78,7 +80,6 @@ use clients::fences::Fences;
 use clients::held::{Held, Notice};
 use clients::message::{Message, TaskResult};
 use clients::reply_queue::Corks;
-use clients::ticket::Ticket;
 use clients::transaction::Watcher;
 use clients::transaction::Watches;
 use long_script::state::LongScript;
@@ -173,50 +174,19 @@ pub struct Pause {
     pub timer: TimerId,
 }
 
-/// What a command waits for before it is admitted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stall {
-    /// This node leads the shard, but has not applied the entries of earlier leaders.
-    Log(u16),
-    /// The lease of this shard.
-    Lease(u16),
-    /// The commit of earlier writes, of which there are too many.
-    Commit,
-    /// Keys that are lent, or in another shard. Only a forwarded unit waits for them.
-    Keys,
-    /// Memory for a write to this shard, which evictions will free.
-    Eviction(u16),
-    /// The next turn.
-    Turn,
-}
-
-/// Computes a reply.
-pub type Work = Box<dyn FnOnce(&mut Reply<'_>) + Send>;
-
-/// Replies to be computed on another thread, one after the other.
-#[derive(Default)]
-pub struct Jobs {
-    /// Those that have not begun.
-    pub waiting: VecDeque<(Ticket, Work)>,
-    /// Whether one is running.
-    pub is_running: bool,
-}
-
 /// Clients that wait for something other than the log.
 #[derive(Default)]
 pub struct Waiting {
-    /// Sessions whose next command is not admitted yet.
-    pub stalled: Vec<(ConnId, Stall)>,
+    /// The requests that have done nothing yet.
+    pub requests: waits::Waits,
     /// By shard: from when to when its lease was needed in vain.
     pub leaseless: BTreeMap<u16, Range<Nanos>>,
-    /// Replies to be computed on another thread.
-    pub jobs: Jobs,
-    /// JSON commands that wait for another thread.
-    pub documents: documents::Jobs,
+    /// The requests that run in slices, or on other threads.
+    pub tasks: tasks::Tasks<Node>,
+    /// While any JSON task holds memory: the [`Node::other_bytes`] before the first. `maxmemory` ignores their growth.
+    pub baseline: Weak<usize>,
     /// The present pause.
     pub pause: Option<Pause>,
-    /// Sessions that it holds back.
-    pub paused: Vec<ConnId>,
     /// Clients with corked replies.
     pub corks: Corks,
     /// Commands that wait for elements.
@@ -640,8 +610,7 @@ impl Node {
         if let Some(pause) = self.waiting.pause.take() {
             net.cancel(pause.timer);
         }
-        let paused = self.waiting.paused.drain(..);
-        paused.for_each(|conn| net.post(conn, Message::Resume));
+        self.waiting.requests.wake_all(net, waits::Reason::Pause);
     }
 
     /// Answers the clients that wait for snapshots.
@@ -670,7 +639,7 @@ impl Node {
     }
 
     /// Removes the client of a closed connection.
-    pub fn remove_client(&mut self, conn: ConnId) {
+    pub fn remove_client(&mut self, conn: ConnId, now: Nanos) {
         let Some(client) = self.clients.remove(conn) else {
             return;
         };
@@ -686,9 +655,9 @@ impl Node {
         self.listeners.tails.remove(conn);
         self.engine.marks.remove(&client.id);
         self.engine.reports_entries = !self.listeners.tails.is_empty();
-        self.waiting.paused.retain(|&paused| paused != conn);
         self.waiting.failures.remove(conn);
-        self.waiting.documents.all.retain(|of, _| of.0 != conn);
+        self.waiting.requests.cancel(conn, now);
+        self.waiting.tasks.cancel(conn);
     }
 }
 

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, LazyLock};
 
 use marline_indexes::search::definition::Definition;
@@ -78,18 +77,6 @@ pub struct Query {
     pub has_long_answers: bool,
 }
 
-/// A request on another thread.
-pub struct Running {
-    /// The request.
-    pub pending: Pending,
-    /// Whether that thread has to stop it.
-    pub is_stopped: Arc<AtomicBool>,
-    /// Whether another node answers it, or none.
-    pub is_abandoned: bool,
-    /// Whether it has a thread for short jobs.
-    pub is_trial: bool,
-}
-
 /// A view that the leader of a shard keeps for that of `main`.
 pub struct Kept {
     /// The request that has opened it.
@@ -152,10 +139,8 @@ impl Moment {
 pub struct Searches {
     /// The oldest first.
     pub waiting: VecDeque<(Pending, Task)>,
-    /// The words of the clients' queries, by the connection and the number of their tickets.
-    pub unanswered: BTreeMap<(ConnId, u64), OwnedArgs>,
-    /// At most one for each thread.
-    pub running: Vec<Running>,
+    /// Those that are on other threads.
+    pub running: Vec<Pending>,
     /// The oldest first. Each query has a reference to its own.
     pub moments: Vec<Rc<RefCell<Moment>>>,
     /// The last time during which no loan was to begin.

@@ -14,7 +14,7 @@ use crate::node::catalog::admission::{self, Refusal};
 use crate::node::catalog::renewal;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::ticket::Ticket;
-use crate::node::context::{Context, Flow, Wait};
+use crate::node::context::{Context, Flow, LateReply};
 use crate::node::peers::frames;
 use crate::node::{Node, catalog};
 use crate::order::outcome::Failure;
@@ -87,7 +87,7 @@ pub(super) fn change(ctx: &mut Context<'_, '_, '_>, command: CommandId, request:
         let result = error.map_or(result, TaskResult::Error);
         cx.net.post(conn, Message::Done(result));
     });
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }
 
 /// Answers an `ACL DELUSER` that finds no user. It may repeat one whose outcome was unknown, so it waits like a change.

@@ -16,17 +16,17 @@ use crate::command::{parse, resolve, table};
 use crate::exec::account;
 use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
-use crate::exec::documents;
 use crate::exec::once::note_unlogged;
 use crate::exec::sizes::LONG_BYTES;
 use crate::node::catalog::admission;
 use crate::node::clients::answer;
 use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
 use crate::node::clients::marks::Marks;
-use crate::node::context::{Context, DelayedReply, Flow, Request, Wait};
+use crate::node::context::{Context, DelayedReply, Flow, LateReply, Request};
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::{ORDER_VERSION, OWN_IDS_VERSION, missing_feature};
 use crate::node::pubsub::invalidation;
+use crate::node::waits::Reason;
 use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::wire::number;
 use crate::wire::reply::{self, ReplyFormat};
@@ -55,9 +55,6 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
     let flow = check_and_run(ctx, args, request_bytes, has_lease);
     if !has_lease && !flow.is_retried() {
         admission::on_finished(ctx);
-    }
-    if !ctx.node.waiting.documents.all.is_empty() && !flow.is_retried() {
-        documents::remove(ctx.node, ctx.net, (ctx.conn, None));
     }
     flow
 }
@@ -117,7 +114,7 @@ fn check_and_run(
     (ctx.request.client, ctx.request.follows_write) = (client.id, client.pending.has_writes);
     (ctx.db, ctx.request.acks_on_leader) = (modes.db, modes.ack_on_leader);
     if ctx.node.waiting.pause.is_some() && is_paused(ctx, spec, args) {
-        return Flow::Paused;
+        return Flow::Waits(Reason::Pause);
     }
     (ctx.request.bytes, ctx.request.guard) = (request_bytes, guard);
     let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
@@ -539,9 +536,9 @@ fn run_with_modes(
         apply_reply_mode(ctx, before);
     }
     match flow {
-        Flow::Wait(wait) if modes.replies != ReplyMode::On => Flow::Wait(Wait {
+        Flow::Later(reply) if modes.replies != ReplyMode::On => Flow::Later(LateReply {
             answer: DelayedReply::Nothing,
-            ..wait
+            ..reply
         }),
         flow => flow,
     }

@@ -16,7 +16,8 @@ use crate::wire::opening::{Found, Opening};
 use crate::wire::proxy;
 
 use super::http::{self, HttpSession};
-use super::session::{Session, SessionFactory};
+use super::session::Session;
+use super::session_factory::SessionFactory;
 
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 const TOO_MANY_OF_ADDRESS: &[u8] = b"-ERR max number of clients per address reached\r\n";

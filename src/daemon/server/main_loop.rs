@@ -12,7 +12,7 @@ use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
 use crate::exec::search::graph_files;
-use crate::exec::{admit, defragment, eviction, release, shortage, usage_file};
+use crate::exec::{defragment, eviction, release, shortage, usage_file, waits};
 use crate::node::catalog::renewal;
 use crate::node::clients::answer;
 use crate::node::clients::client::Client;
@@ -55,7 +55,7 @@ impl App for Node {
     fn commit(cx: &mut Cx<'_, Node>) {
         if eviction::evict(cx.app) {
             // There is more to evict.
-            cx.net.call_later(Duration::ZERO, |_| {});
+            cx.net.request_turn();
         }
         run(cx);
         if cx.app.waiting.founding.is_some() && cluster::found(cx) {
@@ -69,7 +69,7 @@ impl App for Node {
             cluster::flush(cx);
         }
         if serve::awaits_turn(cx.app) {
-            cx.net.call_later(Duration::ZERO, |_| {});
+            cx.net.request_turn();
         }
         cx.app.watch_memory(&mut cx.net);
         defragment::advance(cx);
@@ -99,7 +99,7 @@ fn advance(cx: &mut Cx<'_, Node>) {
         }
         notifications::report_committed(cx.app, &mut cx.net);
         release::acknowledge(cx);
-        are_clients_first |= admit::resume_stalled(cx.app, &mut cx.net);
+        are_clients_first |= waits::resume(cx.app, &mut cx.net);
         // They may hold locks, so they get the room that a commit has made before all other writes.
         let has_resumed = serve::resume_aside(cx, handle);
         if (are_clients_first || !serve::resume(cx, handle))
@@ -111,7 +111,7 @@ fn advance(cx: &mut Cx<'_, Node>) {
         }
     }
     if are_clients_first {
-        cx.net.call_later(Duration::ZERO, |_| {});
+        cx.net.request_turn();
     }
     if cx.app.listeners.wants_changes {
         cluster::pubsub::broadcast::invalidate_after_elections(cx.app);
@@ -135,10 +135,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             let took = cx.net.clock() - started;
             cx.app.engine.complete_write(written, took);
         }
-        Event::WakeAt(time) => {
-            let delay = Duration::from_nanos(time.saturating_sub(cx.net.now()));
-            cx.net.call_later(delay, |_| {});
-        }
+        Event::WakeAt(time) => cx.net.request_turn_at(time),
         Event::ContinueSnapshot => {
             cx.net.call_later(Duration::ZERO, |cx| {
                 cx.app.engine.continue_snapshot(cx.net.clock());
@@ -244,7 +241,7 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
         && cx.net.now() - since < FORWARDED_MAX
         && (graph_files::save_before_stop(cx) | usage_file::save_before_stop(cx)
             || has_pending_writes(cx.app)
-            || !cx.app.waiting.searches.unanswered.is_empty())
+            || !cx.app.waiting.tasks.unanswered.is_empty())
     {
         return;
     }

@@ -24,6 +24,7 @@ mod input;
 mod login_timeout;
 pub mod main_loop;
 pub mod session;
+pub mod session_factory;
 pub mod shutdown;
 pub mod user_files;
 
@@ -49,7 +50,7 @@ use crate::shard::state::TICK_NANOS;
 use crate::testing::buggify::{self, Size};
 
 use entrance::Port;
-use session::SessionFactory;
+use session_factory::SessionFactory;
 
 /// Time between two ticks. The same as Raft's, so that an idle node wakes up for both at once.
 const TICK: Duration = Duration::from_nanos(TICK_NANOS);

@@ -4,7 +4,7 @@
 //!            request           output buffer full         client has read
 //!   Open ──────────────▶ Open ──────────────────▶ Congested ─────────▶ Open
 //!     │  the command waits (WAIT, DEBUG SLEEP)  ──▶ Waiting   ── reply sent ────▶ Open
-//!     │  CLIENT PAUSE, admission, AUTH          ──▶ Held      ── resumed ───────▶ Open
+//!     │  the request waits, having done nothing ──▶ Held      ── resumed ───────▶ Open
 //!     │  must run after the pending replies     ──▶ Draining  ── replies sent ──▶ Open
 //!     └─ QUIT, a protocol error, end of input   ──▶ Closing
 //! ```
@@ -18,61 +18,40 @@
 //! An idle session owns no buffer: requests are parsed where the reactor read them, and only an incomplete one is
 //! copied.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::peers::handshake;
-use crate::cluster::peers::links::INBOUND_TIMEOUT;
 use crate::cluster::{self, redirect::notices};
-use crate::exec::{blocking, sizes};
-use crate::node::auth::login::Login;
+use crate::exec::{blocking, sizes, waits};
 use crate::node::clients::blocked::Ending;
-use crate::node::clients::client::{Client, ClientAddress};
+use crate::node::clients::client::Client;
 use crate::node::clients::message::{Message, TaskResult};
+use crate::node::clients::ticket::Requester;
 use crate::node::clients::{answer, client_memory, output};
-use crate::node::context::{Context, DelayedReply, Flow, Until, Wait};
-use crate::node::peers::handshake::is_same_machine;
+use crate::node::context::{Context, DelayedReply, Flow, LateReply, Until};
 use crate::node::sql::queries;
 use crate::node::stats::stopwatch::{Stop, Stopwatch};
 use crate::node::{Node, Scratch, prefetch};
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
-use crate::reactor::limits::OutputLimits;
-use crate::reactor::protocol::{Factory, Protocol, Reason};
+use crate::reactor::protocol::{Protocol, Reason};
 use crate::reactor::timer::{Nanos, TimerId};
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
 use crate::wire::request::{self, Limits, Parser, Progress, ProtocolError};
 
+use super::dispatch;
 use super::input::Input;
-use super::{dispatch, login_timeout};
 
 /// How long the commands of one session run in one turn. The first ones of a slow pipeline are then synced and
 /// answered while the later ones run.
 const SLICE_NANOS: Nanos = 250_000;
 /// Replies that are gathered before they are handed to the connection, in bytes.
 const BATCH_REPLY_BYTES_MAX: usize = 256 << 10;
-/// Unread replies at which a session stops running commands, in bytes.
-const CONGESTED_BYTES: usize = 1 << 20;
-/// Unread replies at which it continues, in bytes.
-const RELIEVED_BYTES: usize = 256 << 10;
 /// Input that is kept while a session waits before reading is paused, in bytes.
 const WAITING_BYTES_MAX: usize = 64 << 10;
 /// Input that is kept of a client that has not authenticated, in bytes.
 pub(super) const STRANGER_BYTES_MAX: usize = 1 << 20;
-/// Connections of other nodes that are accepted after clients have taken all places. A node begins with a handshake.
-const NODE_PLACES: usize = 64;
-/// How long such a connection may be silent.
-const NODE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The error of a client without a place.
-const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
-/// The error of a client whose address has too many connections.
-const TOO_MANY_OF_ADDRESS: &str = "ERR max number of clients per address reached";
-/// The error of a client on another machine if no password is necessary.
-const REMOTE_CLIENT: &str = "DENIED clients on other machines are accepted only if the default user has a password: see --password-file, --insecure";
-/// The error of a client on the port for nodes.
-const PEER_PORT: &str = "DENIED this port is for the other nodes of the cluster: see --peer-port";
 /// The error of a client that sends too much before it reads replies.
 const TOO_MUCH_INPUT: &str = "ERR unprocessed requests exceed client-query-buffer-limit";
 
@@ -105,6 +84,8 @@ pub struct Session {
     timer: Option<TimerId>,
     /// Whether only the end of the connection ends the wait.
     waits_forever: bool,
+    /// Whether the next request has [waited](crate::node::waits).
+    has_waited: bool,
     /// Whether the present run has a reply that must not wait for a later write: one to a read, for example.
     has_read: bool,
     /// Bytes of the kept input whose keys are prefetched.
@@ -116,6 +97,23 @@ pub struct Session {
 }
 
 impl Session {
+    /// An open session. `nodes_only`: the error of a client, if only another node may use its connection.
+    pub(super) fn new(nodes_only: Option<&'static str>) -> Session {
+        Session {
+            phase: Phase::Open,
+            has_ended: false,
+            input: None,
+            timer: None,
+            waits_forever: false,
+            has_waited: false,
+            has_read: false,
+            prefetched: 0,
+            interjection: None,
+            stopwatch: Stopwatch::default(),
+            nodes_only,
+        }
+    }
+
     /// The error of a client whose commands are not accepted.
     pub fn refusal(&self) -> Option<&'static str> {
         self.nodes_only
@@ -285,19 +283,19 @@ impl Session {
             Flow::Continue | Flow::Pending => {}
             Flow::Barrier | Flow::Drain => self.drain(ctx),
             Flow::Close => self.phase = Phase::Closing,
-            Flow::Wait(wait) => self.wait(ctx, wait),
-            Flow::Locked => {
+            Flow::Later(reply) => self.wait(ctx, reply),
+            Flow::Waits(reason) => {
                 self.phase = Phase::Held;
-                let stall = ctx.stall.take().map(|stall| (ctx.conn, stall));
-                ctx.node.waiting.stalled.extend(stall);
-            }
-            Flow::Paused => {
-                self.phase = Phase::Held;
-                ctx.node.waiting.paused.push(ctx.conn);
+                self.has_waited = true;
+                let requester = Requester::of_session(ctx.conn);
+                ctx.node.waiting.requests.note(ctx.net, requester, reason);
             }
         }
         let is_done = !flow.is_retried();
-        self.stopwatch.finished += u32::from(is_done && !matches!(flow, Flow::Wait(_)));
+        if is_done && std::mem::take(&mut self.has_waited) {
+            waits::end(ctx.node, ctx.net, Requester::of_session(ctx.conn));
+        }
+        self.stopwatch.finished += u32::from(is_done && !matches!(flow, Flow::Later(_)));
         is_done
     }
 
@@ -328,7 +326,7 @@ impl Session {
         ctx.client().pending.notify_when_drained = true;
     }
 
-    fn wait(&mut self, ctx: &mut Context<'_, '_, '_>, wait: Wait) {
+    fn wait(&mut self, ctx: &mut Context<'_, '_, '_>, wait: LateReply) {
         self.phase = Phase::Waiting(wait.answer);
         ctx.client().is_waiting = true;
         self.waits_forever = wait.until == Until::Never;
@@ -614,107 +612,6 @@ impl Protocol<Node> for Session {
         notices::on_closed(cx.app, conn);
         cluster::remove_session(cx, conn);
         queries::remove(cx, conn);
-        cx.app.remove_client(conn);
-    }
-}
-
-/// Creates a session for each client that connects.
-#[derive(Debug, Default)]
-pub struct SessionFactory {
-    /// The path of the Unix socket that the clients connect to.
-    pub unix_socket: Option<Arc<str>>,
-    /// The address that only other nodes may connect to.
-    pub peer_address: Option<SocketAddr>,
-    /// Whether the clients are connections of the SQL engine.
-    pub is_for_engine: bool,
-}
-
-impl SessionFactory {
-    /// The session of a new connection; `None`: it is refused.
-    pub fn accept(&self, cx: &mut Cx<'_, Node>, peer: SocketAddr) -> Option<Session> {
-        let is_clustered = cx.app.is_clustered();
-        let options = &cx.app.config.options;
-        let stats = &mut cx.app.metrics.stats;
-        let is_full = cx.app.clients.admitted_count() >= options.clients_max && !self.is_for_engine;
-        let is_local = self.unix_socket.is_some() || is_same_machine(peer.ip());
-        let default = cx.app.access.users.default_user();
-        let is_accepted = is_local || options.insecure || !default.is_open();
-        let places = match options.clients_per_address_max {
-            most if is_local || most == 0 || self.peer_address.is_some() => usize::MAX,
-            most => (most + NODE_PLACES).saturating_sub(cx.app.clients.count_of(peer.ip())),
-        };
-        let is_crowded = places <= NODE_PLACES;
-        let nodes_only = match () {
-            () if self.peer_address.is_some() => Some(PEER_PORT),
-            () if is_full => Some(TOO_MANY_CLIENTS),
-            () if is_crowded => Some(TOO_MANY_OF_ADDRESS),
-            () => (!is_accepted).then_some(REMOTE_CLIENT),
-        };
-        let has_no_place = cx.app.clients.external_count() >= options.clients_max + NODE_PLACES;
-        if places == 0 || is_full && !is_clustered || has_no_place && !self.is_for_engine {
-            stats.rejected_connections += 1;
-            return None;
-        }
-        stats.connections += 1;
-        let (conn, now) = (cx.net.id(), cx.net.now());
-        let addresses = match &self.unix_socket {
-            Some(path) => [(); 2].map(|()| ClientAddress::Unix(Arc::clone(path))),
-            None => {
-                let local = self.peer_address.unwrap_or(cx.app.lifecycle.listening);
-                [peer, local].map(ClientAddress::Tcp)
-            }
-        };
-        let login = match self.is_for_engine {
-            true => Login {
-                has_password: true,
-                ..Login::new(default)
-            },
-            false => Login::of_new_client(default),
-        };
-        cx.app.clients.add(conn, addresses, now, login);
-        if self.is_for_engine {
-            cx.app.clients.set_internal(conn);
-            cx.app.waiting.queries.add_engine(conn);
-        } else if nodes_only.is_some() {
-            cx.app.clients.set_nodes_only(conn);
-        }
-        cx.net.set_timeout(match nodes_only {
-            Some(_) if is_full || is_crowded => Some(NODE_TIMEOUT),
-            Some(_) => Some(INBOUND_TIMEOUT),
-            None => options.idle_timeout,
-        });
-        cx.net.set_output_limits(OutputLimits {
-            high_bytes: CONGESTED_BYTES,
-            low_bytes: RELIEVED_BYTES,
-            hard_bytes: options.output_bytes_max,
-        });
-        login_timeout::start(cx);
-        Some(Session {
-            phase: Phase::Open,
-            has_ended: false,
-            input: None,
-            timer: None,
-            waits_forever: false,
-            has_read: false,
-            prefetched: 0,
-            interjection: None,
-            stopwatch: Stopwatch::default(),
-            nodes_only,
-        })
-    }
-}
-
-impl Factory<Node> for SessionFactory {
-    fn build_protocol(
-        &mut self,
-        cx: &mut Cx<'_, Node>,
-        peer: SocketAddr,
-    ) -> Option<Box<dyn Protocol<Node>>> {
-        let session = self.accept(cx, peer)?;
-        Some(Box::new(session))
-    }
-
-    fn refusal_message(&mut self, _peer: SocketAddr) -> Option<&[u8]> {
-        Some(b"-ERR max number of clients reached\r\n")
+        cx.app.remove_client(conn, cx.net.now());
     }
 }

@@ -55,10 +55,8 @@ impl Background {
     pub const fn threads(self) -> usize {
         match self {
             Background::Requests => 6,
-            Background::Documents
-            | Background::Upkeep
-            | Background::Compaction
-            | Background::Graphs => 1,
+            Background::Documents => 2,
+            Background::Upkeep | Background::Compaction | Background::Graphs => 1,
         }
     }
 }

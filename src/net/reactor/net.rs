@@ -263,6 +263,18 @@ impl<'a, A: App> Net<'a, A> {
             .call(self.core.now.saturating_add(nanos(delay)), Box::new(call))
     }
 
+    /// Lets another turn follow at once, so that [`App::commit`] runs again.
+    pub fn request_turn(&mut self) {
+        self.call_later(Duration::ZERO, |_| {});
+    }
+
+    /// Lets a turn begin at this time at the latest.
+    pub fn request_turn_at(&mut self, time: Nanos) {
+        self.core
+            .timers
+            .call(time.max(self.core.now), Box::new(|_| {}));
+    }
+
     /// Cancels a timer. Returns false if it has fired or was cancelled before.
     pub fn cancel(&mut self, timer: TimerId) -> bool {
         self.core.timers.cancel(timer)

@@ -43,6 +43,7 @@ mod recover;
 mod recover_in_moves;
 mod recover_in_place;
 mod repair;
+mod resources;
 mod scale;
 mod scans;
 mod script;

@@ -266,7 +266,7 @@ fn a_deposed_leader_undoes_a_command_on_several_keys() {
         let world = play_bootstrapped(seed(), &text);
         for node in world.nodes() {
             let pending = world.node(node).unwrap().pending_work();
-            assert!(pending.contains(&("stalled", 0)), "{command}: {pending:?}");
+            assert!(pending.contains(&("waits", 0)), "{command}: {pending:?}");
         }
     }
 }

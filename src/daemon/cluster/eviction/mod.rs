@@ -46,7 +46,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     if is_enabled(node) {
         if requests::advance(node) && node.excess_bytes() > 0 {
             // The next turn chooses further keys, and resumes writers.
-            cx.net.call_later(Duration::ZERO, |_| {});
+            cx.net.request_turn();
         }
         usage::apply_arrivals(node);
         full::withdraw(node);

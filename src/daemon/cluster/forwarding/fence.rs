@@ -25,6 +25,7 @@ use crate::node::peers::ORDER_VERSION;
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
+use crate::node::waits::Reason;
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
@@ -166,7 +167,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, session: u64, numbers: &
         return ctx.error(MALFORMED);
     }
     if !ctx.node.lifecycle.stopping.accepts_writes() {
-        return Flow::Locked;
+        return Flow::Waits(Reason::Stop);
     }
     run::effect(ctx, CommandId::ReplFence, shard, |ctx| {
         finish(ctx.node, shard, session, numbers);

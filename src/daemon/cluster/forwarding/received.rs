@@ -27,6 +27,7 @@ use crate::node::peers::frames::{
 };
 use crate::node::peers::messages::{self, Attempt, Message};
 use crate::node::stats::tally::Tally;
+use crate::node::waits::Reason;
 use crate::node::{Node, Scratch, catalog};
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::id::ConnId;
@@ -43,8 +44,8 @@ use crate::cluster::submit;
 /// The response to a command that must not be forwarded.
 const NOT_FORWARDABLE: &str = "ERR this command cannot be forwarded";
 
-/// Runs a request that has arrived on a link, in its turn. `is_own`: this node has sent it. Returns false if it has to
-/// wait.
+/// Runs a request that has arrived on a link, in its turn. `is_own`: this node has sent it. Returns what it has to
+/// wait for, if it has not ended.
 pub fn run(
     node: &mut Node,
     net: &mut Net<'_, Node>,
@@ -52,7 +53,7 @@ pub fn run(
     request: &Request<'_>,
     progress: Option<&mut Progress>,
     handle: Handle,
-) -> bool {
+) -> Option<Reason> {
     let Head {
         id,
         shard,
@@ -105,7 +106,11 @@ pub fn run(
     if let Some(peers) = &mut node.peers {
         peers.forwarded.turn_nanos += node.metrics.clock().saturating_sub(started);
     }
-    !flow.is_retried()
+    match flow {
+        Flow::Waits(reason) => Some(reason),
+        Flow::Drain => Some(Reason::Order),
+        _ => None,
+    }
 }
 
 /// Whether a request has failed, and the later ones of its connection may still run. A fence rejects those too.
@@ -227,7 +232,9 @@ impl Received {
             }
             Message::Purge(token, index) => purge::serve(ctx, shard, token, index),
             Message::Return(args) => self.run_command(ctx, args, Some(Needs::DUE)),
-            Message::Script(Ok(call)) if call::lacks_library(ctx.node, &call) => Flow::Locked,
+            Message::Script(Ok(call)) if call::lacks_library(ctx.node, &call) => {
+                Flow::Waits(Reason::Catalog)
+            }
             Message::Script(call) => {
                 let step = Step::Script(call::of_node(&mut ctx.node.scripts, &call));
                 self.submit(ctx, &Unit::command(spec, args, &step))
@@ -262,7 +269,7 @@ impl Received {
                 Flow::Continue
             }
             // The layout is on its way, and gives a cursor its meaning.
-            Message::Part(_) if ctx.node.owners().layout().is_none() => Flow::Locked,
+            Message::Part(_) if ctx.node.owners().layout().is_none() => Flow::Waits(Reason::Layout),
             Message::Part(args) => {
                 ctx.progress.iter_mut().for_each(|it| it.is_part = true);
                 self.run_command(ctx, args, None)
@@ -280,7 +287,7 @@ impl Received {
 
     fn submit(&self, ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
         match self.turn == Turn::Overtakes && unit.needs.may_write {
-            true => Flow::Locked,
+            true => Flow::Waits(Reason::Order),
             false => submit::submit(ctx, unit, Destination::Here(self.shard), self.handle),
         }
     }
@@ -373,7 +380,7 @@ impl Received {
             .iter()
             .filter_map(|part| part.call.as_ref()?.as_ref().ok());
         if calls.any(|call| call::lacks_library(ctx.node, call)) {
-            return Flow::Locked;
+            return Flow::Waits(Reason::Catalog);
         }
         failpoint::reach(Point::TransactionServed);
         let unit = Unit::transaction(ctx, &exec);

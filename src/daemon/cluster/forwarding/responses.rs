@@ -27,7 +27,6 @@ use crate::wire::reply::encoded;
 use crate::wire::request::OwnedArgs;
 
 use super::{fence, forward, scatter_gather, sessions, validation, wait};
-use crate::cluster::loans::across;
 use crate::cluster::pubsub::broadcast;
 use crate::cluster::replicas::snapshot_send;
 use crate::cluster::{blocking, catalog, transaction};
@@ -343,7 +342,6 @@ fn has_own_time(command: CommandId) -> bool {
 
 /// At every tick: fails requests that have waited too long, and sends those that have found a leader.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    across::tick(cx);
     let now = cx.net.now();
     let peers = cx.app.peers.as_ref();
     let busy = peers.map_or_else(Vec::new, |peers| peers.requests.busy());

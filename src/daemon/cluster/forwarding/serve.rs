@@ -12,20 +12,19 @@
 //! ```
 
 use crate::cluster::redirect::notices;
-use crate::command::id::CommandId;
-use crate::command::modules::json;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
-use crate::exec::search::waiting_units;
-use crate::exec::wake;
+use crate::exec::{preconditions, waits, wake};
 use crate::node::clients::answer;
+use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Progress;
 use crate::node::peers::forwarded::{Lane, Turn};
 use crate::node::peers::frames::{self, ANY, Head, NO_WRITE_PENDING, Request};
 use crate::node::peers::messages;
 use crate::node::peers::unlogged::UNLOGGED;
+use crate::node::waits::Reason;
 use crate::node::{Node, prefetch};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
@@ -178,20 +177,12 @@ fn attempt(
     request: &Request<'_>,
     handle: Handle,
 ) -> bool {
-    let has_commands = |spec: &CommandSpec| spec.is_script() || spec.id == CommandId::Exec;
-    // With one shard, only the requests that wait for an index or a large document are set aside.
+    // With one shard, most requests cannot be set aside.
     let may_wait = node.may_have_loans()
-        || node.waiting.indexes.congestions > 0
         || !node.loans.aside.is_empty()
-        || messages::has_permit(request.args)
-        || waiting_units::has_indexes(node)
-            && resolve::command(request.args).is_some_and(has_commands)
-        || request
-            .args
-            .get(0)
-            .is_some_and(|name| json::TYPE.has_command(name));
+        || preconditions::may_wait(node, request.args);
     if !may_wait || request.head.shard == META {
-        return run(node, net, place, request, None, handle);
+        return run(node, net, place, request, None, handle).is_none();
     }
     aside::attempt(
         node,
@@ -204,15 +195,36 @@ fn attempt(
     )
 }
 
-/// Runs or rejects a command. Returns false if it has to wait.
+/// Runs or rejects a command, and notes its wait. Returns the reason, if it has one.
+#[inline]
 fn run(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    place: (Lane, Turn),
+    request: &Request<'_>,
+    progress: Option<&mut Progress>,
+    handle: Handle,
+) -> Option<Reason> {
+    let ((conn, _), _) = place;
+    let number = Some(request.head.id);
+    let requester = Requester { conn, number };
+    let awaited = run_or_reject(node, net, place, request, progress, handle);
+    match awaited {
+        Some(reason) => node.waiting.requests.note(net, requester, reason),
+        None if node.waiting.requests.is_empty() => {}
+        None => waits::end(node, net, requester),
+    }
+    awaited
+}
+
+fn run_or_reject(
     node: &mut Node,
     net: &mut Net<'_, Node>,
     (lane, turn): (Lane, Turn),
     request: &Request<'_>,
     progress: Option<&mut Progress>,
     handle: Handle,
-) -> bool {
+) -> Option<Reason> {
     let Head { id, shard, .. } = request.head;
     let link = lane.0;
     let peers = node.peers.as_ref();
@@ -231,13 +243,16 @@ fn run(
             true => answer::reject_undecided(node, link, shard, id),
             false => answer::reject_forwarded(node, link, shard, id),
         }
-        return true;
+        return None;
     }
     let response_bytes = peers.map_or(0, |peers| peers.forwarded.response_bytes(link));
     let is_congested = net.out_len_of(link) + response_bytes > RESPONSE_BYTES_MAX;
     let lacks_catalog = !node.has_current_catalog() && shard != META;
-    if is_congested || is_sliced(node) || lacks_catalog || node.is_transferring(shard) {
-        return false;
+    match () {
+        () if is_congested => Some(Reason::Link),
+        () if is_sliced(node) => Some(Reason::Turn),
+        () if lacks_catalog => Some(Reason::Catalog),
+        () if node.is_transferring(shard) => Some(Reason::Log(shard)),
+        () => received::run(node, net, (link, turn, is_own), request, progress, handle),
     }
-    received::run(node, net, (link, turn, is_own), request, progress, handle)
 }

@@ -9,12 +9,13 @@ use crate::command::session::{
 use crate::exec::once;
 use crate::node::Node;
 use crate::node::clients::blocked::Blocked;
-use crate::node::clients::message;
+use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
 use crate::node::peers::{ORDER_VERSION, Peers, SESSIONS_VERSION};
+use crate::node::waits::Reason;
 use crate::order;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -145,7 +146,7 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     let node = &mut *ctx.node;
     for conn in (node.waiting.failures).acknowledge(session | OF_BALANCER, &numbers) {
-        ctx.net.post(conn, message::Message::Resume);
+        (node.waiting.requests).wake(ctx.net, Requester::of_session(conn), Reason::Balancer);
     }
     if let Some(peers) = &mut node.peers {
         peers.unlogged.acknowledge(session | OF_BALANCER, &numbers);

@@ -20,11 +20,10 @@ use crate::exec::unit::{Unit, Work};
 use crate::loan::message::Crossing;
 use crate::loan::shared::{KEY_BYTES_MAX, SHARING_VERSION};
 use crate::node::Node;
-use crate::node::clients::message::Message;
 use crate::node::clients::spread::Mixing;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Lack;
-use crate::reactor::app::Cx;
+use crate::node::waits::Reason;
 
 /// The most units of other shards that `main` gets in a row after one across shards. Then the connection drains, so
 /// that its commands go to their own shards again.
@@ -143,16 +142,9 @@ pub(in crate::cluster) fn follow_failure(
     let failures = &mut ctx.node.waiting.failures;
     if failures.wait(ctx.conn, is_crossing, ctx.net.now())? {
         ctx.client().pending.order.on_refused();
-        ctx.net.post(ctx.conn, Message::Resume);
+        return Some(Flow::Waits(Reason::Turn));
     }
-    Some(Flow::Locked)
-}
-
-/// At every tick: resumes the units whose balancers are silent.
-pub(in crate::cluster) fn tick(cx: &mut Cx<'_, Node>) {
-    for conn in cx.app.waiting.failures.overdue(cx.net.now()) {
-        cx.net.post(conn, Message::Resume);
-    }
+    Some(Flow::Waits(Reason::Balancer))
 }
 
 fn send_to_main(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, detours: u8) -> Flow {

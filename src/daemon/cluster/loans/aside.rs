@@ -7,23 +7,28 @@ use std::collections::VecDeque;
 
 use super::sharing;
 use crate::command::ranges::MAIN;
-use crate::exec::documents;
 use crate::exec::loans::sharing::{close, on_ended};
 use crate::loan::borrower::Status;
 use crate::node::Node;
-use crate::node::loans::{Aside, Awaited, Progress};
+use crate::node::loans::{Aside, Progress};
 use crate::node::peers::forwarded::{Lane, ParkedCommand, Turn};
 use crate::node::peers::frames::{NO_TOUCH, Request};
 use crate::node::peers::gathering::Gathering;
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
+use crate::node::waits::Reason;
 use crate::reactor::net::Net;
 use crate::wire::request::OwnedArgs;
 
-/// Runs or rejects a request. Returns false if it has to wait.
-pub(in crate::cluster) type Run<'r> =
-    &'r dyn Fn(&mut Node, &mut Net<'_, Node>, (Lane, Turn), &Request<'_>, &mut Progress) -> bool;
+/// Runs or rejects a request. Returns what it has to wait for.
+pub(in crate::cluster) type Run<'r> = &'r dyn Fn(
+    &mut Node,
+    &mut Net<'_, Node>,
+    (Lane, Turn),
+    &Request<'_>,
+    &mut Progress,
+) -> Option<Reason>;
 
 /// Runs a request, or sets it aside. Returns false if it has to wait in its lane.
 pub(in crate::cluster) fn attempt(
@@ -105,15 +110,13 @@ fn step(
     if is_in_main && let Some((crossing, args)) = messages::split_crossing(request.args) {
         (progress.crossing, request.args) = (Some(crossing), args);
     }
-    let is_lock = |awaited: &Option<Awaited>| matches!(awaited, Some(Awaited::Unlock(_)));
-    let has_waited = is_lock(&progress.awaited.take());
-    let has_ended = run(node, net, place, &request, progress);
-    node.metrics.stats.loans.waits += u64::from(!has_waited && is_lock(&progress.awaited));
+    let has_waited = progress.awaited.take() == Some(Reason::Lock);
+    let awaited = run(node, net, place, &request, progress);
+    let has_ended = awaited.is_none();
+    progress.awaited = awaited.filter(|it| it.leaves_lane());
+    node.metrics.stats.loans.waits += u64::from(!has_waited && awaited == Some(Reason::Lock));
     if has_ended {
         node.end_unit(progress);
-        if !node.waiting.documents.all.is_empty() {
-            documents::remove(node, net, (place.0.0, Some(request.head.id)));
-        }
     } else if progress.referral.is_some() {
         refer(node, net, &request, progress);
     }
@@ -159,29 +162,32 @@ fn is_due(node: &Node, shard: u16, aside: &Aside) -> bool {
     !keyspace.is_leader(shard)
         || match &progress.awaited {
             None => true,
-            Some(Awaited::Unlock(claim)) => keyspace.ledger(shard).holders(claim).next().is_none(),
-            Some(Awaited::Pause) => loans.borrower.pausing().is_none(),
-            Some(Awaited::Loan) => !matches!(
+            Some(Reason::Lock) => (progress.awaited_claim())
+                .is_none_or(|claim| keyspace.ledger(shard).holders(claim).next().is_none()),
+            Some(Reason::Exclusion) => loans.borrower.pausing().is_none(),
+            Some(Reason::Loan) => !matches!(
                 progress.unit.and_then(|it| loans.borrower.status(it)),
                 Some(Status::Waiting)
             ),
-            Some(Awaited::Referral) => {
+            Some(Reason::Referral) => {
                 let referral = progress.referral.and_then(|it| loans.referrals.get(&it));
                 let id = aside.commands[0].request().head.request;
                 referral.is_none_or(|it| it.response.is_some())
                     && id.is_none_or(|id| keyspace.ledger(shard).holder_of(id).is_none())
             }
-            Some(Awaited::Poll(token)) => node.poll(*token).is_none_or(Gathering::is_complete),
-            Some(Awaited::Step) => {
+            Some(Reason::Poll(token)) => node.poll(*token).is_none_or(Gathering::is_complete),
+            Some(Reason::Step) => {
                 node.moves.mover.step.is_none() && !keyspace.ledger(shard).is_stepping()
             }
-            Some(Awaited::Tick) => false,
+            // A tick, an event or a pause ends these.
+            Some(_) => false,
         }
 }
 
 /// Runs the units that need not wait any longer, in the order of their arrival. Returns true if one has ended.
 pub(in crate::cluster) fn resume(node: &mut Node, net: &mut Net<'_, Node>, run: Run<'_>) -> bool {
-    let (are_all_due, mut has_ended) = (std::mem::take(&mut node.loans.is_due), false);
+    let are_all_due = std::mem::take(&mut node.waiting.requests.are_forwarded_due);
+    let mut has_ended = false;
     let due = node
         .loans
         .aside

@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use crate::command::codec::Encoded;
 use crate::loan::shared::SHARING_VERSION;
 use crate::node::Node;
-use crate::node::loans::Awaited;
 use crate::node::peers::frames;
 use crate::reactor::timer::Nanos;
 
@@ -37,15 +36,9 @@ pub(in crate::cluster) fn tick(node: &mut Node, now: Nanos) {
     if node.loans.aside.len() < 2 && large.is_empty() || node.common_version() < SHARING_VERSION {
         return;
     }
-    let awaited = node
-        .loans
-        .aside
-        .values()
-        .filter_map(|it| match &it.progress.awaited {
-            Some(Awaited::Unlock(claim)) => Some(&claim.keys),
-            _ => None,
-        });
-    let awaited = awaited.flatten().map(|key| &key[..]);
+    let aside = node.loans.aside.values();
+    let claims = aside.filter_map(|it| it.progress.awaited_claim());
+    let awaited = claims.flat_map(|it| &it.keys).map(|key| &key[..]);
     let mut named = repeated(awaited.filter(|key| node.engine.keyspace.is_locked(key)));
     named.extend(repeated(node.loans.borrower.keys()));
     named.extend(large.into_iter().take(NAMED_MAX));

@@ -18,8 +18,8 @@ use crate::loan::borrower::Status;
 use crate::loan::message::Demand;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::loans::Awaited;
 use crate::node::peers::frames;
+use crate::node::waits::Reason;
 use crate::wire::number;
 use crate::wire::request::Args;
 
@@ -53,7 +53,7 @@ pub(in crate::cluster) fn serve(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -
         return flow;
     }
     if !can_write(ctx.node, MAIN) {
-        return Flow::Locked;
+        return Flow::Waits(Reason::Log(MAIN));
     }
     replica::update_roles(ctx.node, ctx.net);
     match args.get(3) {
@@ -69,8 +69,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>) -> Flow {
         .as_mut()
         .expect("only a node with loans serves cuts");
     if ctx.node.engine.keyspace.ledger(MAIN).is_stepping() {
-        progress.awaited = Some(Awaited::Step);
-        return Flow::Locked;
+        return Flow::Waits(Reason::Step);
     }
     loans.renew(progress, owners.steps());
     match progress
@@ -104,8 +103,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>) -> Flow {
             progress.unit = Some(loans.borrower.add(claims.into_iter().map(demand).collect()));
         }
     }
-    progress.awaited = Some(Awaited::Loan);
-    Flow::Locked
+    Flow::Waits(Reason::Loan)
 }
 
 fn end(ctx: &mut Context<'_, '_, '_>, token: Option<u64>) -> Flow {

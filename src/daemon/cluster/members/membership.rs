@@ -43,6 +43,7 @@ use crate::node::catalog::{self, renewal};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Message;
 use crate::node::peers::unlogged;
+use crate::node::waits::Reason;
 
 use crate::node::peers::{Peers, REPAIR_VERSION, frames};
 use crate::reactor::app::Cx;
@@ -285,7 +286,7 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
     let peers = ctx.node.peers.as_ref();
     let map = peers.and_then(|peers| peers.map.clone());
     let Some(map) = map.filter(|_| can_propose(ctx.node)) else {
-        return Flow::Locked;
+        return Flow::Waits(Reason::Log(META));
     };
     failpoint::reach(Point::MembershipRequested);
     let next = match request {
@@ -433,7 +434,7 @@ pub fn decide_on_contents(
     let map = peers.and_then(|peers| peers.map.clone());
     // Without a lease, a deposed leader could find that a request changes nothing in its outdated catalog.
     let Some(map) = map.filter(|_| can_propose(ctx.node) && ctx.node.has_current_catalog()) else {
-        return Flow::Locked;
+        return Flow::Waits(Reason::Log(META));
     };
     run::effect(ctx, command, META, |ctx| {
         match catalog::changed_map(ctx.node, &map, command, args) {

@@ -26,8 +26,8 @@ use crate::exec::run;
 use crate::node::Node;
 use crate::node::context::Context;
 use crate::node::context::Flow;
-use crate::node::loans::Awaited;
 use crate::node::peers::frames;
+use crate::node::waits::Reason;
 use crate::store::census::Census;
 use crate::wire::number;
 use crate::wire::request::Args;
@@ -119,7 +119,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
         return None;
     }
     if !can_write(ctx.node, MAIN) {
-        return Some(Flow::Locked);
+        return Some(Flow::Waits(Reason::Log(MAIN)));
     }
     let latest = ctx
         .node
@@ -150,11 +150,11 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
         && let Some(progress) = &mut ctx.progress
     {
         ctx.node.end_unit(progress);
-        progress.awaited = Some(Awaited::Tick);
-        return Some(Flow::Locked);
+        return Some(Flow::Waits(Reason::Shards));
     }
-    let Some(shards) = sizes::of_all(ctx) else {
-        return Some(Flow::Locked);
+    let shards = match sizes::of_all(ctx) {
+        Ok(shards) => shards,
+        Err(reason) => return Some(Flow::Waits(reason)),
     };
     let shards: Result<Vec<Census>, String> = (shards.into_iter().enumerate())
         .map(|(shard, it)| it.ok_or_else(|| format!("CLUSTERDOWN shard {shard} has not reported its size: the command was not executed")))

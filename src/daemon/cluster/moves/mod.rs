@@ -38,7 +38,7 @@ pub fn on_layout(cx: &mut Cx<'_, Node>) {
         waiters::repeat(node);
         fence::extend(node, cx.net.now());
         // They request their loans again before the next step does.
-        node.loans.is_due = true;
+        node.waiting.requests.are_forwarded_due = true;
     }
 }
 

@@ -193,7 +193,7 @@ fn give_way(node: &mut Node, net: &mut Net<'_, Node>) {
     if mover.is_lender_busy || node.moves.writes.in_last_second() >= BUSY_WRITES {
         let rest = (REST_FACTOR * (net.now() - mover.last.0)).min(PAUSE_NANOS);
         mover.rests_until = mover.rests_until.max(net.now() + rest);
-        net.call_later(Duration::from_nanos(rest), |_| {});
+        net.request_turn_at(net.now() + rest);
     }
 }
 

@@ -15,6 +15,7 @@ use crate::node::context::Context;
 use crate::node::context::Flow;
 use crate::node::peers::gathering::{Gathering, Topic};
 use crate::node::peers::messages::Message;
+use crate::node::waits::Reason;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::census::Census;
@@ -33,7 +34,7 @@ const WEIGHED_BYTES_MIN: f64 = 256.0 * 1024.0;
 /// CENSUS.
 pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, count: u16) -> Flow {
     if !ctx.node.engine.keyspace.can_execute(shard) {
-        return Flow::Locked;
+        return Flow::Waits(Reason::Log(shard));
     }
     ctx.reply
         .raw(&(COUNTED, own(ctx.node, shard, count)).encode());
@@ -70,25 +71,16 @@ fn collect(node: &Node, replies: &[Vec<u8>], count: u16) -> Vec<Option<Census>> 
         .collect()
 }
 
-/// The census of each shard for the present command; `None` while that waits.
-pub(super) fn of_all(ctx: &mut Context<'_, '_, '_>) -> Option<Vec<Option<Census>>> {
+/// The census of each shard for the present command, or what that has to wait for.
+pub(super) fn of_all(ctx: &mut Context<'_, '_, '_>) -> Result<Vec<Option<Census>>, Reason> {
     let shards = ctx.node.owners().shards();
     if shards == 1 {
-        return Some(collect(ctx.node, &[], SAMPLED_KEYS));
+        return Ok(collect(ctx.node, &[], SAMPLED_KEYS));
     }
-    match poll::complete(ctx, Topic::Sizes(shards), || {
-        questions(shards, SAMPLED_KEYS)
-    }) {
-        Ok(token) => Some(collect(
-            ctx.node,
-            &ctx.node.poll(token)?.replies,
-            SAMPLED_KEYS,
-        )),
-        Err(awaited) => {
-            ctx.progress.as_mut()?.awaited = Some(awaited);
-            None
-        }
-    }
+    let questions = || questions(shards, SAMPLED_KEYS);
+    let token = poll::complete(ctx, Topic::Sizes(shards), questions)?;
+    let poll = ctx.node.poll(token).expect("the poll is complete");
+    Ok(collect(ctx.node, &poll.replies, SAMPLED_KEYS))
 }
 
 /// The bytes of each shard once its keys have these owners.

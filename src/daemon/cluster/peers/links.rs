@@ -547,7 +547,7 @@ impl Protocol<Node> for LinkProtocol {
             let may_have_crashed = *reason != Reason::Aborted;
             link.events.push_back(LinkEvent::Lost { may_have_crashed });
             // Connections are closed after the main loop has run: wake it up again.
-            cx.net.call_later(Duration::ZERO, |_| {});
+            cx.net.request_turn();
         }
     }
 }

@@ -6,14 +6,18 @@ use crate::command::glob::Glob;
 use crate::command::parse::{self, NOT_INTEGER};
 use crate::config::PATTERN_BYTES_MAX;
 use crate::exec::blocking;
+use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::Client;
 use crate::node::clients::filter::Filter;
+use crate::node::clients::ticket::Requester;
 use crate::node::context::Context;
 use crate::node::peers::survey::{Question, Survey};
 use crate::node::pubsub::PATTERN_TOO_LONG;
+use crate::node::waits::{Reason, Wait};
 use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
 use crate::wire::decode::Value;
 use crate::wire::number;
 use crate::wire::request::Args;
@@ -80,12 +84,25 @@ fn pubsub<T>(
     ))
 }
 
+/// The fields that end the line of a client whose request waits, or is a task.
+fn wait_of(node: &Node, client: &Client, now: Nanos) -> String {
+    let wait = (node.waiting.requests).get(Requester::of_session(client.conn));
+    let task = (node.waiting.tasks.since(client.conn)).map(|since| Wait {
+        reason: Reason::Task,
+        since,
+    });
+    wait.or(task).map_or_else(String::new, |it| {
+        let ms = now.saturating_sub(it.since) / 1_000_000;
+        format!(" wait={} wait-ms={ms}", it.reason.name())
+    })
+}
+
 /// CLIENT LIST [filter value ...].
 fn list(ctx: &Context<'_, '_, '_>, options: Args<'_>) -> Result<Value, Vec<u8>> {
     let (filter, now) = (Filter::of_list(ctx.node, options)?, ctx.net.now());
     let line = |client: &Client| {
         let awaits_elements = ctx.node.waiting.blocked.commands.contains_key(&client.conn);
-        client.describe(ctx.net, awaits_elements) + "\n"
+        client.describe(ctx.net, awaits_elements) + &wait_of(ctx.node, client, now) + "\n"
     };
     let lines: String = filter.select(ctx.node, now, ctx.conn).map(line).collect();
     Ok(Value::Bulk(lines.into_bytes()))

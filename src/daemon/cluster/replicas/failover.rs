@@ -20,7 +20,7 @@ use crate::config::address::Address;
 use crate::exec::command::NO_CLUSTER;
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
-use crate::node::context::{Context, Flow, Wait};
+use crate::node::context::{Context, Flow, LateReply};
 use crate::node::peers::{FAILOVER_VERSION, Failover, NO_FAILOVER, Peers};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
@@ -188,7 +188,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>, request: &Request) -> Flow {
     if let Some(peers) = &mut ctx.node.peers {
         peers.transfers.failover = Some(failover);
     }
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }
 
 fn after(now: Nanos, time: Duration) -> Nanos {

@@ -10,11 +10,11 @@ use crate::command::ranges::MAIN;
 use crate::engine::cursor::Cursor;
 use crate::node::Node;
 use crate::node::context::Context;
-use crate::node::loans::Awaited;
 use crate::node::peers::frames;
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::merge::{self, items, text};
 use crate::node::peers::messages::Message;
+use crate::node::waits::Reason;
 use crate::wire::decode::Value;
 use crate::wire::number;
 use crate::wire::reply;
@@ -33,13 +33,13 @@ pub(super) fn read(
     ctx: &mut Context<'_, '_, '_>,
     args: Args<'_>,
     command: &Command<'_>,
-) -> Result<Vec<u8>, Awaited> {
+) -> Result<Vec<u8>, Reason> {
     let (shards, topic) = (
         ctx.node.owners().shards(),
         Topic::Keys(ctx.node.owners().steps()),
     );
     if ctx.node.moves.mover.step.is_some() && poll::find(ctx, &topic).is_none() {
-        return Err(Awaited::Step);
+        return Err(Reason::Step);
     }
     let token = poll::complete(ctx, topic, || questions(args, command, shards))?;
     let parts = ctx.node.poll(token).expect("the poll is complete").values();

@@ -22,8 +22,8 @@ use crate::loan::borrower::{Loan, Status};
 use crate::loan::message::{Crossing, Demand, Refusal, Terms};
 use crate::loan::shared::SHARING_VERSION;
 use crate::node::context::{Context, Flow};
-use crate::node::loans::Awaited;
 use crate::node::peers::messages::Attempt;
+use crate::node::waits::Reason;
 use crate::wire::reply::NO_MEMORY_LEFT;
 
 /// The error of a unit whose keys have not arrived in time.
@@ -40,11 +40,12 @@ const CHANGES_BEFORE_PAUSE: u32 = 2;
 const OUTDATED_MAX: u32 = 2;
 
 /// What becomes of a unit.
+#[derive(Clone, Copy)]
 pub(super) enum Verdict {
     /// It has run, or was not admitted.
     Ran(Flow),
     /// It has done nothing, and waits.
-    Waits(Awaited),
+    Waits(Reason),
     /// It is not executed, and gets this error.
     Fails(&'static str),
 }
@@ -58,7 +59,7 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
         return Verdict::Ran(unit.run(ctx, Place::Leader(MAIN), handle));
     }
     if ctx.node.engine.keyspace.ledger(MAIN).is_stepping() {
-        return Verdict::Waits(Awaited::Step);
+        return Verdict::Waits(Reason::Step);
     }
     if let Some(progress) = &mut ctx.progress {
         ctx.node
@@ -66,14 +67,14 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
             .renew(progress, ctx.node.engine.keyspace.owners().steps());
     }
     if !blocking::can_write(ctx.node, MAIN) {
-        return Verdict::Waits(Awaited::Tick);
+        return Verdict::Waits(Reason::Shards);
     }
     replica::update_roles(ctx.node, ctx.net);
     if let Some(verdict) = run_in_pipeline(ctx, unit, handle) {
         return verdict;
     }
     let Some(progress) = &ctx.progress else {
-        return Verdict::Waits(Awaited::Tick);
+        return Verdict::Waits(Reason::Shards);
     };
     match progress
         .unit
@@ -117,7 +118,7 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
             return run(ctx, unit, handle);
         }
     }
-    Verdict::Waits(Awaited::Loan)
+    Verdict::Waits(Reason::Loan)
 }
 
 /// Whether a unit has waited behind one that has failed, and needs a lender that is still silent.
@@ -149,7 +150,7 @@ fn run_in_pipeline(
 ) -> Option<Verdict> {
     let crossing = ctx.progress.as_ref()?.crossing.clone().unwrap_or_default();
     match sharing::advance(ctx, unit)? {
-        Next::Wait => return Some(Verdict::Waits(Awaited::Loan)),
+        Next::Wait => return Some(Verdict::Waits(Reason::Loan)),
         Next::GiveUp(number) => {
             let own = demands(ctx, unit, &crossing);
             ctx.node.loans.borrower.replace(number, own);
@@ -301,13 +302,13 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
         return await_parts(ctx, number).expect("the run has begun a poll");
     }
     request_missed(ctx, unit, (number, runs), missed);
-    Verdict::Waits(Awaited::Loan)
+    Verdict::Waits(Reason::Loan)
 }
 
 /// What becomes of a unit that lacks the lenders' parts of a query.
 fn await_parts(ctx: &mut Context<'_, '_, '_>, number: u64) -> Option<Verdict> {
     let awaited = searching::awaited(ctx, number).transpose()?;
-    Some(awaited.map_or_else(Verdict::Fails, |it| Verdict::Waits(Awaited::Poll(it))))
+    Some(awaited.map_or_else(Verdict::Fails, |it| Verdict::Waits(Reason::Poll(it))))
 }
 
 /// Runs a unit on the images that the keyspace has, and drops them. If it has lacked something, it is undone.

@@ -21,13 +21,13 @@ use crate::exec::run::{self, Place, Plan};
 use crate::exec::unit::{Unit, Work};
 use crate::exec::{blocking, once};
 use crate::loan::message::{Crossing, Watched};
-use crate::node::Stall;
 use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::{Context, Flow};
-use crate::node::loans::{Awaited, Obstacle, Referral};
+use crate::node::loans::{Obstacle, Referral};
 use crate::node::peers::frames;
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::messages::Message;
+use crate::node::waits::Reason;
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::encoded;
@@ -57,6 +57,7 @@ pub fn is_free(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
 }
 
 /// Runs a unit on the leader of a shard, unless it has to wait.
+#[inline(never)]
 pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Handle) -> Flow {
     if let (Attempt::Revoke, Work::Command(args, _)) = (ctx.request.attempt, unit.work) {
         if let Some(verdict) = inquiry::run(ctx, unit, shard) {
@@ -79,7 +80,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
         if let Some(progress) = &mut ctx.progress {
             ctx.node.end_unit(progress);
         }
-        verdict = Verdict::Waits(Awaited::Tick);
+        verdict = Verdict::Waits(Reason::Shards);
     }
     conclude(ctx, &unit, shard, verdict)
 }
@@ -94,13 +95,7 @@ fn conclude(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, verdict:
                 .for_each(|(conn, line)| ctx.push(*conn, line));
             flow
         }
-        Verdict::Waits(awaited) => {
-            match &mut ctx.progress {
-                Some(progress) => progress.awaited = Some(awaited),
-                None => ctx.stall = Some(Stall::Keys),
-            }
-            Flow::Locked
-        }
+        Verdict::Waits(reason) => Flow::Waits(reason),
         Verdict::Fails(text) => {
             let error = encoded(ctx.reply.format(), |it| it.error(text));
             answer(ctx, unit, shard, (Outcome::Failed, &error))
@@ -148,7 +143,7 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
                 }
                 await_unlock(ctx, shard, claim)
             }
-            None if is_paused => Verdict::Waits(Awaited::Pause),
+            None if is_paused => Verdict::Waits(Reason::Exclusion),
             None if is_unexpected_read(ctx, unit) => refer_read(ctx, unit),
             None => borrow::run(ctx, unit, handle),
         };
@@ -256,7 +251,7 @@ fn send_to_main(
     args: Args<'_>,
 ) -> Verdict {
     if ctx.progress.is_none() {
-        return Verdict::Waits(Awaited::Tick);
+        return Verdict::Waits(Reason::Shards);
     }
     let earlier = once::note(ctx, shard).or(ctx.remove_attempts().map(|it| it.args));
     let mut response = vec![once::GOES_TO_MAIN];
@@ -301,15 +296,18 @@ fn locked_claim(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Optio
     is_locked.then_some(claim)
 }
 
-fn await_unlock(ctx: &Context<'_, '_, '_>, shard: u16, claim: Claim) -> Verdict {
+fn await_unlock(ctx: &mut Context<'_, '_, '_>, shard: u16, claim: Claim) -> Verdict {
     let ledger = ctx.node.engine.keyspace.ledger(shard);
     let is_overdue = ledger
         .holders(&claim)
         .any(|it| ctx.node.loans.is_overdue(shard, it));
-    match is_overdue {
-        true => Verdict::Fails(LOCKED),
-        false => Verdict::Waits(Awaited::Unlock(claim)),
+    if is_overdue {
+        return Verdict::Fails(LOCKED);
     }
+    if let Some(progress) = &mut ctx.progress {
+        progress.locked = Some(claim);
+    }
+    Verdict::Waits(Reason::Lock)
 }
 
 /// Whether a request has its reply already, or is fenced.
@@ -369,7 +367,7 @@ fn refer(
     crossing: Crossing,
 ) -> Verdict {
     let Some(progress) = &mut ctx.progress else {
-        return Verdict::Waits(Awaited::Tick);
+        return Verdict::Waits(Reason::Shards);
     };
     let token = ctx.net.random().max(1);
     progress.referral = Some(token);
@@ -394,7 +392,7 @@ fn refer(
             response: None,
         },
     );
-    Verdict::Waits(Awaited::Referral)
+    Verdict::Waits(Reason::Referral)
 }
 
 /// Waits for the outcome of a request that this or an earlier leader has referred to `main`. `None`: it is not there.
@@ -415,7 +413,7 @@ fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -
             match !is_running && ctx.progress.is_some() && ctx.node.loans.is_overdue(shard, attempt)
             {
                 true => Verdict::Ran(ctx.fail(UNKNOWN)),
-                false => Verdict::Waits(Awaited::Referral),
+                false => Verdict::Waits(Reason::Referral),
             },
         );
     }
@@ -425,7 +423,7 @@ fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -
         .referral
         .filter(|_| !is_decided(ctx, unit, shard))?;
     if ctx.node.loans.referrals.get(&token)?.response.is_none() {
-        return Some(Verdict::Waits(Awaited::Referral));
+        return Some(Verdict::Waits(Reason::Referral));
     }
     // It only reads, or it was not executed and gets no lock from now on.
     let (outcome, reply, _) = ctx.node.loans.referrals.remove(&token)?.response?;
@@ -441,7 +439,7 @@ fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -
     }
     Some(match outcome.filter(|_| !unit.needs.is_due) {
         Some(outcome) => Verdict::Ran(answer(ctx, unit, shard, (outcome, &reply))),
-        None => Verdict::Waits(Awaited::Tick),
+        None => Verdict::Waits(Reason::Shards),
     })
 }
 

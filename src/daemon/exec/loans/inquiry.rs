@@ -23,10 +23,10 @@ use crate::exec::{blocking, once};
 use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::Context;
 use crate::node::context::Flow;
-use crate::node::loans::Awaited;
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::messages::Message;
+use crate::node::waits::Reason;
 use crate::store::sessions::session::{Found, NOTE};
 use crate::wire::reply;
 
@@ -94,7 +94,7 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) ->
     };
     let token = match poll::complete(ctx, Topic::Request(id, homes.clone()), questions) {
         Ok(token) if blocking::can_write(ctx.node, shard) => token,
-        result => return Some(Verdict::Waits(result.err().unwrap_or(Awaited::Tick))),
+        result => return Some(Verdict::Waits(result.err().unwrap_or(Reason::Shards))),
     };
     keep_answer(ctx, unit, (shard, id), token)
 }
@@ -114,7 +114,7 @@ fn keep_answer(
         Some((&FORGOTTEN, _)) => reply::encoded(ctx.reply.format(), |it| it.error(once::FORGOTTEN)),
         _ if !is_complete && (unit.needs.is_due || ctx.request.attempt == Attempt::Revoke) => {
             ctx.node.end_poll(token);
-            return Some(Verdict::Waits(Awaited::Tick));
+            return Some(Verdict::Waits(Reason::Shards));
         }
         _ if !is_complete => {
             once::end_connection(ctx, shard);
@@ -156,10 +156,7 @@ pub fn answer(
         .is_some()
         || !ctx.node.lifecycle.stopping.accepts_writes()
     {
-        ctx.progress
-            .iter_mut()
-            .for_each(|it| it.awaited = Some(Awaited::Tick));
-        return Flow::Locked;
+        return Flow::Waits(Reason::Shards);
     }
     run::effect(ctx, CommandId::Repl, shard, |ctx| {
         let sessions = ctx.node.engine.keyspace.shard(shard).store().sessions();

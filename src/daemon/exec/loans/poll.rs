@@ -2,11 +2,11 @@
 
 use crate::node::Node;
 use crate::node::context::Context;
-use crate::node::loans::Awaited;
 use crate::node::peers::gathering::{Gathering, Purpose, Topic};
 use crate::node::peers::request::ForwardedRequest;
 use crate::node::peers::request::ReplyTo;
 use crate::node::peers::routes::Kind;
+use crate::node::waits::Reason;
 use crate::reactor::net::Net;
 use crate::wire::reply::ReplyFormat;
 
@@ -62,15 +62,15 @@ pub fn complete(
     ctx: &mut Context<'_, '_, '_>,
     topic: Topic,
     questions: impl FnOnce() -> Vec<Question>,
-) -> Result<u64, Awaited> {
+) -> Result<u64, Reason> {
     let (known, progress) = (
         find(ctx, &topic),
-        ctx.progress.as_mut().ok_or(Awaited::Tick)?,
+        ctx.progress.as_mut().ok_or(Reason::Shards)?,
     );
     let token = known.unwrap_or_else(|| begin(ctx.node, ctx.net, (topic, ctx.db), questions()));
     progress.polls.extend(known.is_none().then_some(token));
     match ctx.node.poll(token).is_some_and(Gathering::is_complete) {
         true => Ok(token),
-        false => Err(Awaited::Poll(token)),
+        false => Err(Reason::Poll(token)),
     }
 }

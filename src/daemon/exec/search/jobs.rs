@@ -1,11 +1,9 @@
 //! The work of queries on other threads, its limits, and its replies.
 //!
-//! While [`THREADS`] queries run, a further one gets a *trial*: a thread for a little CPU time and memory. If that does
-//! not suffice, it is *long*, and begins again when a regular thread is free. So no short query waits for long ones.
+//! A [trial](crate::exec::tasks) of a query is stopped after a little CPU time, and has a part of the memory.
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use marline_documents::json::answer::Answer;
@@ -17,26 +15,24 @@ use marline_indexes::search::results::Outcome;
 
 use super::cursors;
 use crate::command::table;
+use crate::exec::tasks;
 use crate::machine::usage;
 use crate::node::Node;
 use crate::node::auth::permit::Permit;
-use crate::node::clients::answer;
+use crate::node::clients::ticket::Requester;
 use crate::node::context::Context;
-use crate::node::searches::{Pending, Running, Task};
-use crate::node::stats::recording;
-use crate::node::stats::slowlog::LogType;
+use crate::node::searches::{Pending, Task};
+use crate::node::tasks::Pool;
 use crate::pulse;
 use crate::reactor::app::Cx;
-use crate::reactor::backend::Background;
 use crate::reactor::timer::Nanos;
 use crate::store::modules::json::write_answer;
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::{ReplyFormat, encoded};
 use crate::wire::request::Args;
 
-/// The threads for trials, and the regular ones.
-const TRIAL_THREADS: usize = 2;
-pub(super) const THREADS: usize = Background::Requests.threads() - TRIAL_THREADS;
+/// The regular threads.
+pub(super) const THREADS: usize = Pool::Queries.regular_threads();
 /// The CPU time of a trial, and its part of the memory of a regular query.
 const TRIAL_TIME: Duration = Duration::from_millis(20);
 const TRIAL_MEMORY_DIVISOR: usize = 4;
@@ -48,15 +44,9 @@ pub(super) fn spare_bytes(node: &Node) -> usize {
     (node.memory.account.spare_bytes() / (3 * THREADS)).max(1 << 20)
 }
 
-/// The number of the running trials, or of the other jobs.
-fn running(node: &Node, is_trial: bool) -> usize {
-    let all = node.waiting.searches.running.iter();
-    all.filter(|it| it.is_trial == is_trial).count()
-}
-
 /// Whether a job can start now. A long one needs a regular thread.
 pub(super) fn has_thread(node: &Node, is_long: bool) -> bool {
-    running(node, false) < THREADS || !is_long && running(node, true) < TRIAL_THREADS
+    node.waiting.tasks.has_thread(Pool::Queries, is_long)
 }
 
 /// Returns a function that tests whether this thread has used so much CPU time since.
@@ -107,31 +97,29 @@ pub(super) fn start<T: Send + 'static>(
     work: impl FnOnce(&Allowance<'_>) -> Result<T> + Send + 'static,
     then: impl FnOnce(&mut Cx<'_, Node>, T) + 'static,
 ) {
-    let is_trial = is_next_trial(cx.app);
-    assert!(has_thread(cx.app, false) && (is_trial || again.is_none()));
+    assert!(
+        is_next_trial(cx.app) || again.is_none(),
+        "only a trial begins again"
+    );
     let is_limited = again.is_some();
     let bytes = spare_bytes(cx.app) / if is_limited { TRIAL_MEMORY_DIVISOR } else { 1 };
     // The simulator has no CPU time.
     let time = TRIAL_TIME * u32::from(buggify::size(Size::Job, usize::MAX) == usize::MAX);
-    let is_stopped = Arc::<AtomicBool>::default();
-    let (flag, own) = (Arc::clone(&is_stopped), Arc::clone(&is_stopped));
-    cx.app.waiting.searches.running.push(Running {
-        pending,
-        is_stopped,
-        is_abandoned: false,
-        is_trial,
-    });
+    let requester = Requester::of_ticket(&pending.ticket);
+    let task = cx.app.waiting.tasks.unanswered.get(&requester);
+    let stop = task.expect("an abandoned request has no job").stop.clone();
+    cx.app.waiting.searches.running.push(pending);
     let run = move || {
         let is_over = is_limited.then(|| has_used(time));
-        let is_stopped = || flag.load(Ordering::Relaxed) || is_over.as_ref().is_some_and(|it| it());
+        let is_stopped = || stop.is_set() || is_over.as_ref().is_some_and(|it| it());
         work(&Allowance::new(bytes, &is_stopped))
     };
     let end = move |cx: &mut Cx<'_, Node>, result: Result<T>| {
         let searches = &mut cx.app.waiting.searches;
-        let at = (searches.running.iter()).position(|it| Arc::ptr_eq(&it.is_stopped, &own));
-        let job = searches.running.remove(at.expect("a job ends once"));
+        (searches.running).retain(|it| Requester::of_ticket(&it.ticket) != requester);
+        let is_abandoned = !cx.app.waiting.tasks.unanswered.contains_key(&requester);
         match (result, again) {
-            _ if job.is_abandoned => {}
+            _ if is_abandoned => {}
             (Ok(result), _) => then(cx, result),
             (Err(error), Some(task)) if error == TIMEOUT || error == QUERY_TOO_LARGE => {
                 let is_long = true;
@@ -140,56 +128,20 @@ pub(super) fn start<T: Send + 'static>(
             (Err(error), _) => fail(cx, &pending, &error),
         }
     };
-    cx.net.defer_to_background(Background::Requests, run, end);
+    tasks::spawn(cx.app, &mut cx.net, Pool::Queries, run, end);
 }
 
 /// Whether the next job is a trial.
 pub(super) fn is_next_trial(node: &Node) -> bool {
-    running(node, false) >= THREADS
-}
-
-/// Adds the time of a client's query, with its waits, to the statistics and the slow log.
-fn account(cx: &mut Cx<'_, Node>, &Pending { ticket, since, .. }: &Pending) {
-    let Some(args) = cx
-        .app
-        .waiting
-        .searches
-        .unanswered
-        .remove(&(ticket.conn, ticket.number))
-    else {
-        return;
-    };
-    let nanos = cx.net.clock().saturating_sub(since);
-    cx.app
-        .metrics
-        .stats
-        .add_run((ticket.command, false), 0, nanos);
-    let (took_us, mut unused) = (nanos / 1_000, Vec::new());
-    if cx
-        .app
-        .config
-        .options
-        .slowlog_threshold_us
-        .is_some_and(|it| took_us >= it)
-    {
-        let mut ctx = Context::resumed(cx.app, &mut cx.net, &mut unused, ticket);
-        recording::slow_command(
-            &mut ctx,
-            LogType::Slow,
-            table::spec(ticket.command),
-            args.args(),
-            took_us,
-        );
-    }
+    node.waiting.tasks.is_next_trial(Pool::Queries)
 }
 
 /// Answers a request with an error.
 pub(super) fn fail(cx: &mut Cx<'_, Node>, pending: &Pending, error: &Error) {
-    account(cx, pending);
     let ticket = &pending.ticket;
     cx.app.waiting.searches.timeouts +=
         u64::from(*error == TIMEOUT && table::spec(ticket.command).is_search());
-    answer::deliver_long(cx, ticket, encoded(ticket.format, |it| it.error(&error.0)));
+    tasks::finish(cx, ticket, encoded(ticket.format, |it| it.error(&error.0)));
 }
 
 /// The result of a query, as far as another thread can prepare its reply.
@@ -217,7 +169,6 @@ impl Finished {
         pending: &Pending,
         source: (&Permit, &Arc<Definition>),
     ) {
-        account(cx, pending);
         let Pending { ticket, since, .. } = *pending;
         let reply = match self {
             Finished::Encoded(reply) => reply,
@@ -229,6 +180,6 @@ impl Finished {
                 }
             }
         };
-        answer::deliver_long(cx, &ticket, reply);
+        tasks::finish(cx, &ticket, reply);
     }
 }

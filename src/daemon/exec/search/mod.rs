@@ -25,8 +25,6 @@ mod upkeep;
 mod views;
 pub mod waiting_units;
 
-use std::time::Duration;
-
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::error::Result;
 use marline_indexes::search::results::Outcome;
@@ -35,6 +33,7 @@ use crate::command::data::SearchKind;
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
+use crate::exec::tasks;
 use crate::node::auth::permit::Permit;
 use crate::node::context::{Context, Flow};
 use crate::node::searches::{Pending, Query, Task};
@@ -120,11 +119,10 @@ fn enqueue(
     let deadline = since + timeout_ms * 1_000_000;
     // The ticks of the node are exact enough for longer times.
     if deadline - since < SHORT_NANOS {
-        ctx.net
-            .call_later(Duration::from_nanos(deadline - ctx.net.now()), |_| {});
+        ctx.net.request_turn_at(deadline);
     }
     let pending = Pending {
-        ticket: ctx.reserve_reply(spec.id, MAIN),
+        ticket: tasks::begin(ctx, spec, args, MAIN).0,
         since,
         deadline,
         is_long: false,
@@ -136,10 +134,6 @@ fn enqueue(
     };
     let searches = &mut ctx.node.waiting.searches;
     searches.waiting.push_back((pending, Task::Query(query)));
-    searches.unanswered.insert(
-        (pending.ticket.conn, pending.ticket.number),
-        OwnedArgs::copy(args),
-    );
     searches.queries += 1;
     Ok(())
 }

@@ -12,7 +12,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use marline_indexes::search::definition::Definition;
@@ -112,7 +111,7 @@ fn hold(cx: &mut Cx<'_, Node>, failures: u32) {
     }
     let is_held = hold.contains(&now);
     if std::mem::replace(&mut cx.app.loans.borrower.is_held, is_held) && !is_held {
-        cx.net.call_later(Duration::ZERO, |_| {});
+        cx.net.request_turn();
     }
 }
 
@@ -246,7 +245,7 @@ fn begin_repair(cx: &mut Cx<'_, Node>, name: &[u8], lenders: &[u16]) -> Stage {
         claim,
         ..Demand::default()
     };
-    cx.net.call_later(Duration::ZERO, |_| {});
+    cx.net.request_turn();
     Stage::Repairing(
         cx.app
             .loans
@@ -265,7 +264,7 @@ fn repair(cx: &mut Cx<'_, Node>, moment: &Moment, unit: u64) -> Result<Option<St
             replica::with_borrower(cx.app, |borrower, replica| {
                 borrower.on_executed(replica, unit, |_| [changes.clone(), Bytes::new()]);
             });
-            cx.net.call_later(Duration::ZERO, |_| {});
+            cx.net.request_turn();
         }
         Some(Status::Ready(..) | Status::Waiting) => return Ok(None),
         Some(Status::Failed(_)) => {

@@ -13,14 +13,16 @@ use super::{jobs, views};
 use crate::command::codec::Encoded;
 use crate::exec::admit::{self, Needs};
 use crate::exec::loans::poll;
+use crate::exec::tasks;
 use crate::node::Node;
-use crate::node::clients::answer;
+use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::merge;
 use crate::node::peers::messages::Message;
 use crate::node::peers::search::{LockedKeys, NO_DEFINITION, Opening, Part, Question};
 use crate::node::searches::{Builds, Kept, Pending, Task};
+use crate::node::tasks as state;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -132,7 +134,9 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
             return Flow::Continue;
         }
     };
-    searches.waiting.push_back((
+    let unanswered = &mut ctx.node.waiting.tasks.unanswered;
+    unanswered.insert(Requester::of_ticket(&ticket), state::Task::new(since, None));
+    ctx.node.waiting.searches.waiting.push_back((
         Pending {
             ticket,
             since,
@@ -184,7 +188,7 @@ pub(super) fn open(
         Some(id) => reply.int(id),
         None => reply.nil(),
     });
-    answer::deliver_long(cx, &ticket, reply);
+    tasks::finish(cx, &ticket, reply);
     Ok(true)
 }
 
@@ -212,7 +216,7 @@ pub(super) fn start(cx: &mut Cx<'_, Node>, pending: Pending, kept: Arc<Kept>, qu
         Ok(encoded(ReplyFormat::Resp2, |it| it.bulk(&bytes)))
     };
     jobs::start(cx, pending, again, work, move |cx, reply| {
-        answer::deliver_long(cx, &pending.ticket, reply);
+        tasks::finish(cx, &pending.ticket, reply);
     });
 }
 

@@ -11,13 +11,12 @@
 //! current definition. `main` sends that back if it still has its lease, and the request has not ended.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use marline_indexes::search::catalog::Revision;
 use marline_indexes::search::definition::Definition;
 
 use super::in_unit::has_begun_another;
-use super::{access, pressure, room};
+use super::{access, room};
 use crate::command::codec::Encoded;
 use crate::command::encode::Change;
 use crate::command::op::{Action, Op};
@@ -27,11 +26,13 @@ use crate::exec::overload::is_overloaded;
 use crate::exec::unit::{Unit, Work};
 use crate::exec::{admit, eviction, once, run};
 use crate::node::Node;
+use crate::node::clients::ticket::Origin;
 use crate::node::context::{Context, Flow};
 use crate::node::indexes::{Dropping, INTERRUPTED, Purge};
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Message;
 use crate::node::pubsub::notifications;
+use crate::node::waits::Reason;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::wire::request::{Args, OwnedArgs};
@@ -53,14 +54,20 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     let Work::Command(args, _) = unit.work else {
         return None;
     };
+    // The next leader continues a purge by the number of its request.
+    let is_forwarded = (ctx.request.ticket).is_some_and(|it| it.origin == Origin::Peer);
+    if ctx.node.peers.is_some() && ctx.request.id.is_none() && !is_forwarded {
+        return Some(Flow::Waits(Reason::Number));
+    }
     if !ctx.can_stall() || ctx.progress.as_ref().is_some_and(|it| it.is_purged) {
         return None;
     } else if let Some(flow) = admit::wait(ctx, MAIN, unit.needs) {
         return Some(flow);
     }
+    let (requester, carried) = (ctx.requester(), &mut ctx.node.waiting.requests.carried);
     let earlier = match &mut ctx.progress {
         Some(progress) => progress.dropping.take(),
-        None => ctx.node.waiting.indexes.dropping.remove(&ctx.conn),
+        None => (carried.get_mut(&requester)).and_then(|it| it.dropping.take()),
     };
     let earlier = earlier.filter(|it| (it.db, &*it.name) == (ctx.db, args.at(1)));
     let (definition, now) = (subject(ctx, unit, args), ctx.net.now());
@@ -83,7 +90,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     let flow = match definition.filter(|_| !state.has_failed) {
         Some(definition) => ask_all(ctx, &mut state, &definition),
         // No key may be deleted after the error.
-        None if now < state.asked_at + 2 * RUN_NANOS => Some(pressure::stall(ctx)),
+        None if now < state.asked_at + 2 * RUN_NANOS => Some(Flow::Waits(Reason::Purge)),
         None if state.has_failed => {
             return Some(run::effect(ctx, unit.spec.id, MAIN, |ctx| {
                 _ = ctx.error(INTERRUPTED);
@@ -94,7 +101,10 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     match &mut ctx.progress {
         Some(progress) => progress.dropping = Some(state),
         None if flow.is_none() => {}
-        None => _ = ctx.node.waiting.indexes.dropping.insert(ctx.conn, state),
+        None => {
+            let carried = ctx.node.waiting.requests.carried.entry(requester);
+            carried.or_default().dropping = Some(state);
+        }
     }
     flow
 }
@@ -147,7 +157,7 @@ fn ask_all(
     state.has_begun |= !is_done || has_lenders;
     // The deletions of `main` follow the note in its log. Those of lenders wait for its commit.
     if state.has_begun && !note(ctx, state, definition) && has_lenders {
-        return Some(pressure::stall(ctx));
+        return Some(Flow::Waits(Reason::Purge));
     }
     if !is_alone && ctx.node.owners().shards() > 1 && ctx.progress.is_some() {
         match ask_lenders(ctx, state, name) {
@@ -158,7 +168,7 @@ fn ask_all(
     ctx.progress
         .iter_mut()
         .for_each(|it| it.is_purged = is_done);
-    (!is_done).then(|| pressure::stall(ctx))
+    (!is_done).then_some(Flow::Waits(Reason::Purge))
 }
 
 /// Whether the other shards have few documents left.
@@ -176,12 +186,8 @@ fn ask_lenders(
         all.map(|(shard, token)| (shard, Message::Purge(token, name).encode(version)))
             .collect()
     };
-    let polled = poll::complete(ctx, Topic::Purge, questions);
+    let poll = poll::complete(ctx, Topic::Purge, questions).map_err(Flow::Waits)?;
     let progress = ctx.progress.as_mut().expect("the request was forwarded");
-    let poll = polled.map_err(|awaited| {
-        progress.awaited = Some(awaited);
-        Flow::Locked
-    })?;
     progress.polls.retain(|&it| it != poll);
     let replies = ctx
         .node
@@ -197,7 +203,7 @@ fn ask_lenders(
 /// PURGE.
 pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, token: u64, name: &[u8]) -> Flow {
     if !ctx.node.engine.keyspace.can_execute(shard) {
-        return Flow::Locked;
+        return Flow::Waits(Reason::Log(shard));
     }
     let token = request(ctx, shard, name, Some(token));
     ctx.reply.raw(&(ANSWERED, token).encode());
@@ -239,8 +245,11 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
         passes_left: PASSES_MAX,
     });
     purge.asked_at = now;
-    if token.is_none_or(|it| it == purge.token) {
-        purge.until = now + RUN_NANOS;
+    match token {
+        // A request of this node continues its purge only if it is admitted again.
+        None => purge.until = now + Reason::Purge.pause().expect("a purge has a pause"),
+        Some(token) if token == purge.token => purge.until = now + RUN_NANOS,
+        Some(_) => {}
     }
     let (token, has_passes) = (purge.token, purge.passes_left > 0);
     purges.insert(place, purge);
@@ -265,16 +274,12 @@ pub(super) fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
             && (keyspace.shard(shard).store().catalog(db).find(name))
                 .is_ok_and(|it| Arc::ptr_eq(it, &purge.definition))
     });
-    node.waiting
-        .indexes
-        .dropping
-        .retain(|&conn, _| node.clients.get(conn).is_some());
     if eviction::may_evict(node) && !is_overloaded(node) {
         let mut running = purges
             .iter_mut()
             .filter(|(_, it)| now < it.until && it.passes_left > 0);
         if running.any(|(&(shard, db, _), purge)| delete_slice(node, (shard, db), purge)) {
-            net.call_later(Duration::ZERO, |_| {});
+            net.request_turn();
         }
     }
     node.waiting.indexes.purges = purges;

@@ -1,7 +1,6 @@
 //! Queries outside of transactions.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use marline_indexes::search::error::{Error, Result, TIMEOUT};
 use marline_indexes::search::limits::Allowance;
@@ -13,7 +12,7 @@ use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::node::Node;
 use crate::node::clients::answer;
-use crate::node::clients::ticket::Origin;
+use crate::node::clients::ticket::{Origin, Requester};
 use crate::node::searches::{Pending, Query, Task};
 use crate::reactor::app::Cx;
 use crate::wire::reply::ReplyFormat;
@@ -44,24 +43,24 @@ fn abandon(node: &mut Node, Pending { ticket, .. }: &Pending) -> bool {
         answer::reject_forwarded(node, ticket.conn, ticket.shard, ticket.number);
     }
     if is_gone || is_deposed {
-        node.waiting
-            .searches
-            .unanswered
-            .remove(&(ticket.conn, ticket.number));
+        let requester = Requester::of_ticket(ticket);
+        node.waiting.tasks.unanswered.remove(&requester);
     }
     is_gone || is_deposed
 }
 
+/// Stops the jobs of the requests that need no reply, or have timed out.
 fn stop_jobs(cx: &mut Cx<'_, Node>) {
-    let mut running = std::mem::take(&mut cx.app.waiting.searches.running);
-    for job in &mut running {
-        job.is_abandoned = job.is_abandoned || abandon(cx.app, &job.pending);
-        job.is_stopped.store(
-            job.is_abandoned || job.pending.deadline <= cx.net.now(),
-            Ordering::Relaxed,
-        );
+    for pending in cx.app.waiting.searches.running.clone() {
+        let unanswered = &cx.app.waiting.tasks.unanswered;
+        let Some(task) = unanswered.get(&Requester::of_ticket(&pending.ticket)) else {
+            continue;
+        };
+        if pending.deadline <= cx.net.now() {
+            task.stop.set();
+        }
+        abandon(cx.app, &pending);
     }
-    cx.app.waiting.searches.running = running;
 }
 
 fn advance_waiting(cx: &mut Cx<'_, Node>) {

@@ -1,10 +1,9 @@
 //! The upkeep of indexes at the end of each turn, and their jobs on other threads.
 
-use std::time::Duration;
-
-use super::{cursors, parts, pressure, purge, room, waiting_units};
+use super::{cursors, parts, purge, room};
 use crate::exec::documents;
 use crate::node::Node;
+use crate::node::waits::Reason;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Background;
 use crate::reactor::net::Net;
@@ -22,7 +21,7 @@ pub(super) fn advance(cx: &mut Cx<'_, Node>) {
     let is_thorough = indexes.tidy_at <= now;
     let has_work = is_thorough
         || indexes.has_more_room
-        || indexes.resume_at.is_some()
+        || indexes.congestions > 0
         || !indexes.purges.is_empty()
         || (0..keyspace.count()).any(|it| keyspace.shard(it).store().has_index_work());
     if !has_work {
@@ -32,7 +31,6 @@ pub(super) fn advance(cx: &mut Cx<'_, Node>) {
         cx.app.waiting.indexes.tidy_at = now + TIDY_NANOS;
         cursors::expire(cx.app, &mut cx.net);
         parts::expire(cx);
-        waiting_units::expire(cx.app, now);
         documents::expire(cx.app, &mut cx.net);
     }
     let mut upkeep = Upkeep::of_turn(room::for_jobs(cx.app), room::may_scan(cx.app));
@@ -55,7 +53,7 @@ pub(super) fn hasten(cx: &mut Cx<'_, Node>) {
 /// the scheduler would preempt a reactor that never sleeps.
 fn pause_scans(net: &mut Net<'_, Node>, slice_since: Nanos) -> Nanos {
     let end = net.clock() + SCAN_PAUSE_NANOS_MAX.min(2 * (net.clock() - slice_since));
-    net.call_later(Duration::from_nanos(end - net.now()), |_| {});
+    net.request_turn_at(end);
     end
 }
 
@@ -109,11 +107,11 @@ fn run(cx: &mut Cx<'_, Node>, mut upkeep: Upkeep) {
         });
     }
     if upkeep.has_more {
-        cx.net.call_later(Duration::ZERO, |_| {});
+        cx.net.request_turn();
     }
     let is_relieved =
         std::mem::replace(&mut indexes.congestions, upkeep.congestions) > upkeep.congestions;
-    if is_relieved || indexes.resume_at.is_some_and(|it| it <= cx.net.now()) {
-        pressure::resume(cx.app, &mut cx.net);
+    if is_relieved {
+        (cx.app.waiting.requests).wake_all(&mut cx.net, Reason::Index);
     }
 }

@@ -4,8 +4,8 @@
 //! transaction is examined before it begins. A script is undone at its first such query, and runs again when the index
 //! is ready. A unit that has changed a definition, or has borrowed keys, cannot wait.
 
+use super::TIMEOUT_MS;
 use super::unready::is_unready;
-use super::{TIMEOUT_MS, pressure};
 use crate::command::data::{Command, Many, SearchKind};
 use crate::command::id::CommandId;
 use crate::command::parse;
@@ -14,8 +14,8 @@ use crate::exec::command::Step;
 use crate::exec::unit::{Exec, Unit, Work};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::documents::Requester;
 use crate::node::indexes::{IndexName, RunningUnit, UnitWait};
+use crate::node::waits::Reason;
 use crate::reactor::timer::Nanos;
 
 /// How long a unit waits. Its queries then get the error of a timeout.
@@ -60,28 +60,25 @@ fn first_unready(ctx: &mut Context<'_, '_, '_>, exec: &Exec<'_>) -> Option<Index
     None
 }
 
-fn requester(ctx: &Context<'_, '_, '_>) -> Requester {
-    (ctx.conn, ctx.request.ticket.map(|it| it.number))
-}
-
 /// Lets the present unit wait for an index.
 fn wait(ctx: &mut Context<'_, '_, '_>, index: IndexName) -> Flow {
-    let (requester, now) = (requester(ctx), ctx.net.now());
-    let waits = &mut ctx.node.waiting.indexes.unit_waits;
-    let since = waits.get(&requester).map_or(now, |it| it.since);
-    waits.insert(requester, UnitWait { index, since });
-    pressure::stall(ctx)
+    let (requester, now) = (ctx.requester(), ctx.net.now());
+    let carried = ctx
+        .node
+        .waiting
+        .requests
+        .carried
+        .entry(requester)
+        .or_default();
+    let since = carried.index.as_ref().map_or(now, |it| it.since);
+    carried.index = Some(UnitWait { index, since });
+    Flow::Waits(Reason::Index)
 }
 
 /// Precedes a unit that [may query](may_query). Returns its flow if it waits; otherwise [`end`] has to follow.
 pub fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
-    let earlier = ctx
-        .node
-        .waiting
-        .indexes
-        .unit_waits
-        .get(&requester(ctx))
-        .cloned();
+    let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
+    let earlier = carried.and_then(|it| it.index.clone());
     let is_overdue = (earlier.as_ref()).is_some_and(|it| ctx.net.now() - it.since > WAIT_NANOS_MAX);
     let may_wait = !is_overdue && ctx.can_stall();
     let awaited = match unit.work {
@@ -105,17 +102,8 @@ pub fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
 /// Follows the run of such a unit, and returns its flow.
 pub fn end(ctx: &mut Context<'_, '_, '_>, flow: Flow) -> Flow {
     if let Some(index) = std::mem::take(&mut ctx.node.waiting.indexes.unit).awaited {
-        assert_eq!(flow, Flow::Locked, "the unit was undone");
+        assert!(flow.is_retried(), "the unit was undone");
         return wait(ctx, index);
     }
-    if !flow.is_retried() {
-        let requester = requester(ctx);
-        ctx.node.waiting.indexes.unit_waits.remove(&requester);
-    }
     flow
-}
-
-/// Forgets the waits of units that have not run again.
-pub(super) fn expire(node: &mut Node, now: Nanos) {
-    (node.waiting.indexes.unit_waits).retain(|_, it| now - it.since < 2 * WAIT_NANOS_MAX);
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   AUTH app secret ──▶ hash unknown ──▶ queue ──▶ thread ──▶ hash known
-//!   (again)         ◀─────────────── Message::Resume ◀────────────┘
+//!   (again)         ◀─────────────── its wait ends ◀──────────────┘
 //! ```
 //!
 //! A command that needs a hash is retried when it is known; until then nothing was done, and the later commands of the
@@ -15,12 +15,13 @@
 pub mod cache;
 
 use crate::access::password;
+use crate::node::clients::ticket::Requester;
+use crate::node::waits::Reason;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 
 use crate::node::Node;
-use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow};
 
 /// Hashes that one command can need.
@@ -58,7 +59,7 @@ pub fn hashes(
         false if !has_places => Err(ctx.error(TOO_MANY_WAITING)),
         false => {
             run_next(ctx.node, ctx.net);
-            Err(Flow::Locked)
+            Err(Flow::Waits(Reason::Password))
         }
     }
 }
@@ -81,7 +82,7 @@ fn run_next(node: &mut Node, net: &mut Net<'_, Node>) {
         // These clients have left, or get an error.
         let dropped = node.access.passwords.waiting.pop_front();
         for conn in dropped.into_iter().flat_map(|dropped| dropped.conns) {
-            net.post(conn, Message::Resume);
+            wake(node, net, conn);
         }
     }
     let Some((settings, password)) = node.access.passwords.begin() else {
@@ -90,10 +91,15 @@ fn run_next(node: &mut Node, net: &mut Net<'_, Node>) {
     let compute = move || password::hash(&settings, &password);
     net.defer_computation(compute, |cx, hash| {
         for conn in cx.app.access.passwords.end(hash) {
-            cx.net.post(conn, Message::Resume);
+            wake(cx.app, &mut cx.net, conn);
         }
         run_next(cx.app, &mut cx.net);
     });
+}
+
+fn wake(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    let requester = Requester::of_session(conn);
+    (node.waiting.requests).wake(net, requester, Reason::Password);
 }
 
 /// The time in the unit of [`Failures`](crate::access::failures::Failures).

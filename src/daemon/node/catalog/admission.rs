@@ -14,8 +14,8 @@ use crate::command::resolve;
 use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::node::Node;
 use crate::node::clients::client::Client;
-use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow};
+use crate::node::waits::Reason;
 use crate::reactor::net::Net;
 use crate::wire::request::Args;
 
@@ -112,7 +112,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>) -> Refusal {
     let has_pending = ctx.client().pending.count > 0;
     let waiting = &mut ctx.node.catalog.validity.waiting;
     match *waiting.entry(ctx.conn).or_insert(WAIT_TICKS_MAX) {
-        1.. => Refusal::Flow(Flow::Locked),
+        1.. => Refusal::Flow(Flow::Waits(Reason::Catalog)),
         0 if has_pending => Refusal::Flow(Flow::Drain),
         // An earlier attempt may have been executed.
         0 if ctx.request.is_repeated => Refusal::Flow(Flow::Close),
@@ -139,17 +139,16 @@ pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
     let is_excused = node.peers.as_ref().is_some_and(|it| !it.busy.is_empty());
     validity.waiting.retain(|&conn, ticks_left| {
         *ticks_left = ticks_left.saturating_sub(u64::from(!is_excused));
-        net.post(conn, Message::Resume);
         // The timeout lasts as long as the client has unprocessed requests.
         (clients.get(conn)).is_some_and(|client| client.connection.input_bytes > 0)
     });
+    node.waiting.requests.wake_all(net, Reason::Catalog);
 }
 
 /// The node has a lease: retries the commands that wait.
 pub fn resume(node: &mut Node, net: &mut Net<'_, Node>) {
     let validity = &mut node.catalog.validity;
     validity.expired_ticks = 0;
-    for conn in std::mem::take(&mut validity.waiting).into_keys() {
-        net.post(conn, Message::Resume);
-    }
+    validity.waiting.clear();
+    node.waiting.requests.wake_all(net, Reason::Catalog);
 }

@@ -1,7 +1,5 @@
 //! Keeps the [lease](super::lease) of a member in step with its map, its disk and its clocks.
 
-use std::time::Duration;
-
 use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
 use crate::node::peers::CATALOG_LEASE_VERSION;
@@ -149,6 +147,6 @@ pub fn update_validity(cx: &mut Cx<'_, Node>) {
     if had_expired && clocks.now < validity.until {
         admission::resume(cx.app, &mut cx.net);
         // Forwarded commands are retried at the end of a turn.
-        cx.net.call_later(Duration::ZERO, |_| {});
+        cx.net.request_turn();
     }
 }

@@ -64,16 +64,6 @@ impl Failures {
         Some(now - *failure.awaited_since.get_or_insert(now) >= SILENCE_MAX)
     }
 
-    /// The connections whose units have waited too long.
-    pub fn overdue(&self, now: Nanos) -> impl Iterator<Item = ConnId> {
-        let is_overdue =
-            move |it: &Failure| it.awaited_since.is_some_and(|at| now - at >= SILENCE_MAX);
-        self.0
-            .iter()
-            .filter(move |it| is_overdue(it.1))
-            .map(|it| *it.0)
-    }
-
     /// Whether a connection has a failure.
     pub fn contains(&self, conn: ConnId) -> bool {
         self.0.contains_key(&conn)

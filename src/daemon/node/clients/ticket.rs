@@ -1,5 +1,7 @@
 //! Where the reply to a request goes, if it follows later than the request.
 
+use std::ops::RangeInclusive;
+
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::reactor::id::ConnId;
@@ -93,5 +95,35 @@ impl Ticket {
     /// Whether a balancer repeats the request, and those that follow, if the connection is closed.
     pub fn is_of_balancer(&self) -> bool {
         self.id.is_some_and(RequestId::is_of_balancer)
+    }
+}
+
+/// Identifies a request on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Requester {
+    /// The connection of its client, or the link of its node.
+    pub conn: ConnId,
+    /// The number of its ticket; `None` for the present request of a session.
+    pub number: Option<u64>,
+}
+
+impl Requester {
+    /// The present request of a session.
+    pub fn of_session(conn: ConnId) -> Requester {
+        Requester { conn, number: None }
+    }
+
+    /// The request whose reply has this place.
+    pub fn of_ticket(ticket: &Ticket) -> Requester {
+        Requester {
+            conn: ticket.conn,
+            number: Some(ticket.number),
+        }
+    }
+
+    /// All requests of a connection.
+    pub fn all_of(conn: ConnId) -> RangeInclusive<Requester> {
+        let number = Some(u64::MAX);
+        Requester::of_session(conn)..=Requester { conn, number }
     }
 }

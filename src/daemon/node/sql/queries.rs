@@ -21,6 +21,7 @@ use serde_json::json;
 use crate::command::spec::CommandSpec;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
@@ -30,7 +31,7 @@ use crate::node::auth::login::Login;
 use crate::node::clients::client::{Client, ReplyMode};
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::output;
-use crate::node::context::{Context, Flow, Wait};
+use crate::node::context::{Context, Flow, LateReply};
 use crate::node::{Node, Stopping};
 use state::{Query, ReplyTo, Running, Task};
 
@@ -90,21 +91,23 @@ pub fn submit(
             is_typed,
             has_begun: false,
         },
+        user: client.connection.login.user.name.clone(),
         description: description.to_string().into_bytes(),
         is_repeated: false,
     };
-    let queries = &mut ctx.node.waiting.queries;
-    let is_ready = |(_, task): &(&ConnId, &Task)| matches!(task, Task::Ready);
-    let ready = queries.engines.iter().find(is_ready).map(|(&conn, _)| conn);
-    match ready {
-        Some(conn) => {
-            let description = assign(ctx.node, conn, query);
-            let description = TaskResult::Bulk(description);
-            ctx.net.post(conn, Message::Done(description));
-        }
-        None => queries.waiting.push_back(query),
+    ctx.node.waiting.queries.waiting.push_back(query);
+    start_waiting(ctx.node, ctx.net);
+    Flow::Later(LateReply::WHEN_DONE)
+}
+
+/// Gives the queries that may begin to the connections of the engine that wait.
+fn start_waiting(node: &mut Node, net: &mut Net<'_, Node>) {
+    while let Some(conn) = node.waiting.queries.ready_engine()
+        && let Some(query) = node.waiting.queries.take_next()
+    {
+        let description = TaskResult::Bulk(assign(node, conn, query));
+        net.post(conn, Message::Done(description));
     }
-    Flow::Wait(Wait::FOR_TASK)
 }
 
 /// Gives a query to a connection of the engine, with the user and the database of its client. Returns its description.
@@ -140,7 +143,7 @@ pub fn next(ctx: &mut Context<'_, '_, '_>) -> Flow {
         }
         None => {
             queries.engines.insert(ctx.conn, Task::Ready);
-            Flow::Wait(Wait::FOR_TASK)
+            Flow::Later(LateReply::WHEN_DONE)
         }
     }
 }
@@ -166,7 +169,7 @@ pub fn rows(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) -> Flow {
     if let Some((_, query)) = ctx.node.waiting.queries.query_of(client) {
         query.paused_at = Some(ctx.net.now());
     }
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }
 
 /// REPL SQL END: the result is complete, or there is an error.
@@ -179,6 +182,7 @@ pub fn end(ctx: &mut Context<'_, '_, '_>, error: Option<&[u8]>) -> Flow {
         let client = running.query.client.conn;
         ctx.net.post(client, Message::Done(result));
     }
+    start_waiting(ctx.node, ctx.net);
     ctx.reply.ok();
     Flow::Continue
 }
@@ -196,10 +200,12 @@ pub fn on_drained(cx: &mut Cx<'_, Node>, client: ConnId) {
 /// Ten times a second: a client that does not read must not keep the engine from other queries, nor from its timeout.
 /// Its result is then buffered like any other reply, within the limits of its output.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    let (queries, now) = (&mut cx.app.waiting.queries, cx.net.now());
-    if queries.engines.is_empty() {
+    if cx.app.waiting.queries.engines.is_empty() {
         return;
     }
+    // A cancelled query has freed its slot, but the engine may not have asked for the next one.
+    start_waiting(cx.app, &mut cx.net);
+    let (queries, now) = (&mut cx.app.waiting.queries, cx.net.now());
     let timeout = cx.app.config.values.number("sql-timeout") * 1_000_000_000;
     let is_buffered = |task: &&Task| matches!(task, Task::Query(it) if it.is_buffered);
     let buffered = queries.engines.values().filter(is_buffered).count();

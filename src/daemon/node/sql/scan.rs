@@ -20,7 +20,7 @@ use crate::reactor::net::Net;
 
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
-use crate::node::context::{Context, Flow, Wait};
+use crate::node::context::{Context, Flow, LateReply};
 use state::{Converter, Scan};
 
 /// Bytes that may wait for the engine before the next slice is taken.
@@ -41,7 +41,7 @@ pub fn fetch(ctx: &mut Context<'_, '_, '_>) -> Flow {
     };
     scan.is_awaited = true;
     advance(ctx.node, ctx.net, conn);
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }
 
 /// Replies if the engine waits for a batch, and schedules the next slice if few batches are left.

@@ -61,8 +61,9 @@ impl Node {
     pub fn pending_work(&self) -> Vec<(&'static str, usize)> {
         let mut all = vec![
             ("commands", self.engine.batches.len()),
-            ("stalled", self.waiting.stalled.len()),
-            ("pauses", self.waiting.paused.len()),
+            ("waits", self.waiting.requests.iter().len()),
+            ("states of waits", self.waiting.requests.carried.len()),
+            ("tasks", self.waiting.tasks.unanswered.len()),
         ];
         if let Some(peers) = &self.peers {
             let ledgers = self

@@ -11,7 +11,7 @@ use crate::directory::opening::kernel_entropy;
 use crate::node::auth::passwords;
 use crate::node::clients::client::Client;
 use crate::node::clients::message::{Message, TaskResult};
-use crate::node::context::{Context, Flow, Observer, Wait};
+use crate::node::context::{Context, Flow, LateReply, Observer};
 use crate::node::peers::frames;
 use crate::server::catalog;
 use crate::server::user_files;
@@ -312,5 +312,5 @@ pub fn load(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
         };
         cx.net.post(conn, Message::Done(result));
     });
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }

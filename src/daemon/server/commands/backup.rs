@@ -30,7 +30,7 @@ use crate::disk::publish::is_temporary;
 use crate::engine::snapshots::{BackupError, QueuedBackup};
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
-use crate::node::context::{Context, Flow, Wait};
+use crate::node::context::{Context, Flow, LateReply};
 use crate::server::catalog;
 use crate::wire::number;
 use crate::wire::request::Args;
@@ -170,7 +170,7 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
         };
         cx.net.post(conn, Message::Done(TaskResult::Error(text)));
     });
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }
 
 /// Queues a backup. The one with shard 0 has the catalog. Returns false if the name is in use.

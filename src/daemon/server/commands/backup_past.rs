@@ -22,7 +22,7 @@ use crate::disk::{Disk, FileInfo, ReadOnly};
 use crate::machine::account;
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
-use crate::node::context::{Context, Flow, Wait};
+use crate::node::context::{Context, Flow, LateReply};
 use crate::reactor::app::Cx;
 use crate::wire::number;
 use crate::wire::request::Args;
@@ -148,5 +148,5 @@ fn run_alone(
         }
         cx.net.post(conn, Message::Done(result));
     });
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }

@@ -174,6 +174,7 @@ pub fn rewrite(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 pub fn reset_stats(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     let used = ctx.node.used_bytes();
     ctx.node.access.denials.clear();
+    ctx.node.waiting.requests.totals.clear();
     let engine = &mut ctx.node.engine;
     let metrics = &mut ctx.node.metrics;
     metrics.stats = Stats::default();

@@ -13,6 +13,7 @@ use crate::config::REDIS_VERSION;
 use crate::config::VALUE_BYTES_MAX;
 use crate::config::renamed;
 use crate::node::context::Observer;
+use crate::node::waits::Reason;
 use crate::secrets::require_private;
 
 use crate::engine::histogram;
@@ -44,7 +45,7 @@ enum Shown {
 use Shown::{Always, ByName, InAll};
 
 /// Sections by name.
-const SECTIONS: [(&str, Shown, Section); 23] = [
+const SECTIONS: [(&str, Shown, Section); 24] = [
     ("Server", Always, server),
     ("Clients", Always, clients),
     ("Memory", Always, memory),
@@ -57,6 +58,7 @@ const SECTIONS: [(&str, Shown, Section); 23] = [
     ("Commandstats", InAll, command_stats),
     ("Latencystats", InAll, latency_stats),
     ("Latency", InAll, latency),
+    ("Waits", InAll, waits),
     ("Errorstats", Always, error_stats),
     ("Cluster", Always, cluster),
     ("Keyspace", Always, keyspace),
@@ -212,8 +214,7 @@ fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("maxclients", it.node.config.options.clients_max);
     let waiting = it.node.waiting.blocked.commands.keys();
     let waiting = waiting.filter(|&&conn| clients.get(conn).is_some()).count();
-    let paused = it.node.waiting.paused.iter();
-    let paused = paused.filter(|&&conn| clients.get(conn).is_some()).count();
+    let paused = it.node.waiting.requests.parked(Reason::Pause);
     out.add("blocked_clients", blocked.count() + waiting + paused);
     out.add("tracking_clients", it.node.listeners.tracking.clients.len());
     let subscribed = clients.iter().filter(|client| client.is_subscribed());
@@ -602,6 +603,19 @@ fn latency(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_request_latency", it.node.metrics.stats.latencies);
     out.add("marline_commit_latency", engine.batches.commits);
     out.add("marline_sync_latency", engine.log.stats.syncs);
+}
+
+/// For each reason: the requests that wait now, and the number and time of the waits that have ended.
+fn waits(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    let waits = &it.node.waiting.requests;
+    for name in Reason::NAMES {
+        let waiting = waits.iter().filter(|it| it.reason.name() == name).count();
+        let total = waits.totals.get(name).copied().unwrap_or_default();
+        let (count, usec) = (total.count, total.nanos / 1_000);
+        let text = format_args!("waiting={waiting},count={count},usec={usec}");
+        out.add(&format!("marline_wait_{name}"), text);
+    }
+    out.add("marline_tasks", it.node.waiting.tasks.unanswered.len());
 }
 
 /// The replicas on this node, with the replication lag of the followers of those that lead.

@@ -15,7 +15,7 @@ use crate::disk::header::{HEADER_BYTES, Header, Kind};
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::{Damage, Disk};
 use crate::node::clients::message::{Message, TaskResult};
-use crate::node::context::{Context, Flow, Wait};
+use crate::node::context::{Context, Flow, LateReply};
 use crate::wire::request::Args;
 
 const NOT_ENCRYPTED: &str =
@@ -65,7 +65,7 @@ pub fn rotate(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
             };
             cx.net.post(conn, Message::Done(result));
         });
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }
 
 /// KEY STATUS: each key with its time of creation and the number of files that it encrypts.

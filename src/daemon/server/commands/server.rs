@@ -14,7 +14,7 @@ use crate::machine::{allocator, usage};
 use crate::node::Node;
 use crate::node::clients::client_memory;
 use crate::node::clients::message::{Message, TaskResult};
-use crate::node::context::{Context, DelayedReply, Flow, Observer, Until, Wait};
+use crate::node::context::{Context, DelayedReply, Flow, LateReply, Observer, Until};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::server::shutdown;
@@ -75,7 +75,7 @@ pub fn memory_purge(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     }
     ctx.node.engine.free_removed();
     purge_when_freed(ctx.node, ctx.net, ctx.conn, PURGE_CHECKS.0);
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }
 
 fn purge_when_freed(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, checks: u32) {
@@ -186,7 +186,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         0 => Until::Never,
         ms => Until::Time(ctx.net.now().saturating_add(ms.saturating_mul(1_000_000))),
     };
-    Flow::Wait(Wait {
+    Flow::Later(LateReply {
         until,
         answer: DelayedReply::Zero,
     })
@@ -222,7 +222,7 @@ pub fn debug_sleep(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         return Flow::Continue;
     }
     let until = ctx.net.now().saturating_add((seconds * 1e9) as u64);
-    Flow::Wait(Wait {
+    Flow::Later(LateReply {
         until: Until::Time(until),
         answer: DelayedReply::Ok,
     })
@@ -246,7 +246,7 @@ pub fn save(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     snapshots.queue_all(false);
     snapshots.notify_when_finished();
     ctx.node.waiting.snapshots.push(ctx.conn);
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }
 
 /// BGREWRITEAOF.

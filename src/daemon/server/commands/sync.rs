@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::command::parse;
-use crate::node::context::{Context, Flow, Wait};
+use crate::node::context::{Context, Flow, LateReply};
 use crate::node::dump;
 use crate::wire::number::parse_u64;
 use crate::wire::rdb::write::Dialect;
@@ -47,5 +47,5 @@ pub fn sync(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     };
     ctx.net
         .call_later(Duration::ZERO, move |cx| dump::begin(cx, conn, dialect));
-    Flow::Wait(Wait::FOR_TASK)
+    Flow::Later(LateReply::WHEN_DONE)
 }

@@ -175,6 +175,7 @@ impl Metrics {
         self.add_databases(fields);
         self.add_latencies(fields);
         self.add_health(fields);
+        self.add_waits(fields);
         self.add_commands(fields);
         self.add_members(fields);
         self.add_replicas(fields);
@@ -204,6 +205,23 @@ impl Metrics {
                 vec![("kind", kind.to_owned())],
                 sample,
             );
+        }
+    }
+
+    /// Adds the waits by their reason.
+    fn add_waits(&mut self, fields: &BTreeMap<&str, &str>) {
+        #[rustfmt::skip]
+        const PARTS: [Field; 3] = [
+            ("waiting", "marline_waiting_requests", Gauge, 1.0, "Requests that wait for this reason."),
+            ("count", "marline_waits", Counter, 1.0, "Waits for this reason that have ended."),
+            ("usec", "marline_wait_seconds", Counter, 1e-6, "Their time."),
+        ];
+        for (reason, text) in with_prefix(fields, "marline_wait_") {
+            for (key, name, metric_type, factor, help) in PARTS {
+                let labels = vec![("reason", reason.to_owned())];
+                let sample = Sample::Number(part(text, key) * factor);
+                self.add((name, metric_type, help), labels, sample);
+            }
         }
     }
 

@@ -52,6 +52,8 @@ const BYTES_MAX: usize = 64 << 20;
 const TOO_LARGE: &str = "ERR a JSON document has at most 64 MiB";
 /// The budget for which a command needs not ask for memory.
 const UNITS_MIN: usize = 1 << 15;
+/// A trial has so many times that budget.
+const TRIAL_FACTOR: usize = 16;
 /// The budget of any command, and what each byte of its document and arguments adds.
 const UNITS: (usize, usize) = (1 << 22, 8);
 /// A parsed value, its patch, its entry of the log and its records take up to so many times its text.
@@ -80,6 +82,15 @@ pub fn briefly(command: impl FnOnce()) -> bool {
     ALLOWED.set(Allowed::Units(buggify::size(Size::Job, UNITS_MIN)));
     command();
     ALLOWED.replace(Allowed::Fully) != Allowed::Exceeded
+}
+
+/// Runs a command for about 16 ms at most. Returns `None` if it needs longer, or if memory is short.
+pub fn as_trial<T>(command: impl FnOnce() -> T) -> Option<T> {
+    let units = TRIAL_FACTOR * buggify::size(Size::Job, UNITS_MIN);
+    working::ask(2 * UNIT_BYTES * units).ok()?;
+    ALLOWED.set(Allowed::Units(units));
+    let result = command();
+    (ALLOWED.replace(Allowed::Fully) != Allowed::Exceeded).then_some(result)
 }
 
 /// Whether [`briefly`] will return false. The command must then change no key.

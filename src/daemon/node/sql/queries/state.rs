@@ -6,6 +6,9 @@ use crate::node::sql::scan::state::Scan;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 
+/// Queries that run at once. The further connections of the engine are for users that have no running query.
+const SHARED_SLOTS: usize = 4;
+
 /// What a connection of the engine does.
 #[derive(Default)]
 pub enum Task {
@@ -45,6 +48,8 @@ pub struct Running {
 /// A query.
 pub(super) struct Query {
     pub(super) client: ReplyTo,
+    /// The name of its user.
+    pub(super) user: String,
     /// What the engine receives.
     pub(super) description: Vec<u8>,
     /// Whether an engine was lost while it ran.
@@ -101,14 +106,29 @@ impl Queries {
         })
     }
 
-    /// Removes the first query that may begin. Repeated queries run one at a time: one of them may have ended the
-    /// engine, and must not end the others again.
+    /// Removes the first query that may begin, of the user with the fewest running ones. Repeated queries run one at
+    /// a time: one of them may have ended the engine, and must not end the others again.
     pub(super) fn take_next(&mut self) -> Option<Query> {
-        let is_repeated = |task: &Task| matches!(task, Task::Query(it) if it.query.is_repeated);
-        let is_repeating = self.engines.values().any(is_repeated);
-        let may_begin = |query: &Query| !(is_repeating && query.is_repeated);
-        let at = self.waiting.iter().position(may_begin)?;
+        let running = self.engines.values().filter_map(|task| match task {
+            Task::Query(running) => Some(&running.query),
+            _ => None,
+        });
+        let running: Vec<&Query> = running.collect();
+        let is_repeating = running.iter().any(|it| it.is_repeated);
+        let of_user = |query: &Query| running.iter().filter(|it| it.user == query.user).count();
+        let may_begin = |(_, query): &(usize, &Query)| {
+            let has_slot = running.len() < SHARED_SLOTS || of_user(query) == 0;
+            has_slot && !(is_repeating && query.is_repeated)
+        };
+        let waiting = self.waiting.iter().enumerate().filter(may_begin);
+        let (at, _) = waiting.min_by_key(|(_, query)| of_user(query))?;
         self.waiting.remove(at)
+    }
+
+    /// A connection of the engine that waits for a query.
+    pub(super) fn ready_engine(&self) -> Option<ConnId> {
+        let mut all = self.engines.iter();
+        all.find_map(|(&conn, task)| matches!(task, Task::Ready).then_some(conn))
     }
 
     pub(super) fn query_of(&mut self, client: ConnId) -> Option<(ConnId, &mut Running)> {

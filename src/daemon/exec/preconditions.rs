@@ -1,0 +1,55 @@
+//! What the features let a unit wait for, beside the [admission](super::admit) that all units need.
+
+use super::run::Place;
+use super::search::{pressure, purge, waiting_units};
+use super::unit::Unit;
+use crate::command::id::CommandId;
+use crate::command::modules::json;
+use crate::command::ranges::MAIN;
+use crate::command::resolve;
+use crate::command::spec::CommandSpec;
+use crate::node::Node;
+use crate::node::context::{Context, Flow};
+use crate::node::peers::messages;
+use crate::wire::request::Args;
+
+/// Runs a unit with `run`, unless it has to wait.
+#[inline]
+pub fn around(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    place: Place,
+    run: impl FnOnce(&mut Context<'_, '_, '_>) -> Flow,
+) -> Flow {
+    if ctx.node.waiting.indexes.congestions > 0
+        && let Some(flow) = pressure::wait(ctx, unit)
+    {
+        return flow;
+    }
+    if matches!(unit.spec.id, CommandId::FtDropindex | CommandId::FtDrop)
+        && place == Place::Leader(MAIN)
+        && let Some(flow) = purge::wait(ctx, unit)
+    {
+        return flow;
+    }
+    let may_query = place == Place::Leader(MAIN) && waiting_units::may_query(ctx.node, unit);
+    if may_query && let Some(flow) = waiting_units::begin(ctx, unit) {
+        return flow;
+    }
+    let flow = run(ctx);
+    match may_query {
+        true => waiting_units::end(ctx, flow),
+        false => flow,
+    }
+}
+
+/// Whether a forwarded request may wait for an index or a task, and so [leave its
+/// lane](crate::node::waits::Reason::leaves_lane).
+#[inline]
+pub fn may_wait(node: &Node, args: Args<'_>) -> bool {
+    let has_commands = |spec: &CommandSpec| spec.is_script() || spec.id == CommandId::Exec;
+    node.waiting.indexes.congestions > 0
+        || messages::has_permit(args)
+        || waiting_units::has_indexes(node) && resolve::command(args).is_some_and(has_commands)
+        || args.get(0).is_some_and(|name| json::TYPE.has_command(name))
+}
