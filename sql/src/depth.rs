@@ -1,4 +1,4 @@
-//! The limits on the depth of a statement, and the stack that it needs.
+//! The limits on the depth of a statement, and the stack and the memory that its planning needs.
 //!
 //! Parsing, planning and copying are recursive, and an overflow of the stack would end the engine with all its sessions.
 //! [Chains](crate::syntax::chains) of the same operator add little depth.
@@ -23,6 +23,9 @@ const STEPS_MAX: usize = 640;
 /// The stack for any statement, and for each level. The parser is never optimised, so all builds need the same.
 const STACK_BYTES_MIN: usize = 8 << 20;
 const LEVEL_BYTES: usize = 64 << 10;
+/// The memory for a token in all copies of the syntax tree and of the plan; less for a value in a list, and its comma.
+const TOKEN_BYTES: usize = 2800;
+const LISTED_BYTES: usize = 1000;
 /// So many levels fit into the least stack, and the limits allow no more than so many.
 const LEVELS: std::ops::RangeInclusive<usize> = 100..=DEPTH_MAX * 3 / 2;
 
@@ -95,10 +98,19 @@ fn nests(token: &Token) -> bool {
     }
 }
 
-/// The stack for a statement, which may read these views and tables. Under `ulimit -d`, it counts as memory.
-pub fn stack_bytes(sql: &str, tables: &BTreeMap<String, String>) -> usize {
+/// What the planning of a statement takes.
+#[derive(Debug, Clone, Copy)]
+pub struct Needs {
+    /// Its stack. Under `ulimit -d`, all of that counts as memory.
+    pub stack_bytes: usize,
+    /// About the other memory.
+    pub memory_bytes: usize,
+}
+
+/// The needs of a statement, which may read these views and tables.
+pub fn needs(sql: &str, tables: &BTreeMap<String, String>) -> Needs {
     let (mut texts, mut unread) = (vec![sql], Vec::from_iter(tables));
-    let mut levels = 0;
+    let (mut levels, mut memory_bytes) = (0, 0);
     while let Some(text) = texts.pop() {
         let all = tokens(text);
         // The values in a list are side by side.
@@ -106,18 +118,23 @@ pub fn stack_bytes(sql: &str, tables: &BTreeMap<String, String>) -> usize {
             matches!(
                 pair,
                 [
-                    Token::Number(..) | Token::SingleQuotedString(_),
+                    Token::Number(..) | Token::SingleQuotedString(_) | Token::RParen,
                     Token::Comma
                 ]
             )
         };
-        levels += all.iter().filter(|it| nests(it)).count();
-        levels -= all.windows(2).filter(|it| is_list(it)).count();
+        let listed = all.windows(2).filter(|it| is_list(it)).count();
+        levels += all.iter().filter(|it| nests(it)).count() - listed;
+        memory_bytes += (all.len() - 2 * listed) * TOKEN_BYTES + 2 * listed * LISTED_BYTES;
         let lowered = text.to_lowercase();
         let named = unread.extract_if(.., |(name, _)| lowered.contains(&name.to_lowercase()));
         texts.extend(named.map(|(_, definition)| definition.as_str()));
     }
-    STACK_BYTES_MIN + LEVEL_BYTES * (levels.clamp(*LEVELS.start(), *LEVELS.end()) - LEVELS.start())
+    let further_levels = levels.clamp(*LEVELS.start(), *LEVELS.end()) - LEVELS.start();
+    Needs {
+        stack_bytes: STACK_BYTES_MIN + LEVEL_BYTES * further_levels,
+        memory_bytes,
+    }
 }
 
 /// Checks the number of the operations that the parser nests without a hook.

@@ -87,9 +87,13 @@ pub fn apply() -> io::Result<()> {
 pub fn start_watchdog(memory: usize, with_node: usize) -> mpsc::Sender<Handle> {
     let (sender, runtimes) = mpsc::channel::<Handle>();
     let tick = move || {
-        let own = resident("self").unwrap_or(0);
         let node = resident(&std::os::unix::process::parent_id().to_string()).unwrap_or(0);
         let left = with_node.saturating_sub(node).max(IDLE_BYTES);
+        let mut own = resident("self").unwrap_or(0);
+        if own > memory.min(left) / 2 {
+            return_free_pages();
+            own = resident("self").unwrap_or(0);
+        }
         if own > memory.min(left) {
             let limit = if own > memory {
                 "sql-memory"
@@ -129,6 +133,25 @@ pub fn start_watchdog(memory: usize, with_node: usize) -> mpsc::Sender<Handle> {
         }
     });
     sender
+}
+
+#[cfg(feature = "jemalloc")]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// Returns free pages to the system now, instead of within ten seconds.
+fn return_free_pages() {
+    #[cfg(feature = "jemalloc")]
+    {
+        use tikv_jemalloc_ctl::{Access, AsName, arenas};
+
+        let usual: isize = "opt.dirty_decay_ms\0".name().read().unwrap_or(0);
+        for arena in 0..arenas::narenas::read().unwrap_or(0) {
+            // A decay time of 0 returns them. An arena that was never used has no settings.
+            let name = format!("arena.{arena}.dirty_decay_ms\0");
+            let _ = (name.name().write(0_isize)).and_then(|()| name.name().write(usual));
+        }
+    }
 }
 
 /// Bytes of memory that a process uses, without the pages of its program. `None`: the system has no `/proc`.

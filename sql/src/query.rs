@@ -62,7 +62,6 @@ pub async fn attempt_until_done(
         else {
             return Ok(());
         };
-        eprintln!("TRACE attempt failed: {}", &error.to_string()); // TRACE
         let is_lost = errors::is_lost(&error);
         if let Some(next) = strategy
             .after(&error)

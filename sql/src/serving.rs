@@ -119,7 +119,8 @@ async fn run(
     slot: OwnedMutexGuard<()>,
 ) -> Result<()> {
     let timeout = engine.config.timeout;
-    let stack_bytes = depth::stack_bytes(&request.text, &request.tables);
+    let needs = depth::needs(&request.text, &request.tables);
+    let memory = engine.reserve_for_planning(needs.memory_bytes).await?;
     let statement = async move {
         if definitions::tag(&request.text).is_some() {
             return definitions::run(&engine, &request, &steps).boxed().await;
@@ -134,7 +135,7 @@ async fn run(
     let (finished, result) = oneshot::channel();
     let runtime = Handle::current();
     let run = move || {
-        let _slot = slot;
+        let _held = (slot, memory);
         runtime.block_on(async {
             tokio::select! {
                 biased;
@@ -143,7 +144,10 @@ async fn run(
             }
         });
     };
-    if let Err(cause) = thread::Builder::new().stack_size(stack_bytes).spawn(run) {
+    if let Err(cause) = thread::Builder::new()
+        .stack_size(needs.stack_bytes)
+        .spawn(run)
+    {
         return exec_err!("the engine cannot start a thread for this query: {cause}");
     }
     let panicked = |_| exec_err!("the query has failed: the log of the node has the reason");

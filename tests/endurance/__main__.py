@@ -25,6 +25,7 @@ QUIET_SHARE, ROUTINE_END, DISTURBANCES_END = 0.15, 0.28, 0.78
 # The pause after each activity, in which its late effects still count as its own.
 PAUSE_SECONDS = 2
 CACHE_AGE_SECONDS = 4
+FULL_SHARE = 0.9
 ROUTINE = [routine.rolling_restart, routine.join_and_leave, routine.spread, routine.kill]
 DISTURBANCES = [*neighbour.ACTS, routine.mass_deletion, routine.new_password]
 
@@ -113,6 +114,9 @@ class Run:
             series.compare(self.journal, *self.phases)
         with self.journal.checking("full nodes"):
             check(any(int(it.info("stats").get("evicted_keys", 0)) for it in self.site.nodes), "no key was evicted")
+            # The sizes of the manual must let a node use its `maxmemory`. Five nodes are not equally full.
+            fullest = max(int(it.info("memory").get("used_memory", 0)) for it in self.site.nodes)
+            check(fullest > self.site.sizes.share(FULL_SHARE), f"the fullest node has only {fullest >> 20} MiB")
         # The nodes must load what they have stored, and the balancer must restore the new logins.
         self.perform(routine.rolling_restart)
 

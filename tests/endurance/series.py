@@ -16,11 +16,14 @@ DIFFERENCE_MAX = 0.2
 # The series, with their units. The figure of a phase is the median of a level, and the rate of a counter.
 LEVELS = {
     "memory of the nodes": "MiB",
+    "used_memory of the nodes": "MiB",
     "memory of the SQL engines": "MiB",
     "memory of the balancer": "MiB",
     "disk space": "MiB",
     "descriptors": "",
 }
+# The allocator of a small process keeps so many MiB after a burst of requests, whatever a fifth of its memory is.
+SLACK = {"memory of the balancer": 2}
 WRITTEN, CPU, COMMANDS = "bytes written", "CPU time of the nodes", "commands of the loads"
 PAYLOAD = "values that the loads write"
 COUNTERS = {WRITTEN: "MiB/s", PAYLOAD: "MiB/s", CPU: "ms/s", COMMANDS: "1/s"}
@@ -97,6 +100,7 @@ class Series:
                 pid = node.pid()
                 totals[pid] = counters(pid)
                 values["memory of the nodes"] += resident(pid)
+                values["used_memory of the nodes"] += int(node.info("memory").get("used_memory", 0)) / MEBIBYTE
                 values["descriptors"] += len(os.listdir(f"/proc/{pid}/fd"))
                 values["memory of the SQL engines"] += resident(node.engine)
                 values["descriptors"] += len(os.listdir(f"/proc/{node.engine}/fd"))
@@ -141,7 +145,7 @@ def compare(journal, early, late):
     for name in [*LEVELS, AMPLIFICATION]:
         with journal.checking(name):
             before, after = early.figures[name], late.figures[name]
-            if abs(after - before) > DIFFERENCE_MAX * before:
+            if abs(after - before) > max(DIFFERENCE_MAX * before, SLACK.get(name, 0)):
                 kind = "has grown" if after > before else "has shrunk"
                 raise Failure(kind, f"from {before:.1f} to {after:.1f} {LEVELS.get(name, '')}")
 

@@ -8,6 +8,8 @@ from support.caps import MEBIBYTE
 TURNOVER_SECONDS, OTHER_WRITES = 45, 0.2
 HISTORY_SECONDS = 20
 SNAPSHOT_LOG_MEBIBYTES = 32
+# The run limits the memory with `ulimit -d`.
+STACK_MEBIBYTES = 64
 
 
 @dataclasses.dataclass
@@ -19,7 +21,7 @@ class Sizes:
     @property
     def memory(self):
         """The limit applies to each process, so the SQL engine has its `sql-memory` in addition."""
-        return self.maxmemory + max(self.maxmemory // 3, 128)
+        return self.maxmemory + max(self.maxmemory // 3, 128) + STACK_MEBIBYTES
 
     @property
     def disk(self):

@@ -3,6 +3,7 @@
 pub mod aliases;
 pub mod clauses;
 pub mod common_columns;
+pub mod conditions;
 mod correlated;
 pub mod join_keys;
 mod multisets;

@@ -15,6 +15,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use std::sync::Arc;
 
+use crate::corrections::conditions::BalanceConditions;
 use crate::corrections::join_keys::ComputeJoinKeys;
 
 /// Conditions in a guard from which on those of `OR` are left out: a long chain would exhaust the stack.
@@ -27,6 +28,7 @@ pub fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let at = rules.iter().position(|it| it.name() == "push_down_filter");
     rules.insert(at.map_or(rules.len(), |it| it + 1), Arc::new(GuardCasts));
     rules.insert(0, Arc::new(ComputeJoinKeys));
+    rules.push(Arc::new(BalanceConditions));
     rules
 }
 

@@ -81,6 +81,8 @@ def no_statement_ends_the_engine_by_its_depth(tmp_path):
         f"SELECT count(*) FROM ({chain(' UNION ', 'SELECT {at}', 900)})": [[900]],
         nested_queries("SELECT n + 1 AS n", 300): [[301], [302], [303]],
         nested_queries(window, 150): [[1], [2], [3]],
+        f"SELECT n {NUMBERS} WHERE {chain(' OR ', 'n * 1000 < {at}', 3000)} ORDER BY n": [[1], [2]],
+        f"SELECT n {NUMBERS} WHERE {chain(' AND ', 'n * 2000 <> {at}', 3000)} ORDER BY n": [[2], [3]],
     }
     refused = [
         *(f"SELECT {chain(it, 'n', 20_000)} {NUMBERS}" for it in (" + ", " OR ", " / ", " IS DISTINCT FROM ")),
@@ -104,4 +106,16 @@ def no_statement_ends_the_engine_by_its_depth(tmp_path):
         is_refused("54001", session.execute, refused[0])
         is_refused("54001", session.execute, f"SELECT 1 FROM pg_class WHERE {chain(' OR ', 'oid = {at}', 20_000)}")
         equal(session.execute(f"SELECT 1 FROM pg_class WHERE {chain(' OR ', 'oid = -{at}', 400)}").fetchall(), [])
+        equal(engines(cluster), before)
+
+
+@scenario(only_marline=True, seconds=300)
+def long_statements_wait_for_memory_or_are_refused(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1, options=["--sql-memory", "64mb"]) as cluster:
+        node, before = cluster.nodes[0], engines(cluster)
+        queries = [f"SELECT {chain(' + ', 'n', 5000)} AS total {NUMBERS} ORDER BY n"] * 4
+        with concurrent.futures.ThreadPoolExecutor(len(queries)) as pool:
+            for reply in pool.map(lambda it: node.call("SQL", it, timeout=200), queries):
+                equal(rows(reply), [[5000], [10_000], [15_000]])
+        fails(node, f"SELECT {chain(' OR ', 'n = {at}', 10_000)} {NUMBERS}", "needs more than sql-memory")
         equal(engines(cluster), before)
