@@ -6,7 +6,11 @@
 //!
 //! Clients wait during a cut, so nothing is waited for within it. The engines record their scans like
 //! [shares](crate::shares).
+//!
+//! A plan names only the engines that read. Their shards are chosen within the cut: during a rolling restart, leaders
+//! change more often than a query can be planned.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::common::{Result, exec_datafusion_err};
@@ -17,6 +21,7 @@ use tonic::Streaming;
 use url::Url;
 
 use crate::channels::Channels;
+use crate::cluster::Cluster;
 use crate::engine::Engine;
 use crate::node::Connection;
 use crate::shares;
@@ -24,20 +29,22 @@ use crate::shares;
 /// The shortest and the longest time between two checks of the leaders.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Cuts that are repeated at once because a leader has changed within them.
+const TRANSFERS_MAX: usize = 3;
 
 /// Begins the scans of `request` on the engines beside the leaders. They exist until the result is dropped.
 ///
 /// # Errors
 /// A leader or an engine is lost: the query has to be planned again.
 pub async fn begin(
-    engine: &Engine,
+    engine: &Arc<Engine>,
     homes: &[(Url, Vec<u64>)],
     request: &Json,
 ) -> Result<Vec<Streaming<Json>>> {
     // A shard has one snapshot at a time, so further cuts would be in vain.
     static TURN: Mutex<()> = Mutex::const_new(());
     let _turn = TURN.lock().await;
-    let mut pause = PAUSE_MIN;
+    let (mut pause, mut transfers) = (PAUSE_MIN, 0);
     loop {
         let states = try_join_all(
             homes
@@ -49,8 +56,8 @@ pub async fn begin(
             // It ends the cut also if the query is cancelled.
             let task = tokio::spawn(attempt(
                 node,
-                engine.channels.clone(),
-                homes.to_vec(),
+                Arc::clone(engine),
+                homes.iter().map(|it| it.0.clone()).collect(),
                 request.clone(),
             ));
             match task
@@ -58,6 +65,12 @@ pub async fn begin(
                 .map_err(|cause| exec_datafusion_err!("{cause}"))?
             {
                 Err(error) if error.to_string().contains("TRYAGAIN a snapshot") => {}
+                Err(error)
+                    if error.to_string().contains("another node leads")
+                        && transfers < TRANSFERS_MAX =>
+                {
+                    transfers += 1
+                }
                 scans => return scans,
             }
         }
@@ -68,8 +81,8 @@ pub async fn begin(
 
 async fn attempt(
     mut node: Connection,
-    channels: Channels,
-    homes: Vec<(Url, Vec<u64>)>,
+    engine: Arc<Engine>,
+    readers: Vec<Url>,
     request: Json,
 ) -> Result<Vec<Streaming<Json>>> {
     let again = |text| exec_datafusion_err!("TRYAGAIN {text}");
@@ -77,14 +90,25 @@ async fn attempt(
         .call(&[b"REPL", b"SQL", b"CUT"])
         .await?
         .map_err(again)?;
-    let scans = try_join_all(homes.iter().map(|(url, shards)| {
-        let mut request = request.clone();
-        (request["shard"], request["engine"]) = (json!(shards), url.as_str().into());
-        call(&channels, url, request)
-    }));
+    let scans = async {
+        let homes = Cluster::read(&engine).await?.homes;
+        if homes.is_empty() || homes.iter().any(|it| !readers.contains(&it.0)) {
+            return Err(again(
+                "the shards have other leaders than the query was planned for".to_owned(),
+            ));
+        }
+        let scans = try_join_all(readers.iter().map(|url| {
+            let shards = homes.iter().filter(|it| it.0 == *url).flat_map(|it| &it.1);
+            let mut request = request.clone();
+            request["shard"] = json!(Vec::from_iter(shards));
+            request["engine"] = url.as_str().into();
+            call(&engine.channels, url, request)
+        }));
+        Ok((scans.await?, homes))
+    };
     let scans = scans.await;
     let cluster = node.call(&[b"REPL", b"SQL", b"CLUSTER"]).await?;
-    let (ended, scans) = (node.call(&[b"REPL", b"SQL", b"CUT", &token]).await?, scans?);
+    let (ended, (scans, homes)) = (node.call(&[b"REPL", b"SQL", b"CUT", &token]).await?, scans?);
     ended.map_err(again)?;
     let cluster: Json = serde_json::from_slice(&cluster.map_err(again)?).unwrap_or_default();
     let planned: usize = homes.iter().map(|(_, shards)| shards.len()).sum();

@@ -51,6 +51,12 @@ pub fn is_lost(error: &DataFusionError) -> bool {
     CONNECTION_ERRORS.iter().any(|part| text.contains(part))
 }
 
+/// Whether an engine was lost before it had a task of the query, which is then not the cause.
+pub fn precedes_tasks(error: &DataFusionError) -> bool {
+    let text = error.to_string();
+    text.contains("tcp connect error") || text.contains("TRYAGAIN")
+}
+
 /// Whether a query is repeated after an error, because an engine or a leader was lost.
 pub fn is_temporary(error: &DataFusionError) -> bool {
     is_lost(error) || error.to_string().contains("TRYAGAIN")

@@ -15,10 +15,11 @@
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
 //! - [`typing`], [`zone`]: dialects and time zones. [`definitions`], [`columns`]: tables that users declare.
 //! - [`postgres`]: PostgreSQL's protocol.
-//! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
-//!   [`depth`]: of a statement.
+//! - [`cluster`], [`workers`]: the engines of the other nodes. [`output`]: formats of results.
+//! - [`limits`]: of this process. [`depth`]: of a statement.
 
 mod channels;
+mod cluster;
 mod columns;
 mod config;
 mod corrections;

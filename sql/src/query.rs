@@ -18,6 +18,7 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use tokio::sync::mpsc::Sender;
 
+use crate::cluster::Cluster;
 use crate::engine::Engine;
 use crate::files::InputFile;
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
@@ -25,7 +26,7 @@ use crate::plan::Plan;
 use crate::postgres::planner;
 use crate::postgres::rows::Encoder;
 use crate::request::Request;
-use crate::session::{Cluster, Open, Session, Strategy};
+use crate::session::{Open, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
 use crate::{errors, misfit, shares};
 
@@ -70,8 +71,10 @@ pub async fn attempt_until_done(
             strategy = next;
             continue;
         }
-        losses += usize::from(is_lost);
+        let is_suspect = is_lost && !errors::precedes_tasks(&error);
+        losses += usize::from(is_suspect);
         if is_lost && (has_sent || losses == LOSSES_MAX) {
+            eprintln!("marline-sql: a query has lost an engine: {error}");
             return exec_err!(
                 "the SQL engine of another node was lost during the query: the log of that node has the reason"
             );
@@ -80,7 +83,8 @@ pub async fn attempt_until_done(
             return Err(error);
         }
         if errors::is_temporary(&error) {
-            if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_TIME && !is_lost {
+            if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_TIME && !is_suspect
+            {
                 return Err(error);
             }
             tokio::time::sleep(PAUSE).await;

@@ -1,11 +1,10 @@
 //! DataFusion, set up for one attempt to run a query.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{DataFusionError, Result, exec_datafusion_err, exec_err};
+use datafusion::common::{DataFusionError, Result, exec_err};
 use datafusion::config::ConfigOptions;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::memory_pool::MemoryConsumer;
@@ -15,9 +14,10 @@ use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
 use datafusion::prelude::{DataFrame, SessionConfig, SessionContext};
 use datafusion_distributed::{DistributedExt, SessionStateBuilderExt};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use url::Url;
 
+use crate::cluster::Cluster;
 use crate::cut;
 use crate::dialects::Dialect;
 use crate::engine::Engine;
@@ -25,7 +25,6 @@ use crate::functions::{self, casts};
 use crate::gathered::Gathered;
 use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
-use crate::node;
 use crate::request::Request;
 use crate::rules::recursion::Widener;
 use crate::shards::{Local, Scans};
@@ -52,76 +51,6 @@ const SHARED_TABLE_BYTES_MAX: usize = 64 << 20;
 
 /// The share of a range that integer keys must fill for a join to look them up in an array: up to 200 bytes for a row.
 const ARRAY_DENSITY_MIN: f64 = 0.02;
-
-/// Keys from which the replicas of a single shard share a scan.
-const SHARED_KEYS_MIN: u64 = 10_000;
-
-/// The engines that take part, and those beside the leaders of the shards.
-pub struct Cluster {
-    own: Url,
-    /// The engines that take part.
-    pub members: Vec<Url>,
-    /// Empty if a shard has no leader with an engine: then no keys can be read.
-    homes: Vec<(Url, Vec<u64>)>,
-    /// The engines beside the followers of the only shard, if it has enough keys to share a scan.
-    followers: Vec<Url>,
-    needs_cut: bool,
-}
-
-impl Cluster {
-    /// Requests the members and the leaders from the node.
-    ///
-    /// # Errors
-    /// The node cannot be reached, or has not joined its cluster.
-    pub async fn read(engine: &Engine) -> Result<Cluster> {
-        let mut node = node::Connection::open(&engine.config.socket).await?;
-        let text = node.call(&[b"REPL", b"SQL", b"CLUSTER"]).await?;
-        let text = text.map_err(|text| exec_datafusion_err!("{text}"))?;
-        let json: Json = serde_json::from_slice(&text)
-            .map_err(|error| DataFusionError::External(error.into()))?;
-        let nodes = json["nodes"].as_array().into_iter().flatten();
-        let url = |node: &Json| {
-            Some((
-                node["id"].as_u64()?,
-                workers::url(&engine.config, node["address"].as_str()?)?,
-            ))
-        };
-        let urls: BTreeMap<u64, Url> = nodes.filter_map(url).collect();
-        let own = json["own"].as_u64().and_then(|own| urls.get(&own));
-        let own = own
-            .cloned()
-            .ok_or_else(|| exec_datafusion_err!("the node does not belong to its cluster yet"))?;
-        let mut homes: BTreeMap<Url, Vec<u64>> = BTreeMap::new();
-        for (shard, leader) in (0..).zip(json["leaders"].as_array().into_iter().flatten()) {
-            let home = leader.as_u64().and_then(|leader| urls.get(&leader));
-            let Some(home) = home else {
-                homes.clear();
-                break;
-            };
-            homes.entry(home.clone()).or_default().push(shard);
-        }
-        let followers = json["followers"].as_array().into_iter().flatten();
-        let followers = followers.filter_map(|it| urls.get(&it.as_u64()?).cloned());
-        let is_large = json["keys"].as_u64() >= Some(SHARED_KEYS_MIN);
-        Ok(Cluster {
-            own,
-            needs_cut: json["cuts"] == true,
-            followers: followers.filter(|_| is_large).collect(),
-            members: urls.into_values().collect(),
-            homes: homes.into_iter().collect(),
-        })
-    }
-
-    /// Leaves out all other engines than these.
-    pub fn retain(&mut self, members: Vec<Url>) {
-        if !self.homes.iter().all(|(url, _)| members.contains(url)) || !members.contains(&self.own)
-        {
-            self.homes.clear();
-        }
-        self.followers.clear();
-        self.members = members;
-    }
-}
 
 /// How a query is planned. The default is the fastest way; the others work where it fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 //! The slots and masters that clients are shown.
 //!
 //! A node has no Raft state of a shard without a local replica. So each member sends `LEADS shard term …` to the others
-//! when its shards change. That serves only the replies to clients: requests find their leader by themselves.
+//! when its shards change. That serves the replies to clients and the plans of SQL: requests find their leader by
+//! themselves.
 
 use std::time::Duration;
 

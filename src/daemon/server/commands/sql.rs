@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value as Json, json};
 
 use crate::access::user::User;
-use crate::cluster::forwarding::forward;
 use crate::cluster::loans::cut;
+use crate::cluster::redirect::masters;
 use crate::command::id::CommandId;
 use crate::command::{parse, table};
 use crate::config::address::Address;
@@ -108,9 +108,7 @@ fn cluster(node: &Node) -> Json {
     let members = map.nodes.iter();
     let members = members.filter(|&(&id, _)| id == own || peers.is_reachable(id));
     let nodes: Vec<Json> = members.map(|(&id, it)| address(id, &it.address)).collect();
-    let leaders: Vec<Option<u32>> = shards
-        .map(|shard| forward::leader_of(node, shard))
-        .collect();
+    let leaders: Vec<Option<u32>> = shards.map(|shard| masters::leader(node, shard)).collect();
     let replicas = map.voters(0).iter().map(|replica| replica.node());
     let is_follower = |id: &u32| matches!(leaders[..], [Some(leader)] if leader != *id);
     let followers: Vec<u32> = replicas.filter(is_follower).collect();
