@@ -24,6 +24,9 @@ const MERGED_PARTS: usize = 8;
 /// The most documents of a merged part, and bytes of their values.
 const PART_MAX: (usize, usize) = (1 << 19, 256 << 20);
 
+/// A part is rewritten if its dead documents keep this part of its values, and more bytes than that copies.
+const DEAD_DIVISOR: usize = 16;
+
 /// A document that is left out is tried again if this part more than its memory is free.
 const RETRY_MARGIN_DIVISOR: usize = 8;
 
@@ -517,7 +520,7 @@ impl Index {
         Some(job)
     }
 
-    /// The smallest parts of which there are too many, or else one of which a quarter is dead. Their merge takes at
+    /// The smallest parts of which there are too many, or else one with many dead documents. Their merge takes at
     /// most the `spare` bytes, and that of several at most `job_max`.
     fn to_merge(&self, job_max: usize, spare: usize) -> Option<Vec<Part>> {
         let mut left = job_max.min(spare);
@@ -542,7 +545,9 @@ impl Index {
             return Some(fitting.collect());
         }
         let is_sparse = |it: &&Part| {
-            3 * it.value_bytes[1] > it.value_bytes[0]
+            let [living, dead] = it.value_bytes;
+            3 * dead > living
+                || dead > it.segment.bytes.max(living / DEAD_DIVISOR)
                 || 4 * it.alive < 3 * it.segment.documents.len()
         };
         let mut sparse = self.parts.iter().filter(is_sparse);
