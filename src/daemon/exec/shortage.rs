@@ -10,12 +10,16 @@
 //!
 //! Invariant: without `maxmemory`, no key is evicted.
 
+use super::overload::COPIES;
 use super::{defragment, eviction};
 use crate::machine::account::reserve_of;
 use crate::node::Node;
 use crate::node::clients::client_memory::UNREAD_BYTES_MIN;
+use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::node::peers::condition::Shortage;
+use crate::node::shortage::{Demand, WAIT_NANOS_MAX};
+use crate::node::waits::Reason;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 
@@ -24,6 +28,9 @@ const KEPT_DIVISOR: usize = 2;
 /// The limit of the keys is lowered after so long a lack, and not again before: most queries and replies free their
 /// memory in that time, and so do indexes that of evicted documents.
 const SETTLE_NANOS: Nanos = 500_000_000;
+
+/// A demand lasts so long after the last run of its write.
+const DEMAND_NANOS: Nanos = 100_000_000;
 
 /// The bytes of keys that the hard limit does not evict; `None` if it evicts no keys at all.
 fn kept_bytes(node: &Node) -> Option<usize> {
@@ -41,6 +48,53 @@ fn is_cache(node: &Node) -> bool {
 pub(super) fn can_make_room(node: &Node) -> bool {
     let lacking = node.memory.account.room().min(0).unsigned_abs();
     node.memory.hard_limit.unsent_bytes > lacking.max(UNREAD_BYTES_MIN) || is_cache(node)
+}
+
+/// Bytes that will be free without further evictions.
+fn freed_soon(node: &Node) -> usize {
+    node.engine.uncommitted_bytes()
+        + node.engine.keyspace.reserved().removed
+        + node.waiting.indexes.freeing_bytes
+        + node.movable_bytes()
+}
+
+/// Lets a cache make room for the copies of the present request, which has so many `bytes`, of which it holds the
+/// `received` ones already. Returns false if that cannot succeed, or the request has waited for too long.
+#[cold]
+pub fn demand_room(ctx: &mut Context<'_, '_, '_>, received: usize, bytes: usize) -> bool {
+    let (node, now) = (&*ctx.node, ctx.net.now());
+    let Some(kept) = kept_bytes(node).filter(|_| is_cache(node)) else {
+        return false;
+    };
+    let account = &node.memory.account;
+    let copies = bytes.saturating_mul(COPIES) - received;
+    let wanted = copies.saturating_add_signed(account.room() - account.spare());
+    let evictable = node.engine.keyspace.dataset_bytes().saturating_sub(kept);
+    let wait = (node.waiting.requests.get(ctx.requester())).filter(|it| it.reason == Reason::Room);
+    let is_overdue = wait.is_some_and(|it| now - it.since > WAIT_NANOS_MAX);
+    // Keys that are evicted for it are not to be lost in vain.
+    let can_fit = wait.is_some()
+        || wanted <= (evictable + freed_soon(node)).saturating_add_signed(account.room());
+    if is_overdue || !can_fit {
+        return false;
+    }
+    let demand = &mut ctx.node.memory.hard_limit.demand;
+    *demand = Demand {
+        bytes: wanted.max(demand.at(now)),
+        until: now + DEMAND_NANOS,
+    };
+    true
+}
+
+/// Whether the rest of a long request is read only after a cache has made room for it.
+#[cold]
+pub fn awaits_input(ctx: &mut Context<'_, '_, '_>, received: usize, announced: usize) -> bool {
+    let bytes = received.max(announced);
+    // No next buffer of the input is longer.
+    let buffer = (4 * received).min(2 * bytes);
+    buffer > ctx.node.memory.account.spare_bytes()
+        && ctx.client().peer.is_none()
+        && demand_room(ctx, received, bytes)
 }
 
 /// The shards of which no majority of the replicas has memory.
@@ -81,16 +135,14 @@ pub fn watch(node: &mut Node, net: &Net<'_, Node>) {
         node.memory.hard_limit.key_bytes_max = None;
         return;
     };
-    let (engine, indexes) = (&node.engine, &node.waiting.indexes);
-    let dataset = engine.keyspace.dataset_bytes();
-    let freed_soon = engine.uncommitted_bytes()
-        + engine.keyspace.reserved().removed
-        + indexes.freeing_bytes
-        + node.movable_bytes();
-    let room = node.memory.account.room() - node.memory.account.margin();
-    let fitting = (dataset + freed_soon).saturating_add_signed(room).max(kept);
+    let dataset = node.engine.keyspace.dataset_bytes();
+    let demand = node.memory.hard_limit.demand.at(now);
+    let room = node.memory.account.room() - node.memory.account.margin() - demand.cast_signed();
+    let fitting = (dataset + freed_soon(node))
+        .saturating_add_signed(room)
+        .max(kept);
     let state = &mut node.memory.hard_limit;
-    if fitting >= dataset || now >= state.derived_at + SETTLE_NANOS {
+    if fitting >= dataset || demand > 0 || now >= state.derived_at + SETTLE_NANOS {
         state.key_bytes_max = Some(fitting);
         state.derived_at = now;
     } else {

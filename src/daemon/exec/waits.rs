@@ -20,7 +20,7 @@ fn is_over(node: &mut Node, net: &Net<'_, Node>, reason: Reason) -> bool {
         Reason::Memory(shard) => !awaits_memory(node, shard),
         // An event or a pause ends these.
         Reason::Pause | Reason::Password | Reason::Catalog | Reason::Stop | Reason::Task => false,
-        Reason::Leader | Reason::Balancer | Reason::Index | Reason::Purge => false,
+        Reason::Leader | Reason::Balancer | Reason::Index | Reason::Purge | Reason::Room => false,
         _ => true,
     }
 }

@@ -28,6 +28,22 @@ impl ShortageClock {
     }
 }
 
+/// Room besides the margin, which a cache makes by evictions.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Demand {
+    /// Its bytes.
+    pub bytes: usize,
+    /// When it ends, unless a write renews it.
+    pub until: Nanos,
+}
+
+impl Demand {
+    /// Its bytes at this time.
+    pub fn at(self, now: Nanos) -> usize {
+        if now < self.until { self.bytes } else { 0 }
+    }
+}
+
 /// The state of a node [near its hard limit](crate::exec::shortage).
 #[derive(Default)]
 pub struct HardLimit {
@@ -35,6 +51,8 @@ pub struct HardLimit {
     pub key_bytes_max: Option<usize>,
     /// When that was last derived from the room.
     pub derived_at: Nanos,
+    /// The room that long writes wait for.
+    pub demand: Demand,
     /// The unsent output of all connections at the end of the last turn.
     pub unsent_bytes: usize,
     /// Whether a write has begun to wait for memory in this turn.

@@ -47,6 +47,8 @@ pub enum Reason {
     Eviction,
     /// Memory for a write to this shard.
     Memory(u16),
+    /// Memory for the copies of a long write.
+    Room,
     /// The balancer's acknowledgement of an earlier error.
     Balancer,
     /// The end of this node: the client then sends the request to another one.
@@ -98,7 +100,7 @@ impl Reason {
             Reason::Catalog => "catalog",
             Reason::Leader | Reason::Log(_) | Reason::Lease(_) | Reason::Stop => "leader",
             Reason::Commit => "commit",
-            Reason::Eviction | Reason::Memory(_) => "memory",
+            Reason::Eviction | Reason::Memory(_) | Reason::Room => "memory",
             Reason::Balancer | Reason::Order | Reason::Number => "order",
             Reason::Link | Reason::Turn => "load",
             Reason::Index | Reason::Purge => "index",
@@ -112,7 +114,7 @@ impl Reason {
     /// The time after which a session runs its request again at the latest.
     pub fn pause(self) -> Option<Nanos> {
         match self {
-            Reason::Index | Reason::Purge => Some(20 * MILLISECOND),
+            Reason::Index | Reason::Purge | Reason::Room => Some(20 * MILLISECOND),
             Reason::Leader => Some(50 * MILLISECOND),
             Reason::Balancer => Some(100 * MILLISECOND),
             _ => None,

@@ -17,6 +17,7 @@ use crate::exec::account;
 use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
 use crate::exec::once::note_unlogged;
+use crate::exec::shortage;
 use crate::exec::sizes::LONG_BYTES;
 use crate::node::catalog::admission;
 use crate::node::clients::answer;
@@ -181,7 +182,8 @@ fn restrict_on_standby(
     })
 }
 
-/// Rejects a long request for which a node lacks the memory. One that is repeated may have been executed.
+/// Rejects a long request for which a node lacks the memory, unless it can wait for that.
+/// One that is repeated may have been executed.
 #[cold]
 fn reject_long(
     ctx: &mut Context<'_, '_, '_>,
@@ -190,6 +192,9 @@ fn reject_long(
 ) -> Option<Flow> {
     let is_final = ctx.request.is_repeated || ctx.client().peer.is_some();
     let text = admit::length_error(ctx.node, bytes).filter(|_| !is_final)?;
+    if (spec.is(flag::DENYOOM) || spec.is_script()) && shortage::demand_room(ctx, bytes, bytes) {
+        return Some(Flow::Waits(Reason::Room));
+    }
     Some(reject_in_turn(ctx, spec, Failure::failed(text)))
 }
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use crate::cluster::peers::handshake;
 use crate::cluster::{self, redirect::notices};
-use crate::exec::{blocking, sizes, waits};
+use crate::exec::{blocking, shortage, sizes, waits};
 use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::Client;
 use crate::node::clients::message::{Message, TaskResult};
@@ -223,6 +223,13 @@ impl Session {
             return Some(self.reject(ctx, input, parser, error, is_lenient));
         }
         match parser.next(input, &limits, is_lenient) {
+            Ok(Progress::Incomplete) if input.len() > sizes::LONG_BYTES && is_client => {
+                match shortage::awaits_input(ctx, input.len(), parser.announced_bytes()) {
+                    true => drop(self.apply(ctx, Flow::Waits(crate::node::waits::Reason::Room))),
+                    false => self.end_wait(ctx),
+                }
+                None
+            }
             Ok(Progress::Incomplete) => None,
             Ok(Progress::Skipped { consumed }) => Some(consumed),
             Ok(Progress::Telnet { consumed, refusal }) => {
@@ -292,11 +299,18 @@ impl Session {
             }
         }
         let is_done = !flow.is_retried();
-        if is_done && std::mem::take(&mut self.has_waited) {
-            waits::end(ctx.node, ctx.net, Requester::of_session(ctx.conn));
+        if is_done {
+            self.end_wait(ctx);
         }
         self.stopwatch.finished += u32::from(is_done && !matches!(flow, Flow::Later(_)));
         is_done
+    }
+
+    #[inline]
+    fn end_wait(&mut self, ctx: &mut Context<'_, '_, '_>) {
+        if std::mem::take(&mut self.has_waited) {
+            waits::end(ctx.node, ctx.net, Requester::of_session(ctx.conn));
+        }
     }
 
     /// Answers a request that violates the protocol. Returns how many bytes of `input` are used.

@@ -90,6 +90,24 @@ def the_hard_limit_evicts_keys_on_every_replica_if_maxmemory_is_too_high():
             check(90 * MEBIBYTE < field(it, "used_memory_dataset") < 192 * MEBIBYTE, "the size of the cache")
 
 
+@scenario(only_marline=True, seconds=400)
+def a_cache_at_its_hard_limit_evicts_for_a_long_write_unless_that_cannot_fit():
+    options = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru", "--client-query-buffer-limit", "100mb"]
+    for count in (1, 3):
+        with Cluster(options, places=[("127.0.0.1", caps.ulimit("data", 384))] * count, shards=1) as cluster:
+            node, long = cluster.nodes[-1], b"x" * (20 * MEBIBYTE)
+            with node.connect() as client:
+                write(client, "strings", "first", 330, 10_000)
+                equal(client.call("SET", "long", long), "OK")
+                write(client, "strings", "second", 100, 10_000)
+                equal(transaction(client, ("SET", "other", long), ("STRLEN", "other")), ["OK", len(long)])
+                check(int(info(node, "waits")["marline_wait_memory"].split(",")[1][6:]) > 0, "no write has waited")
+                write(client, "strings", "third", 100, 10_000)
+                keys = client.call("DBSIZE")
+                equal(client.call("SET", "longer", long * 2 + bytes(6 * MEBIBYTE)), Error("OOM"))
+                check(node.call("DBSIZE") > keys * 0.7, "keys were evicted in vain")
+
+
 @scenario(only_marline=True, seconds=300)
 def the_hard_limit_evicts_no_key_without_maxmemory_or_without_an_expiry():
     for options in (["allkeys-lru"], ["volatile-lru", "--maxmemory", "1gb"]):
