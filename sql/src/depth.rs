@@ -27,7 +27,11 @@ const LEVEL_BYTES: usize = 64 << 10;
 const TOKEN_BYTES: usize = 2800;
 const LISTED_BYTES: usize = 1000;
 /// So many levels fit into the least stack, and the limits allow no more than so many.
-const LEVELS: std::ops::RangeInclusive<usize> = 100..=DEPTH_MAX * 3 / 2;
+const LEVELS: std::ops::RangeInclusive<usize> = 100..=LEVELS_MAX;
+/// The levels of any tree that is walked.
+pub const LEVELS_MAX: usize = DEPTH_MAX * 3 / 2;
+/// The levels of a tree that is only parsed and dropped, which takes little stack for each.
+pub const PARSED_LEVELS_MAX: usize = 20 * LEVELS_MAX;
 
 /// The error of an expression beyond [`DEPTH_MAX`].
 pub fn too_deep() -> String {
@@ -167,8 +171,8 @@ pub fn check_queries(sql: &str) -> Result<()> {
 /// Checks a text for a parser that reads no chains, by the number of operators between two commas.
 ///
 /// # Errors
-/// It may have an expression beyond [`DEPTH_MAX`].
-pub fn check_operators(sql: &str) -> Result<()> {
+/// It may have an expression of more than so many levels.
+pub fn check_operators(sql: &str, levels_max: usize) -> Result<()> {
     check_queries(sql)?;
     // For each open parenthesis and `CASE`: the operators before it.
     let (mut count, mut outer) = (0, Vec::new());
@@ -185,7 +189,7 @@ pub fn check_operators(sql: &str) -> Result<()> {
             (Token::Comma, _) | (_, Keyword::WHEN) => count = outer.last().copied().unwrap_or(0),
             _ => count += usize::from(nests(&token)),
         }
-        if count > *LEVELS.end() {
+        if count > levels_max {
             return plan_err!("{}", too_deep());
         }
     }
@@ -211,7 +215,7 @@ pub fn check_plan(plan: &LogicalPlan) -> Result<()> {
             own = own.max(operations_deep(expr)?);
             Ok(TreeNodeRecursion::Continue)
         })?;
-        if steps > STEPS_MAX || levels + own > *LEVELS.end() {
+        if steps > STEPS_MAX || levels + own > LEVELS_MAX {
             return plan_err!(
                 "more than {} subqueries or joins read each other, or their expressions are too deep together: compute it in steps",
                 STEPS_MAX / 2

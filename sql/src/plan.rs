@@ -360,7 +360,7 @@ fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> R
 /// The rows of a statement, and the traits of their columns.
 async fn to_rows(context: &SessionContext, statement: Statement) -> Result<(DataFrame, Traits)> {
     match plan_with_times(context, statement.clone()).await {
-        Err(_) if let Some(nested) = chains::nested(&statement) => {
+        Err(error) if let Some(nested) = chains::nested(&statement, &error) => {
             plan_with_times(context, nested).await
         }
         planned => planned,

@@ -13,7 +13,7 @@ use datafusion::common::{Result, exec_err};
 use futures::FutureExt;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Sender, channel};
-use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
+use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 
 use crate::engine::Engine;
@@ -26,6 +26,9 @@ use crate::{definitions, depth, errors, limits};
 
 /// Steps that may wait for the node.
 const STEPS_AHEAD: usize = 4;
+
+/// The memory that a statement has reserved, until its first rows or the end of its thread.
+type PlanningMemory = Arc<Mutex<Option<OwnedSemaphorePermit>>>;
 
 /// Runs one query after the other until the process ends.
 pub async fn serve(engine: Arc<Engine>) {
@@ -55,7 +58,14 @@ async fn run_next(
     let (sender, mut steps) = channel(STEPS_AHEAD);
     // Dropped with the query, which ends its tasks on all engines.
     let mut job = JoinSet::new();
-    job.spawn(run(Arc::clone(engine), request, sender, slot));
+    let memory = PlanningMemory::default();
+    job.spawn(run(
+        Arc::clone(engine),
+        request,
+        sender,
+        slot,
+        Arc::clone(&memory),
+    ));
     let (mut has_sent, mut error, mut ended) = (false, None, None);
     loop {
         let step = tokio::select! {
@@ -73,6 +83,8 @@ async fn run_next(
             None => break,
             Some(Step::Rows(bytes)) => {
                 has_sent = true;
+                // Other statements must not wait for a client that does not read.
+                memory.lock().await.take();
                 node.call(&[b"REPL", b"SQL", b"ROWS", &bytes])
                     .await?
                     .map_err(io::Error::other)?;
@@ -117,11 +129,14 @@ async fn run(
     request: Request,
     steps: Sender<Step>,
     slot: OwnedMutexGuard<()>,
+    memory: PlanningMemory,
 ) -> Result<()> {
     let timeout = engine.config.timeout;
     let needs = depth::needs(&request.text, &request.tables);
-    let memory = engine.reserve_for_planning(needs.memory_bytes).await?;
+    let reserved = Arc::clone(&memory);
     let statement = async move {
+        let permit = engine.reserve_for_planning(needs.memory_bytes).await?;
+        *reserved.lock().await = permit;
         if definitions::tag(&request.text).is_some() {
             return definitions::run(&engine, &request, &steps).boxed().await;
         }

@@ -10,8 +10,9 @@
 
 use std::ops::ControlFlow;
 
+use datafusion::common::DataFusionError;
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Value, VisitorMut};
+use datafusion::sql::sqlparser::ast::{self, BinaryOperator, Expr, Value, VisitorMut};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
@@ -121,6 +122,74 @@ fn balanced(mut links: Vec<Link>) -> Link {
     Link { operator, operand }
 }
 
+/// Balances the chains of `AND` and `OR` in a statement whose parser has nested them.
+///
+/// # Errors
+/// It is still too deep.
+pub fn balance(statement: &mut ast::Statement) -> Result<(), ParserError> {
+    let mut balancer = Balancer::default();
+    walk::change(statement, &mut balancer);
+    match balancer.depth > depth::LEVELS_MAX {
+        true => Err(ParserError::ParserError(too_deep())),
+        false => Ok(()),
+    }
+}
+
+#[derive(Default)]
+struct Balancer {
+    depth: usize,
+}
+
+/// The left operand, if an expression has this operator.
+fn left_of<'e>(expr: &'e Expr, operator: &BinaryOperator) -> Option<&'e Expr> {
+    match expr {
+        Expr::BinaryOp { left, op, .. } if op == operator => Some(left),
+        _ => None,
+    }
+}
+
+impl VisitorMut for Balancer {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        for operator in [BinaryOperator::And, BinaryOperator::Or] {
+            let mut spine = std::iter::successors(Some(&*expr), |it| left_of(it, &operator));
+            if spine.nth(2 * PLAIN_DEPTH_MAX).is_none() {
+                continue;
+            }
+            let (mut rest, mut links) = (
+                std::mem::replace(expr, Expr::value(Value::Null)),
+                Vec::new(),
+            );
+            *expr = loop {
+                match rest {
+                    Expr::BinaryOp { left, op, right } if op == operator => {
+                        links.push(Link {
+                            operator: op,
+                            operand: *right,
+                        });
+                        rest = *left;
+                    }
+                    first => {
+                        links.reverse();
+                        break append(first, balanced(links));
+                    }
+                }
+            };
+        }
+        self.depth += 1;
+        match self.depth > depth::LEVELS_MAX {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    }
+
+    fn post_visit_expr(&mut self, _: &mut Expr) -> ControlFlow<()> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+}
+
 /// The call for a chain: its operators, separated by blanks, and then its operands.
 fn call(first: Expr, links: Vec<Link>) -> Expr {
     let operators = Vec::from_iter(links.iter().map(|it| it.operator.to_string()));
@@ -137,8 +206,17 @@ pub fn operator(text: &str) -> Option<BinaryOperator> {
 }
 
 /// The statement with nested operators in place of the calls, for operands that these do not take. `None` if it has
-/// no such call, or would be too deep.
-pub fn nested(statement: &Statement) -> Option<Statement> {
+/// no such call, would be too deep, or would only get the same `error` after its slow planning.
+pub fn nested(statement: &Statement, error: &DataFusionError) -> Option<Statement> {
+    let text = error.to_string();
+    let has_unknown_name = matches!(error.find_root(), DataFusionError::SchemaError(..))
+        || text.contains("not found")
+        || text.contains("Invalid function");
+    // These clauses may name a part of a chain.
+    let compares = |it: String| it.contains("GROUP BY") || it.contains("DISTINCT");
+    if has_unknown_name && !compares(statement.to_string()) {
+        return None;
+    }
     let (mut statement, mut nester) = (statement.clone(), Nester::default());
     let Statement::Statement(tree) = &mut statement else {
         return None;

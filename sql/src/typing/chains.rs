@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field};
+use datafusion::arrow::datatypes::{DataType, Field, Metadata};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::expr::{Placeholder, ScalarFunction};
 use datafusion::logical_expr::planner::{PlannerResult, RawBinaryExpr};
@@ -26,11 +26,18 @@ struct Run {
     operators: Vec<String>,
     /// The type of its result.
     data_type: DataType,
+    /// The tags of its first operand, such as that of `jsonb`. The result of an operator has none.
+    tags: Metadata,
 }
 
 impl Run {
     fn new(place: &Place, first: Expr) -> Result<Run> {
+        let tags = match first {
+            Expr::BinaryExpr(_) => Metadata::default(),
+            _ => first.to_field(place.schema)?.1.metadata().clone(),
+        };
         Ok(Run {
+            tags,
             data_type: first.get_type(place.schema)?,
             operands: vec![first],
             operators: Vec::new(),
@@ -39,7 +46,8 @@ impl Run {
 
     /// An expression with the type of its result, whose rewrite takes constant time.
     fn stand_in(&self) -> Expr {
-        let field = Arc::new(Field::new("", self.data_type.clone(), true));
+        let field = Field::new("", self.data_type.clone(), true);
+        let field = Arc::new(field.with_metadata(self.tags.clone()));
         Expr::Placeholder(Placeholder::new_with_field(String::new(), Some(field)))
     }
 
@@ -112,6 +120,7 @@ fn add(place: &Place, mut run: Run, operator: Operator, right: Expr) -> Result<R
             BinaryTypeCoercer::new(&run.data_type, &operator, &own).get_result_type()?;
         run.operators.push(operator.to_string());
         run.operands.push(step.right);
+        run.tags.clear();
         return Ok(run);
     }
     let result = match rewrite(run.into_expr(), right)? {

@@ -4,6 +4,7 @@ import concurrent.futures
 
 from support.harness import equal, scenario
 from support.postgres import beside_postgresql, connect, is_refused
+from support.resp import encode
 from support.sql import ask, engines, fails, rows, sql_cluster
 
 NUMBERS = "FROM generate_series(1, 3) AS numbers(n)"
@@ -30,6 +31,8 @@ EXPRESSIONS = [
     chain(" + ", "n", 200) + " + '7' + " + chain(" + ", "n", 200),
     "n::float8 * " + chain(" * ", "1.001::float8", 400),
     "'' || " + chain(" || ", "n || '{at},'", 400),
+    chain(" || ", "jsonb_build_object('k{at}', n)", 40),
+    "'{\"a\":1,\"k7\":2}'::jsonb - " + chain(" - ", "'k{at}'", 40),
     "DATE '2026-01-31' + " + chain(" + ", "INTERVAL '1 month'", 60),
     chain(" OR ", "n * 1000 = {at}", 2000),
     chain(" AND ", "n * 1000 <> {at}", 2000),
@@ -105,7 +108,9 @@ def no_statement_ends_the_engine_by_its_depth(tmp_path):
             fails(node, query, IN_STEPS)
         is_refused("54001", session.execute, refused[0])
         is_refused("54001", session.execute, f"SELECT 1 FROM pg_class WHERE {chain(' OR ', 'oid = {at}', 20_000)}")
-        equal(session.execute(f"SELECT 1 FROM pg_class WHERE {chain(' OR ', 'oid = -{at}', 400)}").fetchall(), [])
+        is_refused("54001", session.execute, f"SELECT {chain(' / ', 'oid', 25_000)} FROM pg_class")
+        types = f"SELECT typname FROM pg_type WHERE {chain(' OR ', 'oid = -{at}', 3000)} OR oid = 16"
+        equal(session.execute(types).fetchall(), [("bool",)])
         equal(engines(cluster), before)
 
 
@@ -117,5 +122,10 @@ def long_statements_wait_for_memory_or_are_refused(tmp_path):
         with concurrent.futures.ThreadPoolExecutor(len(queries)) as pool:
             for reply in pool.map(lambda it: node.call("SQL", it, timeout=200), queries):
                 equal(rows(reply), [[5000], [10_000], [15_000]])
+        with node.connect(timeout=200) as unread:
+            wide = "repeat('x', 1000) FROM generate_series(1, 200000) AS numbers(n)"
+            unread.send(encode(["SQL", f"SELECT {chain(' + ', 'n', 5000)}, {wide}"]))
+            equal(rows(node.call("SQL", queries[0], timeout=200)), [[5000], [10_000], [15_000]])
+        fails(node, f"SELECT {chain(' + ', 'n', 900)} {NUMBERS} ORDER BY nosuch", "nosuch")
         fails(node, f"SELECT {chain(' OR ', 'n = {at}', 10_000)} {NUMBERS}", "needs more than sql-memory")
         equal(engines(cluster), before)

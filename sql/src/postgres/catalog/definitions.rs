@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use crate::depth;
-use datafusion::common::Result;
-use datafusion::sql::sqlparser::ast::{Ident, ObjectName};
+use datafusion::common::{Result, plan_err};
+use datafusion::sql::sqlparser::ast::{Ident, ObjectName, Statement};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 
 use crate::statement::split_word;
-use crate::syntax::tree;
+use crate::syntax::{chains, tree};
 
 /// The schemas of the catalogs.
 pub const SCHEMAS: [&str; 2] = ["pg_catalog", "information_schema"];
@@ -45,8 +45,22 @@ pub fn schema_of(name: &str) -> &'static str {
 /// # Errors
 /// The text has an invalid token, or is too deep.
 pub fn parser(sql: &str) -> Result<Parser<'static>> {
-    depth::check_operators(sql)?;
+    depth::check_operators(sql, depth::LEVELS_MAX)?;
     Ok(Parser::new(&PostgreSqlDialect {}).try_with_sql(sql)?)
+}
+
+/// Parses a client's statement, which may have long chains of `AND` and `OR`.
+///
+/// # Errors
+/// The text is not one valid statement, or is too deep.
+pub fn statement(sql: &str) -> Result<Statement> {
+    depth::check_operators(sql, depth::PARSED_LEVELS_MAX)?;
+    let Ok([mut statement]) = <[_; 1]>::try_from(Parser::parse_sql(&PostgreSqlDialect {}, sql)?)
+    else {
+        return plan_err!("a query has one statement");
+    };
+    chains::balance(&mut statement)?;
+    Ok(statement)
 }
 
 /// A name without its schema.

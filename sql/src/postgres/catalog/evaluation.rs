@@ -8,9 +8,10 @@ use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Field, Schema};
 use datafusion::common::{DataFusionError, Result, exec_datafusion_err};
 use datafusion::execution::SessionState;
+use datafusion::sql::sqlparser::ast::Statement;
 
 use super::compiler::{Compiler, Env, Relation, Run, Stop};
-use super::definitions::{parser, quoted};
+use super::definitions::{parser, quoted, statement};
 use super::objects::Objects;
 use super::queries::converted;
 use super::values::{self, Row, Type};
@@ -110,7 +111,11 @@ impl Catalog<'_> {
 }
 
 fn compile(sql: &str, compiler: &mut Compiler) -> Result<Relation> {
-    let relation = compiler.subquery(&*parser(sql)?.parse_query()?)?;
+    let query = match statement(sql) {
+        Ok(Statement::Query(query)) => query,
+        _ => parser(sql)?.parse_query()?,
+    };
+    let relation = compiler.subquery(&query)?;
     let sent: Vec<_> = relation
         .columns
         .iter()

@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
     CastKind, DataType, Expr, ObjectName, Select, SelectItem, VisitorMut,
 };
 
-use super::definitions::{SCHEMAS, last_part, parser, quoted};
+use super::definitions::{SCHEMAS, last_part, parser, quoted, statement};
 use super::expressions::{item_name, plain_operator};
 use super::objects::{Objects, REGCLASS, REGTYPE};
 use crate::plan::Plan;
@@ -27,7 +27,7 @@ const NAME_END: char = '\0';
 /// # Errors
 /// DataFusion cannot plan it.
 pub async fn plan(context: &SessionContext, sql: &str, objects: &Objects) -> Result<Plan> {
-    let mut statement = parser(sql)?.parse_statement()?;
+    let mut statement = statement(sql)?;
     walk::change(&mut statement, &mut Translator(objects));
     let mut plan = Plan::of_statement(context, Statement::Statement(Box::new(statement))).await?;
     for name in &mut plan.names {

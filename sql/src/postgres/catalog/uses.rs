@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{Expr, Query, Statement, TableFactor, VisitorMut};
 
 use super::calls::is_system_function;
-use super::definitions::{SCHEMAS, last_part, parser, qualifier};
+use super::definitions::{SCHEMAS, last_part, qualifier, statement};
 use super::expressions::item_name;
 use super::objects::REFERENCES;
 use super::values::Type;
@@ -34,11 +34,8 @@ impl Uses {
             is_nested: false,
             uses: Uses::default(),
         };
-        match parser(sql)
-            .and_then(|mut it| Ok(it.parse_statements()?))
-            .as_deref_mut()
-        {
-            Ok([query @ Statement::Query(_)]) => walk::change(query, &mut finder),
+        match statement(sql) {
+            Ok(mut query @ Statement::Query(_)) => walk::change(&mut query, &mut finder),
             _ => finder.uses.reads_data = true,
         }
         finder.uses
