@@ -32,7 +32,8 @@ pub fn around(
     {
         return flow;
     }
-    let may_query = place == Place::Leader(MAIN) && waiting_units::may_query(ctx.node, unit);
+    let may_query =
+        matches!(place, Place::Leader(shard) if waiting_units::may_query(ctx.node, unit, shard));
     if may_query && let Some(flow) = waiting_units::begin(ctx, unit) {
         return flow;
     }
@@ -46,10 +47,11 @@ pub fn around(
 /// Whether a forwarded request may wait for an index or a task, and so [leave its
 /// lane](crate::node::waits::Reason::leaves_lane).
 #[inline]
-pub fn may_wait(node: &Node, args: Args<'_>) -> bool {
+pub fn may_wait(node: &Node, shard: u16, args: Args<'_>) -> bool {
     let has_commands = |spec: &CommandSpec| spec.is_script() || spec.id == CommandId::Exec;
     node.waiting.indexes.congestions > 0
         || messages::has_permit(args)
-        || waiting_units::has_indexes(node) && resolve::command(args).is_some_and(has_commands)
+        || waiting_units::has_indexes(node, shard)
+            && resolve::command(args).is_some_and(has_commands)
         || args.get(0).is_some_and(|name| json::TYPE.has_command(name))
 }

@@ -30,6 +30,7 @@ use crate::wire::request::Args;
 use super::admit::{self, Space};
 use super::call::Call;
 use super::reads::Reads;
+use super::search::unready;
 use super::{account, hold};
 
 /// For so many checks of its time, a script that has lacked a key goes on to collect further names: a few milliseconds.
@@ -219,7 +220,8 @@ impl Running<'_, '_> {
         if let Some(shard) = self.scope.only
             && let Err(obstacle) = access::check(self.node, shard, spec, args)
         {
-            *self.obstacle = obstacle;
+            let waits = unready::is_awaited(self.node, self.db, spec, args);
+            *self.obstacle = obstacle.filter(|_| !waits);
             return Err(self.stop(FOREIGN_KEY));
         }
         if spec.is(flag::WRITE) && !self.has_written {

@@ -5,7 +5,7 @@ import time
 
 from support import caps, moves
 from support.cluster import Cluster
-from support.deployment import expect, has_reply, pipeline, script, transaction
+from support.deployment import expect, has_reply, pipeline, transaction
 from support.harness import check, equal, scenario
 from support.resp import encode
 from support.server import Server
@@ -83,23 +83,39 @@ def a_long_result_across_shards_is_whole_beside_slow_queries():
         equal(reply[1::2], [b"d:%d" % number for number in range(200)])
 
 
-@scenario(only_marline=True, seconds=300)
-def units_wait_for_their_index_while_other_clients_go_on(deployment):
-    client, other = deployment.connect(), deployment.connect()
+def check_waiting_units(client, other, prefix=""):
+    """`prefix`: of the keys that the units use besides the documents."""
     fill(client, DOCUMENTS, words)
     count = "redis.call('FT.SEARCH', 'docs', '*', 'LIMIT', 0, 0)"
-    counting = script(f"return {{redis.call('INCR', 'runs'), redis.call('GET', 'later'), {count}}}")
-    units = [("MULTI", "INCR runs", "GET later", *[COUNT] * 10, "EXEC"), (counting,)]
-    for runs, unit in enumerate(units, 1):
+    keys = runs_key, later_key = f"{prefix}runs", f"{prefix}later"
+    counting = ("EVAL", f"return {{redis.call('INCR', KEYS[1]), redis.call('GET', KEYS[2]), {count}}}", 2, *keys)
+    units = [("MULTI", f"INCR {runs_key}", f"GET {later_key}", *[COUNT] * 10, "EXEC"), (counting,)]
+    for runs, unit in enumerate([*units, ("MULTI", counting, "EXEC")], 1):
         expect(client, (CREATE, "OK"))
         client.send(b"".join(encode(it.split() if isinstance(it, str) else it) for it in unit))
         # A unit that builds an index of its own has begun by then, and delays this write.
         time.sleep(0.05)
-        equal(other.call("SET", "later", runs), "OK")
+        equal(other.call("SET", later_key, runs), "OK")
         reply = [client.read_reply() for _ in unit][-1]
+        reply = reply if len(reply) > 1 else reply[0]
         equal(reply, [runs, b"%d" % runs, *[[DOCUMENTS]] * (len(reply) - 2)])
         expect(client, ("FT.DROPINDEX docs", "OK"))
     equal(transaction(client, CREATE, COUNT), ["OK", [DOCUMENTS]])
+    expect(client, ("FT.DROPINDEX docs DD", "OK"))
+
+
+@scenario(only_marline=True, seconds=300)
+def units_wait_for_their_index_while_other_clients_go_on(deployment):
+    check_waiting_units(deployment.connect(), deployment.connect())
+
+
+@scenario(only_marline=True, seconds=400)
+def units_wait_for_an_index_of_several_shards():
+    with Cluster() as cluster, cluster.nodes[1].connect(60) as client, cluster.nodes[2].connect(60) as other:
+        moves.move(cluster.nodes[0], "RESHARD", 4)
+        moves.move(cluster.nodes[0], "SPREAD", "d:", "FORCE")
+        for prefix in ("", "{a}", "{b}"):
+            check_waiting_units(client, other, prefix)
 
 
 @scenario(seconds=120)

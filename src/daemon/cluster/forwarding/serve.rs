@@ -180,7 +180,7 @@ fn attempt(
     // With one shard, most requests cannot be set aside.
     let may_wait = node.may_have_loans()
         || !node.loans.aside.is_empty()
-        || preconditions::may_wait(node, request.args);
+        || preconditions::may_wait(node, request.head.shard, request.args);
     if !may_wait || request.head.shard == META {
         return run(node, net, place, request, None, handle).is_none();
     }

@@ -20,7 +20,7 @@ pub mod purge;
 pub mod queue;
 mod room;
 mod rounds;
-mod unready;
+pub mod unready;
 mod upkeep;
 mod views;
 pub mod waiting_units;
@@ -82,7 +82,7 @@ pub fn execute(
 }
 
 fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -> Result<()> {
-    unready::check(ctx, args.at(1))?;
+    unready::check(ctx.node, ctx.db, args.at(1))?;
     let (since, format) = (ctx.net.clock(), ctx.reply.format());
     let outcome = in_unit::query(ctx, args, format)?;
     let definition = ctx.interpreter().0.catalog().find(args.at(1)).cloned()?;

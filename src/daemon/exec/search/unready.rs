@@ -6,10 +6,12 @@ use std::sync::Arc;
 use marline_indexes::search::error::{Result, TIMEOUT};
 
 use super::{in_unit, jobs, room};
+use crate::command::id::CommandId;
+use crate::command::spec::CommandSpec;
 use crate::node::Node;
-use crate::node::context::Context;
 use crate::node::indexes::IndexName;
 use crate::store::indexing::upkeep::LAGGING;
+use crate::wire::request::Args;
 
 /// Whether a replica on this node is still building an index, and will complete it.
 pub(super) fn is_unready(node: &mut Node, index: &IndexName) -> bool {
@@ -38,23 +40,33 @@ pub(super) fn is_unready(node: &mut Node, index: &IndexName) -> bool {
 ///
 /// # Errors
 /// The index is not ready, and the unit is undone or has waited for too long.
-pub(super) fn check(ctx: &mut Context<'_, '_, '_>, name: &[u8]) -> Result<()> {
-    let unit = &ctx.node.waiting.indexes.unit;
-    let may_wait = unit.may_wait && ctx.node.engine.keyspace.borrowed().is_none();
+pub(super) fn check(node: &mut Node, db: u8, name: &[u8]) -> Result<()> {
+    let unit = &node.waiting.indexes.unit;
+    let may_wait = unit.may_wait && node.engine.keyspace.borrowed().is_none();
     if unit.awaited.is_some() {
         return Err(in_unit::UNDONE);
     }
     if unit.has_defined || !may_wait && !unit.is_overdue {
         return Ok(());
     }
-    let (db, name) = (ctx.db, name.into());
+    let name = name.into();
     let index = IndexName { db, name };
-    match is_unready(ctx.node, &index) {
+    match is_unready(node, &index) {
         false => Ok(()),
         true if may_wait => {
-            ctx.node.waiting.indexes.unit.awaited = Some(index);
+            node.waiting.indexes.unit.awaited = Some(index);
             Err(in_unit::UNDONE)
         }
         true => Err(TIMEOUT),
     }
+}
+
+/// Whether a script waits for the index of this command, before it borrows the other shards for it.
+pub fn is_awaited(node: &mut Node, db: u8, spec: &CommandSpec, args: Args<'_>) -> bool {
+    use CommandId::{FtAggregate, FtHybrid, FtInfo, FtSearch, FtTagvals};
+    matches!(
+        spec.id,
+        FtSearch | FtAggregate | FtHybrid | FtTagvals | FtInfo
+    ) && check(node, db, args.at(1)).is_err()
+        && node.waiting.indexes.unit.awaited.is_some()
 }

@@ -1,15 +1,14 @@
 //! Transactions and scripts wait for an index that is not ready, having done nothing.
 //!
 //! Their queries run on the reactor, so each would otherwise build an index of its own while all clients wait. A
-//! transaction is examined before it begins. A script is undone at its first such query, and runs again when the index
-//! is ready. A unit that has changed a definition, or has borrowed keys, cannot wait.
+//! transaction is examined before it begins. A unit with a script is undone at its first such query, and runs again
+//! when the index is ready. A unit that has changed a definition, or has borrowed keys, cannot wait.
 
 use super::TIMEOUT_MS;
 use super::unready::is_unready;
 use crate::command::data::{Command, Many, SearchKind};
 use crate::command::id::CommandId;
 use crate::command::parse;
-use crate::command::ranges::MAIN;
 use crate::exec::command::Step;
 use crate::exec::unit::{Exec, Unit, Work};
 use crate::node::Node;
@@ -21,20 +20,21 @@ use crate::reactor::timer::Nanos;
 /// How long a unit waits. Its queries then get the error of a timeout.
 const WAIT_NANOS_MAX: Nanos = TIMEOUT_MS * 1_000_000;
 
-/// Whether a unit on the leader of `main` may have queries.
+/// Whether a unit on the leader of a shard may have queries.
 #[inline]
-pub fn may_query(node: &Node, unit: &Unit<'_>) -> bool {
+pub fn may_query(node: &Node, unit: &Unit<'_>, shard: u16) -> bool {
     let has_commands = matches!(
         unit.work,
         Work::Transaction(_) | Work::Command(_, Step::Script(_))
     );
-    has_commands && has_indexes(node)
+    has_commands && has_indexes(node, shard)
 }
 
-/// Whether `main` has an index.
+/// Whether a shard has an index.
 #[inline]
-pub fn has_indexes(node: &Node) -> bool {
-    node.engine.keyspace.shard(MAIN).store().index_count() > 0
+pub fn has_indexes(node: &Node, shard: u16) -> bool {
+    let keyspace = &node.engine.keyspace;
+    shard < keyspace.count() && keyspace.shard(shard).store().index_count() > 0
 }
 
 /// The first index that a transaction queries and that is not ready.
@@ -81,18 +81,18 @@ pub fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     let earlier = carried.and_then(|it| it.index.clone());
     let is_overdue = (earlier.as_ref()).is_some_and(|it| ctx.net.now() - it.since > WAIT_NANOS_MAX);
     let may_wait = !is_overdue && ctx.can_stall();
-    let awaited = match unit.work {
+    let earlier = earlier.map(|it| it.index);
+    let awaited = match (earlier, unit.work) {
         _ if !may_wait => None,
-        Work::Transaction(exec) => first_unready(ctx, exec),
-        _ => earlier
-            .map(|it| it.index)
-            .filter(|it| is_unready(ctx.node, it)),
+        (Some(index), _) if is_unready(ctx.node, &index) => Some(index),
+        (_, Work::Transaction(exec)) => first_unready(ctx, exec),
+        _ => None,
     };
     if let Some(index) = awaited {
         return Some(wait(ctx, index));
     }
     ctx.node.waiting.indexes.unit = RunningUnit {
-        may_wait: may_wait && matches!(unit.work, Work::Command(..)),
+        may_wait,
         is_overdue,
         ..RunningUnit::default()
     };
