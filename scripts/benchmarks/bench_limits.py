@@ -118,15 +118,27 @@ def deleted(benchmark: Benchmark) -> None:
     goal_row(benchmark, "resident after a deletion, of the values", f"{own:.2f} ({of_peer:.2f})", "1.5", own <= 1.5)
 
 
+def finished_job(number: int) -> Command:
+    """With the fields of BullMQ, and from 800 to 1,200 bytes."""
+    times = (word for name in ("timestamp", "processedOn", "finishedOn") for word in (name, 1_800_000_000_000 + number))
+    fields = ("name", "mail", "opts", '{"attempts":3}', "delay", 0, "priority", 0, "atm", 1, "returnvalue", "null")
+    return ("HSET", f"k{number}", "data", NOISE[: 650 + number % 400], *fields, *times)
+
+
 def job(benchmark: Benchmark) -> None:
-    count, sizes = 100_000, []
-    for _, server, client in each_server(benchmark):
-        empty = server.memory()
-        write(client, "hashes", range(count), 1000)
-        send(client, [("MEMORY", "PURGE")])
-        sizes.append((server.memory() - empty) / count)
-    of_peer, own = sizes
-    goal_row(benchmark, "bytes of a job hash of 1 kB", f"{own:.0f} ({of_peer:.0f})", "the peer's", own <= of_peer)
+    count = 100_000
+    shapes: dict[str, Callable[[int], Command]] = {
+        "a finished job of about 1 kB": finished_job,
+        "a hash with a value of 1,000 bytes": lambda it: WRITES["hashes"](f"k{it}", NOISE[:1000]),
+    }
+    for name, command in shapes.items():
+        sizes = []
+        for _, server, client in each_server(benchmark):
+            empty = server.memory()
+            send(client, [*map(command, range(count)), ("MEMORY", "PURGE")])
+            sizes.append((server.memory() - empty) / count)
+        of_peer, own = sizes
+        goal_row(benchmark, f"bytes of {name}", f"{own:.0f} ({of_peer:.0f})", "the peer's", own <= of_peer)
 
 
 def written_bytes(server: Server) -> int:
