@@ -38,8 +38,8 @@ use crate::server::session_factory::SessionFactory;
 
 /// The name of the program.
 const PROGRAM: &str = "marline-sql";
-/// An engine without jemalloc uses the allocator of the C library, which raises these thresholds to 32 and 64 MiB unless they are set
-/// (mallopt(3)). It then keeps the buffers of past queries, which count for `sql-memory`.
+/// An engine without jemalloc uses the allocator of the C library, which raises these thresholds to 32 and 64 MiB
+/// unless they are set (mallopt(3)). It then keeps the buffers of past queries, which count for `sql-memory`.
 const ALLOCATOR_VARIABLES: [(&str, &str); 2] = [
     ("MALLOC_MMAP_THRESHOLD_", "4194304"),
     ("MALLOC_TRIM_THRESHOLD_", "8388608"),

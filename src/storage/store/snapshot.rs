@@ -401,7 +401,7 @@ impl Snapshot {
         Some(self.gathered.len().saturating_sub(before))
     }
 
-    /// Returns the block of a long string, one of `block_bytes` or up to one entry more, or everything that is gathered.
+    /// Returns the block of a long string, one of `block_bytes` or up to one entry more, or all that is gathered.
     pub(super) fn take(&mut self, block_bytes: usize) -> Vec<u8> {
         if let Some(block) = self.long_blocks.pop_front() {
             return block;

@@ -108,7 +108,7 @@ fn a_snapshot_copies_a_long_string_over_many_turns() {
 }
 
 #[test]
-fn a_short_task_passes_the_long_ones_of_another_client() {
+fn a_short_task_passes_the_long_ones_of_other_clients() {
     const COUNT: usize = 30;
     let mut world = standalone(Plan::new(seed()));
     for (key, len) in [("long", 1700), ("short", 600)] {
@@ -117,14 +117,20 @@ fn a_short_task_passes_the_long_ones_of_another_client() {
             "OK"
         );
     }
-    let (slow, quick) = (world.connect(1), world.connect(1));
-    world.send(slow, &vec!["LCS long long LEN"; COUNT].join("\n"));
+    let slow = Vec::from_iter((0..COUNT).map(|_| world.connect(1)));
+    let quick = world.connect(1);
+    world.run_for(SECOND);
+    for &client in &slow {
+        world.send(client, "LCS long long LEN");
+    }
     let tasks = |world: &World| world.node(1).unwrap().waiting.tasks.unanswered.len();
-    world.run_within(SECOND, |world| tasks(world) == COUNT);
+    // All of them have arrived by then, and a thread takes up to this time for each.
+    world.run_for(SECOND / 1000);
+    assert!(tasks(&world) > COUNT / 2, "{} tasks", tasks(&world));
     world.send(quick, "LCS short short LEN");
     assert_eq!(world.wait_for_line(quick, 10 * SECOND).unwrap(), "600");
-    assert!(tasks(&world) > 0, "the short task was the last one");
-    for _ in 0..COUNT {
-        assert_eq!(world.wait_for_line(slow, 10 * SECOND).unwrap(), "1700");
+    assert!(tasks(&world) > 2, "the short task was among the last ones");
+    for client in slow {
+        assert_eq!(world.wait_for_line(client, 10 * SECOND).unwrap(), "1700");
     }
 }
