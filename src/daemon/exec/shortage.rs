@@ -58,20 +58,37 @@ fn freed_soon(node: &Node) -> usize {
         + node.movable_bytes()
 }
 
+/// Whether the room for a request of so many bytes, which the node holds, has no further copy to spare.
+/// A leader copies a forwarded transaction once more, and cannot wait.
+pub fn is_tight(node: &Node, bytes: usize) -> bool {
+    COPIES * bytes > node.memory.account.spare_bytes()
+}
+
 /// Lets a cache make room for the copies of the present request, which has so many `bytes`, of which it holds the
 /// `received` ones already. Returns false if that cannot succeed, or the request has waited for too long.
 #[cold]
 pub fn demand_room(ctx: &mut Context<'_, '_, '_>, received: usize, bytes: usize) -> bool {
+    let is_allowed = bytes <= ctx.node.config.options.request_bytes_max
+        && ctx.client().peer.is_none()
+        && ctx.client().connection.login.may_write();
     let (node, now) = (&*ctx.node, ctx.net.now());
-    let Some(kept) = kept_bytes(node).filter(|_| is_cache(node)) else {
+    let Some(kept) = kept_bytes(node).filter(|_| is_allowed && is_cache(node)) else {
         return false;
     };
     let account = &node.memory.account;
-    let copies = bytes.saturating_mul(COPIES) - received;
+    let copies = bytes * COPIES - received;
     let wanted = copies.saturating_add_signed(account.room() - account.spare());
-    let evictable = node.engine.keyspace.dataset_bytes().saturating_sub(kept);
+    let keyspace = &node.engine.keyspace;
+    let dataset = keyspace.dataset_bytes();
+    let evictable = dataset / keyspace.len().max(1) * eviction::all_evictable_keys(node);
+    let evictable = evictable.min(dataset.saturating_sub(kept));
     let wait = (node.waiting.requests.get(ctx.requester())).filter(|it| it.reason == Reason::Room);
-    let is_overdue = wait.is_some_and(|it| now - it.since > WAIT_NANOS_MAX);
+    // Evictions follow the memory of this node. The other nodes report theirs soon afterwards.
+    let nanos_max = match copies > account.spare_bytes() {
+        true => WAIT_NANOS_MAX,
+        false => SETTLE_NANOS,
+    };
+    let is_overdue = wait.is_some_and(|it| now - it.since > nanos_max);
     // Keys that are evicted for it are not to be lost in vain.
     let can_fit = wait.is_some()
         || wanted <= (evictable + freed_soon(node)).saturating_add_signed(account.room());
@@ -80,21 +97,11 @@ pub fn demand_room(ctx: &mut Context<'_, '_, '_>, received: usize, bytes: usize)
     }
     let demand = &mut ctx.node.memory.hard_limit.demand;
     *demand = Demand {
-        bytes: wanted.max(demand.at(now)),
+        // With the copy that `is_tight` asks for.
+        bytes: (wanted + bytes).max(demand.at(now)),
         until: now + DEMAND_NANOS,
     };
     true
-}
-
-/// Whether the rest of a long request is read only after a cache has made room for it.
-#[cold]
-pub fn awaits_input(ctx: &mut Context<'_, '_, '_>, received: usize, announced: usize) -> bool {
-    let bytes = received.max(announced);
-    // No next buffer of the input is longer.
-    let buffer = (4 * received).min(2 * bytes);
-    buffer > ctx.node.memory.account.spare_bytes()
-        && ctx.client().peer.is_none()
-        && demand_room(ctx, received, bytes)
 }
 
 /// The shards of which no majority of the replicas has memory.

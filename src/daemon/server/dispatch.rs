@@ -191,11 +191,13 @@ fn reject_long(
     bytes: usize,
 ) -> Option<Flow> {
     let is_final = ctx.request.is_repeated || ctx.client().peer.is_some();
-    let text = admit::length_error(ctx.node, bytes).filter(|_| !is_final)?;
-    if (spec.is(flag::DENYOOM) || spec.is_script()) && shortage::demand_room(ctx, bytes, bytes) {
+    let error = admit::length_error(ctx.node, bytes).filter(|_| !is_final);
+    if (error.is_some() || shortage::is_tight(ctx.node, bytes))
+        && shortage::demand_room(ctx, bytes, bytes)
+    {
         return Some(Flow::Waits(Reason::Room));
     }
-    Some(reject_in_turn(ctx, spec, Failure::failed(text)))
+    Some(reject_in_turn(ctx, spec, Failure::failed(error?)))
 }
 
 /// Rejects a request once all earlier ones of its client are answered.

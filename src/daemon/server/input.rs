@@ -9,6 +9,11 @@ fn capacity(len: usize, announced: usize) -> usize {
     (announced + announced.min(FOLLOWING_BYTES)).clamp(len, 4 * len)
 }
 
+/// An upper bound of the next buffer for a request with so many `bytes`, of which some are `received`.
+pub(super) fn growth_max(received: usize, bytes: usize) -> usize {
+    (4 * received).min(2 * bytes)
+}
+
 /// Input that has not been processed, and its parser.
 #[derive(Default)]
 pub(super) struct Input<P> {

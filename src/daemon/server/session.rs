@@ -41,7 +41,7 @@ use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
 use crate::wire::request::{self, Limits, Parser, Progress, ProtocolError};
 
 use super::dispatch;
-use super::input::Input;
+use super::input::{self, Input};
 
 /// How long the commands of one session run in one turn. The first ones of a slow pipeline are then synced and
 /// answered while the later ones run.
@@ -224,10 +224,7 @@ impl Session {
         }
         match parser.next(input, &limits, is_lenient) {
             Ok(Progress::Incomplete) if input.len() > sizes::LONG_BYTES && is_client => {
-                match shortage::awaits_input(ctx, input.len(), parser.announced_bytes()) {
-                    true => drop(self.apply(ctx, Flow::Waits(crate::node::waits::Reason::Room))),
-                    false => self.end_wait(ctx),
-                }
+                self.await_room(ctx, input.len(), parser.announced_bytes());
                 None
             }
             Ok(Progress::Incomplete) => None,
@@ -304,6 +301,18 @@ impl Session {
         }
         self.stopwatch.finished += u32::from(is_done && !matches!(flow, Flow::Later(_)));
         is_done
+    }
+
+    /// Reads the rest of a long request only after a cache has made room for it. A wait in vain stays on record, so
+    /// that it does not begin again.
+    #[cold]
+    fn await_room(&mut self, ctx: &mut Context<'_, '_, '_>, received: usize, announced: usize) {
+        let bytes = received.max(announced);
+        if input::growth_max(received, bytes) <= ctx.node.memory.account.spare_bytes() {
+            self.end_wait(ctx);
+        } else if shortage::demand_room(ctx, received, bytes) {
+            self.apply(ctx, Flow::Waits(crate::node::waits::Reason::Room));
+        }
     }
 
     #[inline]

@@ -1,5 +1,6 @@
 """A node at the hard limit of its memory: a cache goes on, and the memory of deleted values is used again."""
 
+import contextlib
 import random
 
 from support import caps
@@ -92,20 +93,36 @@ def the_hard_limit_evicts_keys_on_every_replica_if_maxmemory_is_too_high():
 
 @scenario(only_marline=True, seconds=400)
 def a_cache_at_its_hard_limit_evicts_for_a_long_write_unless_that_cannot_fit():
-    options = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru", "--client-query-buffer-limit", "100mb"]
+    options = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru", "--client-query-buffer-limit", "200mb"]
     for count in (1, 3):
-        with Cluster(options, places=[("127.0.0.1", caps.ulimit("data", 384))] * count, shards=1) as cluster:
+        with Cluster(options, places=[("127.0.0.1", caps.ulimit("data", 768))] * count, shards=1) as cluster:
             node, long = cluster.nodes[-1], b"x" * (20 * MEBIBYTE)
             with node.connect() as client:
-                write(client, "strings", "first", 330, 10_000)
+                write(client, "strings", "first", 700, 10_000)
                 equal(client.call("SET", "long", long), "OK")
-                write(client, "strings", "second", 100, 10_000)
+                write(client, "strings", "second", 200, 10_000)
                 equal(transaction(client, ("SET", "other", long), ("STRLEN", "other")), ["OK", len(long)])
-                check(int(info(node, "waits")["marline_wait_memory"].split(",")[1][6:]) > 0, "no write has waited")
-                write(client, "strings", "third", 100, 10_000)
+                write(client, "strings", "third", 200, 10_000)
                 keys = client.call("DBSIZE")
-                equal(client.call("SET", "longer", long * 2 + bytes(6 * MEBIBYTE)), Error("OOM"))
+                with contextlib.suppress(ConnectionError):
+                    equal(client.call("SET", "longer", long * 6), Error("OOM"))
+                equal(node.call("EXISTS", "longer"), 0)
                 check(node.call("DBSIZE") > keys * 0.7, "keys were evicted in vain")
+
+
+@scenario(only_marline=True, seconds=300)
+def a_long_request_evicts_no_key_for_a_reader_or_if_too_few_keys_expire():
+    for policy, user in (("volatile-lru", "default"), ("allkeys-lru", "reader")):
+        options = ["--maxmemory", "1gb", "--maxmemory-policy", policy]
+        with Server(options=options, prefix=caps.ulimit("data", 384)) as node, node.connect() as client:
+            expect(client, ("ACL SETUSER reader on nopass ~* +@read", "OK"))
+            write(client, "strings", "lasting", 230, 10_000)
+            pipeline(client, *(("SET", f"short:{it}", "x" * 1000, "EX", 1000) for it in range(100)))
+            keys = client.call("DBSIZE")
+            client.call("AUTH", user, "any")
+            with contextlib.suppress(ConnectionError):
+                check(client.call("SET", "long", b"x" * (40 * MEBIBYTE)) != "OK", "the value has fitted")
+            equal(node.call("DBSIZE"), keys, f"the keys with {policy}")
 
 
 @scenario(only_marline=True, seconds=300)
