@@ -29,6 +29,8 @@ const STEP_BYTES_MIN: usize = 1 << 20;
 const REPORTED_STEP_BYTES: usize = STEP_BYTES_MIN / 4;
 /// Steps are so many times shorter while the reserve is in use.
 const RESERVE_STEPS: usize = 4;
+/// The free pages that the kernel takes back in about two milliseconds.
+const QUICKLY_RETURNED_BYTES: usize = 16 << 20;
 /// Stands for no limit. It is small enough that sums do not overflow.
 const UNLIMITED: usize = 1 << 60;
 
@@ -267,8 +269,13 @@ impl Account {
             false => 2 * step,
         };
         if is_short && excess.free > free_max {
-            allocator::return_free_pages();
-            left_bytes = left();
+            // Near the limit, the room depends on it.
+            if excess.free > QUICKLY_RETURNED_BYTES && left_bytes > 2 * self.reserve.cast_signed() {
+                allocator::begin_returning_free_pages();
+            } else {
+                allocator::return_free_pages();
+                left_bytes = left();
+            }
         }
         let kept = (self.reserve + self.set_aside).cast_signed();
         let end = requested.cast_signed().saturating_add(left_bytes);

@@ -1,6 +1,7 @@
 //! The allocator of the binary: what it has handed out, what that takes, and returning the rest to the system.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cap::Cap;
 
@@ -115,6 +116,20 @@ pub fn return_free_pages() {
     #[cfg(feature = "jemalloc")]
     if let Some(Err(error)) = ALLOCATOR.get().map(|_| jemalloc::purge()) {
         log::warn!("cannot return free memory to the system: {error}");
+    }
+}
+
+/// As [`return_free_pages`], on a thread of its own, unless one is doing that already.
+pub fn begin_returning_free_pages() {
+    const STACK_BYTES: usize = 256 << 10;
+    static IS_RUNNING: AtomicBool = AtomicBool::new(false);
+    let run = || {
+        return_free_pages();
+        IS_RUNNING.store(false, Ordering::Relaxed);
+    };
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    if !IS_RUNNING.swap(true, Ordering::Relaxed) && thread.spawn(run).is_err() {
+        run();
     }
 }
 
