@@ -415,6 +415,7 @@ async fn plan_once(
     found: &mut TimeTexts,
 ) -> Result<(DataFrame, Traits)> {
     corrections::clauses::correct(&mut statement)?;
+    corrections::defaults::correct(&mut statement)?;
     let (state, references) = (context.state(), References::of(&mut statement));
     let typing = typing_of(context);
     if orders::has_ignored(&mut statement) {

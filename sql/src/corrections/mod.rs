@@ -5,6 +5,7 @@ pub mod clauses;
 pub mod common_columns;
 pub mod conditions;
 mod correlated;
+pub mod defaults;
 pub mod join_keys;
 mod multisets;
 mod patterns;

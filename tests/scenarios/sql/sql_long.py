@@ -37,6 +37,8 @@ EXPRESSIONS = [
     chain(" OR ", "n * 1000 = {at}", 2000),
     chain(" AND ", "n * 1000 <> {at}", 2000),
     chain(" OR ", "nullif(n, {at}) < 0", 400),
+    "coalesce(" * 30 + "nullif(n, 2)" + chain("", ", nullif({at}, 0))", 30),
+    chain("", "coalesce(nullif(n, {at}), ", 30) + "7" + ")" * 30,
     "n * 1000 / " + chain(" / ", "1", 300),
 ]
 
@@ -92,6 +94,7 @@ def no_statement_ends_the_engine_by_its_depth(tmp_path):
         *(f"SELECT n{it * 20_000} {NUMBERS}" for it in ("::bigint", " IS NULL", " -> 1")),
         f"SELECT DATE '2026-01-01' + {chain(' + ', '1', 2000)}",
         chain(" UNION ALL ", "SELECT 1", 2000),
+        f"SELECT {'coalesce(abs(' * 20}n{'), 0)' * 20} {NUMBERS}",
         nested_queries("SELECT n", 400),
         nested_queries("SELECT n" + " / 1" * 200 + " AS n", 10),
     ]
