@@ -10,8 +10,11 @@
 //!
 //! Invariant: without `maxmemory`, no key is evicted.
 
+use std::ops::Range;
+
 use super::overload::COPIES;
 use super::{defragment, eviction};
+use crate::command::spec::CommandSpec;
 use crate::machine::account::reserve_of;
 use crate::node::Node;
 use crate::node::clients::client_memory::UNREAD_BYTES_MIN;
@@ -58,16 +61,27 @@ fn freed_soon(node: &Node) -> usize {
         + node.movable_bytes()
 }
 
-/// Whether the room for a request of so many bytes, which the node holds, has no further copy to spare.
-/// A leader copies a forwarded transaction once more, and cannot wait.
-pub fn is_tight(node: &Node, bytes: usize) -> bool {
-    COPIES * bytes > node.memory.account.spare_bytes()
+/// Whether a long request that the node holds waits for a cache to make room. `is_refused`: it lacks the memory now.
+///
+/// Once it runs, it cannot wait any more. So it asks for further copies, such as those of a leader and of Lua.
+#[cold]
+pub fn awaits_copies(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    bytes: usize,
+    is_refused: bool,
+) -> bool {
+    let is_compound = spec.is_script() || ctx.client().transaction.is_some();
+    let further = bytes * if is_compound { COPIES } else { 1 };
+    let is_tight = (COPIES - 1) * bytes + further > ctx.node.memory.account.spare_bytes();
+    (is_refused || is_tight) && demand_room(ctx, bytes..bytes, further)
 }
 
-/// Lets a cache make room for the copies of the present request, which has so many `bytes`, of which it holds the
-/// `received` ones already. Returns false if that cannot succeed, or the request has waited for too long.
+/// Lets a cache make room for the copies of the present request, and if possible for `further` bytes. Of its bytes,
+/// the node has yet to receive the `missing` ones. Returns false if that cannot succeed, or has taken too long.
 #[cold]
-pub fn demand_room(ctx: &mut Context<'_, '_, '_>, received: usize, bytes: usize) -> bool {
+pub fn demand_room(ctx: &mut Context<'_, '_, '_>, missing: Range<usize>, further: usize) -> bool {
+    let (received, bytes) = (missing.start, missing.end);
     let is_allowed = bytes <= ctx.node.config.options.request_bytes_max
         && ctx.client().peer.is_none()
         && ctx.client().connection.login.may_write();
@@ -97,8 +111,7 @@ pub fn demand_room(ctx: &mut Context<'_, '_, '_>, received: usize, bytes: usize)
     }
     let demand = &mut ctx.node.memory.hard_limit.demand;
     *demand = Demand {
-        // With the copy that `is_tight` asks for.
-        bytes: (wanted + bytes).max(demand.at(now)),
+        bytes: (wanted + further).max(demand.at(now)),
         until: now + DEMAND_NANOS,
     };
     true

@@ -192,9 +192,7 @@ fn reject_long(
 ) -> Option<Flow> {
     let is_final = ctx.request.is_repeated || ctx.client().peer.is_some();
     let error = admit::length_error(ctx.node, bytes).filter(|_| !is_final);
-    if (error.is_some() || shortage::is_tight(ctx.node, bytes))
-        && shortage::demand_room(ctx, bytes, bytes)
-    {
+    if shortage::awaits_copies(ctx, spec, bytes, error.is_some()) {
         return Some(Flow::Waits(Reason::Room));
     }
     Some(reject_in_turn(ctx, spec, Failure::failed(error?)))

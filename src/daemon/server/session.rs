@@ -310,7 +310,7 @@ impl Session {
         let bytes = received.max(announced);
         if input::growth_max(received, bytes) <= ctx.node.memory.account.spare_bytes() {
             self.end_wait(ctx);
-        } else if shortage::demand_room(ctx, received, bytes) {
+        } else if shortage::demand_room(ctx, received..bytes, 0) {
             self.apply(ctx, Flow::Waits(crate::node::waits::Reason::Room));
         }
     }

@@ -111,6 +111,16 @@ def a_cache_at_its_hard_limit_evicts_for_a_long_write_unless_that_cannot_fit():
 
 
 @scenario(only_marline=True, seconds=300)
+def a_full_cache_makes_room_for_the_further_copies_of_a_script_and_a_transaction():
+    options = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]
+    with Server(options=options, prefix=caps.ulimit("data", 384)) as node, node.connect() as client:
+        write(client, "strings", "first", 330, 10_000)
+        equal(client.call("EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", 1, "long", bytes(12 * MEBIBYTE)), "OK")
+        write(client, "strings", "second", 150, 10_000)
+        equal(transaction(client, *(("SET", f"part:{it}", bytes(3 * MEBIBYTE)) for it in range(4))), ["OK"] * 4)
+
+
+@scenario(only_marline=True, seconds=300)
 def a_long_request_evicts_no_key_for_a_reader_or_if_too_few_keys_expire():
     for policy, user in (("volatile-lru", "default"), ("allkeys-lru", "reader")):
         options = ["--maxmemory", "1gb", "--maxmemory-policy", policy]
