@@ -38,6 +38,8 @@ const RETRY_TIME: Duration = Duration::from_secs(15);
 const LOSSES_MAX: usize = 3;
 /// Time before a connection to the node is tried again, and before a query without a leader is.
 pub const PAUSE: Duration = Duration::from_millis(300);
+/// Time after the end of an engine in which the links of its node close too.
+const NOTICE_TIME: Duration = Duration::from_millis(200);
 /// Bytes of a result that are held back while the types of its files follow from a sample.
 const HELD_BYTES_MAX: usize = 4 << 20;
 /// Keys that are written at a time.
@@ -71,7 +73,8 @@ pub async fn attempt_until_done(
             strategy = next;
             continue;
         }
-        let is_suspect = is_lost && !errors::precedes_tasks(&error);
+        let is_suspect =
+            is_lost && !errors::precedes_tasks(&error) && !has_lost_node(engine, &cluster).await?;
         losses += usize::from(is_suspect);
         if is_lost && (has_sent || losses == LOSSES_MAX) {
             eprintln!("marline-sql: a query has lost an engine: {error}");
@@ -92,6 +95,13 @@ pub async fn attempt_until_done(
             strategy = strategy.after(&error).ok_or(error)?;
         }
     }
+}
+
+/// Whether a node of this cluster has gone, as in a rolling restart. A query can end an engine, but not its node.
+async fn has_lost_node(engine: &Engine, earlier: &Cluster) -> Result<bool> {
+    tokio::time::sleep(NOTICE_TIME).await;
+    let members = Cluster::read(engine).await?.members;
+    Ok(earlier.members.iter().any(|it| !members.contains(it)))
 }
 
 /// `has_sent`: set when the client receives a part of the result.
