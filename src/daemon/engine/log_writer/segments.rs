@@ -43,6 +43,12 @@ impl Segments {
         }
     }
 
+    /// Whether a segment holds an entry of a shard after this index.
+    pub fn has_entries_after(&self, shard: u16, index: u64) -> bool {
+        let mut all = self.last_indices.iter();
+        all.any(|(_, of_shard)| of_shard.get(&shard).is_some_and(|&last| last > index))
+    }
+
     /// Number of segments.
     pub fn count(&self) -> usize {
         self.last_indices.len()

@@ -27,6 +27,8 @@ use super::{
 
 /// For so long after the preparation of a cut, no queued snapshot begins.
 const HELD_NANOS: Nanos = 2_000_000_000;
+/// The same after its scans have begun.
+const FOLLOWING_NANOS: Nanos = 300_000_000;
 /// The longest time by which the cuts of queries delay one snapshot, and those of backups.
 const HELD_NANOS_MAX: Nanos = 10_000_000_000;
 const RESERVED_NANOS_MAX: Nanos = 600_000_000_000;
@@ -136,6 +138,18 @@ impl<T: Default + 'static> Engine<T> {
             && !(0..self.keyspace.count()).any(|it| self.is_scanned(it))
     }
 
+    /// The scans of a query's cut have begun. Queued snapshots wait only for a query that follows at once.
+    pub fn on_scans_begun(&mut self) {
+        let (snapshots, now) = (&mut self.snapshots, self.clock.now);
+        if let Some(held) = snapshots
+            .held
+            .as_mut()
+            .filter(|_| snapshots.reserved_until <= now)
+        {
+            held.end = held.end.min(now + FOLLOWING_NANOS);
+        }
+    }
+
     /// Whether a shard that this node leads is being read for a query, a file or another node.
     fn is_scanned(&self, shard: u16) -> bool {
         self.keyspace.is_leader(shard) && self.keyspace.is_snapshotting(shard)
@@ -200,9 +214,17 @@ impl<T: Default + 'static> Engine<T> {
         };
         for (&shard, saved) in &snapshots.saved {
             let age_ms = now.saturating_sub(saved.since) / 1_000_000;
-            let is_old = interval_ms.is_some_and(|ms| age_ms >= ms);
-            if (is_log_long || is_old) && self.keyspace.applied(shard) > saved.index {
+            let is_due = is_log_long || interval_ms.is_some_and(|ms| age_ms >= ms);
+            if is_due && self.keyspace.applied(shard) > saved.index {
                 snapshots.queue.shards.insert(shard);
+            }
+            // After a start, the entries of a removed replica count again, until its tombstone is written once more.
+            if is_due
+                && self.keyspace.is_absent(shard)
+                && self.log.segments.has_entries_after(shard, saved.index)
+            {
+                snapshots.queue.shards.insert(shard);
+                snapshots.queue.forced.insert(shard);
             }
         }
         if is_log_long {

@@ -178,6 +178,7 @@ fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64
     for &shard in &shards {
         check_readable(&mut engine.keyspace, shard, moment, clocks)?;
     }
+    engine.on_scans_begun();
     let mut index = 0;
     for &shard in &shards {
         index = engine.keyspace.begin_scan(shard, db, prefix);
