@@ -120,6 +120,10 @@ pub fn return_free_pages() {
 }
 
 /// As [`return_free_pages`], on a thread of its own, unless one is doing that already.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "no result depends on this thread"
+)]
 pub fn begin_returning_free_pages() {
     const STACK_BYTES: usize = 256 << 10;
     static IS_RUNNING: AtomicBool = AtomicBool::new(false);

@@ -59,6 +59,7 @@ fn freed_soon(node: &Node) -> usize {
         + node.engine.keyspace.reserved().removed
         + node.waiting.indexes.freeing_bytes
         + node.movable_bytes()
+        + node.memory.hard_limit.unread_bytes
 }
 
 /// Whether a long request that the node holds waits for a cache to make room. `is_refused`: it lacks the memory now.

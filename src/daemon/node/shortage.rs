@@ -61,6 +61,8 @@ pub struct HardLimit {
     pub waited_at: Option<Nanos>,
     /// The clients with much unsent output, while memory is short: its length, and since when that has not fallen.
     pub unread: BTreeMap<ConnId, (usize, Nanos)>,
+    /// The memory of those whose output has not fallen since the last tick. They give way, so no key is evicted for it.
+    pub unread_bytes: usize,
     /// The shortage of this node.
     pub own: ShortageClock,
     /// That of the other replicas of any shard.

@@ -121,6 +121,20 @@ def a_full_cache_makes_room_for_the_further_copies_of_a_script_and_a_transaction
 
 
 @scenario(only_marline=True, seconds=300)
+def a_cache_evicts_no_keys_for_clients_that_do_not_read():
+    options = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]
+    with Server(options=options, prefix=caps.ulimit("data", 384)) as node, contextlib.ExitStack() as stack:
+        client = stack.enter_context(node.connect())
+        write(client, "strings", "first", 330, 10_000)
+        keys, subscriber = client.call("DBSIZE"), stack.enter_context(node.connect())
+        subscriber.call("SUBSCRIBE", "news")
+        for _ in range(400):
+            equal(client.call("PUBLISH", "news", bytes(60_000)) in (0, 1), True)
+        expect(client, ("BLPOP none 2", None), ("SET later 1", "OK"))
+        check(client.call("DBSIZE") > keys - 500, f"of {keys} keys, {client.call('DBSIZE')} are left")
+
+
+@scenario(only_marline=True, seconds=300)
 def a_long_request_evicts_no_key_for_a_reader_or_if_too_few_keys_expire():
     for policy, user in (("volatile-lru", "default"), ("allkeys-lru", "reader")):
         options = ["--maxmemory", "1gb", "--maxmemory-policy", policy]

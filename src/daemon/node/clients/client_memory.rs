@@ -95,6 +95,7 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
 /// Ten times a second: closes the largest clients that do not read, if writes wait and that gives them the memory.
 pub fn evict_unread(node: &mut Node, net: &mut Net<'_, Node>) {
     let earlier = std::mem::take(&mut node.memory.hard_limit.unread);
+    node.memory.hard_limit.unread_bytes = 0;
     if !node.memory.account.is_near_limit() {
         return;
     }
@@ -106,6 +107,7 @@ pub fn evict_unread(node: &mut Node, net: &mut Net<'_, Node>) {
             let unfallen = earlier.get(&conn).filter(|it| it.0 <= length);
             let since = unfallen.map_or(now, |it| it.1);
             node.memory.hard_limit.unread.insert(conn, (length, since));
+            node.memory.hard_limit.unread_bytes += if since < now { bytes } else { 0 };
             stopped.extend((now - since >= UNREAD_NANOS).then_some((bytes, conn)));
         }
     }
