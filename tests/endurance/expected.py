@@ -26,18 +26,7 @@ class Expected:
     signatures: list
 
 
-NO_MEMORY_FOR_QUERY = "OOM the (query needs more memory than the node can spare|part of one shard in the result is too)"
-
-EXPECTED = {
-    "cursor cannot read a large index": Expected(
-        "An aggregation with a cursor computes all its rows at once, and gets OOM on a full node.",
-        [Signature("cursors: error OOM", rf"FT.AGGREGATE docs \*: {NO_MEMORY_FOR_QUERY}")],
-    ),
-    "page of a spread index gets OOM": Expected(
-        "For a late page, each shard sends the content of all earlier rows, also after an unrelated prefix was spread.",
-        [Signature("documents: error OOM", rf"FT.SEARCH docs \*: {NO_MEMORY_FOR_QUERY}")],
-    ),
-}
+EXPECTED: dict[str, Expected] = {}
 
 
 def explain(fault):

@@ -233,9 +233,10 @@ class Site:
             return
         self.tool("cli", "-h", self.addresses(), "--cluster", "--wait", WAIT_SECONDS)
 
-    def leadership(self):
-        """A value that changes when the leader of shard 0 changes or restarts."""
-        lines = [(node, node.shards().get("0", {})) for node in list(self.nodes) if node.is_watched]
+    def leadership(self, of_all_shards=False):
+        """A value that changes when the leader of shard 0, or of any shard, changes or restarts."""
+        shards = [(node, *it) for node in list(self.nodes) if node.is_watched for it in node.shards().items()]
+        lines = [(node, line) for node, shard, line in shards if of_all_shards or shard == "0"]
         return [(node.pid(), line["term"]) for node, line in lines if line.get("role") == "leader"]
 
     def watch(self):

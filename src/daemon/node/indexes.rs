@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::results::Cursor;
 
+use super::searches::Query;
 use crate::command::codec::Key;
 use crate::reactor::timer::Nanos;
 
@@ -16,6 +17,8 @@ pub const INTERRUPTED: &str = "ERR the index has changed, or a shard is unavaila
 pub struct OpenCursor {
     /// Its rows.
     pub rows: Cursor,
+    /// If it has only their keys: the query that computes them, with its views.
+    pub source: Option<Box<Query>>,
     /// The index that they are from.
     pub definition: Arc<Definition>,
     /// The user that has opened it.

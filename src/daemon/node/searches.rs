@@ -4,10 +4,12 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LazyLock};
 
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::Error;
+use marline_indexes::search::manner::Manner;
 use marline_indexes::search::request::Views;
 
 use super::auth::permit::Permit;
@@ -31,6 +33,8 @@ pub struct Pending {
     pub deadline: Nanos,
     /// Whether a trial has not sufficed for it.
     pub is_long: bool,
+    /// Whether its syntax takes so much memory that no other such request runs beside it.
+    pub is_wide: bool,
 }
 
 /// By shard: the builds that an index had ended when a request first found it scanned.
@@ -57,14 +61,22 @@ pub enum AnswerLength {
 }
 
 /// The query of a client.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub struct Query {
     /// The permissions of its client.
     pub permit: Permit,
     /// Its words.
     pub args: OwnedArgs,
+    /// How it runs.
+    pub manner: Manner,
+    /// Whether it can run again as [`Manner::Listing`] if its cursor is too large.
+    pub can_list: bool,
+    /// The id of the cursor whose page it computes.
+    pub cursor: Option<u64>,
     /// If this node has all shards: their builds.
     pub builds: Builds,
+    /// Their views, if it lists the keys of a cursor or computes a page of one.
+    pub views: Option<Views>,
     /// Otherwise: their views.
     pub moment: Option<Rc<RefCell<Moment>>>,
     /// By round and shard: the answers so far.
@@ -81,6 +93,8 @@ pub struct Query {
 pub struct Kept {
     /// The request that has opened it.
     pub pending: Pending,
+    /// When it is dropped, unless a question arrives before.
+    pub until: AtomicU64,
     /// Its index.
     pub definition: Arc<Definition>,
     /// Its documents. The first question indexes their tail.

@@ -1,14 +1,15 @@
 //! FT.AGGREGATE. Its rows begin in the order of their keys, or after KNN in that of their distances.
 
-use super::error::Result;
+use super::error::{QUERY_TOO_LARGE, Result};
 use super::grammar;
 use super::loading::{self, Loader};
+use super::manner::Manner;
 use super::options::Options;
 use super::pipeline::{Pipeline, Row};
 use super::plan::Plan;
 use super::ranking::{Demand, Search};
 use super::results::{Outcome, Paging};
-use super::steps::Steps;
+use super::steps::{Step, Steps};
 use super::words::{Words, keyword};
 
 /// Its arguments, besides the [`Options`].
@@ -41,6 +42,19 @@ impl<'a> Aggregation<'a> {
         Ok(own)
     }
 
+    /// Whether it has a cursor whose rows are documents, and the steps before the first `SORTBY` or `LIMIT` decide on
+    /// them and their order.
+    pub(super) fn can_list(&self) -> bool {
+        let mut is_arranged = false;
+        let fits = |step: &Step<'_>| match step {
+            Step::Group(..) => false,
+            Step::Filter(_) => !is_arranged,
+            Step::Arrange(it) => !std::mem::replace(&mut is_arranged, true) || it.keys.is_empty(),
+            Step::Load(_) | Step::LoadAll | Step::Apply(..) => true,
+        };
+        self.paging.0.is_some() && self.steps.0.iter().all(fits)
+    }
+
     pub(super) fn run(&self, search: Search<'a>) -> Result<Outcome> {
         let options = search.options;
         let query = grammar::parse(self.query, options)?;
@@ -52,18 +66,31 @@ impl<'a> Aggregation<'a> {
             plan.load(b"__score", Loader::Score)?;
         }
         self.steps.0.iter().try_for_each(|it| plan.add(it))?;
-        let [found] = match &query.nearest {
-            Some(nearest) => search.find(
+        let row = |origin| Row {
+            origin: Some(origin),
+            cells: Vec::new(),
+        };
+        let [found] = match (&query.nearest, options.manner) {
+            (_, Manner::Page(keys)) => {
+                let rows = search.fetch(keys, &plan.projection)?.into_iter().map(row);
+                return Pipeline::compute(search, &plan, rows.collect()).map(Outcome::Page);
+            }
+            // The coordinator runs all its steps, so it needs the content.
+            (Some(_), Manner::Listing) => return Err(QUERY_TOO_LARGE),
+            (Some(nearest), _) => search.find(
                 &[Demand::nearest(&query.root, nearest, self.has_scores)],
                 &plan.projection,
             )?,
-            None => [search.own(&query.root, self.has_scores)?],
+            (None, _) => [search.own(&query.root, self.has_scores)?],
         };
-        let rows = found.first.into_iter().map(|it| Row {
-            origin: Some(it.0),
-            cells: Vec::new(),
-        });
-        let rows = Pipeline::run(search, &plan, rows.collect(), query.nearest.is_none())?;
+        let rows = found.first.into_iter().map(|it| row(it.0)).collect();
+        if matches!(options.manner, Manner::Listing) {
+            let keys = Pipeline::list(search, &plan, rows)?;
+            return Ok(Outcome::Cursor(
+                self.paging.listing(keys, options.is_expanded),
+            ));
+        }
+        let rows = Pipeline::run(search, &plan, rows, query.nearest.is_none())?;
         let mut cursor = self.paging.cursor(rows, options.is_expanded);
         Ok(match self.paging.0 {
             Some(_) => Outcome::Cursor(cursor),

@@ -9,6 +9,8 @@
 //! | agree | FT.AGGREGATE has `BM25STD.NORM` scores, and no `KNN` | the best score |
 //! | collect | FT.SEARCH, FT.HYBRID, `KNN` | a list of `ranking::Ranking` |
 //! | collect | otherwise in FT.AGGREGATE | the total and a list of `pipeline::Row`, or `reducers::Groups` |
+//! | gather, announce | FT.SEARCH has many rows, in `Manner::KeysFirst` | `fetching::put_keys`; the reply's keys |
+//! | collect | after that, and for `Manner::Page` | a list of positions among the keys, each with an `origin::Origin` |
 //! | collect | FT.TAGVALS; FT.INFO | a list of strings; `info::Summary` |
 //!
 //! ```text
@@ -73,16 +75,12 @@ impl<'a> Exchange<'a> {
         matches!(self.role, Role::Party(_))
     }
 
-    /// Merges the values of all parties into the coordinator's own, which is that of no documents. Parties end here.
-    pub(super) fn collect<T: Encoded>(
-        &self,
-        mut own: T,
-        mut merge: impl FnMut(&mut T, T) -> Result<()>,
-    ) -> Result<T> {
+    /// The bytes that each party writes with `put`, for the coordinator. Parties end here.
+    pub(super) fn gather(&self, put: impl FnOnce(&mut Vec<u8>)) -> Result<Vec<&'a [u8]>> {
         let answers = match self.role {
-            Role::Alone => return Ok(own),
+            Role::Alone => unreachable!("it has all documents"),
             Role::Party(question) if self.read.get() < question.len() => return Err(MALFORMED),
-            Role::Party(_) => return Err(self.answer(VALUE, own)),
+            Role::Party(_) => return Err(self.answer(VALUE, put)),
             Role::Coordinator(rounds) => rounds.get(self.read.get()).ok_or(PAUSE)?,
         };
         self.read.update(|it| it + 1);
@@ -96,14 +94,44 @@ impl<'a> Exchange<'a> {
         {
             return Err(error);
         }
-        for answer in answers {
+        let values = answers.iter().map(|it| it.strip_prefix(&[VALUE]));
+        values.map(|it| it.ok_or(MALFORMED)).collect()
+    }
+
+    /// Merges the values of all parties into the coordinator's own, which is that of no documents. Parties end here.
+    pub(super) fn collect<T: Encoded>(
+        &self,
+        mut own: T,
+        mut merge: impl FnMut(&mut T, T) -> Result<()>,
+    ) -> Result<T> {
+        if self.is_alone() {
+            return Ok(own);
+        }
+        for answer in self.gather(|out| own.put(out))? {
             self.allowance.keep(DECODED_BYTES * answer.len())?;
-            merge(
-                &mut own,
-                T::decode(answer.strip_prefix(&[VALUE]).ok_or(MALFORMED)?)?,
-            )?;
+            merge(&mut own, T::decode(answer)?)?;
         }
         Ok(own)
+    }
+
+    /// Lets the parties continue with a value in the next round.
+    pub(super) fn announce(&self, value: &impl Encoded) {
+        if !self.is_alone() {
+            put_string(&value.encode(), &mut self.message.borrow_mut());
+        }
+    }
+
+    /// In a party: the next value that the coordinator has announced, if there is a further one.
+    pub(super) fn agreed<T: Encoded>(&self) -> Result<Option<T>> {
+        match self.role {
+            Role::Party(question) if self.read.get() < question.len() => {
+                let mut reader = Reader::new(&question[self.read.get()..]);
+                let agreed = T::decode(reader.string()?)?;
+                self.read.set(question.len() - reader.left());
+                Ok(Some(agreed))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Merges the values of all parties, which continue with the result in the next round.
@@ -112,31 +140,24 @@ impl<'a> Exchange<'a> {
         own: impl FnOnce() -> Result<T>,
         merge: impl FnMut(&mut T, T) -> Result<()>,
     ) -> Result<T> {
-        if let Role::Party(question) = self.role
-            && self.read.get() < question.len()
-        {
-            let mut reader = Reader::new(&question[self.read.get()..]);
-            let agreed = T::decode(reader.string()?)?;
-            self.read.set(question.len() - reader.left());
+        if let Some(agreed) = self.agreed()? {
             return Ok(agreed);
         }
-        let agreed = self.collect(own()?, merge)?;
-        if !self.is_alone() {
-            put_string(&agreed.encode(), &mut self.message.borrow_mut());
-        }
-        Ok(agreed)
+        self.collect(own()?, merge).inspect(|it| self.announce(it))
     }
 
     /// Ends the run with the error of a row. Of all parties, that with the least key counts.
     pub(super) fn fail(&self, key: &[u8], error: Error) -> Error {
         match self.is_party() && error != TIMEOUT {
-            true => self.answer(FAILURE, (Key::from(key), error)),
+            true => self.answer(FAILURE, |out| (Key::from(key), error).put(out)),
             false => error,
         }
     }
 
-    fn answer(&self, code: u8, value: impl Encoded) -> Error {
-        self.message.replace((code, value).encode());
+    fn answer(&self, code: u8, put: impl FnOnce(&mut Vec<u8>)) -> Error {
+        let mut message = vec![code];
+        put(&mut message);
+        self.message.replace(message);
         self.allowance
             .keep(self.message.borrow().len())
             .err()

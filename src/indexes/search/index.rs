@@ -6,7 +6,7 @@
 //!
 //! Invariant: the parts, the frozen tail and the tail, applied in this order, have the last document of each key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::definition::Definition;
@@ -121,6 +121,14 @@ impl View {
         }
     }
 
+    /// The bytes that it keeps although its index has given them up. It leaves out the segments that are `counted`
+    /// already, by their addresses, and adds its own.
+    pub fn retired_bytes(&self, counted: &mut BTreeSet<usize>) -> usize {
+        let parts = self.parts.iter();
+        let new = parts.filter(|it| counted.insert(Arc::as_ptr(&it.segment).addr()));
+        new.map(Part::retired_bytes).sum()
+    }
+
     /// The keys that queries find at a time.
     pub fn keys(self, definition: &Definition, at_ms: u64) -> Vec<Box<[u8]>> {
         let parts = self.into_parts(definition, at_ms);
@@ -162,6 +170,12 @@ pub struct Index {
     /// The value of `builds` from which on the parts have the whole first scan.
     scanned_at: u64,
     pace: Pace,
+}
+
+impl Drop for Index {
+    fn drop(&mut self) {
+        self.parts.iter().for_each(Part::retire);
+    }
 }
 
 impl Index {
@@ -296,6 +310,12 @@ impl Index {
         let parts = self.build.as_ref()?.result.take()?;
         let build = self.build.take()?;
         let replaced = std::mem::replace(&mut self.parts, parts);
+        let is_kept =
+            |old: &&Part| (self.parts.iter()).any(|it| Arc::ptr_eq(&it.segment, &old.segment));
+        replaced
+            .iter()
+            .filter(|it| !is_kept(it))
+            .for_each(Part::retire);
         self.merge.take_if(|_| build.installs_merge);
         self.may_merge = self.merge.is_none();
         // The memory may suffice once the former version of the document is freed. Queries wait for that attempt.

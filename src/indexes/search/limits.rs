@@ -32,6 +32,20 @@ pub const COMPUTED_BYTES_MAX: usize = 16 << 20;
 /// The time of a query. A leader does not notice if the client of another node leaves.
 pub const TIMEOUT_MS_MAX: u64 = 300_000;
 
+/// About the memory for the syntax of a command with these words, if that exceeds what any thread may take unasked.
+/// The allowance does not count it, so only one such command should run at a time.
+pub fn wide_syntax_bytes<'w>(words: impl Iterator<Item = &'w [u8]>) -> Option<usize> {
+    /// The memory of a word or a sign, with its node and its statistics.
+    const TOKEN_BYTES: usize = 256;
+    const PLAIN_TOKENS_MAX: usize = 8_000;
+    // A sign or a blank may precede each word.
+    let signs = words
+        .flatten()
+        .filter(|it| it.is_ascii_punctuation() || it.is_ascii_whitespace());
+    let tokens = 2 * signs.take(TOKENS_MAX / 2).count();
+    (tokens > PLAIN_TOKENS_MAX).then_some(tokens * TOKEN_BYTES)
+}
+
 /// The time and the memory that a query has left.
 pub struct Allowance<'a> {
     is_stopped: &'a dyn Fn() -> bool,

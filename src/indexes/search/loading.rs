@@ -41,8 +41,13 @@ pub(super) enum Loader<'a> {
     Distance(&'a Probe),
     /// The first number of a field, from the segment.
     Number(usize),
-    /// The value by which a field is sorted, and whether that is in lower case.
-    Leading(Source<'a>, bool),
+    /// The value by which a field is sorted.
+    Leading {
+        source: Source<'a>,
+        is_lower: bool,
+        /// The position of the field, if it is `SORTABLE`.
+        sortable: Option<usize>,
+    },
     Stored(Source<'a>, Form),
     /// A field of a hash, whose reply has its text even if steps compute with its number.
     Verbatim(Source<'a>),
@@ -120,10 +125,11 @@ impl<'a> Loader<'a> {
         let (at, field) = definition.field(name).ok_or_else(|| no_property(name))?;
         Ok(match field.kind {
             Type::Numeric => Loader::Number(at),
-            _ => Loader::Leading(
-                Source::named(definition, name)?,
-                field.is(Flag::Sortable) && !field.is(Flag::Unnormalized),
-            ),
+            _ => Loader::Leading {
+                source: Source::named(definition, name)?,
+                is_lower: field.is(Flag::Sortable) && !field.is(Flag::Unnormalized),
+                sortable: field.is(Flag::Sortable).then_some(at),
+            },
         })
     }
 
@@ -164,7 +170,9 @@ impl<'a> Loader<'a> {
             }
             Loader::Stored(source, form) => source.load(found.document(), *form)?,
             Loader::Verbatim(source) => source.verbatim(found.document())?,
-            Loader::Leading(source, is_lower) => match source.leading(found.document())? {
+            Loader::Leading {
+                source, is_lower, ..
+            } => match source.leading(found.document())? {
                 Some(Cell::Text(text)) if *is_lower => Some(Cell::Text(lower(&text))),
                 value => value,
             },

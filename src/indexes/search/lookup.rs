@@ -129,10 +129,7 @@ impl<'a> Lookup<'a> {
         let mut columns = self.columns(options, &distances)?;
         let Ranking { total, first, .. } =
             self.find(search, &query, order, &mut columns.projection)?;
-        let rows = first
-            .into_iter()
-            .skip(self.offset)
-            .map(|it| self.row(search, &columns, it));
+        let rows = first.into_iter().map(|it| self.row(search, &columns, it));
         Ok(table(
             total,
             rows.collect::<Result<Vec<_>>>()?.into_iter(),
@@ -141,7 +138,7 @@ impl<'a> Lookup<'a> {
         ))
     }
 
-    /// The matches up to the last row.
+    /// The matches of the rows.
     fn find<'c>(
         &self,
         search: Search<'a>,
@@ -153,7 +150,7 @@ impl<'a> Lookup<'a> {
         let needs_scores = count > 0 && (self.has_scores || matches!(order.by, Loader::Score));
         let Some(nearest) = &query.nearest else {
             let demand = Demand::first(&query.root, order, count, needs_scores);
-            return search.find(&[demand], projection).map(|[it]| it);
+            return search.page(demand, self.offset, projection);
         };
         let by = projection.add(order.by);
         let [mut all] = search.find(
@@ -169,6 +166,7 @@ impl<'a> Lookup<'a> {
             cell::order(one.1.as_ref(), other.1.as_ref(), order.is_descending)
         });
         all.first.truncate(count);
+        all.first.drain(..self.offset.min(all.first.len()));
         Ok(all)
     }
 

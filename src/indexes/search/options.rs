@@ -7,6 +7,7 @@ use frostem::Algorithm;
 use super::definition::Definition;
 use super::document::Form;
 use super::error::{Error, Result, shown};
+use super::manner::Manner;
 use super::query::{Closeness, Kind, Node};
 use super::schema::Mask;
 use super::scoring::{Scorer, Scoring};
@@ -29,6 +30,8 @@ pub(super) struct Options<'a> {
     pub(super) scoring: Scoring<'a>,
     pub(super) is_expanded: bool,
     pub(super) timeout_ms: Option<u64>,
+    /// No option: the caller chooses it.
+    pub(super) manner: &'a Manner,
 }
 
 impl<'a> Options<'a> {
@@ -46,6 +49,7 @@ impl<'a> Options<'a> {
             scoring: Scoring::default(),
             is_expanded: false,
             timeout_ms: None,
+            manner: &Manner::Eager,
         }
     }
 

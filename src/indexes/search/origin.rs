@@ -4,6 +4,7 @@ use super::cell::Cell;
 use super::error::{Error, MALFORMED, Result};
 use super::limits::Allowance;
 use super::loading::{Loader, Match};
+use super::manner::Listed;
 use crate::command::binary::{Malformed, Reader};
 use crate::command::codec::{Encoded, Key, encoded, unknown};
 
@@ -31,6 +32,21 @@ pub(super) enum Origin<'v> {
 }
 
 impl Origin<'_> {
+    /// A match of a party, without values.
+    pub(super) fn bare(key: Key, score: f64) -> Self {
+        let (values, fields) = (Vec::new(), Vec::new());
+        Origin::Packed(Box::new(Record {
+            key,
+            score,
+            values,
+            fields,
+        }))
+    }
+
+    pub(super) fn listed(&self) -> Listed {
+        (self.key().into(), self.score())
+    }
+
     pub(super) fn key(&self) -> &[u8] {
         match self {
             Origin::Own(found) => found.key(),
@@ -75,6 +91,11 @@ pub(super) struct Projection<'a> {
 }
 
 impl<'a> Projection<'a> {
+    /// Whether it loads nothing.
+    pub(super) fn is_empty(&self) -> bool {
+        self.loaders.is_empty() && !self.has_fields
+    }
+
     /// Adds a loader, and returns its position.
     pub(super) fn add(&mut self, loader: Loader<'a>) -> usize {
         self.loaders.push(loader);

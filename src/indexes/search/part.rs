@@ -3,6 +3,7 @@
 //! Invariant: a key is alive in at most one part.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::columns::Bits;
 use super::definition::Definition;
@@ -63,14 +64,34 @@ impl Part {
         }
     }
 
+    /// The living document of a key.
+    pub(super) fn find(&self, key: &[u8]) -> Option<u32> {
+        let doc = self.segment.keys.find(key)? as u32;
+        (!self.dead.contains(doc)).then_some(doc)
+    }
+
     /// Ends the document of a key. Returns false if it has no living one.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
-        let found = self
-            .segment
-            .keys
-            .find(key)
-            .filter(|&at| !self.dead.contains(at as u32));
-        found.inspect(|&at| self.end(at)).is_some()
+        let found = self.find(key);
+        found.inspect(|&doc| self.end(doc as usize)).is_some()
+    }
+
+    /// Notes that its index does not have it any more.
+    pub(super) fn retire(&self) {
+        self.segment.is_retired.store(true, Ordering::Relaxed);
+    }
+
+    /// The bytes that only views keep: its segment, and by a sample the values that no other segment has.
+    pub(super) fn retired_bytes(&self) -> usize {
+        const SAMPLES: usize = 64;
+        let documents = &self.segment.documents;
+        if !self.segment.is_retired.load(Ordering::Relaxed) || documents.is_empty() {
+            return 0;
+        }
+        let sample = documents.iter().step_by(documents.len().div_ceil(SAMPLES));
+        let (count, values) = (sample.len(), self.value_bytes[0] + self.value_bytes[1]);
+        let unshared = sample.filter(|it| Arc::strong_count(it) == 1).count();
+        self.segment.bytes + values / count * unshared
     }
 
     /// Ends the documents of ascending keys. The keys without a living one remain in the list.

@@ -6,9 +6,10 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::cell::{self, Cell};
-use super::error::{Result, at_most};
+use super::error::{MALFORMED, Result, at_most};
 use super::limits::ROWS_MAX;
-use super::origin::Origin;
+use super::manner::Listed;
+use super::origin::{Origin, Projection};
 use super::plan::{Barrier, Plan, Stage};
 use super::ranking::{Search, Selection};
 use super::reducers::{Groups, Reducer};
@@ -39,6 +40,16 @@ impl Row<'_> {
         self.cells[at] = value;
     }
 
+    /// Drops all values but the sort keys.
+    fn keep_only(&mut self, keys: &[(usize, bool)]) {
+        self.cells
+            .truncate(keys.iter().map(|it| it.0 + 1).max().unwrap_or(0));
+        self.cells.shrink_to_fit();
+        for (at, cell) in self.cells.iter_mut().enumerate() {
+            cell.take_if(|_| keys.iter().all(|it| it.0 != at));
+        }
+    }
+
     fn bytes(&self) -> usize {
         self.cells
             .iter()
@@ -57,9 +68,23 @@ pub(super) struct Pipeline<'a> {
     total: usize,
     /// Whether it lacks the rows of other parties. Then its rows are in the order of their keys.
     is_partial: bool,
+    /// Whether only the keys of its rows are needed.
+    is_listing: bool,
 }
 
 impl<'a> Pipeline<'a> {
+    fn new(search: Search<'a>, plan: &'a Plan<'a>, rows: Vec<Row<'a>>) -> Pipeline<'a> {
+        Pipeline {
+            search,
+            plan,
+            total: rows.len(),
+            rows,
+            pending: 0..0,
+            is_partial: false,
+            is_listing: false,
+        }
+    }
+
     /// Returns the total, and each row as a map. If `are_own`, the rows are only those of this party.
     pub(super) fn run(
         search: Search<'a>,
@@ -67,26 +92,58 @@ impl<'a> Pipeline<'a> {
         rows: Vec<Row<'a>>,
         are_own: bool,
     ) -> Result<(usize, Vec<Answer>)> {
-        let mut own = Pipeline {
-            search,
-            plan,
-            total: rows.len(),
-            rows,
-            pending: 0..0,
-            is_partial: are_own && !search.exchange.is_alone(),
-        };
-        for (stages, barrier) in &plan.barriers {
-            own.pending.end = *stages;
+        let mut own = Pipeline::new(search, plan, rows);
+        own.is_partial = are_own && !search.exchange.is_alone();
+        own.pass_barriers()?;
+        own.finish()
+    }
+
+    /// Returns the total, and the key of each row, from the rows of this party. The plan must neither group, nor filter
+    /// or sort after its first barrier.
+    pub(super) fn list(
+        search: Search<'a>,
+        plan: &'a Plan<'a>,
+        rows: Vec<Row<'a>>,
+    ) -> Result<(usize, Vec<Listed>)> {
+        let mut own = Pipeline::new(search, plan, rows);
+        (own.is_partial, own.is_listing) = (!search.exchange.is_alone(), true);
+        own.pass_barriers()?;
+        at_most("The number of rows", own.rows.len(), ROWS_MAX)?;
+        let keys = own.rows.iter().flat_map(|it| &it.origin).map(|origin| {
+            (search.allowance).keep(size_of::<Listed>() + origin.key().len())?;
+            Ok(origin.listed())
+        });
+        Ok((own.total, keys.collect::<Result<_>>()?))
+    }
+
+    /// Returns each of some [listed](Self::list) rows as a map.
+    pub(super) fn compute(
+        search: Search<'a>,
+        plan: &'a Plan<'a>,
+        rows: Vec<Row<'a>>,
+    ) -> Result<Vec<Answer>> {
+        let mut own = Pipeline::new(search, plan, rows);
+        own.pending = 0..plan.stages.len();
+        let count = own.rows.len();
+        let (_, answers) = own.finish()?;
+        Some(answers)
+            .filter(|it| it.len() == count)
+            .ok_or(MALFORMED)
+    }
+
+    fn pass_barriers(&mut self) -> Result<()> {
+        for (stages, barrier) in &self.plan.barriers {
+            self.pending.end = *stages;
             match barrier {
-                Barrier::Arrange(keys, rows) => own.arrange(keys, rows)?,
-                Barrier::Group(columns, reducers) => own.group(columns, reducers)?,
+                Barrier::Arrange(keys, rows) => self.arrange(keys, rows)?,
+                Barrier::Group(columns, reducers) => self.group(columns, reducers)?,
             }
         }
-        own.pending.end = plan.stages.len();
-        if own.is_partial {
-            own.arrange(&[], &(0..ROWS_MAX + 1))?;
+        self.pending.end = self.plan.stages.len();
+        if self.is_partial || self.is_listing {
+            self.arrange(&[], &(0..ROWS_MAX + 1))?;
         }
-        own.finish()
+        Ok(())
     }
 
     /// Passes a row through the pending stages. Returns false if a filter removes it.
@@ -139,7 +196,13 @@ impl<'a> Pipeline<'a> {
         );
         if !keys.is_empty() || pending.iter().any(|it| matches!(it, Stage::Filter(_))) {
             let mut selection = Selection::new(kept.end, &compare);
-            self.drain(|row| selection.add(row.bytes(), row, allowance))?;
+            let is_listing = self.is_listing;
+            self.drain(|mut row| {
+                if is_listing {
+                    row.keep_only(keys);
+                }
+                selection.add(row.bytes(), row, allowance)
+            })?;
             self.rows = selection.finish(allowance)?;
         }
         self.rows.truncate(kept.end);
@@ -157,10 +220,12 @@ impl<'a> Pipeline<'a> {
     fn collect_rows(&mut self) -> Result<()> {
         let passed = self.plan.stages[..self.pending.start].iter();
         let used = passed.filter(|it| matches!(it, Stage::Load(..))).count();
+        let projection = match self.is_listing {
+            true => &Projection::default(),
+            false => &self.plan.projection,
+        };
         for origin in self.rows.iter_mut().flat_map(|it| &mut it.origin) {
-            self.plan
-                .projection
-                .pack(origin, used, self.search.allowance)?;
+            projection.pack(origin, used, self.search.allowance)?;
         }
         let own = (self.total, std::mem::take(&mut self.rows));
         (self.total, self.rows) = self.search.exchange.collect(own, |all, (total, rows)| {

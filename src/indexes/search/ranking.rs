@@ -15,6 +15,7 @@ use super::origin::{Origin, Projection};
 use super::part::Part;
 use super::query::{Node, Probe};
 use super::scoring::{Counts, Scorer, Statistics};
+use super::sort_ranks;
 use crate::command::binary::{Malformed, Reader};
 use crate::command::codec::{Encoded, encoded};
 
@@ -33,7 +34,7 @@ pub(super) struct Ranking<'v> {
     /// The number of all matches.
     pub(super) total: usize,
     /// Their greatest score, if scores are normalized.
-    best: f64,
+    pub(super) best: f64,
     pub(super) first: Vec<Ranked<'v>>,
 }
 encoded!(struct Ranking<'_> { total, best, first });
@@ -49,8 +50,8 @@ impl Ranking<'_> {
 /// The matches that a [`Ranking`] is to have.
 pub(super) struct Demand<'q> {
     root: &'q Node,
-    order: Order<'q>,
-    count: usize,
+    pub(super) order: Order<'q>,
+    pub(super) count: usize,
     /// If not, the scores are arbitrary.
     needs_scores: bool,
     is_nearest: bool,
@@ -103,7 +104,7 @@ impl<'a> Order<'a> {
         self.is_descending && !matches!(self.by, Loader::Score)
     }
 
-    fn compare(&self, one: &Ranked<'_>, other: &Ranked<'_>) -> Ordering {
+    pub(super) fn compare(&self, one: &Ranked<'_>, other: &Ranked<'_>) -> Ordering {
         let (first, second) = if self.reverses_ties() {
             (other, one)
         } else {
@@ -169,6 +170,25 @@ impl<'a> Order<'a> {
             }
         }
         first.into_iter().map(|it| hits[it.1 ^ ties]).collect()
+    }
+
+    /// The same for an order of texts, or all hits if the part has no [ranks](sort_ranks) for it.
+    fn first_by_ranks(
+        &self,
+        part: &Part,
+        hits: Vec<Hit>,
+        count: usize,
+        allowance: &Allowance<'_>,
+    ) -> Result<Vec<Hit>> {
+        let Some(ranks) = sort_ranks::of(&part.segment, &self.by, hits.len(), allowance)? else {
+            return Ok(hits);
+        };
+        // The ranks of other parts are not comparable.
+        let mut bound = f64::NAN;
+        Ok(self.first(&hits, count, &mut bound, |hit| {
+            let rank = ranks[hit.doc as usize];
+            (rank != sort_ranks::MISSING).then_some(rank.into())
+        }))
     }
 }
 
@@ -267,11 +287,16 @@ impl<'v> Search<'v> {
                 ranking.first.retain(|it| it.1.is_some());
                 ranking.total = ranking.first.len();
             }
-            if self.options.scoring.scorer == Scorer::Normalized {
-                ranking.normalize();
-            }
+            self.finish_scores(&mut ranking);
             ranking
         }))
+    }
+
+    /// Gives the matches of all parties their final scores.
+    pub(super) fn finish_scores(self, ranking: &mut Ranking<'_>) {
+        if self.options.scoring.scorer == Scorer::Normalized {
+            ranking.normalize();
+        }
     }
 
     /// All matches of this party, in the order of their keys.
@@ -298,7 +323,7 @@ impl<'v> Search<'v> {
     }
 
     /// The statistics of all parties, if the demand needs scores.
-    fn statistics(self, demand: &Demand<'_>) -> Result<Option<Statistics>> {
+    pub(super) fn statistics(self, demand: &Demand<'_>) -> Result<Option<Statistics>> {
         let own = || Counts::of(self.parts, demand.root, self.allowance);
         let counts = demand
             .needs_scores
@@ -326,7 +351,11 @@ impl<'v> Search<'v> {
     }
 
     /// The first matches of this party.
-    fn rank(self, demand: &Demand<'_>, statistics: Option<&Statistics>) -> Result<Ranking<'v>> {
+    pub(super) fn rank(
+        self,
+        demand: &Demand<'_>,
+        statistics: Option<&Statistics>,
+    ) -> Result<Ranking<'v>> {
         let (order, count, allowance) = (&demand.order, demand.count, self.allowance);
         let (scoring, definition) = (&self.options.scoring, self.options.definition);
         let compare = |one: &Ranked<'v>, other: &Ranked<'v>| order.compare(one, other);
@@ -369,6 +398,8 @@ impl<'v> Search<'v> {
                         order.by.number(found(part, it))
                     }),
                 };
+            } else if hits.len() > count {
+                hits = order.first_by_ranks(part, hits, count, allowance)?;
             }
             for found in hits.into_iter().map(|it| found(part, it)) {
                 let key = if matches!(order.by, Loader::Key) {

@@ -7,12 +7,14 @@ use super::exchange::{Exchange, Role};
 use super::hybrid::Hybrid;
 use super::index::View;
 use super::info;
-use super::limits::{Allowance, REQUEST_BYTES_MAX, TIMEOUT_MS_MAX, TOKENS_MAX};
+use super::limits::{self, Allowance, REQUEST_BYTES_MAX, TIMEOUT_MS_MAX, TOKENS_MAX};
 use super::lookup::Lookup;
+use super::manner::Manner;
 use super::options::Options;
 use super::ranking::Search;
 use super::results::Outcome;
 use super::words::{Words, keyword};
+use crate::machine::account;
 
 enum Work<'a> {
     Lookup(Lookup<'a>),
@@ -59,6 +61,7 @@ pub enum Next {
 pub struct Request<'a> {
     options: Options<'a>,
     work: Work<'a>,
+    words: &'a [&'a [u8]],
 }
 
 impl<'a> Request<'a> {
@@ -77,6 +80,7 @@ impl<'a> Request<'a> {
             words.iter().map(|it| it.len()).sum(),
             REQUEST_BYTES_MAX,
         )?;
+        let all = words;
         let (mut words, mut options) = (Words(words), Options::new(definition, is_resp3));
         let (verb, _index) = (words.word("FT")?, words.word("FT")?);
         let work = match (keyword(verb).as_str(), words.0) {
@@ -87,7 +91,22 @@ impl<'a> Request<'a> {
             ("FT.INFO", []) => Work::Info,
             _ => return Err(Error::unknown(verb)),
         };
-        Ok(Request { options, work })
+        Ok(Request {
+            options,
+            work,
+            words: all,
+        })
+    }
+
+    /// The same request in another manner than [`Manner::Eager`].
+    pub fn in_manner(mut self, manner: &'a Manner) -> Request<'a> {
+        self.options.manner = manner;
+        self
+    }
+
+    /// Whether it has a cursor that may take [`Manner::Listing`].
+    pub fn can_list(&self) -> bool {
+        matches!(&self.work, Work::Aggregation(it) if it.can_list())
     }
 
     /// The time after which the caller stops it. `TIMEOUT 0` asks for the longest one.
@@ -149,6 +168,10 @@ impl<'a> Request<'a> {
             views.progress == 1.0 || matches!(self.work, Work::Info),
             "a reply is complete"
         );
+        let syntax_bytes = limits::wide_syntax_bytes(self.words.iter().copied());
+        if syntax_bytes.is_some_and(|it| !account::can_spare(it)) {
+            return Err(QUERY_TOO_LARGE);
+        }
         let (options, shards) = (&self.options, views.all.len());
         let parts = Vec::from_iter(
             views

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::error::Result;
+use super::manner::Listed;
 use super::words::Words;
 use crate::json::answer::Answer;
 
@@ -38,10 +39,20 @@ impl Paging {
         Cursor {
             total,
             rows: rows.into(),
+            listed: VecDeque::new(),
             is_expanded,
             count,
             idle_ms,
             bytes,
+        }
+    }
+
+    /// The cursor with the keys of some rows.
+    pub(super) fn listing(self, (total, keys): (usize, Vec<Listed>), is_expanded: bool) -> Cursor {
+        Cursor {
+            bytes: keys.iter().map(listed_bytes).sum(),
+            listed: keys.into(),
+            ..self.cursor((total, Vec::new()), is_expanded)
         }
     }
 }
@@ -88,10 +99,12 @@ pub(super) fn table(
     ])
 }
 
-/// The finished rows of an aggregation.
+/// The rows of an aggregation that were not read yet.
 pub struct Cursor {
     pub(super) total: usize,
     pub(super) rows: VecDeque<Answer>,
+    /// The keys of further ones, which are not computed yet.
+    listed: VecDeque<Listed>,
     pub(super) is_expanded: bool,
     /// The rows of one read.
     pub count: usize,
@@ -99,6 +112,10 @@ pub struct Cursor {
     pub idle_ms: u64,
     /// The bytes of its rows, if it is kept.
     pub bytes: usize,
+}
+
+fn listed_bytes(listed: &Listed) -> usize {
+    size_of_val(listed) + listed.0.len()
 }
 
 fn bytes_of(answer: &Answer) -> usize {
@@ -113,7 +130,26 @@ fn bytes_of(answer: &Answer) -> usize {
 impl Cursor {
     /// Whether all rows were read.
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.rows.is_empty() && self.listed.is_empty()
+    }
+
+    /// The keys of the next read, if their rows have to be computed first.
+    pub fn next_keys(&self) -> Vec<Listed> {
+        self.listed.iter().take(self.count).cloned().collect()
+    }
+
+    /// Replaces some of the next keys with their rows. Returns false if another read has taken them.
+    pub fn fill(&mut self, keys: &[Listed], rows: Vec<Answer>) -> bool {
+        assert_eq!(keys.len(), rows.len(), "each key has passed the filters");
+        let is_next = self.listed.front().map(|it| &it.0) == keys.first().map(|it| &it.0);
+        if is_next {
+            self.listed.drain(..keys.len());
+            self.bytes += rows.iter().map(bytes_of).sum::<usize>();
+            self.bytes -= keys.iter().map(listed_bytes).sum::<usize>();
+            self.count = self.count.max(rows.len());
+            self.rows.extend(rows);
+        }
+        is_next
     }
 
     /// Removes the next rows, and returns their reply.
@@ -144,6 +180,8 @@ pub enum Outcome {
     Timed(Vec<Answer>),
     /// `WITHCURSOR`: the reply has the first rows, and the id under which the caller keeps the others.
     Cursor(Cursor),
+    /// The rows of the keys of [`Manner::Page`](super::manner::Manner::Page).
+    Page(Vec<Answer>),
     /// FT.HYBRID with `WITHCURSOR`: the reply has only the ids of the cursors for `SEARCH` and `VSIM`.
     Cursors(Box<[Cursor; 2]>),
 }

@@ -1,6 +1,7 @@
 //! A segment: the index of some documents, which never changes. They are numbered in the order of their keys.
 
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use super::build_bound::{BUILD_COPIES, PIECE_BYTES_MIN, PIECE_COPIES, build_bytes};
 use super::columns::{Bits, Lists};
@@ -29,6 +30,8 @@ pub(super) struct Column {
     /// The same numbers, or the latitudes, in ascending order and with their documents.
     pub(super) sorted: Vec<(f64, u32)>,
     pub(super) vectors: Vectors,
+    /// See [`sort_ranks`](super::sort_ranks).
+    pub(super) sort_ranks: OnceLock<Box<[u32]>>,
 }
 
 #[derive(Default)]
@@ -52,6 +55,8 @@ pub(super) struct Segment {
     pub(super) columns: Vec<Column>,
     /// The bytes of its memory, without the documents.
     pub(super) bytes: usize,
+    /// Whether its index has replaced or dropped it, so that only views keep it.
+    pub(super) is_retired: AtomicBool,
 }
 
 impl Column {

@@ -153,6 +153,7 @@ fn reply(
         Ok(Outcome::Complete(other)) => panic!("{other:?} is no list"),
         Ok(Outcome::Cursors(sides)) => list(&sides.map(|mut it| it.read(false))),
         Ok(Outcome::Cursor(mut cursor)) => list(&[cursor.read(false), cursor.read(false)]),
+        Ok(Outcome::Page(rows)) => list(&rows),
         Err(error) => error.0.into(),
     }
 }

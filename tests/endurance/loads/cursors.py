@@ -1,6 +1,7 @@
 """Exports through cursors: of the documents with FT.AGGREGATE, and of the accounts with SCAN.
 
-Each key is returned with consistent content. An aggregation may begin again if the leader of shard 0 has changed.
+Each key is returned with consistent content. An aggregation may begin again if the leader of shard 0 has changed,
+and that of all documents, which reads the views of all shards, after a change of any leader.
 """
 
 from endurance.client import expect, pairs
@@ -30,7 +31,8 @@ class Cursors(Load):
 
     def export(self, query, fields, numbers, page_rows):
         """Checks that the rows are those of these documents, unless the cursor has gone with its leader."""
-        leadership = self.site.leadership()
+        is_large = query == "*" and fields == ["*"]
+        leadership = self.site.leadership(is_large)
         (_, *rows), cursor = self.client.call(
             "FT.AGGREGATE", documents.INDEX, query, "LOAD", *fields, "WITHCURSOR", "COUNT", page_rows
         )
@@ -41,7 +43,7 @@ class Cursors(Load):
             except Failure as failure:
                 # The balancer cannot repeat a read that was in flight: it would skip a page.
                 is_lost = failure.kind == "disconnect" or "cursor not found" in failure.text.lower()
-                if is_lost and (not leadership or self.site.leadership() != leadership):
+                if is_lost and (not leadership or self.site.leadership(is_large) != leadership):
                     return
                 raise
             rows += page

@@ -61,7 +61,7 @@ fn reply(request: &Request<'_>, view: View) -> Option<String> {
             .ok()?
         {
             Outcome::Complete(answer) => format!("{answer:?}"),
-            Outcome::Timed(entries) => format!("{entries:?}"),
+            Outcome::Timed(entries) | Outcome::Page(entries) => format!("{entries:?}"),
             Outcome::Cursors(sides) => format!("{:?}", sides.map(|mut it| it.read(true))),
             Outcome::Cursor(mut cursor) => format!("{:?}", cursor.read(true)),
         },

@@ -5,7 +5,7 @@ import time
 
 from support import caps, moves
 from support.cluster import Cluster
-from support.deployment import expect, has_reply, pipeline, transaction
+from support.deployment import Error, expect, has_reply, pipeline, transaction
 from support.harness import check, equal, scenario
 from support.resp import encode
 from support.server import Server
@@ -81,6 +81,28 @@ def a_long_result_across_shards_is_whole_beside_slow_queries():
         reply = client.call("FT.SEARCH", "docs", "*", "SORTBY", "n", "LIMIT", 0, 200)
         check(isinstance(reply, list), reply)
         equal(reply[1::2], [b"d:%d" % number for number in range(200)])
+
+
+@scenario(only_marline=True, seconds=300)
+def the_longest_queries_do_not_end_a_full_node_with_many_shards():
+    query = "|".join(f"w{it}" for it in range(49_000))
+    places = [("127.0.0.1", caps.ulimit("data", 256))]
+    with Cluster(places=places, shards=16) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.nodes[0]
+        client, *others = (stack.enter_context(node.connect(200)) for _ in range(4))
+        expect(client, (CREATE, "OK"), ("HSET d:1 t w7", 1))
+        for it in others:
+            it.send(encode(["FT.SEARCH", "docs", query, "NOCONTENT", "TIMEOUT", 200_000]))
+        equal([it.read_reply() for it in others], [[1, b"d:1"]] * len(others))
+        number = 0
+        while client.call("SET", f"k{number}", bytes(200_000)) == "OK":
+            number += 1
+        for it in others:
+            it.send(encode(["FT.SEARCH", "docs", query, "NOCONTENT", "TIMEOUT", 200_000]))
+        for it in others:
+            reply = it.read_reply()
+            check(reply in ([1, b"d:1"], Error("OOM")), reply)
+        expect(client, (COUNT, [1]))
 
 
 def check_waiting_units(client, other, prefix=""):

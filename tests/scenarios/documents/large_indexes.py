@@ -189,8 +189,9 @@ def cursors_are_client_memory_and_have_its_limit(server):
         fill(client, 1000, 100)
         expect(client, ("CONFIG SET maxmemory-clients 2mb", "OK"))
         aggregate = "FT.AGGREGATE h * LOAD * WITHCURSOR COUNT 1"
-        (_, cursor), second = pipeline(client, aggregate, aggregate)
-        equal(second, Error("OOM the cursors"))
+        # The later ones keep only keys.
+        (_, cursor), *later = pipeline(client, *[aggregate] * 50)
+        equal([later[0][0][0], later[-1]], [1000, Error("OOM the cursors")])
         check(field(client, "mem_clients_normal") > 900_000, "the cursor is not counted")
         expect(client, (f"FT.CURSOR DEL h {cursor}", "OK"))
         equal(client.call(*aggregate.split())[0][0], 1000)

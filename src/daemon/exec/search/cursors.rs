@@ -1,10 +1,12 @@
 //! The cursors of aggregations. The node that has run one keeps its rows, so a change of the leader ends it.
+//! Of a [large one](super::finished) it keeps only the keys, and the views.
 
 use std::sync::Arc;
 
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
+use marline_indexes::search::manner::Manner;
 use marline_indexes::search::results::{Cursor, Outcome};
 
 use super::{access, room};
@@ -13,6 +15,7 @@ use crate::node::Node;
 use crate::node::auth::permit::Permit;
 use crate::node::context::Context;
 use crate::node::indexes::OpenCursor;
+use crate::node::searches::Query;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::modules::json::write_answer;
@@ -41,8 +44,9 @@ pub(super) fn conclude(
         }
         Outcome::Cursor(rows) => {
             let (id, cursor) = open(node, net, (db, permit, definition), rows)?;
-            Ok(read(node, (db, id), cursor, is_resp3))
+            Ok(read(node, net, (db, id), cursor, is_resp3))
         }
+        Outcome::Page(_) => unreachable!("a page has its cursor"),
         Outcome::Cursors(sides) => {
             let [text, vectors] = *sides;
             let (first, cursor) = open(node, net, (db, permit, definition), text)?;
@@ -82,6 +86,7 @@ fn open(
     }
     let cursor = OpenCursor {
         rows,
+        source: None,
         definition: Arc::clone(definition),
         user: permit.user.clone(),
         read_at: net.now(),
@@ -93,25 +98,103 @@ fn open(
     Ok((id, cursor))
 }
 
+/// Opens a cursor with the keys that a query has listed in a database. Returns the query of its first page.
+pub(super) fn open_listed(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    (db, query, definition): (u8, Query, &Arc<Definition>),
+    keys: Cursor,
+) -> Result<Box<Query>> {
+    let (id, mut cursor) = open(node, net, (db, &query.permit, definition), keys)?;
+    let permit = query.permit.clone();
+    cursor.source = Some(Box::new(query));
+    let page = next_page(id, &cursor, permit).expect("it has a source");
+    node.waiting.indexes.cursors.insert((db, id), cursor);
+    Ok(page)
+}
+
+/// The query of the next read, unless the cursor has its rows.
+fn next_page(id: u64, cursor: &OpenCursor, permit: Permit) -> Option<Box<Query>> {
+    let mut query = cursor.source.clone()?;
+    (query.manner, query.cursor, query.permit) =
+        (Manner::Page(cursor.rows.next_keys()), Some(id), permit);
+    Some(query)
+}
+
+/// The reply with the rows that the query of a page has computed, or the next query if another read has taken them.
+pub(super) fn read_page(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    (db, is_resp3): (u8, bool),
+    query: &Query,
+    rows: Vec<Answer>,
+) -> Result<std::result::Result<Answer, Box<Query>>> {
+    let (Some(id), Manner::Page(keys)) = (query.cursor, &query.manner) else {
+        unreachable!("only such a query has a page");
+    };
+    let cursors = &mut node.waiting.indexes.cursors;
+    let mut cursor = cursors.remove(&(db, id)).ok_or_else(|| not_found(id))?;
+    cursor.read_at = net.now();
+    if cursor.rows.fill(keys, rows) {
+        return Ok(Ok(read(node, net, (db, id), cursor, is_resp3)));
+    }
+    let again = next_page(id, &cursor, query.permit.clone()).expect("it has a source");
+    cursors.insert((db, id), cursor);
+    Ok(Err(again))
+}
+
+/// The index of a cursor.
+pub(super) fn definition(node: &Node, key: (u8, u64)) -> Result<Arc<Definition>> {
+    let cursor = node.waiting.indexes.cursors.get(&key);
+    Ok(Arc::clone(
+        &cursor.ok_or_else(|| not_found(key.1))?.definition,
+    ))
+}
+
+fn not_found(id: u64) -> Error {
+    Error(format!("Cursor not found, id: {id}").into())
+}
+
+/// Ends a cursor, and returns the error of its reads.
+pub(super) fn end(node: &mut Node, net: &mut Net<'_, Node>, key: (u8, u64)) -> Error {
+    if let Some(cursor) = node.waiting.indexes.cursors.remove(&key) {
+        discard(net, cursor);
+    }
+    not_found(key.1)
+}
+
+/// Frees a cursor on another thread. The next turn closes the views of other shards.
+fn discard(net: &mut Net<'_, Node>, cursor: OpenCursor) {
+    let memory = (cursor.rows, cursor.source.and_then(|it| it.views));
+    net.defer_to_thread(move || drop(memory), |_, ()| {});
+}
+
 /// The next rows, and the id or 0. A cursor with further rows is kept.
-fn read(node: &mut Node, (db, id): (u8, u64), mut cursor: OpenCursor, is_resp3: bool) -> Answer {
-    let (rows, id) = (
-        cursor.rows.read(is_resp3),
-        if cursor.rows.is_empty() { 0 } else { id },
-    );
-    node.waiting
-        .indexes
-        .cursors
-        .extend((id > 0).then_some(((db, id), cursor)));
+fn read(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    (db, mut id): (u8, u64),
+    mut cursor: OpenCursor,
+    is_resp3: bool,
+) -> Answer {
+    let rows = cursor.rows.read(is_resp3);
+    if !cursor.rows.is_empty() {
+        node.waiting.indexes.cursors.insert((db, id), cursor);
+    } else {
+        id = 0;
+        if cursor.source.is_some() {
+            discard(net, cursor);
+        }
+    }
     Answer::Array(vec![rows, Answer::Integer(id.cast_signed())])
 }
 
-/// FT.CURSOR.
+/// FT.CURSOR. It replies, or returns the query of a page.
 pub(super) fn command(
     ctx: &mut Context<'_, '_, '_>,
     permit: &Permit,
     args: Args<'_>,
-) -> Result<()> {
+) -> Result<Option<Box<Query>>> {
     let (is_read, count) = (is(args.at(1), "READ"), args.get(5).and_then(parse_u64));
     match args.len() {
         4 if is_read || is(args.at(1), "DEL") => {}
@@ -119,7 +202,6 @@ pub(super) fn command(
         _ => return Err(Error("ERR syntax error".into())),
     }
     let id = parse_u64(args.at(3)).ok_or(Error("Bad cursor ID".into()))?;
-    let lost = || Error(format!("Cursor not found, id: {id}").into());
     let own = ctx
         .node
         .waiting
@@ -135,30 +217,37 @@ pub(super) fn command(
         definition.and_then(|_| ctx.node.waiting.indexes.cursors.remove(&(ctx.db, id)))
     else {
         return Err(if is_read {
-            lost()
+            not_found(id)
         } else {
             Error("Cursor does not exist".into())
         });
     };
     // An earlier attempt may have taken rows that the client has not received.
     if !is_read || ctx.request.is_repeated {
-        ctx.net.defer_to_thread(move || drop(cursor), |_, ()| {});
-        return (!is_read).then(|| ctx.reply.ok()).ok_or_else(lost);
+        discard(ctx.net, cursor);
+        let deleted = (!is_read).then(|| ctx.reply.ok());
+        return deleted.map(|()| None).ok_or_else(|| not_found(id));
     }
     cursor.rows.count = count.map_or(cursor.rows.count, |it| it as usize);
     cursor.read_at = ctx.net.now();
+    if let Some(page) = next_page(id, &cursor, permit.clone()) {
+        (ctx.node.waiting.indexes.cursors).insert((ctx.db, id), cursor);
+        return Ok(Some(page));
+    }
     let is_resp3 = ctx.reply.format() != ReplyFormat::Resp2;
     write_answer(
-        &read(ctx.node, (ctx.db, id), cursor, is_resp3),
+        &read(ctx.node, ctx.net, (ctx.db, id), cursor, is_resp3),
         &mut ctx.reply,
     );
-    Ok(())
+    Ok(None)
 }
 
 /// Removes the cursors that were idle for too long.
 pub(super) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
     let (cursors, now) = (&mut node.waiting.indexes.cursors, net.now());
-    for idle in cursors.extract_if(.., |_, it| (now - it.read_at) / 1_000_000 > it.rows.idle_ms) {
-        net.defer_to_thread(move || drop(idle), |_, ()| {});
+    for (_, idle) in
+        cursors.extract_if(.., |_, it| (now - it.read_at) / 1_000_000 > it.rows.idle_ms)
+    {
+        discard(net, idle);
     }
 }

@@ -11,11 +11,12 @@ use marline_indexes::search::catalog::Revision;
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::limits::ROWS_MAX;
+use marline_indexes::search::manner::Manner;
 use marline_indexes::search::request::{Next, Views};
 use marline_indexes::search::results::Outcome;
 
 use super::{jobs, parts};
-use crate::command::codec::Encoded;
+use crate::command::codec::{Encoded, Trailing};
 use crate::command::loan::{Claim, Extent};
 use crate::command::ranges::MAIN;
 use crate::exec::once;
@@ -55,7 +56,7 @@ pub(super) fn query(
         at_ms: ctx.node.engine.at_ms(),
         ..views.clone()
     };
-    jobs::with_request(&definition, (args, is_resp3), |request| {
+    jobs::with_request(&definition, (args, is_resp3), &Manner::Eager, |request| {
         let timeout_ms = request.timeout_ms(TIMEOUT_MS);
         let deadline = since + timeout_ms * 1_000_000;
         let Some((db, borrowed)) = lent else {
@@ -73,6 +74,8 @@ pub(super) fn query(
             text: Vec::new().into(),
             timeout_ms: timeout_ms.min(TIMEOUT_MS),
             bytes_max: 0,
+            // The keys of one round may have expired in the next.
+            manner: Trailing(None),
         };
         let mut rounds = Vec::<Vec<_>>::new();
         loop {

@@ -1,24 +1,20 @@
-//! The work of queries on other threads, its limits, and its replies.
+//! The work of queries on other threads, and its limits.
 //!
 //! A [trial](crate::exec::tasks) of a query is stopped after a little CPU time, and has a part of the memory.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::Duration;
 
-use marline_documents::json::answer::Answer;
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, QUERY_TOO_LARGE, Result, TIMEOUT};
-use marline_indexes::search::limits::Allowance;
+use marline_indexes::search::limits::{self, Allowance};
+use marline_indexes::search::manner::Manner;
 use marline_indexes::search::request::Request;
-use marline_indexes::search::results::Outcome;
 
-use super::cursors;
 use crate::command::table;
 use crate::exec::tasks;
 use crate::machine::usage;
 use crate::node::Node;
-use crate::node::auth::permit::Permit;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::Context;
 use crate::node::searches::{Pending, Task};
@@ -26,9 +22,8 @@ use crate::node::tasks::Pool;
 use crate::pulse;
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
-use crate::store::modules::json::write_answer;
 use crate::testing::buggify::{self, Size};
-use crate::wire::reply::{ReplyFormat, encoded};
+use crate::wire::reply::encoded;
 use crate::wire::request::Args;
 
 /// The regular threads.
@@ -44,9 +39,15 @@ pub(super) fn spare_bytes(node: &Node) -> usize {
     (node.memory.account.spare_bytes() / (3 * THREADS)).max(1 << 20)
 }
 
-/// Whether a job can start now. A long one needs a regular thread.
-pub(super) fn has_thread(node: &Node, is_long: bool) -> bool {
+/// Whether a job of a request can start now. A long one needs a regular thread.
+pub(super) fn has_thread(node: &Node, pending: &Pending, is_long: bool) -> bool {
     node.waiting.tasks.has_thread(Pool::Queries, is_long)
+        && !(pending.is_wide && node.waiting.searches.running.iter().any(|it| it.is_wide))
+}
+
+/// See [`Pending::is_wide`].
+pub(super) fn is_wide(args: Args<'_>) -> bool {
+    limits::wide_syntax_bytes(args.iter()).is_some()
 }
 
 /// Returns a function that tests whether this thread has used so much CPU time since.
@@ -64,13 +65,10 @@ fn has_used(time: Duration) -> impl Fn() -> bool {
 pub(super) fn with_request<T>(
     definition: &Definition,
     (args, is_resp3): (Args<'_>, bool),
+    manner: &Manner,
     run: impl FnOnce(&Request<'_>) -> Result<T>,
 ) -> Result<T> {
-    run(&Request::parse(
-        definition,
-        &Vec::from_iter(args.iter()),
-        is_resp3,
-    )?)
+    run(&Request::parse(definition, &Vec::from_iter(args.iter()), is_resp3)?.in_manner(manner))
 }
 
 /// Runs `work` on this thread, for which all other clients wait.
@@ -142,44 +140,4 @@ pub(super) fn fail(cx: &mut Cx<'_, Node>, pending: &Pending, error: &Error) {
     cx.app.waiting.searches.timeouts +=
         u64::from(*error == TIMEOUT && table::spec(ticket.command).is_search());
     tasks::finish(cx, ticket, encoded(ticket.format, |it| it.error(&error.0)));
-}
-
-/// The result of a query, as far as another thread can prepare its reply.
-pub(super) enum Finished {
-    Encoded(Vec<u8>),
-    NeedsNode(Outcome),
-}
-
-fn encode(format: ReplyFormat, answer: &Answer) -> Vec<u8> {
-    encoded(format, |reply| write_answer(answer, reply))
-}
-
-impl Finished {
-    pub(super) fn new(format: ReplyFormat, outcome: Outcome) -> Finished {
-        match outcome {
-            Outcome::Complete(answer) => Finished::Encoded(encode(format, &answer)),
-            outcome => Finished::NeedsNode(outcome),
-        }
-    }
-
-    /// Sends the reply.
-    pub(super) fn deliver(
-        self,
-        cx: &mut Cx<'_, Node>,
-        pending: &Pending,
-        source: (&Permit, &Arc<Definition>),
-    ) {
-        let Pending { ticket, since, .. } = *pending;
-        let reply = match self {
-            Finished::Encoded(reply) => reply,
-            Finished::NeedsNode(outcome) => {
-                let request = (ticket.db, ticket.format != ReplyFormat::Resp2, since);
-                match cursors::conclude(cx.app, &mut cx.net, request, source, outcome) {
-                    Ok(answer) => encode(ticket.format, &answer),
-                    Err(error) => return fail(cx, pending, &error),
-                }
-            }
-        };
-        tasks::finish(cx, &ticket, reply);
-    }
 }

@@ -9,9 +9,11 @@
 
 pub mod access;
 mod cursors;
+mod finished;
 pub mod graph_files;
 mod in_unit;
 mod jobs;
+mod kept_views;
 pub mod long_documents;
 mod moments;
 pub mod parts;
@@ -27,6 +29,7 @@ pub mod waiting_units;
 
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::error::Result;
+use marline_indexes::search::manner::Manner;
 use marline_indexes::search::results::Outcome;
 
 use crate::command::data::SearchKind;
@@ -36,6 +39,7 @@ use crate::command::spec::CommandSpec;
 use crate::exec::tasks;
 use crate::node::auth::permit::Permit;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::MANNERS_VERSION;
 use crate::node::searches::{Pending, Query, Task};
 use crate::reactor::timer::Nanos;
 use crate::store::modules::json::write_answer;
@@ -71,11 +75,14 @@ pub fn execute(
             }
             Ok(())
         }
-        SearchKind::Cursor => cursors::command(ctx, &permit, args),
+        SearchKind::Cursor => match cursors::command(ctx, &permit, args) {
+            Ok(Some(page)) => return begin(ctx, spec, args, (*page, TIMEOUT_MS)),
+            result => result.map(drop),
+        },
         SearchKind::Query if ctx.in_transaction => run_at_once(ctx, &permit, args),
-        SearchKind::Query => match enqueue(ctx, spec, permit, args) {
-            Ok(()) => return Flow::Pending,
-            failed => failed,
+        SearchKind::Query => match prepare(ctx, permit, args) {
+            Ok(query) => return begin(ctx, spec, args, query),
+            Err(error) => Err(error),
         },
     };
     result.map_or_else(|error| ctx.error(&error.0), |()| Flow::Continue)
@@ -104,17 +111,35 @@ fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -
     Ok(())
 }
 
-/// Adds the present request to the [`queue`].
-fn enqueue(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &CommandSpec,
-    permit: Permit,
-    args: Args<'_>,
-) -> Result<()> {
+/// The query of the present request, and its timeout in milliseconds.
+fn prepare(ctx: &mut Context<'_, '_, '_>, permit: Permit, args: Args<'_>) -> Result<(Query, u64)> {
     let definition = views::definition(ctx.node, MAIN, (ctx.db, args.at(1)))?;
     access::check(ctx.node, ctx.net, (ctx.conn, &permit), &definition)?;
     let request = (args, ctx.reply.format() != ReplyFormat::Resp2);
-    let timeout_ms = jobs::with_request(&definition, request, |it| Ok(it.timeout_ms(TIMEOUT_MS)))?;
+    let has_manners = ctx.node.common_version() >= MANNERS_VERSION;
+    jobs::with_request(&definition, request, &Manner::Eager, |it| {
+        let query = Query {
+            permit,
+            args: OwnedArgs::copy(args),
+            manner: if has_manners {
+                Manner::KeysFirst
+            } else {
+                Manner::Eager
+            },
+            can_list: has_manners && it.can_list(),
+            ..Query::default()
+        };
+        Ok((query, it.timeout_ms(TIMEOUT_MS)))
+    })
+}
+
+/// Adds the query of the present request to the [`queue`].
+fn begin(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    (query, timeout_ms): (Query, u64),
+) -> Flow {
     let since = ctx.net.clock();
     let deadline = since + timeout_ms * 1_000_000;
     // The ticks of the node are exact enough for longer times.
@@ -126,14 +151,10 @@ fn enqueue(
         since,
         deadline,
         is_long: false,
-    };
-    let query = Query {
-        permit,
-        args: OwnedArgs::copy(args),
-        ..Query::default()
+        is_wide: jobs::is_wide(query.args.args()),
     };
     let searches = &mut ctx.node.waiting.searches;
     searches.waiting.push_back((pending, Task::Query(query)));
-    searches.queries += 1;
-    Ok(())
+    searches.queries += u64::from(spec.id != CommandId::FtCursor);
+    Flow::Pending
 }

@@ -1,12 +1,14 @@
 //! The [parts](Part) of queries across shards: their polls on the leader of `main`, and their answers in each shard.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
 use marline_indexes::search::catalog::Catalog;
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, NO_INDEX, Result};
 use marline_indexes::search::limits::{Allowance, TIMEOUT_MS_MAX};
+use marline_indexes::search::manner::Manner;
 use marline_indexes::search::request::Views;
 
 use super::{jobs, views};
@@ -31,6 +33,8 @@ use crate::wire::reply::{ReplyFormat, encoded};
 
 /// How long the request for a view waits for a scan. It is repeated while a query needs that view.
 const OPENING_NANOS: Nanos = 2_000_000_000;
+/// How long a view is kept without a question: longer than a query runs, or a cursor is idle.
+const KEPT_NANOS: Nanos = (TIMEOUT_MS_MAX + 60_000) * 1_000_000;
 /// The limit of the length of an answer, which depends on the memory of its receiver.
 const ANSWER_BYTES: Range<usize> = 1 << 20..256 << 20;
 
@@ -102,10 +106,13 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
     let after = |ms: u64| since + ms.min(TIMEOUT_MS_MAX) * 1_000_000;
     let (deadline, task) = match part {
         Part::Open(opening) => (after(TIMEOUT_MS_MAX), Task::Open(opening, Builds::new())),
-        Part::Ask(id, question) if let Some(kept) = searches.views.get(&(ticket.conn, id)) => (
-            after(question.timeout_ms),
-            Task::Answer(Arc::clone(kept), question),
-        ),
+        Part::Ask(id, question) if let Some(kept) = searches.views.get(&(ticket.conn, id)) => {
+            kept.until.store(since + KEPT_NANOS, Ordering::Relaxed);
+            (
+                after(question.timeout_ms),
+                Task::Answer(Arc::clone(kept), question),
+            )
+        }
         Part::Ask(id, _) | Part::Close(id) => {
             if let Some(kept) = searches.views.remove(&(ticket.conn, id)) {
                 ctx.net.defer_to_thread(move || drop(kept), |_, ()| {});
@@ -142,6 +149,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
             since,
             deadline,
             is_long: false,
+            is_wide: matches!(&task, Task::Answer(_, it) if jobs::is_wide(it.args.args())),
         },
         task,
     ));
@@ -167,6 +175,7 @@ pub(super) fn open(
                 let (id, own) = (cx.net.random() >> 1 | 1, Arc::clone(&definition));
                 let kept = Kept {
                     pending,
+                    until: (cx.net.now() + KEPT_NANOS).into(),
                     definition,
                     views: LazyLock::new(Box::new(move || views.indexed(&own))),
                 };
@@ -199,7 +208,8 @@ fn answer_of(
     allowance: &Allowance<'_>,
 ) -> Result<Vec<u8>> {
     let request = (question.args.args(), question.is_resp3);
-    let bytes = jobs::with_request(definition, request, |it| {
+    let manner = question.manner.0.as_ref().unwrap_or(&Manner::Eager);
+    let bytes = jobs::with_request(definition, request, manner, |it| {
         it.answer(views, &question.text, allowance)
     })?;
     Some(bytes)
@@ -260,7 +270,7 @@ pub(super) fn expire(cx: &mut Cx<'_, Node>) {
         .searches
         .views
         .extract_if(.., |&(link, _), it| {
-            it.pending.deadline <= now
+            it.until.load(Ordering::Relaxed) <= now
                 || node.clients.get(link).is_none()
                 || !node.engine.keyspace.is_leader(it.pending.ticket.shard)
         })

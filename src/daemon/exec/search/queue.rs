@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use marline_indexes::search::error::{Error, Result, TIMEOUT};
 use marline_indexes::search::limits::Allowance;
+use marline_indexes::search::manner::Manner;
 
-use super::jobs::{self, Finished};
+use super::finished::Finished;
 use super::rounds::Polls;
-use super::{access, moments, parts, rounds, upkeep, views};
+use super::{access, cursors, jobs, moments, parts, rounds, upkeep, views};
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::node::Node;
@@ -101,13 +102,13 @@ fn advance_task(
     Ok(match task {
         Task::Open(opening, mut builds) => (!parts::open(cx, pending, &opening, &mut builds)?)
             .then_some(Task::Open(opening, builds)),
-        Task::Query(query) if cx.app.peers.is_some() && cx.app.owners().shards() > 1 => {
+        Task::Query(query) if is_across_shards(cx.app, &query) => {
             if !cx.app.engine.keyspace.is_leader(MAIN) {
                 return Err(Error(views::MOVED.into()));
             }
             rounds::advance(cx, pending, query, polls)?.map(Task::Query)
         }
-        _ if !jobs::has_thread(cx.app, pending.is_long) => Some(task),
+        _ if !jobs::has_thread(cx.app, &pending, pending.is_long) => Some(task),
         Task::Query(query) => start(cx, pending, query)?.map(Task::Query),
         Task::Answer(kept, question) => {
             parts::start(cx, pending, kept, question);
@@ -116,33 +117,51 @@ fn advance_task(
     })
 }
 
+/// Whether a query needs the views of other shards.
+fn is_across_shards(node: &Node, query: &Query) -> bool {
+    query.views.is_none() && node.peers.is_some() && node.owners().shards() > 1
+}
+
 /// Starts a query on a node that has all keys. Returns it if it has to wait.
 fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Option<Query>> {
     let (ticket, name) = (pending.ticket, query.args.args().at(1));
-    let definition = views::definition(cx.app, MAIN, (ticket.db, name))?;
+    let definition = match query.cursor {
+        Some(id) => cursors::definition(cx.app, (ticket.db, id))?,
+        None => views::definition(cx.app, MAIN, (ticket.db, name))?,
+    };
     access::check(cx.app, &cx.net, (ticket.conn, &query.permit), &definition)?;
     let (shards, subject) = (
         0..cx.app.owners().shards(),
         (ticket.db, name, ticket.command == CommandId::FtInfo),
     );
-    let Some(views) = views::open(cx.app, shards, subject, &mut query.builds)? else {
+    let views = match query.views.clone() {
+        Some(views) => Some(views),
+        None => views::open(cx.app, shards, subject, &mut query.builds)?,
+    };
+    let Some(mut views) = views else {
         return Ok(Some(query));
     };
-    let again = jobs::is_next_trial(cx.app).then(|| {
-        Task::Query(Query {
-            permit: query.permit.clone(),
-            args: query.args.clone(),
-            ..Query::default()
-        })
-    });
-    let (args, permit, used) = (query.args, query.permit, Arc::clone(&definition));
+    let is_trial = jobs::is_next_trial(cx.app);
+    let again = is_trial.then(|| Task::Query(query.clone()));
+    let (args, manner, used) = (
+        query.args.clone(),
+        query.manner.clone(),
+        Arc::clone(&definition),
+    );
     let work = move |allowance: &Allowance<'_>| {
+        let mut kept = None;
+        if matches!(manner, Manner::Listing) {
+            views = kept.insert(views.indexed(&definition)).clone();
+        }
         let request = (args.args(), ticket.format != ReplyFormat::Resp2);
-        jobs::with_request(&definition, request, |it| it.run(views, allowance))
-            .map(|it| Finished::new(ticket.format, it))
+        match jobs::with_request(&definition, request, &manner, |it| it.run(views, allowance)) {
+            Err(error) if is_trial => Err(error),
+            outcome => Ok((Finished::new(ticket.format, outcome)?, kept)),
+        }
     };
-    jobs::start(cx, pending, again, work, move |cx, it| {
-        it.deliver(cx, &pending, (&permit, &used));
+    jobs::start(cx, pending, again, work, move |cx, (finished, kept)| {
+        query.views = query.views.or(kept);
+        finished.deliver(cx, pending, query, &used);
     });
     Ok(None)
 }

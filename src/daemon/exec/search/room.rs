@@ -35,12 +35,16 @@ pub(super) fn for_jobs(node: &Node) -> Room {
 
 /// The bytes that a further cursor may keep.
 pub(super) fn for_cursor(node: &Node) -> usize {
+    left_for_cursors(node).min(node.memory.account.spare_bytes())
+}
+
+/// What the rows and keys of all cursors leave of their limit.
+pub(super) fn left_for_cursors(node: &Node) -> usize {
     let account = &node.memory.account;
     let of_clients = Some(node.config.options.client_memory_max).filter(|&it| it > 0);
     let most = (account.bytes_max().min(maxmemory(node)) / CURSORS_DIVISOR)
         .min(of_clients.unwrap_or(usize::MAX));
     most.saturating_sub(node.waiting.indexes.cursor_bytes())
-        .min(account.spare_bytes())
 }
 
 /// Whether scans continue. They may use a quarter of the reserve.

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use marline_indexes::search::error::Result;
 use marline_indexes::search::limits::Allowance;
+use marline_indexes::search::manner::Manner;
 use marline_indexes::search::request::Next;
 
-use super::jobs::{self, Finished};
-use super::{access, moments, parts};
+use super::finished::Finished;
+use super::{access, cursors, jobs, moments, parts};
+use crate::command::codec::Trailing;
 use crate::command::id::CommandId;
 use crate::node::Node;
 use crate::node::peers::search::{Part, Question};
@@ -63,11 +65,11 @@ impl Polls {
 }
 
 /// Whether a poll is complete, and a thread can combine its answers.
-fn can_combine(node: &Node, query: &Query, token: u64) -> bool {
+fn can_combine(node: &Node, pending: &Pending, query: &Query, token: u64) -> bool {
     node.poll(token).is_some_and(|poll| {
         let answers = poll.replies.iter().chain(query.rounds.iter().flatten());
         let is_long = answers.map(Vec::len).sum::<usize>() > SHORT_ANSWERS_BYTES_MAX;
-        poll.is_complete() && jobs::has_thread(node, is_long)
+        poll.is_complete() && jobs::has_thread(node, pending, is_long)
     })
 }
 
@@ -109,7 +111,7 @@ pub(super) fn advance(
             )?;
             ask(cx, &pending, &mut query, Vec::new())?;
         }
-        (_, Some(token)) if can_combine(cx.app, &query, token) => {
+        (_, Some(token)) if can_combine(cx.app, &pending, &query, token) => {
             combine(cx, pending, query);
             return Ok(None);
         }
@@ -131,6 +133,7 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
             AnswerLength::Any => parts::answer_bytes_max(cx.app),
             AnswerLength::Small => parts::answer_bytes_max(cx.app) / SMALL_DIVISOR as u64,
         },
+        manner: Trailing(Some(query.manner.clone()).filter(|it| !matches!(it, Manner::Eager))),
     };
     parts::check_length(cx.app, &question)?;
     let moment = query
@@ -167,28 +170,36 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
         pending.ticket.format,
     );
     let (replies, used) = (poll.replies, Arc::clone(&definition));
-    let is_small = query.answers == AnswerLength::Small;
+    let (is_small, manner) = (query.answers == AnswerLength::Small, query.manner.clone());
+    let done = move |outcome| Finished::new(format, outcome).map(Combined::Done);
     let work = move |allowance: &Allowance<'_>| {
         let answers = match parts::answers(&replies) {
             Ok(Some(answers)) => answers,
             Ok(None) => return Ok(Combined::Lost),
             Err(error) if is_small && error.0 == parts::TOO_LONG => return Ok(Combined::Long),
-            Err(error) => return Err(error),
+            Err(error) => return done(Err(error)),
         };
         drop(replies);
         rounds.push(answers);
         let request = (args.args(), format != ReplyFormat::Resp2);
-        Ok(
-            match jobs::with_request(&definition, request, |it| it.combine(&rounds, allowance))? {
-                Next::Ask(text) => Combined::Ask(rounds, text),
-                Next::Done(outcome) => Combined::Done(Finished::new(format, outcome)),
-            },
-        )
+        match jobs::with_request(&definition, request, &manner, |it| {
+            it.combine(&rounds, allowance)
+        }) {
+            Ok(Next::Ask(text)) => Ok(Combined::Ask(rounds, text)),
+            Ok(Next::Done(outcome)) => done(Ok(outcome)),
+            Err(error) => done(Err(error)),
+        }
     };
     jobs::start(cx, pending, None, work, move |cx, combined| {
         match combined {
-            Combined::Done(finished) => {
-                return finished.deliver(cx, &pending, (&query.permit, &used));
+            Combined::Done(finished) => return finished.deliver(cx, pending, query, &used),
+            Combined::Lost if let Some(id) = query.cursor => {
+                let error = cursors::end(cx.app, &mut cx.net, (pending.ticket.db, id));
+                if pending.ticket.command == CommandId::FtCursor {
+                    return jobs::fail(cx, &pending, &error);
+                }
+                // The client has no rows yet.
+                (query.manner, query.cursor, query.moment) = (Manner::Listing, None, None);
             }
             Combined::Lost => query.moment = None,
             Combined::Long => query.has_long_answers = true,

@@ -1,6 +1,6 @@
 //! The upkeep of indexes at the end of each turn, and their jobs on other threads.
 
-use super::{cursors, parts, purge, room};
+use super::{cursors, kept_views, parts, purge, room};
 use crate::exec::documents;
 use crate::node::Node;
 use crate::node::waits::Reason;
@@ -31,6 +31,7 @@ pub(super) fn advance(cx: &mut Cx<'_, Node>) {
         cx.app.waiting.indexes.tidy_at = now + TIDY_NANOS;
         cursors::expire(cx.app, &mut cx.net);
         parts::expire(cx);
+        kept_views::limit(cx.app, &mut cx.net);
         documents::expire(cx.app, &mut cx.net);
     }
     let mut upkeep = Upkeep::of_turn(room::for_jobs(cx.app), room::may_scan(cx.app));

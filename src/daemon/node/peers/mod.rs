@@ -74,7 +74,7 @@ use unlogged::Unlogged;
 use waits::Waits;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 23;
+pub const VERSION: u32 = 24;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
@@ -124,6 +124,8 @@ pub const SCRIPT_READS_VERSION: u32 = 14;
 pub const OUTCOMES_VERSION: u32 = 18;
 /// The first version whose followers confirm that they have applied an entry.
 pub const APPLIED_VERSION: u32 = 23;
+/// The first version whose nodes answer queries in several manners.
+pub const MANNERS_VERSION: u32 = 24;
 
 /// The error of commands on libraries of functions, while members of the cluster do not know any.
 pub const NO_FUNCTIONS: &str =

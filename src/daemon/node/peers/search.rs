@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use marline_indexes::search::manner::Manner;
 
 use crate::command::binary::{Malformed, Reader};
-use crate::command::codec::{Encoded, Key, encoded, unknown};
+use crate::command::codec::{Encoded, Key, Trailing, encoded, unknown};
 use crate::wire::request::OwnedArgs;
 
 /// The reply to [`Part::Open`] of a shard that lacks the definition.
@@ -48,6 +49,8 @@ pub struct Question {
     pub timeout_ms: u64,
     /// Its greatest length.
     pub bytes_max: u64,
+    /// How it runs, unless that is [`Manner::Eager`].
+    pub manner: Trailing<Manner>,
 }
 
 /// The documents that a transaction or a script searches in a lender.
@@ -64,6 +67,6 @@ pub struct LockedKeys {
 }
 
 encoded! { struct Opening { name, fingerprint, may_be_partial } }
-encoded! { struct Question { args, is_resp3, text, timeout_ms, bytes_max } }
+encoded! { struct Question { args, is_resp3, text, timeout_ms, bytes_max, manner } }
 encoded! { struct LockedKeys { attempt, at_ms, commands, borrowed } }
 encoded! { enum Part, "part of a query" { 1 => Open(it), 2 => Ask(id, it), 3 => Close(id), 4 => Locked(keys, it) } }

@@ -6,6 +6,7 @@ use super::model::{SCHEMA, query, sample};
 use super::*;
 use crate::search::document::Changes;
 use crate::search::error::{MALFORMED, Result};
+use crate::search::manner::Manner;
 use crate::search::request::Next;
 
 const JSON_SCHEMA: &str = "ON JSON SCHEMA $.t AS t TEXT $.u AS u TEXT $.g[*] AS g TAG INDEXMISSING $.n AS n NUMERIC \
@@ -16,7 +17,7 @@ const LOOKUPS: [&str; 6] = [
     "|WITHPAYLOADS WITHSORTKEYS",
     "||NOCONTENT|RETURN 2 n g|RETURN 5 d t AS x $..*",
     "|||SORTBY n|SORTBY n DESC|SORTBY g DESC|SORTBY t|SORTBY d",
-    "|LIMIT 0 0|LIMIT 2 3|LIMIT 0 100",
+    "|LIMIT 0 0|LIMIT 2 3|LIMIT 0 100|LIMIT 15 4",
     SCORERS,
 ];
 const STEPS: &str = "LOAD *|LOAD 2 @g @__key|LOAD 1 @n|FILTER @n>3|FILTER exists(@g)|APPLY upper(@t) AS x|\
@@ -124,7 +125,7 @@ fn plenty() -> Allowance<'static> {
 fn answers(outcome: Outcome) -> Vec<Answer> {
     match outcome {
         Outcome::Complete(answer) => vec![answer],
-        Outcome::Timed(all) => all,
+        Outcome::Timed(all) | Outcome::Page(all) => all,
         Outcome::Cursors(sides) => sides.map(|mut it| it.read(true)).into(),
         Outcome::Cursor(mut cursor) => (0..30).map(|_| cursor.read(true)).collect(),
     }
@@ -134,8 +135,16 @@ fn answers(outcome: Outcome) -> Vec<Answer> {
 fn across(
     request: &Request<'_>,
     parties: &[Views],
-    mut send: impl FnMut(Vec<u8>) -> Vec<u8>,
+    send: impl FnMut(Vec<u8>) -> Vec<u8>,
 ) -> Result<(Vec<Answer>, usize)> {
+    outcome_across(request, parties, send).map(|it| (answers(it.0), it.1))
+}
+
+fn outcome_across(
+    request: &Request<'_>,
+    parties: &[Views],
+    mut send: impl FnMut(Vec<u8>) -> Vec<u8>,
+) -> Result<(Outcome, usize)> {
     let (mut rounds, mut question) = (Vec::new(), Vec::new());
     loop {
         let all = parties.iter().map(|it| {
@@ -147,7 +156,7 @@ fn across(
         assert!(rounds.len() <= 3);
         match request.combine(&rounds, &plenty())? {
             Next::Ask(next) => question = send(next),
-            Next::Done(outcome) => return Ok((answers(outcome), rounds.len())),
+            Next::Done(outcome) => return Ok((outcome, rounds.len())),
         }
     }
 }
@@ -178,9 +187,11 @@ fn parties_reply_as_one_and_survive_damaged_messages() {
         for _ in 0..60 {
             let line = request(rng, definition.is_json);
             let words = words(&line);
+            let manner = [Manner::Eager, Manner::KeysFirst];
             let Ok(request) = Request::parse(definition, &words, definition.is_json) else {
                 continue;
             };
+            let request = request.in_manner(&manner[rng.usize(..2)]);
             let all = match &line[..] {
                 "FT.INFO i" => parties.iter().flat_map(|it| it.all.clone()).collect(),
                 _ => vec![whole.clone()],
@@ -198,6 +209,91 @@ fn parties_reply_as_one_and_survive_damaged_messages() {
         }
     }
     assert!(replies > 700 && refusals > 200, "{replies}, {refusals}");
+}
+
+/// The reads of a cursor that has only keys. `run` returns the outcome of its request in a manner.
+fn paged(run: impl Fn(&Manner) -> Result<Outcome>) -> Result<Vec<Answer>> {
+    let Outcome::Cursor(mut cursor) = run(&Manner::Listing)? else {
+        panic!("a listing is a cursor");
+    };
+    let read = |_| {
+        let keys = cursor.next_keys();
+        let Outcome::Page(rows) = run(&Manner::Page(keys.clone()))? else {
+            panic!("keys get a page");
+        };
+        assert!(cursor.fill(&keys, rows));
+        Ok(cursor.read(true))
+    };
+    (0..30).map(read).collect()
+}
+
+#[test]
+fn the_pages_of_a_listing_have_the_rows_of_a_whole_cursor() {
+    let first: u64 = std::env::var("MARLINE_SEED").map_or(1, |it| it.parse().unwrap());
+    let (definitions, mut compared) = ([define(SCHEMA), define(JSON_SCHEMA)], 0);
+    for seed in 20 * first..20 * first + 20 {
+        let (rng, definition) = (&mut Rng::with_seed(seed), &definitions[seed as usize % 2]);
+        let (whole, parties) = parties(rng, definition);
+        for _ in 0..15 {
+            let (text, scores) = (query(rng, 1).0, pick(rng, "|ADDSCORES SCORER BM25STD.NORM"));
+            let line = format!(
+                "FT.AGGREGATE i `{text}` {scores} {} WITHCURSOR COUNT 3 DIALECT 2",
+                steps(rng)
+            );
+            let words = words(&line);
+            let request = || Request::parse(definition, &words, true).unwrap();
+            let alone = |manner: &Manner| {
+                request()
+                    .in_manner(manner)
+                    .run(views(vec![whole.clone()]), &plenty())
+            };
+            let (true, Ok(expected)) = (request().can_list(), alone(&Manner::Eager).map(answers))
+            else {
+                continue;
+            };
+            let shared = |manner: &Manner| {
+                Ok(outcome_across(&request().in_manner(manner), &parties, |it| it)?.0)
+            };
+            for found in [paged(alone), paged(shared)] {
+                assert_eq!(
+                    found.map(|it| list(&it)),
+                    Ok(list(&expected)),
+                    "seed {seed}: {line}"
+                );
+            }
+            compared += 1;
+        }
+    }
+    assert!(compared > 50, "{compared}");
+}
+
+#[test]
+fn the_ranks_of_a_sortable_field_give_the_order_of_its_values() {
+    let rng = &mut Rng::with_seed(1);
+    let value = |_| pick(rng, "t=b;g=x|t=B;g=Y|t=a c;g=y,a|t=é|g=z|t=ab;g=|n=1");
+    let documents = Vec::from_iter((0..150).map(value));
+    let index = index(
+        "SCHEMA t TEXT SORTABLE g TAG SORTABLE UNF n NUMERIC",
+        &documents,
+    );
+    for order in ["t", "t DESC", "g", "g DESC"] {
+        let keys = |limit: &str| {
+            let reply = ask(
+                &index,
+                &format!("FT.SEARCH i * NOCONTENT WITHSORTKEYS SORTBY {order} LIMIT 0 {limit}"),
+            );
+            reply + " "
+        };
+        // With all rows, no hit is left out by its rank.
+        let all = keys("150");
+        for count in ["1", "30", "149"] {
+            assert!(
+                all.starts_with(&keys(count)),
+                "{order}, {count}: {}",
+                keys(count)
+            );
+        }
+    }
 }
 
 #[test]

@@ -1,0 +1,124 @@
+//! What follows the run of a query: its reply, or for a large cursor a further run.
+//!
+//! ```text
+//!   all rows ── too large ─▶ a listing of their keys ─▶ a page ─▶ reply ── FT.CURSOR READ ─▶ a page ─▶ …
+//!                                                        └─ too large: half of it
+//! ```
+
+use std::sync::Arc;
+
+use marline_documents::json::answer::Answer;
+use marline_indexes::search::definition::Definition;
+use marline_indexes::search::error::{Error, QUERY_TOO_LARGE, Result};
+use marline_indexes::search::manner::Manner;
+use marline_indexes::search::results::Outcome;
+
+use super::{cursors, jobs, parts, room};
+use crate::exec::tasks;
+use crate::node::Node;
+use crate::node::searches::{Pending, Query, Task};
+use crate::reactor::app::Cx;
+use crate::store::modules::json::write_answer;
+use crate::wire::reply::{ReplyFormat, encoded};
+
+/// The result of a query, as far as another thread can prepare its reply.
+pub(super) enum Finished {
+    Encoded(Vec<u8>),
+    NeedsNode(Outcome),
+    /// It has lacked memory, with this error.
+    TooLarge(Error),
+}
+
+fn encode(format: ReplyFormat, answer: &Answer) -> Vec<u8> {
+    encoded(format, |reply| write_answer(answer, reply))
+}
+
+/// What a query does next.
+enum Next {
+    Reply(Vec<u8>),
+    Run(Box<Query>),
+}
+
+impl Finished {
+    /// # Errors
+    /// The query has failed, and not for lack of memory.
+    pub(super) fn new(format: ReplyFormat, outcome: Result<Outcome>) -> Result<Finished> {
+        match outcome {
+            Ok(Outcome::Complete(answer)) => Ok(Finished::Encoded(encode(format, &answer))),
+            Ok(outcome) => Ok(Finished::NeedsNode(outcome)),
+            Err(error) if error == QUERY_TOO_LARGE || error.0 == parts::TOO_LONG => {
+                Ok(Finished::TooLarge(error))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sends the reply, or lets the query run again.
+    pub(super) fn deliver(
+        self,
+        cx: &mut Cx<'_, Node>,
+        pending: Pending,
+        query: Query,
+        definition: &Arc<Definition>,
+    ) {
+        match self.next(cx, &pending, query, definition) {
+            Ok(Next::Reply(reply)) => tasks::finish(cx, &pending.ticket, reply),
+            Ok(Next::Run(query)) => {
+                let pending = Pending {
+                    is_long: false,
+                    ..pending
+                };
+                (cx.app.waiting.searches.waiting).push_front((pending, Task::Query(*query)));
+                cx.net.request_turn();
+            }
+            Err(error) => jobs::fail(cx, &pending, &error),
+        }
+    }
+
+    fn next(
+        self,
+        cx: &mut Cx<'_, Node>,
+        &Pending { ticket, since, .. }: &Pending,
+        query: Query,
+        definition: &Arc<Definition>,
+    ) -> Result<Next> {
+        let (node, is_resp3) = (&mut *cx.app, ticket.format != ReplyFormat::Resp2);
+        let answer = match self {
+            Finished::Encoded(reply) => return Ok(Next::Reply(reply)),
+            Finished::TooLarge(error) => return smaller(query).map(Next::Run).ok_or(error),
+            Finished::NeedsNode(Outcome::Cursor(rows))
+                if query.can_list && rows.bytes > room::for_cursor(node) =>
+            {
+                cx.net.defer_to_thread(move || drop(rows), |_, ()| {});
+                return Ok(Next::Run(smaller(query).expect("it can list")));
+            }
+            Finished::NeedsNode(Outcome::Cursor(keys))
+                if matches!(query.manner, Manner::Listing) && !keys.is_empty() =>
+            {
+                let source = (ticket.db, query, definition);
+                return cursors::open_listed(node, &mut cx.net, source, keys).map(Next::Run);
+            }
+            Finished::NeedsNode(Outcome::Page(rows)) => {
+                match cursors::read_page(node, &mut cx.net, (ticket.db, is_resp3), &query, rows)? {
+                    Ok(answer) => answer,
+                    Err(again) => return Ok(Next::Run(again)),
+                }
+            }
+            Finished::NeedsNode(outcome) => {
+                let (request, source) = ((ticket.db, is_resp3, since), (&query.permit, definition));
+                cursors::conclude(node, &mut cx.net, request, source, outcome)?
+            }
+        };
+        Ok(Next::Reply(encode(ticket.format, &answer)))
+    }
+}
+
+/// The query in a manner that takes less memory, if there is one.
+fn smaller(mut query: Query) -> Option<Box<Query>> {
+    match &mut query.manner {
+        Manner::Page(keys) if keys.len() > 1 => keys.truncate(keys.len() / 2),
+        manner if std::mem::take(&mut query.can_list) => *manner = Manner::Listing,
+        _ => return None,
+    }
+    Some(Box::new(query))
+}

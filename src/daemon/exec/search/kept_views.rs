@@ -1,0 +1,58 @@
+//! The memory of the views of cursors. A view keeps the documents that later writes replace.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+use std::sync::atomic::Ordering;
+
+use marline_indexes::search::request::Views;
+
+use super::{cursors, room};
+use crate::node::Node;
+use crate::reactor::net::Net;
+
+/// The holders whose views do not fit into so many bytes after those that were used later. `all`: each with the time
+/// of its last use.
+fn beyond<T>(left: &mut usize, mut all: Vec<(u64, T, &Views)>) -> Vec<T> {
+    let (mut counted, mut excess) = (BTreeSet::new(), Vec::new());
+    all.sort_by_key(|it| std::cmp::Reverse(it.0));
+    for (_, holder, views) in all {
+        let bytes = views.all.iter().map(|it| it.retired_bytes(&mut counted));
+        match left.checked_sub(bytes.sum()) {
+            Some(rest) => *left = rest,
+            None => excess.push(holder),
+        }
+    }
+    excess
+}
+
+/// Drops the views that exceed the memory for cursors: those of this node, and those that it keeps for another one.
+/// A query that loses one begins again.
+pub(super) fn limit(node: &mut Node, net: &mut Net<'_, Node>) {
+    let (mut left, waiting) = (room::left_for_cursors(node), &node.waiting);
+    let own = waiting
+        .indexes
+        .cursors
+        .iter()
+        .filter_map(|(&key, it)| Some((it.read_at, key, it.source.as_ref()?.views.as_ref()?)));
+    let own = beyond(&mut left, own.collect());
+    let kept = waiting.searches.views.iter().filter_map(|(&key, it)| {
+        Some((
+            it.until.load(Ordering::Relaxed),
+            key,
+            LazyLock::get(&it.views)?,
+        ))
+    });
+    let kept = beyond(&mut left, kept.collect());
+    if !own.is_empty() || !kept.is_empty() {
+        log::warn!(
+            "ending cursors: the documents that were changed since their start take too much memory"
+        );
+    }
+    for key in own {
+        cursors::end(node, net, key);
+    }
+    for key in kept {
+        let views = node.waiting.searches.views.remove(&key);
+        net.defer_to_thread(move || drop(views), |_, ()| {});
+    }
+}
