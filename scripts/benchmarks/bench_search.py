@@ -5,6 +5,7 @@
     index          --keys documents: queries beside tantivy; the same with a tenth; latency of GET meanwhile
     instructions   SET and HSET outside of an index, beside a node without one and the binary of --earlier
     shards         a tenth of --keys on three nodes: queries on 16 shards, beside one
+    orders         the same: a page after 9,000 rows; SORTBY a text and a tag, beside a number
 
 A ratio is the measured cost divided by that of the comparison: below 1 is better.
 """
@@ -265,6 +266,37 @@ def shards(benchmark: Benchmark) -> None:
             benchmark.table_row(f"16 shards against one, {keys:,} documents on three nodes", cells)
 
 
+def command_cost(benchmark: Benchmark, command: Command, nodes: Sequence[Server]) -> list[float]:
+    """The CPU time of all nodes for a command, and its latency."""
+    with nodes[0].connect() as client:
+        query = Query("", "")
+        return cost(benchmark, [query], lambda _: client.call(*command), lambda: sum(map(Server.cpu_ns, nodes)))
+
+
+def orders(benchmark: Benchmark) -> None:
+    keys = tenth(benchmark)
+    create = "FT.CREATE orders PREFIX 1 o: SCHEMA n NUMERIC SORTABLE t TEXT SORTABLE g TAG SORTABLE"
+    fields = (("n", it * 7919 % keys, "t", f"Title {it * 7919 % keys}", "g", f"g{it % 20}") for it in range(keys))
+    writes: list[Command] = [("HSET", f"o:{number}", *it) for number, it in enumerate(fields)]
+
+    def compare(what: str, goal: float, *runs: tuple[Command, Sequence[Server]]) -> None:
+        loads = {at: functools.partial(command_cost, benchmark, *it) for at, it in enumerate(runs)}
+        (measured, _), (beside, _) = benchmark.alternate(loads).values()
+        ratio_row(benchmark, what, measured, beside, "µs", goal)
+
+    with new_cluster() as one, new_cluster(shards=16) as many:
+        for cluster in (one, many):
+            send(cluster.nodes[0], [*writes, create.split(), ("FT.SEARCH", "orders", "*", "TIMEOUT", 0)])
+            for node in cluster.nodes:
+                wait_for_merges(node)
+        page = ("FT.SEARCH", "orders", "*", "SORTBY", "n", "LIMIT", min(9000, keys // 2), 10)
+        equal(many.nodes[0].call(*page), one.nodes[0].call(*page))
+        compare("a late page on 16 shards, against one", 5, (page, many.nodes), (page, one.nodes))
+        for kind, field in (("text", "t"), ("tag", "g")):
+            runs = ((("FT.SEARCH", "orders", "*", "SORTBY", it), one.nodes) for it in (field, "n"))
+            compare(f"`SORTBY` a {kind}, against a number", 3, *runs)
+
+
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--earlier", type=os.path.abspath, metavar="BINARY", help="another release of Marline")
     parser.set_defaults(rounds=3, seconds=0.5)
@@ -272,4 +304,5 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 if __name__ == "__main__":
     cases = {"json": json_commands, "change": change, "index": index, "instructions": instructions, "shards": shards}
+    cases["orders"] = orders
     main("scripts/bench search", __doc__, cases, keys=1_000_000, programs=(), add_options=add_options)
