@@ -176,6 +176,8 @@ pub fn process_link_events(cx: &mut Cx<'_, Node>) {
                 LinkEvent::Ready => {
                     links::reconcile(cx);
                     responses::on_link_ready(cx.app, id);
+                    // A leader must know of a build before it hands a shard back.
+                    condition::announce(cx.app);
                     links::exchange_addresses(cx, id);
                     bootstrap::on_link_ready(cx, id);
                 }

@@ -25,7 +25,7 @@ const LOG_MARGIN_BYTES: usize = 64 << 10;
 const MEMORY_UNIT_BYTES: usize = 1 << 20;
 
 /// The condition of this node.
-fn own(node: &Node, peers: &Peers) -> Condition {
+fn own(node: &Node, peers: &Peers, is_building: bool) -> Condition {
     let (engine, account) = (&node.engine, &node.memory.account);
     let mut incoming = peers.snapshots.incoming.values();
     let is_absent = node.lifecycle.stopping != Stopping::No
@@ -40,7 +40,8 @@ fn own(node: &Node, peers: &Peers) -> Condition {
         spare_bytes: account.spare_bytes().min(PLENTY) / MEMORY_UNIT_BYTES * MEMORY_UNIT_BYTES,
         log_bytes: log_bytes.map_or(PLENTY, |it| it.saturating_sub(LOG_MARGIN_BYTES)),
         wants_snapshots: peers.conditions.critical_ticks > CRITICAL_TICKS_MAX,
-        is_indexing: indexes.scans + indexes.percent_waiting > 0,
+        is_indexing: is_building || indexes.scans + indexes.percent_waiting > 0,
+        is_building,
     }
 }
 
@@ -76,8 +77,16 @@ pub(in crate::cluster) fn announce_if_full(node: &mut Node) {
 }
 
 /// Sends the condition of this node to those that may not know it.
-fn announce(node: &mut Node) {
-    let Some(own) = node.peers.as_deref().map(|peers| own(node, peers)) else {
+pub(in crate::cluster) fn announce(node: &mut Node) {
+    let replicas = node.engine.keyspace.replicas();
+    let scans_left = replicas.map(|it| it.store().scans_left()).sum();
+    let Some(peers) = &mut node.peers else { return };
+    let is_building = peers.conditions.building.advances(scans_left, peers.ticks);
+    let Some(own) = node
+        .peers
+        .as_deref()
+        .map(|peers| own(node, peers, is_building))
+    else {
         return;
     };
     let Some(peers) = &mut node.peers else { return };

@@ -6,6 +6,7 @@
 //!   replaces. A spare waits for none.
 //! - Further replicas of a ready member do not count until they vote. Otherwise a node that leaves would make all
 //!   others unready.
+//! - Indexes delay only the first readiness. Otherwise `FT.CREATE` would make all followers unready.
 
 use std::collections::BTreeSet;
 
@@ -83,6 +84,7 @@ pub(in crate::cluster) fn tick(node: &mut Node, now: Nanos) {
     let unready = judge(node, peers, map, &missing);
     let Some(peers) = &mut node.peers else { return };
     peers.readiness.is_new = Some(is_new && !missing.is_empty());
+    peers.readiness.was_ready |= unready.is_none();
     match (
         std::mem::replace(&mut peers.readiness.unready, unready),
         unready,
@@ -197,5 +199,9 @@ fn judge(node: &Node, peers: &Peers, map: &Map, missing: &BTreeSet<u16>) -> Opti
             || !shards[shard].has_caught_up(is_ready, peers.ticks)
     };
     let mut own = voted_shards(map, peers.own.node).filter(may_have_leader);
-    own.find(lags).map(Unready::Lagging)
+    let building = || {
+        node.shard_behind_in_indexes()
+            .filter(|_| !peers.readiness.was_ready)
+    };
+    (own.find(lags).map(Unready::Lagging)).or_else(|| building().map(Unready::Building))
 }

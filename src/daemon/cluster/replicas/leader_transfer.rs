@@ -7,7 +7,8 @@
 //!          ─▶ the new leader is known: waiting commands go there; or the transfer failed: they run here
 //! ```
 //!
-//! No client sees an error. One shard is transferred at a time, when the transferee has nearly all of its log.
+//! No client sees an error. One shard is transferred at a time, when the transferee has nearly all of its log. Unless
+//! the leader has to give up, it also waits for the transferee's indexes.
 //!
 //! A leader with an impaired disk may take seconds to persist pending commands, so it only waits until the transferee
 //! has their entries, which that commits. If its disk is stuck, it undoes those that it has not proposed: only then do
@@ -109,7 +110,9 @@ fn next(node: &Node, map: &Map, lag_max: u64) -> Option<(u16, u64)> {
             true => peers.is_reachable(node) && is_better,
             false => peers.may_lead(node),
         };
-        is_fit && !peers.busy.contains_key(&node)
+        // Its queries would wait, while those of this node do not.
+        let is_early = condition.is_building && !peers.conditions.own.is_building && !gives_up_all;
+        is_fit && !is_early && !peers.busy.contains_key(&node)
     };
     node.engine.keyspace.replicas().find_map(|shard| {
         let placement = map.placement(shard.number())?;
@@ -132,7 +135,11 @@ fn next(node: &Node, map: &Map, lag_max: u64) -> Option<(u16, u64)> {
             .filter(|&id| id != shard.replica());
         let drawbacks = |id: &u64| {
             let condition = peers.conditions.of(ReplicaId(*id).node());
-            (condition.is_impaired, condition.is_indexing)
+            (
+                condition.is_impaired,
+                condition.is_building,
+                condition.is_indexing,
+            )
         };
         let transferee = wanted
             .filter(|id| has_log(id) && can_lead(id))

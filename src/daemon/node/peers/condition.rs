@@ -1,10 +1,10 @@
 //! The state of each node's disk and memory, which it announces to the others.
 //!
 //! ```text
-//!   DISK <ok|impaired> [is_failing lacks_memory spare_bytes log_bytes wants_snapshots is_indexing]
+//!   DISK <ok|impaired> [is_failing lacks_memory spare_bytes log_bytes wants_snapshots is_indexing is_building]
 //! ```
 //!
-//! Earlier versions ignore the words that they do not know. `is_indexing` is new in version 22.
+//! Earlier versions ignore the words that they do not know. `is_indexing` is new in version 22, and `is_building` in 24.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +33,8 @@ pub struct Condition {
     pub wants_snapshots: bool,
     /// Whether it builds an index or a vector graph, so that its queries would wait or be slow.
     pub is_indexing: bool,
+    /// Whether it builds an index, and that advances: it is worth waiting for.
+    pub is_building: bool,
 }
 
 impl Default for Condition {
@@ -45,6 +47,7 @@ impl Default for Condition {
             log_bytes: PLENTY,
             wants_snapshots: false,
             is_indexing: false,
+            is_building: false,
         }
     }
 }
@@ -59,9 +62,10 @@ impl Condition {
             self.log_bytes,
             u8::from(self.wants_snapshots),
         );
-        let is_indexing = u8::from(self.is_indexing);
-        let text =
-            format!("DISK {state} {is_failing} {lacks_memory} {spare} {log} {wants} {is_indexing}");
+        let (indexes, builds) = (u8::from(self.is_indexing), u8::from(self.is_building));
+        let text = format!(
+            "DISK {state} {is_failing} {lacks_memory} {spare} {log} {wants} {indexes} {builds}"
+        );
         text.split(' ').map(str::as_bytes).collect()
     }
 
@@ -77,6 +81,7 @@ impl Condition {
             log_bytes: number(5).unwrap_or(PLENTY),
             wants_snapshots: number(6).is_some_and(|it| it > 0),
             is_indexing: number(7).is_some_and(|it| it > 0),
+            is_building: number(8).is_some_and(|it| it > 0),
         }
     }
 }
@@ -88,6 +93,29 @@ pub enum Shortage {
     Disk,
     /// Memory for more data.
     Memory,
+}
+
+/// Ticks without progress after which no node waits for a build.
+const STALLED_TICKS: u64 = 300;
+
+/// The progress of the first scans of a node's indexes.
+#[derive(Debug, Default)]
+pub struct Building {
+    /// While some are incomplete: the least work that they have had left, and the tick of that.
+    best: Option<(f64, u64)>,
+}
+
+impl Building {
+    /// Notes the work that is `left` at a tick. Returns whether there is some, and it has shrunk recently. A scan that
+    /// begins again and again does not count as progress.
+    pub fn advances(&mut self, left: f64, tick: u64) -> bool {
+        self.best = match self.best {
+            _ if left == 0.0 => None,
+            Some(best) if best.0 <= left => Some(best),
+            _ => Some((left, tick)),
+        };
+        self.best.is_some_and(|it| tick < it.1 + STALLED_TICKS)
+    }
 }
 
 /// What the other nodes have announced.
@@ -102,6 +130,8 @@ pub struct Conditions {
     pub shortages: BTreeMap<u16, Shortage>,
     /// For how many ticks the memory of this node has been critical.
     pub critical_ticks: u64,
+    /// The progress of its indexes.
+    pub building: Building,
     /// The condition that this node has announced last.
     pub own: Condition,
 }
@@ -153,12 +183,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_build_advances_until_it_ends_or_stalls() {
+        let mut it = Building::default();
+        let steps = [
+            (2.0, 0),
+            (1.5, 290),
+            (2.0, 580),
+            (1.6, 590),
+            (1.0, 600),
+            (0.0, 601),
+            (3.0, 2000),
+        ];
+        let found = steps.map(|(left, tick)| it.advances(left, tick));
+        assert_eq!(found, [true, true, true, false, true, false, true]);
+    }
+
+    #[test]
     fn a_condition_is_read_back_and_an_impaired_node_of_an_earlier_version_is_failing() {
         let condition = Condition {
             is_impaired: true,
             lacks_memory: true,
             log_bytes: 0,
             is_indexing: true,
+            is_building: true,
             ..Condition::default()
         };
         assert_eq!(Condition::decode(condition.encode().args()), condition);

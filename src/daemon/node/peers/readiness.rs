@@ -34,6 +34,8 @@ pub enum Unready {
     Copying(u16),
     /// Its replica of this shard lags behind the leader.
     Lagging(u16),
+    /// It has just started, and builds an index that the leader of this shard has.
+    Building(u16),
 }
 
 impl fmt::Display for Unready {
@@ -46,6 +48,7 @@ impl fmt::Display for Unready {
             Unready::CutOff(shard) => (shard, "the node does not reach the leader of shard"),
             Unready::Copying(shard) => (shard, "the node is new, and waits for the copy of shard"),
             Unready::Lagging(shard) => (shard, "the node has not caught up in shard"),
+            Unready::Building(shard) => (shard, "the node builds the indexes of shard"),
         };
         write!(f, "{text} {}", shard_name(shard))
     }
@@ -104,6 +107,8 @@ pub struct Readiness {
     pub shards: BTreeMap<u16, ShardProgress>,
     /// Whether it has started without a replica, and still waits for its share. `None` before the first map.
     pub is_new: Option<bool>,
+    /// Whether it has been ready since its start.
+    pub was_ready: bool,
     /// The shards whose commit indices it has sent last.
     pub announced: Vec<u16>,
 }
@@ -114,6 +119,7 @@ impl Default for Readiness {
             unready: Some(Unready::NoShard),
             shards: BTreeMap::new(),
             is_new: None,
+            was_ready: false,
             announced: Vec::new(),
         }
     }

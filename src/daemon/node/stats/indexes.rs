@@ -2,8 +2,9 @@
 //! grow with the number of indexes.
 
 use crate::node::Node;
+use crate::shard::Shard;
 use crate::store::indexing::report::IndexReport;
-use crate::topology::map::NodeId;
+use crate::topology::map::{NodeId, ReplicaId};
 use crate::wire::quote;
 
 /// The bytes of a key or of the name of an index that a finding shows.
@@ -22,6 +23,30 @@ impl Node {
     /// The totals of all replicas.
     pub fn index_report(&self) -> IndexReport {
         self.metrics.indexes.iter().copied().sum()
+    }
+
+    /// A shard whose indexes this node is building, with progress, while its leader has them.
+    pub fn shard_behind_in_indexes(&self) -> Option<u16> {
+        let peers = self
+            .peers
+            .as_deref()
+            .filter(|it| it.conditions.own.is_building)?;
+        let has_indexes = |leader: NodeId| {
+            leader != peers.own.node
+                && peers.is_reachable(leader)
+                && !peers.conditions.of(leader).is_building
+        };
+        let is_behind = |it: &&Shard| {
+            it.store().scans_left() > 0.0
+                && it
+                    .leader()
+                    .is_some_and(|id| has_indexes(ReplicaId(id).node()))
+        };
+        self.engine
+            .keyspace
+            .replicas()
+            .find(is_behind)
+            .map(Shard::number)
     }
 
     /// The end of a sentence that names a key which an index leaves out, if `id` is this node.

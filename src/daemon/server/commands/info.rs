@@ -155,6 +155,8 @@ fn search(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_search_backlog", report.backlog);
     out.add("marline_search_scans", report.scans);
     out.add("marline_search_scanned_percent", 100 - report.percent_left);
+    let is_behind = it.node.shard_behind_in_indexes().is_some();
+    out.add("marline_search_behind_leader", u8::from(is_behind));
     out.add("marline_search_vectors", report.vectors);
     out.add("marline_search_vectors_waiting", report.vectors_waiting);
     out.add("marline_search_graph_bytes", report.graph_bytes);

@@ -31,7 +31,7 @@ use MetricType::{Counter, Gauge};
 type Field = (&'static str, &'static str, MetricType, f64, &'static str);
 
 #[rustfmt::skip]
-const FIELDS: [Field; 66] = [
+const FIELDS: [Field; 67] = [
     ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0, "Seconds since the start."),
     ("connected_clients", "redis_connected_clients", Gauge, 1.0, "Open connections."),
     ("maxclients", "redis_config_maxclients", Gauge, 1.0, "Limit of open connections."),
@@ -90,6 +90,7 @@ const FIELDS: [Field; 66] = [
     ("marline_search_backlog", "marline_search_backlog", Gauge, 1.0, "Changed keys that wait to be indexed."),
     ("marline_search_scans", "marline_search_scans", Gauge, 1.0, "Indexes that are being built, counted for each shard."),
     ("marline_search_scanned_percent", "marline_search_scanned_ratio", Gauge, 0.01, "Progress of the slowest build; complete if there is none."),
+    ("marline_search_behind_leader", "marline_search_behind_leader", Gauge, 1.0, "Whether the node builds an index that its leader has."),
     ("marline_search_vectors", "marline_search_vectors", Gauge, 1.0, "Indexed vectors of the replicas on this node."),
     ("marline_search_vectors_waiting", "marline_search_vectors_waiting", Gauge, 1.0, "Vectors that queries scan until their graph has them."),
     ("marline_search_graph_bytes", "marline_search_graph_bytes", Gauge, 1.0, "Memory of vector graphs."),

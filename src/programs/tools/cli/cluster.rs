@@ -87,8 +87,9 @@ fn wait_until_whole(
     loop {
         let had_goals = !goals.is_empty();
         let result = collect(target, None).map(|report| {
-            let problem =
-                problem(&report, &mut goals).or_else(|| missing_link(target, &report.map));
+            let problem = problem(&report, &mut goals)
+                .or_else(|| missing_link(target, &report.map))
+                .or_else(|| missing_index(target, &report.map));
             (report, problem)
         });
         // While clients write, followers reach their goals only in a later report.
@@ -162,6 +163,17 @@ fn missing_link(target: &Target<'_>, map: &Map) -> Option<String> {
             .iter()
             .find(|(_, it)| line.starts_with(&it.name))?;
         Some(format!("{name} has no link to {}", map.describe(*other)))
+    })
+}
+
+/// A follower that builds its indexes could not answer queries in place of its leader.
+fn missing_index(target: &Target<'_>, map: &Map) -> Option<String> {
+    map.nodes.iter().find_map(|(&node, member)| {
+        let mut connection =
+            Connection::open(&target.with_address(member.address.clone()), None).ok()?;
+        let text = members::text(&mut connection, "INFO search").ok()?;
+        (text.contains("marline_search_behind_leader:1"))
+            .then(|| format!("{} builds an index", map.describe(node)))
     })
 }
 

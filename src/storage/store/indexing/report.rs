@@ -2,6 +2,7 @@
 
 use std::iter::Sum;
 
+use crate::command::layout::POSITIONS;
 use crate::store::databases::Databases;
 
 /// A graph counts as ready while fewer vectors wait: steady writes always leave some.
@@ -54,6 +55,20 @@ impl Databases {
     pub fn index_count(&self) -> usize {
         let catalogs = self.iter().map(|(db, _)| self.catalog(db));
         catalogs.map(|it| it.definitions().len()).sum()
+    }
+
+    /// The work that first scans have left: 1 for each index that none has begun with. It visits no index.
+    pub fn scans_left(&self) -> f64 {
+        let all = self.iter().filter_map(|(_, it)| it.dict.indexing.as_ref());
+        let left = all.map(|it| match it.is_current {
+            true => {
+                let passed = it.scan.0 as f64 / POSITIONS as f64;
+                it.agenda.unscanned.len() as f64 + it.agenda.scanning.len() as f64 * (1.0 - passed)
+            }
+            // The next upkeep begins them.
+            false => it.committed().definitions().len() as f64,
+        });
+        left.sum()
     }
 
     /// The name of an index and a key that it leaves out for lack of memory, if there is one.
