@@ -19,6 +19,8 @@ pub struct OpenCursor {
     pub rows: Cursor,
     /// If it has only their keys: the query that computes them, with its views.
     pub source: Option<Box<Query>>,
+    /// Whether it has been read, so that a client has its id.
+    pub is_known: bool,
     /// The index that they are from.
     pub definition: Arc<Definition>,
     /// The user that has opened it.

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, LazyLock};
 
 use marline_indexes::search::definition::Definition;
@@ -73,6 +73,8 @@ pub struct Query {
     pub can_list: bool,
     /// The id of the cursor whose page it computes.
     pub cursor: Option<u64>,
+    /// Counts its clones: those of the source of a cursor compute pages.
+    pub clones: Rc<()>,
     /// If this node has all shards: their builds.
     pub builds: Builds,
     /// Their views, if it lists the keys of a cursor or computes a page of one.
@@ -95,6 +97,8 @@ pub struct Kept {
     pub pending: Pending,
     /// When it is dropped, unless a question arrives before.
     pub until: AtomicU64,
+    /// Whether a cursor reads it.
+    pub has_cursor: AtomicBool,
     /// Its index.
     pub definition: Arc<Definition>,
     /// Its documents. The first question indexes their tail.

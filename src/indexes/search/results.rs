@@ -133,9 +133,15 @@ impl Cursor {
         self.rows.is_empty() && self.listed.is_empty()
     }
 
-    /// The keys of the next read, if their rows have to be computed first.
-    pub fn next_keys(&self) -> Vec<Listed> {
-        self.listed.iter().take(self.count).cloned().collect()
+    /// The keys of the next read, if their rows have to be computed first. It ends after about so many bytes.
+    pub fn next_keys(&self, bytes_max: usize) -> Vec<Listed> {
+        let (next, mut bytes) = (self.listed.iter().take(self.count), 0);
+        let fits = |it: &&Listed| {
+            let before = bytes;
+            bytes += listed_bytes(it);
+            before <= bytes_max
+        };
+        next.take_while(fits).cloned().collect()
     }
 
     /// Replaces some of the next keys with their rows. Returns false if another read has taken them.

@@ -4,7 +4,7 @@ import contextlib
 
 from support import caps, moves
 from support.cluster import Cluster
-from support.deployment import Error, expect, pipeline
+from support.deployment import Error, expect, info, pipeline
 from support.harness import check, equal, scenario
 from support.server import Server, eventually
 
@@ -26,7 +26,7 @@ def fill(client, numbers=range(COUNT), version=0):
 @contextlib.contextmanager
 def one_node():
     with Server(options=["--maxmemory", "200mb"], prefix=CAP) as node:
-        yield node
+        yield [node]
 
 
 @contextlib.contextmanager
@@ -34,7 +34,7 @@ def spread_nodes():
     with Cluster(["--maxmemory", "200mb"], places=[("127.0.0.1", CAP)] * 3) as cluster:
         moves.move(cluster.nodes[0], "RESHARD", 4)
         moves.move(cluster.nodes[0], "SPREAD", "d:", "FORCE")
-        yield cluster.nodes[1]
+        yield cluster.nodes
 
 
 def begin(client, *steps):
@@ -59,8 +59,8 @@ def bodies(rows):
     return [dict(zip(row[::2], row[1::2], strict=True))[b"body"] for row in rows]
 
 
-def check_cursors(node):
-    with node.connect(60) as client, node.connect(60) as other:
+def check_cursors(nodes):
+    with nodes[-1].connect(60) as client, nodes[-1].connect(60) as other:
         expect(client, (CREATE, "OK"))
         fill(client)
         total, rows, cursor = begin(client, "LOAD", "*", "WITHCURSOR", "COUNT", 500)
@@ -77,30 +77,33 @@ def check_cursors(node):
         equal(bodies(rows + rest(client, cursor)), [body(it) for it in range(COUNT - 1, 99, -1)])
         *_, cursor = begin(client, "LOAD", "*", "WITHCURSOR", "COUNT", 1)
         expect(client, (f"FT.CURSOR DEL docs {cursor}", "OK"), (f"FT.CURSOR DEL docs {cursor}", Error("not exist")))
+        failing = ["LOAD", "*", "LIMIT", 0, COUNT, "APPLY", "@body + 1", "AS", "x", "WITHCURSOR"]
+        equal(client.call("FT.AGGREGATE", "docs", "*", *failing), Error(""))
+        eventually(lambda: all(info(it, "search")["search_global_total_user"] == "0" for it in nodes), "one is left")
         grouped = "FT.AGGREGATE docs * LOAD 1 @body GROUPBY 1 @body WITHCURSOR"
         expect(client, (grouped, Error("OOM")))
 
 
 @scenario(only_marline=True, seconds=300)
 def a_cursor_reads_a_large_index_as_it_was_at_its_start():
-    with one_node() as node:
-        check_cursors(node)
+    with one_node() as nodes:
+        check_cursors(nodes)
 
 
 @scenario(only_marline=True, seconds=400)
 def a_cursor_reads_a_large_index_of_several_shards():
-    with spread_nodes() as node:
-        check_cursors(node)
+    with spread_nodes() as nodes:
+        check_cursors(nodes)
 
 
 @scenario(only_marline=True, seconds=400)
 def a_cursor_ends_if_its_view_keeps_too_many_replaced_documents():
-    for nodes in (one_node, spread_nodes):
-        with nodes() as node, node.connect(60) as client:
+    for start in (one_node, spread_nodes):
+        with start() as nodes, nodes[-1].connect(60) as client:
             expect(client, (CREATE, "OK"))
             fill(client)
             *_, cursor = begin(client, "LOAD", "*", "WITHCURSOR", "COUNT", 1)
-            expect(client, ("CONFIG SET maxmemory-clients 4mb", "OK"))
+            equal({it.call("CONFIG", "SET", "maxmemory-clients", "4mb") for it in nodes}, {"OK"})
             fill(client, version=1)
             read = ("FT.CURSOR", "READ", "docs", cursor)
             eventually(lambda it=client, read=read: it.call(*read) == Error("Cursor not found"), "it is kept", 30)
@@ -108,7 +111,7 @@ def a_cursor_ends_if_its_view_keeps_too_many_replaced_documents():
 
 @scenario(only_marline=True, seconds=300)
 def a_late_page_across_shards_needs_only_its_own_content():
-    with spread_nodes() as node, node.connect(60) as client:
+    with spread_nodes() as nodes, nodes[-1].connect(60) as client:
         expect(client, (CREATE, "OK"))
         fill(client)
         for order, numbers in (("ASC", range(15_000, 15_010)), ("DESC", range(4999, 4989, -1))):

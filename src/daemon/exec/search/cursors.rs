@@ -1,6 +1,7 @@
 //! The cursors of aggregations. The node that has run one keeps its rows, so a change of the leader ends it.
 //! Of a [large one](super::finished) it keeps only the keys, and the views.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use marline_documents::json::answer::Answer;
@@ -9,7 +10,7 @@ use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::manner::Manner;
 use marline_indexes::search::results::{Cursor, Outcome};
 
-use super::{access, room};
+use super::{access, jobs, room};
 use crate::command::parse::is;
 use crate::node::Node;
 use crate::node::auth::permit::Permit;
@@ -25,6 +26,8 @@ use crate::wire::request::Args;
 
 const NO_ROOM: &str = "OOM the cursors of the node would take too much memory: read or delete some, or load fewer rows";
 const CURSORS_MAX: usize = 1_024;
+/// The keys of one page, which the reactor copies.
+const PAGE_KEY_BYTES_MAX: usize = 1 << 20;
 /// The bits of an id: Lua prints so many exactly.
 const ID_BITS: u32 = 46;
 
@@ -87,6 +90,7 @@ fn open(
     let cursor = OpenCursor {
         rows,
         source: None,
+        is_known: false,
         definition: Arc::clone(definition),
         user: permit.user.clone(),
         read_at: net.now(),
@@ -108,16 +112,22 @@ pub(super) fn open_listed(
     let (id, mut cursor) = open(node, net, (db, &query.permit, definition), keys)?;
     let permit = query.permit.clone();
     cursor.source = Some(Box::new(query));
-    let page = next_page(id, &cursor, permit).expect("it has a source");
+    let page = next_page(node, id, &cursor, permit).expect("it has a source");
     node.waiting.indexes.cursors.insert((db, id), cursor);
     Ok(page)
 }
 
 /// The query of the next read, unless the cursor has its rows.
-fn next_page(id: u64, cursor: &OpenCursor, permit: Permit) -> Option<Box<Query>> {
+fn next_page(node: &Node, id: u64, cursor: &OpenCursor, permit: Permit) -> Option<Box<Query>> {
     let mut query = cursor.source.clone()?;
-    (query.manner, query.cursor, query.permit) =
-        (Manner::Page(cursor.rows.next_keys()), Some(id), permit);
+    // Each shard gets all keys.
+    let bytes_max =
+        PAGE_KEY_BYTES_MAX.min(jobs::spare_bytes(node) / usize::from(node.owners().shards()));
+    (query.manner, query.cursor, query.permit) = (
+        Manner::Page(cursor.rows.next_keys(bytes_max)),
+        Some(id),
+        permit,
+    );
     Some(query)
 }
 
@@ -138,8 +148,8 @@ pub(super) fn read_page(
     if cursor.rows.fill(keys, rows) {
         return Ok(Ok(read(node, net, (db, id), cursor, is_resp3)));
     }
-    let again = next_page(id, &cursor, query.permit.clone()).expect("it has a source");
-    cursors.insert((db, id), cursor);
+    let again = next_page(node, id, &cursor, query.permit.clone()).expect("it has a source");
+    node.waiting.indexes.cursors.insert((db, id), cursor);
     Ok(Err(again))
 }
 
@@ -178,6 +188,7 @@ fn read(
     is_resp3: bool,
 ) -> Answer {
     let rows = cursor.rows.read(is_resp3);
+    cursor.is_known = true;
     if !cursor.rows.is_empty() {
         node.waiting.indexes.cursors.insert((db, id), cursor);
     } else {
@@ -230,7 +241,7 @@ pub(super) fn command(
     }
     cursor.rows.count = count.map_or(cursor.rows.count, |it| it as usize);
     cursor.read_at = ctx.net.now();
-    if let Some(page) = next_page(id, &cursor, permit.clone()) {
+    if let Some(page) = next_page(ctx.node, id, &cursor, permit.clone()) {
         (ctx.node.waiting.indexes.cursors).insert((ctx.db, id), cursor);
         return Ok(Some(page));
     }
@@ -242,12 +253,17 @@ pub(super) fn command(
     Ok(None)
 }
 
-/// Removes the cursors that were idle for too long.
+/// Removes the cursors that were idle for too long, and those whose first page has failed.
 pub(super) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
     let (cursors, now) = (&mut node.waiting.indexes.cursors, net.now());
-    for (_, idle) in
-        cursors.extract_if(.., |_, it| (now - it.read_at) / 1_000_000 > it.rows.idle_ms)
-    {
-        discard(net, idle);
+    let has_ended = |_: &_, it: &mut OpenCursor| {
+        let is_idle = (now - it.read_at) / 1_000_000 > it.rows.idle_ms;
+        match &it.source {
+            Some(source) => Rc::strong_count(&source.clones) == 1 && (is_idle || !it.is_known),
+            None => is_idle,
+        }
+    };
+    for (_, ended) in cursors.extract_if(.., has_ended) {
+        discard(net, ended);
     }
 }

@@ -16,9 +16,10 @@ fn beyond<T>(left: &mut usize, mut all: Vec<(u64, T, &Views)>) -> Vec<T> {
     let (mut counted, mut excess) = (BTreeSet::new(), Vec::new());
     all.sort_by_key(|it| std::cmp::Reverse(it.0));
     for (_, holder, views) in all {
-        let bytes = views.all.iter().map(|it| it.retired_bytes(&mut counted));
+        let mut with_own = counted.clone();
+        let bytes = views.all.iter().map(|it| it.retired_bytes(&mut with_own));
         match left.checked_sub(bytes.sum()) {
-            Some(rest) => *left = rest,
+            Some(rest) => (*left, counted) = (rest, with_own),
             None => excess.push(holder),
         }
     }
@@ -26,7 +27,6 @@ fn beyond<T>(left: &mut usize, mut all: Vec<(u64, T, &Views)>) -> Vec<T> {
 }
 
 /// Drops the views that exceed the memory for cursors: those of this node, and those that it keeps for another one.
-/// A query that loses one begins again.
 pub(super) fn limit(node: &mut Node, net: &mut Net<'_, Node>) {
     let (mut left, waiting) = (room::left_for_cursors(node), &node.waiting);
     let own = waiting
@@ -35,7 +35,12 @@ pub(super) fn limit(node: &mut Node, net: &mut Net<'_, Node>) {
         .iter()
         .filter_map(|(&key, it)| Some((it.read_at, key, it.source.as_ref()?.views.as_ref()?)));
     let own = beyond(&mut left, own.collect());
-    let kept = waiting.searches.views.iter().filter_map(|(&key, it)| {
+    let kept = waiting
+        .searches
+        .views
+        .iter()
+        .filter(|it| it.1.has_cursor.load(Ordering::Relaxed));
+    let kept = kept.filter_map(|(&key, it)| {
         Some((
             it.until.load(Ordering::Relaxed),
             key,

@@ -108,6 +108,8 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
         Part::Open(opening) => (after(TIMEOUT_MS_MAX), Task::Open(opening, Builds::new())),
         Part::Ask(id, question) if let Some(kept) = searches.views.get(&(ticket.conn, id)) => {
             kept.until.store(since + KEPT_NANOS, Ordering::Relaxed);
+            let is_page = matches!(question.manner.0, Some(Manner::Page(_)));
+            kept.has_cursor.fetch_or(is_page, Ordering::Relaxed);
             (
                 after(question.timeout_ms),
                 Task::Answer(Arc::clone(kept), question),
@@ -176,6 +178,7 @@ pub(super) fn open(
                 let kept = Kept {
                     pending,
                     until: (cx.net.now() + KEPT_NANOS).into(),
+                    has_cursor: false.into(),
                     definition,
                     views: LazyLock::new(Box::new(move || views.indexed(&own))),
                 };

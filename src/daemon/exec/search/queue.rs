@@ -1,5 +1,7 @@
 //! Queries outside of transactions.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use marline_indexes::search::error::{Error, Result, TIMEOUT};
@@ -14,7 +16,7 @@ use crate::command::ranges::MAIN;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Requester};
-use crate::node::searches::{Pending, Query, Task};
+use crate::node::searches::{Moment, Pending, Query, Stage, Task};
 use crate::reactor::app::Cx;
 use crate::wire::reply::ReplyFormat;
 
@@ -22,7 +24,12 @@ use crate::wire::reply::ReplyFormat;
 pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
     upkeep::advance(cx);
     let searches = &cx.app.waiting.searches;
-    let is_busy = searches.waiting.len() + searches.running.len() + searches.moments.len() > 0;
+    // A cursor may keep a moment open for long.
+    let is_changing = |it: &Rc<RefCell<Moment>>| {
+        Rc::strong_count(it) == 1 || !matches!(it.borrow().stage, Stage::Open)
+    };
+    let is_busy = searches.waiting.len() + searches.running.len() > 0
+        || searches.moments.iter().any(is_changing);
     if is_busy {
         stop_jobs(cx);
         advance_waiting(cx);

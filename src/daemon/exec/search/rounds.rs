@@ -205,8 +205,13 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
             Combined::Long => query.has_long_answers = true,
             Combined::Ask(rounds, text) => {
                 query.rounds = rounds;
-                if let Err(error) = ask(cx, &pending, &mut query, text) {
-                    return jobs::fail(cx, &pending, &error);
+                match ask(cx, &pending, &mut query, text) {
+                    Ok(()) => {}
+                    // The keys of the reply are too many for each shard to get them.
+                    Err(_) if matches!(query.manner, Manner::KeysFirst) => {
+                        (query.manner, query.rounds) = (Manner::Eager, Vec::new());
+                    }
+                    Err(error) => return jobs::fail(cx, &pending, &error),
                 }
             }
         }

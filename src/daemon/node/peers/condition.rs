@@ -98,23 +98,28 @@ pub enum Shortage {
 /// Ticks without progress after which no node waits for a build.
 const STALLED_TICKS: u64 = 300;
 
+/// So often the work may grow before it ends, by further replicas and indexes, or by a scan that begins again.
+const SETBACKS_MAX: u32 = 100;
+
 /// The progress of the first scans of a node's indexes.
 #[derive(Debug, Default)]
 pub struct Building {
-    /// While some are incomplete: the least work that they have had left, and the tick of that.
-    best: Option<(f64, u64)>,
+    /// The work that they have left.
+    left: f64,
+    /// The tick at which that has last changed.
+    changed: u64,
+    /// How often it has grown since there was none.
+    setbacks: u32,
 }
 
 impl Building {
-    /// Notes the work that is `left` at a tick. Returns whether there is some, and it has shrunk recently. A scan that
-    /// begins again and again does not count as progress.
+    /// Notes the work that is `left` at a tick. Returns whether there is some, and it is being done.
     pub fn advances(&mut self, left: f64, tick: u64) -> bool {
-        self.best = match self.best {
-            _ if left == 0.0 => None,
-            Some(best) if best.0 <= left => Some(best),
-            _ => Some((left, tick)),
-        };
-        self.best.is_some_and(|it| tick < it.1 + STALLED_TICKS)
+        self.setbacks = (self.setbacks + u32::from(left > self.left)) * u32::from(left > 0.0);
+        if std::mem::replace(&mut self.left, left) != left {
+            self.changed = tick;
+        }
+        left > 0.0 && tick < self.changed + STALLED_TICKS && self.setbacks <= SETBACKS_MAX
     }
 }
 
@@ -187,15 +192,17 @@ mod tests {
         let mut it = Building::default();
         let steps = [
             (2.0, 0),
-            (1.5, 290),
-            (2.0, 580),
-            (1.6, 590),
-            (1.0, 600),
-            (0.0, 601),
+            (0.1, 290),
+            (8.0, 580),
+            (7.0, 870),
+            (7.0, 1170),
+            (0.0, 1171),
             (3.0, 2000),
         ];
         let found = steps.map(|(left, tick)| it.advances(left, tick));
-        assert_eq!(found, [true, true, true, false, true, false, true]);
+        assert_eq!(found, [true, true, true, true, false, false, true]);
+        let again = |tick| it.advances(1.0 + (tick % 2) as f64, tick);
+        assert_eq!(Vec::from_iter((2000..2300).map(again)).pop(), Some(false));
     }
 
     #[test]

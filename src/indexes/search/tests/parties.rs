@@ -217,7 +217,7 @@ fn paged(run: impl Fn(&Manner) -> Result<Outcome>) -> Result<Vec<Answer>> {
         panic!("a listing is a cursor");
     };
     let read = |_| {
-        let keys = cursor.next_keys();
+        let keys = cursor.next_keys(usize::MAX);
         let Outcome::Page(rows) = run(&Manner::Page(keys.clone()))? else {
             panic!("keys get a page");
         };
