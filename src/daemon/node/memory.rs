@@ -41,7 +41,8 @@ impl Node {
 
     /// Bytes that eviction cannot free: the log that is kept for other nodes or waits for the disk or a link,
     /// uncommitted work, the replies of client sessions, Lua's memory, the earlier states that a thread builds,
-    /// the jobs of JSON commands, and the jobs and dead documents of indexes.
+    /// the jobs of JSON commands, the jobs and dead documents of indexes, and the copies of snapshots, to which each
+    /// eviction would add.
     pub fn uncounted_bytes(&self) -> usize {
         let of_documents = self.waiting.baseline.upgrade().map(|it| *it);
         let before = self.waiting.reading_past.or(of_documents);
@@ -60,15 +61,15 @@ impl Node {
         let lua = self.scripts.usage().1 + self.scripts.functions.usage().1;
         let log = self.engine.keyspace.reserved().log + self.engine.unwritten_bytes();
         let replicas = self.engine.keyspace.replicas();
-        let sessions: usize = replicas
-            .map(|it| it.store().sessions().memory_bytes())
+        let of_stores: usize = replicas
+            .map(|it| it.store().sessions().memory_bytes() + it.store().snapshot_memory())
             .sum();
         let links = self.peers.iter().flat_map(|peers| peers.links.iter());
         let unsent: usize = links.map(|(_, link)| link.waiting_log_bytes()).sum();
         log + unsent
             + self.engine.uncommitted_bytes()
             + lua
-            + sessions
+            + of_stores
             + self.waiting.indexes.working_bytes()
     }
 

@@ -294,6 +294,11 @@ impl Store {
         self.dict.bytes() + self.cleared.as_ref().map_or(0, Dict::bytes)
     }
 
+    /// Bytes that a snapshot has copied and not handed over yet, including unused capacity.
+    pub fn snapshot_memory(&self) -> usize {
+        self.dict.snapshot_memory() + self.cleared.as_ref().map_or(0, Dict::snapshot_memory)
+    }
+
     /// Length of the longest string if it has megabytes; otherwise it may be 0.
     pub fn longest_string(&self) -> usize {
         self.dict.heap().longest_string()

@@ -463,6 +463,11 @@ impl Databases {
         self.stores.iter().map(Store::memory_bytes).sum()
     }
 
+    /// See [`Store::snapshot_memory`].
+    pub fn snapshot_memory(&self) -> usize {
+        self.stores.iter().map(Store::snapshot_memory).sum()
+    }
+
     /// The bytes of memory of the entries and their values alone, which a snapshot is proportional to.
     pub fn key_bytes(&self) -> usize {
         let heaps = self.stores.iter().map(|it| it.dict.heap());

@@ -7,6 +7,7 @@ from support import caps
 from support.cluster import Cluster
 from support.deployment import Error, expect, info, pipeline, script, transaction
 from support.harness import check, contains, equal, scenario
+from support.resp import encode
 from support.server import Server, wait_while
 
 MEBIBYTE = 1 << 20
@@ -118,6 +119,19 @@ def a_full_cache_makes_room_for_the_further_copies_of_a_script_and_a_transaction
         equal(client.call("EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", 1, "long", bytes(12 * MEBIBYTE)), "OK")
         write(client, "strings", "second", 150, 10_000)
         equal(transaction(client, *(("SET", f"part:{it}", bytes(3 * MEBIBYTE)) for it in range(4))), ["OK"] * 4)
+
+
+@scenario(only_marline=True, seconds=300)
+def the_copies_of_a_backup_cause_no_evictions():
+    options = ["--maxmemory", "128mb", "--maxmemory-policy", "allkeys-lru", "--shards", 16]
+    with Server(options=options, data="data") as node, node.connect() as client, node.connect() as other:
+        write(client, "strings", "first", 150, 10_000)
+        keys = client.call("DBSIZE")
+        other.send(encode(["BACKUP", "all"]))
+        for number in range(3):
+            write(client, "strings", f"later{number}", 10, 10_000)
+            check(client.call("DBSIZE") > 0.8 * keys, f"of {keys} keys, {client.call('DBSIZE')} are left")
+        check(other.read_reply() != Error(""), "the backup has failed")
 
 
 @scenario(only_marline=True, seconds=300)

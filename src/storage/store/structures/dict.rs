@@ -158,13 +158,17 @@ impl Dict {
         self.totals.expiring_hashes
     }
 
-    /// Bytes of allocated memory, used or not.
+    /// Bytes of allocated memory, used or not, without those of a snapshot.
     pub(in crate::store) fn bytes(&self) -> usize {
         let tables = self.groups.len() * GROUP_TABLES * size_of::<Table>();
         let directory = self.directory.capacity() * size_of::<u32>();
-        let snapshot = self.snapshot().map_or(0, Snapshot::capacity);
         let indexes = self.indexing.as_ref().map_or(0, |it| it.bytes());
-        self.heap.bytes() + tables + directory + snapshot + indexes
+        self.heap.bytes() + tables + directory + indexes
+    }
+
+    /// Bytes of the buffers of its snapshot.
+    pub(in crate::store) fn snapshot_memory(&self) -> usize {
+        self.snapshot().map_or(0, Snapshot::capacity)
     }
 
     pub(in crate::store) fn heap(&self) -> &Heap {
