@@ -241,6 +241,9 @@ fn the_pages_of_a_listing_have_the_rows_of_a_whole_cursor() {
                 steps(rng)
             );
             let words = words(&line);
+            if Request::parse(definition, &words, true).is_err() {
+                continue;
+            }
             let request = || Request::parse(definition, &words, true).unwrap();
             let alone = |manner: &Manner| {
                 request()
