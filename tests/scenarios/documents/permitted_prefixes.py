@@ -113,12 +113,12 @@ def a_waiting_query_is_denied_if_its_alias_moves_to_a_forbidden_index(server):
         log_in(admin, client, "+@search ~app:*")
         admin.call(*script("for n = 1, 20000 do redis.call('HSET', 'slow:' .. n, 't', 'w' .. n) end"))
         pipeline(admin, "FT.ALIASADD alias own", "FT.CREATE slow SCHEMA t TEXT", "FT.SEARCH slow *")
-        # These queries take all threads.
+        # Only one query of this length runs at a time.
         others = [server.connect() for _ in range(4)]
         for other in others:
             other.send(encode(["FT.SEARCH", "slow", "|".join(["%%%w12345%%%"] * 9000), "TIMEOUT", 4000]))
         check(not has_reply(others[-1], 0.5), "the queries are short")
-        client.send(encode(["FT.SEARCH", "alias", "*"]))
+        client.send(encode(["FT.SEARCH", "alias", "|".join(["word"] * 9000)]))
         check(not has_reply(client, 0.5), "the query does not wait")
         expect(admin, ("FT.ALIASUPDATE alias other", "OK"))
         equal(client.read_reply(), DENIED)
