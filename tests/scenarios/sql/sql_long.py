@@ -32,7 +32,7 @@ EXPRESSIONS = [
     "n::float8 * " + chain(" * ", "1.001::float8", 400),
     "'' || " + chain(" || ", "n || '{at},'", 400),
     chain(" || ", "jsonb_build_object('k{at}', n)", 40),
-    "'{\"a\":1,\"k7\":2}'::jsonb - " + chain(" - ", "'k{at}'", 40),
+    '\'{"a":1,"k7":2}\'::jsonb - ' + chain(" - ", "'k{at}'", 40),
     "DATE '2026-01-31' + " + chain(" + ", "INTERVAL '1 month'", 60),
     chain(" OR ", "n * 1000 = {at}", 2000),
     chain(" AND ", "n * 1000 <> {at}", 2000),
