@@ -238,14 +238,15 @@ def queries_are_answered_after_an_idle_engine_is_replaced(tmp_path):
         clients = [it.split() for it in node.call("CLIENT", "LIST").splitlines()]
         return {it[0] for it in clients if b"flags=bU" in it}
 
+    slots = 4 + 2  # the last two are for users without a running query
     with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
         node = cluster.nodes[0]
-        eventually(lambda: len(waiting()) == 4, "the engine does not wait for four queries")
+        eventually(lambda: len(waiting()) == slots, "the engine does not wait for six queries")
         lost = waiting()
         os.kill(engines(cluster)[0], signal.SIGKILL)
-        eventually(lambda: len(waiting() - lost) == 4, "the next engine does not wait for queries", 60)
+        eventually(lambda: len(waiting() - lost) == slots, "the next engine does not wait for queries", 60)
         equal(waiting() & lost, set(), "connections of the lost engine")
-        for number in range(5):
+        for number in range(slots + 1):
             equal(rows(ask(node, f"SELECT {number}")), [[number]])
 
 
