@@ -364,6 +364,29 @@ fn a_node_that_stops_redirects_its_clients_also_after_a_long_handover() {
     }
 }
 
+/// Once in each election timeout, Raft forgets which followers have answered.
+#[test]
+fn a_leader_hands_over_whenever_it_is_stopped() {
+    for delay_ms in (0..1_100).step_by(40) {
+        let mut world = World::bootstrapped(Plan {
+            shards: 1,
+            ..Plan::new(seed())
+        });
+        world.wait_until_balanced(Duration::from_secs(60));
+        world.set_round_trips(Duration::from_millis(50));
+        world.run_for(Duration::from_millis(2_000 + delay_ms));
+        let old = world.leader(0).unwrap();
+        world.stop(old);
+        while world.is_up(old) {
+            world.run_for(Duration::from_millis(10));
+        }
+        // Too short for an election.
+        world.run_for(Duration::from_millis(200));
+        let new = world.leader(0);
+        assert!(new.is_some_and(|it| it != old), "after {delay_ms} ms");
+    }
+}
+
 #[test]
 fn no_leadership_returns_to_a_node_that_is_slow_to_stop() {
     let mut world = World::bootstrapped(Plan::new(seed()));

@@ -40,6 +40,15 @@ const DOUBLINGS_MAX: u32 = 7;
 /// Log entries that the transferee may lack.
 const LAG_MAX: u64 = 10;
 
+/// When a transferee must be able to take over.
+#[derive(Clone, Copy, PartialEq)]
+enum When {
+    /// It answers, and has nearly all of the log.
+    Now,
+    /// It may lag, and need not have answered: Raft forgets that once in each election timeout.
+    CaughtUp,
+}
+
 /// Starts to transfer a shard to another replica, unless a transfer is in progress.
 pub fn begin(node: &mut Node, shard: u16, to: u64) {
     let transferee = node.describe(ReplicaId(to).node());
@@ -82,7 +91,7 @@ pub fn tick(node: &mut Node, map: &Map) {
     if transfers.current.is_some() || peers.ticks < transfers.last_tick + pause {
         return;
     }
-    if let Some((shard, to)) = next(node, map, LAG_MAX) {
+    if let Some((shard, to)) = next(node, map, When::Now) {
         begin(node, shard, to);
     }
 }
@@ -93,11 +102,12 @@ pub fn has_more(node: &Node) -> bool {
         return false;
     };
     let map = peers.map.as_ref();
-    peers.transfers.current.is_some() || map.is_some_and(|map| next(node, map, u64::MAX).is_some())
+    peers.transfers.current.is_some()
+        || map.is_some_and(|map| next(node, map, When::CaughtUp).is_some())
 }
 
-/// The next shard to transfer, and the replica that should lead it, which may lack `lag_max` entries of the log.
-fn next(node: &Node, map: &Map, lag_max: u64) -> Option<(u16, u64)> {
+/// The next shard to transfer, and the replica that should lead it.
+fn next(node: &Node, map: &Map, when: When) -> Option<(u16, u64)> {
     let (is_impaired, gives_up_all) = (is_impaired(node), gives_up_all(node));
     let peers = node.peers.as_ref()?;
     let is_urgent = node.engine.is_disk_stuck() || node.lifecycle.stopping != Stopping::No;
@@ -125,7 +135,7 @@ fn next(node: &Node, map: &Map, lag_max: u64) -> Option<(u16, u64)> {
             let mut followers = followers.iter();
             let follower = followers.find(|it| it.replica == *id);
             follower.is_some_and(|it| {
-                it.is_active && it.matched.saturating_add(lag_max) >= shard.last_index()
+                when == When::CaughtUp || it.is_active && it.matched + LAG_MAX >= shard.last_index()
             })
         };
         // The replicas that the map prefers to this one, or all others.
@@ -231,7 +241,7 @@ fn can_leave_pending(engine: &Engine<Held>, shard: u16, to: u64) -> bool {
 /// Begins the next transfer of a node that stops. With one in each tick, it would stop while it leads many shards.
 fn continue_handover(node: &mut Node) {
     let map = node.peers.as_ref().and_then(|peers| peers.map.as_ref());
-    if let Some((shard, to)) = map.and_then(|map| next(node, map, LAG_MAX)) {
+    if let Some((shard, to)) = map.and_then(|map| next(node, map, When::Now)) {
         begin(node, shard, to);
         advance(node);
     }
