@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::results::Cursor;
 
-use super::searches::Query;
+use super::searches::{Builds, Query};
 use crate::command::codec::Key;
 use crate::reactor::timer::Nanos;
 
@@ -84,6 +84,8 @@ pub struct UnitWait {
     pub index: IndexName,
     /// When it has begun to wait.
     pub since: Nanos,
+    /// The builds that had ended when only the backlog of the index was left.
+    pub builds: Builds,
 }
 
 /// What the queries of the present transaction or script do if their index is not ready.
@@ -91,6 +93,8 @@ pub struct UnitWait {
 pub struct RunningUnit {
     /// Whether it can be undone, and wait.
     pub may_wait: bool,
+    /// Whether it has waited already. It then accepts any backlog, which steady writes would renew.
+    pub has_waited: bool,
     /// Whether it has waited for too long.
     pub is_overdue: bool,
     /// Whether it has changed a definition.

@@ -5,7 +5,7 @@ import time
 
 from support import caps, moves
 from support.cluster import Cluster
-from support.deployment import Error, expect, has_reply, pipeline, transaction
+from support.deployment import Error, expect, has_reply, info, pipeline, transaction
 from support.harness import check, equal, scenario
 from support.resp import encode
 from support.server import Server
@@ -127,11 +127,27 @@ def check_waiting_units(client, other, prefix=""):
 
 
 @scenario(only_marline=True, seconds=300)
+def a_transaction_does_not_index_the_keys_that_the_scan_has_left_to_a_build(server):
+    def microseconds(command):
+        return int(info(server)[f"cmdstat_{command}"].split(",")[1].removeprefix("usec="))
+
+    with server.connect(200) as client:
+        fill(client, 30_000, words)
+        equal(transaction(client, CREATE, f"{COUNT} TIMEOUT 200000"), ["OK", [30_000]])
+        own_build = microseconds("exec")
+        script = "for _ = 1, 5 do redis.call('FT.SEARCH', 'docs', '*', 'LIMIT', 0, 0) end return 1"
+        for queries in ([COUNT] * 5, [("EVAL", script, 0)]):
+            expect(client, ("FT.DROPINDEX docs", "OK"), (CREATE, "OK"), ("CONFIG RESETSTAT", "OK"))
+            check(transaction(client, *queries) in ([[30_000]] * 5, [1]), "a query has failed")
+            check(microseconds("exec") < own_build / 2, f"{microseconds('exec')} µs; a build takes {own_build}")
+
+
+@scenario(only_marline=True, seconds=300)
 def units_wait_for_their_index_while_other_clients_go_on(deployment):
     check_waiting_units(deployment.connect(), deployment.connect())
 
 
-@scenario(only_marline=True, seconds=400)
+@scenario(only_marline=True, seconds=400, alone=True)
 def units_wait_for_an_index_of_several_shards():
     with Cluster() as cluster, cluster.nodes[1].connect(60) as client, cluster.nodes[2].connect(60) as other:
         moves.move(cluster.nodes[0], "RESHARD", 4)

@@ -5,7 +5,7 @@
 //! when the index is ready. A unit that has changed a definition, or has borrowed keys, cannot wait.
 
 use super::TIMEOUT_MS;
-use super::unready::is_unready;
+use super::unready::{is_worth_waiting, must_wait};
 use crate::command::data::{Command, Many, SearchKind};
 use crate::command::id::CommandId;
 use crate::command::parse;
@@ -14,6 +14,7 @@ use crate::exec::unit::{Exec, Unit, Work};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::indexes::{IndexName, RunningUnit, UnitWait};
+use crate::node::searches::Builds;
 use crate::node::waits::Reason;
 use crate::reactor::timer::Nanos;
 
@@ -38,7 +39,11 @@ pub fn has_indexes(node: &Node, shard: u16) -> bool {
 }
 
 /// The first index that a transaction queries and that is not ready.
-fn first_unready(ctx: &mut Context<'_, '_, '_>, exec: &Exec<'_>) -> Option<IndexName> {
+fn first_unready(
+    ctx: &mut Context<'_, '_, '_>,
+    exec: &Exec<'_>,
+    has_waited: bool,
+) -> Option<IndexName> {
     let mut db = ctx.db;
     for part in &exec.parts {
         if part.spec.id == CommandId::Select {
@@ -49,7 +54,7 @@ fn first_unready(ctx: &mut Context<'_, '_, '_>, exec: &Exec<'_>) -> Option<Index
                 Step::Data(Ok(Command::Many(Many::Search(SearchKind::Query, args)))) => {
                     let name = args.at(1).into();
                     let index = IndexName { db, name };
-                    if is_unready(ctx.node, &index) {
+                    if must_wait(ctx.node, &index, has_waited) {
                         return Some(index);
                     }
                 }
@@ -61,7 +66,7 @@ fn first_unready(ctx: &mut Context<'_, '_, '_>, exec: &Exec<'_>) -> Option<Index
 }
 
 /// Lets the present unit wait for an index.
-fn wait(ctx: &mut Context<'_, '_, '_>, index: IndexName) -> Flow {
+fn wait(ctx: &mut Context<'_, '_, '_>, index: IndexName, builds: Builds) -> Flow {
     let (requester, now) = (ctx.requester(), ctx.net.now());
     let carried = ctx
         .node
@@ -71,7 +76,11 @@ fn wait(ctx: &mut Context<'_, '_, '_>, index: IndexName) -> Flow {
         .entry(requester)
         .or_default();
     let since = carried.index.as_ref().map_or(now, |it| it.since);
-    carried.index = Some(UnitWait { index, since });
+    carried.index = Some(UnitWait {
+        index,
+        since,
+        builds,
+    });
     Flow::Waits(Reason::Index)
 }
 
@@ -81,18 +90,22 @@ pub fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     let earlier = carried.and_then(|it| it.index.clone());
     let is_overdue = (earlier.as_ref()).is_some_and(|it| ctx.net.now() - it.since > WAIT_NANOS_MAX);
     let may_wait = !is_overdue && ctx.can_stall();
-    let earlier = earlier.map(|it| it.index);
-    let awaited = match (earlier, unit.work) {
-        _ if !may_wait => None,
-        (Some(index), _) if is_unready(ctx.node, &index) => Some(index),
-        (_, Work::Transaction(exec)) => first_unready(ctx, exec),
-        _ => None,
-    };
-    if let Some(index) = awaited {
-        return Some(wait(ctx, index));
+    let has_waited = earlier.is_some();
+    if may_wait {
+        if let Some(mut it) = earlier
+            && is_worth_waiting(ctx.node, &it.index, &mut it.builds)
+        {
+            return Some(wait(ctx, it.index, it.builds));
+        }
+        if let Work::Transaction(exec) = unit.work
+            && let Some(index) = first_unready(ctx, exec, has_waited)
+        {
+            return Some(wait(ctx, index, Builds::new()));
+        }
     }
     ctx.node.waiting.indexes.unit = RunningUnit {
         may_wait,
+        has_waited,
         is_overdue,
         ..RunningUnit::default()
     };
@@ -103,7 +116,7 @@ pub fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
 pub fn end(ctx: &mut Context<'_, '_, '_>, flow: Flow) -> Flow {
     if let Some(index) = std::mem::take(&mut ctx.node.waiting.indexes.unit).awaited {
         assert!(flow.is_retried(), "the unit was undone");
-        return wait(ctx, index);
+        return wait(ctx, index, Builds::new());
     }
     flow
 }
