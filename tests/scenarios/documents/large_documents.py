@@ -73,9 +73,11 @@ def a_long_write_and_a_cached_read_see_the_changes_during_their_wait(deployment)
     store_for_slow_path(other)
     expect(cache, ("CLIENT TRACKING ON", "OK"))
     begin(deployment, writer, ("JSON.DEL", "k", SLOW_PATH))
-    begin(deployment, cache, ("JSON.GET", "k", "$..new"))
+    # A shorter read would pass the write, on the thread for trials.
+    in_vain = SLOW_PATH.replace("@ == 0 || ", "")
+    begin(deployment, cache, ("JSON.GET", "k", "$..new", in_vain))
     expect(other, ('JSON.MERGE k $ {"list":[500,0,0],"new":1}', "OK"))
-    equal([writer.read_reply(), cache.read_reply()], [2, b"[1]"])
+    equal([writer.read_reply(), json.loads(cache.read_reply())], [2, {"$..new": [1], in_vain: []}])
     expect(other, ("JSON.GET k list", b"[500]"))
 
 
