@@ -122,7 +122,7 @@ def check_waiting_units(client, other, prefix=""):
         reply = reply if len(reply) > 1 else reply[0]
         equal(reply, [runs, b"%d" % runs, *[[DOCUMENTS]] * (len(reply) - 2)])
         expect(client, ("FT.DROPINDEX docs", "OK"))
-    equal(transaction(client, CREATE, COUNT), ["OK", [DOCUMENTS]])
+    equal(transaction(client, CREATE, f"{COUNT} TIMEOUT 200000"), ["OK", [DOCUMENTS]])
     expect(client, ("FT.DROPINDEX docs DD", "OK"))
 
 
