@@ -142,6 +142,16 @@ def a_transaction_does_not_index_the_keys_that_the_scan_has_left_to_a_build(serv
             check(microseconds("exec") < own_build / 2, f"{microseconds('exec')} µs; a build takes {own_build}")
 
 
+@scenario(only_marline=True)
+def a_unit_does_not_wait_for_a_ready_index_that_it_has_swapped(deployment):
+    client = deployment.connect()
+    expect(client, (CREATE, "OK"), ("HSET d:1 n 1", 1), (COUNT, [1]))
+    equal(transaction(client, "SWAPDB 0 1", "SELECT 1", COUNT), ["OK", "OK", [1]])
+    expect(client, ("SELECT 0", "OK"), (CREATE, "OK"), (COUNT, [0]))
+    script = "redis.call('SWAPDB', 0, 1) return redis.call('FT.SEARCH', 'docs', '*', 'LIMIT', 0, 0)"
+    equal([client.call("EVAL", script, 0) for _ in range(2)], [[1], [0]])
+
+
 @scenario(only_marline=True, seconds=300)
 def units_wait_for_their_index_while_other_clients_go_on(deployment):
     check_waiting_units(deployment.connect(), deployment.connect())

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use marline_indexes::search::error::{Result, TIMEOUT};
+use marline_indexes::search::index::Index;
 
 use super::{in_unit, jobs, room};
 use crate::command::id::CommandId;
@@ -33,17 +34,11 @@ pub(super) fn is_worth_waiting(node: &mut Node, index: &IndexName, builds: &mut 
     }
     let mut is_behind = false;
     for shard in 0..node.engine.keyspace.count() {
-        if node.engine.keyspace.shard(shard).is_absent()
-            || room::check_index(node, (shard, index.db), &index.name).is_err()
-        {
-            continue;
-        }
-        let store = node.engine.keyspace.shard_mut(shard).store_mut();
-        if let Some((index, _)) = store.committed_index(index.db, &index.name) {
-            let ended = index
+        if let Some(Found::Scanned(it)) = find(node, shard, index) {
+            let ended = it
                 .builds()
-                .abs_diff(*builds.entry(shard).or_insert(index.builds()));
-            is_behind |= ended < 2 && index.backlog() > BACKLOG_MAX;
+                .abs_diff(*builds.entry(shard).or_insert(it.builds()));
+            is_behind |= ended < 2 && it.backlog() > BACKLOG_MAX;
         }
     }
     is_behind
@@ -51,24 +46,35 @@ pub(super) fn is_worth_waiting(node: &mut Node, index: &IndexName, builds: &mut 
 
 /// Whether a replica on this node is still building an index, and will complete it.
 fn is_unready(node: &mut Node, index: &IndexName) -> bool {
-    let (db, name, spare_bytes) = (index.db, &index.name[..], jobs::spare_bytes(node));
-    (0..node.engine.keyspace.count()).any(|shard| {
-        let replica = node.engine.keyspace.shard(shard);
-        let latest = replica.store().catalog(db).find(name).cloned();
-        let Some(latest) = latest.ok().filter(|_| !replica.is_absent()) else {
-            return false;
-        };
-        if room::check_index(node, (shard, db), name).is_err() {
-            return false;
+    let spare_bytes = jobs::spare_bytes(node);
+    (0..node.engine.keyspace.count()).any(|shard| match find(node, shard, index) {
+        None => false,
+        Some(Found::Unscanned) => true,
+        Some(Found::Scanned(it)) => it.backlog_bytes() > spare_bytes,
+    })
+}
+
+/// The state of the latest definition of an index in one replica.
+enum Found<'n> {
+    /// It is not committed, or its first scan has not ended.
+    Unscanned,
+    Scanned(&'n Index),
+}
+
+/// `None`: there is no such index, or it cannot advance.
+fn find<'n>(node: &'n mut Node, shard: u16, index: &IndexName) -> Option<Found<'n>> {
+    let (replica, name) = (node.engine.keyspace.shard(shard), &index.name[..]);
+    let latest = replica.store().catalog(index.db).find(name).cloned();
+    let latest = latest.ok().filter(|_| !replica.is_absent())?;
+    // The unit itself may have run SWAPDB, whose commit it cannot await.
+    let db = replica.store().committed_number(index.db);
+    room::check_index(node, (shard, db), name).ok()?;
+    let store = node.engine.keyspace.shard_mut(shard).store_mut();
+    Some(match store.committed_index(db, name) {
+        Some((it, progress)) if Arc::ptr_eq(it.definition(), &latest) && progress >= LAGGING => {
+            Found::Scanned(it)
         }
-        let store = node.engine.keyspace.shard_mut(shard).store_mut();
-        store
-            .committed_index(db, name)
-            .is_none_or(|(index, progress)| {
-                !Arc::ptr_eq(index.definition(), &latest)
-                    || progress < LAGGING
-                    || index.backlog_bytes() > spare_bytes
-            })
+        _ => Found::Unscanned,
     })
 }
 

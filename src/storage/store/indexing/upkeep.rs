@@ -19,7 +19,7 @@ use crate::command::layout::POSITIONS;
 use crate::pulse;
 use crate::store::databases::Databases;
 use crate::store::structures::dict::Dict;
-use crate::store::undo::undo_log::REWIND;
+use crate::store::undo::undo_log::{Mark, REWIND};
 use crate::store::{KeyHash, working};
 use crate::testing::buggify::{self, Size};
 
@@ -358,16 +358,23 @@ impl Indexing {
     }
 }
 
+/// The number of a database on the other side of an exchange.
+fn swapped(db: u8, &(_, one, other): &(Mark, u8, u8)) -> u8 {
+    if db == one || db == other {
+        db ^ one ^ other
+    } else {
+        db
+    }
+}
+
 impl Databases {
+    /// The number that a database has without the uncommitted exchanges.
+    pub fn committed_number(&self, db: u8) -> u8 {
+        self.swaps.iter().rev().fold(db, swapped)
+    }
+
     /// The dictionary with the committed keys of a database, apart from those in its undo log.
     pub(super) fn committed_dict(&mut self, db: u8) -> &mut Dict {
-        let swapped = |db, &(_, one, other): &(_, u8, u8)| {
-            if db == one || db == other {
-                db ^ one ^ other
-            } else {
-                db
-            }
-        };
         let store = self.get_mut(self.swaps.iter().fold(db, swapped));
         store
             .replaced
