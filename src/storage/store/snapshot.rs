@@ -251,12 +251,16 @@ impl Snapshot {
         }
     }
 
-    /// Emits the shared strings and the rest of large collections. Returns false if the budget is spent before their
-    /// end. What has changed meanwhile exists only here: it is freed with the removed values of the heap.
+    /// Emits the shared strings and the rest of large collections. Returns false if the slice ends before
+    /// them. What has changed meanwhile exists only here: it is freed with the removed values of the heap.
     pub(super) fn emit_parts(&mut self, heap: &mut Heap, budget: &mut Budget) -> bool {
         while !budget.is_spent() {
             if let Some(copy) = self.copy.take() {
                 self.continue_copy(copy, heap, budget);
+                // Memory is set aside for one copy, so its block is written before the next one begins.
+                if self.copy.is_none() {
+                    return false;
+                }
             } else if let Some(old) = self.strings.pop() {
                 self.emit_string(old, heap, budget);
             } else {

@@ -569,6 +569,30 @@ fn a_reserved_store_works_with_any_number_of_keys() {
     }
 }
 
+/// A full node has set memory aside for one such copy.
+#[test]
+fn a_snapshot_copies_one_long_string_at_a_time() {
+    let (mut store, mut blocks) = (Store::new(HashSeed(1, 2)), Vec::new());
+    let value = vec![7; (4 << 20) + 100];
+    for key in 0..4 {
+        apply(&mut store, &[key], set(&value, SetExpiry::Clear), NOW_MS);
+    }
+    let before = contents(&store);
+    store.begin_snapshot();
+    for key in 0..3 {
+        apply(&mut store, &[key], Action::Del, NOW_MS);
+    }
+    while store.is_snapshotting() {
+        store.advance_snapshot(1_000);
+        let bytes = store.snapshot_memory();
+        assert!(bytes < value.len() * 3 / 2, "{bytes} bytes");
+        while store.snapshot_bytes() > 0 {
+            blocks.push(store.take_snapshot_block(1 << 20));
+        }
+    }
+    assert!(contents(&loaded(&blocks, HashSeed(3, 4))) == before);
+}
+
 #[test]
 fn equal_stores_have_equal_digests() {
     let mut store = many(3000);

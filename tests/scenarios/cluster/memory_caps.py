@@ -62,6 +62,16 @@ def a_node_under_ulimit_refuses_writes_before_an_allocation_fails():
 
 
 @scenario(only_marline=True)
+def a_full_node_saves_long_strings_that_follow_each_other():
+    options = ["--sync", "never"]
+    with Server(prefix=ulimit("data", 400), data="data", options=options) as node, node.connect() as client:
+        length = 70 * MEBIBYTE + 100
+        expect(client, *((("SETRANGE", key, length - 1, "x"), length) for key in "ab"), ("SELECT 1", "OK"))
+        check(fill(client, LOADS["16500"], 400) < 200 * MEBIBYTE, "the node is not full")
+        expect(client, ("SAVE", "OK"))
+
+
+@scenario(only_marline=True)
 def maxmemory_takes_no_more_resident_memory_than_in_redis():
     """Without the pages of the programs, which differ by how they were built."""
     options = ["--maxmemory", "192mb"]
