@@ -22,8 +22,6 @@ LEVELS = {
     "disk space": "MiB",
     "descriptors": "",
 }
-# The allocator of a small process keeps so many MiB after a burst of requests, whatever a fifth of its memory is.
-SLACK = {"memory of the balancer": 2}
 WRITTEN, CPU, COMMANDS = "bytes written", "CPU time of the nodes", "commands of the loads"
 PAYLOAD = "values that the loads write"
 COUNTERS = {WRITTEN: "MiB/s", PAYLOAD: "MiB/s", CPU: "ms/s", COMMANDS: "1/s"}
@@ -145,7 +143,7 @@ def compare(journal, early, late):
     for name in [*LEVELS, AMPLIFICATION]:
         with journal.checking(name):
             before, after = early.figures[name], late.figures[name]
-            if abs(after - before) > max(DIFFERENCE_MAX * before, SLACK.get(name, 0)):
+            if abs(after - before) > DIFFERENCE_MAX * before:
                 kind = "has grown" if after > before else "has shrunk"
                 raise Failure(kind, f"from {before:.1f} to {after:.1f} {LEVELS.get(name, '')}")
 
