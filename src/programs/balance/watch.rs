@@ -83,6 +83,10 @@ impl Watch {
     fn begin(&mut self, cx: &mut Cx<'_, Balancer>) {
         self.is_admitted = true;
         cx.app.watches.insert(self.node, cx.net.id());
+        // It may lead a shard that keeps replies, and has missed the acknowledgements so far.
+        if cx.app.numbering.is_accepted {
+            cx.app.numbering.repeat_acknowledgement();
+        }
         self.log_in(cx);
         self.ask(cx);
     }
