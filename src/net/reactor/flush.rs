@@ -23,6 +23,7 @@ impl<A: App> Turn<'_, A> {
             self.flush_one(id);
         }
         self.core.scratch.ids = ids;
+        self.core.buffers.age(self.core.now);
         let freed = self.core.buffers.take_freed();
         if !freed.is_empty() {
             self.backend

@@ -10,6 +10,8 @@ use std::collections::VecDeque;
 
 use crate::shared::{DEFERRED_FREE_BYTES_MIN, SharedSlice};
 
+use super::timer::Nanos;
+
 /// Unsent output of one connection: `first[sent..]`, then `rest`.
 #[derive(Default)]
 pub(super) struct Output {
@@ -189,6 +191,7 @@ impl Output {
 pub(super) struct BufferPool {
     buffers: Vec<Vec<u8>>,
     bytes: usize,
+    emptied_at: Nanos,
     /// Unsent output of all connections in bytes.
     pub(super) unsent: usize,
     /// Memory to be freed on another thread.
@@ -202,6 +205,8 @@ pub(super) type Freed = Box<dyn Any + Send>;
 const POOLED_BUFFER_MAX_BYTES: usize = 64 << 10;
 /// Total capacity of the pool.
 const POOL_MAX_BYTES: usize = 4 << 20;
+/// How often the pool is emptied.
+const POOL_LIFETIME: Nanos = 1_000_000_000;
 /// Minimum capacity of a new buffer.
 const NEW_BUFFER_MIN_BYTES: usize = 512;
 
@@ -236,6 +241,13 @@ impl BufferPool {
             buffer.clear();
             self.bytes += size;
             self.buffers.push(buffer);
+        }
+    }
+
+    /// Empties the pool now and then: one burst would otherwise leave it full for good.
+    pub(super) fn age(&mut self, now: Nanos) {
+        if now.saturating_sub(self.emptied_at) >= POOL_LIFETIME {
+            (self.buffers, self.bytes, self.emptied_at) = (Vec::new(), 0, now);
         }
     }
 
@@ -281,6 +293,25 @@ mod tests {
         assert!(output.first.is_none() && buffers.buffers.len() == 1);
         output.push(b"x", &mut buffers);
         assert!(buffers.buffers.is_empty(), "the pooled buffer is reused");
+    }
+
+    #[test]
+    fn the_buffers_of_a_burst_do_not_stay_in_the_pool() {
+        let (mut output, mut buffers) = (Output::default(), BufferPool::default());
+        for _ in 0..100 {
+            output.push_buffer(vec![0; POOLED_BUFFER_MAX_BYTES], &mut buffers);
+        }
+        output.discard(&mut buffers);
+        buffers.age(POOL_LIFETIME - 1);
+        assert_eq!(buffers.bytes, POOL_MAX_BYTES);
+        buffers.age(POOL_LIFETIME);
+        output.push(b"x", &mut buffers);
+        output.advance(1, &mut buffers);
+        buffers.age(POOL_LIFETIME + 1);
+        assert_eq!(
+            (buffers.buffers.len(), buffers.bytes),
+            (1, NEW_BUFFER_MIN_BYTES)
+        );
     }
 
     #[test]
