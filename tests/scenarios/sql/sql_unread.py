@@ -49,3 +49,14 @@ def endless_queries_of_one_user_leave_a_slot_to_others(tmp_path):
             client.send(encode(["SQL", "SELECT sum(value % 7) FROM range(1000000000000000)"]))
         eventually(lambda: node.call("CLIENT", "LIST").count(b"cmd=sql ") == 8, "a query has not arrived")
         equal(rows(ask(node, "SELECT 'next'")), [["next"]])
+
+
+@scenario(only_marline=True, seconds=200)
+def a_timeout_within_a_result_closes_its_connection(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1, options=["--sql-timeout", "5"]) as cluster:
+        node = cluster.nodes[0]
+        with node.connect() as reader:
+            reader.send(encode(["SQL", LONG]))
+            eventually(lambda: has_reply(reader), "the query has not begun", 60)
+            eventually(lambda: b"cmd=sql " not in node.call("CLIENT", "LIST"), "the client waits for ever", 30)
+        equal(rows(ask(node, "SELECT 'next'")), [["next"]])

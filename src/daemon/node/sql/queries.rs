@@ -180,7 +180,11 @@ pub fn end(ctx: &mut Context<'_, '_, '_>, error: Option<&[u8]>) -> Flow {
             TaskResult::Error(String::from_utf8_lossy(text).into_owned())
         });
         let client = running.query.client.conn;
-        ctx.net.post(client, Message::Done(result));
+        let has_sent = running.has_output && !running.query.client.is_silent;
+        match error.is_some() && has_sent && !can_end_early(ctx.node, client) {
+            true => ctx.net.abort(client),
+            false => ctx.net.post(client, Message::Done(result)),
+        }
     }
     start_waiting(ctx.node, ctx.net);
     ctx.reply.ok();
@@ -279,10 +283,14 @@ pub fn remove(cx: &mut Cx<'_, Node>, conn: ConnId) {
     }
 }
 
-/// Reports to a client that the engine was lost. A reply that is incomplete and not text cannot be ended.
+/// Whether an error can follow a part of a client's result. Only text has no length in front of it.
+fn can_end_early(node: &Node, client: ConnId) -> bool {
+    (node.clients.get(client)).is_some_and(|it| it.modes.format == ReplyFormat::Line)
+}
+
+/// Reports to a client that the engine was lost.
 fn fail(cx: &mut Cx<'_, Node>, client: ConnId, has_output: bool) {
-    let format = cx.app.clients.get(client).map(|it| it.modes.format);
-    if has_output && format != Some(ReplyFormat::Line) {
+    if has_output && !can_end_early(cx.app, client) {
         return cx.net.abort(client);
     }
     if has_output {
