@@ -53,8 +53,10 @@ def join_and_leave(site, plan, loads):
 
 def spread(site, plan, loads):
     for prefix in [transfers.PREFIX, *plan.spread]:
+        site.spreading = prefix
         # All transfers cross shards, which the tool would advise against.
         site.tool("spread", *["--force"] * (prefix == transfers.PREFIX), site.nodes[0].address, prefix)
+    site.spreading = None
     site.wait_until_settled()
 
 

@@ -118,7 +118,8 @@ class Site:
         # The watchdog holds the lock while it starts a process, so that none is started after the end.
         self.lock, self.closed = threading.RLock(), threading.Event()
         self.secret, self.engine = secrets.token_hex(16), engine()
-        self.port = self.balancer = self.backup_service = None
+        # `spreading`: the prefix whose keys are being moved.
+        self.port = self.balancer = self.backup_service = self.spreading = None
 
     def __enter__(self):
         return self
@@ -238,6 +239,10 @@ class Site:
         shards = [(node, *it) for node in list(self.nodes) if node.is_watched for it in node.shards().items()]
         lines = [(node, line) for node, shard, line in shards if of_all_shards or shard == "0"]
         return [(node.pid(), line["term"]) for node, line in lines if line.get("role") == "leader"]
+
+    def running(self):
+        """The process ids of the nodes that are not being stopped."""
+        return {node.pid() for node in list(self.nodes) if node.is_watched}
 
     def watch(self):
         while not self.closed.wait(0.2):

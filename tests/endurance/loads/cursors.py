@@ -1,7 +1,8 @@
 """Exports through cursors: of the documents with FT.AGGREGATE, and of the accounts with SCAN.
 
-Each key is returned with consistent content. An aggregation may begin again if the leader of shard 0 has changed,
-and that of all documents, which reads the views of all shards, after a change of any leader.
+Each key is returned with consistent content. An aggregation may begin again if the leader of shard 0 has changed, or
+a node has gone during a read. That of all documents keeps the views of all shards, so it also may after a change of
+any leader, and when a spread gives its documents other leaders.
 """
 
 from endurance.client import expect, pairs
@@ -32,18 +33,21 @@ class Cursors(Load):
     def export(self, query, fields, numbers, page_rows):
         """Checks that the rows are those of these documents, unless the cursor has gone with its leader."""
         is_large = query == "*" and fields == ["*"]
-        leadership = self.site.leadership(is_large)
+        leadership, was_moving = self.site.leadership(is_large), self.site.spreading == documents.PREFIX
         (_, *rows), cursor = self.client.call(
             "FT.AGGREGATE", documents.INDEX, query, "LOAD", *fields, "WITHCURSOR", "COUNT", page_rows
         )
         while cursor:
             self.stopped.wait(0.1)
+            running = self.site.running()
             try:
                 (_, *page), cursor = self.client.call("FT.CURSOR", "READ", documents.INDEX, cursor)
             except Failure as failure:
                 # The balancer cannot repeat a read that was in flight: it would skip a page.
                 is_lost = failure.kind == "disconnect" or "cursor not found" in failure.text.lower()
-                if is_lost and (not leadership or self.site.leadership(is_large) != leadership):
+                has_moved = is_large and (was_moving or self.site.spreading == documents.PREFIX)
+                has_gone = running - self.site.running() or self.site.leadership(is_large) != leadership
+                if is_lost and (not leadership or has_gone or has_moved):
                     return
                 raise
             rows += page
