@@ -6,6 +6,7 @@
     instructions   SET and HSET outside of an index, beside a node without one and the binary of --earlier
     shards         a tenth of --keys on three nodes: queries on 16 shards, beside one
     orders         the same: a page after 9,000 rows; SORTBY a text and a tag, beside a number
+    unrelated      the same on one shard: a tag query after another prefix is spread, beside one without that spread
 
 A ratio is the measured cost divided by that of the comparison: below 1 is better.
 """
@@ -26,9 +27,10 @@ from growth import new_cluster
 from search_corpus import CREATE, QUERIES, SELECTIVE, Query, Tantivy, check_equivalent, documents, result_of, tantivy
 
 # isort: split
+from support.cluster import Cluster
 from support.deployment import info
 from support.harness import check, equal
-from support.moves import repeating
+from support.moves import move, repeating
 from support.resp import encode
 from support.server import Server, eventually
 
@@ -245,17 +247,32 @@ def instructions(benchmark: Benchmark) -> None:
                 )
 
 
+def prepare(cluster: Cluster, keys: int) -> None:
+    """Stores and indexes documents. The leader of shard 0 becomes the first node."""
+    store(cluster.nodes[0], keys)
+    create_index(cluster.nodes[0], keys)
+    for node in cluster.nodes:
+        wait_for_merges(node)
+    leader = cluster.leader_of("0")
+    cluster.nodes.remove(leader)
+    cluster.nodes.insert(0, leader)
+
+
+def unrelated(benchmark: Benchmark) -> None:
+    with new_cluster() as one, new_cluster() as spread:
+        move(spread.nodes[0], "SPREAD", "cache:", "FORCE")
+        for cluster in (one, spread):
+            prepare(cluster, tenth(benchmark))
+        loads = {it: functools.partial(cost_on, benchmark, QUERIES[SELECTIVE], it.nodes) for it in (spread, one)}
+        (measured, _), (beside, _) = benchmark.alternate(loads).values()
+        ratio_row(benchmark, f"after an unrelated spread: {SELECTIVE}", measured, beside, "µs", 1.3)
+
+
 def shards(benchmark: Benchmark) -> None:
     keys = tenth(benchmark)
     with new_cluster() as one, new_cluster(shards=16) as many:
         for cluster in (one, many):
-            store(cluster.nodes[0], keys)
-            create_index(cluster.nodes[0], keys)
-            for node in cluster.nodes:
-                wait_for_merges(node)
-            leader = cluster.leader_of("0")
-            cluster.nodes.remove(leader)
-            cluster.nodes.insert(0, leader)
+            prepare(cluster, keys)
         for kind, queries in QUERIES.items():
             for query in queries:
                 check_equivalent(query, *(result_of(it.nodes[0].call(*query.command())) for it in (many, one)))
@@ -304,5 +321,5 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 if __name__ == "__main__":
     cases = {"json": json_commands, "change": change, "index": index, "instructions": instructions, "shards": shards}
-    cases["orders"] = orders
+    cases |= {"orders": orders, "unrelated": unrelated}
     main("scripts/bench search", __doc__, cases, keys=1_000_000, programs=(), add_options=add_options)

@@ -87,6 +87,8 @@ ACTIONS = {
         XADD $b:feed MAXLEN ~ 2000 * by $u on $n ; XREVRANGE $b:feed + - COUNT 4 ; XLEN $b:feed
         XREAD COUNT 6 STREAMS $b:feed 0 ; XPENDING $b:reports mods - + 3 ; XAUTOCLAIM $b:reports mods mod 0 0 COUNT 2
         EVALSHA $draft 1 $b:draft $json
+        JSON.SET draft:$b$u $$ $json ; JSON.GET draft:$b$u $$.author ; JSON.NUMINCRBY draft:$b$u $$.views 1
+        BF.ADD $b:seen $u ; BF.EXISTS $b:seen $v ; CF.ADDNX $b:voted $u ; CMS.INCRBY $b:reads $u 1
         WATCH $b$u ; GET $b$u ; MULTI ; SET $b$u $text ; EXEC
         PING
     """,
@@ -97,6 +99,9 @@ ACTIONS = {
         SADD $b:new-fans $u $v ; SDIFF $b:new-fans $b:fans ; SUNIONSTORE $b:both $b:new-fans $b:here ; DEL $b:new-fans
         ZRANGESTORE $b:top $b:rank -8 -1 ; ZINTER 2 $b:top $b:rank ; ZUNIONSTORE $b:shown 2 $b:top $b:due
         GEOADD $b:homes $x $y $u ; GEODIST $b:homes $u $v ; GEOSEARCH $b:homes FROMMEMBER $u BYRADIUS 80 km
+        FT.SEARCH drafts @author:{$u} SORTBY views ; FT.SEARCH drafts $u|b* LIMIT 0 5 WITHSCORES
+        FT.AGGREGATE drafts @views:[0,$n] GROUPBY 1 @author REDUCE COUNT 0 ; FT.SUGADD $b:names $u 1 INCR
+        FT.SUGGET $b:names $v ; JSON.SET draft:$b:last $$ $json ; JSON.ARRAPPEND draft:$b:last $$.stars $n
         SELECT 0 ; CLIENT SETNAME $u ; TIME ; ECHO $u
     """,
 }
@@ -110,8 +115,11 @@ WEIGHTED = [
 def first_commands() -> Iterator[Command]:
     """The commands that load the scripts and create the boards."""
     yield from (["SCRIPT", "LOAD", script] for script in SCRIPTS.values())
+    fields = "$.author AS author TAG $.views AS views NUMERIC SORTABLE $.re AS re TEXT"
+    yield f"FT.CREATE drafts ON JSON PREFIX 1 draft: SCHEMA {fields}".split()
     for number, size in enumerate(BOARDS):
         board = f"{{board{number}}}"
+        yield ["CMS.INITBYDIM", f"{board}:reads", "500", "4"]
         yield ["XGROUP", "CREATE", f"{board}:reports", "mods", "$", "MKSTREAM"]
         for first in range(0, size, USERS_PER_COMMAND):
             numbers = range(first, min(size, first + USERS_PER_COMMAND))

@@ -53,7 +53,7 @@ impl Clients {
             world.start_balancer();
         }
         let operators = Clients {
-            operator: swarm.plan.has_moves.then(Operator::default),
+            operator: (swarm.plan.has_moves).then(|| Operator::new(swarm.has_search)),
             backups: swarm.has_bank().then(Backups::default),
             ..Clients::default()
         };

@@ -18,9 +18,18 @@ pub struct Operator {
     due_at: u64,
     /// The steps at the last check of their sizes.
     steps: u64,
+    /// Whether it often spreads the tags of documents, and not their prefixes.
+    has_search: bool,
 }
 
 impl Operator {
+    pub fn new(has_search: bool) -> Operator {
+        Operator {
+            has_search,
+            ..Operator::default()
+        }
+    }
+
     pub fn run(&mut self, world: &mut World) {
         let steps = world.layout().map_or(0, |it| it.boundary.steps);
         if std::mem::replace(&mut self.steps, steps) != steps {
@@ -53,6 +62,7 @@ impl Operator {
             0..3 => format!("RESHARD {}", rng.u8(1..=5)),
             3 => format!("SPREAD {prefix} FORCE"),
             4 => format!("GATHER {prefix}"),
+            5..9 if self.has_search && !is_spread => "SPREAD k FORCE".to_owned(),
             _ if is_spread => "GATHER \"\"".to_owned(),
             _ => "SPREAD \"\" FORCE".to_owned(),
         };

@@ -103,7 +103,7 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 124] = [
+pub static SETTINGS: [Setting; 126] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -179,6 +179,8 @@ pub static SETTINGS: [Setting; 124] = [
     row("stream-idmp-maxsize", "100", Integer(1, 10_000), Shared, "messages of each idempotent producer that a new stream recognizes"),
     row("stream-node-max-entries", "100", Integer(0, i64::MAX), Shared, "entries that trimming with ~ removes together at most; 0: no limit"),
     row("stream-node-max-bytes", "4096", Bytes(0, 1 << 62), Shared, "bytes of those entries at most; 0: no limit"),
+    row("search-default-dialect", "1", Integer(1, 4), Shared, "dialect of the search queries that name none"),
+    row("search-timeout", "30000", Integer(0, 300_000), Shared, "milliseconds after which a search query without TIMEOUT fails, outside of transactions and scripts; 0: five minutes"),
     row("unknown-outcome", "disconnect", Choice(&["disconnect", "error"]), Shared, "what a client gets if the node that ran its write was lost, so that it may have been executed: its connection is closed, as by a lost Redis server (disconnect), or the error UNKNOWN (error)"),
     row("redis-mode", "auto", Choice(&["auto", "cluster", "standalone"]), Shared, "the mode that a member of a cluster reports in INFO and HELLO; auto: standalone through the balancer if the cluster was created with one shard, else cluster; cluster also limits PUBSUB to one node"),
     row("busy-reply-threshold", "5000", Integer(0, i64::MAX), Shared, "milliseconds after which other clients get the error BUSY instead of waiting for a script; 0: never"),

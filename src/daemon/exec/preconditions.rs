@@ -1,7 +1,7 @@
 //! What the features let a unit wait for, beside the [admission](super::admit) that all units need.
 
 use super::run::Place;
-use super::search::{pressure, purge, waiting_units};
+use super::search::{pressure, purge, vacancies, waiting_units};
 use super::unit::Unit;
 use crate::command::id::CommandId;
 use crate::command::modules::json;
@@ -51,7 +51,6 @@ pub fn may_wait(node: &Node, shard: u16, args: Args<'_>) -> bool {
     let has_commands = |spec: &CommandSpec| spec.is_script() || spec.id == CommandId::Exec;
     node.waiting.indexes.congestions > 0
         || messages::has_permit(args)
-        || waiting_units::has_indexes(node, shard)
-            && resolve::command(args).is_some_and(has_commands)
+        || vacancies::has_indexes(node, shard) && resolve::command(args).is_some_and(has_commands)
         || args.get(0).is_some_and(|name| json::TYPE.has_command(name))
 }

@@ -2,6 +2,7 @@
 
 use super::loans::{access, outbox};
 use crate::command::id::CommandId;
+use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
 use crate::engine::keyspace::{DbKey, View};
@@ -13,6 +14,7 @@ use crate::node::clients::ticket::{
 };
 use crate::node::clients::transaction::{LeaderTerm, Watcher};
 use crate::node::context::{Context, Flow};
+use crate::node::loans::Obstacle;
 use crate::node::peers::messages::Attempt;
 use crate::node::pubsub::notifications;
 use crate::node::waits::Reason;
@@ -20,6 +22,7 @@ use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::net::Net;
 
 use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
+use super::search::vacancies;
 use super::{account, hold, once, reads};
 
 /// A read of all keys sees the committed state unless there are more undo records: each takes a fraction of a
@@ -221,6 +224,15 @@ fn end_compound(
     plan: &Plan<'_>,
     running: &hold::Running<'_>,
 ) -> bool {
+    if let Some(lender) = running
+        .shard
+        .filter(|&it| it != MAIN && plan.needs.is_admitted)
+        && ctx.obstacle.is_none()
+        && ctx.abort.is_none()
+        && hold::has_written(ctx)
+    {
+        ctx.obstacle = vacancies::first_documents(ctx.node, lender).map(Obstacle::Foreign);
+    }
     let is_trial = access::is_trial(ctx.node, ctx.obstacle.as_ref());
     ctx.node.waiting.indexes.end_run(is_trial);
     if is_trial {

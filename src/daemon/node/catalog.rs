@@ -37,6 +37,7 @@ pub fn is_change(command: CommandId) -> bool {
                 | CommandId::ReplDeluser
                 | CommandId::ReplStandby
                 | CommandId::ConfigSet
+                | CommandId::FtConfigSet
                 | CommandId::Table
         )
 }

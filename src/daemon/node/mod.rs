@@ -478,6 +478,7 @@ impl Node {
             || self.metrics.slots.is_measuring();
         self.engine.slow_disk_ms = options.slow_disk_ms;
         self.engine.keyspace.streams = StreamSettings::read(&values);
+        self.waiting.searches.settings = searches::Settings::read(&values);
         self.access
             .set_log_len(values.get("acllog-max-len").parse().unwrap_or_default());
         self.config.values = values;

@@ -9,18 +9,82 @@ use std::sync::{Arc, LazyLock};
 
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::Error;
+use marline_indexes::search::limits::TIMEOUT_MS_MAX;
 use marline_indexes::search::manner::Manner;
-use marline_indexes::search::request::Views;
+use marline_indexes::search::request::{Surroundings, Views};
 
 use super::auth::permit::Permit;
 use super::clients::ticket::Ticket;
-use super::peers::search::{Opening, Question};
+use super::peers::search::{Found, Opening, Question};
 use crate::command::codec::Key;
 use crate::command::encode::{self, Change};
 use crate::command::loan::LockName;
+use crate::config::values::Values;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::wire::request::OwnedArgs;
+
+/// How long a view is kept without a question: longer than a query runs, or a cursor is idle.
+pub const KEPT_NANOS: Nanos = (TIMEOUT_MS_MAX + 60_000) * 1_000_000;
+
+/// The shared settings of queries.
+#[derive(Debug, Clone, Copy)]
+pub struct Settings {
+    /// `search-default-dialect`.
+    pub dialect: u8,
+    /// `search-timeout`.
+    pub timeout_ms: u64,
+}
+
+impl Settings {
+    /// Reads valid options.
+    pub fn read(values: &Values) -> Settings {
+        Settings {
+            dialect: values.get("search-default-dialect").parse().unwrap_or(1),
+            timeout_ms: values.get("search-timeout").parse().unwrap_or_default(),
+        }
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings::read(&Values::default())
+    }
+}
+
+/// What a query needs of its index.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Readiness {
+    /// Its first scan may be incomplete.
+    Partial,
+    /// All documents, at least with the fields from before FT.ALTER.
+    #[default]
+    Former,
+    /// All documents with all fields.
+    Whole,
+}
+
+/// The index of a moment.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Subject {
+    /// Its database.
+    pub db: u8,
+    /// Its name or alias.
+    pub name: Key,
+    /// What the queries need of it.
+    pub readiness: Readiness,
+}
+
+/// The moments that only record the vacancies of indexes.
+#[derive(Default)]
+pub struct Surveys {
+    /// The term of `main` and the epoch in which no index needs one.
+    pub basis: Option<(u64, (u64, u64))>,
+    /// Those that have not begun.
+    pub due: Vec<Subject>,
+    /// The others.
+    pub running: Vec<Rc<RefCell<Moment>>>,
+}
 
 /// A request that has no reply yet.
 #[derive(Clone, Copy)]
@@ -69,6 +133,10 @@ pub struct Query {
     pub args: OwnedArgs,
     /// How it runs.
     pub manner: Manner,
+    /// What it needs of its index.
+    pub readiness: Readiness,
+    /// What it needs of this node.
+    pub surroundings: Surroundings,
     /// Whether it can run again as [`Manner::Listing`] if its cursor is too large.
     pub can_list: bool,
     /// The id of the cursor whose page it computes.
@@ -111,10 +179,10 @@ pub enum Stage {
     Queued,
     /// It waits for these returns, by their lenders.
     Returning(Vec<(u16, LockName)>),
-    /// The poll with this token opens the views.
-    Opening(u64),
-    /// All views are open, except in these shards, which lack the definition. It waits for the lease.
-    Checking(Vec<u16>),
+    /// The poll with this token opens the views, by requests to these shards.
+    Opening(u64, Vec<u16>),
+    /// All shards have replied. It waits for the lease.
+    Checking,
     /// The unit with this number at the borrower gives them the definition.
     Repairing(u64),
     /// Queries may use it.
@@ -125,8 +193,8 @@ pub enum Stage {
 
 /// On the leader of `main`: views of an index in all shards, which have each unit and each step whole or not at all.
 pub struct Moment {
-    /// The database, the name or alias, and whether the first scan may be incomplete.
-    pub subject: (u8, Key, bool),
+    /// Its index.
+    pub subject: Subject,
     /// The index when the present attempt began.
     pub definition: Arc<Definition>,
     /// The term of `main` at that time.
@@ -139,10 +207,14 @@ pub struct Moment {
     pub stage: Stage,
     /// When that stage began.
     pub since: Nanos,
-    /// The shards that the present attempt has asked for views.
+    /// The shards that the present attempt needs.
     pub shards: BTreeSet<u16>,
-    /// By shard: the id of its view.
+    /// For those that have replied: what they have, and the shard to which the request has gone.
+    pub found: BTreeMap<u16, (Found, u16)>,
+    /// By such a shard: the id of its view.
     pub views: BTreeMap<u16, u64>,
+    /// The keys that the replies of its queries have had.
+    pub returned: Vec<Key>,
 }
 
 impl Moment {
@@ -161,6 +233,10 @@ pub struct Searches {
     pub running: Vec<Pending>,
     /// The oldest first. Each query has a reference to its own.
     pub moments: Vec<Rc<RefCell<Moment>>>,
+    /// See [`Surveys`].
+    pub surveys: Surveys,
+    /// See [`Settings`].
+    pub settings: Settings,
     /// The last time during which no loan was to begin.
     pub hold: Range<Nanos>,
     /// By the link of the leader of `main`, and their ids.
@@ -175,13 +251,15 @@ pub struct Searches {
 
 impl Searches {
     /// `main` has logged a return with these encoded changes.
-    pub fn on_return(&self, changes: &[u8]) {
+    pub fn on_return(&mut self, changes: &[u8]) {
+        let is_definition = |it| matches!(it, Change::Index(..));
+        (self.surveys.basis).take_if(|_| encode::changes(changes).any(is_definition));
         // One that is in use logs a repair, and then begins again.
         for mut moment in self.moments.iter().flat_map(|it| it.try_borrow_mut()) {
             if moment.is_opening() && !moment.is_disturbed {
                 moment.is_disturbed = encode::changes(changes).any(|it| match it {
                     Change::One(op) => {
-                        op.db == moment.subject.0 && moment.definition.covers(op.key)
+                        op.db == moment.subject.db && moment.definition.covers(op.key)
                     }
                     _ => true,
                 });

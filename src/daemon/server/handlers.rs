@@ -20,8 +20,8 @@ use crate::wire::request::Args;
 
 use super::commands::{
     acl, backup, client, cluster, command, config, connection, function, help, hotkeys, info, key,
-    latency, marks, modules, pubsub, repl, script, sentinel, server, slot_stats, slowlog, sql,
-    tracking, transaction,
+    latency, marks, modules, pubsub, repl, script, search_config, sentinel, server, slot_stats,
+    slowlog, sql, tracking, transaction,
 };
 use super::commands::{standby, sync};
 
@@ -164,6 +164,8 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ConfigResetstat => Admin(config::reset_stats),
         Id::ConfigRewrite => Report(config::rewrite),
         Id::ConfigSet => Admin(config::set),
+        Id::FtConfigGet | Id::FtConfigHelp => Report(search_config::get),
+        Id::FtConfigSet => Admin(search_config::set),
         Id::Info => Report(info::info),
         Id::Time => Admin(server::time),
         Id::Role => Report(server::role),
@@ -285,7 +287,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::Acl | Id::AclHelp | Id::Client | Id::ClientHelp | Id::Cluster | Id::ClusterHelp | Id::CommandHelp | Id::Config | Id::ConfigHelp
         | Id::Debug | Id::DebugHelp | Id::Function | Id::FunctionHelp | Id::Key | Id::KeyHelp | Id::Latency
         | Id::Module | Id::ModuleHelp | Id::Script | Id::ScriptHelp | Id::LatencyHelp | Id::Memory | Id::MemoryHelp | Id::Object | Id::ObjectHelp | Id::Xgroup | Id::XgroupHelp | Id::Xinfo | Id::XinfoHelp | Id::Pubsub | Id::PubsubHelp
-        | Id::Commandlog | Id::CommandlogHelp | Id::Hotkeys | Id::HotkeysHelp
+        | Id::FtConfig | Id::Commandlog | Id::CommandlogHelp | Id::Hotkeys | Id::HotkeysHelp
         | Id::Sentinel | Id::SentinelHelp
         | Id::Repl | Id::ReplHelp | Id::Slowlog | Id::SlowlogHelp => Report(help::subcommands),
     }

@@ -28,6 +28,14 @@ pub fn plain(value: Value<'_>) -> Vec<u8> {
     text(&Budget::new(usize::MAX), Style::default(), value).expect("no value spends this budget")
 }
 
+/// A string in quotes.
+pub fn quoted(text: &[u8]) -> Vec<u8> {
+    let budget = Budget::new(usize::MAX);
+    let mut printer = Printer::new(&budget, Style::default());
+    printer.string(text).expect("no string spends this budget");
+    printer.out
+}
+
 /// The text of a value.
 ///
 /// # Errors

@@ -15,10 +15,10 @@ use super::words::{Words, keyword};
 /// Its arguments, besides the [`Options`].
 #[derive(Default)]
 pub(super) struct Aggregation<'a> {
-    query: &'a [u8],
+    pub(super) query: &'a [u8],
     steps: Steps<'a>,
     has_scores: bool,
-    paging: Paging,
+    pub(super) paging: Paging,
 }
 
 impl<'a> Aggregation<'a> {

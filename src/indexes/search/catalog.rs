@@ -1,29 +1,72 @@
-//! The indexes and aliases of a database. The log and snapshots have them as the commands that define them.
+//! The indexes, aliases and dictionaries of a database. The log and snapshots have them as the commands that define
+//! them.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use rpds::RedBlackTreeMapSync;
+
 use super::definition::Definition;
+use super::dictionaries::Dictionaries;
 use super::error::{Error, NO_INDEX, Result, at_most};
 use super::limits::{DEFINITION_BYTES_MAX, INDEXES_MAX};
 use super::words::{Words, keyword};
+use crate::wire::rdb::index::VACANCY;
 use crate::wire::request::{Args, OwnedArgs};
 
-/// The definitions, by their names.
+type ByName<T> = RedBlackTreeMapSync<Arc<[u8]>, T>;
+
+/// The definitions, by their names. A clone takes constant time.
 #[derive(Clone, Default)]
 pub struct Catalog {
-    indexes: BTreeMap<Arc<[u8]>, Arc<Definition>>,
-    aliases: BTreeMap<Arc<[u8]>, Arc<[u8]>>,
+    indexes: ByName<Arc<Definition>>,
+    aliases: ByName<Arc<[u8]>>,
+    /// Only `main` has these, and the vacancies.
+    dictionaries: Dictionaries,
+    vacancies: ByName<Vacancy>,
+    synonym_bytes: usize,
+}
+
+/// The shards that have no document of an index, and get none without `main`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Vacancy {
+    /// The id of the cluster and the version of the layout for which it holds.
+    pub epoch: (u64, u64),
+    /// Their numbers.
+    pub shards: BTreeSet<u16>,
+}
+
+impl Vacancy {
+    /// The command that records it for an index. No client can send that.
+    pub fn command(&self, index: &[u8]) -> OwnedArgs {
+        let mut command = OwnedArgs::from_iter([VACANCY.as_bytes(), index]);
+        let shards = self.shards.iter().map(|&it| it.into());
+        for number in [self.epoch.0, self.epoch.1].into_iter().chain(shards) {
+            command.push(number.to_string().as_bytes());
+        }
+        command
+    }
+
+    fn parse(mut words: Words<'_>) -> Result<Vacancy> {
+        let epoch = (words.number(VACANCY)?, words.number(VACANCY)?);
+        let shards = (0..words.0.len()).map(|_| words.number::<u16>(VACANCY));
+        let shards = shards.collect::<Result<_>>()?;
+        Ok(Vacancy { epoch, shards })
+    }
 }
 
 /// A checked change of a catalog.
 pub enum Revision {
-    /// FT.CREATE, FT.ALTER.
+    /// FT.CREATE, FT.ALTER, FT.SYNUPDATE.
     Define(Arc<Definition>),
     /// FT.DROPINDEX, and whether the documents are deleted too.
     Drop(Arc<Definition>, bool),
     /// An alias gets this index, or is removed.
     Alias(Arc<[u8]>, Option<Arc<[u8]>>),
+    /// FT.DICTADD or FT.DICTDEL, and the number of the words that it adds or deletes.
+    Dictionaries(Dictionaries, usize),
+    /// An index gets this vacancy.
+    Vacancy(Arc<[u8]>, Vacancy),
 }
 
 impl Catalog {
@@ -42,27 +85,61 @@ impl Catalog {
         self.indexes.values()
     }
 
-    /// The commands that create it.
-    pub fn commands(&self) -> impl Iterator<Item = OwnedArgs> {
+    /// The dictionaries.
+    pub fn dictionaries(&self) -> &Dictionaries {
+        &self.dictionaries
+    }
+
+    /// The vacancy of an index in any epoch.
+    pub fn last_vacancy(&self, index: &[u8]) -> Option<&Vacancy> {
+        self.vacancies.get(index)
+    }
+
+    /// The vacancy of an index, if it has one for this epoch.
+    pub fn vacancy(&self, index: &[u8], epoch: (u64, u64)) -> Option<&Vacancy> {
+        self.last_vacancy(index).filter(|it| it.epoch == epoch)
+    }
+
+    /// About the bytes of its synonyms and dictionaries.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.synonym_bytes + self.dictionaries.bytes()
+    }
+
+    /// The commands that create what each shard has.
+    pub fn shared_commands(&self) -> impl Iterator<Item = OwnedArgs> {
         let aliases = self
             .aliases
             .iter()
             .map(|(alias, index)| [&b"FT.ALIASADD"[..], alias, index].into_iter().collect());
         self.definitions()
-            .flat_map(|it| it.commands.clone())
+            .flat_map(|it| it.all_commands())
             .chain(aliases)
+    }
+
+    /// The commands that create what users have defined.
+    pub fn commands(&self) -> impl Iterator<Item = OwnedArgs> {
+        self.shared_commands().chain(self.dictionaries.commands())
+    }
+
+    /// The commands that create all of it.
+    pub fn stored_commands(&self) -> impl Iterator<Item = OwnedArgs> {
+        let vacancies = self.vacancies.iter().map(|(name, it)| it.command(name));
+        self.commands().chain(vacancies)
     }
 
     /// Adds the indexes and aliases of another catalog, in place of those with the same names.
     pub fn extend(&mut self, other: &Catalog) {
-        self.aliases
-            .retain(|name, _| !other.indexes.contains_key(name));
-        self.indexes
-            .retain(|name, _| !other.aliases.contains_key(name));
-        self.indexes.extend(other.indexes.clone());
-        self.aliases.extend(other.aliases.clone());
-        self.aliases
-            .retain(|_, index| self.indexes.contains_key(index));
+        for (name, definition) in &other.indexes {
+            self.aliases.remove_mut(name);
+            self.apply(Revision::Define(Arc::clone(definition)));
+        }
+        for (alias, index) in &other.aliases {
+            if let Some(definition) = self.indexes.get(alias) {
+                self.apply(Revision::Drop(Arc::clone(definition), false));
+            }
+            self.apply(Revision::Alias(Arc::clone(alias), Some(Arc::clone(index))));
+        }
     }
 
     /// Checks a command.
@@ -81,7 +158,11 @@ impl Catalog {
                 return Err(Error("Index already exists".into()));
             }
             "FT.CREATE" => {
-                at_most("The number of indexes", self.indexes.len() + 1, INDEXES_MAX)?;
+                at_most(
+                    "The number of indexes",
+                    self.indexes.size() + 1,
+                    INDEXES_MAX,
+                )?;
                 Definition::parse(name, words)?
             }
             "FT.ALTER" => {
@@ -105,6 +186,15 @@ impl Catalog {
                     .end()
                     .and(Ok(Revision::Drop(Arc::clone(self.find(name)?), deletes)));
             }
+            "FT.SYNUPDATE" => {
+                let definition = Definition::clone(self.find(name)?).with_synonyms(words)?;
+                return Ok(Revision::Define(Arc::new(definition)));
+            }
+            "FT.DICTADD" | "FT.DICTDEL" => return self.check_dictionary(verb, name, words),
+            VACANCY => {
+                let index = self.find(name)?.name[..].into();
+                return Ok(Revision::Vacancy(index, Vacancy::parse(words)?));
+            }
             _ => return self.check_alias(verb, name, words),
         };
         let head = [verb.as_bytes(), &definition.name];
@@ -112,6 +202,15 @@ impl Catalog {
             .commands
             .push(head.into_iter().chain(command.skip(2).iter()).collect());
         Ok(Revision::Define(Arc::new(definition)))
+    }
+
+    fn check_dictionary(&self, verb: &str, name: &[u8], words: Words<'_>) -> Result<Revision> {
+        let all = match verb {
+            "FT.DICTADD" => self.dictionaries.clone().with(name, words.0)?,
+            _ => self.dictionaries.clone().without(name, words.0),
+        };
+        let changed = all.words.abs_diff(self.dictionaries.words);
+        Ok(Revision::Dictionaries(all, changed))
     }
 
     fn check_alias(&self, verb: &str, alias: &[u8], words: Words<'_>) -> Result<Revision> {
@@ -127,7 +226,7 @@ impl Catalog {
             ("FT.ALIASADD" | "FT.ALIASUPDATE", &[index]) => {
                 at_most(
                     "The number of aliases",
-                    self.aliases.len() + usize::from(!exists),
+                    self.aliases.size() + usize::from(!exists),
                     INDEXES_MAX,
                 )?;
                 let (index, _) = self.indexes.get_key_value(index).ok_or(NO_INDEX)?;
@@ -141,14 +240,24 @@ impl Catalog {
     pub fn apply(&mut self, revision: Revision) {
         match revision {
             Revision::Define(definition) => {
-                _ = self.indexes.insert(definition.name[..].into(), definition);
+                let old = self.indexes.get(&definition.name[..]);
+                self.synonym_bytes -= old.map_or(0, |it| it.synonyms.bytes);
+                self.synonym_bytes += definition.synonyms.bytes;
+                (self.indexes).insert_mut(definition.name[..].into(), definition);
             }
             Revision::Drop(definition, _) => {
-                self.indexes.remove(&definition.name[..]);
-                self.aliases.retain(|_, index| **index != *definition.name);
+                let name = &definition.name[..];
+                self.synonym_bytes -= definition.synonyms.bytes;
+                self.indexes.remove_mut(name);
+                self.vacancies.remove_mut(name);
+                for (alias, _) in self.aliases.clone().iter().filter(|it| **it.1 == *name) {
+                    self.aliases.remove_mut(alias);
+                }
             }
-            Revision::Alias(alias, Some(index)) => _ = self.aliases.insert(alias, index),
-            Revision::Alias(alias, None) => _ = self.aliases.remove(&alias),
+            Revision::Alias(alias, Some(index)) => self.aliases.insert_mut(alias, index),
+            Revision::Alias(alias, None) => _ = self.aliases.remove_mut(&alias),
+            Revision::Dictionaries(all, _) => self.dictionaries = all,
+            Revision::Vacancy(index, vacancy) => self.vacancies.insert_mut(index, vacancy),
         }
     }
 }

@@ -1,20 +1,20 @@
-//! The leaves of a query: words, tags, ranges and vectors. [`grammar`](super::grammar) combines them.
+//! The leaves of a query besides its [words](super::terms): tags, ranges and vectors. [`grammar`](super::grammar)
+//! combines them.
 
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
 use super::error::{Error, Result, at_most, shown};
 use super::lexer::{Class, Token, Tokens};
-use super::limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, ROWS_MAX, TOKENS_MAX};
+use super::limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, ROWS_MAX};
 use super::options::Options;
 use super::pattern::Pattern;
-use super::query::{Closeness, Kind, Node, Probe};
+use super::query::{Kind, Node, Probe};
 use super::schema::{Flag, Mask};
-use super::text::{self, lower, unescaped};
+use super::text::unescaped;
 use super::words::number;
 
-const NO_EMPTY: &str =
+pub(super) const NO_EMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
-const EDITS_MAX: usize = 3;
 
 pub(super) struct Parser<'a, 'o> {
     pub(super) tokens: Tokens<'a>,
@@ -23,8 +23,10 @@ pub(super) struct Parser<'a, 'o> {
     pub(super) is_legacy: bool,
     /// The bytes of the values so far, with each use of a parameter.
     pub(super) bytes: usize,
-    /// The words in phrases so far.
-    pub(super) phrase_words: usize,
+    /// The terms of phrases and of synonyms so far.
+    pub(super) added_terms: usize,
+    /// The words of split parameters so far.
+    pub(super) split_words: usize,
 }
 
 /// A bound such as `5`, `(5` or `-inf`.
@@ -40,12 +42,12 @@ pub(super) fn bound(text: &[u8]) -> Result<Bound<f64>> {
     })
 }
 
-fn letters(text: &[u8]) -> Result<Vec<char>> {
+pub(super) fn letters(text: &[u8]) -> Result<Vec<char>> {
     at_most("The length of a pattern", text.len(), PATTERN_BYTES_MAX)?;
     Ok(String::from_utf8_lossy(text).chars().collect())
 }
 
-fn pattern(token: Token<'_>, text: Vec<u8>) -> Result<Pattern> {
+pub(super) fn pattern(token: Token<'_>, text: Vec<u8>) -> Result<Pattern> {
     Ok(match token.stars {
         _ if token.class == Class::Wildcards => Pattern::Wildcards(letters(&text)?),
         [false, false] => Pattern::Exact(text),
@@ -55,18 +57,9 @@ fn pattern(token: Token<'_>, text: Vec<u8>) -> Result<Pattern> {
     })
 }
 
-fn term(fields: Mask, pattern: Pattern) -> Node {
-    Kind::Term {
-        tags: None,
-        fields,
-        pattern,
-    }
-    .into()
-}
-
 impl<'a> Parser<'a, '_> {
     /// The text of a token, or the value of its parameter.
-    fn raw(&mut self, token: Token<'a>) -> Result<&'a [u8]> {
+    pub(super) fn raw(&mut self, token: Token<'a>) -> Result<&'a [u8]> {
         let text = match (token.class, token.text) {
             (Class::Parameter, name) | (Class::Wildcards, [b'$', name @ ..]) => {
                 self.options.parameter(name)?
@@ -126,71 +119,6 @@ impl<'a> Parser<'a, '_> {
             Err(_) if self.is_legacy => Ok(None),
             at => Ok(Some(at?).filter(|&at| !self.options.definition.fields[at].is(Flag::NoIndex))),
         }
-    }
-
-    fn is_stop_word(&self, word: &[u8]) -> bool {
-        self.options.drops_stop_words && self.options.definition.stop_words.contains(word)
-    }
-
-    /// A word, a phrase or a pattern in some text fields; `None` for a stop word.
-    pub(super) fn text(&mut self, fields: Mask) -> Result<Option<Node>> {
-        if let edits @ 1.. = (0..EDITS_MAX).take_while(|_| self.tokens.has("%")).count() {
-            let word = letters(&lower(&self.value()?))?;
-            (0..edits).try_for_each(|_| self.tokens.expect("%"))?;
-            return Ok(Some(term(fields, Pattern::Fuzzy(word, edits))));
-        }
-        let (token, definition) = (self.tokens.take(), self.options.definition);
-        let word = lower(&unescaped(self.raw(token)?));
-        Ok(Some(match token.class {
-            _ if !token.is_value() => term(fields, pattern(token, word)?),
-            _ if word.is_empty()
-                && fields != Mask::MAX
-                && fields & definition.mask(|it| it.is(Flag::Empty)) == 0 =>
-            {
-                return Err(Error::syntax(NO_EMPTY));
-            }
-            Class::Quoted if !word.is_empty() => self.phrase(fields, token.text)?,
-            Class::Word if self.is_stop_word(&word) => return Ok(None),
-            _ => self.stemmed(fields, word),
-        }))
-    }
-
-    /// A word, the words with its stem, and that stem.
-    fn stemmed(&self, fields: Mask, word: Vec<u8>) -> Node {
-        let stemmed = match fields {
-            Mask::MAX => fields,
-            _ => fields & self.options.definition.mask(|it| !it.is(Flag::NoStem)),
-        };
-        let Some(language) = self.options.language.filter(|_| stemmed != 0) else {
-            return term(fields, Pattern::Exact(word));
-        };
-        let stem = text::stem(language, &word);
-        let bare = (stem[1..] != word).then(|| (stemmed, stem[1..].to_vec()));
-        let all = [(fields, word), (stemmed, stem)].into_iter().chain(bare);
-        Kind::Or(
-            all.map(|(fields, text)| term(fields, Pattern::Exact(text)))
-                .collect(),
-        )
-        .into()
-    }
-
-    fn phrase(&mut self, fields: Mask, text: &[u8]) -> Result<Node> {
-        let mut words = Vec::new();
-        text::each_word(text, |word| {
-            if !self.is_stop_word(word) && words.len() <= TOKENS_MAX {
-                words.push(term(fields, Pattern::Exact(word.to_vec())));
-            }
-        });
-        self.phrase_words = at_most(
-            "The number of words in phrases",
-            self.phrase_words + words.len(),
-            TOKENS_MAX,
-        )?;
-        let closeness = Closeness {
-            slop: Some(0),
-            is_ordered: true,
-        };
-        Ok(Node::joined(words, |all| Kind::And(all, closeness)).unwrap_or_else(Node::nothing))
     }
 
     /// The tags after `{`.

@@ -1,6 +1,7 @@
 //! The definition of an index: which keys are its documents, and their fields.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, LazyLock};
 
 use frostem::Algorithm;
 use twox_hash::XxHash3_64;
@@ -9,7 +10,9 @@ use super::error::{Error, Result, at_most, shown};
 use super::expression::Expression;
 use super::limits::{FIELDS_MAX, TEXT_FIELDS_MAX};
 use super::schema::{Field, Mask};
+use super::synonyms::Synonyms;
 use super::text::{self, STOP_WORDS};
+use super::tokenizer::Tokenizer;
 use super::words::{Words, keyword};
 use crate::command::binary::{put_number, put_string};
 use crate::json::path::Path;
@@ -17,6 +20,10 @@ use crate::wire::request::OwnedArgs;
 
 /// The options without an argument that FT.INFO reports, in its order.
 pub(super) const OPTIONS: [&str; 5] = ["NOFREQS", "NOFIELDS", "NOOFFSETS", "NOHL", "MAXTEXTFIELDS"];
+
+/// Each shard has each definition, so these are shared.
+static DEFAULT_STOP_WORDS: LazyLock<Arc<BTreeSet<Vec<u8>>>> =
+    LazyLock::new(|| Arc::new(STOP_WORDS.split(' ').map(Vec::from).collect()));
 
 /// The condition that a key must meet.
 #[derive(Clone)]
@@ -27,7 +34,7 @@ pub(super) struct Filter {
     pub(super) names: Vec<Vec<u8>>,
 }
 
-/// What FT.CREATE and FT.ALTER have defined.
+/// What FT.CREATE, FT.ALTER and FT.SYNUPDATE have defined.
 #[derive(Clone)]
 pub struct Definition {
     /// The name of the index.
@@ -36,8 +43,10 @@ pub struct Definition {
     pub is_json: bool,
     /// What its keys begin with: at least one, which may be empty.
     pub prefixes: Vec<Vec<u8>>,
-    /// Those commands.
+    /// FT.CREATE, and each FT.ALTER. They decide on the content of segments.
     pub commands: Vec<OwnedArgs>,
+    /// Its synonyms.
+    pub synonyms: Synonyms,
     pub(super) fields: Vec<Field>,
     pub(super) filter: Option<Filter>,
     pub(super) language: Algorithm,
@@ -45,7 +54,8 @@ pub struct Definition {
     pub(super) language_field: Option<Vec<u8>>,
     pub(super) score_field: Option<Vec<u8>>,
     pub(super) payload_field: Option<Vec<u8>>,
-    pub(super) stop_words: BTreeSet<Vec<u8>>,
+    pub(super) stop_words: Arc<BTreeSet<Vec<u8>>>,
+    pub(super) tokenizer: Tokenizer,
     /// The keywords of its options.
     options: BTreeSet<String>,
 }
@@ -84,11 +94,17 @@ impl Definition {
             language_field: None,
             score_field: None,
             payload_field: None,
-            stop_words: STOP_WORDS.split(' ').map(Vec::from).collect(),
+            stop_words: Arc::clone(&DEFAULT_STOP_WORDS),
+            tokenizer: Tokenizer::Ascii,
+            synonyms: Synonyms::default(),
             options: BTreeSet::new(),
         };
         while !words.has("SCHEMA") {
             definition.parse_option(&mut words)?;
+        }
+        if definition.has("STOPWORDS") {
+            let terms = (definition.stop_words.iter()).map(|it| definition.tokenizer.fold(it));
+            definition.stop_words = Arc::new(terms.collect());
         }
         if at_most(
             "The number of prefixes",
@@ -124,12 +140,14 @@ impl Definition {
             "SCORE_FIELD" => self.score_field = Some(words.word(option)?.to_vec()),
             "PAYLOAD_FIELD" => self.payload_field = Some(words.word(option)?.to_vec()),
             "STOPWORDS" => {
-                self.stop_words = words
-                    .counted(option)?
-                    .0
-                    .iter()
-                    .map(|it| text::lower(it))
-                    .collect();
+                let all = words.counted(option)?.0.iter().map(|it| it.to_vec());
+                self.stop_words = Arc::new(all.collect());
+            }
+            "TOKENIZER" => {
+                self.tokenizer = match words.one_of(option, &["ASCII", "UNICODE"])? {
+                    "ASCII" => Tokenizer::Ascii,
+                    _ => Tokenizer::Unicode,
+                };
             }
             // Each segment lists its documents anyway.
             "INDEXALL" => {
@@ -181,6 +199,21 @@ impl Definition {
         }
     }
 
+    /// Parses the words of FT.SYNUPDATE after the name.
+    pub(super) fn with_synonyms(mut self, mut words: Words<'_>) -> Result<Definition> {
+        let id = words.word("FT.SYNUPDATE")?;
+        // They apply to all documents at once, without a scan.
+        words.has("SKIPINITIALSCAN");
+        let terms = words.0.iter().map(|it| self.tokenizer.fold(it));
+        self.synonyms.add(id, terms).and(Ok(self))
+    }
+
+    /// The commands that create it, with its synonyms.
+    pub fn all_commands(&self) -> impl Iterator<Item = OwnedArgs> {
+        let own = self.commands.iter().cloned();
+        own.chain(self.synonyms.commands(&self.name))
+    }
+
     /// A hash of the commands that have defined it. It is the same on all replicas, and in all releases.
     pub fn fingerprint(&self) -> u64 {
         let mut bytes = Vec::new();
@@ -188,7 +221,7 @@ impl Definition {
             put_number(command.len() as u64, &mut bytes);
             command.iter().for_each(|it| put_string(it, &mut bytes));
         }
-        XxHash3_64::oneshot(&bytes)
+        XxHash3_64::oneshot(&bytes) ^ self.synonyms.hash
     }
 
     /// Whether a key has one of its prefixes.

@@ -32,6 +32,8 @@ pub const NO_MEMORY: Error = Error(Cow::Borrowed(
 pub const QUERY_TOO_LARGE: Error = Error(Cow::Borrowed(
     "OOM the query needs more memory than the node can spare",
 ));
+/// Ends a run that needs a field which FT.ALTER has added, on views from before that. It is never a reply.
+pub const LACKS_FIELD: Error = Error(Cow::Borrowed("ERR a new field is not indexed yet"));
 /// Why a long document is left out of its index.
 pub const LEFT_OUT: Error = Error(Cow::Borrowed(
     "OOM the words of the document do not fit into the memory: shorten it, delete keys, or add memory",

@@ -6,13 +6,14 @@ use super::cell::{Cell, position};
 use super::definition::{Definition, Filter};
 use super::document::{Document, Source};
 use super::error::{Error, Result, at_most, shown};
-use super::limits::Allowance;
-use super::schema::{Field, Type};
+use super::limits::{Allowance, LONG_BYTES};
+use super::schema::{Field, Flag, Type};
 use super::text;
 use super::vector::Space;
 use super::words::number;
 use crate::json::flat::Kind;
 use crate::json::value::Value;
+use crate::machine::account;
 
 /// The bytes of the values that an index takes from one document.
 const VALUE_BYTES_MAX: usize = 64 << 20;
@@ -181,6 +182,13 @@ impl<'d> Values<'d> {
         Ok(values)
     }
 
+    fn is_same(&self, other: &Values<'_>) -> bool {
+        let bits = |it: &f64| it.to_bits();
+        (self.is_missing, &self.texts, &self.vectors)
+            == (other.is_missing, &other.texts, &other.vectors)
+            && (self.numbers.iter().map(bits)).eq(other.numbers.iter().map(bits))
+    }
+
     fn bytes(&self) -> usize {
         self.texts.iter().map(|it| it.len() + 1).sum::<usize>()
             + size_of_val(&self.numbers[..])
@@ -230,6 +238,24 @@ impl<'a> Extractor<'a> {
             }
         }
         sizes
+    }
+
+    /// Whether two documents of a key are indexed, and a segment would have the same entries for both.
+    pub(super) fn are_alike(&self, key: &[u8], both: [&dyn Document; 2]) -> bool {
+        let memory = || both.iter().map(|it| self.sizes(*it).memory).sum();
+        if both.iter().any(|it| it.bytes() > LONG_BYTES) && !account::can_spare(memory()) {
+            return false;
+        }
+        let [Ok(one), Ok(other)] = both.map(|it| self.extract(key, it)) else {
+            return false;
+        };
+        // The sort key of an array may be a null, which has no other entry.
+        let mut fields = self.definition.fields.iter().zip(&self.sources);
+        (one.language, one.score.to_bits()) == (other.language, other.score.to_bits())
+            && (one.fields.iter().zip(&other.fields)).all(|it| it.0.is_same(it.1))
+            && fields.all(|(field, source)| {
+                !field.is(Flag::Sortable) || source.leading(both[0]) == source.leading(both[1])
+            })
     }
 
     pub(super) fn extract<'d>(

@@ -111,12 +111,8 @@ impl<'v> Search<'v> {
         for (at, (key, score)) in keys.iter().enumerate() {
             self.allowance.check(0)?;
             let found = self.parts.iter().find_map(|part| {
-                let (segment, doc, score) = (&*part.segment, part.find(key)?, *score);
-                Some(Origin::Own(Match {
-                    segment,
-                    doc,
-                    score,
-                }))
+                let (doc, score) = (part.find(key)?, *score);
+                Some(Origin::Own(Match { part, doc, score }))
             });
             if let Some(mut origin) = found {
                 if self.exchange.is_party() {

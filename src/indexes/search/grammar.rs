@@ -14,6 +14,7 @@ use super::limits::DEPTH_MAX;
 use super::options::Options;
 use super::query::{Closeness, Kind, Node, Probe, Query};
 use super::schema::Mask;
+use super::terms::Splitting;
 use super::words::{keyword, number};
 
 /// Where a node stands.
@@ -41,7 +42,8 @@ pub(super) fn parse<'a>(text: &'a [u8], options: &Options<'a>) -> Result<Query> 
         options,
         is_legacy,
         bytes: 0,
-        phrase_words: 0,
+        added_terms: 0,
+        split_words: 0,
     };
     let root = match parser.tokens.peek(0).class {
         Class::End => None,
@@ -75,7 +77,8 @@ pub(super) fn parse<'a>(text: &'a [u8], options: &Options<'a>) -> Result<Query> 
         .collect();
     let root =
         Node::joined(all, |all| Kind::And(all, Closeness::default())).unwrap_or_else(Node::nothing);
-    Ok(Query { root, nearest })
+    let query = Query { root, nearest };
+    options.require_all(&query).and(Ok(query))
 }
 
 fn set_of_probe(probe: &mut Probe, name: &[u8], value: &[u8]) -> Result<()> {
@@ -86,14 +89,14 @@ fn set_of_probe(probe: &mut Probe, name: &[u8], value: &[u8]) -> Result<()> {
     Ok(())
 }
 
+/// The error of an attribute's value.
+fn invalid(name: &[u8], value: &[u8]) -> Error {
+    let (name, value) = (shown(name), shown(value));
+    Error::syntax(format_args!("Invalid value ({value}) for `{name}`"))
+}
+
 fn set(node: &mut Node, name: &[u8], value: &[u8]) -> Result<()> {
-    let invalid = || {
-        Error::syntax(format_args!(
-            "Invalid value ({}) for `{}`",
-            shown(value),
-            shown(name)
-        ))
-    };
+    let invalid = || invalid(name, value);
     let truth = || match keyword(value).as_str() {
         "TRUE" | "1" => Ok(true),
         "FALSE" | "0" => Ok(false),
@@ -202,6 +205,10 @@ impl Parser<'_, '_> {
     fn unary(&mut self, place: Place) -> Result<Option<Node>> {
         let is_negated = self.tokens.has("-");
         if !is_negated && !self.tokens.has("~") {
+            let token = self.tokens.peek(0);
+            if token.class == Class::Parameter && token.is_value() && self.tokens.peek(1).is("=>") {
+                return self.parameter(place.fields);
+            }
             let mut node = self.primary(place)?;
             self.attributes(&mut |name, value| {
                 set(node.as_mut().unwrap_or(&mut Node::nothing()), name, value)
@@ -222,6 +229,28 @@ impl Parser<'_, '_> {
             Kind::Optional
         };
         Ok(child?.map(|it| wrap(Box::new(it)).into()))
+    }
+
+    /// A parameter in some text fields, with its attributes. `$words` among them splits it.
+    fn parameter(&mut self, fields: Mask) -> Result<Option<Node>> {
+        let (token, mut splitting, mut others) = (self.tokens.take(), None, Vec::new());
+        self.attributes(&mut |name, value| {
+            match keyword(name) == "WORDS" {
+                true => {
+                    splitting = Some(Splitting::named(value).ok_or_else(|| invalid(name, value))?);
+                }
+                false => others.push((name.to_vec(), value.to_vec())),
+            }
+            Ok(())
+        })?;
+        let mut node = match splitting {
+            Some(splitting) => Some(self.split(token, fields, splitting)?),
+            None => self.word(token, fields)?,
+        };
+        for (name, value) in others {
+            set(node.as_mut().unwrap_or(&mut Node::nothing()), &name, &value)?;
+        }
+        Ok(node)
     }
 
     fn primary(&mut self, place: Place) -> Result<Option<Node>> {

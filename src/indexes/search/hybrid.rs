@@ -31,7 +31,7 @@ enum Fusion {
 
 /// Its arguments, besides the [`Options`].
 pub(super) struct Hybrid<'a> {
-    query: &'a [u8],
+    pub(super) query: &'a [u8],
     field: &'a [u8],
     parameter: &'a [u8],
     filter: &'a [u8],
@@ -44,7 +44,7 @@ pub(super) struct Hybrid<'a> {
     /// The columns with the score of the text, the similarity, and the fused score.
     names: [Option<&'a [u8]>; 3],
     steps: Steps<'a>,
-    paging: Paging,
+    pub(super) paging: Paging,
 }
 
 fn prefixed<'a>(word: &'a [u8], sign: &[u8], reason: &str) -> Result<&'a [u8]> {
@@ -195,6 +195,7 @@ impl<'a> Hybrid<'a> {
         let (at, field) = definition
             .field(self.field)
             .ok_or_else(|| Error::syntax(format_args!("Unknown field `{}`", shown(self.field))))?;
+        options.require(at)?;
         let mut probe = Probe::new(definition, at, options.parameter(self.parameter)?)?;
         probe.radius = self.reach.1;
         probe.hints = self.hints.or(probe.hints);

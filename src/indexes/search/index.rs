@@ -81,9 +81,17 @@ pub struct View {
     parts: Vec<Part>,
     layers: Vec<Layer>,
     graphs: Graphs,
+    /// The definition of its parts, if FT.ALTER has replaced that.
+    former: Option<Arc<Definition>>,
 }
 
 impl View {
+    /// The same for the queries of a later definition.
+    pub fn of_former(self, definition: &Arc<Definition>) -> View {
+        let former = Some(Arc::clone(definition));
+        View { former, ..self }
+    }
+
     /// The same after further changes.
     pub fn with(mut self, changes: Changes) -> View {
         self.layers.push(Layer::With(Arc::new(changes)));
@@ -97,6 +105,7 @@ impl View {
     }
 
     pub(super) fn into_parts(mut self, definition: &Definition, at_ms: u64) -> Vec<Part> {
+        let definition = self.former.as_deref().unwrap_or(definition);
         for layer in &self.layers {
             match layer {
                 Layer::With(changes) => {
@@ -116,6 +125,7 @@ impl View {
     pub fn indexed(self, definition: &Definition, at_ms: u64) -> View {
         View {
             graphs: Arc::clone(&self.graphs),
+            former: self.former.clone(),
             parts: self.into_parts(definition, at_ms),
             layers: Vec::new(),
         }
@@ -201,6 +211,28 @@ impl Index {
     /// Its definition.
     pub fn definition(&self) -> &Arc<Definition> {
         &self.definition
+    }
+
+    /// Takes a definition that differs at most by its synonyms.
+    pub fn redefine(&mut self, definition: Arc<Definition>) {
+        assert!(definition.commands == self.definition.commands);
+        self.definition = definition;
+    }
+
+    /// Some keys that probably have a document.
+    pub fn witnesses(&self) -> impl Iterator<Item = &[u8]> {
+        const SAMPLES: usize = 8;
+        let of_tail = self.tail.iter().take(SAMPLES).filter(|it| it.1.is_some());
+        let of_parts = self.parts.iter().rev().take(SAMPLES).filter_map(|part| {
+            let doc = part.segment.docs().find(|&it| !part.dead.contains(it))?;
+            Some(part.segment.key(doc))
+        });
+        of_tail.map(|it| &it.0[..]).chain(of_parts)
+    }
+
+    /// Whether it has no document, also none that is excluded or awaits its build.
+    pub fn is_empty(&self) -> bool {
+        self.backlog() == 0 && self.parts.iter().all(|it| it.alive == 0)
     }
 
     /// Gives a key a document, or none.
@@ -342,6 +374,7 @@ impl Index {
             parts: self.parts.clone(),
             graphs: Arc::clone(&self.graphs),
             layers: changes.cloned().map(Layer::With).collect(),
+            former: None,
         }
     }
 

@@ -12,6 +12,7 @@ use super::part::Part;
 use super::ranking::Search;
 use super::results::{Entry, bulk, map};
 use super::schema::{FLAGS, Field, Type};
+use super::tokenizer::Tokenizer;
 use crate::command::binary::{Malformed, Reader};
 use crate::command::codec::{Encoded, Key, encoded};
 use crate::json::answer::Answer::{self, Array, Double, Integer, Simple};
@@ -29,6 +30,7 @@ pub(super) fn tags(search: Search<'_>, name: &[u8]) -> Result<Answer> {
         Some(_) => return Err(Error::new("ATTR_BAD", "Not a tag field")),
         None => return Err(Error::new("ATTR_BAD", "No such field")),
     };
+    search.options.require(at)?;
     let mut all = BTreeSet::new();
     for part in search.parts {
         let tags = &part.segment.columns[at].tags;
@@ -78,6 +80,10 @@ fn rule(definition: &Definition) -> Answer {
         ("default_score", Some(Double(definition.score))),
         ("score_field", definition.score_field.as_ref().map(bulk)),
         ("payload_field", definition.payload_field.as_ref().map(bulk)),
+        (
+            "tokenizer",
+            (definition.tokenizer == Tokenizer::Unicode).then_some(Simple("UNICODE")),
+        ),
         (
             "indexes_all",
             Some(bulk(definition.has("ENABLE").to_string())),

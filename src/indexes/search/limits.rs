@@ -6,6 +6,8 @@ use super::error::{QUERY_TOO_LARGE, Result, TIMEOUT};
 
 /// The indexes of a database, and its aliases.
 pub const INDEXES_MAX: usize = 10_000;
+/// A document is long if it has more bytes, and so have its indexed values.
+pub const LONG_BYTES: usize = 256 << 10;
 /// The fields of an index, its prefixes, and the columns of a reply.
 pub const FIELDS_MAX: usize = 1_024;
 /// Its fields with text.
@@ -20,8 +22,16 @@ pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 pub const TOKENS_MAX: usize = 100_000;
 /// How deep a query or an expression nests, and the steps of an aggregation.
 pub const DEPTH_MAX: usize = 256;
-/// The bytes of a fuzzy term or of a pattern with wildcards.
+/// The bytes of a fuzzy term, a pattern with wildcards, a synonym, or a word of a dictionary.
 pub const PATTERN_BYTES_MAX: usize = 256;
+/// The words in all groups of synonyms of an index.
+pub const SYNONYMS_MAX: usize = 100_000;
+/// The groups of one word.
+pub const GROUPS_MAX: usize = 64;
+/// The words in all dictionaries of a database.
+pub const DICTIONARY_WORDS_MAX: usize = 1_000_000;
+/// The words into which a query splits its parameters.
+pub const SPLIT_WORDS_MAX: usize = 1_024;
 /// The terms of a query with scores, with all that its prefixes and patterns match.
 pub const EXPANSIONS_MAX: usize = 100_000;
 /// The rows of a reply or of a cursor.

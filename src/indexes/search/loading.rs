@@ -5,27 +5,28 @@ use super::definition::Definition;
 use super::document::{Document, Form, Source};
 use super::error::{Error, Result, at_most, shown};
 use super::limits::FIELDS_MAX;
+use super::options::Options;
+use super::part::Part;
 use super::query::{Probe, Query};
 use super::schema::{Flag, Type};
-use super::segment::Segment;
 use super::text::lower;
 use super::words::Words;
 
 /// A document that a query has found.
 #[derive(Clone, Copy)]
 pub(super) struct Match<'v> {
-    pub(super) segment: &'v Segment,
+    pub(super) part: &'v Part,
     pub(super) doc: u32,
     pub(super) score: f64,
 }
 
 impl<'v> Match<'v> {
     pub(super) fn key(self) -> &'v [u8] {
-        self.segment.key(self.doc)
+        self.part.segment.key(self.doc)
     }
 
     pub(super) fn document(self) -> &'v dyn Document {
-        &*self.segment.documents[self.doc as usize]
+        &**self.part.document(self.doc)
     }
 
     pub(super) fn payload(self, definition: &Definition) -> Option<&'v [u8]> {
@@ -121,8 +122,10 @@ impl<'a> Loader<'a> {
     }
 
     /// The sort key of a field of the schema.
-    pub(super) fn sort_key(definition: &'a Definition, name: &[u8]) -> Result<Loader<'a>> {
+    pub(super) fn sort_key(options: &Options<'a>, name: &[u8]) -> Result<Loader<'a>> {
+        let definition = options.definition;
         let (at, field) = definition.field(name).ok_or_else(|| no_property(name))?;
+        options.require(at)?;
         Ok(match field.kind {
             Type::Numeric => Loader::Number(at),
             _ => Loader::Leading {
@@ -142,14 +145,8 @@ impl<'a> Loader<'a> {
 
     /// The value, if the loader is numeric.
     #[inline]
-    pub(super) fn number(
-        &self,
-        Match {
-            segment,
-            doc,
-            score,
-        }: Match<'_>,
-    ) -> Option<f64> {
+    pub(super) fn number(&self, Match { part, doc, score }: Match<'_>) -> Option<f64> {
+        let segment = &*part.segment;
         match *self {
             Loader::Score => Some(score),
             Loader::Distance(probe) => probe.distance(segment, doc),

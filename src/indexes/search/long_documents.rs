@@ -10,12 +10,11 @@ use super::build_bound::{BUILD_COPIES, build_bytes};
 use super::definition::Definition;
 use super::document::Document;
 use super::extraction::{Extractor, Values};
+use super::limits::LONG_BYTES;
 use super::postings::building::PIECE_TERM_BYTES;
 use super::schema::{Field, Flag, Type};
 use super::text::{self, STEMMED_BYTES};
 
-/// A document is long if it has more bytes, and so have its indexed values.
-pub const LONG_BYTES: usize = 256 << 10;
 /// The words or tags of a document after which a piece may be cut.
 pub(super) const PIECE_WORDS: usize = 16 << 10;
 
@@ -107,7 +106,7 @@ impl Counter {
                 Type::Tag { separator } => {
                     text::tags(value, separator).for_each(|it| self.add(it, 1));
                 }
-                _ => text::each_word(value, |word| {
+                _ => definition.tokenizer.each_word(value, |word, _| {
                     let is_stemmed = !field.is(Flag::NoStem) && STEMMED_BYTES.contains(&word.len());
                     if !definition.stop_words.contains(word) {
                         self.add(word, 1 + usize::from(is_stemmed));

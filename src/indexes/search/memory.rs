@@ -115,7 +115,7 @@ impl Footprint {
         for part in parts {
             let all = part.segment.bytes + part.own_bytes;
             living += part.living_share(all);
-            dead += all - part.living_share(all) + part.value_bytes[1];
+            dead += all - part.living_share(all) + part.value_bytes[1] + part.revisions.bytes();
             (values, count) = (values + part.value_bytes[0], count + part.alive);
         }
         let per_document = living / count.max(1);

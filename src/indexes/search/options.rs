@@ -1,18 +1,24 @@
 //! The options that FT.SEARCH, FT.AGGREGATE and FT.HYBRID share.
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use frostem::Algorithm;
 
 use super::definition::Definition;
+use super::dictionaries::Dictionaries;
 use super::document::Form;
-use super::error::{Error, Result, shown};
+use super::error::{Error, LACKS_FIELD, Result, shown};
 use super::manner::Manner;
-use super::query::{Closeness, Kind, Node};
+use super::query::{Closeness, Kind, Node, Query};
 use super::schema::Mask;
 use super::scoring::{Scorer, Scoring};
 use super::text;
 use super::words::{Words, keyword};
+use crate::command::codec::Key;
+
+/// The keys of one reply that count as used.
+const RETURNED_MAX: usize = 10_000;
 
 pub(super) struct Options<'a> {
     pub(super) definition: &'a Definition,
@@ -30,8 +36,13 @@ pub(super) struct Options<'a> {
     pub(super) scoring: Scoring<'a>,
     pub(super) is_expanded: bool,
     pub(super) timeout_ms: Option<u64>,
-    /// No option: the caller chooses it.
+    /// No options: the caller chooses these.
     pub(super) manner: &'a Manner,
+    pub(super) dictionaries: Dictionaries,
+    /// The keys of the reply so far, if the caller needs them.
+    pub(super) returned: Option<RefCell<Vec<Key>>>,
+    /// The number of the fields that all views have. FT.ALTER has added the others.
+    pub(super) indexed_fields: Cell<usize>,
 }
 
 impl<'a> Options<'a> {
@@ -50,6 +61,9 @@ impl<'a> Options<'a> {
             is_expanded: false,
             timeout_ms: None,
             manner: &Manner::Eager,
+            dictionaries: Dictionaries::default(),
+            returned: None,
+            indexed_fields: Cell::new(usize::MAX),
         }
     }
 
@@ -96,9 +110,10 @@ impl<'a> Options<'a> {
             "FORMAT" => self.is_expanded = words.one_of(option, &["STRING", "EXPAND"])? == "EXPAND",
             // The total is always exact.
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
-            "HIGHLIGHT" | "SUMMARIZE" | "EXPLAINSCORE" | "EXPANDER" => {
-                return Err(Error::unsupported(option));
+            "HIGHLIGHT" | "SUMMARIZE" => {
+                return Err(Error::arguments(format_args!("{option} needs FT.SEARCH")));
             }
+            "EXPLAINSCORE" | "EXPANDER" => return Err(Error::unsupported(option)),
             _ => return Err(Error::unknown(word)),
         }
         match self.is_expanded && !(self.is_resp3 && self.definition.is_json) {
@@ -137,6 +152,40 @@ impl<'a> Options<'a> {
             )
         };
         self.parameters.get(name).copied().ok_or_else(error)
+    }
+
+    /// Checks that the views have a field.
+    pub(super) fn require(&self, field: usize) -> Result<()> {
+        match field < self.indexed_fields.get() {
+            true => Ok(()),
+            false => Err(LACKS_FIELD),
+        }
+    }
+
+    /// The same for all fields of a query.
+    pub(super) fn require_all(&self, query: &Query) -> Result<()> {
+        let Some(new @ [_, ..]) = self.definition.fields.get(self.indexed_fields.get()..) else {
+            return Ok(());
+        };
+        let new_texts = new.iter().fold(0, |mask, it| mask | it.mask());
+        query.probes().try_for_each(|it| self.require(it.field))?;
+        query.root.walk().try_for_each(|node| match node.kind {
+            Kind::Term { tags: Some(at), .. }
+            | Kind::Range(at, _)
+            | Kind::Near(at, ..)
+            | Kind::Missing(at) => self.require(at),
+            Kind::Term { fields, .. } if fields & new_texts != 0 => Err(LACKS_FIELD),
+            _ => Ok(()),
+        })
+    }
+
+    /// Notes that the reply has a document.
+    pub(super) fn note_returned(&self, key: &[u8]) {
+        if let Some(mut all) = self.returned.as_ref().map(RefCell::borrow_mut)
+            && all.len() < RETURNED_MAX
+        {
+            all.push(key.into());
+        }
     }
 
     pub(super) fn form(&self) -> Form {

@@ -7,25 +7,32 @@ use std::sync::atomic::Ordering;
 
 use super::columns::Bits;
 use super::definition::Definition;
-use super::document::Changes;
+use super::document::{Changes, Document};
+use super::extraction::Extractor;
 use super::graph::{Attached, Graphs};
+use super::revisions::Revisions;
 use super::segment::Segment;
 use super::vectors::{Entry, PRIVATE_BUILD, Vectors};
+
+/// A key with its new document.
+type Change<'c> = (&'c [u8], Option<&'c Arc<dyn Document>>);
 
 /// A segment at one moment. A clone takes constant time.
 #[derive(Clone)]
 pub(super) struct Part {
     pub(super) segment: Arc<Segment>,
     pub(super) dead: Arc<Bits>,
+    /// Only living documents have one.
+    pub(super) revisions: Revisions,
     /// The number of its living documents, with the excluded ones.
     pub(super) alive: usize,
     /// The number of those that are indexed, and the sum of their lengths.
     pub(super) indexed: (u64, u64),
     /// The number of those that have an invalid value.
     pub(super) failed: u64,
-    /// The bytes of the values of its living documents, and of the dead ones.
+    /// The bytes of the values of its living documents, and of the dead or revised ones in its segment.
     pub(super) value_bytes: [usize; 2],
-    /// The bytes that all its documents do not share with the store.
+    /// The bytes that all its [documents](Part::document) do not share with the store.
     pub(super) own_bytes: usize,
     /// By field: the living vectors that need a code. The list ends with the last such field.
     pub(super) living_vectors: Arc<[usize]>,
@@ -60,7 +67,33 @@ impl Part {
             failed: segment.failures.len() as u64,
             own_bytes,
             dead: Arc::default(),
+            revisions: Revisions::default(),
             segment: Arc::new(segment),
+        }
+    }
+
+    /// The latest version of a document.
+    #[inline]
+    pub(super) fn document(&self, doc: u32) -> &Arc<dyn Document> {
+        (self.revisions.get(doc)).unwrap_or(&self.segment.documents[doc as usize])
+    }
+
+    /// Replaces a living document with one that has the same indexed values.
+    fn revise(&mut self, doc: u32, new: &Arc<dyn Document>) {
+        self.drop_revision(doc);
+        let old = &self.segment.documents[doc as usize];
+        self.own_bytes = self.own_bytes + new.own_bytes() - old.own_bytes();
+        self.value_bytes[0] = self.value_bytes[0] + new.bytes() - old.bytes();
+        self.value_bytes[1] += old.bytes();
+        self.revisions.insert(doc, Arc::clone(new));
+    }
+
+    fn drop_revision(&mut self, doc: u32) {
+        if let Some(revised) = self.revisions.remove(doc) {
+            let old = &self.segment.documents[doc as usize];
+            self.own_bytes = self.own_bytes + old.own_bytes() - revised.own_bytes();
+            self.value_bytes[0] = self.value_bytes[0] + old.bytes() - revised.bytes();
+            self.value_bytes[1] -= old.bytes();
         }
     }
 
@@ -94,22 +127,39 @@ impl Part {
         self.segment.bytes + values / count * unshared
     }
 
-    /// Ends the documents of ascending keys. The keys without a living one remain in the list.
-    fn remove_all(&mut self, keys: &mut Vec<&[u8]>) {
+    /// Ends or revises the documents of ascending keys. The changes of keys without a living one remain in their list.
+    /// Those that have ended one move to the `ended` ones.
+    fn change_all<'c>(
+        &mut self,
+        extractor: &Extractor<'_>,
+        changes: &mut Vec<Change<'c>>,
+        ended: &mut Vec<Change<'c>>,
+    ) {
         let (mut at, count) = (0, self.segment.keys.count());
-        let stride = 1 + count / keys.len().max(1);
-        keys.retain(|&key| {
+        let stride = 1 + count / changes.len().max(1);
+        changes.retain(|&(key, new)| {
             crate::pulse::tick(1);
             let own = &self.segment.keys;
             while at + stride <= count && own.get(at + stride - 1) < key {
                 at += stride;
             }
             at = own.partition_point_in(at..count.min(at + stride - 1), |it| it < key);
-            let is_alive = at < count && own.get(at) == key && !self.dead.contains(at as u32);
-            if is_alive {
-                self.end(at);
+            let doc = at as u32;
+            if at == count || own.get(at) != key || self.dead.contains(doc) {
+                return true;
             }
-            !is_alive
+            let is_alike = |new: &&Arc<dyn Document>| {
+                !self.segment.excluded.contains(doc)
+                    && extractor.are_alike(key, [&**self.document(doc), &***new])
+            };
+            match new.filter(is_alike) {
+                Some(new) => self.revise(doc, new),
+                None => {
+                    self.end(at);
+                    ended.push((key, new));
+                }
+            }
+            false
         });
     }
 
@@ -123,6 +173,7 @@ impl Part {
     }
 
     fn end(&mut self, at: usize) {
+        self.drop_revision(at as u32);
         let segment = &self.segment;
         Arc::make_mut(&mut self.dead).insert(at as u32);
         self.alive -= 1;
@@ -206,16 +257,14 @@ pub(super) fn change(
     build: u64,
     changes: &Changes,
 ) {
-    let mut keys = Vec::from_iter(changes.keys().map(|it| &it[..]));
-    parts
-        .iter_mut()
-        .rev()
-        .for_each(|part| part.remove_all(&mut keys));
-    let documents = Vec::from_iter(
-        changes
-            .iter()
-            .filter_map(|(key, it)| Some((&key[..], it.as_ref()?))),
-    );
+    let mut left = Vec::from_iter(changes.iter().map(|(key, it)| (&key[..], it.as_ref())));
+    let (extractor, mut ended) = (Extractor::new(definition), Vec::new());
+    for part in parts.iter_mut().rev() {
+        part.change_all(&extractor, &mut left, &mut ended);
+    }
+    let all = left.into_iter().chain(ended);
+    let mut documents = Vec::from_iter(all.filter_map(|(key, it)| Some((key, it?))));
+    documents.sort_by_key(|it| it.0);
     parts.extend(
         (!documents.is_empty()).then(|| Part::new(Segment::new(definition, build, &documents))),
     );
@@ -225,21 +274,19 @@ pub(super) fn change(
 /// Removes the keys and the fields that have expired at a time. Replicas sweep them at different times.
 pub(super) fn expire(definition: &Definition, parts: &mut Vec<Part>, at_ms: u64) {
     let mut changes = Changes::new();
-    for Part { segment, dead, .. } in parts.iter() {
-        let due = segment
-            .expiring
-            .iter()
-            .take_while(|it| it.0 < at_ms)
-            .filter(|it| !dead.contains(it.1))
-            .filter(|it| segment.left_out.iter().all(|out| out.0 != it.1));
-        changes.extend(due.map(|&(_, doc)| {
-            (
-                segment.key(doc).into(),
-                segment.documents[doc as usize].at(at_ms),
-            )
-        }));
+    for part in parts.iter() {
+        let is_due = |it: &(u64, u32)| it.0 < at_ms;
+        let original = part.segment.expiring.iter().copied().take_while(is_due);
+        let due = original
+            .filter(|it| !part.dead.contains(it.1) && part.revisions.get(it.1).is_none())
+            .filter(|it| part.segment.left_out.iter().all(|out| out.0 != it.1))
+            .chain(part.revisions.expiring().take_while(is_due));
+        let change = |(_, doc)| (part.segment.key(doc).into(), part.document(doc).at(at_ms));
+        changes.extend(due.map(change));
     }
-    change(definition, parts, PRIVATE_BUILD, &changes);
+    if !changes.is_empty() {
+        change(definition, parts, PRIVATE_BUILD, &changes);
+    }
 }
 
 /// One part with the living documents of several.
@@ -250,7 +297,11 @@ pub(super) struct Merged {
 
 impl Merged {
     pub(super) fn new(sources: Vec<Part>) -> Merged {
-        let segments = Vec::from_iter(sources.iter().map(|it| (&*it.segment, &*it.dead)));
+        let segments = Vec::from_iter(
+            sources
+                .iter()
+                .map(|it| (&*it.segment, &*it.dead, &it.revisions)),
+        );
         let sizes = sources.iter().fold((0, 0), |sum, it| {
             let dead = it
                 .dead
@@ -267,9 +318,9 @@ impl Merged {
         }
     }
 
-    /// Replaces its sources, without the documents that have died in them meanwhile.
+    /// Replaces its sources, with the deaths and the revisions that they have had meanwhile.
     pub(super) fn install(mut self, parts: &mut Vec<Part>) {
-        for Part { segment, dead, .. } in &self.sources {
+        for source @ Part { segment, dead, .. } in &self.sources {
             let at = parts
                 .iter()
                 .position(|it| Arc::ptr_eq(&it.segment, segment));
@@ -280,6 +331,12 @@ impl Merged {
                         self.result.remove(segment.key(doc)),
                         "a merge has all living documents"
                     );
+                }
+            }
+            for (doc, latest) in now.iter().flat_map(|it| it.revisions.iter()) {
+                if !Arc::ptr_eq(latest, source.document(doc)) {
+                    let doc = self.result.find(segment.key(doc));
+                    self.result.revise(doc.expect("it is alive"), latest);
                 }
             }
         }

@@ -3,11 +3,14 @@
 use super::columns::Lists;
 use super::error::Result;
 use super::limits::Allowance;
+use super::synonyms::Group;
 use super::text::STEM;
 
 #[derive(Debug, Clone)]
 pub(super) enum Pattern {
     Exact(Vec<u8>),
+    /// Any word of a group.
+    Synonyms(Group),
     Prefix(Vec<u8>),
     Suffix(Vec<u8>),
     Infix(Vec<u8>),
@@ -57,6 +60,7 @@ impl Pattern {
         match self {
             Pattern::Exact(text) => term == text,
             _ if term.first() == Some(&STEM) => false,
+            Pattern::Synonyms(group) => group.terms.contains(term),
             Pattern::Prefix(text) => term.starts_with(text),
             Pattern::Suffix(text) => term.ends_with(text),
             Pattern::Infix(text) => {
@@ -71,6 +75,11 @@ impl Pattern {
     pub(super) fn find(&self, terms: &Lists<u8>, allowance: &Allowance<'_>) -> Result<Vec<usize>> {
         let candidates = match self {
             Pattern::Exact(text) => return Ok(Vec::from_iter(terms.find(text))),
+            Pattern::Synonyms(group) => {
+                allowance.check(0)?;
+                let found = group.terms.iter().filter_map(|it| terms.find(it));
+                return Ok(found.collect());
+            }
             Pattern::Prefix(text) => terms.with_prefix(text),
             _ => 0..terms.count(),
         };

@@ -286,6 +286,7 @@ impl<'a> Pipeline<'a> {
         let (names, projection, mut answers) =
             (&self.plan.names, &self.plan.projection, Vec::new());
         self.drain(|row| {
+            (row.origin.iter()).for_each(|it| options.note_returned(it.key()));
             let own = names
                 .iter()
                 .zip(row.cells)

@@ -84,7 +84,7 @@ impl<'a> Plan<'a> {
                 Loader::Verbatim(Source::named(options.definition, name)?)
             }
             (_, field) if field.is_none_or(|it| it.1.is(Flag::Sortable)) => {
-                Loader::sort_key(options.definition, name)?
+                Loader::sort_key(options, name)?
             }
             _ => Loader::Stored(Source::named(options.definition, name)?, options.form()),
         };

@@ -77,6 +77,13 @@ pub(super) struct Closeness {
     pub(super) is_ordered: bool,
 }
 
+impl Closeness {
+    pub(super) const PHRASE: Closeness = Closeness {
+        slop: Some(0),
+        is_ordered: true,
+    };
+}
+
 #[derive(Clone)]
 pub(super) enum Kind {
     All,

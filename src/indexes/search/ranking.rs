@@ -180,7 +180,7 @@ impl<'a> Order<'a> {
         count: usize,
         allowance: &Allowance<'_>,
     ) -> Result<Vec<Hit>> {
-        let Some(ranks) = sort_ranks::of(&part.segment, &self.by, hits.len(), allowance)? else {
+        let Some(ranks) = sort_ranks::of(part, &self.by, hits.len(), allowance)? else {
             return Ok(hits);
         };
         // The ranks of other parts are not comparable.
@@ -194,11 +194,7 @@ impl<'a> Order<'a> {
 
 #[inline]
 fn found(part: &Part, Hit { doc, score, .. }: Hit) -> Match<'_> {
-    Match {
-        segment: &part.segment,
-        doc,
-        score,
-    }
+    Match { part, doc, score }
 }
 
 /// Keeps the first items in an order, and stays about twice as long as that.

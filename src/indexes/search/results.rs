@@ -8,7 +8,7 @@ use super::words::Words;
 use crate::json::answer::Answer;
 
 /// The names and the values of a row's parts, such as `id` and `score`. RESP2 has only the values.
-pub(super) type Entry = Vec<(&'static str, Answer)>;
+pub type Entry = Vec<(&'static str, Answer)>;
 
 /// The part of a row with its columns.
 pub(super) const COLUMNS: &str = "extra_attributes";
@@ -186,6 +186,8 @@ pub enum Outcome {
     Timed(Vec<Answer>),
     /// `WITHCURSOR`: the reply has the first rows, and the id under which the caller keeps the others.
     Cursor(Cursor),
+    /// FT.PROFILE: the result of its query, and the entries for its [reply](super::profile::reply).
+    Profiled(Box<Outcome>, Entry),
     /// The rows of the keys of [`Manner::Page`](super::manner::Manner::Page).
     Page(Vec<Answer>),
     /// FT.HYBRID with `WITHCURSOR`: the reply has only the ids of the cursors for `SEARCH` and `VSIM`.

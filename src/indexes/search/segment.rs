@@ -12,6 +12,7 @@ use super::extraction::{Extract, Extractor, Values};
 use super::long_documents::{self, PIECE_WORDS};
 use super::postings::Dictionary;
 use super::postings::building::{Budget, Builder, Frequencies};
+use super::revisions::Revisions;
 use super::schema::{Field, Flag, Type};
 use super::text;
 use super::texts::{Measures, Texts};
@@ -226,10 +227,10 @@ impl Segment {
         })
     }
 
-    /// Joins segments without their dead documents. It reads no value.
-    pub(super) fn merged(sources: &[(&Segment, &Bits)]) -> Segment {
+    /// Joins segments without their dead documents, and with the revised ones. It reads no value.
+    pub(super) fn merged(sources: &[(&Segment, &Bits, &Revisions)]) -> Segment {
         let (mut all, mut order) = (Segment::default(), Vec::new());
-        for (source, &(segment, dead)) in sources.iter().enumerate() {
+        for (source, &(segment, dead, _)) in sources.iter().enumerate() {
             order.extend(
                 segment
                     .docs()
@@ -243,9 +244,9 @@ impl Segment {
             .resize_with(sources[0].0.columns.len(), Column::default);
         for (new, (source, doc)) in (0..).zip(order) {
             numbers[source][doc as usize] = Some(new);
-            all.copy(sources[source].0, doc);
+            all.copy(sources[source].0, doc, sources[source].2.get(doc));
         }
-        for ((segment, _), numbers) in sources.iter().zip(&numbers) {
+        for ((segment, _, revisions), numbers) in sources.iter().zip(&numbers) {
             let new = |doc: u32| numbers[doc as usize];
             segment
                 .excluded
@@ -261,12 +262,9 @@ impl Segment {
             let left_out = segment.left_out.iter();
             all.left_out
                 .extend(left_out.filter_map(|it| Some((new(it.0)?, it.1))));
-            all.expiring.extend(
-                segment
-                    .expiring
-                    .iter()
-                    .filter_map(|it| Some((it.0, new(it.1)?))),
-            );
+            let original = (segment.expiring.iter()).filter(|it| revisions.get(it.1).is_none());
+            let expiring = original.copied().chain(revisions.expiring());
+            (all.expiring).extend(expiring.filter_map(|it| Some((it.0, new(it.1)?))));
             for (column, old) in all.columns.iter_mut().zip(&segment.columns) {
                 column.vectors.merge(&old.vectors, numbers);
                 old.missing
@@ -293,11 +291,12 @@ impl Segment {
     }
 
     /// Appends a document of another segment to the lists that have an entry for each one.
-    fn copy(&mut self, other: &Segment, doc: u32) {
+    fn copy(&mut self, other: &Segment, doc: u32, revised: Option<&Arc<dyn Document>>) {
         crate::pulse::tick(1);
         let at = doc as usize;
         self.keys.push(other.key(doc));
-        self.documents.push(Arc::clone(&other.documents[at]));
+        self.documents
+            .push(Arc::clone(revised.unwrap_or(&other.documents[at])));
         self.measures.push(other.measures[at]);
         for (column, old) in self.columns.iter_mut().zip(&other.columns) {
             column.numbers.push(old.numbers.get(at));

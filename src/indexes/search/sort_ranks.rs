@@ -4,7 +4,7 @@ use super::cell::Cell;
 use super::error::{Result, TIMEOUT};
 use super::limits::Allowance;
 use super::loading::{Loader, Match};
-use super::segment::Segment;
+use super::part::Part;
 
 /// The rank of a document without a value.
 pub(super) const MISSING: u32 = u32::MAX;
@@ -14,7 +14,7 @@ const MATCHED_DIVISOR: usize = 8;
 /// By document: a number with the order of its sort key. `None` if the loader has none, they are not worth computing
 /// for so many `hits`, or that fails.
 pub(super) fn of<'s>(
-    segment: &'s Segment,
+    part: &'s Part,
     loader: &Loader<'_>,
     hits: usize,
     allowance: &Allowance<'_>,
@@ -26,9 +26,10 @@ pub(super) fn of<'s>(
     else {
         return Ok(None);
     };
+    let segment = &*part.segment;
     let ranks = &segment.columns[field].sort_ranks;
     if ranks.get().is_none() && hits >= segment.documents.len() / MATCHED_DIVISOR {
-        match compute(segment, loader, allowance) {
+        match compute(part, loader, allowance) {
             Ok(computed) => _ = ranks.set(computed),
             Err(error) if error == TIMEOUT => return Err(error),
             // The error of a value counts only if the query has matched it.
@@ -38,15 +39,11 @@ pub(super) fn of<'s>(
     Ok(ranks.get().map(|it| &it[..]))
 }
 
-fn compute(
-    segment: &Segment,
-    loader: &Loader<'_>,
-    allowance: &Allowance<'_>,
-) -> Result<Box<[u32]>> {
-    let (mut values, mut bytes) = (Vec::new(), 0);
+fn compute(part: &Part, loader: &Loader<'_>, allowance: &Allowance<'_>) -> Result<Box<[u32]>> {
+    let (segment, mut values, mut bytes) = (&*part.segment, Vec::new(), 0);
     for doc in segment.docs() {
         let value = loader.load(Match {
-            segment,
+            part,
             doc,
             score: 0.0,
         })?;

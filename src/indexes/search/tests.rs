@@ -1,5 +1,6 @@
 //! Documents and shards for the tests, without a store.
 
+mod boxes;
 mod collection;
 mod graphs;
 mod limits;
@@ -153,6 +154,7 @@ fn reply(
         Ok(Outcome::Complete(other)) => panic!("{other:?} is no list"),
         Ok(Outcome::Cursors(sides)) => list(&sides.map(|mut it| it.read(false))),
         Ok(Outcome::Cursor(mut cursor)) => list(&[cursor.read(false), cursor.read(false)]),
+        Ok(Outcome::Profiled(_, entries)) => list(&[super::results::map(entries)]),
         Ok(Outcome::Page(rows)) => list(&rows),
         Err(error) => error.0.into(),
     }

@@ -1,4 +1,4 @@
-//! From a text to its terms, and from a value to its tags, by the rules of Redis.
+//! Stems, letter case, escapes and tags, by the rules of Redis.
 
 use frostem::{Algorithm, Stemmer};
 
@@ -64,30 +64,6 @@ pub(super) fn unescaped(mut text: &[u8]) -> Vec<u8> {
         text = &text[usize::from(is_escape)..];
     }
     out
-}
-
-/// Calls `visit` for each word of a text, in lower case. Blanks and punctuation separate words, unless a backslash
-/// precedes them. Unlike in Redis, so do line ends.
-pub(super) fn each_word(text: &[u8], mut visit: impl FnMut(&[u8])) {
-    let (mut word, mut is_escaped) = (Vec::new(), false);
-    let mut end = |word: &mut Vec<u8>| {
-        match word.is_ascii() {
-            true if word.is_empty() => {}
-            true => visit(word),
-            false => visit(&lower(word)),
-        }
-        word.clear();
-    };
-    for &byte in text {
-        match (std::mem::take(&mut is_escaped), byte) {
-            (_, b'a'..=b'z' | b'0'..=b'9') => word.push(byte),
-            (false, b'\\') => is_escaped = true,
-            (false, _) if is_escapable(byte) && byte != b'_' => end(&mut word),
-            _ if byte.is_ascii_control() => {}
-            _ => word.push(byte.to_ascii_lowercase()),
-        }
-    }
-    end(&mut word);
 }
 
 /// The tags in a value, also the empty ones.

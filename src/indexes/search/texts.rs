@@ -79,7 +79,7 @@ impl<'a> Texts<'a> {
     }
 
     fn begin_piece(&mut self) {
-        for word in &self.definition.stop_words {
+        for word in self.definition.stop_words.iter() {
             self.stop_words = self.terms.number(word) + 1;
         }
         self.stop_bytes = self.terms.piece_bytes();
@@ -123,7 +123,7 @@ impl<'a> Texts<'a> {
         };
         let [weight, of_stem] =
             [1.0, STEM_WEIGHT].map(|share| ((share * *weight as f32) as u32).max(1));
-        let mut position = self.current.position;
+        let (mut position, tokenizer) = (self.current.position, self.definition.tokenizer);
         for text in texts {
             let mut add = |word: &[u8]| {
                 let term = self.terms.number(word);
@@ -152,7 +152,7 @@ impl<'a> Texts<'a> {
             };
             match text.is_empty() && field.is(Flag::Empty) {
                 true => add(b""),
-                false => text::each_word(text, add),
+                false => tokenizer.each_word(text, |word, _| add(word)),
             }
             position = position.saturating_add(VALUE_GAP - 1);
         }

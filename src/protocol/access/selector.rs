@@ -45,7 +45,7 @@ pub fn categories() -> impl Iterator<Item = &'static str> {
     let of_modules = MODULE_TYPES
         .iter()
         .map(|it| it.category.trim_start_matches('@'));
-    CATEGORIES.into_iter().chain(of_modules).chain(["search"])
+    CATEGORIES.into_iter().chain(of_modules)
 }
 
 /// The commands and subcommands of a category; `None` if there is no such category.

@@ -180,11 +180,11 @@ pub enum Many<'a> {
 /// What [`Many::Search`] does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SearchKind {
-    /// It changes a definition or an alias.
+    /// It changes a definition, an alias or a dictionary.
     Define,
     /// It reads an index.
     Query,
-    /// FT._LIST.
+    /// It reads definitions, such as FT._LIST.
     List,
     /// FT.CURSOR.
     Cursor,

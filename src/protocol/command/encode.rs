@@ -51,7 +51,7 @@
 use super::binary::{Coded, Malformed, Reader, put_fixed, put_number, put_string};
 use super::field::{Field, Line};
 use super::loan::{self, Record};
-use super::modules::{ModuleType, Since};
+use super::modules::{ModuleType, Since, search};
 use super::op::{
     Action, DATABASE, Encoding, Event, ExpireCondition, FINISHED, FLUSH, FLUSH_DATABASE,
     GetExExpiry, INDEX, LOAN, Op, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition,
@@ -212,7 +212,7 @@ impl Change<'_> {
     pub fn since(&self) -> Option<Since> {
         match self {
             Change::One(op) => op.action.since(),
-            Change::Index(..) => Some(Since::DOCUMENTS),
+            Change::Index(_, command) => Some(search::since(command.iter())),
             _ => None,
         }
     }

@@ -2,7 +2,7 @@
 //! feature.
 
 /// The latest version that has added commands on keys. A balancer announces it with `REPL COMMANDS`.
-pub const COMMANDS_VERSION: u32 = 22;
+pub const COMMANDS_VERSION: u32 = 25;
 /// The error of a value whose type a member of the cluster does not know.
 pub const NO_TYPE: &str =
     "ERR a node of the cluster has a version without this type: upgrade all nodes first";

@@ -38,7 +38,7 @@ macro_rules! module_types {
     };
 }
 
-module_types! { [search] json bloom cuckoo cms topk tdigest }
+module_types! { [search] json bloom cuckoo cms topk tdigest suggestions }
 
 /// The facts of a module type that need no store.
 #[derive(Debug)]
@@ -82,6 +82,11 @@ impl Since {
     pub const PROBABILISTIC: Since = Since {
         protocol: 22,
         format: 9,
+    };
+    /// Suggestions, synonyms, dictionaries, tokenizers and vacancies.
+    pub const SEARCH_BOXES: Since = Since {
+        protocol: 25,
+        format: 10,
     };
 }
 

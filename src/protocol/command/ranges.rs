@@ -156,6 +156,15 @@ impl Ranges {
         }
     }
 
+    /// Whether a name with this prefix may be spread.
+    pub fn spreads_some(&self, prefix: &[u8]) -> bool {
+        let later = (self.prefixes).range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        self.range_of(prefix).1
+            || later
+                .take_while(|it| it.0.starts_with(prefix))
+                .any(|it| *it.1)
+    }
+
     /// The shard of a key.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> u16 {

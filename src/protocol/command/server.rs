@@ -26,6 +26,22 @@ macro_rules! server_commands {
             {Admin OwnNode Movable Base [] [ToNodes AllSucceeded]} "O(N) where N is the number of arguments"
             "parameter value [parameter value ...]"
             "Changes settings, all of them or none.",
+        FtConfig "ft.config" -2 [] NONE None "8.0.0"
+            {Read OwnNode Movable Base [] []} "Depends on subcommand."
+            ""
+            "Reads and changes the settings of queries.",
+        FtConfigGet "ft.config|get" 3 [NOSCRIPT LOADING] NONE Server "8.0.0"
+            {Read AnyNode Movable Base [] []} "O(1)"
+            "option"
+            "Returns settings and limits of queries.",
+        FtConfigHelp "ft.config|help" -2 [LOADING] NONE Server "8.0.0"
+            {Read OwnNode Movable Base [] []} "O(1)"
+            "[option]"
+            "Describes them.",
+        FtConfigSet "ft.config|set" 4 [ADMIN NOSCRIPT LOADING] NONE Server "8.0.0"
+            {Admin OwnNode Movable Base [] [ToNodes AllSucceeded]} "O(1)"
+            "option value"
+            "Changes DEFAULT_DIALECT or TIMEOUT, as CONFIG SET does.",
         Info "info" -1 [LOADING DANGEROUS] NONE Server "1.0.0"
             {Read AnyNode Movable Base [] [Varying ToNodes Special]} "O(N) where N is the number of shards and connections"
             "[section [section ...]]"

@@ -342,7 +342,6 @@ impl Group {
         .into_iter()
         .map(Group::name)
         .chain(MODULE_TYPES.iter().map(|it| &it.category[1..]))
-        .chain(["search"])
     }
 
     /// The name in `HELP`.

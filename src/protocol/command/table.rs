@@ -209,7 +209,10 @@ impl CommandSpec {
 
     fn module_category(&self) -> Option<&'static str> {
         let of_type = ModuleType::of_command(self.name.as_bytes()).map(|it| it.category);
-        of_type.or(self.is_search().then_some("@search"))
+        // FT.CONFIG SET changes the queries of all users, so a rule for one tenant's indexes must not allow it.
+        let is_search =
+            self.is_search() || matches!(self.id, CommandId::FtConfigGet | CommandId::FtConfigHelp);
+        of_type.or(is_search.then_some("@search"))
     }
 
     /// The ACL categories, as in Redis.

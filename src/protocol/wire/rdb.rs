@@ -242,11 +242,12 @@ impl<R: Read> Rdb<R> {
         let id = self.input.length()?;
         self.lengths(2)?;
         let name = module::name(id);
-        if name != index::REDISEARCH {
-            module::skip(&mut self.input)?;
-            return Ok(Some(Event::Module(name)));
-        }
-        match index::convert(module::version(id), &module::parts(&mut self.input)?) {
+        let convert = match name.as_str() {
+            index::REDISEARCH => index::convert,
+            index::DICTIONARIES => index::convert_dictionaries,
+            _ => return module::skip(&mut self.input).map(|_| Some(Event::Module(name))),
+        };
+        match convert(module::version(id), &module::parts(&mut self.input)?) {
             Ok(all) => self.indexes = all.into_iter(),
             Err(lost) => return Ok(Some(Event::UnknownIndexes(lost))),
         }

@@ -44,17 +44,17 @@ impl MissingDefinitions {
             for shard in &ahead {
                 united.extend(shard.store().catalog(db));
             }
-            let known: Vec<OwnedArgs> = own.commands().collect();
-            if united.commands().eq(known.iter().cloned()) {
+            let known: Vec<OwnedArgs> = own.shared_commands().collect();
+            if united.shared_commands().eq(known.iter().cloned()) {
                 continue;
             }
             let removals = own
                 .definitions()
                 .map(|it| OwnedArgs::from_iter([b"FT.DROPINDEX", &it.name[..]]));
-            for command in removals.chain(united.commands()) {
+            for command in removals.chain(united.shared_commands()) {
                 encode::encode(&Change::Index(db, command.args().into()), &mut changes);
             }
-            let new = united.commands().filter(|it| !known.contains(it));
+            let new = united.shared_commands().filter(|it| !known.contains(it));
             names.extend(new.map(|it| format!("\"{}\"", it.args().at(1).escape_ascii())));
         }
         let names = Vec::from_iter(names).join(", ");

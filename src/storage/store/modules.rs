@@ -26,7 +26,7 @@ macro_rules! module_effects {
     };
 }
 
-module_effects! { json bloom cuckoo cms topk tdigest }
+module_effects! { json bloom cuckoo cms topk tdigest suggestions }
 
 /// The error reply of a call.
 pub type Rejection = Cow<'static, str>;

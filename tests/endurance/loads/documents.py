@@ -6,7 +6,7 @@ import struct
 from endurance.client import expect, pairs
 from endurance.loads import Load
 
-INDEX, PREFIX = "docs", "doc:"
+INDEX, PREFIX, COMPLETIONS = "docs", "doc:", "completions"
 SHARE, ATTACHMENT_BYTES, TENANTS, DIMENSIONS = 0.15, 2000, 100, 16
 SCHEMA = f"""body TEXT tenant TAG number NUMERIC SORTABLE vector VECTOR HNSW 10 TYPE FLOAT32 DIM {DIMENSIONS}
     DISTANCE_METRIC L2 M 8 EF_CONSTRUCTION 40"""
@@ -41,6 +41,7 @@ class Documents(Load):
     def prepare(self):
         self.count, self.versions, self.version = document_count(self.site.sizes), {}, 0
         self.client.call("FT.CREATE", INDEX, "PREFIX", 1, PREFIX, "SCHEMA", *SCHEMA.split())
+        self.client.call("FT.SYNUPDATE", INDEX, "common", "w0", "commonest")
         for first in range(0, self.count, 100):
             self.write(range(first, min(first + 100, self.count)))
 
@@ -59,7 +60,18 @@ class Documents(Load):
         numbers = self.rng.sample(range(self.count), REWRITES)
         self.write(numbers)
         queries = [self.find_word, self.find_tenant, self.find_nearest, self.read_page, self.count_in_transaction]
-        self.rng.choices(queries, [20, 20, 20, 2, 1])[0](self.client, numbers[0])
+        self.rng.choices([*queries, self.use_box], [20, 20, 20, 2, 1, 5])[0](self.client, numbers[0])
+
+    def use_box(self, client, number):
+        """A user types the word of a document, and gets a completion and a highlighted match."""
+        word = f"n{number}v{self.versions[number]}"
+        commands = [("FT.SUGADD", COMPLETIONS, word, 1), ("FT.SUGGET", COMPLETIONS, word[:-1])]
+        typed = ("$q=>{$words:all} ~commonest", "PARAMS", 2, "q", f"{word.upper()}!", "DIALECT", 2)
+        commands += [("FT.SUGDEL", COMPLETIONS, word), ("FT.SEARCH", INDEX, *typed, "RETURN", 1, "body", "HIGHLIGHT")]
+        _, completions, _, (_, _, (_, body)) = client.pipeline(commands)
+        words = document(number, self.versions[number])[b"body"].decode().split()
+        marked = " ".join(f"<b>{it}</b>" if it in (word, "w0") else it for it in words)
+        expect((word.encode() in completions, body.decode()), (True, marked), f"the box with {word}")
 
     def find_word(self, client, number):
         version = self.versions[number]

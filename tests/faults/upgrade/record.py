@@ -3,6 +3,7 @@
 python3 tests/faults/upgrade/record.py COMMIT [BINARY]
 python3 tests/faults/upgrade/record.py format-8 BINARY    only single/ and its backup, with documents and indexes
 python3 tests/faults/upgrade/record.py format-9 BINARY    the same with filters and sketches
+python3 tests/faults/upgrade/record.py format-10 BINARY   the same with suggestions, synonyms and dictionaries
 
 single/ encrypted/ node-1/ ...   data directories after kill -9: half of the keys in snapshots, half in the log
 *.backup, keyring                a backup of each; the keys of the encrypted one, which protect nothing else
@@ -86,7 +87,15 @@ PROBABILISTIC = [
     (["TDIGEST.CREATE @d COMPRESSION 20", f"TDIGEST.ADD @d {ITEMS}"], ["TDIGEST.QUANTILE @d 0 0.1 0.5 0.99"]),
     (["TDIGEST.MERGE @d 1 @d"], ["TDIGEST.RANK @d 100"]),
 ]
-FORMATS = {"format-8": DOCUMENTS, "format-9": PROBABILISTIC}
+SEARCH_BOXES = [
+    (["FT.SUGADD @s été 2 PAYLOAD p", "FT.SUGADD @s étage 1", "FT.SUGADD @s étage 2 INCR"], ["FT.SUGLEN @s"]),
+    (["FT.SUGADD @s gone 1", "FT.SUGDEL @s gone"], ["FT.SUGGET @s É WITHSCORES WITHPAYLOADS"]),
+    ([f"FT.SUGADD @many {it:060} {it}" for it in range(150)], ["FT.SUGGET @many 0 MAX 3"]),
+    (["FT.CREATE @i PREFIX 1 @ TOKENIZER UNICODE SCHEMA t TEXT", "HSET @h t «Été»"], ["FT._DEFINITIONS"]),
+    (["FT.SYNUPDATE @i seasons summer ÉTÉ"], ["FT.SEARCH @i summer", "FT.SYNDUMP @i"]),
+    (["FT.DICTADD @d one two three", "FT.DICTDEL @d two"], ["FT.DICTDUMP @d"]),
+]
+FORMATS = {"format-8": DOCUMENTS, "format-9": PROBABILISTIC, "format-10": SEARCH_BOXES}
 
 
 def checked(reply):
@@ -232,7 +241,7 @@ class Recording:
 
 
 def main():
-    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-[89]", sys.argv[1]):
+    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-(8|9|10)", sys.argv[1]):
         sys.exit(__doc__)
     commit = sys.argv[1]
     binary = str(pathlib.Path(sys.argv[2]).resolve()) if sys.argv[2:] else release.build(commit)

@@ -55,17 +55,18 @@ fn reply(request: &Request<'_>, view: View) -> Option<String> {
         },
     );
     let is_stopped = || steps.replace(steps.get() + 1) > 20_000;
-    Some(
-        match request
-            .run(views, &Allowance::new(1 << 22, &is_stopped))
-            .ok()?
-        {
-            Outcome::Complete(answer) => format!("{answer:?}"),
-            Outcome::Timed(entries) | Outcome::Page(entries) => format!("{entries:?}"),
-            Outcome::Cursors(sides) => format!("{:?}", sides.map(|mut it| it.read(true))),
-            Outcome::Cursor(mut cursor) => format!("{:?}", cursor.read(true)),
-        },
-    )
+    let outcome = request.run(views, &Allowance::new(1 << 22, &is_stopped));
+    outcome.ok().map(rows)
+}
+
+fn rows(outcome: Outcome) -> String {
+    match outcome {
+        Outcome::Complete(answer) => format!("{answer:?}"),
+        Outcome::Timed(entries) | Outcome::Page(entries) => format!("{entries:?}"),
+        Outcome::Cursors(sides) => format!("{:?}", sides.map(|mut it| it.read(true))),
+        Outcome::Cursor(mut cursor) => format!("{:?}", cursor.read(true)),
+        Outcome::Profiled(outcome, _) => rows(*outcome),
+    }
 }
 
 fuzz_target!(|data: &[u8]| {

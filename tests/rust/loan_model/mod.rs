@@ -23,6 +23,7 @@ mod queries;
 mod replica;
 mod search;
 mod table;
+mod vacancies;
 
 use self::Fault::{Abort, Double, Election, Repeat, Stall, Timeout, Undo};
 use self::replica::owner;

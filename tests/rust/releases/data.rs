@@ -4,10 +4,11 @@ use std::fs;
 
 use super::sandbox::{RELEASES, Sandbox, golden};
 
-/// The recordings with documents and indexes, and with filters and sketches; what an import of each reports.
-const MODULES: [(&str, &str); 2] = [
+/// The recordings of the formats for module types and indexes; what an import of each reports.
+const MODULES: [(&str, &str); 3] = [
     ("format-8", "indexes created: 2"),
     ("format-9", "imported: 15,"),
+    ("format-10", "indexes created: 2"),
 ];
 const KEYRING: &str = "--encryption-keys keyring";
 pub(super) const BACKUPS: [(&str, &str); 3] = [

@@ -28,7 +28,7 @@ def hello(node, nonce="0" * 64):
     """REPL HELLO as another member would send it: names and the id of the cluster are no secrets."""
     cluster = re.search(r"cluster (\w+)", node.call("CLUSTER", "MAP").decode())[1]
     name, address = next(member for member in members(node) if member[1] != node.address)
-    return ["REPL", "HELLO", VERSION, cluster, name, "0" * 40 + "/24", address, node.address, "1000", nonce]
+    return ["REPL", "HELLO", VERSION, cluster, name, "0" * 40 + "/25", address, node.address, "1000", nonce]
 
 
 def prove(secret, role, transcript):
@@ -81,8 +81,15 @@ def no_command_between_nodes_runs_without_the_secret(_server):
             equal(str(member.call("REPL", "PROVE", recorded)).startswith("ERR"), False, "the handshake succeeds")
         count = 0
         for verb in verbs(node):
-            for before in ([], [["HELLO", "3"]], [greeting], [greeting, greeting], [greeting, ["REPL", "PROVE", recorded]],
-                           [["REPL", "PROVE", recorded]], [["MULTI"]]):
+            for before in (
+                [],
+                [["HELLO", "3"]],
+                [greeting],
+                [greeting, greeting],
+                [greeting, ["REPL", "PROVE", recorded]],
+                [["REPL", "PROVE", recorded]],
+                [["MULTI"]],
+            ):
                 if verb[1] == "HELLO":
                     continue
                 with node.connect() as stranger:
@@ -111,12 +118,18 @@ def a_node_with_another_secret_is_refused(_server):
             other.options += ["--cluster-secret-file", write_secret(other, NEW)]
             other.start()
             reason = "cluster secret rejected: start all nodes with the same --cluster-secret-file"
-            for node, line in ((other, f"no link to {first.address}: {reason}"),
-                               (first, f"refused the node at {other.address} with the error: {reason}")):
+            for node, line in (
+                (other, f"no link to {first.address}: {reason}"),
+                (first, f"refused the node at {other.address} with the error: {reason}"),
+            ):
                 eventually(lambda: line in node.log_text(), f"not in the log: {line}", REPORT_SECONDS)
             check(isinstance(other.call("GET", "k"), ErrorReply), "the node has joined")
             equal(len(members(first)), 3, "members")
-            equal(first.log_text().count(f"refused the node at {other.address} with the error: {reason}"), 1, "lines in the log")
+            equal(
+                first.log_text().count(f"refused the node at {other.address} with the error: {reason}"),
+                1,
+                "lines in the log",
+            )
             # SIGHUP reads the file again.
             write_secret(other, OLD)
             other.process.send_signal(signal.SIGHUP)
@@ -147,8 +160,11 @@ def the_secret_is_replaced_without_failed_commands(_server):
 
 @scenario(only_marline=True, core=True)
 def an_unsafe_secret_file_is_rejected(server):
-    for mode, secret, reason in ((0o644, OLD, "run: chmod 600"), (0o600, "short", "at least 32 characters"),
-                                 (0o600, "", "contains no cluster secret")):
+    for mode, secret, reason in (
+        (0o644, OLD, "run: chmod 600"),
+        (0o600, "short", "at least 32 characters"),
+        (0o600, "", "contains no cluster secret"),
+    ):
         path = write_secret(server, secret, mode=mode)
         _, output = run_binary(server, [*server.command(port=free_port()), "--cluster-secret-file", path])
         contains(output, reason)
@@ -161,7 +177,7 @@ def use_peer_port(node):
     """Sets the port for other nodes, which `free_port` has found, too."""
     if "--peer-port" in node.options:
         at = node.options.index("--peer-port")
-        del node.options[at:at + 2]
+        del node.options[at : at + 2]
     node.options += ["--peer-port", str(node.port + 100)]
 
 
@@ -188,7 +204,9 @@ def nodes_can_have_a_port_of_their_own(_server):
     joining.options += ["--join", with_ports(nodes)[0], "--cluster-secret-file", write_secret(joining, OLD)]
     with cluster:
         with first.connect() as client:
-            contains(str(client.call(*hello(first))), f"port {first.port} is for clients: start all nodes with --peer-port")
+            contains(
+                str(client.call(*hello(first))), f"port {first.port} is for clients: start all nodes with --peer-port"
+            )
         with Connection(first.port + 100) as client:
             contains(str(client.call("PING")), "DENIED this port is for the other nodes")
         with joining:

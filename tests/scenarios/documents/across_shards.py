@@ -45,6 +45,7 @@ SEARCHES = [
     ("apple", "WITHSCORES SCORER BM25STD.NORM NOCONTENT"),
     ("@tag:{t1|t2} @n:[20 (150]", "SORTBY size DESC WITHSORTKEYS RETURN 1 n LIMIT 3 30"),
     ("ismissing(@tag)|@place:[5 5 200 km]", "SORTBY tag NOCONTENT LIMIT 0 99"),
+    ("swim apple", "RETURN 1 text HIGHLIGHT SUMMARIZE LEN 2 LIMIT 0 30"),
     ("*", "INKEYS 4 k:h1 k:h2 k:j1 k:j2"),
     ("*=>[KNN 15 @v $v AS d]", "SORTBY d RETURN 1 d LIMIT 2 99"),
     ("green=>[KNN 12 @v $v]", "SORTBY n WITHSCORES RETURN 1 n"),
@@ -69,6 +70,8 @@ def queries(index):
         *(("FT.AGGREGATE", index, text, *rest.split(), *VECTOR, "DIALECT", 2) for text, rest in AGGREGATIONS),
         *(("FT.HYBRID", index, "SEARCH", "frog", "VSIM", "@v", "$v", *rest.split(), *VECTOR) for rest in FUSIONS),
         ("FT.TAGVALS", index, "tag"),
+        ("FT.SPELLCHECK", index, "aple frog only"),
+        ("FT.EXPLAIN", index, "apples -@n:[1 5]"),
         ("FT.INFO", index),
         ("FT._LIST",),
     ]

@@ -15,7 +15,7 @@ PLAIN, NUMBER, SCHEMA = 0x73, ["n", 1, "$.n", 2, 0, -1], "SCHEMA $.n AS n NUMERI
 RULE = "ON JSON PREFIX 1 k: SCORE 1 LANGUAGE english"
 DEFINED = {
     0: [f"FT.CREATE j ON JSON {SCHEMA}", 'FT.ALTER j SCHEMA ADD $["é"] AS sortable TAG', "FT.ALIASADD a j"],
-    3: ["FT.CREATE j PREFIX 1 SKIPINITIALSCAN SCHEMA t TEXT"],
+    3: ["FT.CREATE j PREFIX 1 SKIPINITIALSCAN TOKENIZER UNICODE SCHEMA t TEXT", "FT.SYNUPDATE j g boy child"],
 }
 
 
@@ -92,9 +92,9 @@ def an_import_names_the_indexes_that_it_loses_or_keeps(server):
     synonyms = index("j", flags=PLAIN | 0x100, end=(1, "boy", 1, "group", 0, 0))
     items = [state("ft_index0", 24, 2, *shapes, *synonyms), document("k:1", 3, b"1")]
     output = import_dump(server, items)
-    for text in ('out: index "shapes"', "SCHEMA $.s GEOSHAPE SPHERICAL", 'out: synonyms of index "j"', "imported: 1,"):
+    for text in ('out: index "shapes"', "SCHEMA $.s GEOSHAPE SPHERICAL", "imported: 1,"):
         contains(output, text)
-    equal(definitions(server), {0: [f"FT.CREATE j {RULE} {SCHEMA}"]})
+    equal(definitions(server), {0: [f"FT.CREATE j {RULE} {SCHEMA}", "FT.SYNUPDATE j group boy"]})
     expect(server, ("FT.CREATE shapes SCHEMA t TAG", "OK"))
     contains(import_dump(server, items), 'kept the target\'s index "shapes"')
     contains(definitions(server)[0], "FT.CREATE shapes SCHEMA t TAG")
@@ -220,3 +220,25 @@ def followed_definitions_delete_neither_keys_nor_other_indexes_of_the_target(ser
     with master(dump(), [created, "FT._DROPINDEXIFX a DD"]) as source:
         contains(tool("import", "--follow", server.address, source, code=1), "without naming the deleted documents")
     equal((definitions(server), server.call("EXISTS", "k")), ({0: [created, own]}, 1))
+
+
+@scenario()
+def an_import_has_the_dictionaries_and_follows_their_words_and_synonyms(server):
+    words = [3, "old", 1.0, "x" * 300, 1.0, "kept", 1.0]
+    snapshot = dump(state("ft_index0", 24, 1, *index("j")), state("scdtype00", 1, 1, "d", *words))
+    commands = ["FT.DICTADD d new", "FT.DICTDEL d old", "FT.SYNUPDATE j g a b"]
+    with master(snapshot, commands) as source, Tool("import", "--follow", server.address, source) as running:
+        running.wait_for()
+        running.interrupt()
+    expect(server, ("FT.DICTDUMP d", [b"kept", b"new"]), ("FT.SYNDUMP j", [b"a", [b"g"], b"b", [b"g"]]))
+    expect(server, ("FT.SUGADD s word 1 PAYLOAD p", 1))
+    with Server() as target:
+        tool("export", "--verify", server.address, url(target))
+        equal(definitions(target), definitions(server))
+        expect(target, ("FT.SUGGET s w WITHPAYLOADS", [b"word", b"p"]))
+        expect(target, ("FLUSHALL", "OK"), ("FT.DICTADD d own", 1))
+        with Tool("export", "--follow", server.address, url(target)) as running:
+            running.wait_for()
+            expect(server, ("FT.DICTDEL d kept", 1))
+            eventually(lambda: target.call("FT.DICTDUMP", "d") == [b"new", b"own"], "the words differ", 30)
+            running.interrupt()

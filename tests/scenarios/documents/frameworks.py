@@ -80,7 +80,7 @@ def redis_om_for_node_finds_its_entities():
 @scenario(only_marline=True, seconds=300)
 def the_example_of_the_guide_searches_the_manual_by_meaning(server):
     """It downloads its model once, into the user's cache."""
-    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/documents.md").read_text(), re.DOTALL)
+    (_, program) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/documents.md").read_text(), re.DOTALL)
     command = installed("vectors") / "bin/python", "-c", program.replace("8001", str(server.port))
     for question, page in (
         ("Can a thief read my stolen disk?", "encryption"),

@@ -119,3 +119,20 @@ def a_late_page_across_shards_needs_only_its_own_content():
             check(isinstance(reply, list), reply)
             equal([reply[0], reply[1::2]], [COUNT, [b"d:%d" % it for it in numbers]])
             equal(bodies(reply[2::2]), [body(it) for it in numbers])
+
+
+@scenario(only_marline=True, seconds=200)
+def a_client_that_does_not_read_gives_way_to_queries():
+    with Server(prefix=caps.ulimit("data", 256)) as node, node.connect(60) as client, node.connect() as subscriber:
+        expect(client, (CREATE, "OK"))
+        fill(client, range(1000))
+        query = ("FT.SEARCH", "docs", "*", "SORTBY", "n", "LIMIT", 0, 500)
+        reply = client.call(*query)
+        subscriber.call("SUBSCRIBE", "news")
+        count = 0
+        while client.call("SET", count, bytes(50_000)) == "OK":
+            count += 1
+        equal(client.call("DEL", *range(count - 100, count)), 100)
+        equal({client.call("PUBLISH", "news", bytes(30_000)) for _ in range(900)}, {1})
+        check(client.call(*query) == reply, "the query has lacked memory")
+        expect(client, ("PUBLISH news none", 0))

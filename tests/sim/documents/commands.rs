@@ -23,7 +23,7 @@ const SCRIPT: &str = "local all, words = {}, {} for _, word in ipairs(ARGV) do \
 pub struct Names {
     pub group: usize,
     pub is_json: bool,
-    /// Whether its keys are in one shard.
+    /// Whether its keys are in one shard. The operator spreads such tags also without the prefix of their index.
     pub has_tag: bool,
     /// Whether keys and fields expire, which is the same for all groups.
     pub has_expiry: bool,
@@ -40,7 +40,7 @@ impl Names {
     /// The same for the group's own index.
     fn own(self) -> String {
         match self.has_tag {
-            true => format!("{}:{{{}}}:", self.shared(), self.group),
+            true => format!("{}:{{k{}}}:", self.shared(), self.group),
             false => format!("{}:{}:", self.shared(), self.group),
         }
     }

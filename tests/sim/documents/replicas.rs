@@ -197,7 +197,7 @@ fn definitions(world: &World) -> BTreeMap<Vec<String>, Vec<(usize, u16)>> {
                 .shard(shard)
                 .store();
             let of_db = |db| {
-                let commands = store.catalog(db).commands();
+                let commands = store.catalog(db).shared_commands();
                 commands.map(move |it| {
                     format!(
                         "{db}: {}",

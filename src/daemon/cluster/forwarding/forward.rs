@@ -38,7 +38,7 @@ use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
-use crate::topology::map::{META, NodeId, ReplicaId};
+use crate::topology::map::{META, NodeId};
 use crate::wire::reply::ReplyFormat;
 
 use super::sessions;
@@ -226,9 +226,6 @@ pub(in crate::cluster) fn reaches_leader(node: &Node, shard: u16) -> bool {
 pub fn leader_of(node: &Node, shard: u16) -> Option<NodeId> {
     let peers = node.peers.as_ref()?;
     let keyspace = &node.engine.keyspace;
-    let leader = keyspace.leader(shard).map(|id| ReplicaId(id).node());
-    let hint = peers.requests.hint(shard);
-    let hint = hint.filter(|&node| peers.is_reachable(node));
     // Without a replica and a hint, the replicas of the map are tried in turn.
     let guess = || {
         let voters = peers.map.as_ref()?.voters(shard);
@@ -238,7 +235,7 @@ pub fn leader_of(node: &Node, shard: u16) -> Option<NodeId> {
         nodes.get(at).copied()
     };
     let is_absent = keyspace.is_absent(shard);
-    leader.or(hint).or_else(|| is_absent.then(guess)?)
+    node.known_leader(shard).or_else(|| is_absent.then(guess)?)
 }
 
 /// Sends the waiting requests of all shards; see [`pump`].

@@ -44,12 +44,27 @@ impl Interpreter<'_> {
         self.changes.writes += 1;
     }
 
+    /// Applies a command on a dictionary that the catalog has checked. No other shard than `main` needs it.
+    pub fn change_dictionary(&mut self, args: Args<'_>) {
+        let change = Change::Index(self.db, args.into());
+        (self.keyspace).change(MAIN, &change, self.time.at_ms, self.changes);
+        self.changes.writes += 1;
+    }
+
+    /// FT.DICTDUMP.
+    pub fn list_words(&mut self, name: &[u8], reply: &mut Reply<'_>) {
+        let dictionaries = self.catalog().dictionaries();
+        reply.set(dictionaries.words(name).count());
+        dictionaries.words(name).for_each(|it| reply.bulk(it));
+    }
+
     /// `FT._DEFINITIONS`.
     pub fn list_definitions(&mut self, reply: &mut Reply<'_>) {
         self.keyspace.see_all();
         let catalog = self.keyspace.shard(MAIN).store().catalog(self.db);
-        reply.array(catalog.commands().count());
-        for command in catalog.commands() {
+        let commands = Vec::from_iter(catalog.commands());
+        reply.array(commands.len());
+        for command in commands {
             reply.array(command.args().len());
             command.args().iter().for_each(|word| reply.bulk(word));
         }

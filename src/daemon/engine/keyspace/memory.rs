@@ -1,5 +1,8 @@
 //! The memory of the shards: how much there is, and what another thread frees.
 
+use std::collections::BTreeSet;
+
+use crate::command::codec::Key;
 use crate::shard::Shard;
 use crate::shard::state::LogBudget;
 use crate::store::database::DeferredFree;
@@ -77,6 +80,14 @@ impl Keyspace {
         self.shards[self.index_of_key(key)]
             .store()
             .may_index(db, key)
+    }
+
+    /// The keys that the present unit has made the first documents of an index in a lender.
+    pub fn first_documents(&mut self, shard: u16) -> BTreeSet<Key> {
+        let (mark, term) = (self.writes.mark, self.term(shard));
+        self.shard_mut(shard)
+            .store_mut()
+            .first_documents(mark, term)
     }
 
     /// Whether the present unit has changed a long value in a database with indexes.

@@ -3,7 +3,8 @@
 //! A script that meets a foreign key outside of `main` keeps its place in its own shard, which *refers* it: `main`
 //! executes it, and always borrows from that shard. The lock has the id of the request, and the return its reply. So
 //! one shard decides on every attempt of a request, whichever keys that attempt would use. The same happens to any
-//! unit whose keys have moved since its sender has chosen the shard.
+//! unit whose keys have moved since its sender has chosen the shard, or that writes the first document of a
+//! [vacant](vacancies) one.
 //!
 //! `main` refers a read to itself if it [borrows unexpectedly](is_unexpected_read).
 
@@ -15,9 +16,10 @@ use crate::command::layout::PREPARING_STEPS;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
 use crate::command::route::Reach;
-use crate::exec::admit::{self, Needs};
+use crate::exec::admit::{self, Needs, Space};
 use crate::exec::command::{Handle, Step};
 use crate::exec::run::{self, Place, Plan};
+use crate::exec::search::vacancies;
 use crate::exec::unit::{Unit, Work};
 use crate::exec::{blocking, once};
 use crate::loan::message::{Crossing, Watched};
@@ -52,8 +54,17 @@ pub fn is_free(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
         && (shard != MAIN || ctx.node.loans.borrower.pausing().is_none() && !crosses(ctx, unit))
         && (ctx.node.owners().layout().is_none()
             || unit.reach(ctx.node.owners()).is_within(shard)
+                && (shard == MAIN || !may_add_document(ctx, unit, shard))
                 && inquiry::doubted(ctx, unit, shard).is_none()
                 && ctx.progress.as_ref().is_none_or(|it| it.referral.is_none()))
+}
+
+/// Whether a command in a lender may have to be referred for the first document of an index.
+#[inline]
+fn may_add_document(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
+    unit.needs.space > Some(Space::Little)
+        && matches!(unit.work, Work::Command(_, Step::Data(Ok(command)))
+            if vacancies::may_add_document(ctx.node, shard, unit.spec, command))
 }
 
 /// Runs a unit on the leader of a shard, unless it has to wait.

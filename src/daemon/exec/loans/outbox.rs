@@ -22,7 +22,12 @@ pub(in crate::exec) fn fill(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
         .engine
         .keyspace
         .changed_images(ctx.node.engine.at_ms());
-    let bytes_max = loan::bytes_max(ctx.progress.as_ref().is_some_and(|it| it.is_detour));
+    // A unit that is referred for the first document of an index would not have had that limit.
+    let is_detour = ctx.progress.as_ref().is_some_and(|it| {
+        let referral = it.crossing.as_ref().and_then(|it| it.referral);
+        it.is_detour || referral.is_some_and(|it| changed.keys().eq([&it.0]))
+    });
+    let bytes_max = loan::bytes_max(is_detour);
     if changed.values().any(|changes| changes.len() > bytes_max) {
         hold::abort(ctx, unit, TOO_LARGE);
         changed.clear();

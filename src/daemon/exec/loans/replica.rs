@@ -16,6 +16,7 @@ use crate::disk::header::{self, LOANS_FORMAT, REMOTE_FORMAT};
 use crate::engine::keyspace::replicas::Keeping;
 use crate::engine::keyspace::{DbKey, KeyChanges};
 use crate::exec::admit::{self, Space};
+use crate::exec::search::vacancies;
 use crate::exec::{eviction, once, shortage};
 use crate::loan::Replica;
 use crate::loan::borrower::Borrower;
@@ -86,6 +87,7 @@ impl Replica for Leading<'_> {
     fn log(&mut self, record: Record) {
         if let Record::Outbox(returned) = &record {
             self.raise_format(returned);
+            vacancies::before_return(self.node, &returned.changes);
             self.node.waiting.searches.on_return(&returned.changes);
         }
         let engine = &mut self.node.engine;
@@ -223,6 +225,12 @@ impl Keys for Leading<'_> {
                 .keyspace
                 .change(shard, &change, at_ms, &mut KeyChanges::default());
             engine.changes.writes += 1;
+            if let Change::One(op) = &change
+                && vacancies::may_occupy(op)
+            {
+                let term = engine.keyspace.term(shard);
+                (engine.keyspace.shard_mut(shard).store_mut()).occupy(op.db, op.key, term);
+            }
             if let Change::SwapDatabases(one, other) = change {
                 engine.changes.swaps.push((one, other));
             } else if let Change::One(op) = change

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use marline_indexes::search::catalog::Revision;
+use marline_indexes::search::catalog::{Catalog, Revision};
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
+use marline_indexes::search::manner::Manner;
+use marline_indexes::search::request::Request;
 
+use super::jobs;
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, flag};
@@ -19,6 +22,8 @@ use crate::reactor::net::Net;
 use crate::wire::request::Args;
 
 const DENIED: &str = "NOPERM No permissions to access the keys of this index";
+const DICTIONARY_DENIED: &str =
+    "NOPERM No permissions to access the keys that begin with the name of this dictionary";
 
 /// The permit of the present command.
 pub fn permit(ctx: &Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Permit {
@@ -65,14 +70,57 @@ pub(super) fn check(
     Err(Error(DENIED.into()))
 }
 
-/// Checks a command that runs at once against the latest definitions. A missing index is no denial.
-pub(super) fn check_latest(
-    ctx: &mut Context<'_, '_, '_>,
+/// The same for a dictionary. Its name counts as a prefix of keys.
+pub(super) fn check_dictionary(
+    node: &mut Node,
+    net: &Net<'_, Node>,
+    sender: (ConnId, &Permit),
+    name: &[u8],
+) -> Result<()> {
+    if sender.1.allows(&[name.to_vec()], false) {
+        return Ok(());
+    }
+    note(node, net, sender, "toplevel", name);
+    Err(Error(DICTIONARY_DENIED.into()))
+}
+
+/// The first dictionary that a command uses without the permission.
+fn denied_dictionary(
+    catalog: &Catalog,
     permit: &Permit,
     spec: &CommandSpec,
     args: Args<'_>,
-) -> Result<()> {
-    let catalog = ctx.node.engine.keyspace.shard(MAIN).store().catalog(ctx.db);
+) -> Option<Vec<u8>> {
+    let names = match spec.id {
+        _ if is_on_dictionary(spec) => vec![args.at(1).to_vec()],
+        CommandId::FtDefinitions => catalog.dictionaries().names().map(Vec::from).collect(),
+        CommandId::FtSpellcheck => {
+            let definition = catalog.find(args.at(1)).ok()?;
+            let names =
+                |it: Request<'_>| Ok(it.dictionaries().into_iter().map(Vec::from).collect());
+            jobs::with_request(definition, (args, false), &Manner::Eager, names).ok()?
+        }
+        _ => return None,
+    };
+    let is_allowed = |it: &Vec<u8>| permit.allows(std::slice::from_ref(it), spec.is(flag::WRITE));
+    names.into_iter().find(|it| !is_allowed(it))
+}
+
+fn is_on_dictionary(spec: &CommandSpec) -> bool {
+    use CommandId::{FtDictadd, FtDictdel, FtDictdump};
+    matches!(spec.id, FtDictadd | FtDictdel | FtDictdump)
+}
+
+/// The same for an index.
+fn denied_index(
+    catalog: &Catalog,
+    permit: &Permit,
+    spec: &CommandSpec,
+    args: Args<'_>,
+) -> Option<Vec<u8>> {
+    if is_on_dictionary(spec) {
+        return None;
+    }
     let (target, deletes) = match spec.is(flag::WRITE).then(|| catalog.check(args)) {
         Some(Ok(Revision::Define(new))) => (Some(new), false),
         Some(Ok(Revision::Alias(_, Some(index)))) => {
@@ -85,10 +133,23 @@ pub(super) fn check_latest(
     let listed = catalog
         .definitions()
         .take_while(|_| spec.id == CommandId::FtDefinitions);
-    let Some(denied) = (named.into_iter().chain(&target).chain(listed))
-        .find(|it| !permit.allows(&it.prefixes, deletes))
-        .map(Arc::clone)
-    else {
+    let mut all = named.into_iter().chain(&target).chain(listed);
+    let denied = all.find(|it| !permit.allows(&it.prefixes, deletes));
+    denied.map(|it| it.name.clone())
+}
+
+/// Checks a command that runs at once against the latest definitions. A missing index is no denial.
+pub(super) fn check_latest(
+    ctx: &mut Context<'_, '_, '_>,
+    permit: &Permit,
+    spec: &CommandSpec,
+    args: Args<'_>,
+) -> Result<()> {
+    let catalog = ctx.node.engine.keyspace.shard(MAIN).store().catalog(ctx.db);
+    let index = denied_index(catalog, permit, spec, args).map(|it| (it, DENIED));
+    let dictionary =
+        || denied_dictionary(catalog, permit, spec, args).map(|it| (it, DICTIONARY_DENIED));
+    let Some((denied, error)) = index.or_else(dictionary) else {
         return Ok(());
     };
     ctx.node.engine.keyspace.see_all();
@@ -98,7 +159,7 @@ pub(super) fn check_latest(
         (false, false) => "toplevel",
     };
     if !is_trial(ctx.node, None) {
-        note(ctx.node, ctx.net, (ctx.conn, permit), context, &denied.name);
+        note(ctx.node, ctx.net, (ctx.conn, permit), context, &denied);
     }
-    Err(Error(DENIED.into()))
+    Err(Error(error.into()))
 }

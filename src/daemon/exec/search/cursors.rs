@@ -8,6 +8,7 @@ use marline_documents::json::answer::Answer;
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::manner::Manner;
+use marline_indexes::search::profile;
 use marline_indexes::search::results::{Cursor, Outcome};
 
 use super::{access, jobs, room};
@@ -48,6 +49,12 @@ pub(super) fn conclude(
         Outcome::Cursor(rows) => {
             let (id, cursor) = open(node, net, (db, permit, definition), rows)?;
             Ok(read(node, net, (db, id), cursor, is_resp3))
+        }
+        Outcome::Profiled(outcome, entries) => {
+            let (request, source) = ((db, is_resp3, since), (permit, definition));
+            let results = conclude(node, net, request, source, *outcome)?;
+            let milliseconds = (net.clock() - since) as f64 / 1e6;
+            Ok(profile::reply(results, entries, milliseconds, is_resp3))
         }
         Outcome::Page(_) => unreachable!("a page has its cursor"),
         Outcome::Cursors(sides) => {

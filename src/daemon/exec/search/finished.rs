@@ -9,22 +9,26 @@ use std::sync::Arc;
 
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::definition::Definition;
-use marline_indexes::search::error::{Error, QUERY_TOO_LARGE, Result};
+use marline_indexes::search::error::{Error, LACKS_FIELD, QUERY_TOO_LARGE, Result};
 use marline_indexes::search::manner::Manner;
 use marline_indexes::search::results::Outcome;
 
-use super::{cursors, jobs, parts, room};
+use super::{cursors, jobs, parts, room, usage};
+use crate::command::codec::Key;
 use crate::exec::tasks;
 use crate::node::Node;
-use crate::node::searches::{Pending, Query, Task};
+use crate::node::searches::{Builds, Pending, Query, Readiness, Task};
 use crate::reactor::app::Cx;
 use crate::store::modules::json::write_answer;
 use crate::wire::reply::{ReplyFormat, encoded};
 
 /// The result of a query, as far as another thread can prepare its reply.
 pub(super) enum Finished {
-    Encoded(Vec<u8>),
-    NeedsNode(Outcome),
+    /// With the keys of its documents, if they count as used.
+    Encoded(Vec<u8>, Vec<Key>),
+    NeedsNode(Outcome, Vec<Key>),
+    /// It needs a field that FT.ALTER has added.
+    LacksField,
     /// It has lacked memory, with this error.
     TooLarge(Error),
 }
@@ -42,10 +46,15 @@ enum Next {
 impl Finished {
     /// # Errors
     /// The query has failed, and not for lack of memory.
-    pub(super) fn new(format: ReplyFormat, outcome: Result<Outcome>) -> Result<Finished> {
+    pub(super) fn new(
+        format: ReplyFormat,
+        outcome: Result<Outcome>,
+        keys: Vec<Key>,
+    ) -> Result<Finished> {
         match outcome {
-            Ok(Outcome::Complete(answer)) => Ok(Finished::Encoded(encode(format, &answer))),
-            Ok(outcome) => Ok(Finished::NeedsNode(outcome)),
+            Ok(Outcome::Complete(answer)) => Ok(Finished::Encoded(encode(format, &answer), keys)),
+            Ok(outcome) => Ok(Finished::NeedsNode(outcome, keys)),
+            Err(error) if error == LACKS_FIELD => Ok(Finished::LacksField),
             Err(error) if error == QUERY_TOO_LARGE || error.0 == parts::TOO_LONG => {
                 Ok(Finished::TooLarge(error))
             }
@@ -84,27 +93,43 @@ impl Finished {
     ) -> Result<Next> {
         let (node, is_resp3) = (&mut *cx.app, ticket.format != ReplyFormat::Resp2);
         let answer = match self {
-            Finished::Encoded(reply) => return Ok(Next::Reply(reply)),
+            Finished::Encoded(reply, keys) => {
+                usage::on_reply(node, ticket.db, &query, keys);
+                return Ok(Next::Reply(reply));
+            }
+            Finished::LacksField => {
+                return Ok(Next::Run(Box::new(Query {
+                    readiness: Readiness::Whole,
+                    builds: Builds::new(),
+                    views: None,
+                    moment: None,
+                    ..query
+                })));
+            }
             Finished::TooLarge(error) => return smaller(query).map(Next::Run).ok_or(error),
-            Finished::NeedsNode(Outcome::Cursor(rows))
+            Finished::NeedsNode(Outcome::Cursor(rows), _)
                 if query.can_list && rows.bytes > room::for_cursor(node) =>
             {
                 cx.net.defer_to_thread(move || drop(rows), |_, ()| {});
                 return Ok(Next::Run(smaller(query).expect("it can list")));
             }
-            Finished::NeedsNode(Outcome::Cursor(keys))
+            Finished::NeedsNode(Outcome::Cursor(keys), _)
                 if matches!(query.manner, Manner::Listing) && !keys.is_empty() =>
             {
                 let source = (ticket.db, query, definition);
                 return cursors::open_listed(node, &mut cx.net, source, keys).map(Next::Run);
             }
-            Finished::NeedsNode(Outcome::Page(rows)) => {
+            Finished::NeedsNode(Outcome::Page(rows), _) => {
                 match cursors::read_page(node, &mut cx.net, (ticket.db, is_resp3), &query, rows)? {
                     Ok(answer) => answer,
                     Err(again) => return Ok(Next::Run(again)),
                 }
             }
-            Finished::NeedsNode(outcome) => {
+            Finished::NeedsNode(outcome, keys) => {
+                // A cursor may read each document once.
+                if !matches!(outcome, Outcome::Cursor(_) | Outcome::Cursors(_)) {
+                    usage::on_reply(node, ticket.db, &query, keys);
+                }
                 let (request, source) = ((ticket.db, is_resp3, since), (&query.permit, definition));
                 cursors::conclude(node, &mut cx.net, request, source, outcome)?
             }

@@ -12,7 +12,7 @@ use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::limits::ROWS_MAX;
 use marline_indexes::search::manner::Manner;
-use marline_indexes::search::request::{Next, Views};
+use marline_indexes::search::request::{Next, Surroundings, Views};
 use marline_indexes::search::results::Outcome;
 
 use super::{jobs, parts};
@@ -51,12 +51,18 @@ pub(super) fn query(
         .net
         .keep_alive_during(|| interpreter.latest_views(args.at(1), at_ms))?;
     let lent = interpreter.lent_documents(&definition, at_ms);
+    let dictionaries = interpreter.catalog().dictionaries().clone();
     // The rows expire as for the unit's other commands. Statistics must not, or each run would ask new questions.
     let present = Views {
         at_ms: ctx.node.engine.at_ms(),
         ..views.clone()
     };
+    let surroundings = Surroundings {
+        dictionaries,
+        notes_keys: false,
+    };
     jobs::with_request(&definition, (args, is_resp3), &Manner::Eager, |request| {
+        let request = request.within(&surroundings);
         let timeout_ms = request.timeout_ms(TIMEOUT_MS);
         let deadline = since + timeout_ms * 1_000_000;
         let Some((db, borrowed)) = lent else {
@@ -65,7 +71,7 @@ pub(super) fn query(
         let keys = LockedKeys {
             attempt: ctx.node.loans.searching.attempt.unwrap_or_default(),
             at_ms,
-            commands: definition.commands.clone(),
+            commands: definition.all_commands().collect(),
             borrowed,
         };
         let mut question = Question {
@@ -147,9 +153,10 @@ fn send(
     keys: &LockedKeys,
     question: &Question,
 ) -> Result<u64> {
-    parts::check_length(node, question)?;
+    let parties = node.owners().shards().into();
+    parts::check_length(node, question, parties)?;
     let question = Question {
-        bytes_max: parts::answer_bytes_max(node),
+        bytes_max: parts::answer_bytes_max(node, parties),
         ..question.clone()
     };
     let lenders = node.owners().lenders(Claim {
@@ -173,10 +180,17 @@ pub(super) fn has_begun_another(ctx: &Context<'_, '_, '_>, definition: &Definiti
         .is_some_and(|it| it.args().at(0) != definition.fingerprint().to_le_bytes())
 }
 
-/// FT.CREATE, FT.DROPINDEX and the like.
+/// FT.CREATE, FT.DROPINDEX and the like. It replies, unless it fails.
 pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()> {
     let revision = ctx.interpreter().0.catalog().check(args)?;
     let mut deleted = Vec::new();
+    if let Revision::Dictionaries(_, changed) = revision {
+        if changed > 0 {
+            ctx.interpreter().0.change_dictionary(args);
+        }
+        ctx.reply.int(changed as i64);
+        return Ok(());
+    }
     if let Revision::Drop(definition, true) = revision {
         // The name may have got another index while the request waited for its locks.
         let purged = ctx.progress.as_ref().and_then(|it| it.dropping.as_ref());
@@ -218,5 +232,6 @@ pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()
     let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);
     ctx.net
         .keep_alive_during(|| interpreter.define_index(args, &deleted));
+    ctx.reply.ok();
     Ok(())
 }

@@ -66,9 +66,9 @@ pub(super) fn with_request<T>(
     definition: &Definition,
     (args, is_resp3): (Args<'_>, bool),
     manner: &Manner,
-    run: impl FnOnce(&Request<'_>) -> Result<T>,
+    run: impl FnOnce(Request<'_>) -> Result<T>,
 ) -> Result<T> {
-    run(&Request::parse(definition, &Vec::from_iter(args.iter()), is_resp3)?.in_manner(manner))
+    run(Request::parse(definition, &Vec::from_iter(args.iter()), is_resp3)?.in_manner(manner))
 }
 
 /// Runs `work` on this thread, for which all other clients wait.

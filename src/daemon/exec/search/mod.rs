@@ -16,20 +16,25 @@ mod jobs;
 mod kept_views;
 pub mod long_documents;
 mod moments;
+mod openings;
 pub mod parts;
 pub mod pressure;
 pub mod purge;
 pub mod queue;
 mod room;
 mod rounds;
+mod surveys;
 pub mod unready;
 mod upkeep;
+mod usage;
+pub mod vacancies;
 mod views;
 pub mod waiting_units;
 
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::error::Result;
 use marline_indexes::search::manner::Manner;
+use marline_indexes::search::request::{Surroundings, with_dialect};
 use marline_indexes::search::results::Outcome;
 
 use crate::command::data::SearchKind;
@@ -40,11 +45,11 @@ use crate::exec::tasks;
 use crate::node::auth::permit::Permit;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::MANNERS_VERSION;
-use crate::node::searches::{Pending, Query, Task};
+use crate::node::searches::{Pending, Query, Readiness, Task};
 use crate::reactor::timer::Nanos;
 use crate::store::modules::json::write_answer;
 use crate::wire::reply::ReplyFormat;
-use crate::wire::request::{Args, OwnedArgs};
+use crate::wire::request::Args;
 
 const TIMEOUT_MS: u64 = 30_000;
 const SHORT_NANOS: Nanos = 500_000_000;
@@ -65,22 +70,15 @@ pub fn execute(
     let result = match kind {
         SearchKind::Define => {
             ctx.node.waiting.indexes.unit.has_defined = true;
-            in_unit::define(ctx, args).map(|()| ctx.reply.ok())
+            in_unit::define(ctx, args)
         }
-        SearchKind::List => {
-            let (mut interpreter, reply) = ctx.interpreter();
-            match spec.id {
-                CommandId::FtDefinitions => interpreter.list_definitions(reply),
-                _ => interpreter.list_indexes(reply),
-            }
-            Ok(())
-        }
+        SearchKind::List => list(ctx, spec, args),
         SearchKind::Cursor => match cursors::command(ctx, &permit, args) {
             Ok(Some(page)) => return begin(ctx, spec, args, (*page, TIMEOUT_MS)),
             result => result.map(drop),
         },
         SearchKind::Query if ctx.in_transaction => run_at_once(ctx, &permit, args),
-        SearchKind::Query => match prepare(ctx, permit, args) {
+        SearchKind::Query => match prepare(ctx, permit, spec, args) {
             Ok(query) => return begin(ctx, spec, args, query),
             Err(error) => Err(error),
         },
@@ -88,8 +86,26 @@ pub fn execute(
     result.map_or_else(|error| ctx.error(&error.0), |()| Flow::Continue)
 }
 
+fn list(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Result<()> {
+    let (mut interpreter, reply) = ctx.interpreter();
+    match spec.id {
+        CommandId::FtDefinitions => interpreter.list_definitions(reply),
+        CommandId::FtDictdump => interpreter.list_words(args.at(1), reply),
+        CommandId::FtSyndump => {
+            write_answer(
+                &interpreter.catalog().find(args.at(1))?.synonyms.dump(),
+                reply,
+            );
+        }
+        _ => interpreter.list_indexes(reply),
+    }
+    Ok(())
+}
+
 fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -> Result<()> {
     unready::check(ctx.node, ctx.db, args.at(1))?;
+    let command = with_dialect(args, ctx.node.waiting.searches.settings.dialect);
+    let args = command.args();
     let (since, format) = (ctx.net.clock(), ctx.reply.format());
     let outcome = in_unit::query(ctx, args, format)?;
     let definition = ctx.interpreter().0.catalog().find(args.at(1)).cloned()?;
@@ -112,15 +128,37 @@ fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -
 }
 
 /// The query of the present request, and its timeout in milliseconds.
-fn prepare(ctx: &mut Context<'_, '_, '_>, permit: Permit, args: Args<'_>) -> Result<(Query, u64)> {
+fn prepare(
+    ctx: &mut Context<'_, '_, '_>,
+    permit: Permit,
+    spec: &CommandSpec,
+    args: Args<'_>,
+) -> Result<(Query, u64)> {
     let definition = views::definition(ctx.node, MAIN, (ctx.db, args.at(1)))?;
     access::check(ctx.node, ctx.net, (ctx.conn, &permit), &definition)?;
     let request = (args, ctx.reply.format() != ReplyFormat::Resp2);
     let has_manners = ctx.node.common_version() >= MANNERS_VERSION;
     jobs::with_request(&definition, request, &Manner::Eager, |it| {
+        let mut surroundings = Surroundings {
+            notes_keys: usage::is_recorded(ctx.node),
+            ..Surroundings::default()
+        };
+        for name in it.dictionaries() {
+            access::check_dictionary(ctx.node, ctx.net, (ctx.conn, &permit), name)?;
+            let store = ctx.node.engine.keyspace.shard_mut(MAIN).store_mut();
+            surroundings.dictionaries = store.committed_catalog(ctx.db).dictionaries().clone();
+        }
+        let settings = ctx.node.waiting.searches.settings;
         let query = Query {
             permit,
-            args: OwnedArgs::copy(args),
+            args: with_dialect(args, settings.dialect),
+            readiness: match spec.id {
+                CommandId::FtInfo | CommandId::FtExplain | CommandId::FtExplaincli => {
+                    Readiness::Partial
+                }
+                _ => Readiness::Former,
+            },
+            surroundings,
             manner: if has_manners {
                 Manner::KeysFirst
             } else {
@@ -129,7 +167,7 @@ fn prepare(ctx: &mut Context<'_, '_, '_>, permit: Permit, args: Args<'_>) -> Res
             can_list: has_manners && it.can_list(),
             ..Query::default()
         };
-        Ok((query, it.timeout_ms(TIMEOUT_MS)))
+        Ok((query, it.timeout_ms(settings.timeout_ms)))
     })
 }
 

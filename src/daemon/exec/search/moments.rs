@@ -14,12 +14,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
 
-use super::{parts, views};
-use crate::command::codec::Key;
+use super::{parts, vacancies, views};
+use crate::command::codec::{Encoded, Key, Trailing};
 use crate::command::loan::{Claim, Extent};
+use crate::command::modules::Since;
 use crate::command::ranges::MAIN;
 use crate::compact::CollectMap;
 use crate::exec::admit;
@@ -31,11 +31,10 @@ use crate::loan::message::Demand;
 use crate::node::Node;
 use crate::node::peers::gathering::Gathering;
 use crate::node::peers::merge;
-use crate::node::peers::search::{NO_DEFINITION, Opening, Part};
-use crate::node::searches::{Moment, Stage};
+use crate::node::peers::search::{Found, Group, NO_DEFINITION, Opened, Opening, Part};
+use crate::node::searches::{Moment, Readiness, Stage, Subject};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
-use crate::slot;
 use crate::wire::decode::Value;
 
 /// After so many disturbed attempts, no loan begins until the views are open.
@@ -47,8 +46,8 @@ const DOUBLINGS_MAX: u32 = 4;
 const STAGE_NANOS_MAX: Nanos = 10_000_000_000;
 
 /// A moment whose views are opened after this call.
-pub(super) fn join(cx: &mut Cx<'_, Node>, subject: (u8, Key, bool)) -> Result<Rc<RefCell<Moment>>> {
-    let definition = views::definition(cx.app, MAIN, (subject.0, &subject.1))?;
+pub(super) fn join(cx: &mut Cx<'_, Node>, subject: Subject) -> Result<Rc<RefCell<Moment>>> {
+    let definition = views::definition(cx.app, MAIN, (subject.db, &subject.name))?;
     let all = &mut cx.app.waiting.searches.moments;
     let fits = |it: &Moment| matches!(it.stage, Stage::Queued) && it.subject == subject;
     if let Some(queued) = all.iter().find(|it| fits(&it.borrow())) {
@@ -63,7 +62,9 @@ pub(super) fn join(cx: &mut Cx<'_, Node>, subject: (u8, Key, bool)) -> Result<Rc
         stage: Stage::Queued,
         since: cx.net.now(),
         shards: BTreeSet::new(),
+        found: BTreeMap::new(),
         views: BTreeMap::new(),
+        returned: Vec::new(),
     }));
     all.push(Rc::clone(&moment));
     Ok(moment)
@@ -76,7 +77,7 @@ pub(super) fn advance(cx: &mut Cx<'_, Node>) -> bool {
         let moment = &mut *shared.borrow_mut();
         // The list and its copy have one reference each.
         let is_used = Rc::strong_count(&shared) > 2;
-        let is_pending = |it: &Moment| matches!(it.stage, Stage::Opening(_) | Stage::Repairing(_));
+        let is_pending = |it: &Moment| matches!(it.stage, Stage::Opening(..) | Stage::Repairing(_));
         while (is_used && !opening.contains(&moment.subject) || is_pending(moment))
             && let Some(stage) = next_stage(cx, moment).unwrap_or_else(|it| Some(Stage::Failed(it)))
         {
@@ -122,7 +123,13 @@ fn next_stage(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Result<Option<Stage
     let is_same_term = node.loans.term == Some(moment.term);
     let next = match &moment.stage {
         Stage::Open | Stage::Failed(_) => return Ok(None),
-        &Stage::Opening(token) => return on_poll(node, moment, token),
+        Stage::Opening(token, asked) => {
+            let poll = node.poll(*token).is_some_and(Gathering::is_complete);
+            let Some(poll) = poll.then(|| node.end_poll(*token)).flatten() else {
+                return Ok(None);
+            };
+            return on_poll(cx, moment, &poll, &asked.clone()).map(Some);
+        }
         &Stage::Repairing(unit) => return repair(cx, moment, unit),
         Stage::Returning(returns) if is_same_term => {
             let ledger = node.engine.keyspace.ledger(MAIN);
@@ -131,19 +138,24 @@ fn next_stage(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Result<Option<Stage
                 .all(|it| node.loans.borrower.has_returned(ledger, it)))
             .then(|| request_views(cx, moment))
         }
-        Stage::Checking(lacking) if is_same_term && !moment.is_disturbed => {
-            let definition = views::definition(node, MAIN, (moment.subject.0, &moment.subject.1))?;
+        Stage::Checking if is_same_term && !moment.is_disturbed => {
+            let lacking = Vec::from_iter(shards_with(moment, Found::Undefined));
+            let definition =
+                views::definition(node, MAIN, (moment.subject.db, &moment.subject.name))?;
             match () {
                 () if !Arc::ptr_eq(&definition, &moment.definition) => begin(cx, moment)?,
                 () if !admit::has_lease(node, &cx.net, MAIN) => None,
-                () if lacking.is_empty() => Some(Stage::Open),
+                () if lacking.is_empty() => {
+                    record_vacancy(cx, moment);
+                    Some(Stage::Open)
+                }
                 () => {
                     moment.failures = 0;
-                    Some(begin_repair(cx, &definition.name, lacking))
+                    Some(begin_repair(cx, &definition.name, &lacking))
                 }
             }
         }
-        Stage::Queued | Stage::Returning(_) | Stage::Checking(_) => begin(cx, moment)?,
+        Stage::Queued | Stage::Returning(_) | Stage::Checking => begin(cx, moment)?,
     };
     match next.is_none() && cx.net.now() > moment.since + STAGE_NANOS_MAX {
         true => Err(Error(UNAVAILABLE.into())),
@@ -160,74 +172,141 @@ fn begin(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Result<Option<Stage>> {
     let was_disturbed = std::mem::take(&mut moment.is_disturbed);
     cx.app.waiting.searches.repeated += u64::from(was_disturbed);
     (moment.term, moment.failures) = (term, moment.failures + u32::from(was_disturbed));
-    moment.definition = views::definition(cx.app, MAIN, (moment.subject.0, &moment.subject.1))?;
+    moment.definition = views::definition(cx.app, MAIN, (moment.subject.db, &moment.subject.name))?;
     let outbox = cx.app.engine.keyspace.ledger(MAIN).latest().outbox().iter();
     let returns = outbox.filter(|it| !it.1.changes.is_empty()).map(|it| *it.0);
     Ok(Some(Stage::Returning(returns.collect())))
 }
 
-/// The shards that may have keys of an index, once all returns of `main` have arrived.
-fn shards_of(node: &Node, definition: &Definition) -> BTreeSet<u16> {
-    let layout = node.engine.keyspace.ledger(MAIN).latest().layout();
-    let is_settled = layout.is_none_or(|it| it.moves.is_empty() && !it.may_split_tags());
-    let owner = |key: &[u8]| layout.map_or_else(|| node.owners().of_key(key), |it| it.owner(key));
-    match is_settled
-        && definition
-            .prefixes
-            .iter()
-            .all(|it| slot::of_prefix(it).is_some())
+fn shards_with(moment: &Moment, found: Found) -> impl Iterator<Item = u16> {
+    let all = moment.found.iter();
+    all.filter(move |it| it.1.0 == found).map(|it| *it.0)
+}
+
+/// Records what an attempt has found that was not disturbed.
+fn record_vacancy(cx: &mut Cx<'_, Node>, moment: &Moment) {
+    if shards_with(moment, Found::Unsure).next().is_none()
+        && can_write(cx.app, MAIN)
+        && !cx.app.engine.lacks_space(MAIN)
+        && cx.app.loans.borrower.pausing().is_none()
     {
-        true => definition.prefixes.iter().map(|it| owner(it)).collect(),
-        false => (0..node.owners().shards()).collect(),
+        let (db, shards) = (
+            moment.subject.db,
+            shards_with(moment, Found::Vacant).collect(),
+        );
+        if vacancies::add(cx.app, db, &moment.definition, &shards) {
+            cx.net.request_turn();
+        }
     }
 }
 
 fn request_views(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Stage {
     if moment.is_disturbed {
-        return Stage::Checking(Vec::new());
+        return Stage::Checking;
     }
-    let opening = Part::Open(Opening {
-        name: moment.definition.name[..].into(),
-        fingerprint: moment.definition.fingerprint(),
-        may_be_partial: moment.subject.2,
-    });
-    moment.shards = shards_of(cx.app, &moment.definition);
-    let all = moment.shards.iter().map(|&it| (it, opening.clone()));
-    Stage::Opening(parts::send(cx.app, &mut cx.net, moment.subject.0, all))
+    let node = &*cx.app;
+    let catalog = node
+        .engine
+        .keyspace
+        .shard(MAIN)
+        .store()
+        .catalog(moment.subject.db);
+    let state = (vacancies::latest_layout(node), catalog);
+    moment.shards = vacancies::shards_of(node, state, &moment.definition);
+    // One request goes to each leader.
+    let mut groups = BTreeMap::<_, Vec<u16>>::new();
+    for &shard in &moment.shards {
+        let leader = node.known_leader(shard).filter(|_| has_groups(node));
+        groups.entry(leader.ok_or(shard)).or_default().push(shard);
+    }
+    request(cx, moment, groups.into_values().collect())
 }
 
-/// Notes the views, once all shards have replied.
-fn on_poll(node: &mut Node, moment: &mut Moment, token: u64) -> Result<Option<Stage>> {
-    let is_complete = node.poll(token).is_some_and(Gathering::is_complete);
-    let Some(poll) = is_complete.then(|| node.end_poll(token)).flatten() else {
-        return Ok(None);
-    };
-    let mut lacking = Vec::new();
-    for (&shard, reply) in moment.shards.iter().zip(&poll.replies) {
-        match merge::decode(reply) {
-            Value::Int(NO_DEFINITION) => lacking.push(shard),
-            Value::Int(id) => _ = moment.views.insert(shard, id.cast_unsigned()),
-            _ => {}
-        }
+fn has_groups(node: &Node) -> bool {
+    node.common_version() >= Since::SEARCH_BOXES.protocol
+}
+
+/// Asks the first shard of each group for a view of all.
+fn request(cx: &mut Cx<'_, Node>, moment: &Moment, groups: Vec<Vec<u16>>) -> Stage {
+    let (readiness, has_groups) = (moment.subject.readiness, has_groups(cx.app));
+    let (asked, fingerprint) = (
+        groups.iter().map(|it| it[0]).collect(),
+        moment.definition.fingerprint(),
+    );
+    let all = groups.into_iter().map(|mut others| {
+        let (shard, accepts_former) = (others.remove(0), readiness == Readiness::Former);
+        let opening = Opening {
+            name: moment.definition.name[..].into(),
+            fingerprint,
+            may_be_partial: readiness == Readiness::Partial,
+            group: Trailing(has_groups.then_some(Group {
+                others,
+                accepts_former,
+            })),
+        };
+        (shard, Part::Open(opening))
+    });
+    Stage::Opening(
+        parts::send(cx.app, &mut cx.net, moment.subject.db, all),
+        asked,
+    )
+}
+
+/// Notes the views of a complete poll. The shards that their leaders have left out are asked one by one.
+fn on_poll(
+    cx: &mut Cx<'_, Node>,
+    moment: &mut Moment,
+    poll: &Gathering,
+    asked: &[u16],
+) -> Result<Stage> {
+    let mut is_ready = true;
+    for (&first, reply) in asked.iter().zip(&poll.replies) {
+        let alone = |view, found| Opened {
+            view,
+            shards: [(first, found)].into(),
+        };
+        let opened = match merge::decode(reply) {
+            Value::Int(NO_DEFINITION) => alone(None, Found::Undefined),
+            Value::Int(id) => alone(Some(id.cast_unsigned()), Found::Unsure),
+            Value::Bulk(bytes) if let Ok(opened) = Opened::decode(&bytes) => opened,
+            _ => {
+                is_ready = false;
+                continue;
+            }
+        };
+        moment.views.extend(opened.view.map(|id| (first, id)));
+        let found = opened.shards.into_iter().map(|it| (it.0, (it.1, first)));
+        moment.found.extend(found);
     }
-    if poll
-        .values()
-        .map_err(|(_, text)| parts::error(&text))?
-        .contains(&Value::Nil)
-        || lacking.contains(&MAIN)
-    {
+    poll.values().map_err(|(_, text)| parts::error(&text))?;
+    if !is_ready || shards_with(moment, Found::Undefined).any(|it| it == MAIN) {
         // A hold would not make an index ready.
         moment.failures = 0;
-        return Ok(Some(Stage::Queued));
+        return Ok(Stage::Queued);
     }
-    Ok(Some(Stage::Checking(lacking)))
+    let left = moment
+        .shards
+        .iter()
+        .filter(|it| !moment.found.contains_key(it));
+    Ok(match Vec::from_iter(left.map(|&it| vec![it])) {
+        left if left.is_empty() || moment.is_disturbed => Stage::Checking,
+        left => request(cx, moment, left),
+    })
 }
 
+/// Ends the views. Each leader gets those keys of the replies that it has.
 fn close(cx: &mut Cx<'_, Node>, moment: &mut Moment) {
-    let all = std::mem::take(&mut moment.views)
-        .into_iter()
-        .map(|(shard, id)| (shard, Part::Close(id)));
-    let token = parts::send(cx.app, &mut cx.net, moment.subject.0, all);
+    let mut keys = BTreeMap::<u16, Vec<Key>>::new();
+    for key in std::mem::take(&mut moment.returned) {
+        let found = moment.found.get(&cx.app.owners().of_key(&key));
+        if let Some(&(_, first)) = found.filter(|_| has_groups(cx.app)) {
+            keys.entry(first).or_default().push(key);
+        }
+    }
+    moment.found.clear();
+    let views = std::mem::take(&mut moment.views).into_iter();
+    let all = views.map(|(shard, id)| (shard, Part::Close(id, Trailing(keys.remove(&shard)))));
+    let token = parts::send(cx.app, &mut cx.net, moment.subject.db, all);
     cx.app.end_poll(token);
 }
 
@@ -260,7 +339,7 @@ fn repair(cx: &mut Cx<'_, Node>, moment: &Moment, unit: u64) -> Result<Option<St
         Some(Status::Ready(..)) if can_write(cx.app, MAIN) => {
             let store = cx.app.engine.keyspace.shard(MAIN).store();
             let changes =
-                Bytes::from(store.redefinition(moment.subject.0, &moment.definition.name));
+                Bytes::from(store.redefinition(moment.subject.db, &moment.definition.name));
             replica::with_borrower(cx.app, |borrower, replica| {
                 borrower.on_executed(replica, unit, |_| [changes.clone(), Bytes::new()]);
             });

@@ -1,8 +1,8 @@
 //! The [parts](Part) of queries across shards: their polls on the leader of `main`, and their answers in each shard.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, LazyLock};
 
 use marline_indexes::search::catalog::Catalog;
 use marline_indexes::search::definition::Definition;
@@ -11,7 +11,7 @@ use marline_indexes::search::limits::{Allowance, TIMEOUT_MS_MAX};
 use marline_indexes::search::manner::Manner;
 use marline_indexes::search::request::Views;
 
-use super::{jobs, views};
+use super::{jobs, openings, usage};
 use crate::command::codec::Encoded;
 use crate::exec::admit::{self, Needs};
 use crate::exec::loans::poll;
@@ -22,8 +22,8 @@ use crate::node::context::{Context, Flow};
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::merge;
 use crate::node::peers::messages::Message;
-use crate::node::peers::search::{LockedKeys, NO_DEFINITION, Opening, Part, Question};
-use crate::node::searches::{Builds, Kept, Pending, Task};
+use crate::node::peers::search::{LockedKeys, Part, Question};
+use crate::node::searches::{Builds, KEPT_NANOS, Kept, Pending, Task};
 use crate::node::tasks as state;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
@@ -31,10 +31,6 @@ use crate::reactor::timer::Nanos;
 use crate::wire::decode::Value;
 use crate::wire::reply::{ReplyFormat, encoded};
 
-/// How long the request for a view waits for a scan. It is repeated while a query needs that view.
-const OPENING_NANOS: Nanos = 2_000_000_000;
-/// How long a view is kept without a question: longer than a query runs, or a cursor is idle.
-const KEPT_NANOS: Nanos = (TIMEOUT_MS_MAX + 60_000) * 1_000_000;
 /// The limit of the length of an answer, which depends on the memory of its receiver.
 const ANSWER_BYTES: Range<usize> = 1 << 20..256 << 20;
 
@@ -58,18 +54,15 @@ pub(super) fn send(
     poll::begin(node, net, (Topic::Search, db), questions)
 }
 
-/// The longest answer that this node takes from each shard.
-pub(super) fn answer_bytes_max(node: &Node) -> u64 {
-    (jobs::spare_bytes(node) / usize::from(node.owners().shards()))
-        .clamp(ANSWER_BYTES.start, ANSWER_BYTES.end) as u64
+/// The longest answer that this node takes from each of so many parties.
+pub(super) fn answer_bytes_max(node: &Node, parties: usize) -> u64 {
+    (jobs::spare_bytes(node) / parties.max(1)).clamp(ANSWER_BYTES.start, ANSWER_BYTES.end) as u64
 }
 
-/// Checks that this node can send a question to all shards.
-pub(super) fn check_length(node: &Node, question: &Question) -> Result<()> {
+/// Checks that this node can send a question to so many parties.
+pub(super) fn check_length(node: &Node, question: &Question, parties: usize) -> Result<()> {
     let bytes = question.text.len() + question.args.args().iter().map(<[u8]>::len).sum::<usize>();
-    match bytes * usize::from(node.owners().shards())
-        <= jobs::spare_bytes(node).min(ANSWER_BYTES.end)
-    {
+    match bytes * parties <= jobs::spare_bytes(node).min(ANSWER_BYTES.end) {
         true => Ok(()),
         false => Err(Error(
             "OOM the query is too long to be sent to all shards".into(),
@@ -92,9 +85,24 @@ pub(super) fn answers(replies: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>> {
     replies.iter().map(bytes).collect()
 }
 
+/// Leaves the shards that this node cannot read out of an opening, and counts the uses of returned keys.
+fn on_arrival(ctx: &mut Context<'_, '_, '_>, part: &mut Part) {
+    match part {
+        Part::Open(opening) => {
+            if let Some(group) = &mut opening.group.0 {
+                (group.others).retain(|&it| openings::can_read(ctx.node, ctx.net, it));
+            }
+        }
+        Part::Close(_, keys) => {
+            usage::touch(ctx.node, ctx.db, keys.0.as_deref().unwrap_or_default());
+        }
+        _ => {}
+    }
+}
+
 /// Executes an encoded part on the leader of a shard, or begins it.
 pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
-    let (Ok(part), Some(ticket)) = (Part::decode(part), ctx.request.ticket) else {
+    let (Ok(mut part), Some(ticket)) = (Part::decode(part), ctx.request.ticket) else {
         return ctx.error("ERR malformed QUERY from another node");
     };
     if matches!(part, Part::Open(_) | Part::Locked(..))
@@ -102,6 +110,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
     {
         return flow;
     }
+    on_arrival(ctx, &mut part);
     let (searches, since) = (&mut ctx.node.waiting.searches, ctx.net.clock());
     let after = |ms: u64| since + ms.min(TIMEOUT_MS_MAX) * 1_000_000;
     let (deadline, task) = match part {
@@ -115,7 +124,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
                 Task::Answer(Arc::clone(kept), question),
             )
         }
-        Part::Ask(id, _) | Part::Close(id) => {
+        Part::Ask(id, _) | Part::Close(id, _) => {
             if let Some(kept) = searches.views.remove(&(ticket.conn, id)) {
                 ctx.net.defer_to_thread(move || drop(kept), |_, ()| {});
             }
@@ -156,52 +165,6 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
         task,
     ));
     Flow::Pending
-}
-
-/// Opens a view, and replies. Returns false if that has to wait.
-pub(super) fn open(
-    cx: &mut Cx<'_, Node>,
-    pending: Pending,
-    opening: &Opening,
-    builds: &mut Builds,
-) -> Result<bool> {
-    let (ticket, name) = (pending.ticket, &opening.name[..]);
-    let id = match views::definition(cx.app, ticket.shard, (ticket.db, name)) {
-        Ok(definition) if definition.fingerprint() == opening.fingerprint => match views::open(
-            cx.app,
-            ticket.shard..ticket.shard + 1,
-            (ticket.db, name, opening.may_be_partial),
-            builds,
-        )? {
-            Some(views) => {
-                let (id, own) = (cx.net.random() >> 1 | 1, Arc::clone(&definition));
-                let kept = Kept {
-                    pending,
-                    until: (cx.net.now() + KEPT_NANOS).into(),
-                    has_cursor: false.into(),
-                    definition,
-                    views: LazyLock::new(Box::new(move || views.indexed(&own))),
-                };
-                cx.app
-                    .waiting
-                    .searches
-                    .views
-                    .insert((ticket.conn, id), Arc::new(kept));
-                Some(id.cast_signed())
-            }
-            None if !builds.is_empty() || cx.net.now() < pending.since + OPENING_NANOS => {
-                return Ok(false);
-            }
-            None => None,
-        },
-        _ => Some(NO_DEFINITION),
-    };
-    let reply = encoded(ticket.format, |reply| match id {
-        Some(id) => reply.int(id),
-        None => reply.nil(),
-    });
-    tasks::finish(cx, &ticket, reply);
-    Ok(true)
 }
 
 fn answer_of(

@@ -4,14 +4,16 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use marline_indexes::search::error::{Error, Result, TIMEOUT};
+use marline_indexes::search::error::{Error, LACKS_FIELD, Result, TIMEOUT};
 use marline_indexes::search::limits::Allowance;
 use marline_indexes::search::manner::Manner;
 
 use super::finished::Finished;
 use super::rounds::Polls;
-use super::{access, cursors, jobs, moments, parts, rounds, upkeep, views};
-use crate::command::id::CommandId;
+use super::{
+    access, cursors, jobs, moments, openings, parts, room, rounds, surveys, upkeep, vacancies,
+    views,
+};
 use crate::command::ranges::MAIN;
 use crate::node::Node;
 use crate::node::clients::answer;
@@ -36,6 +38,7 @@ pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
         if moments::advance(cx) {
             advance_waiting(cx);
         }
+        surveys::advance(cx);
         upkeep::hasten(cx);
     }
     is_busy
@@ -107,9 +110,10 @@ fn advance_task(
     polls: &mut Polls,
 ) -> Result<Option<Task>> {
     Ok(match task {
-        Task::Open(opening, mut builds) => (!parts::open(cx, pending, &opening, &mut builds)?)
+        Task::Open(opening, mut builds) => (!openings::open(cx, pending, &opening, &mut builds)?)
             .then_some(Task::Open(opening, builds)),
-        Task::Query(query) if is_across_shards(cx.app, &query) => {
+        _ if room::awaits_replies(cx, pending.since) => Some(task),
+        Task::Query(query) if is_across_shards(cx.app, pending.ticket.db, &query) => {
             if !cx.app.engine.keyspace.is_leader(MAIN) {
                 return Err(Error(views::MOVED.into()));
             }
@@ -125,11 +129,14 @@ fn advance_task(
 }
 
 /// Whether a query needs the views of other shards.
-fn is_across_shards(node: &Node, query: &Query) -> bool {
-    query.views.is_none() && node.peers.is_some() && node.owners().shards() > 1
+fn is_across_shards(node: &mut Node, db: u8, query: &Query) -> bool {
+    let has_lenders = node.peers.is_some() && node.owners().shards() > 1;
+    has_lenders
+        && query.views.is_none()
+        && (query.moment.is_some() || !vacancies::is_within_main(node, db, query.args.args().at(1)))
 }
 
-/// Starts a query on a node that has all keys. Returns it if it has to wait.
+/// Starts a query on a node that has all documents. Returns it if it has to wait.
 fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Option<Query>> {
     let (ticket, name) = (pending.ticket, query.args.args().at(1));
     let definition = match query.cursor {
@@ -137,10 +144,11 @@ fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Op
         None => views::definition(cx.app, MAIN, (ticket.db, name))?,
     };
     access::check(cx.app, &cx.net, (ticket.conn, &query.permit), &definition)?;
-    let (shards, subject) = (
-        0..cx.app.owners().shards(),
-        (ticket.db, name, ticket.command == CommandId::FtInfo),
-    );
+    let shards = match cx.app.peers {
+        Some(_) => MAIN..MAIN + 1,
+        None => 0..cx.app.owners().shards(),
+    };
+    let subject = (ticket.db, name, query.readiness);
     let views = match query.views.clone() {
         Some(views) => Some(views),
         None => views::open(cx.app, shards, subject, &mut query.builds)?,
@@ -155,16 +163,23 @@ fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Op
         query.manner.clone(),
         Arc::clone(&definition),
     );
+    let surroundings = query.surroundings.clone();
     let work = move |allowance: &Allowance<'_>| {
         let mut kept = None;
         if matches!(manner, Manner::Listing) {
             views = kept.insert(views.indexed(&definition)).clone();
         }
         let request = (args.args(), ticket.format != ReplyFormat::Resp2);
-        match jobs::with_request(&definition, request, &manner, |it| it.run(views, allowance)) {
-            Err(error) if is_trial => Err(error),
-            outcome => Ok((Finished::new(ticket.format, outcome)?, kept)),
-        }
+        jobs::with_request(&definition, request, &manner, |request| {
+            let mut request = request.within(&surroundings);
+            match request.run(views, allowance) {
+                Err(error) if is_trial && error != LACKS_FIELD => Err(error),
+                outcome => Ok((
+                    Finished::new(ticket.format, outcome, request.returned())?,
+                    kept,
+                )),
+            }
+        })
     };
     jobs::start(cx, pending, again, work, move |cx, (finished, kept)| {
         query.views = query.views.or(kept);

@@ -5,6 +5,10 @@ use marline_indexes::search::memory::Room;
 
 use crate::exec::eviction;
 use crate::node::Node;
+use crate::node::clients::client_memory::UNREAD_BYTES_MIN;
+use crate::node::shortage::WAIT_NANOS_MAX;
+use crate::reactor::app::Cx;
+use crate::reactor::timer::Nanos;
 
 /// A job takes at most this part of the memory of the process, so that it fits into the reserve.
 const JOB_DIVISOR: usize = 24;
@@ -45,6 +49,20 @@ pub(super) fn left_for_cursors(node: &Node) -> usize {
     let most = (account.bytes_max().min(maxmemory(node)) / CURSORS_DIVISOR)
         .min(of_clients.unwrap_or(usize::MAX));
     most.saturating_sub(node.waiting.indexes.cursor_bytes())
+}
+
+/// Whether a request that has arrived at some time waits for the memory of unsent replies. Clients that do not read
+/// give way to it, as they do to a write.
+pub(super) fn awaits_replies(cx: &mut Cx<'_, Node>, since: Nanos) -> bool {
+    let (memory, now) = (&mut cx.app.memory, cx.net.now());
+    let (lacking, unsent) = (-memory.account.room(), cx.net.unsent_bytes());
+    let waits = unsent >= UNREAD_BYTES_MIN
+        && (1..=unsent.cast_signed()).contains(&lacking)
+        && now < since + WAIT_NANOS_MAX;
+    if waits {
+        memory.hard_limit.waited_at = Some(now);
+    }
+    waits
 }
 
 /// Whether scans continue. They may use a quarter of the reserve.

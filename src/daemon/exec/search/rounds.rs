@@ -13,7 +13,7 @@ use crate::command::codec::Trailing;
 use crate::command::id::CommandId;
 use crate::node::Node;
 use crate::node::peers::search::{Part, Question};
-use crate::node::searches::{AnswerLength, Pending, Query, Stage, Task};
+use crate::node::searches::{AnswerLength, Pending, Query, Stage, Subject, Task};
 use crate::reactor::app::Cx;
 use crate::wire::reply::ReplyFormat;
 
@@ -92,11 +92,11 @@ pub(super) fn advance(
     polls: &mut Polls,
 ) -> Result<Option<Query>> {
     let Some(moment) = query.moment.clone() else {
-        let subject = (
-            pending.ticket.db,
-            query.args.args().at(1).into(),
-            pending.ticket.command == CommandId::FtInfo,
-        );
+        let subject = Subject {
+            db: pending.ticket.db,
+            name: query.args.args().at(1).into(),
+            readiness: query.readiness,
+        };
         query.moment = Some(moments::join(cx, subject)?);
         return Ok(Some(query));
     };
@@ -121,6 +121,11 @@ pub(super) fn advance(
 }
 
 fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8>) -> Result<()> {
+    let moment = query
+        .moment
+        .as_ref()
+        .expect("the query has its views")
+        .borrow();
     let question = Question {
         args: query.args.clone(),
         is_resp3: pending.ticket.format != ReplyFormat::Resp2,
@@ -130,17 +135,14 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
             .saturating_sub(cx.net.now())
             .div_ceil(1_000_000),
         bytes_max: match query.answers {
-            AnswerLength::Any => parts::answer_bytes_max(cx.app),
-            AnswerLength::Small => parts::answer_bytes_max(cx.app) / SMALL_DIVISOR as u64,
+            AnswerLength::Any => parts::answer_bytes_max(cx.app, moment.views.len()),
+            AnswerLength::Small => {
+                parts::answer_bytes_max(cx.app, moment.views.len()) / SMALL_DIVISOR as u64
+            }
         },
         manner: Trailing(Some(query.manner.clone()).filter(|it| !matches!(it, Manner::Eager))),
     };
-    parts::check_length(cx.app, &question)?;
-    let moment = query
-        .moment
-        .as_ref()
-        .expect("the query has its views")
-        .borrow();
+    parts::check_length(cx.app, &question, moment.views.len())?;
     let all = moment
         .views
         .iter()
@@ -156,14 +158,8 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
         .take()
         .and_then(|it| cx.app.end_poll(it))
         .expect("the poll is complete");
-    let definition = Arc::clone(
-        &query
-            .moment
-            .as_ref()
-            .expect("the query has its views")
-            .borrow()
-            .definition,
-    );
+    let moment = query.moment.as_ref().expect("the query has its views");
+    let definition = Arc::clone(&moment.borrow().definition);
     let (args, mut rounds, format) = (
         query.args.clone(),
         std::mem::take(&mut query.rounds),
@@ -171,24 +167,26 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
     );
     let (replies, used) = (poll.replies, Arc::clone(&definition));
     let (is_small, manner) = (query.answers == AnswerLength::Small, query.manner.clone());
-    let done = move |outcome| Finished::new(format, outcome).map(Combined::Done);
+    let surroundings = query.surroundings.clone();
+    let done = move |outcome, keys| Finished::new(format, outcome, keys).map(Combined::Done);
     let work = move |allowance: &Allowance<'_>| {
         let answers = match parts::answers(&replies) {
             Ok(Some(answers)) => answers,
             Ok(None) => return Ok(Combined::Lost),
             Err(error) if is_small && error.0 == parts::TOO_LONG => return Ok(Combined::Long),
-            Err(error) => return done(Err(error)),
+            Err(error) => return done(Err(error), Vec::new()),
         };
         drop(replies);
         rounds.push(answers);
         let request = (args.args(), format != ReplyFormat::Resp2);
-        match jobs::with_request(&definition, request, &manner, |it| {
-            it.combine(&rounds, allowance)
-        }) {
-            Ok(Next::Ask(text)) => Ok(Combined::Ask(rounds, text)),
-            Ok(Next::Done(outcome)) => done(Ok(outcome)),
-            Err(error) => done(Err(error)),
-        }
+        jobs::with_request(&definition, request, &manner, |request| {
+            let mut request = request.within(&surroundings);
+            match request.combine(&rounds, allowance) {
+                Ok(Next::Ask(text)) => Ok(Combined::Ask(rounds, text)),
+                Ok(Next::Done(outcome)) => done(Ok(outcome), request.returned()),
+                Err(error) => done(Err(error), Vec::new()),
+            }
+        })
     };
     jobs::start(cx, pending, None, work, move |cx, combined| {
         match combined {

@@ -7,7 +7,8 @@ use marline_indexes::search::error::{Result, TIMEOUT};
 use marline_indexes::search::index::Index;
 
 use super::{in_unit, jobs, room};
-use crate::command::id::CommandId;
+use crate::command::data::{Command, Many, SearchKind};
+use crate::command::parse;
 use crate::command::spec::CommandSpec;
 use crate::node::Node;
 use crate::node::indexes::IndexName;
@@ -105,10 +106,10 @@ pub(super) fn check(node: &mut Node, db: u8, name: &[u8]) -> Result<()> {
 
 /// Whether a script waits for the index of this command, before it borrows the other shards for it.
 pub fn is_awaited(node: &mut Node, db: u8, spec: &CommandSpec, args: Args<'_>) -> bool {
-    use CommandId::{FtAggregate, FtHybrid, FtInfo, FtSearch, FtTagvals};
+    let parsed = parse::data(spec, args, node.engine.time(), db);
     matches!(
-        spec.id,
-        FtSearch | FtAggregate | FtHybrid | FtTagvals | FtInfo
+        parsed,
+        Some(Ok(Command::Many(Many::Search(SearchKind::Query, _))))
     ) && check(node, db, args.at(1)).is_err()
         && node.waiting.indexes.unit.awaited.is_some()
 }

@@ -1,6 +1,6 @@
 //! The upkeep of indexes at the end of each turn, and their jobs on other threads.
 
-use super::{cursors, kept_views, parts, purge, room};
+use super::{cursors, kept_views, parts, purge, room, surveys};
 use crate::exec::documents;
 use crate::node::Node;
 use crate::node::waits::Reason;
@@ -31,6 +31,7 @@ pub(super) fn advance(cx: &mut Cx<'_, Node>) {
         cx.app.waiting.indexes.tidy_at = now + TIDY_NANOS;
         cursors::expire(cx.app, &mut cx.net);
         parts::expire(cx);
+        surveys::plan(cx);
         kept_views::limit(cx.app, &mut cx.net);
         documents::expire(cx.app, &mut cx.net);
     }

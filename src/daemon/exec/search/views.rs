@@ -3,7 +3,6 @@
 //! A request waits until its index is scanned, and has a short backlog or has indexed the one that the request met. Its
 //! views are at least as late as the lease with which it was admitted.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use marline_indexes::search::definition::Definition;
@@ -12,7 +11,7 @@ use marline_indexes::search::request::Views;
 
 use super::{jobs, room};
 use crate::node::Node;
-use crate::node::searches::Builds;
+use crate::node::searches::{Builds, Readiness};
 use crate::store::indexing::upkeep::LAGGING;
 
 /// The changes that a query indexes itself, instead of waiting for a build.
@@ -36,8 +35,8 @@ pub(super) fn definition(
 /// The views of some shards at this moment; `None` if the request has to wait.
 pub(super) fn open(
     node: &mut Node,
-    shards: Range<u16>,
-    (db, name, may_be_partial): (u8, &[u8], bool),
+    shards: impl Iterator<Item = u16>,
+    (db, name, readiness): (u8, &[u8], Readiness),
     builds: &mut Builds,
 ) -> Result<Option<Views>> {
     let mut views = Views {
@@ -48,12 +47,20 @@ pub(super) fn open(
     // A write whose outcome its client does not know must not arrive after the query.
     let mut is_ready = node.waiting.fences.batches_left == 0;
     let (spare_bytes, mut backlog_bytes) = (jobs::spare_bytes(node), 0);
+    let may_be_partial = readiness == Readiness::Partial;
     for shard in shards {
         if !may_be_partial {
             room::check_index(node, (shard, db), name)?;
         }
         let store = node.engine.keyspace.shard_mut(shard).store_mut();
-        let (index, progress) = store.committed_index(db, name).ok_or(NO_INDEX)?;
+        let (_, progress) = store.committed_index(db, name).ok_or(NO_INDEX)?;
+        let accepts_former = readiness == Readiness::Former && progress < LAGGING;
+        let former = accepts_former.then(|| store.former_index(db, name));
+        let is_former = matches!(former, Some(Some(_)));
+        let (index, progress) = match former.flatten() {
+            Some(former) => (former, 1.0),
+            None => store.committed_index(db, name).ok_or(NO_INDEX)?,
+        };
         views.progress = progress.min(views.progress);
         is_ready &= match views.progress < 1.0 {
             true => may_be_partial && views.progress < LAGGING,
@@ -68,7 +75,10 @@ pub(super) fn open(
         backlog_bytes += index.backlog_bytes();
         is_ready &= views.progress < 1.0 || backlog_bytes <= spare_bytes;
         if is_ready {
-            let view = index.view(views.progress == 1.0);
+            let mut view = index.view(views.progress == 1.0);
+            if is_former {
+                view = view.of_former(index.definition());
+            }
             views
                 .all
                 .push(store.ledger().committed().without_hidden(view));

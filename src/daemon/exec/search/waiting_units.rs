@@ -6,6 +6,7 @@
 
 use super::TIMEOUT_MS;
 use super::unready::{is_worth_waiting, must_wait};
+use super::vacancies::has_indexes;
 use crate::command::data::{Command, Many, SearchKind};
 use crate::command::id::CommandId;
 use crate::command::parse;
@@ -29,13 +30,6 @@ pub fn may_query(node: &Node, unit: &Unit<'_>, shard: u16) -> bool {
         Work::Transaction(_) | Work::Command(_, Step::Script(_))
     );
     has_commands && has_indexes(node, shard)
-}
-
-/// Whether a shard has an index.
-#[inline]
-pub fn has_indexes(node: &Node, shard: u16) -> bool {
-    let keyspace = &node.engine.keyspace;
-    shard < keyspace.count() && keyspace.shard(shard).store().index_count() > 0
 }
 
 /// The first index that a transaction queries and that is not ready.

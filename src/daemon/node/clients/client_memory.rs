@@ -5,7 +5,7 @@
 //! since the last time, memory has grown by no more than what was received and what was added to the output.
 //!
 //! Whatever the limit is, large clients are closed when the process has no memory to spare, and those that do not read
-//! when writes wait for their memory.
+//! when writes or queries wait for their memory.
 
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;

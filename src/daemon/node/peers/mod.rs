@@ -45,7 +45,7 @@ pub mod waits;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::feature::{Feature, NO_TYPE};
-use crate::command::modules::{ModuleType, Since};
+use crate::command::modules::{self, ModuleType};
 use crate::command::spec::CommandSpec;
 use crate::config::address::Address;
 use crate::reactor::id::ConnId;
@@ -74,7 +74,7 @@ use unlogged::Unlogged;
 use waits::Waits;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 24;
+pub const VERSION: u32 = 25;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
@@ -171,7 +171,7 @@ fn requirement(feature: Feature, args: Args<'_>) -> Option<(u32, &'static str)> 
         Feature::Payload if let Some(kind) = module_of_payload() => (kind.since.protocol, NO_TYPE),
         Feature::Module => match ModuleType::of_command(args.get(0)?) {
             Some(kind) => (kind.since.protocol, NO_TYPE),
-            None => (Since::DOCUMENTS.protocol, NO_COMMAND),
+            None => (modules::search::since(args.iter()).protocol, NO_COMMAND),
         },
         Feature::Types | Feature::Payload => (
             TYPES_VERSION,

@@ -27,6 +27,22 @@ impl Node {
         )
     }
 
+    /// The node that leads a shard, according to the own replica or to the last node that has rejected a request.
+    pub fn known_leader(&self, shard: u16) -> Option<NodeId> {
+        let peers = self.peers.as_ref()?;
+        let leader = self
+            .engine
+            .keyspace
+            .leader(shard)
+            .map(|id| ReplicaId(id).node());
+        leader.or_else(|| {
+            peers
+                .requests
+                .hint(shard)
+                .filter(|&it| peers.is_reachable(it))
+        })
+    }
+
     /// The number of shards with keys that each member leads; empty for a standalone node.
     pub fn leaders(&self) -> BTreeMap<NodeId, u64> {
         let Some((peers, (map, own))) = self.peers.as_deref().zip(self.place()) else {

@@ -22,6 +22,7 @@ pub mod pubsub;
 pub mod repl;
 pub mod requirepass;
 pub mod script;
+pub mod search_config;
 pub mod sentinel;
 pub mod server;
 pub mod slot_stats;

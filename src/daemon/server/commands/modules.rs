@@ -9,7 +9,6 @@ pub fn all() -> impl Iterator<Item = (&'static str, i64)> {
     MODULE_TYPES
         .chunk_by(|one, next| one.module == next.module)
         .map(|types| types[0].module)
-        .chain([("search", 80800)])
 }
 
 /// The name of the module that has a command.

@@ -12,7 +12,7 @@ fn errors_name_their_position_or_their_option() {
         ("SEARCH i `x (y`", "Syntax error at offset 4 near y"),
         ("SEARCH i `x @n:y` DIALECT 2", "Expected a TEXT field at offset 2 near n"),
         ("SEARCH i @n:[$p] DIALECT 2", "Parameter not found `p`"),
-        ("SEARCH i x HIGHLIGHT", "HIGHLIGHT is not supported"),
+        ("SEARCH i x EXPLAINSCORE", "EXPLAINSCORE is not supported"),
         ("SEARCH i x LIMIT 0 1000001", "LIMIT exceeds maximum of 1000000"),
         ("AGGREGATE i x APPLY `1 + * 2`", "Syntax error at offset 4 near '* 2'"),
         ("AGGREGATE i x APPLY @n+1", "if applicable for n"),

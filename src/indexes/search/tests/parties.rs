@@ -12,7 +12,8 @@ use crate::search::request::Next;
 const JSON_SCHEMA: &str = "ON JSON SCHEMA $.t AS t TEXT $.u AS u TEXT $.g[*] AS g TAG INDEXMISSING $.n AS n NUMERIC \
     $.p AS p GEO $.v AS v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC COSINE";
 const SCORERS: &str = "||SCORER BM25STD.NORM|SCORER TFIDF|SCORER BM25|SCORER DISMAX";
-const LOOKUPS: [&str; 6] = [
+const LOOKUPS: [&str; 7] = [
+    "|||HIGHLIGHT|SUMMARIZE LEN 2 FRAGS 1 HIGHLIGHT FIELDS 1 t",
     "|WITHSCORES",
     "|WITHPAYLOADS WITHSORTKEYS",
     "||NOCONTENT|RETURN 2 n g|RETURN 5 d t AS x $..*",
@@ -57,6 +58,7 @@ fn request(rng: &mut Rng, is_json: bool) -> String {
     let (scorer, steps) = (pick(rng, SCORERS), steps(rng));
     let line = match rng.u8(..16) {
         0 => return pick(rng, "FT.INFO i|FT.TAGVALS i g|FT.TAGVALS i n").into(),
+        15 => format!("FT.SPELLCHECK i `{plain} fax` DISTANCE 2 DIALECT 2"),
         1..6 => format!(
             "FT.SEARCH i `{text}` {} DIALECT {form}",
             LOOKUPS.map(|it| pick(rng, it)).join(" ")
@@ -128,6 +130,7 @@ fn answers(outcome: Outcome) -> Vec<Answer> {
         Outcome::Timed(all) | Outcome::Page(all) => all,
         Outcome::Cursors(sides) => sides.map(|mut it| it.read(true)).into(),
         Outcome::Cursor(mut cursor) => (0..30).map(|_| cursor.read(true)).collect(),
+        Outcome::Profiled(outcome, _) => answers(*outcome),
     }
 }
 

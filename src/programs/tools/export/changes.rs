@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use super::mark::{Call, Mark};
 use super::position::{self, Position, Positions};
 use crate::client::error::Cause;
+use crate::command::modules::ModuleType;
 use crate::command::ranges::MAIN;
 use crate::compact::CollectMap;
 use crate::tools::connection::{Connection, Reply, Target, WAKE_INTERVAL};
@@ -76,7 +77,8 @@ impl Changed {
             [name, ..]
                 if name
                     .get(..3)
-                    .is_some_and(|it| it.eq_ignore_ascii_case(b"FT.")) =>
+                    .is_some_and(|it| it.eq_ignore_ascii_case(b"FT."))
+                    && ModuleType::of_command(name).is_none() =>
             {
                 self.has_definitions = true;
             }

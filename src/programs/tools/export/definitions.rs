@@ -1,6 +1,6 @@
-//! Gives the target of an export the indexes and aliases of the source. Its other indexes stay.
+//! Gives the target of an export the indexes, aliases and dictionaries of the source. Its other indexes stay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::keeper::Keeper;
 use crate::compact::CollectMap;
@@ -10,17 +10,28 @@ use crate::tools::transfer::indexes;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::writer::Writer;
 use crate::wire::rdb::index::Index;
+use crate::wire::request::OwnedArgs;
 
 /// The indexes that were copied last.
 #[derive(Default)]
 pub(super) struct Definitions {
-    /// By database and name, each with whether the export has created it in the target.
-    copied: BTreeMap<(u8, Vec<u8>), (Index, bool)>,
+    /// By database, kind and name, each with whether the export has created it in the target.
+    copied: BTreeMap<(u8, bool, Vec<u8>), (Index, bool)>,
     /// Whether those of the source may have changed since.
     pub(super) is_stale: bool,
     /// Whether the target may have lost some since.
     pub(super) may_be_lost: bool,
     has_warned: bool,
+}
+
+/// Whether an index has all synonyms of an earlier one. No command removes one.
+fn has_synonyms(index: &Index, earlier: &Index) -> bool {
+    fn members(index: &Index) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let commands = index.synonyms.iter().map(OwnedArgs::args);
+        commands.flat_map(|it| it.skip(3).iter().map(move |word| (it.at(2), word)))
+    }
+    let all = BTreeSet::from_iter(members(index));
+    members(earlier).all(|it| all.contains(&it))
 }
 
 impl Definitions {
@@ -31,7 +42,7 @@ impl Definitions {
             .into_iter();
         Ok(Definitions {
             copied: all
-                .map(|it| ((it.db, it.name.clone()), (it, true)))
+                .map(|it| ((it.db, it.is_dictionary(), it.name.clone()), (it, true)))
                 .collect_map(),
             ..Definitions::default()
         })
@@ -51,7 +62,7 @@ impl Definitions {
         let current: BTreeMap<_, _> = match indexes::definitions(source)? {
             Ok(all) => all
                 .into_iter()
-                .map(|it| ((it.db, it.name.clone()), it))
+                .map(|it| ((it.db, it.is_dictionary(), it.name.clone()), it))
                 .collect_map(),
             Err(reason) => return self.report_unread(source, target, &reason),
         };
@@ -60,7 +71,7 @@ impl Definitions {
         for (name, (old, is_own)) in std::mem::take(&mut self.copied) {
             match current
                 .get(&name)
-                .filter(|it| it.commands == old.commands && !may_be_lost)
+                .filter(|it| it.commands == old.commands && has_synonyms(it, &old) && !may_be_lost)
             {
                 Some(new) => {
                     for alias in old
@@ -72,6 +83,10 @@ impl Definitions {
                     }
                     kept.insert(name, (old, is_own));
                 }
+                None if old.is_dictionary() => {
+                    let kept = current.get(&name).map_or(&[][..], |it| &it.commands);
+                    indexes::remove_words(&mut target.link, &old, Some(&old.commands), kept)?;
+                }
                 None if is_own => {
                     indexes::remove(&mut target.link, old.db, "FT.DROPINDEX", &old.name)?;
                 }
@@ -79,6 +94,12 @@ impl Definitions {
             }
         }
         for (name, index) in current {
+            if kept
+                .get(&name)
+                .is_some_and(|(old, is_own)| *is_own && old.synonyms != index.synonyms)
+            {
+                target.add_synonyms(&index)?;
+            }
             let is_own = match kept.get(&name) {
                 Some((old, true)) if old.aliases != index.aliases => {
                     target.add_aliases(&index, "FT.ALIASUPDATE")?;

@@ -104,7 +104,7 @@ pub(super) fn run(
         }
     })?;
     output.write(&encoder.finish())?;
-    write_indexes(path, &indexes, &mut tally)?;
+    write_indexes(path, &indexes)?;
     output.finish()?;
     for note in notes {
         print_error(Tool::Export, note);
@@ -114,7 +114,7 @@ pub(super) fn run(
 }
 
 /// Writes the commands that create these indexes beside the dump at `path`; to stderr, if that is stdout.
-fn write_indexes(path: &Path, all: &[Index], tally: &mut Tally) -> Result<(), Failure> {
+fn write_indexes(path: &Path, all: &[Index]) -> Result<(), Failure> {
     if all.is_empty() {
         return Ok(());
     }
@@ -124,9 +124,6 @@ fn write_indexes(path: &Path, all: &[Index], tally: &mut Tally) -> Result<(), Fa
             text.extend(format!("SELECT {db}\n").bytes());
         }
         text.extend(indexes::script(index));
-        if index.has_synonyms {
-            tally.skip(format!("synonyms of {}", index.label()));
-        }
     }
     let note = "the dump has no search indexes; create them with";
     if is_standard(path) {

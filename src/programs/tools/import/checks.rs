@@ -15,7 +15,7 @@ use crate::wire::decode::Value;
 /// The settings on which the data or the clients of a server depend.
 const SETTINGS: &str = "maxmemory maxmemory-policy lfu-log-factor lfu-decay-time notify-keyspace-events timeout \
     busy-reply-threshold proto-max-bulk-len acl-pubsub-default stream-idmp-duration stream-idmp-maxsize \
-    stream-node-max-entries stream-node-max-bytes";
+    stream-node-max-entries stream-node-max-bytes search-default-dialect";
 
 /// Checks that the import destroys no data of the target, and that the target can become equal to the sources.
 /// `slots` are those of all sources.
@@ -101,6 +101,16 @@ fn report_left_behind(source: &Target<'_>, target: &mut Link<'_>) {
                 "the source has {name} {value}, the target {own}; settings are not imported: use CONFIG SET"
             ));
         }
+    }
+}
+
+/// Warns unless the target reads queries as valkey-search does, which has only dialect 2.
+pub(super) fn compare_dialect_of_valkey(target: &mut Link<'_>) {
+    if matches!(target.setting("search-default-dialect"), Ok(Some(it)) if it == "1") {
+        print_warning(
+            "valkey-search reads queries in dialect 2, the target in dialect 1, where `-a b` means `-(a b)`: use \
+             CONFIG SET search-default-dialect 2",
+        );
     }
 }
 

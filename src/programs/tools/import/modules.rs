@@ -7,11 +7,13 @@
 
 use super::fetch::{Fetcher, PERMISSIONS};
 use crate::command::modules::{MODULE_TYPES, ModuleType, bloom, json, tdigest, topk};
+use crate::command::parse::double;
 use crate::config::unused;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::transfer::link::Link;
 use crate::tools::transfer::slots::Slots;
+use crate::wire::rdb::value::is_suggestion_of_redis;
 use crate::wire::request::Args;
 
 /// The names of the modules that have commands of Marline's types, in Redis and in Valkey.
@@ -114,6 +116,7 @@ impl Modules {
         ModuleType::of_command(name).is_some_and(|kind| {
             !self.is_same(kind.name)
                 || kind.name == json::TYPE.name && is_json_difference(name, args)
+                || name == b"ft.sugadd" && is_altered_suggestion(args)
         })
     }
 }
@@ -123,6 +126,12 @@ fn version(info: &str, name: &str) -> Option<i64> {
     let start = format!("module:name={name},ver=");
     let rest = info.lines().find_map(|line| line.strip_prefix(&start))?;
     rest.split(',').next()?.parse().ok()
+}
+
+/// Whether Redis ignores the suggestion of FT.SUGADD, or keeps only a part of one of its characters.
+fn is_altered_suggestion(args: Args<'_>) -> bool {
+    let own = args.get(2).zip(args.get(3).and_then(double));
+    own.is_none_or(|(text, score)| !is_suggestion_of_redis(text, score))
 }
 
 /// Whether a JSON command may meet one of the differences from Redis 8.8.

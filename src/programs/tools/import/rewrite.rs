@@ -127,6 +127,9 @@ pub(super) fn definition(args: Args<'_>) -> Option<OwnedArgs> {
         b"DROPINDEX" | b"_DROPINDEXIFX" => "FT.DROPINDEX",
         b"DROP" | b"_DROPIFX" => "FT.DROP",
         b"ALIASADD" | b"_ALIASADDIFNX" | b"ALIASUPDATE" => "FT.ALIASUPDATE",
+        b"SYNUPDATE" => "FT.SYNUPDATE",
+        b"DICTADD" => "FT.DICTADD",
+        b"DICTDEL" => "FT.DICTDEL",
         b"ALIASDEL" | b"_ALIASDELIFX" => "FT.ALIASDEL",
         _ => return None,
     };

@@ -201,14 +201,14 @@ fn prepare_index(
         report.print(&format!("The index {name} exists, and keeps its fields."));
         return Ok("*".to_owned());
     }
-    let schema = Schema::new(name, request, &plan.outline);
+    let mut schema = Schema::new(name, request, &plan.outline);
     if schema.is_empty() {
         let reason = "--index: the rows have no field with only strings or only numbers";
         return Err(Failure::error(reason));
     }
     match link {
         Some(link) if !request.is_dry_run => {
-            index::create(link, request.db, &schema)?;
+            index::create(link, request.db, &mut schema)?;
             report.print(&format!("Created the index {name}:"));
         }
         _ => report.print(&format!("Would create the index {name}:")),

@@ -8,6 +8,8 @@ use super::request::{KeyType, Request};
 /// The limits of an index.
 const FIELDS_MAX: usize = 1024;
 const TEXT_FIELDS_MAX: usize = 128;
+/// The position of that option in the command: after the prefix.
+const TOKENIZER_AT: usize = 7;
 /// `FT.CREATE` would take a field of a hash with such a name for an option of the field before it.
 const FLAGS: [&str; 8] = [
     "CASESENSITIVE",
@@ -65,7 +67,20 @@ impl Schema {
                 KeyType::Hash => schema.add(name, name, field),
             }
         }
+        if schema.text_fields > 0 {
+            let option = ["TOKENIZER", "UNICODE"].map(str::to_owned);
+            schema.command.splice(TOKENIZER_AT..TOKENIZER_AT, option);
+        }
         schema
+    }
+
+    /// Leaves out the option that earlier releases lack. Returns whether it had that.
+    pub(super) fn remove_tokenizer(&mut self) -> bool {
+        let has_option = self.command[TOKENIZER_AT] == "TOKENIZER";
+        if has_option {
+            self.command.drain(TOKENIZER_AT..TOKENIZER_AT + 2);
+        }
+        has_option
     }
 
     /// Whether it has no field.

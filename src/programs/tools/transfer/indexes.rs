@@ -11,7 +11,7 @@ use crate::config::DATABASES;
 use crate::tools::failure::Failure;
 use crate::wire::decode::Value;
 use crate::wire::quote::quoted;
-use crate::wire::rdb::index::Index;
+use crate::wire::rdb::index::{Index, dictionary_commands};
 use crate::wire::request::{Args, OwnedArgs};
 
 /// Parts of the errors of Marline, Redis and Valkey about an index, a field or an alias that exists, or is missing.
@@ -39,6 +39,14 @@ pub(in crate::tools) fn exists(reply: &Value) -> bool {
 /// Whether a command has failed because its index or alias is missing.
 pub(in crate::tools) fn is_missing(reply: &Value) -> bool {
     is_error_with(reply, &MISSING)
+}
+
+/// Whether `FT.CREATE` has failed for its `TOKENIZER`, which Redis and earlier releases lack.
+pub(in crate::tools) fn lacks_tokenizers(reply: &Value) -> bool {
+    is_error_with(
+        reply,
+        &["`tokenizer`", "upgrade all nodes", "upgrade the balancer"],
+    )
 }
 
 /// Executes a command that adds an index, fields or an alias, and returns its reply.
@@ -92,6 +100,34 @@ pub(in crate::tools) fn remove(
         reply if is_missing(&reply) => Ok(()),
         reply => link.checked(command, reply).map(drop),
     }
+}
+
+/// The words that some `FT.DICTADD` add.
+fn words(commands: &[OwnedArgs]) -> BTreeSet<&[u8]> {
+    (commands.iter().flat_map(|it| it.args().skip(2).iter())).collect()
+}
+
+/// Deletes the words of a dictionary that are not `kept`: all, or those that were `copied`.
+pub(in crate::tools) fn remove_words(
+    link: &mut Link<'_>,
+    dictionary: &Index,
+    copied: Option<&[OwnedArgs]>,
+    kept: &[OwnedArgs],
+) -> Result<(), Failure> {
+    let (db, name) = (dictionary.db, &dictionary.name[..]);
+    let (copied, kept) = (copied.map(words), words(kept));
+    let is_gone =
+        |word: &&[u8]| !kept.contains(word) && copied.as_ref().is_none_or(|it| it.contains(word));
+    let present = link.call(db, &[b"FT.DICTDUMP", name])?;
+    let others = Vec::from_iter(strings(&present).filter(is_gone));
+    for command in dictionary_commands(name, &others) {
+        link.execute(
+            db,
+            "FT.DICTDEL",
+            &Vec::from_iter(command.args().skip(1).iter()),
+        )?;
+    }
+    Ok(())
 }
 
 /// The indexes of a node or cluster, or the error with which it refuses to list them.
@@ -148,6 +184,7 @@ pub(in crate::tools) fn script(index: &Index) -> Vec<u8> {
     for command in index
         .commands
         .iter()
+        .chain(&index.synonyms)
         .chain(&alias_commands(index, "FT.ALIASADD"))
     {
         for (at, word) in command.args().iter().enumerate() {

@@ -25,10 +25,11 @@ use crate::tools::output::{ErrorReplies, print, print_error_line, print_report, 
 use crate::tools::{EXIT_ERROR, unix_ms};
 use crate::wire::decode::Value as Reply;
 use crate::wire::quote::double_quoted;
-use crate::wire::rdb::index::Index;
+use crate::wire::rdb::index::{Index, one_by_one, without_option};
 use crate::wire::rdb::value::Value;
 use crate::wire::rdb::write::{Dialect, payload_in};
 use crate::wire::rdb::{Event, Key};
+use crate::wire::request::OwnedArgs;
 
 /// Every server accepts a collection of this size in one argument.
 const SMALL_BYTES: usize = 256 * 1024;
@@ -142,11 +143,27 @@ impl<'o> Writer<'o> {
     /// Creates an index and its aliases. Without `--replace`, those of the target stay. Returns whether it was created.
     pub(in crate::tools) fn define(&mut self, index: &Index) -> Result<bool, Failure> {
         let (label, replaces, mut is_created) = (index.label(), self.copying.replace, false);
+        if index.is_dictionary() {
+            if replaces {
+                indexes::remove_words(&mut self.link, index, None, &index.commands)?;
+            }
+            return self
+                .add_words(index.db, &index.commands, &label)
+                .map(|()| true);
+        }
         for command in &index.commands {
-            let reply = match replaces && !is_created {
-                true => indexes::replace(&mut self.link, index.db, command.args())?,
-                false => indexes::add(&mut self.link, index.db, command.args())?,
+            let send = |link: &mut Link<'_>, command: &OwnedArgs| match replaces && !is_created {
+                true => indexes::replace(link, index.db, command.args()),
+                false => indexes::add(link, index.db, command.args()),
             };
+            let mut reply = send(&mut self.link, command)?;
+            let plain = without_option(command.args(), "TOKENIZER", 1);
+            if plain != *command && indexes::lacks_tokenizers(&reply) {
+                let warning =
+                    format!("the target has no TOKENIZER: {label} gets its rules for words");
+                self.bar.suspend(|| print_warning(&warning));
+                reply = send(&mut self.link, &plain)?;
+            }
             if !is_created && indexes::exists(&reply) {
                 self.bar
                     .suspend(|| print_report(&format!("kept the target's {label}\n")));
@@ -167,8 +184,8 @@ impl<'o> Writer<'o> {
             is_created = true;
         }
         self.tally.indexes += u64::from(is_created);
-        if index.has_synonyms {
-            self.lose(format!("synonyms of {label}"));
+        if is_created {
+            self.add_synonyms(index)?;
         }
         let verb = if replaces {
             "FT.ALIASUPDATE"
@@ -176,6 +193,30 @@ impl<'o> Writer<'o> {
             "FT.ALIASADD"
         };
         self.add_aliases(index, verb).map(|()| is_created)
+    }
+
+    /// Adds the synonyms of an index to those that it has.
+    pub(in crate::tools) fn add_synonyms(&mut self, index: &Index) -> Result<(), Failure> {
+        self.add_words(
+            index.db,
+            &index.synonyms,
+            &format!("synonyms of {}", index.label()),
+        )
+    }
+
+    /// Executes commands that may be repeated. One that exceeds a limit is repeated for each of its words.
+    fn add_words(&mut self, db: u8, commands: &[OwnedArgs], label: &str) -> Result<(), Failure> {
+        for command in commands {
+            let Reply::Error(text) = indexes::add(&mut self.link, db, command.args())? else {
+                continue;
+            };
+            let (text, single) = (String::from_utf8_lossy(&text), one_by_one(command.args()));
+            match text.starts_with("SEARCH_LIMIT_OVER") && single.len() > 1 {
+                true => self.add_words(db, &single, label)?,
+                false => self.lose(format!("{label}: {text}")),
+            }
+        }
+        Ok(())
     }
 
     /// Gives an index its aliases with `verb`: `FT.ALIASADD` or `FT.ALIASUPDATE`.
@@ -266,6 +307,9 @@ impl<'o> Writer<'o> {
             Value::Stream(stream) if stream.has_two_times() => self.dialect()?,
             _ => Dialect::Redis,
         };
+        if value.has_foreign_suggestions() && self.dialect()? != Dialect::Marline {
+            self.lose(format!("some suggestions of \"{}\"", key.escape_ascii()));
+        }
         let bytes = value.bytes();
         let existing = match value {
             Value::Stream(_) if self.copying.undoes_flush && self.is_unused_stream(db, key)? => {

@@ -1,6 +1,9 @@
 //! The commands on indexes. Their arguments depend on a definition, so the leader parses them.
 
+use super::Since;
 use crate::command::data::{Call, Command, Many, Parsed, SearchKind};
+use crate::command::parse::is;
+use crate::wire::rdb::index::{VACANCY, options};
 
 macro_rules! search {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
@@ -52,6 +55,42 @@ macro_rules! search {
             {Read AllShards Movable Module [] []} "O(N) where N is the number of examined documents"
             "index"
             "Returns the definition, the size and the progress of an index.",
+        FtExplain(super::modules::search::query) "ft.explain" -3 [READONLY] NONE Module "8.0.0"
+            {Read AllShards Movable Module [] []} "O(N) where N is the number of words in the query"
+            "index query [option ...]"
+            "Returns the structure of a query as a text.",
+        FtExplaincli(super::modules::search::query) "ft.explaincli" -3 [READONLY] NONE Module "8.0.0"
+            {Read AllShards Movable Module [] []} "O(N) where N is the number of words in the query"
+            "index query [option ...]"
+            "Returns the structure of a query as a list of lines.",
+        FtProfile(super::modules::search::query) "ft.profile" -5 [READONLY] NONE Module "8.0.0"
+            {Read AllShards Movable Module [] []} "O(N) where N is the number of examined documents"
+            "index SEARCH|AGGREGATE|HYBRID [LIMITED] QUERY query [option ...]"
+            "Runs a query, and adds the matches and the time of each of its parts.",
+        FtSpellcheck(super::modules::search::query) "ft.spellcheck" -3 [READONLY] NONE Module "8.0.0"
+            {Read AllShards Movable Module [] []} "O(N) where N is the number of terms in the index"
+            "index query [DISTANCE edits] [TERMS INCLUDE|EXCLUDE dictionary ...] [option ...]"
+            "Suggests corrections for the words of a query that no document has.",
+        FtSynupdate(super::modules::search::define) "ft.synupdate" -4 [WRITE DENYOOM] NONE Module "8.0.0"
+            {Write AllShards Movable Module [] []} "O(N) where N is the number of words"
+            "index group [SKIPINITIALSCAN] word [word ...]"
+            "Adds words to a group of synonyms.",
+        FtSyndump(super::modules::search::list) "ft.syndump" 2 [READONLY] NONE Module "8.0.0"
+            {Read AllShards Movable Module [] []} "O(N) where N is the number of synonyms"
+            "index"
+            "Returns the synonyms of an index, each with its groups.",
+        FtDictadd(super::modules::search::define) "ft.dictadd" -3 [WRITE DENYOOM] NONE Module "8.0.0"
+            {Write AllShards Movable Module [] []} "O(N) where N is the number of words"
+            "dictionary word [word ...]"
+            "Adds words to a dictionary for FT.SPELLCHECK.",
+        FtDictdel(super::modules::search::define) "ft.dictdel" -3 [WRITE] NONE Module "8.0.0"
+            {Write AllShards Movable Module [] []} "O(N) where N is the number of words"
+            "dictionary word [word ...]"
+            "Deletes words from a dictionary.",
+        FtDictdump(super::modules::search::list) "ft.dictdump" 2 [READONLY] NONE Module "8.0.0"
+            {Read AllShards Movable Module [] []} "O(N) where N is the number of words"
+            "dictionary"
+            "Returns the words of a dictionary.",
         FtList(super::modules::search::list) "ft._list" 1 [READONLY] NONE Module "8.0.0"
             {Read AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             ""
@@ -59,12 +98,26 @@ macro_rules! search {
         FtDefinitions(super::modules::search::list) "ft._definitions" 1 [READONLY] NONE Module "8.0.0"
             {Read AllShards Movable Module [] []} "O(N) where N is the number of indexes"
             ""
-            "Returns the commands that create the indexes and aliases.",
+            "Returns the commands that create the indexes, aliases, synonyms and dictionaries.",
         FtCursor(super::modules::search::cursor) "ft.cursor" -4 [READONLY NOSCRIPT NO_MULTI] NONE Module "8.0.0"
             {Statistics AllShards Movable Module [] []} "O(N) where N is the number of rows"
             "READ|DEL index cursor [COUNT count]"
             "Returns the next rows of an aggregation, or drops them.",
     ] $($rest)* } };
+}
+
+/// The versions that a command on indexes needs.
+pub fn since<'a>(words: impl Iterator<Item = &'a [u8]>) -> Since {
+    const LATER: &str = "FT.EXPLAIN FT.EXPLAINCLI FT.PROFILE FT.SPELLCHECK FT.SYNUPDATE FT.SYNDUMP FT.DICTADD \
+        FT.DICTDEL FT.DICTDUMP";
+    let mut words = words.peekable();
+    let verb = words.peek().copied().unwrap_or_default();
+    let is_later = LATER.split(' ').chain([VACANCY]).any(|it| is(verb, it))
+        || is(verb, "FT.CREATE") && options(words).any(|(_, it)| is(it, "TOKENIZER"));
+    match is_later {
+        true => Since::SEARCH_BOXES,
+        false => Since::DOCUMENTS,
+    }
 }
 
 pub(in crate::command) fn define(request: Call<'_>) -> Parsed<'_> {

@@ -3,6 +3,7 @@
 //! ```text
 //! state   count, index …
 //! index   name, flags, count, field …, rule, [stop words], [synonyms], timeout, aliases
+//! synonyms  count, and for each word: the word, count, ids of groups
 //! field   name, [path], type, flags, sort position, the options of its type
 //! rule    HASH or JSON, prefixes, [filter], [language field], [score field], [payload field], score, language
 //! ```
@@ -16,15 +17,20 @@
 //!
 //! The commands also have the options that Marline lacks: the target refuses those by name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use super::value::Part;
-use crate::wire::number::parse_u64;
 use crate::wire::request::{Args, OwnedArgs};
 
 /// The name of RediSearch's state in a dump.
 pub(super) const REDISEARCH: &str = "ft_index0";
+/// The name of its dictionaries there.
+pub(super) const DICTIONARIES: &str = "scdtype00";
+/// The command with which a cluster records the shards without documents. It means nothing in another one.
+pub const VACANCY: &str = "FT._VACANT";
+/// The words that one command adds to a dictionary or a group of synonyms.
+const WORDS_PER_COMMAND: usize = 1_000;
 const VERSIONS: RangeInclusive<u16> = 23..=27;
 
 /// Flags of an index.
@@ -57,63 +63,152 @@ const LANGUAGES: &str = "english arabic basque catalan chinese danish dutch finn
 const ELEMENTS: &str = "FLOAT32 FLOAT64 BFLOAT16 FLOAT16 INT8 UINT8";
 const METRICS: &str = "L2 IP COSINE";
 
-/// The definition of a search index.
+/// The definition of a search index, or a dictionary.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Index {
     /// Number of its database.
     pub db: u8,
     /// Its name.
     pub name: Vec<u8>,
-    /// `FT.CREATE`, then any `FT.ALTER`.
+    /// `FT.CREATE`, then any `FT.ALTER`; or each `FT.DICTADD`.
     pub commands: Vec<OwnedArgs>,
     /// Its further names.
     pub aliases: Vec<Vec<u8>>,
-    /// Whether the source has synonyms for it, which the commands lack.
-    pub has_synonyms: bool,
+    /// Each `FT.SYNUPDATE`.
+    pub synonyms: Vec<OwnedArgs>,
 }
 
 impl Index {
-    /// The indexes that these `FT.CREATE`, `FT.ALTER` and `FT.ALIASADD` of a node define, each in its database.
+    /// The indexes and dictionaries that the commands of a node's catalogs define, each in its database.
     pub fn of_commands(commands: impl IntoIterator<Item = (u8, OwnedArgs)>) -> Vec<Index> {
         let mut all: BTreeMap<_, Index> = BTreeMap::new();
         for (db, command) in commands {
             let word = |at| command.args().get(at).unwrap_or_default().to_vec();
-            let is_alias = word(0) == b"FT.ALIASADD";
-            let name = word(1 + usize::from(is_alias));
-            let index = all.entry((db, name.clone())).or_default();
+            let verb = word(0);
+            if verb == VACANCY.as_bytes() {
+                continue;
+            }
+            let name = word(1 + usize::from(verb == b"FT.ALIASADD"));
+            let index = all
+                .entry((db, verb == b"FT.DICTADD", name.clone()))
+                .or_default();
             (index.db, index.name) = (db, name);
-            match is_alias {
-                true => index.aliases.push(word(1)),
-                false => index.commands.push(with_initial_scan(command.args())),
+            match &verb[..] {
+                b"FT.ALIASADD" => index.aliases.push(word(1)),
+                b"FT.SYNUPDATE" => index.synonyms.push(command),
+                b"FT.DICTADD" => index.commands.push(command),
+                // A node ignores it, but Redis would leave out the copied keys.
+                _ => (index.commands).push(without_option(command.args(), "SKIPINITIALSCAN", 0)),
             }
         }
         all.into_values().collect()
     }
 
+    /// Whether it is a dictionary.
+    pub fn is_dictionary(&self) -> bool {
+        (self.commands.first()).is_some_and(|it| it.args().at(0) == b"FT.DICTADD")
+    }
+
     /// How messages name it.
     pub fn label(&self) -> String {
+        let kind = if self.is_dictionary() {
+            "dictionary"
+        } else {
+            "index"
+        };
         match (self.name.escape_ascii(), self.db) {
-            (name, 0) => format!("index \"{name}\""),
-            (name, db) => format!("index \"{name}\" of database {db}"),
+            (name, 0) => format!("{kind} \"{name}\""),
+            (name, db) => format!("{kind} \"{name}\" of database {db}"),
         }
     }
 }
 
-/// A definition without `SKIPINITIALSCAN`: a node ignores it, but Redis would leave out the copied keys.
-fn with_initial_scan(command: Args<'_>) -> OwnedArgs {
-    let (mut kept, mut operands) = (OwnedArgs::default(), 2);
-    for (at, word) in command.iter().enumerate() {
-        let count = || command.get(at + 1).and_then(parse_u64).unwrap_or(0);
-        operands = match word.to_ascii_uppercase().as_slice() {
-            _ if operands > 0 => operands - 1,
-            b"SKIPINITIALSCAN" => continue,
-            b"SCHEMA" => u64::MAX,
-            b"PREFIX" | b"STOPWORDS" => count().saturating_add(1),
+/// The keywords of the options of FT.CREATE or FT.ALTER before its schema, with their positions.
+pub fn options<'a>(
+    words: impl Iterator<Item = &'a [u8]>,
+) -> impl Iterator<Item = (usize, &'a [u8])> {
+    let mut rest = words.enumerate().skip(2);
+    std::iter::from_fn(move || {
+        let (at, word) = rest.next()?;
+        let operands = match word.to_ascii_uppercase().as_slice() {
+            b"SCHEMA" => return None,
+            // A definition also accepts `01` and `+1`.
+            b"PREFIX" | b"STOPWORDS" => str::from_utf8(rest.next()?.1).ok()?.parse().ok()?,
+            b"FILTER" => 1,
             option => option.ends_with(b"_FIELD").into(),
         };
-        kept.push(word);
+        rest.by_ref().take(operands).for_each(drop);
+        Some((at, word))
+    })
+    .fuse()
+}
+
+/// Such a command without an option, which has so many operands.
+pub fn without_option(command: Args<'_>, name: &str, operands: usize) -> OwnedArgs {
+    let own = options(command.iter()).filter(|it| it.1.eq_ignore_ascii_case(name.as_bytes()));
+    let dropped = BTreeSet::from_iter(own.flat_map(|(at, _)| at..=at + operands));
+    let kept = command
+        .iter()
+        .enumerate()
+        .filter(|it| !dropped.contains(&it.0));
+    kept.map(|it| it.1).collect()
+}
+
+/// The commands that add words to a dictionary.
+pub fn dictionary_commands(name: &[u8], words: &[&[u8]]) -> Vec<OwnedArgs> {
+    let command = |words: &[&[u8]]| [b"FT.DICTADD", name].iter().chain(words).copied().collect();
+    words.chunks(WORDS_PER_COMMAND).map(command).collect()
+}
+
+/// The commands that add words to a group of synonyms.
+pub fn synonym_commands(index: &[u8], group: &[u8], words: &[&[u8]]) -> Vec<OwnedArgs> {
+    let command = |words: &[&[u8]]| {
+        // The first word would be taken for that option.
+        let option = words[..1]
+            .iter()
+            .filter(|it| it.eq_ignore_ascii_case(b"SKIPINITIALSCAN"));
+        let head = [b"FT.SYNUPDATE", index, group];
+        head.iter().chain(option).chain(words).copied().collect()
+    };
+    words.chunks(WORDS_PER_COMMAND).map(command).collect()
+}
+
+/// One of these commands as a command for each of its words.
+pub fn one_by_one(command: Args<'_>) -> Vec<OwnedArgs> {
+    let (name, is_dictionary) = (command.at(1), command.at(0) == b"FT.DICTADD");
+    let words = command.iter().skip(if is_dictionary { 2 } else { 3 });
+    let of_word = |word| match is_dictionary {
+        true => dictionary_commands(name, &[word]),
+        false => synonym_commands(name, command.at(2), &[word]),
+    };
+    words.flat_map(of_word).collect()
+}
+
+/// The dictionaries in their state: a count, and for each its name, a count, and each word with a score.
+///
+/// # Errors
+/// As [`convert`].
+pub(super) fn convert_dictionaries(version: u16, parts: &[Part]) -> Result<Vec<Index>, String> {
+    let mut state = State { version, parts };
+    let all = state.list(|state| {
+        let name = state.text()?;
+        let words = state.list(|it| Some((it.text()?, it.double()?).0))?;
+        Some(Index {
+            name: name.to_vec(),
+            commands: dictionary_commands(name, &words),
+            ..Index::default()
+        })
+    });
+    match all {
+        // Earlier releases save an empty state before the keys.
+        _ if parts.is_empty() => Ok(Vec::new()),
+        Some(all) if state.parts.is_empty() => {
+            Ok(all.into_iter().filter(Index::is_dictionary).collect())
+        }
+        _ => Err(format!(
+            "the dictionaries, in an unknown format of version {version}"
+        )),
     }
-    kept
 }
 
 /// The indexes in the state of RediSearch.
@@ -203,8 +298,10 @@ impl<'p> State<'p> {
         if flags & HAS_STOP_WORDS != 0 {
             put_list("STOPWORDS", &self.list(State::bytes)?, &mut command);
         }
-        let term = |it: &mut Self| it.bytes().and_then(|_| it.list(State::bytes));
-        let has_synonyms = flags & HAS_SYNONYMS != 0 && !self.list(term)?.is_empty();
+        let synonyms = match flags & HAS_SYNONYMS {
+            0 => Vec::new(),
+            _ => self.synonyms(name)?,
+        };
         let timeout_ms = self.integer()?;
         if flags & TEMPORARY != 0 {
             put(&format!("TEMPORARY {}", timeout_ms / 1000), &mut command);
@@ -215,8 +312,20 @@ impl<'p> State<'p> {
             name: name.to_vec(),
             commands: vec![command],
             aliases: self.list(|it| it.text().map(Vec::from))?,
-            has_synonyms,
+            synonyms,
         })
+    }
+
+    fn synonyms(&mut self, index: &[u8]) -> Option<Vec<OwnedArgs>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (word, ids) in self.list(|it| Some((it.text()?, it.list(State::text)?)))? {
+            ids.into_iter()
+                .for_each(|id| groups.entry(id).or_default().push(word));
+        }
+        let all = groups
+            .iter()
+            .flat_map(|(id, words)| synonym_commands(index, id, words));
+        Some(all.collect())
     }
 
     fn rule(&mut self, out: &mut OwnedArgs) -> Option<()> {

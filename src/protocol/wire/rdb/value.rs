@@ -50,7 +50,19 @@ impl Value {
 
     /// Whether it is a collection without elements, which no key can have. A stream can be empty.
     pub fn is_empty_collection(&self) -> bool {
-        self.words().is_some_and(|words| words.args().is_empty())
+        match self {
+            Value::Module(it) => it.name == SUGGESTIONS && it.parts == [Part::Integer(0)],
+            _ => self.words().is_some_and(|words| words.args().is_empty()),
+        }
+    }
+
+    /// Whether it has suggestions that Redis would drop or alter when it loads them.
+    pub fn has_foreign_suggestions(&self) -> bool {
+        let is_foreign = |own: &[Part]| {
+            matches!(own, [Part::String(text), Part::Double(score)]
+                if !is_suggestion_of_redis(text.strip_suffix(&[0]).unwrap_or(text), *score))
+        };
+        matches!(self, Value::Module(it) if it.name == SUGGESTIONS && it.parts.windows(2).any(is_foreign))
     }
 
     /// The approximate size of its payload.
@@ -69,6 +81,17 @@ impl Value {
             value => value.words().map_or(0, bytes),
         }
     }
+}
+
+/// The type of lists of suggestions.
+const SUGGESTIONS: &str = "trietype0";
+
+/// Whether Redis stores a suggestion unchanged. It drops long texts and the score 0, and cuts emoji.
+pub fn is_suggestion_of_redis(text: &[u8], score: f64) -> bool {
+    let is_plain = |it: &str| it.chars().count() < 256 && it.chars().all(|it| it.len_utf16() == 1);
+    (1..=512).contains(&text.len())
+        && str::from_utf8(text).is_ok_and(is_plain)
+        && score as f32 != 0.0
 }
 
 /// The value of a module.

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use marline_indexes::search::long_documents::{self, LONG_BYTES};
+use marline_indexes::search::limits::LONG_BYTES;
+use marline_indexes::search::long_documents;
 
 use super::captured::Captured;
 use crate::store::databases::Databases;

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use marline_indexes::search::catalog::Catalog;
 
 use crate::command::encode::{self, Change};
-use crate::command::modules::Since;
+use crate::command::modules::search;
 use crate::command::strings::Strings;
 use crate::store::databases::{Databases, INDEX_MARK};
 use crate::store::undo::undo_log::{COMMITTED, Mark};
@@ -36,7 +36,7 @@ impl Databases {
         command: Strings<'_>,
         mark: Mark,
     ) -> Result<(), String> {
-        self.get_mut(db).note_format(Since::DOCUMENTS);
+        self.get_mut(db).note_format(search::since(command.iter()));
         self.may_have_indexes = true;
         let indexing = self.get_mut(db).dict.indexing.get_or_insert_default();
         let revision = indexing
@@ -57,7 +57,7 @@ impl Databases {
     pub(crate) fn index_blocks(&mut self) -> Vec<Vec<u8>> {
         let mut blocks = Vec::new();
         for db in 0..self.stores.len() as u8 {
-            for command in self.committed_catalog(db).commands() {
+            for command in self.committed_catalog(db).stored_commands() {
                 let mut block = vec![INDEX_MARK];
                 encode::encode(&Change::Index(db, command.args().into()), &mut block);
                 blocks.push(block);

@@ -12,7 +12,9 @@
 mod admission;
 mod captured;
 mod definitions;
+mod former;
 mod graphs;
+pub mod occupancy;
 mod prefixes;
 mod pressure;
 mod purging;

@@ -36,7 +36,7 @@ impl Databases {
     /// Appends the changes that give a new shard all latest definitions.
     pub fn put_definitions(&self, out: &mut Vec<u8>) {
         self.iter()
-            .for_each(|(db, _)| put(db, self.catalog(db).commands(), out));
+            .for_each(|(db, _)| put(db, self.catalog(db).shared_commands(), out));
     }
 
     /// The changes that give another shard the latest definition of an index, in place of its own.
@@ -47,7 +47,7 @@ impl Databases {
                 .at(1 + usize::from(it.args().at(0) == b"FT.ALIASADD"))
                 == name
         };
-        let own = Vec::from_iter(self.catalog(db).commands().filter(is_own));
+        let own = Vec::from_iter(self.catalog(db).shared_commands().filter(is_own));
         put(
             db,
             (!own.is_empty()).then_some(removal).into_iter().chain(own),

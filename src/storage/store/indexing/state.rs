@@ -23,6 +23,17 @@ pub(super) struct Live {
     pub(super) is_linking: bool,
     /// Its memory at its last visit.
     pub(super) footprint: Footprint,
+    /// See [`former`](super::former).
+    pub(super) former: Option<Former>,
+    /// The term in which this leader of a lender knows that `main` asks it for documents.
+    pub(super) occupied_in: Option<u64>,
+}
+
+/// A complete index with the fields from before FT.ALTER.
+pub(super) struct Former {
+    pub(super) index: Index,
+    /// See [`Live::is_wanted`].
+    pub(super) is_wanted: bool,
 }
 
 /// The last file that was read or begun for the graphs of an index.
@@ -144,6 +155,12 @@ impl Indexing {
     /// The bytes of the indexes that count as data. Keys that may be gone do not: others would be evicted for them.
     #[inline]
     pub(in crate::store) fn bytes(&self) -> usize {
+        self.indexed_bytes() + self.latest.bytes()
+    }
+
+    /// The same without synonyms and dictionaries.
+    #[inline]
+    pub(super) fn indexed_bytes(&self) -> usize {
         self.living_bytes
             .saturating_sub(self.marked_bytes + self.evicted.1)
     }
@@ -235,8 +252,31 @@ impl Indexing {
             }
         }
         for definition in new {
-            self.begin(&definition);
+            self.redefine(definition);
         }
+    }
+
+    /// Gives an index a new definition, or begins it.
+    fn redefine(&mut self, definition: Arc<Definition>) {
+        let is_scanned = self.is_scanned(&definition.name);
+        let Some(old) = self.live.get_mut(&definition.name[..]) else {
+            return self.begin(&definition);
+        };
+        if old.index.definition().commands == definition.commands {
+            return old.index.redefine(definition);
+        }
+        let is_altered = (definition.commands).starts_with(&old.index.definition().commands);
+        let earlier = old.former.take_if(|_| is_altered).map(|it| it.index);
+        self.begin(&definition);
+        let former = earlier.or_else(|| self.outdated.pop_if(|_| is_altered && is_scanned));
+        let live = self
+            .live
+            .get_mut(&definition.name[..])
+            .expect("it has begun");
+        live.former = former.map(|index| Former {
+            index,
+            is_wanted: false,
+        });
     }
 
     /// Adds an empty index, which waits for the next scan. It replaces one with the same name, and keeps its graphs.
@@ -267,18 +307,21 @@ impl Indexing {
             is_wanted: false,
             is_linking: false,
             footprint: Footprint::default(),
+            former: None,
+            occupied_in: None,
         };
         self.live.insert(name, live);
     }
 
-    /// Removes an index.
+    /// Removes an index. It becomes the last of the outdated ones.
     fn end(&mut self, definition: &Definition) {
         let name = &definition.name[..];
         self.resize(name, Footprint::default());
         self.prefixes.remove(definition);
         self.caches.remove(name);
-        self.outdated
-            .extend(self.live.remove(name).map(|it| it.index));
+        let live = self.live.remove(name).expect("the index has begun");
+        self.outdated.extend(live.former.map(|it| it.index));
+        self.outdated.push(live.index);
         let Agenda {
             untidy,
             starved,

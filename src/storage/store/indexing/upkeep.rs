@@ -10,11 +10,11 @@ use marline_indexes::search::document::Changes;
 use marline_indexes::search::error::{NO_MEMORY, Result};
 use marline_indexes::search::graphs::Pace;
 use marline_indexes::search::index::{Index, Job, View};
-use marline_indexes::search::memory::Room;
+use marline_indexes::search::memory::{Footprint, Room};
 
 use super::captured::Captured;
 use super::prefixes::Name;
-use super::state::{Indexing, Live};
+use super::state::{Former, Indexing, Live};
 use crate::command::layout::POSITIONS;
 use crate::pulse;
 use crate::store::databases::Databases;
@@ -94,6 +94,32 @@ impl Upkeep {
         }
     }
 
+    /// Exchanges the work of a [former](super::former) index with other threads, or ends it. Returns its bytes.
+    fn keep_former(
+        &mut self,
+        former: &mut Option<Former>,
+        is_needed: bool,
+        lag_max: usize,
+        jobs: &mut [Vec<Job>; 2],
+    ) -> usize {
+        let Some(Former { index, is_wanted }) = former else {
+            return 0;
+        };
+        let tail_min = if *is_wanted { 1 } else { size(TAIL_MIN) };
+        if is_needed
+            && !self.is_full
+            && index.tail_len() <= lag_max
+            && index.advance(tail_min, &mut self.room, jobs)
+        {
+            *is_wanted &= index.tail_len() > 0;
+            let Footprint { living, dead, .. } = index.footprint();
+            return living + dead;
+        }
+        let ended = former.take();
+        jobs[0].push(Box::new(move || drop(ended)));
+        0
+    }
+
     /// The next change of the graphs of an index. Queries do not need it, so it leaves memory for builds and merges.
     fn graph_job(&mut self, index: &mut Index) -> Option<Job> {
         let left = self.room.spare.saturating_sub(self.room.taken.iter().sum());
@@ -121,7 +147,7 @@ fn include(names: &mut BTreeSet<Name>, name: &Name, is_member: bool) {
 }
 
 /// The committed value of a key.
-fn capture(dict: &mut Dict, key: &[u8]) -> Option<Arc<Captured>> {
+pub(super) fn capture(dict: &mut Dict, key: &[u8]) -> Option<Arc<Captured>> {
     pulse::tick(1);
     dict.rewind(dict.seed().hash(key), key, None);
     let captured = Captured::of(dict, key);
@@ -201,7 +227,7 @@ impl Indexing {
             || !self.agenda.due.is_empty()
             || upkeep.has_scan_left && self.can_scan();
         upkeep.congestions += self.agenda.congested.len() + usize::from(self.is_lagging);
-        upkeep.dead_bytes += self.dead_bytes + self.living_bytes - self.bytes();
+        upkeep.dead_bytes += self.dead_bytes + self.living_bytes - self.indexed_bytes();
     }
 
     /// Gives the committed value of a key to its indexes, or to those of the scan. Returns the number of its indexes.
@@ -209,15 +235,18 @@ impl Indexing {
         let (agenda, mut captured, mut count) = (&mut self.agenda, None, 0);
         for name in self.prefixes.of(key).flat_map(|it| &it.names) {
             count += 1;
-            if agenda.unscanned.contains(name) || is_scanned && !agenda.scanning.contains(name) {
-                continue;
-            }
-            let index = &mut self.live.get_mut(name).expect("the index has begun").index;
-            let captured = captured.get_or_insert_with(|| capture(dict, key)).as_ref();
-            let document = captured.and_then(|it| it.for_index(index.definition()));
-            if document.is_some() || !is_scanned {
-                index.put(key, document);
-                agenda.due.insert(Arc::clone(name));
+            let is_due =
+                !agenda.unscanned.contains(name) && (!is_scanned || agenda.scanning.contains(name));
+            let live = self.live.get_mut(name).expect("the index has begun");
+            let former = live.former.as_mut().filter(|_| !is_scanned);
+            let own = is_due.then_some(&mut live.index);
+            for index in own.into_iter().chain(former.map(|it| &mut it.index)) {
+                let captured = captured.get_or_insert_with(|| capture(dict, key)).as_ref();
+                let document = captured.and_then(|it| it.for_index(index.definition()));
+                if document.is_some() || !is_scanned {
+                    index.put(key, document);
+                    agenda.due.insert(Arc::clone(name));
+                }
             }
         }
         count
@@ -297,9 +326,10 @@ impl Indexing {
 
     /// Exchanges the work of an index with other threads, and notes what it waits for.
     fn visit(&mut self, upkeep: &mut Upkeep, name: &Name, lag_max: usize) {
-        let may_link = self.may_link(name);
+        let (may_link, is_scanned) = (self.may_link(name), self.is_scanned(name));
         let Some(Live {
             index,
+            former,
             is_wanted,
             is_linking,
             ..
@@ -319,6 +349,8 @@ impl Indexing {
             () => size(TAIL_MIN),
         };
         let has_room = index.advance(tail_min, &mut upkeep.room, &mut jobs);
+        let is_complete = is_scanned && index.backlog() <= size(TAIL_MAX);
+        let former_bytes = upkeep.keep_former(former, has_room && !is_complete, lag_max, &mut jobs);
         *is_linking |= may_link;
         let linking = Vec::from_iter(may_link.then(|| upkeep.graph_job(index)).flatten());
         for (all, own) in upkeep
@@ -345,7 +377,11 @@ impl Indexing {
             || !is_scanning && index.builds_in_parts();
         // Without a job that will end, a write gets the error of a full node.
         let will_end = has_room || upkeep.room.taken != [0; 2];
-        include(&mut agenda.untidy, name, !index.is_tidy());
+        include(
+            &mut agenda.untidy,
+            name,
+            !index.is_tidy() || former.is_some(),
+        );
         include(&mut agenda.starved, name, !has_room);
         include(
             &mut agenda.filled,
@@ -353,7 +389,8 @@ impl Indexing {
             is_scanning && is_filled && will_end,
         );
         include(&mut agenda.congested, name, is_long && will_end);
-        let footprint = index.footprint();
+        let mut footprint = index.footprint();
+        footprint.dead += former_bytes;
         self.resize(name, footprint);
     }
 }

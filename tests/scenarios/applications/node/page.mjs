@@ -420,6 +420,7 @@ async function documents() {
   await click(matches, "Next page");
   await matches.getByText("11 to 12 of 12 documents").waitFor();
   assert.deepEqual(await matches.locator("tr:last-child td").allTextContents(), ["item:24", `tea ${MARKUP}`, "24"]);
+  assert.deepEqual(await matches.locator("td :not(button)").allTextContents(), ["tea", "tea"]);
   await click(matches, "item:24");
   assert.match(await page.getByLabel("document").inputValue(), /"price": 24/);
   // A real build ends too soon for the page.

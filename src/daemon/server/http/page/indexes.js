@@ -47,6 +47,19 @@ async function show() {
 
 const button = (text, action) => Object.assign(element("button", text), { onclick: handler("query-error", action) });
 
+// The tag around a match. No stored text has it, and it never becomes markup.
+const TAG = Array.from(crypto.getRandomValues(new Uint32Array(2)), it => it.toString(36)).join("");
+
+// A value whose matches are marked, and which is shortened like others.
+function marked(value) {
+  const pieces = label(value).split(TAG), shown = shortened(pieces.join(""));
+  let end = 0;
+  return pieces.flatMap((piece, at) => {
+    const text = shown.slice(end, end += piece.length);
+    return text ? [at % 2 ? element("mark", text) : text] : [];
+  });
+}
+
 // Shows a page of the matches, with some indexed fields: whole documents may be large.
 async function search(name, query, db, from) {
   const place = element("div");
@@ -54,10 +67,12 @@ async function search(name, query, db, from) {
   const [{ attributes }] = await run([["FT.INFO", name]], db);
   const columns = attributes.filter(it => it.type !== "VECTOR").slice(0, COLUMNS).map(it => it.attribute);
   const command = ["FT.SEARCH", name, query, "RETURN", columns.length, ...columns, "LIMIT", from, PAGE, "DIALECT", 2];
-  const [{ results, total_results: total }] = await run([command], db);
+  // An index with NOHL refuses that, and so does a leader of an earlier release.
+  const [reply] = await send([[...command, "HIGHLIGHT", "TAGS", TAG, TAG]], db);
+  const [{ results, total_results: total }] = reply.error ? await run([command], db) : [reply];
   const rows = results.map(result => {
     const { id } = result, byName = columnsOf(result);
-    return [button(label(id), () => showKey(id, db)), ...columns.map(it => shortened(byName.get(label(it)) ?? ""))];
+    return [button(label(id), () => showKey(id, db)), ...columns.map(it => marked(byName.get(label(it)) ?? ""))];
   });
   place.append(table(["key", ...columns.map(label)], rows), element("p", [
     element("span", `${rows.length ? `${number(from + 1)} to ${number(from + rows.length)} of ` : ""}${counted(total, "document")}`, "faint"),

@@ -1,0 +1,199 @@
+//! The words of a query, with their stems and synonyms; its phrases and patterns.
+
+use super::clauses::{NO_EMPTY, Parser, letters, pattern};
+use super::error::{Error, Result, at_most};
+use super::lexer::{Class, Token};
+use super::limits::{SPLIT_WORDS_MAX, TOKENS_MAX};
+use super::pattern::Pattern;
+use super::query::{Closeness, Kind, Node};
+use super::schema::{Flag, Mask};
+use super::text::{self, unescaped};
+use super::tokenizer::Tokenizer;
+use super::words::keyword;
+
+const EDITS_MAX: usize = 3;
+
+/// The attribute `$words`: which words of a parameter a document needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Splitting {
+    All,
+    Any,
+    /// All, while the user types the last one.
+    Prefix,
+}
+
+impl Splitting {
+    pub(super) fn named(name: &[u8]) -> Option<Splitting> {
+        match keyword(name).as_str() {
+            "ALL" => Some(Splitting::All),
+            "ANY" => Some(Splitting::Any),
+            "PREFIX" => Some(Splitting::Prefix),
+            _ => None,
+        }
+    }
+}
+
+fn term(fields: Mask, pattern: Pattern) -> Node {
+    Kind::Term {
+        tags: None,
+        fields,
+        pattern,
+    }
+    .into()
+}
+
+fn phrase(all: Vec<Node>) -> Option<Node> {
+    Node::joined(all, |all| Kind::And(all, Closeness::PHRASE))
+}
+
+impl<'a> Parser<'a, '_> {
+    fn is_stop_word(&self, word: &[u8]) -> bool {
+        self.options.drops_stop_words && self.options.definition.stop_words.contains(word)
+    }
+
+    fn count_added(&mut self, terms: usize) -> Result<()> {
+        let what = "The number of words in phrases";
+        self.added_terms = at_most(what, self.added_terms + terms, TOKENS_MAX)?;
+        Ok(())
+    }
+
+    /// The terms of a text that pass a test, up to one more than the `most`.
+    fn terms(&self, text: &[u8], most: usize, test: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
+        let mut all = Vec::new();
+        (self.options.definition.tokenizer).each_word(text, |word, _| {
+            if all.len() <= most && test(word) {
+                all.push(word.to_vec());
+            }
+        });
+        all
+    }
+
+    /// A word, a phrase or a pattern in some text fields; `None` for a stop word.
+    pub(super) fn text(&mut self, fields: Mask) -> Result<Option<Node>> {
+        if let edits @ 1.. = (0..EDITS_MAX).take_while(|_| self.tokens.has("%")).count() {
+            let word = letters(&self.options.definition.tokenizer.fold(&self.value()?))?;
+            (0..edits).try_for_each(|_| self.tokens.expect("%"))?;
+            return Ok(Some(term(fields, Pattern::Fuzzy(word, edits))));
+        }
+        let token = self.tokens.take();
+        self.word(token, fields)
+    }
+
+    /// The same for a token that is taken.
+    pub(super) fn word(&mut self, token: Token<'a>, fields: Mask) -> Result<Option<Node>> {
+        let (definition, text) = (self.options.definition, unescaped(self.raw(token)?));
+        let word = definition.tokenizer.fold(&text);
+        Ok(Some(match token.class {
+            Class::Quoted if token.is_value() && !word.is_empty() => {
+                let all = self.terms(token.text, TOKENS_MAX, |it| !self.is_stop_word(it));
+                phrase(self.exact(fields, all)?).unwrap_or_else(Node::nothing)
+            }
+            class
+                if class != Class::Wildcards
+                    && definition.tokenizer == Tokenizer::Unicode
+                    && !text.is_empty() =>
+            {
+                return self.unicode_word(token, fields, &text);
+            }
+            _ if !token.is_value() => term(fields, pattern(token, word)?),
+            _ if word.is_empty()
+                && fields != Mask::MAX
+                && fields & definition.mask(|it| it.is(Flag::Empty)) == 0 =>
+            {
+                return Err(Error::syntax(NO_EMPTY));
+            }
+            Class::Word if self.is_stop_word(&word) => return Ok(None),
+            _ => self.expanded(fields, word)?,
+        }))
+    }
+
+    fn exact(&mut self, fields: Mask, terms: Vec<Vec<u8>>) -> Result<Vec<Node>> {
+        self.count_added(terms.len())?;
+        let all = terms.into_iter().map(|it| term(fields, Pattern::Exact(it)));
+        Ok(all.collect())
+    }
+
+    /// A token may have several words, as `l’été` has. They are a phrase, and its stars belong to the outer ones.
+    fn unicode_word(
+        &mut self,
+        token: Token<'_>,
+        fields: Mask,
+        text: &[u8],
+    ) -> Result<Option<Node>> {
+        let words = self.terms(text, TOKENS_MAX, |_| true);
+        let (count, mut all) = (words.len(), Vec::new());
+        self.count_added(count.saturating_sub(1))?;
+        for (at, word) in words.into_iter().enumerate() {
+            let mut own = token;
+            own.stars = [token.stars[0] && at == 0, token.stars[1] && at + 1 == count];
+            match own.is_value() {
+                true if self.is_stop_word(&word) => {}
+                true => all.push(self.expanded(fields, word)?),
+                false => all.push(term(fields, pattern(own, word)?)),
+            }
+        }
+        // A user's text must not remove its condition from the query.
+        Ok(phrase(all).or_else(|| (token.class == Class::Parameter).then(Node::nothing)))
+    }
+
+    /// The words of a parameter. No character has a meaning in it, and without a word it matches nothing.
+    pub(super) fn split(
+        &mut self,
+        token: Token<'a>,
+        fields: Mask,
+        splitting: Splitting,
+    ) -> Result<Node> {
+        let text = self.raw(token)?;
+        let mut words = self.terms(text, SPLIT_WORDS_MAX, |_| true);
+        let count = self.split_words + words.len();
+        self.split_words = at_most("The number of words in parameters", count, SPLIT_WORDS_MAX)?;
+        let is_typing = splitting == Splitting::Prefix && !text.ends_with(b" ");
+        let last = words.last().filter(|_| is_typing).cloned();
+        words.retain(|it| !self.is_stop_word(it));
+        // Beside other words, a stop word is probably complete.
+        let prefix = last.filter(|it| words.is_empty() || !self.is_stop_word(it));
+        let all = words.into_iter().map(|it| self.expanded(fields, it));
+        let mut all = all.collect::<Result<Vec<_>>>()?;
+        if let Some(prefix) = prefix {
+            let mut later = self.options.definition.stop_words.range(prefix.clone()..);
+            let may_be_stop_word =
+                (later.next()).is_some_and(|it| it.starts_with(&prefix) && self.is_stop_word(it));
+            let ways = all
+                .pop()
+                .into_iter()
+                .chain([term(fields, Pattern::Prefix(prefix))]);
+            let node = Node::joined(ways.collect(), Kind::Or).expect("it has the prefix");
+            all.push(match may_be_stop_word && !all.is_empty() {
+                true => Kind::Optional(Box::new(node)).into(),
+                false => node,
+            });
+        }
+        let node = Node::joined(all, |all| match splitting {
+            Splitting::Any => Kind::Or(all),
+            Splitting::All | Splitting::Prefix => Kind::And(all, self.options.closeness),
+        });
+        Ok(node.unwrap_or_else(Node::nothing))
+    }
+
+    /// A word, its synonyms, the words with its stem, and that stem.
+    fn expanded(&mut self, fields: Mask, word: Vec<u8>) -> Result<Node> {
+        let (definition, Some(language)) = (self.options.definition, self.options.language) else {
+            return Ok(term(fields, Pattern::Exact(word)));
+        };
+        let groups = definition.synonyms.of(&word);
+        let mut all = Vec::from_iter(groups.map(|it| term(fields, Pattern::Synonyms(it))));
+        self.count_added(all.len())?;
+        let stemmed = match fields {
+            Mask::MAX => fields,
+            _ => fields & definition.mask(|it| !it.is(Flag::NoStem)),
+        };
+        if stemmed != 0 {
+            let stem = text::stem(language, &word);
+            let bare = (stem[1..] != word).then(|| stem[1..].to_vec());
+            let stems = [stem].into_iter().chain(bare);
+            all.extend(stems.map(|it| term(stemmed, Pattern::Exact(it))));
+        }
+        all.insert(0, term(fields, Pattern::Exact(word)));
+        Ok(Node::joined(all, Kind::Or).expect("it has the word"))
+    }
+}

@@ -1,0 +1,172 @@
+"""Suggestions, synonyms, dictionaries and the default dialect: durable, permitted, and equal on all shards."""
+
+import re
+import sys
+
+import glide_sync as glide
+import redis
+from redis.commands.search.query import Query
+from redis.commands.search.suggestion import Suggestion
+
+from support import moves
+from support.balancer import balanced_cluster
+from support.deployment import Error, expect, pipeline, script, transaction
+from support.harness import contains, equal, run, scenario
+from support.loading import load
+from support.server import ROOT, Server, eventually
+from support.terminal import code_blocks
+
+WRITES = [
+    ("FT.CREATE i PREFIX 1 k: TOKENIZER UNICODE SCHEMA t TEXT", "OK"),
+    *((f"HSET k:{it} t «Été»{it}’sun", 1) for it in range(20)),
+    ("FT.SYNUPDATE i g summer été", "OK"),
+    ("FT.DICTADD k:d sunny suns", 2),
+    ("FT.DICTDEL k:d suns none", 1),
+    ("FT.SUGADD k:s Summer 1 PAYLOAD p", 1),
+    ("FT.SUGADD k:s sun 1", 2),
+    ("FT.SUGADD k:s Summer 4 INCR", 2),
+]
+READS = [
+    (("FT.SEARCH", "i", "summer 7", "HIGHLIGHT"), [1, b"k:7", [b"t", "«<b>Été</b>»<b>7</b>’sun".encode()]]),
+    ("FT.SYNDUMP i", [b"summer", [b"g"], "été".encode(), [b"g"]]),
+    ("FT.SPELLCHECK i sunn TERMS INCLUDE k:d", [["TERM", b"sunn", [[b"1", b"sun"], [b"0", b"sunny"]]]]),
+    ("FT.SPELLCHECK i sunny TERMS EXCLUDE k:d", []),
+    ("FT.DICTDUMP k:d", [b"sunny"]),
+    ("FT.SUGGET k:s SU WITHPAYLOADS", [b"Summer", b"p", b"sun", None]),
+    ("FT.SUGGET k:s somm FUZZY", [b"Summer"]),
+    ("FT.SUGLEN k:s", 2),
+]
+
+
+def check_reads(client):
+    expect(client, *READS)
+    commands, replies = zip(*READS, strict=True)
+    equal(transaction(client, *commands), list(replies))
+    equal(client.call(*script("return redis.call(unpack(ARGV))", *commands[0])), replies[0])
+
+
+@scenario(only_marline=True, core=True)
+def a_node_keeps_them_in_its_log_and_its_snapshots():
+    with Server(data="data") as node:
+        expect(node, *WRITES)
+        for command in ("PING", "SAVE"):
+            node.call(command)
+            node.kill()
+            node.start()
+            with node.connect() as client:
+                check_reads(client)
+        expect(node, ("FLUSHDB", "OK"), ("FT.DICTDUMP k:d", []), ("FT.SUGGET k:s s", []))
+
+
+@scenario(only_marline=True, seconds=180)
+def they_are_the_same_after_a_spread_and_each_failover():
+    with balanced_cluster() as (cluster, balancer), balancer.connect(60) as client:
+        expect(client, *WRITES)
+        moves.move(cluster.nodes[0], "SPREAD", "k:", "FORCE")
+        for node in cluster.nodes:
+            node.kill()
+            check_reads(client)
+            node.start()
+            cluster.wait_until_ready()
+        expect(client, ("FT.SYNUPDATE i h sun star", "OK"), ("FT.SEARCH i star LIMIT 0 0", [20]))
+        results, profile = client.call("FT.PROFILE", "i", "SEARCH", "QUERY", "sun", "LIMIT", 0, 0)
+        equal(results, [20])
+        contains(repr(profile), "'Results processed', 20")
+        cluster.wait_until_equal()
+
+
+@scenario(only_marline=True)
+def a_user_needs_the_keys_of_the_index_and_the_name_of_the_dictionary(server):
+    expect(server, *WRITES, ("FT.DICTADD secret word", 1))
+    with server.connect() as client:
+        expect(client, ("ACL SETUSER own on nopass ~k:* +@search +auth", "OK"))
+        expect(client, ("ACL SETUSER other on nopass ~x:* +@search +auth", "OK"), ("AUTH own any", "OK"), *READS)
+        secret = ["FT.DICTDUMP secret", "FT.DICTADD secret a", "FT.SPELLCHECK i wor TERMS INCLUDE secret"]
+        expect(client, *((it, Error("NOPERM")) for it in (*secret, "FT.CONFIG SET DEFAULT_DIALECT 2")))
+        further = ["FT.SYNUPDATE i g a", "FT.EXPLAIN i a", "FT.PROFILE i SEARCH QUERY *", "FT.DICTDEL k:d sunny"]
+        expect(client, ("AUTH other any", "OK"), *((it, Error("NOPERM")) for it in further + [it[0] for it in READS]))
+
+
+@scenario(only_marline=True)
+def bad_input_changes_nothing(server):
+    expect(server, *WRITES)
+    for command in (
+        "FT.SUGADD k:s a nan",
+        "FT.SUGADD k:s a 1 PAYLOAD",
+        ("FT.SUGADD", "k:s", "a" * 1025, 1),
+        ("FT.SUGADD", "k:s", b"\xff", 1),
+        "FT.SUGADD k:1 a 1",
+        "FT.SUGGET k:s a MAX 0",
+        "FT.SYNUPDATE none g a",
+        ("FT.SYNUPDATE", "i", "g", "new", "a" * 257),
+        ("FT.DICTADD", "k:d", "new", "a" * 257),
+        "FT.SPELLCHECK i a DISTANCE 5",
+        "FT.SPELLCHECK i b TERMS INCLUDE none",
+        "FT.SEARCH i sun HIGHLIGHT TAGS a",
+        "FT.CREATE j TOKENIZER other SCHEMA t TEXT",
+        "FT.CONFIG SET DEFAULT_DIALECT 5",
+        "FT.CONFIG SET MINPREFIX 2",
+    ):
+        expect(server, (command, Error()))
+    expect(server, *READS)
+
+
+@scenario(only_marline=True, seconds=120)
+def the_default_dialect_holds_on_all_nodes():
+    query = ("FT.SEARCH", "i", "-@deleted:{y} @tenant:{p}", "LIMIT", 0, 0)
+    with balanced_cluster() as (cluster, balancer), balancer.connect() as client:
+        moves.move(cluster.nodes[0], "SPREAD", "k:", "FORCE")
+        expect(client, ("FT.CREATE i SCHEMA deleted TAG tenant TAG", "OK"))
+        pipeline(client, *(f"HSET k:{it} tenant {'pq'[it % 2]}" for it in range(40)))
+        expect(client, (query, [40]), ("FT.CONFIG SET DEFAULT_DIALECT 2", "OK"), ((*query, "DIALECT", 1), [40]))
+        equal(transaction(client, query), [[20]])
+        for node in cluster.nodes:
+            expect(node, (query, [20]), ("FT.CONFIG GET default_*", [["DEFAULT_DIALECT", b"2"]]))
+        expect(client, ("CONFIG SET search-default-dialect 1", "OK"))
+        eventually(lambda: client.call(*query) == [40], "the setting has no effect")
+
+
+@scenario(only_marline=True)
+def redis_py_reads_the_replies(server):
+    expect(server, *WRITES)
+    with redis.Redis(port=server.port, protocol=2, decode_responses=True) as client:
+        index = client.ft("i")
+        equal(index.sugadd("k:s", Suggestion("sunset", 9, "late")), 3)
+        equal([it.payload for it in index.sugget("k:s", "suns", with_scores=True, with_payloads=True)], ["late"])
+        equal(index.spellcheck("sunn"), {"sunn": [{"score": "1", "suggestion": "sun"}]})
+        equal(index.syndump(), {"summer": ["g"], "été": ["g"]})
+        equal(index.search(Query("7").highlight(tags="[]").summarize()).docs[0].t, "Été»[7]’sun... ")
+        equal(index.profile(Query("7"))[0].total, 1)
+        contains(index.explain("sun"), "UNION {")
+
+
+@scenario(only_marline=True)
+def glide_searches_in_resp2(server):
+    def connect(protocol):
+        addresses = [glide.NodeAddress("127.0.0.1", server.port)]
+        return glide.GlideClient.create(
+            glide.GlideClientConfiguration(addresses, protocol=protocol, request_timeout=10_000)
+        )
+
+    expect(server, *WRITES)
+    client = connect(glide.ProtocolVersion.RESP2)
+    try:
+        equal(glide.ft.search(client, "i", "7", None), [1, {b"k:7": {b"t": "«Été»7’sun".encode()}}])
+        equal(glide.ft.info(client, "i")[b"index_name"], b"i")
+        equal(glide.ft.list(client), [b"i"])
+    finally:
+        client.close()
+
+
+@scenario(only_marline=True, core=True)
+def the_guide_builds_a_search_box_from_a_loaded_file(server):
+    table, _ = code_blocks("docs/loading.md")
+    load(server, table.text + "4,<i>Matrix</i> & sons,2002\n", "--prefix", "movie:", "--key", "id", "--index", "movies")
+    guide = (ROOT / "docs/documents.md").read_text().split("## A search box")[1]
+    program = re.search(r"```python\n(.*?)```", guide, re.DOTALL)[1].replace("8001", str(server.port))
+    for typed, output in {
+        "AMÉ": "['Amélie']\n<b>Amélie</b>",
+        "ocean's el": '["Ocean\'s Eleven"]\n<b>Ocean</b>&#x27;<b>s</b> <b>Eleven</b>',
+        "sons) mat": "[]\n&lt;i&gt;<b>Matrix</b>&lt;/i&gt; &amp; <b>sons</b>",
+    }.items():
+        equal(run(sys.executable, "-c", program, typed).strip(), output)
