@@ -195,6 +195,8 @@ pub struct Snapshots {
     shrunk_since: Option<Nanos>,
     /// Whether the directory may have files of vector graphs.
     pub has_graphs: bool,
+    /// Counts those that have begun.
+    pub begun: u64,
 }
 
 impl Snapshots {
@@ -211,6 +213,7 @@ impl Snapshots {
             reserved_until: 0,
             last_begun: String::new(),
             has_finished: false,
+            begun: 0,
             saved_ms: 0,
             saved_writes: 0,
             last: LastSnapshot::default(),

@@ -2,7 +2,8 @@
 //!
 //! A *pass* adds all keys of the node to a [summary](UsageSummary), some in each tick, and a thread then writes the
 //! [file](usage_file). Passes keep pace with eviction, so that after a crash a hot key still seems newer than most cold
-//! ones. A node that stops has a last pass. No error stops the node.
+//! ones. Each snapshot has a quick pass, because it replaces the times of the writes in the log. A node that stops has
+//! a last pass. No error stops the node.
 
 use super::eviction::ranking;
 use crate::directory::usage_file;
@@ -37,7 +38,13 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let keys_after = |before: u64| evicted.saturating_sub(before) as usize * KEYS_PER_EVICTION;
     let budget = TICK_KEYS + keys_after(std::mem::replace(&mut state.evicted_before_tick, evicted));
     let elapsed = now - *state.began.get_or_insert(now);
-    let is_due = elapsed >= PASS_NANOS_MAX
+    let has_snapshot = node.engine.snapshots.begun != state.snapshots_before_pass;
+    let budget = match has_snapshot || state.is_urgent {
+        true => TURN_KEYS_MAX,
+        false => budget,
+    };
+    let is_due = has_snapshot
+        || elapsed >= PASS_NANOS_MAX
         || elapsed >= PASS_NANOS_MIN && keys_after(state.evicted_before_pass) > keys
         || state.has_old_key;
     if is_due && state.pass.is_none() && !state.is_writing {
@@ -120,6 +127,8 @@ fn begin(node: &mut Node, now: Nanos) {
     let state = &mut node.memory.evictions.usage_file;
     (state.began, state.has_old_key) = (Some(now), false);
     state.evicted_before_pass = node.engine.changes.evicted;
+    let begun = node.engine.snapshots.begun;
+    state.is_urgent = std::mem::replace(&mut state.snapshots_before_pass, begun) != begun;
     state.pass = fits.then(|| Summarizing {
         summary: UsageSummary::new(tracking, keys),
         shard: 0,

@@ -87,3 +87,19 @@ def the_file_follows_a_new_encryption_key_and_ends_with_its_policy():
         eventually(lambda: file.read_bytes() != saved, "the file keeps the old key")
         equal(node.call("CONFIG", "SET", "maxmemory-policy", "noeviction"), "OK")
         eventually(lambda: not file.exists(), "the file stays")
+
+
+@scenario(only_marline=True)
+def keys_that_were_written_just_before_a_snapshot_stay_hot_after_a_crash():
+    with Server(data="data", options=["--maxmemory-policy", "allkeys-lru"]) as node:
+        use(node, 0)
+        time.sleep(4.1)
+        restart(node)
+        saved = (node.data / "usage").read_bytes()
+        with node.connect() as client:
+            pipeline(client, *(("SET", f"hot{it}", 2) for it in range(KEYS)), "SAVE")
+        eventually(lambda: (node.data / "usage").read_bytes() != saved, "the snapshot has no summary", 10)
+        node.kill()
+        node.start()
+        hot, cold = usages(node, "IDLETIME", "hot"), usages(node, "IDLETIME", "cold")
+        check(hot[-1] + 2 <= cold[KEYS // 2], f"idle times of hot keys: {hot}, of cold ones: {cold}")

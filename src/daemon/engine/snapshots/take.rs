@@ -333,6 +333,7 @@ impl<T: Default + 'static> Engine<T> {
         let is_tombstone = shards
             .iter()
             .all(|&it| self.keyspace.shard(it).needs_no_file());
+        self.snapshots.begun += 1;
         self.snapshots.active = Some(Active {
             target: target.clone(),
             shards,

@@ -180,6 +180,10 @@ pub struct UsageFile {
     pub evicted_before_pass: u64,
     /// The number of evicted keys at the last tick.
     pub evicted_before_tick: u64,
+    /// The number of begun snapshots when that pass began.
+    pub snapshots_before_pass: u64,
+    /// Whether a snapshot has made that pass due.
+    pub is_urgent: bool,
     /// Whether the encryption key was rotated since that pass began.
     pub has_old_key: bool,
     /// Whether a thread writes the file.
