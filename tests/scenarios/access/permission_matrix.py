@@ -98,8 +98,9 @@ def forms(syntax):
 
 def requests(name, group, syntax):
     """(words, whether they name something forbidden): with permitted keys, and with each forbidden in turn."""
-    if name.startswith("ft.") and name not in ("ft._list", "ft.cursor"):
-        for form, index in itertools.product(forms(syntax), INDEXES):
+    if name.startswith("ft.") and not name.startswith(("ft._list", "ft.cursor", "ft.config", "ft.sug")):
+        for words, index in itertools.product(forms(syntax), INDEXES):
+            form = [f"{CANARY}:words" if it == "dictionary" else it for it in words]
             yield (name.upper(), *(index if it in ("index", "alias") else VALUES.get(it, it) for it in form)), True
         return
     group = name.split(".")[0] if "." in name else group

@@ -30,7 +30,8 @@ def json_and_search_are_groups_modules_and_a_section_of_info(server):
         contains(run(server.binary, "manual"), f".SS {group}\n")
         names = server.call("COMMAND", "LIST", "FILTERBY", "MODULE", module)
         contains(names, own.lower().encode())
-        equal(names, server.call("ACL", "CAT", group))
+        # Only administrators change settings.
+        equal([it for it in names if it not in (b"ft.config", b"ft.config|set")], server.call("ACL", "CAT", group))
     with server.connect() as client:
         expect(client, (CREATE, "OK"), ("SELECT 1", "OK"), (CREATE, "OK"))
     equal([info(server, it)["search_number_of_indexes"] for it in ("search", "modules", "everything")], ["2"] * 3)

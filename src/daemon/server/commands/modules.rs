@@ -14,7 +14,7 @@ pub fn all() -> impl Iterator<Item = (&'static str, i64)> {
 /// The name of the module that has a command.
 pub fn name_of(spec: &CommandSpec) -> Option<&'static str> {
     let of_type = ModuleType::of_command(spec.name.as_bytes()).map(|it| it.module.0);
-    of_type.or(spec.is_search().then_some("search"))
+    of_type.or(spec.name.starts_with("ft.").then_some("search"))
 }
 
 /// MODULE LIST.
