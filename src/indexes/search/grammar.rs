@@ -151,9 +151,9 @@ type OnAttribute<'f> = &'f mut dyn FnMut(&[u8], &[u8]) -> Result<()>;
 impl Parser<'_, '_> {
     fn expression(&mut self, place: Place) -> Result<Option<Node>> {
         match self.is_legacy {
-            true => self.intersection(place, Self::legacy_union, |_| true),
+            true => self.intersection(place, Self::legacy_union, |_, _| true),
             false => self.union(place, |this, place| {
-                this.intersection(place, Self::unary, |_| true)
+                this.intersection(place, Self::unary, |_, _| true)
             }),
         }
     }
@@ -179,13 +179,13 @@ impl Parser<'_, '_> {
         &mut self,
         place: Place,
         operand: fn(&mut Self, Place) -> Result<Option<Node>>,
-        continues: fn(Token<'_>) -> bool,
+        continues: fn(&Self, Token<'_>) -> bool,
     ) -> Result<Option<Node>> {
         let mut all = Vec::from_iter(operand(self, place)?);
         while let token = self.tokens.peek(0)
             && token.class != Class::End
             && !["|", ")", "=>"].iter().any(|it| token.is(it))
-            && continues(token)
+            && continues(self, token)
         {
             all.extend(operand(self, place)?);
         }
@@ -198,8 +198,18 @@ impl Parser<'_, '_> {
     fn operand(&mut self, place: Place) -> Result<Option<Node>> {
         match self.tokens.peek(0).class {
             Class::Field => self.unary(place),
-            _ => self.intersection(place, Self::unary, is_attached),
+            _ => self.intersection(place, Self::unary, |this, it| {
+                is_attached(it) && !this.is_at_words()
+            }),
         }
+    }
+
+    /// Whether the next token has the attribute `$words`.
+    fn is_at_words(&self) -> bool {
+        let rest = (2..).map(|at| self.tokens.peek(at));
+        let mut attributes = rest.take_while(|it| it.class != Class::End && !it.is("}"));
+        self.tokens.peek(1).is("=>")
+            && attributes.any(|it| it.class == Class::Parameter && keyword(it.text) == "WORDS")
     }
 
     fn unary(&mut self, place: Place) -> Result<Option<Node>> {
@@ -217,10 +227,10 @@ impl Parser<'_, '_> {
         }
         let place = place.inner(Mask::MAX)?;
         let child = match (self.is_legacy, is_negated) {
-            (true, true) => self.intersection(place, Self::legacy_union, |it| {
+            (true, true) => self.intersection(place, Self::legacy_union, |_, it| {
                 !it.is("-") && !it.is("~") && it.class != Class::Quoted
             }),
-            (true, false) => self.intersection(place, Self::legacy_union, |it| !it.is("~")),
+            (true, false) => self.intersection(place, Self::legacy_union, |_, it| !it.is("~")),
             (false, _) => self.operand(place),
         };
         let wrap = if is_negated {
@@ -265,7 +275,11 @@ impl Parser<'_, '_> {
         } else if self.tokens.peek(1).is("(") && self.tokens.has_keyword("ismissing") {
             self.missing().map(Some)
         } else if self.is_legacy && is_plain(token) {
-            self.intersection(place, |this, place| this.text(place.fields), is_plain)
+            self.intersection(
+                place,
+                |this, place| this.text(place.fields),
+                |_, it| is_plain(it),
+            )
         } else {
             self.text(place.fields)
         }

@@ -328,7 +328,13 @@ fn excerpts<'w>(words: &'w [Word], summary: Summary<'_>) -> Vec<&'w [Word]> {
     let matches = Vec::from_iter((0..words.len()).filter(|&at| words[at].term.is_some()));
     let are_near =
         |&one: &usize, &next: &usize| words[next].position - words[one].position <= DISTANCE_MAX;
-    let mut fragments = Vec::from_iter(matches.chunk_by(are_near));
+    let mut fragments = Vec::new();
+    for mut run in matches.chunk_by(are_near) {
+        while let Some(&first) = run.first() {
+            let end = words[first].position + summary.context.max(DISTANCE_MAX);
+            fragments.extend(run.split_off(..run.partition_point(|&at| words[at].position <= end)));
+        }
+    }
     fragments.sort_by_cached_key(|all| {
         std::cmp::Reverse(BTreeSet::from_iter(all.iter().map(|&at| words[at].term)).len())
     });

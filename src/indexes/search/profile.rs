@@ -1,5 +1,7 @@
 //! FT.PROFILE: before the query itself, each of its nodes runs alone. The figures are sums over all shards.
 
+use std::time::Instant;
+
 use super::error::{MALFORMED, Result};
 use super::explanation::{head, is_expansion};
 use super::grammar;
@@ -11,7 +13,6 @@ use super::words::Words;
 use crate::command::binary::{Malformed, Reader};
 use crate::command::codec::{Encoded, encoded};
 use crate::json::answer::Answer::{self, Array, Double, Integer, Simple};
-use crate::machine::usage::thread_cpu_time;
 
 /// About the bytes of a node in the reply, besides its text.
 const NODE_BYTES: usize = 512;
@@ -29,6 +30,14 @@ struct Figures {
     milliseconds: f64,
 }
 encoded!(struct Figures { matches, milliseconds });
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the times are only reported, and CPU time is too coarse for them"
+)]
+fn now() -> Instant {
+    Instant::now()
+}
 
 fn kind(node: &Node) -> &'static str {
     match &node.kind {
@@ -65,12 +74,12 @@ impl Profile {
     }
 
     fn measure(self, search: Search<'_>, node: &Node, all: &mut Vec<Figures>) -> Result<()> {
-        let (since, mut matches) = (thread_cpu_time(), 0);
+        let (since, mut matches) = (now(), 0);
         for part in search.parts {
             let matcher = Matcher::new(part, None, search.allowance);
             matches += matcher.run(node, None)?.len() as u64;
         }
-        let time = thread_cpu_time().saturating_sub(since);
+        let time = since.elapsed();
         all.push(Figures {
             matches,
             milliseconds: 1e3 * time.as_secs_f64(),
@@ -106,9 +115,9 @@ impl Profile {
         if search.exchange.agreed::<bool>()?.is_some() {
             return Ok(Vec::new());
         }
-        let (since, mut own) = (thread_cpu_time(), Vec::new());
+        let (since, mut own) = (now(), Vec::new());
         let root = grammar::parse(query, search.options)?.root;
-        let parsing = thread_cpu_time().saturating_sub(since);
+        let parsing = since.elapsed();
         self.measure(search, &root, &mut own)?;
         let all = search.exchange.collect(own, |all, other| {
             for (sum, more) in all.iter_mut().zip(other) {

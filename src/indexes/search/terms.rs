@@ -155,18 +155,11 @@ impl<'a> Parser<'a, '_> {
         let all = words.into_iter().map(|it| self.expanded(fields, it));
         let mut all = all.collect::<Result<Vec<_>>>()?;
         if let Some(prefix) = prefix {
-            let mut later = self.options.definition.stop_words.range(prefix.clone()..);
-            let may_be_stop_word =
-                (later.next()).is_some_and(|it| it.starts_with(&prefix) && self.is_stop_word(it));
             let ways = all
                 .pop()
                 .into_iter()
                 .chain([term(fields, Pattern::Prefix(prefix))]);
-            let node = Node::joined(ways.collect(), Kind::Or).expect("it has the prefix");
-            all.push(match may_be_stop_word && !all.is_empty() {
-                true => Kind::Optional(Box::new(node)).into(),
-                false => node,
-            });
+            all.extend(Node::joined(ways.collect(), Kind::Or));
         }
         let node = Node::joined(all, |all| match splitting {
             Splitting::Any => Kind::Or(all),

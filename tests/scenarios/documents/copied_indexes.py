@@ -137,7 +137,9 @@ def copy_in_every_way(source, target, folder):
     ):
         contains(tool(*arguments), "indexes created: 2")
         check_and_flush(target)
-    contains(tool("export", source.address, folder / "dump.rdb"), "dump.rdb.indexes")
+    output = tool("export", source.address, folder / "dump.rdb")
+    contains(output, "dump.rdb.indexes")
+    contains(output, "Redis has no TOKENIZER")
     tool("import", target.address, folder / "dump.rdb")
     commands = (folder / "dump.rdb.indexes").read_bytes()
     subprocess.run([marline_binary(), "cli", "-p", str(target.port)], input=commands, check=True)

@@ -45,13 +45,30 @@ fn the_text_of_a_user_is_only_words() {
     for index in ["ASCII", "UNICODE"].map(films) {
         for (words, text, expected) in [
             ("all", "star wars", "a"), ("any", "star wars", "ad"), ("prefix", "STAR wa", "a"),
-            ("prefix", "star wa ", ""), ("prefix", "wars of th", "ad"), ("prefix", "wars of the ro", "d"), ("all", "the war", "ad"), ("all", "the", ""), ("all", "", ""),
+            ("prefix", "star wa ", ""), ("prefix", "wars b", ""), ("prefix", "wars of the ro", "d"), ("all", "the war", "ad"), ("all", "the", ""), ("all", "", ""),
             ("all", "*", ""), ("any", ") | @g:{q} -(born", ""), ("all", "-star", "a"), ("prefix", "the", ""),
         ] {
             let query = format!("@g:{{p}} $q=>{{$words:{words}}}");
             assert_eq!(keys(&index, &query, text), expected, "{words} of {text}");
         }
     }
+}
+
+#[test]
+fn a_sign_or_a_field_does_not_extend_to_the_text_of_a_user() {
+    for query in [
+        "-rebels $q=>{$words:all}",
+        "-@t:rebels $q=>{$weight:2; $words:any}",
+    ] {
+        assert_eq!(keys(&films("ASCII"), query, "star"), "c", "{query}");
+    }
+}
+
+#[test]
+fn an_excerpt_is_short_although_its_word_recurs() {
+    let index = index("SCHEMA t TEXT", &[&format!("t={}", "puma x ".repeat(100))]);
+    let reply = ask(&index, "FT.SEARCH i puma SUMMARIZE FRAGS 1 LEN 10");
+    assert!((5..10).contains(&reply.matches("puma").count()), "{reply}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use crate::command::modules::json;
+use crate::command::modules::{json, suggestions};
 use crate::config::shell::word;
 use crate::tools::backup::{fetch, source};
 use crate::tools::connection::Target;
@@ -25,7 +25,7 @@ use crate::tools::transfer::writer::{REDUCED_STREAMS, Tally};
 use crate::tools::{Tool, interrupt_flag, unix_ms};
 use crate::wire::rdb::Event;
 use crate::wire::rdb::file::Encoder;
-use crate::wire::rdb::index::Index;
+use crate::wire::rdb::index::{Index, without_option};
 use crate::wire::rdb::value::Value;
 use crate::wire::rdb::write::Dialect;
 
@@ -35,6 +35,11 @@ const FIELD_EXPIRY: &str = "hash fields with an expiry have no common format: Re
 const NEW_STREAMS: &str = "streams have idempotent producers or released entries: Redis 8.8 and later load this file; \
     --format redis7 and --format valkey leave that state out";
 const DOCUMENTS: &str = "JSON documents need Redis 8, or the JSON module of Redis Stack or Valkey";
+const SUGGESTIONS: &str = "suggestions need Redis 8 or Redis Stack: Valkey does not load this file";
+const FOREIGN_SUGGESTIONS: &str =
+    "Redis drops or alters suggestions with the score 0, 256 characters or more, or emoji";
+const TOKENIZERS: &str =
+    "Redis has no TOKENIZER: for it, remove that option from the commands of the indexes";
 const FILTERS: &str =
     "filters and sketches need Redis 8 or Redis Stack: Valkey does not load this file";
 
@@ -45,6 +50,8 @@ fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
         (Value::Stream(stream), Dialect::Redis) if stream.needs_redis_8_8() => Some(NEW_STREAMS),
         (Value::Stream(stream), _) if stream.needs_redis_8_8() => Some(REDUCED_STREAMS),
         (Value::Module(it), _) if it.name == json::TYPE.name => Some(DOCUMENTS),
+        _ if value.has_foreign_suggestions() => Some(FOREIGN_SUGGESTIONS),
+        (Value::Module(it), _) if it.name == suggestions::TYPE.name => Some(SUGGESTIONS),
         (Value::Module(_), _) => Some(FILTERS),
         _ => None,
     }
@@ -124,6 +131,13 @@ fn write_indexes(path: &Path, all: &[Index]) -> Result<(), Failure> {
             text.extend(format!("SELECT {db}\n").bytes());
         }
         text.extend(indexes::script(index));
+    }
+    let mut commands = all
+        .iter()
+        .filter(|it| !it.is_dictionary())
+        .flat_map(|it| &it.commands);
+    if commands.any(|it| without_option(it.args(), "TOKENIZER", 1) != *it) {
+        print_error(Tool::Export, TOKENIZERS);
     }
     let note = "the dump has no search indexes; create them with";
     if is_standard(path) {

@@ -67,7 +67,7 @@ async function search(name, query, db, from) {
   const [{ attributes }] = await run([["FT.INFO", name]], db);
   const columns = attributes.filter(it => it.type !== "VECTOR").slice(0, COLUMNS).map(it => it.attribute);
   const command = ["FT.SEARCH", name, query, "RETURN", columns.length, ...columns, "LIMIT", from, PAGE, "DIALECT", 2];
-  // An index with NOHL refuses that, and so does a leader of an earlier release.
+  // A leader of an earlier release refuses that.
   const [reply] = await send([[...command, "HIGHLIGHT", "TAGS", TAG, TAG]], db);
   const [{ results, total_results: total }] = reply.error ? await run([command], db) : [reply];
   const rows = results.map(result => {
