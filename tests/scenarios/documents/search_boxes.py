@@ -161,7 +161,16 @@ def glide_searches_in_resp2(server):
 @scenario(only_marline=True, core=True)
 def the_guide_builds_a_search_box_from_a_loaded_file(server):
     table, _ = code_blocks("docs/loading.md")
-    load(server, table.text + "0,,1990\n4,<i>Matrix</i> & sons,2002\n", "--prefix", "movie:", "--key", "id", "--index", "movies")
+    load(
+        server,
+        table.text + "0,,1990\n4,<i>Matrix</i> & sons,2002\n",
+        "--prefix",
+        "movie:",
+        "--key",
+        "id",
+        "--index",
+        "movies",
+    )
     guide = (ROOT / "docs/documents.md").read_text().split("## A search box")[1]
     program = re.search(r"```python\n(.*?)```", guide, re.DOTALL)[1].replace("8001", str(server.port))
     for typed, output in {
