@@ -45,7 +45,7 @@ def check_reads(client):
     equal(client.call(*script("return redis.call(unpack(ARGV))", *commands[0])), replies[0])
 
 
-@scenario(only_marline=True, core=True)
+@scenario(only_marline=True, quick=True)
 def a_node_keeps_them_in_its_log_and_its_snapshots():
     with Server(data="data") as node:
         expect(node, *WRITES)
@@ -158,7 +158,7 @@ def glide_searches_in_resp2(server):
         client.close()
 
 
-@scenario(only_marline=True, core=True)
+@scenario(only_marline=True, quick=True)
 def the_guide_builds_a_search_box_from_a_loaded_file(server):
     table, _ = code_blocks("docs/loading.md")
     load(
