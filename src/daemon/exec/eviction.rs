@@ -180,7 +180,7 @@ fn evict_excess(node: &mut Node) -> bool {
     if shards.is_empty() || bytes == 0 || !may_evict(node) || is_overloaded(node) {
         return false;
     }
-    if awaits_usage(node, &shards) {
+    if (awaits_usage(node, &shards) || lags(node)) && can_postpone(node) {
         return false;
     }
     let mut candidates = std::mem::take(&mut node.memory.evictions.candidates);
@@ -205,7 +205,7 @@ fn evict_excess(node: &mut Node) -> bool {
     has_chosen && unchosen_bytes(node, is_shared) > 0
 }
 
-/// Whether the node is about to learn from another replica which keys of these shards are hot, and can wait for that.
+/// Whether the node is about to learn from another replica which keys of these shards are hot.
 /// Until then, a loaded shard lacks the reads since the stop, or all of them.
 fn awaits_usage(node: &Node, shards: &[u16]) -> bool {
     let is_copying = |(shard, loaded): (&u16, &LoadedShard)| {
@@ -216,8 +216,18 @@ fn awaits_usage(node: &Node, shards: &[u16]) -> bool {
     };
     node.memory.evictions.loaded.iter().any(is_copying)
         && ranking(node).is_some_and(|it| it.depends_on_usage())
-        && excess_of_keys(node) <= tolerated_bytes(node)
-        && !node.memory.account.is_near_limit()
+}
+
+/// Whether a shard's keys cannot be chosen until this node has caught up with its log. They may be the only cold ones,
+/// so that a choice among the other shards would evict hot keys.
+fn lags(node: &Node) -> bool {
+    let evictions = &node.memory.evictions;
+    !evictions.usage_file.tails.is_empty() || evictions.queues.values().any(Queue::lags)
+}
+
+/// Whether the node can keep its excess for now.
+fn can_postpone(node: &Node) -> bool {
+    excess_of_keys(node) <= tolerated_bytes(node) && !node.memory.account.is_near_limit()
 }
 
 /// The bytes for which keys have to be chosen now. `is_shared`: other leaders will evict some of them.

@@ -548,6 +548,21 @@ fn a_node_evicts_its_own_keys_if_the_leader_of_colder_ones_is_old_or_does_not_an
 }
 
 #[test]
+fn a_node_that_lags_in_the_shard_of_the_cold_keys_evicts_no_hot_ones() {
+    let mut world = cluster(3, 2, "allkeys-lru");
+    let leader = cold_keys_elsewhere(&mut world, "");
+    let leaders = [Some(leader), world.leader(world.shard_of("{b}"))];
+    let node = world.nodes().find(|&it| !leaders.contains(&Some(it)));
+    let node = node.unwrap();
+    let limit = bytes(&world, node) - 20 * VALUE_BYTES;
+    world.stall_disk(node, 8 * SECOND);
+    world.set_maxmemory(node, limit);
+    world.run_for(12 * SECOND);
+    assert_eq!(count(&world, "{a}", 200), 200);
+    assert!((limit * 97 / 100..=limit).contains(&bytes(&world, node)));
+}
+
+#[test]
 fn a_candidate_that_has_lost_its_expiry_is_not_evicted() {
     let mut world = cluster(3, 1, "volatile-random");
     fill(&mut world, "k", 100, "EX 9000");

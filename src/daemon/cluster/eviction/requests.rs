@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The keys of a shard without a leader wait for the election. If no request is completed for three seconds, the node
-//! chooses among its other shards, and sends empty requests until one is completed.
+//! chooses among its other shards, and sends empty requests until one is completed. While these get receipts, the cause
+//! is its own lag, and it tolerates a small excess instead.
 
 use super::replicas::{holds, remote_leader, ticks};
 use crate::exec::eviction::{can_remove, excess_bytes};
@@ -39,10 +40,11 @@ pub(super) fn tick(node: &mut Node) {
 
 /// Notes the index at which a request is completed.
 pub(super) fn on_receipt(node: &mut Node, shard: u16, receipt: &Receipt) {
-    let queue = node.memory.evictions.queues.get_mut(&shard);
-    let sent = queue.and_then(|it| it.sent.as_mut());
-    if let Some(sent) = sent.filter(|it| it.serial == receipt.serial) {
+    if let Some(queue) = node.memory.evictions.queues.get_mut(&shard)
+        && let Some(sent) = queue.sent.as_mut().filter(|it| it.serial == receipt.serial)
+    {
         sent.index = Some(receipt.index);
+        queue.receipt_ticks = Some(queue.ticks);
     }
 }
 
@@ -78,10 +80,10 @@ fn complete(node: &mut Node, shard: u16, queue: &mut Queue) {
     let pending = &mut node.memory.evictions.pending;
     if is_needless {
         queue.clear(pending);
-        queue.ticks = 0;
+        queue.restart_ticks();
     } else if let Some(sent) = (queue.sent).take_if(|it| it.index.is_some_and(|it| it <= applied)) {
         sent.victims.iter().for_each(|it| pending.remove(it));
-        queue.ticks = 0;
+        queue.restart_ticks();
     }
 }
 

@@ -65,6 +65,8 @@ pub struct Queue {
     pub sent: Option<Sent>,
     /// Ticks since a request was last completed, or since the first key.
     pub ticks: u64,
+    /// The value of `ticks` at the last receipt of a request that is not completed.
+    pub receipt_ticks: Option<u64>,
 }
 
 impl Queue {
@@ -74,6 +76,18 @@ impl Queue {
     /// Whether requests for the shard are not completed, so that its keys are not chosen.
     pub fn is_silent(&self) -> bool {
         self.ticks >= Queue::SILENT_TICKS
+    }
+
+    /// Whether the shard is silent although its leader answers: this node does not apply the evictions.
+    pub fn lags(&self) -> bool {
+        let is_recent = |ticks| self.ticks - ticks < Queue::SILENT_TICKS;
+        self.is_silent() && self.receipt_ticks.is_some_and(is_recent)
+    }
+
+    /// Notes that no request is overdue.
+    pub fn restart_ticks(&mut self) {
+        self.ticks = 0;
+        self.receipt_ticks = None;
     }
 
     /// Gives up all keys.
