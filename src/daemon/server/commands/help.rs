@@ -71,7 +71,9 @@ fn find_group(name: &str) -> Option<&'static str> {
     named.map(|(_, group)| group).or_else(|| {
         let has_prefix =
             |spec: &&CommandSpec| spec.name.split_once('.').is_some_and(|it| it.0 == name);
-        table::commands().find(has_prefix).map(table::topic_of)
+        // FT.CONFIG has the prefix of a module, but belongs to the server.
+        let mut of_modules = table::commands().filter(|it| it.group == Group::Module);
+        of_modules.find(has_prefix).map(table::topic_of)
     })
 }
 
