@@ -5,6 +5,7 @@ Without --minutes, a checkout with uncommitted changes is tested itself, and not
 """
 
 import argparse
+import contextlib
 import datetime
 import fcntl
 import math
@@ -105,11 +106,18 @@ class Run:
         print(f"{passed} passed, {len(self.results) - passed} failed", flush=True)
 
 
+def home() -> Path:
+    """The directory with the clone and the logs."""
+    return Path(os.environ["CACHE"]) / "verify"
+
+
 def print_status(due: list[Standing]) -> int:
     """Returns the exit code."""
     wanting = [it for it in due if it.reason <= Reason.OVERDUE]
     for standing in wanting:
         print(f"{standing.slice.name:<18} {standing.describe()}")
+        if standing.reason == Reason.FAILED and (log := home() / "logs" / f"{standing.slice.name}.log").exists():
+            print(f"   the output of its last run on this machine: {log}")
     print(f"{len(due) - len(wanting)} of {len(due)} slices have passed within the last {AGE_COMMITS_MAX} commits")
     if wanting:
         print(f"the others take about {math.ceil(sum(it.seconds for it in wanting) / 60)} minutes")
@@ -123,12 +131,11 @@ def interrupt(number: int, _frame: object) -> NoReturn:
 def run_slices(due: list[Standing], commit: str, minutes: float | None) -> int:
     """Returns the exit code."""
     deadline = time.monotonic() + (minutes or math.inf) * 60
-    home = Path(os.environ["CACHE"]) / "verify"
-    home.mkdir(parents=True, exist_ok=True)
+    home().mkdir(parents=True, exist_ok=True)
     # Also if the run was started in the background, where its children would ignore Ctrl-C.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, interrupt)
-    with (home / "lock").open("w") as lock:
+    with (home() / "lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -136,11 +143,11 @@ def run_slices(due: list[Standing], commit: str, minutes: float | None) -> int:
             return 2
         if minutes is None and git("status", "--porcelain", "--", ".", f":!{results.PATH.relative_to(ROOT)}"):
             print("testing the checkout; nothing is recorded, because it has uncommitted changes")
-            run = Run(Tree(ROOT, home / "logs"), None, deadline)
+            run = Run(Tree(ROOT, home() / "logs"), None, deadline)
         else:
-            print(f"testing {commit[:COMMIT_DIGITS]} in {home / 'clone'}")
-            update_clone(home / "clone", commit)
-            run = Run(Tree(home / "clone", home / "logs"), commit, deadline)
+            print(f"testing {commit[:COMMIT_DIGITS]} in {home() / 'clone'}")
+            update_clone(home() / "clone", commit)
+            run = Run(Tree(home() / "clone", home() / "logs"), commit, deadline)
         try:
             for standing in due:
                 run.attempt(standing)
@@ -152,9 +159,10 @@ def run_slices(due: list[Standing], commit: str, minutes: float | None) -> int:
 
 
 def positive(text: str) -> float:
-    if not 0 < float(text) < math.inf:
-        raise ValueError(text)
-    return float(text)
+    with contextlib.suppress(ValueError):
+        if 0 < float(text) < math.inf:
+            return float(text)
+    raise argparse.ArgumentTypeError(f"'{text}' is not a number above 0")
 
 
 def is_in(slice: Slice, name: str) -> bool:
