@@ -94,10 +94,11 @@ impl<'a> Ranking<'a> {
 
     /// Whether the last use of a key is unknown, because its shard was loaded since.
     pub fn is_unknown(&self, shard: u16, sample: &Sample<'_>) -> bool {
-        let seconds = |loaded_ms: u64| (self.time_of(shard) - loaded_ms) / 1_000;
+        // Keys have whole seconds, and those of a fresh snapshot may have the second of the load.
+        let seconds = |loaded_ms: u64| self.time_of(shard) / 1_000 - loaded_ms / 1_000;
         let known_seconds = self.unknown_before_ms(shard).map(seconds);
         self.depends_on_usage()
-            && known_seconds.is_some_and(|it| u64::from(sample.idle_seconds) > it)
+            && known_seconds.is_some_and(|it| u64::from(sample.idle_seconds) >= it)
     }
 
     /// The highest coldness in a shard: no key of unknown usage is colder than one that was created at the load.

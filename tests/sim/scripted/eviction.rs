@@ -562,6 +562,33 @@ fn a_node_that_lags_in_the_shard_of_the_cold_keys_evicts_no_hot_ones() {
     assert!((limit * 97 / 100..=limit).contains(&bytes(&world, node)));
 }
 
+/// The keys of a snapshot have its time, which may be in the same second as its installation.
+#[test]
+fn a_node_that_gets_a_fresh_snapshot_learns_which_keys_are_cold() {
+    for phase in 0..5 {
+        let mut world = cluster(3, 2, "allkeys-lru");
+        let leader = cold_keys_elsewhere(&mut world, "");
+        let leaders = [Some(leader), world.leader(world.shard_of("{b}"))];
+        let node = world.nodes().find(|&it| !leaders.contains(&Some(it)));
+        let node = node.unwrap();
+        world.kill(node);
+        world.run_for(35 * SECOND);
+        let long = format!("SET {{b}}long {}", "x".repeat(60_000));
+        (0..350).for_each(|_| assert_eq!(world.request(leader, &long), "OK"));
+        fill(&mut world, "{a}", 200, "");
+        world.run_for(2 * SECOND + phase * SECOND / 5);
+        assert_eq!(world.request(leader, "DEL {b}long"), "1");
+        world.start(node);
+        world.run_for(3 * SECOND);
+        let peers = world.node(node).unwrap().peers.as_ref();
+        assert_eq!(peers.unwrap().snapshots.received, 1);
+        world.set_maxmemory(node, bytes(&world, node) - 20 * VALUE_BYTES);
+        world.run_for(SECOND);
+        assert_eq!(count(&world, "{a}", 200), 200, "phase {phase}");
+        assert!(count(&world, "{b}", 200) < 200);
+    }
+}
+
 #[test]
 fn a_candidate_that_has_lost_its_expiry_is_not_evicted() {
     let mut world = cluster(3, 1, "volatile-random");
