@@ -49,11 +49,20 @@ pub fn wide_syntax_bytes<'w>(words: impl Iterator<Item = &'w [u8]>) -> Option<us
     const TOKEN_BYTES: usize = 256;
     const PLAIN_TOKENS_MAX: usize = 8_000;
     // A sign or a blank may precede each word.
-    let signs = words
-        .flatten()
-        .filter(|it| it.is_ascii_punctuation() || it.is_ascii_whitespace());
-    let tokens = 2 * signs.take(TOKENS_MAX / 2).count();
+    let chunks = words.flat_map(|it| it.chunks(128));
+    let signs: usize = chunks.map(|it| usize::from(count_signs(it))).sum();
+    let tokens = TOKENS_MAX.min(2 * signs);
     (tokens > PLAIN_TOKENS_MAX).then_some(tokens * TOKEN_BYTES)
+}
+
+/// The signs and blanks among at most 255 bytes. It has no branch: the bytes of a vector are unpredictable.
+fn count_signs(bytes: &[u8]) -> u8 {
+    let is_sign = |&byte: &u8| {
+        let is_within = |first: u8, last: u8| byte.wrapping_sub(first) <= last - first;
+        let is_alphanumeric = is_within(b'0', b'9') | is_within(b'A', b'Z') | is_within(b'a', b'z');
+        is_within(b'\t', b'\r') | is_within(b' ', b'~') & !is_alphanumeric
+    };
+    bytes.iter().map(|it| u8::from(is_sign(it))).sum()
 }
 
 /// The time and the memory that a query has left.

@@ -1,7 +1,7 @@
 //! Invalid and excessive commands get an error.
 
 use super::*;
-use crate::search::limits::{DEPTH_MAX, EXPANSIONS_MAX, TOKENS_MAX};
+use crate::search::limits::{DEPTH_MAX, EXPANSIONS_MAX, TOKENS_MAX, wide_syntax_bytes};
 
 #[test]
 #[rustfmt::skip]
@@ -20,6 +20,17 @@ fn errors_name_their_position_or_their_option() {
         let found = ask(&index, &format!("FT.{line}"));
         assert!(found.ends_with(expected), "{line}: {found}");
     }
+}
+
+#[test]
+fn a_command_is_wide_by_its_signs_and_blanks() {
+    let bytes_of = |word: &[u8]| wide_syntax_bytes([word, word].into_iter());
+    for byte in 0..=u8::MAX {
+        let is_sign = byte.is_ascii_punctuation() || b" \t\n\x0b\x0c\r".contains(&byte);
+        assert_eq!(bytes_of(&[byte; 2_000]), None);
+        assert_eq!(bytes_of(&[byte; 2_001]).is_some(), is_sign, "{byte}");
+    }
+    assert_eq!(bytes_of(&vec![b'|'; TOKENS_MAX]), Some(256 * TOKENS_MAX));
 }
 
 #[test]
