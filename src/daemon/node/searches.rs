@@ -15,7 +15,7 @@ use marline_indexes::search::request::{Surroundings, Views};
 
 use super::auth::permit::Permit;
 use super::clients::ticket::Ticket;
-use super::peers::search::{Found, Opening, Question};
+use super::peers::search::{Found, Opening, Part, Question};
 use crate::command::codec::Key;
 use crate::command::encode::{self, Change};
 use crate::command::loan::LockName;
@@ -233,6 +233,8 @@ pub struct Searches {
     pub running: Vec<Pending>,
     /// The oldest first. Each query has a reference to its own.
     pub moments: Vec<Rc<RefCell<Moment>>>,
+    /// By database: the ends of their views that are not sent yet, each with its shard.
+    pub closings: BTreeMap<u8, Vec<(u16, Part)>>,
     /// See [`Surveys`].
     pub surveys: Surveys,
     /// See [`Settings`].

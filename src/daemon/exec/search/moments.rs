@@ -12,6 +12,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use marline_indexes::search::error::{Error, Result};
@@ -44,6 +45,8 @@ const HOLD_NANOS: Nanos = 100_000_000;
 const DOUBLINGS_MAX: u32 = 4;
 /// How long a moment waits for returns, or for the lease.
 const STAGE_NANOS_MAX: Nanos = 10_000_000_000;
+/// The ends of views are collected for so long. A round of their own would take a third of a short query's CPU time.
+const CLOSING_DELAY: Duration = Duration::from_millis(5);
 
 /// A moment whose views are opened after this call.
 pub(super) fn join(cx: &mut Cx<'_, Node>, subject: Subject) -> Result<Rc<RefCell<Moment>>> {
@@ -304,10 +307,27 @@ fn close(cx: &mut Cx<'_, Node>, moment: &mut Moment) {
         }
     }
     moment.found.clear();
-    let views = std::mem::take(&mut moment.views).into_iter();
-    let all = views.map(|(shard, id)| (shard, Part::Close(id, Trailing(keys.remove(&shard)))));
-    let token = parts::send(cx.app, &mut cx.net, moment.subject.db, all);
-    cx.app.end_poll(token);
+    for (shard, id) in std::mem::take(&mut moment.views) {
+        let closings = &mut cx.app.waiting.searches.closings;
+        if closings.is_empty() {
+            cx.net.call_later(CLOSING_DELAY, send_closings);
+        }
+        let part = Part::Close(id, Trailing(keys.remove(&shard)));
+        let of_db = closings.entry(moment.subject.db).or_default();
+        of_db.push((shard, part));
+    }
+}
+
+fn send_closings(cx: &mut Cx<'_, Node>) {
+    let closings = std::mem::take(&mut cx.app.waiting.searches.closings);
+    // Views also end with their links.
+    if cx.app.peers.is_none() {
+        return;
+    }
+    for (db, all) in closings {
+        let token = parts::send(cx.app, &mut cx.net, db, all.into_iter());
+        cx.app.end_poll(token);
+    }
 }
 
 /// Locks the lenders that lack a definition. A recovery may have given them an empty or an earlier state.
