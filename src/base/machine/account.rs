@@ -29,8 +29,9 @@ const STEP_BYTES_MIN: usize = 1 << 20;
 const REPORTED_STEP_BYTES: usize = STEP_BYTES_MIN / 4;
 /// Steps are so many times shorter while the reserve is in use.
 const RESERVE_STEPS: usize = 4;
-/// The free pages that the kernel takes back in about two milliseconds.
-const QUICKLY_RETURNED_BYTES: usize = 16 << 20;
+/// The free pages that the kernel takes back in a few milliseconds. After evictions they are scattered, and each needs
+/// a system call that interrupts the other cores.
+const QUICKLY_RETURNED_BYTES: usize = 2 << 20;
 /// Stands for no limit. It is small enough that sums do not overflow.
 const UNLIMITED: usize = 1 << 60;
 
