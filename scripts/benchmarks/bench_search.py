@@ -7,6 +7,7 @@
     shards         a tenth of --keys on three nodes: queries on 16 shards, beside one
     orders         the same: a page after 9,000 rows; SORTBY a text and a tag, beside a number
     unrelated      the same on one shard: a tag query after another prefix is spread, beside one without that spread
+    restarts       --keys documents on three nodes: the queries that fail during a rolling restart
 
 A ratio is the measured cost divided by that of the comparison: below 1 is better.
 """
@@ -27,12 +28,13 @@ from growth import new_cluster
 from search_corpus import CREATE, QUERIES, SELECTIVE, Query, Tantivy, check_equivalent, documents, result_of, tantivy
 
 # isort: split
+from support.balancer import balanced_cluster
 from support.cluster import Cluster
 from support.deployment import info
-from support.harness import check, equal
+from support.harness import check, equal, run
 from support.moves import move, repeating
-from support.resp import encode
-from support.server import Server, eventually
+from support.resp import ErrorReply, encode
+from support.server import Server, eventually, marline_binary
 
 PIPELINE, HOT_KEYS, CHANGES, KEYS_MIN = 16, 1000, 1000, 2000
 GETS_PER_SECOND, VALUE_BYTES, QUERY_CLIENTS = 10_000, 32, 4
@@ -280,6 +282,8 @@ def shards(benchmark: Benchmark) -> None:
             cells = {"query": kind}
             for name, new, old in zip(("CPU time", "latency"), *benchmark.alternate(loads).values(), strict=True):
                 cells[name] = f"{new:,.0f} against {old:,.0f} µs: {new / old:.2f} x"
+                if (kind, name) == (SELECTIVE, "CPU time"):
+                    ratio_row(benchmark, f"16 shards against one: {kind}", new, old, "µs", 6)
             benchmark.table_row(f"16 shards against one, {keys:,} documents on three nodes", cells)
 
 
@@ -314,6 +318,29 @@ def orders(benchmark: Benchmark) -> None:
             compare(f"`SORTBY` a {kind}, against a number", 3, *runs)
 
 
+def restarts(benchmark: Benchmark) -> None:
+    keys, query = benchmark.options.keys, QUERIES[SELECTIVE][0].command()
+    with balanced_cluster() as (cluster, balancer), balancer.connect(BUILD_SECONDS) as client:
+        prepare(cluster, keys)
+        expected, replies, latencies = client.call(*query), [], []
+
+        def search(_: int) -> None:
+            start = time.monotonic()
+            replies.append(client.call(*query))
+            latencies.append(time.monotonic() - start)
+
+        start = time.monotonic()
+        with repeating(search):
+            for node in cluster.nodes:
+                node.terminate()
+                node.launch()
+                run(marline_binary(), "cli", "-h", node.address, "--cluster", "--wait", BUILD_SECONDS, timeout=600)
+        failed = sum(isinstance(it, ErrorReply) for it in replies)
+        equal(replies.count(expected), len(replies) - failed, "right replies")
+        text = f"{failed:,} of {len(replies):,} in {time.monotonic() - start:.0f} s; the longest {max(latencies):.2f} s"
+        goal_row(benchmark, f"failed queries in a rolling restart, {keys:,} documents", text, "none", not failed)
+
+
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--earlier", type=os.path.abspath, metavar="BINARY", help="another release of Marline")
     parser.set_defaults(rounds=3, seconds=0.5)
@@ -321,5 +348,5 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 if __name__ == "__main__":
     cases = {"json": json_commands, "change": change, "index": index, "instructions": instructions, "shards": shards}
-    cases |= {"orders": orders, "unrelated": unrelated}
+    cases |= {"orders": orders, "unrelated": unrelated, "restarts": restarts}
     main("scripts/bench search", __doc__, cases, keys=1_000_000, programs=(), add_options=add_options)

@@ -94,7 +94,7 @@ def shared(benchmark: Benchmark) -> tuple[Marline, Tuned]:
     return marline, Tuned(benchmark, "Marline", marline, synthetic(options.keys + QUERIES, options.dimensions))
 
 
-def compare(benchmark: Benchmark, own: Tuned, data: str) -> None:
+def compare(benchmark: Benchmark, marline: Marline, own: Tuned, data: str) -> None:
     for name in benchmark.options.beside:
         with contextlib.ExitStack() as stack:
             start, goal = OTHERS[name]
@@ -104,16 +104,20 @@ def compare(benchmark: Benchmark, own: Tuned, data: str) -> None:
         speed_row(benchmark, what, measured, beside, "µs", goal)
         if name == "faiss":
             speed_row(benchmark, f"{data}: the build beside faiss", own.build_ns / 1e9, peer.build_ns / 1e9, "s", 1)
+            (empty,) = cost(marline, functools.partial(marline.search, own.queries, own.effort, "@tag:{none}"))
+            cells = {"vectors": data, "Marline without a match": f"{empty:.0f} µs", "faiss": f"{beside:.0f} µs"}
+            benchmark.table_row("CPU time of a query that needs no walk, beside faiss's whole query", cells)
 
 
 def queries(benchmark: Benchmark) -> None:
-    compare(benchmark, shared(benchmark)[1], "synthetic")
+    compare(benchmark, *shared(benchmark), "synthetic")
 
 
 def real(benchmark: Benchmark) -> None:
     rows = embeddings(benchmark.options.sentences + QUERIES, PEERS)
     with Server() as server:
-        compare(benchmark, Tuned(benchmark, "Marline", Marline(server, benchmark.options.clients), rows), "embeddings")
+        marline = Marline(server, benchmark.options.clients)
+        compare(benchmark, marline, Tuned(benchmark, "Marline", marline, rows), "embeddings")
 
 
 def memory_of(server: Server, vectors: Matrix) -> tuple[float, str]:
