@@ -222,12 +222,18 @@ fn awaits_usage(node: &Node, shards: &[u16]) -> bool {
 /// so that a choice among the other shards would evict hot keys.
 fn lags(node: &Node) -> bool {
     let evictions = &node.memory.evictions;
-    !evictions.usage_file.tails.is_empty() || evictions.queues.values().any(Queue::lags)
+    let has_started_lately =
+        (node.peers.as_ref()).is_some_and(|it| it.ticks < Queue::LAG_TICKS_MAX);
+    has_started_lately && !evictions.usage_file.tails.is_empty()
+        || evictions.queues.values().any(Queue::lags)
 }
 
-/// Whether the node can keep its excess for now.
+/// Whether the node can keep its excess for now: neither the process nor a long write needs the room.
 fn can_postpone(node: &Node) -> bool {
-    excess_of_keys(node) <= tolerated_bytes(node) && !node.memory.account.is_near_limit()
+    let fitting = node.memory.hard_limit.key_bytes_max;
+    excess_of_keys(node) <= tolerated_bytes(node)
+        && fitting.is_none_or(|it| node.engine.keyspace.dataset_bytes() <= it)
+        && !node.memory.account.is_near_limit()
 }
 
 /// The bytes for which keys have to be chosen now. `is_shared`: other leaders will evict some of them.

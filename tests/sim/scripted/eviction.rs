@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use marline::node::eviction::messages::SHARED_EVICTION_VERSION;
+use marline::node::shortage::Demand;
 use marline::testing::buggify::{self, Size};
 
 use super::seed;
@@ -547,19 +548,48 @@ fn a_node_evicts_its_own_keys_if_the_leader_of_colder_ones_is_old_or_does_not_an
     }
 }
 
-#[test]
-fn a_node_that_lags_in_the_shard_of_the_cold_keys_evicts_no_hot_ones() {
+/// A node that leads no shard, is just above its limit, and applies nothing for so long. Returns it with its limit.
+fn lagging_node(stall: Duration) -> (World, usize, usize) {
     let mut world = cluster(3, 2, "allkeys-lru");
     let leader = cold_keys_elsewhere(&mut world, "");
     let leaders = [Some(leader), world.leader(world.shard_of("{b}"))];
     let node = world.nodes().find(|&it| !leaders.contains(&Some(it)));
     let node = node.unwrap();
     let limit = bytes(&world, node) - 20 * VALUE_BYTES;
-    world.stall_disk(node, 8 * SECOND);
+    world.stall_disk(node, stall);
     world.set_maxmemory(node, limit);
+    (world, node, limit)
+}
+
+#[test]
+fn a_node_that_lags_in_the_shard_of_the_cold_keys_evicts_no_hot_ones() {
+    let (mut world, node, limit) = lagging_node(8 * SECOND);
     world.run_for(12 * SECOND);
     assert_eq!(count(&world, "{a}", 200), 200);
     assert!((limit * 97 / 100..=limit).contains(&bytes(&world, node)));
+}
+
+#[test]
+fn a_node_that_lags_for_long_chooses_among_its_other_shards() {
+    let (mut world, _, _) = lagging_node(60 * SECOND);
+    world.run_for(25 * SECOND);
+    assert_eq!(count(&world, "{a}", 200), 200);
+    world.run_for(10 * SECOND);
+    assert!(count(&world, "{a}", 200) < 200);
+}
+
+#[test]
+fn a_node_that_lags_makes_room_for_a_long_write() {
+    let (mut world, node, _) = lagging_node(60 * SECOND);
+    world.run_for(5 * SECOND);
+    assert_eq!(count(&world, "{a}", 200), 200);
+    let memory = &mut world.node_mut(node).unwrap().memory;
+    memory.hard_limit.demand = Demand {
+        bytes: memory.account.room().unsigned_abs() + 20 * VALUE_BYTES,
+        until: u64::MAX,
+    };
+    world.run_for(2 * SECOND);
+    assert!(count(&world, "{a}", 200) < 200);
 }
 
 /// The keys of a snapshot have its time, which may be in the same second as its installation.

@@ -72,16 +72,19 @@ pub struct Queue {
 impl Queue {
     /// Ticks after which a shard counts as silent: more than an election takes.
     pub const SILENT_TICKS: u64 = 30;
+    /// Ticks after which a node no longer expects to catch up with a shard soon.
+    pub const LAG_TICKS_MAX: u64 = 300;
 
     /// Whether requests for the shard are not completed, so that its keys are not chosen.
     pub fn is_silent(&self) -> bool {
         self.ticks >= Queue::SILENT_TICKS
     }
 
-    /// Whether the shard is silent although its leader answers: this node does not apply the evictions.
+    /// Whether the shard is silent although its leader answers: this node has not applied the evictions yet.
     pub fn lags(&self) -> bool {
         let is_recent = |ticks| self.ticks - ticks < Queue::SILENT_TICKS;
-        self.is_silent() && self.receipt_ticks.is_some_and(is_recent)
+        (Queue::SILENT_TICKS..Queue::LAG_TICKS_MAX).contains(&self.ticks)
+            && self.receipt_ticks.is_some_and(is_recent)
     }
 
     /// Notes that no request is overdue.
