@@ -59,8 +59,14 @@ SIMILAR = {
     "json.mget": ["SUNION", 1, 2], "json.mset": ["DEL", 1, 4],
     "json.debug|memory": ["LINDEX", 2, "1"], "json.debug|help": ["MEMORY", "HELP"],
     **{f"ft.{name}": ["SCAN", "0"] for name in (
-        "_definitions", "_list", "aggregate", "cursor", "hybrid", "info", "search")},
-    **{f"ft.{name}": ["FUNCTION", "FLUSH"] for name in ("aliasadd", "aliasdel", "aliasupdate", "alter", "create")},
+        "_definitions", "_list", "aggregate", "cursor", "explain", "explaincli", "hybrid", "info", "profile", "search",
+        "spellcheck", "syndump")},
+    **{f"ft.{name}": ["FUNCTION", "FLUSH"] for name in (
+        "aliasadd", "aliasdel", "aliasupdate", "alter", "create", "synupdate")},
+    **dict.fromkeys(("ft.dictadd", "ft.dictdel"), ["LSET", 1, "1", "1"]), "ft.dictdump": ["LINDEX", 1, "1"],
+    **dict.fromkeys(("ft.config|get", "ft.config|help"), ["MEMORY", "HELP"]), "ft.config|set": ["SAVE"],
+    "ft.sugadd": ["BLPOP", "KEY", "1"], "ft.sugdel": ["LSET", "KEY", "1", "1"],
+    "ft.sugget": ["LINDEX", "KEY", "1"], "ft.suglen": ["LLEN", "KEY"],
     "ft.drop": ["FLUSHDB"], "ft.dropindex": ["FLUSHDB"], "ft.tagvals": ["KEYS", "1"],
     **dict.fromkeys(("cms.initbydim", "cms.initbyprob", "topk.reserve", "tdigest.create"), ["HDEL", "KEY", "f"]),
     **dict.fromkeys(("cms.incrby", "topk.add", "topk.incrby"), ["BLPOP", "KEY", "1"]),
@@ -167,6 +173,9 @@ def decisions(server, user, args):
                 continue
         with server.connect() as client:
             *_, reply = client.pipeline([*login, *before, args])
+            # The name of a dictionary is checked when the command runs.
+            if reply == "QUEUED" and args[0].startswith("FT.DICT"):
+                [reply] = client.call("EXEC")
             # Some commands fail in MULTI for everyone.
             if "not allowed inside a transaction" not in str(reply):
                 yield decision(reply)
