@@ -1,6 +1,6 @@
 //! What every command leaves behind, whatever its origin: a line of MONITOR, counters, and entries of the command logs.
 
-use super::documents;
+use super::{demands, documents};
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::engine::borrowed::Borrowed;
@@ -116,7 +116,10 @@ fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize)
     if !is_undone
         && (is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)))
     {
-        ctx.count_error(spec.id, before);
+        match spec.is(flag::WRITE) && demands::is_lack(&ctx.reply, before) {
+            true => ctx.node.memory.hard_limit.uncounted = Some(spec.id),
+            false => ctx.count_error(spec.id, before),
+        }
     }
     ctx.is_error_counted = false;
 }

@@ -19,8 +19,10 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::section::ENTRY_BYTES_MAX;
 use crate::slot;
+use crate::store::working;
 use crate::wire::reply::{NO_MEMORY_LEFT, encoded};
 
+use super::demands;
 use super::eviction::{self, evict};
 use super::once;
 use super::overload::{UNCOMMITTED_BYTES_MAX, is_overloaded};
@@ -223,9 +225,11 @@ pub fn length_error(node: &Node, bytes: usize) -> Option<&'static str> {
 /// The error that ends a transaction or a script: its last command has lacked memory, or the undo records of all its
 /// commands have used up what the process can spare.
 pub fn part_error(ctx: &mut Context<'_, '_, '_>) -> Option<&'static str> {
-    let is_refused = ctx.reply.take_lack_of_memory();
+    if ctx.reply.take_lack_of_memory() {
+        return Some(NO_MEMORY_LEFT);
+    }
     let is_long = ctx.node.engine.keyspace.logged() - ctx.logged > LOGGED_BYTES_MIN;
-    (is_refused || is_long && ctx.node.memory.account.spare() < 0).then_some(NO_MEMORY_LEFT)
+    (is_long && ctx.node.memory.account.spare() < 0).then(|| working::refuse(0))
 }
 
 /// The hard limit that the present unit has exceeded, after it has run a command that takes this.
@@ -234,10 +238,12 @@ pub fn limit_error(ctx: &Context<'_, '_, '_>, space: Space) -> Option<&'static s
     match logged as usize {
         bytes if bytes > CHANGES_BYTES_MAX => Some(TOO_LONG),
         1.. if ctx.reply.is_over_limit() && ctx.reply.has_lowered_limit() => Some(NO_MEMORY_LEFT),
-        1.. if space == Space::Memory && has_exceeded_memory(ctx.node) => Some(NO_MEMORY_LEFT),
+        bytes @ 1.. if space == Space::Memory && has_exceeded_memory(ctx.node) => {
+            Some(working::refuse(2 * bytes))
+        }
         // The changes are copied twice on their way to the disk.
         bytes if bytes > LONG_BYTES && space > Space::Little => {
-            (2 * bytes > ctx.node.memory.account.spare_bytes()).then_some(NO_MEMORY_LEFT)
+            (2 * bytes > ctx.node.memory.account.spare_bytes()).then(|| working::refuse(2 * bytes))
         }
         _ => None,
     }
@@ -341,6 +347,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
             node.memory.hard_limit.is_awaited = true;
             Reason::Memory(shard)
         }
+        true if !node.waiting.requests.carried.is_empty() => return demands::wait(ctx),
         true => return None,
     };
     Some(Flow::Waits(reason))

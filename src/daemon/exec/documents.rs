@@ -26,7 +26,7 @@ use crate::reactor::timer::Nanos;
 use crate::store::modules::Rejection;
 use crate::store::modules::json::detached::{Detached, Output, Part};
 use crate::store::modules::json::{as_trial, briefly};
-use crate::store::working;
+use crate::store::working::{self, Refused};
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
@@ -104,7 +104,7 @@ pub(super) fn execute(
         None if briefly(|| ctx.interpret(command)) => {}
         None => {
             ctx.reply.discard_from(before);
-            if working::ask(job_bytes(command)).is_ok() {
+            if working::is_available(job_bytes(command)) {
                 start(ctx, command);
                 return Flow::Waits(Reason::Task);
             }
@@ -122,6 +122,7 @@ struct DocumentWork {
     format: ReplyFormat,
     bytes_max: usize,
     baseline: Arc<usize>,
+    refused: Option<Refused>,
 }
 
 impl Work for DocumentWork {
@@ -129,7 +130,9 @@ impl Work for DocumentWork {
 
     fn run(&mut self, is_trial: bool) -> Option<Self::Output> {
         let mut run = || self.command.run(self.format, self.bytes_max);
-        if is_trial { as_trial(run) } else { Some(run()) }
+        let output = if is_trial { as_trial(run) } else { Some(run()) };
+        self.refused = Refused::take();
+        output
     }
 }
 
@@ -173,6 +176,7 @@ fn start(ctx: &mut Context<'_, '_, '_>, command: &Command<'_>) {
         format: ctx.reply.format(),
         bytes_max: ctx.reply.bytes_max(),
         baseline,
+        refused: None,
     };
     let carried = ctx.node.waiting.requests.carried.entry(requester);
     carried.or_default().document = Some(job);
@@ -180,6 +184,7 @@ fn start(ctx: &mut Context<'_, '_, '_>, command: &Command<'_>) {
         let result = Finished {
             command: work.command,
             output,
+            refused: work.refused,
             baseline: work.baseline,
         };
         // A later request of the same session may have a job by now.
@@ -213,7 +218,10 @@ fn finish(
     let holds = job.read_in_term == Some(term(ctx)) || ctx.interpreter().0.is_unchanged(detached);
     match &result.output {
         _ if !holds => ctx.interpret(command),
-        Err(text) => ctx.reply.error(text),
+        Err(text) => {
+            result.refused.into_iter().for_each(Refused::record);
+            ctx.reply.error(text);
+        }
         Ok(output) => {
             output.write(&mut ctx.reply);
             let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);

@@ -315,7 +315,7 @@ impl Migration {
         let delete = |ctx: &mut Context<'_, '_, '_>| {
             let (mut interpreter, reply) = ctx.interpreter();
             for ((key, sent), _) in moved {
-                if working::ask(interpreter.serialized_bytes(key)).is_err() {
+                if !working::is_available(interpreter.serialized_bytes(key)) {
                     error.get_or_insert_with(|| NOT_COMPARED.into());
                 } else if interpreter.keyspace.is_locked(key)
                     || interpreter

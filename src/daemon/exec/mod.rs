@@ -16,7 +16,8 @@
 //! - [`unit`](mod@unit): a request as a value. [`run`](mod@run): its steps. [`admit`]: leadership, memory and log
 //!   space, before the first write. [`eviction`]: keys are removed for `maxmemory`.
 //!   [`usage_file`]: a restart remembers which are hot. [`sizes`]: values that would not fit.
-//! - [`shortage`]: what precedes a refusal at the hard limit. [`defragment`]: the memory of deleted values returns.
+//! - [`shortage`]: what precedes a refusal at the hard limit. [`demands`]: a cache evicts for a large write.
+//!   [`defragment`]: the memory of deleted values returns.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
 //! - [`waits`]: units that have done nothing yet run again. [`preconditions`]: what features let them wait for.
 //! - [`tasks`]: requests that take long, such as those of [`later`], [`documents`] and [`search`].
@@ -30,6 +31,7 @@ pub mod blocking;
 pub mod call;
 pub mod command;
 pub mod defragment;
+pub mod demands;
 pub mod documents;
 pub mod eviction;
 pub mod hold;

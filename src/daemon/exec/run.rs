@@ -23,7 +23,7 @@ use crate::reactor::net::Net;
 
 use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
 use super::search::vacancies;
-use super::{account, hold, once, reads};
+use super::{account, demands, hold, once, reads};
 
 /// A read of all keys sees the committed state unless there are more undo records: each takes a fraction of a
 /// microsecond.
@@ -124,6 +124,9 @@ pub fn run(
     if !is_single && !end_compound(ctx, plan, &running) {
         // The caller knows what it has lacked.
         return Flow::Waits(Reason::Turn);
+    }
+    if ctx.reply.lacks_memory() && demands::on_lack(ctx, plan, &running, is_single) {
+        return Flow::Waits(Reason::Room);
     }
     if view == View::Latest {
         running.flags |= flags(ctx, plan, flow);

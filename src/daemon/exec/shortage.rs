@@ -10,19 +10,12 @@
 //!
 //! Invariant: without `maxmemory`, no key is evicted.
 
-use std::ops::Range;
-
-use super::overload::COPIES;
 use super::{defragment, eviction};
-use crate::command::spec::CommandSpec;
 use crate::machine::account::reserve_of;
 use crate::node::Node;
 use crate::node::clients::client_memory::UNREAD_BYTES_MIN;
-use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::node::peers::condition::Shortage;
-use crate::node::shortage::{Demand, WAIT_NANOS_MAX};
-use crate::node::waits::Reason;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 
@@ -30,20 +23,17 @@ use crate::reactor::timer::Nanos;
 const KEPT_DIVISOR: usize = 2;
 /// The limit of the keys is lowered after so long a lack, and not again before: most queries and replies free their
 /// memory in that time, and so do indexes that of evicted documents.
-const SETTLE_NANOS: Nanos = 500_000_000;
-
-/// A demand lasts so long after the last run of its write.
-const DEMAND_NANOS: Nanos = 100_000_000;
+pub(super) const SETTLE_NANOS: Nanos = 500_000_000;
 
 /// The bytes of keys that the hard limit does not evict; `None` if it evicts no keys at all.
-fn kept_bytes(node: &Node) -> Option<usize> {
+pub(super) fn kept_bytes(node: &Node) -> Option<usize> {
     let (limit, of_process) = (&node.config.options.memory, node.memory.account.bytes_max());
     let lower = limit.bytes_max.min(of_process - reserve_of(of_process));
     (limit.bytes_max > 0 && limit.eviction.is_some()).then_some(lower / KEPT_DIVISOR)
 }
 
 /// Whether the node is a cache with keys to evict. If they keep their part, it waits for the other memory to pass.
-fn is_cache(node: &Node) -> bool {
+pub(super) fn is_cache(node: &Node) -> bool {
     kept_bytes(node).is_some() && eviction::has_evictable_keys(node)
 }
 
@@ -54,68 +44,12 @@ pub(super) fn can_make_room(node: &Node) -> bool {
 }
 
 /// Bytes that will be free without further evictions.
-fn freed_soon(node: &Node) -> usize {
+pub(super) fn freed_soon(node: &Node) -> usize {
     node.engine.uncommitted_bytes()
         + node.engine.keyspace.reserved().removed
         + node.waiting.indexes.freeing_bytes
         + node.movable_bytes()
         + node.memory.hard_limit.unread_bytes
-}
-
-/// Whether a long request that the node holds waits for a cache to make room. `is_refused`: it lacks the memory now.
-///
-/// Once it runs, it cannot wait any more. So it asks for further copies, such as those of a leader and of Lua.
-#[cold]
-pub fn awaits_copies(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &CommandSpec,
-    bytes: usize,
-    is_refused: bool,
-) -> bool {
-    let is_compound = spec.is_script() || ctx.client().transaction.is_some();
-    let further = bytes * if is_compound { COPIES } else { 1 };
-    let is_tight = (COPIES - 1) * bytes + further > ctx.node.memory.account.spare_bytes();
-    (is_refused || is_tight) && demand_room(ctx, bytes..bytes, further)
-}
-
-/// Lets a cache make room for the copies of the present request, and if possible for `further` bytes. Of its bytes,
-/// the node has yet to receive the `missing` ones. Returns false if that cannot succeed, or has taken too long.
-#[cold]
-pub fn demand_room(ctx: &mut Context<'_, '_, '_>, missing: Range<usize>, further: usize) -> bool {
-    let (received, bytes) = (missing.start, missing.end);
-    let is_allowed = bytes <= ctx.node.config.options.request_bytes_max
-        && ctx.client().peer.is_none()
-        && ctx.client().connection.login.may_write();
-    let (node, now) = (&*ctx.node, ctx.net.now());
-    let Some(kept) = kept_bytes(node).filter(|_| is_allowed && is_cache(node)) else {
-        return false;
-    };
-    let account = &node.memory.account;
-    let copies = bytes * COPIES - received;
-    let wanted = copies.saturating_add_signed(account.room() - account.spare());
-    let keyspace = &node.engine.keyspace;
-    let dataset = keyspace.dataset_bytes();
-    let evictable = dataset / keyspace.len().max(1) * eviction::all_evictable_keys(node);
-    let evictable = evictable.min(dataset.saturating_sub(kept));
-    let wait = (node.waiting.requests.get(ctx.requester())).filter(|it| it.reason == Reason::Room);
-    // Evictions follow the memory of this node. The other nodes report theirs soon afterwards.
-    let nanos_max = match copies > account.spare_bytes() {
-        true => WAIT_NANOS_MAX,
-        false => SETTLE_NANOS,
-    };
-    let is_overdue = wait.is_some_and(|it| now - it.since > nanos_max);
-    // Keys that are evicted for it are not to be lost in vain.
-    let can_fit = wait.is_some()
-        || wanted <= (evictable + freed_soon(node)).saturating_add_signed(account.room());
-    if is_overdue || !can_fit {
-        return false;
-    }
-    let demand = &mut ctx.node.memory.hard_limit.demand;
-    *demand = Demand {
-        bytes: (wanted + further).max(demand.at(now)),
-        until: now + DEMAND_NANOS,
-    };
-    true
 }
 
 /// The shards of which no majority of the replicas has memory.

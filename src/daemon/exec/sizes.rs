@@ -116,7 +116,7 @@ impl<'n> Limits<'n> {
         let spare = self.account.spare_bytes();
         // The value moves to memory that is a quarter longer, and a snapshot copies it.
         let needed = len + old / 4 + len.saturating_sub(self.account.set_aside_bytes());
-        (len > old.max(LONG_BYTES) && needed > spare).then_some(NO_MEMORY_LEFT)
+        (len > old.max(LONG_BYTES) && needed > spare).then(|| working::refuse(needed))
     }
 
     /// The error of a write that would pad the value of a module type beyond a limit on memory.
@@ -142,8 +142,13 @@ impl<'n> Limits<'n> {
             Err(text) => return Some(text),
         };
         let entry = self.keyspace.outline(db, key, self.at_ms);
-        self.maxmemory_error(entry.map_or(0, |it| it.value.len()), len)
-            .or_else(|| self.length_error(len).filter(|_| len > LONG_BYTES))
+        if let Some(error) = self.maxmemory_error(entry.map_or(0, |it| it.value.len()), len) {
+            return Some(error);
+        }
+        match self.length_error(len).filter(|_| len > LONG_BYTES)? {
+            NO_MEMORY_LEFT => Some(working::refuse(len * COPIES)),
+            error => Some(error),
+        }
     }
 
     /// The error if a value that grows from `old` to `len` bytes does not fit into `maxmemory`, even after evictions.

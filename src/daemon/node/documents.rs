@@ -6,6 +6,7 @@ use super::tasks::Task;
 use crate::reactor::timer::Nanos;
 use crate::store::modules::Rejection;
 use crate::store::modules::json::detached::{Detached, Output};
+use crate::store::working::Refused;
 
 /// A command that has run.
 pub struct Finished {
@@ -13,6 +14,8 @@ pub struct Finished {
     pub command: Detached,
     /// Its reply.
     pub output: Result<Output, Rejection>,
+    /// The memory that it has lacked, if that is its error.
+    pub refused: Option<Refused>,
     /// The [baseline](super::Waiting::baseline), which is dropped last.
     pub baseline: Arc<usize>,
 }

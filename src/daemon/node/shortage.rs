@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::command::id::CommandId;
 use crate::machine::account::Account;
 use crate::machine::fragmentation::Mover;
 use crate::reactor::id::ConnId;
@@ -44,6 +45,15 @@ impl Demand {
     }
 }
 
+/// The memory that a write has lacked in an earlier run.
+#[derive(Debug, Clone, Copy)]
+pub struct RoomWait {
+    /// The spare bytes that its next run waits for; 0 once it has got them.
+    pub bytes: usize,
+    /// The time of its first lack.
+    pub since: Nanos,
+}
+
 /// The state of a node [near its hard limit](crate::exec::shortage).
 #[derive(Default)]
 pub struct HardLimit {
@@ -53,6 +63,8 @@ pub struct HardLimit {
     pub derived_at: Nanos,
     /// The room that long writes wait for.
     pub demand: Demand,
+    /// The command of the present unit whose `OOM` is counted only if the unit does not run again.
+    pub uncounted: Option<CommandId>,
     /// The unsent output of all connections at the end of the last turn.
     pub unsent_bytes: usize,
     /// Whether a write has begun to wait for memory in this turn.

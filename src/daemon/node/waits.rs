@@ -19,6 +19,7 @@ use super::clients::message::Message;
 use super::clients::ticket::Requester;
 use super::documents::Job;
 use super::indexes::{Dropping, UnitWait};
+use super::shortage::RoomWait;
 use crate::reactor::app::App;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -47,7 +48,7 @@ pub enum Reason {
     Eviction,
     /// Memory for a write to this shard.
     Memory(u16),
-    /// Memory for the copies of a long write.
+    /// Memory that a cache frees for a [large write](crate::exec::demands).
     Room,
     /// The balancer's acknowledgement of an earlier error.
     Balancer,
@@ -153,6 +154,8 @@ pub struct Carried {
     pub document: Option<Job>,
     /// The index that a transaction or script needs.
     pub index: Option<UnitWait>,
+    /// The memory that a write needs.
+    pub room: Option<RoomWait>,
     /// The state of a session's FT.DROPINDEX.
     pub dropping: Option<Box<Dropping>>,
 }

@@ -16,8 +16,8 @@ use crate::command::{parse, resolve, table};
 use crate::exec::account;
 use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
+use crate::exec::demands;
 use crate::exec::once::note_unlogged;
-use crate::exec::shortage;
 use crate::exec::sizes::LONG_BYTES;
 use crate::node::catalog::admission;
 use crate::node::clients::answer;
@@ -192,7 +192,7 @@ fn reject_long(
 ) -> Option<Flow> {
     let is_final = ctx.request.is_repeated || ctx.client().peer.is_some();
     let error = admit::length_error(ctx.node, bytes).filter(|_| !is_final);
-    if shortage::awaits_copies(ctx, spec, bytes, error.is_some()) {
+    if demands::awaits_copies(ctx, spec, bytes, error.is_some()) {
         return Some(Flow::Waits(Reason::Room));
     }
     Some(reject_in_turn(ctx, spec, Failure::failed(error?)))

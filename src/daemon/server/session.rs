@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use crate::cluster::peers::handshake;
 use crate::cluster::{self, redirect::notices};
-use crate::exec::{blocking, shortage, sizes, waits};
+use crate::exec::{blocking, demands, sizes, waits};
 use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::Client;
 use crate::node::clients::message::{Message, TaskResult};
@@ -310,7 +310,7 @@ impl Session {
         let bytes = received.max(announced);
         if input::growth_max(received, bytes) <= ctx.node.memory.account.spare_bytes() {
             self.end_wait(ctx);
-        } else if shortage::demand_room(ctx, received..bytes, 0) {
+        } else if demands::demand_room(ctx, received..bytes, 0) {
             self.apply(ctx, Flow::Waits(crate::node::waits::Reason::Room));
         }
     }

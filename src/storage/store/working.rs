@@ -3,6 +3,8 @@
 //! A replica cannot fail an operation of the log. So reads and the interpreter ask as their results grow, and the
 //! leader asks for a write before it executes it; see [`undo_bytes`].
 
+use std::cell::Cell;
+
 use super::Entry;
 use super::structures::collection::View;
 use super::structures::records::LEAF_BYTES_MAX;
@@ -10,7 +12,7 @@ use super::types::sorted_set;
 use super::undo::save::COPIED_BYTES_MAX;
 use crate::command::op::{Action, ValueType};
 use crate::command::operands::SortedRange;
-use crate::machine::account;
+use crate::machine::{account, allocator};
 use crate::wire::reply::NO_MEMORY_LEFT;
 
 /// So many bytes are always granted: a full node still runs small commands.
@@ -20,16 +22,59 @@ const SCAN_COUNT_MIN: usize = 1_000;
 /// Bytes of an undo record, or of a noted edit, besides the data.
 const RECORD_BYTES: usize = 64;
 
+thread_local! {
+    /// The last refusal on this thread. The error itself is only a text, which passes through all types.
+    static REFUSED: Cell<Option<Refused>> = const { Cell::new(None) };
+}
+
+/// The memory that a command has asked for in vain.
+#[derive(Debug, Clone, Copy)]
+pub struct Refused {
+    /// The bytes that the process would have allocated with it.
+    peak: usize,
+}
+
+impl Refused {
+    /// Returns and forgets the last refusal on this thread.
+    pub fn take() -> Option<Refused> {
+        REFUSED.take()
+    }
+
+    /// Makes it the last refusal on this thread.
+    pub fn record(self) {
+        REFUSED.set(Some(self));
+    }
+
+    /// The least memory that the command needs. Call it after the command has freed what it had.
+    pub fn bytes(self) -> usize {
+        self.peak.saturating_sub(allocator::requested_bytes())
+    }
+}
+
+/// Whether a command may take so many bytes. This is for one that can do without them.
+#[inline]
+pub fn is_available(bytes: usize) -> bool {
+    bytes <= UNCHECKED_BYTES_MAX || account::can_spare(bytes)
+}
+
 /// Asks for so many bytes.
 ///
 /// # Errors
 /// The process cannot spare them.
 #[inline]
 pub fn ask(bytes: usize) -> Result<(), &'static str> {
-    match bytes <= UNCHECKED_BYTES_MAX || account::can_spare(bytes) {
+    match is_available(bytes) {
         true => Ok(()),
-        false => Err(NO_MEMORY_LEFT),
+        false => Err(refuse(bytes)),
     }
+}
+
+/// Records that the present command lacks so many further bytes, and returns its error.
+#[cold]
+pub fn refuse(bytes: usize) -> &'static str {
+    let peak = allocator::requested_bytes().saturating_add(bytes);
+    Refused { peak }.record();
+    NO_MEMORY_LEFT
 }
 
 /// Appends an item, and asks for the memory if the vector has to grow.
@@ -57,7 +102,11 @@ pub(in crate::store) fn collect<T>(
 pub fn scan_count(count: usize, len: usize) -> usize {
     // Two slices for each element, in a vector that doubles.
     let bytes = count.min(len) * 3 * size_of::<[&[u8]; 2]>();
-    ask(bytes).map_or(SCAN_COUNT_MIN, |()| count)
+    if is_available(bytes) {
+        count
+    } else {
+        SCAN_COUNT_MIN
+    }
 }
 
 /// Bytes that storing a flat collection of `count` elements takes: its copies for the log, sorting, and its trees.

@@ -1,11 +1,12 @@
 """A node at the hard limit of its memory: a cache goes on, and the memory of deleted values is used again."""
 
 import contextlib
+import json
 import random
 
 from support import caps
 from support.cluster import Cluster
-from support.deployment import Error, expect, info, pipeline, script, transaction
+from support.deployment import OOM, Error, expect, info, pipeline, script, transaction
 from support.harness import check, contains, equal, scenario
 from support.resp import encode
 from support.server import Server, wait_while
@@ -119,6 +120,40 @@ def a_full_cache_makes_room_for_the_further_copies_of_a_script_and_a_transaction
         equal(client.call("EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", 1, "long", bytes(12 * MEBIBYTE)), "OK")
         write(client, "strings", "second", 150, 10_000)
         equal(transaction(client, *(("SET", f"part:{it}", bytes(3 * MEBIBYTE)) for it in range(4))), ["OK"] * 4)
+
+
+def large_writes():
+    """Short requests that need more memory than a full cache has left, with their replies."""
+    end, document = 60 * MEBIBYTE, json.dumps([{"number": it, "text": "x" * 80} for it in range(25_000)])
+    counted = ["INCR {a}count", ("SETRANGE", "{a}part", end, "x")]
+    return [
+        ([("SETRANGE", "string", end, "x")], end + 1),
+        ([("JSON.SET", "document", "$", document)], "OK"),
+        (["BF.RESERVE filter 0.001 35000000"], "OK"),
+        (["MULTI", *counted, "EXEC"], [1, end + 1]),
+        ([script(f"return {{redis.call('INCR', '{{a}}runs'), redis.call('SETBIT', '{{a}}bits', {8 * end}, 1)}}")], [1, 0]),
+    ]
+
+
+@scenario(only_marline=True, seconds=600)
+def a_full_cache_evicts_for_the_memory_that_a_short_write_needs():
+    options = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]
+    for count, shards in ((1, 1), (3, 1), (3, 4)):
+        with Cluster(options, places=[("127.0.0.1", caps.ulimit("data", 512))] * count, shards=shards) as cluster:
+            with cluster.nodes[-1].connect(60) as client:
+                write(client, "strings", "first", 300, 5_000)
+                for number, (commands, reply) in enumerate(large_writes()):
+                    write(client, "strings", number, 150, 5_000)
+                    *_, last, pong = pipeline(client, *commands, "PING")
+                    equal([last, pong], [reply, "PONG"], f"write {number} on {count} nodes")
+                    pipeline(client, *(("DEL", it) for it in ("string", "document", "filter", "{a}part", "{a}bits")))
+                for node in cluster.nodes:
+                    equal(info(node, "errorstats").get("errorstat_OOM"), None)
+                write(client, "strings", "last", 150, 5_000)
+                keys = client.call("DBSIZE")
+                expect(client, (("SETRANGE", "string", 400 * MEBIBYTE, "x"), OOM))
+                check(client.call("DBSIZE") > keys * 0.9, "keys were evicted in vain")
+                equal(info(cluster.nodes[-1], "errorstats")["errorstat_OOM"], "count=1")
 
 
 @scenario(only_marline=True, seconds=300)

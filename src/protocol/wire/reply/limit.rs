@@ -38,6 +38,13 @@ impl Reply<'_> {
         std::mem::take(&mut self.lacks_memory)
     }
 
+    /// As [`take_lack_of_memory`](Self::take_lack_of_memory), but it does not count as a call.
+    #[doc(hidden)]
+    #[inline]
+    pub fn lacks_memory(&self) -> bool {
+        self.lacks_memory
+    }
+
     /// Returns true if a string was omitted: the reply must not be sent.
     pub fn is_over_limit(&self) -> bool {
         self.is_over_limit

@@ -500,7 +500,9 @@ impl Databases {
                     Some(document)
                 });
             }
-            working::ask(bytes).or(Err(NO_MEMORY))?;
+            if !working::is_available(bytes) {
+                return Err(NO_MEMORY);
+            }
             let Some(start) = cursor else {
                 return Ok(self.ledger().latest().without_hidden(view.with(changes)));
             };

@@ -32,7 +32,7 @@ use crate::store::structures::tree::TreeBuilder;
 use crate::store::working;
 use crate::testing::buggify::{self, Size};
 use crate::wire::rdb::value::{Module, Part};
-use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
+use crate::wire::reply::{Reply, ReplyFormat};
 
 pub(super) const EFFECTS: Effects = Effects {
     of: &json::TYPE,
@@ -87,7 +87,9 @@ pub fn briefly(command: impl FnOnce()) -> bool {
 /// Runs a command for about 16 ms at most. Returns `None` if it needs longer, or if memory is short.
 pub fn as_trial<T>(command: impl FnOnce() -> T) -> Option<T> {
     let units = TRIAL_FACTOR * buggify::size(Size::Job, UNITS_MIN);
-    working::ask(2 * UNIT_BYTES * units).ok()?;
+    if !working::is_available(2 * UNIT_BYTES * units) {
+        return None;
+    }
     ALLOWED.set(Allowed::Units(units));
     let result = command();
     (ALLOWED.replace(Allowed::Fully) != Allowed::Exceeded).then_some(result)
@@ -237,12 +239,12 @@ fn run(
         let most = UNITS.0 + UNITS.1 * (bytes + stored.map_or(0, Stored::bytes));
         let mut units = most;
         // The text grows in a buffer that doubles.
-        while working::ask(2 * UNIT_BYTES * units).is_err() {
+        while !working::is_available(2 * UNIT_BYTES * units) {
             units /= 2;
         }
         outcome = attempt(units);
         if units < most && matches!(outcome, Err(Error::Budget)) {
-            return Err(NO_MEMORY_LEFT.into());
+            return Err(working::refuse(4 * UNIT_BYTES * units).into());
         }
     }
     Ok(outcome.map_err(rejection)?)

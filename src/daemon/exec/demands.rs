@@ -1,0 +1,188 @@
+//! A cache near its [hard limit](super::shortage) evicts keys for a write that needs much memory.
+//!
+//! ```text
+//!   a long request ───────────────────────┐
+//!                                         ├─▶ demand ─▶ the write waits ─▶ evictions ─▶ it runs
+//!   a run that lacks memory ─▶ is undone ─┘
+//! ```
+//!
+//! Invariant: no key is evicted for a demand that the evictable keys cannot meet. A write may learn only in a later run
+//! that it needs more than that.
+
+use std::ops::Range;
+
+use super::eviction;
+use super::hold::{self, Running};
+use super::overload::COPIES;
+use super::run::Plan;
+use super::shortage::{SETTLE_NANOS, freed_soon, is_cache, kept_bytes};
+use super::sizes::Limits;
+use crate::command::spec::CommandSpec;
+use crate::node::Node;
+use crate::node::clients::ticket::REPEATED;
+use crate::node::context::{Context, Flow};
+use crate::node::peers::messages::Attempt;
+use crate::node::shortage::{Demand, RoomWait, WAIT_NANOS_MAX};
+use crate::node::waits::Reason;
+use crate::order::outcome::Outcome;
+use crate::reactor::timer::Nanos;
+use crate::store::working::Refused;
+use crate::wire::reply::{NO_MEMORY_LEFT, Reply, encoded};
+
+/// A demand lasts so long after the last run of its write.
+const DEMAND_NANOS: Nanos = 100_000_000;
+/// A write that has lacked memory asks for this part more than it had. So it needs few runs, also if it learns its
+/// need in small steps.
+const GROWTH_DIVISOR: usize = 4;
+
+/// The room with which the node can spare so many bytes.
+fn room_for(node: &Node, spare_bytes: usize) -> usize {
+    let account = &node.memory.account;
+    spare_bytes.saturating_add_signed(account.room() - account.spare())
+}
+
+/// The most bytes that the node can spare after evictions, if its keys have their average size. 0 if it is no cache.
+fn spare_bytes_max(node: &Node) -> usize {
+    let Some(kept) = kept_bytes(node).filter(|_| is_cache(node)) else {
+        return 0;
+    };
+    let keyspace = &node.engine.keyspace;
+    let dataset = keyspace.dataset_bytes();
+    let evictable = dataset / keyspace.len().max(1) * eviction::all_evictable_keys(node);
+    let evictable = evictable.min(dataset.saturating_sub(kept));
+    (evictable + freed_soon(node)).saturating_add_signed(node.memory.account.spare())
+}
+
+/// Lets the node evict keys until it can spare so many bytes.
+fn demand(node: &mut Node, spare_bytes: usize, now: Nanos) {
+    let bytes = room_for(node, spare_bytes);
+    let demand = &mut node.memory.hard_limit.demand;
+    *demand = Demand {
+        bytes: bytes.max(demand.at(now)),
+        until: now + DEMAND_NANOS,
+    };
+}
+
+/// How long a write waits for so many spare bytes. Evictions follow the memory of this node; the other nodes report
+/// theirs soon afterwards.
+fn wait_nanos_max(node: &Node, spare_bytes: usize) -> Nanos {
+    match spare_bytes > node.memory.account.spare_bytes() {
+        true => WAIT_NANOS_MAX,
+        false => SETTLE_NANOS,
+    }
+}
+
+/// Whether a long request that the node holds waits for a cache to make room. `is_refused`: it lacks the memory now.
+///
+/// Another node may have to run it at once. So it asks for further copies, such as those of a leader and of Lua.
+#[cold]
+pub fn awaits_copies(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    bytes: usize,
+    is_refused: bool,
+) -> bool {
+    let is_compound = spec.is_script() || ctx.client().transaction.is_some();
+    let further = bytes * if is_compound { COPIES } else { 1 };
+    let is_tight = (COPIES - 1) * bytes + further > ctx.node.memory.account.spare_bytes();
+    (is_refused || is_tight) && demand_room(ctx, bytes..bytes, further)
+}
+
+/// Lets a cache make room for the copies of the present request, and if possible for `further` bytes. Of its bytes,
+/// the node has yet to receive the `missing` ones. Returns false if that cannot succeed, or has taken too long.
+#[cold]
+pub fn demand_room(ctx: &mut Context<'_, '_, '_>, missing: Range<usize>, further: usize) -> bool {
+    let (received, bytes) = (missing.start, missing.end);
+    let is_allowed = bytes <= ctx.node.config.options.request_bytes_max
+        && ctx.client().peer.is_none()
+        && ctx.client().connection.login.may_write();
+    let (node, now) = (&*ctx.node, ctx.net.now());
+    if !is_allowed || !is_cache(node) {
+        return false;
+    }
+    let copies = bytes * COPIES - received;
+    let wait = (node.waiting.requests.get(ctx.requester())).filter(|it| it.reason == Reason::Room);
+    let waits = match wait {
+        Some(wait) => now - wait.since <= wait_nanos_max(node, copies),
+        None => copies <= spare_bytes_max(node),
+    };
+    if waits {
+        demand(ctx.node, copies + further, now);
+    }
+    waits
+}
+
+/// Whether the reply after the first `before` bytes is the error of a lack of memory.
+#[cold]
+pub(super) fn is_lack(reply: &Reply<'_>, before: usize) -> bool {
+    reply.lacks_memory()
+        && reply.written_from(before) == encoded(reply.format(), |it| it.error(NO_MEMORY_LEFT))
+}
+
+/// Follows a unit that may have lacked memory. Returns true if it is undone, has no reply, and has to wait for room.
+#[cold]
+pub(super) fn on_lack(
+    ctx: &mut Context<'_, '_, '_>,
+    plan: &Plan<'_>,
+    running: &Running<'_>,
+    is_single: bool,
+) -> bool {
+    let needs = plan.needs;
+    // The lenders of a unit would keep their keys locked during its wait.
+    let can_wait = (needs.space.is_some() || needs.has_script)
+        && !needs.is_due
+        && !needs.borrows
+        && running.shard.is_some()
+        && running.flags & REPEATED == 0
+        && ctx.request.attempt == Attempt::Wait
+        && !(is_single && hold::has_written(ctx))
+        && is_lack(&ctx.reply, running.before);
+    ctx.reply.take_lack_of_memory();
+    let waits = Refused::take().is_some_and(|it| can_wait && begin_wait(ctx, it));
+    let uncounted = ctx.node.memory.hard_limit.uncounted.take();
+    if waits {
+        if !is_single {
+            hold::undo(ctx, running);
+        }
+        ctx.reply.discard_from(running.before);
+        (ctx.db, ctx.outcome) = (running.db, Outcome::Executed);
+    } else if let Some(command) = uncounted {
+        let stats = &mut ctx.node.metrics.stats;
+        stats.of(command).failed += 1;
+        stats.count_error(NO_MEMORY_LEFT.as_bytes());
+    }
+    waits
+}
+
+/// Demands the memory that the present unit has lacked. Returns false if that cannot succeed, or has taken too long.
+fn begin_wait(ctx: &mut Context<'_, '_, '_>, refused: Refused) -> bool {
+    let (requester, now) = (ctx.requester(), ctx.net.now());
+    let node = &mut *ctx.node;
+    let earlier = node.waiting.requests.carried.get(&requester);
+    let since = earlier.and_then(|it| it.room).map_or(now, |it| it.since);
+    let spare = node.memory.account.spare_bytes();
+    let bytes = refused.bytes().max(spare + spare / GROWTH_DIVISOR).max(1);
+    if now - since > WAIT_NANOS_MAX || bytes > spare_bytes_max(node) {
+        return false;
+    }
+    let carried = node.waiting.requests.carried.entry(requester).or_default();
+    carried.room = Some(RoomWait { bytes, since });
+    demand(node, bytes, now);
+    true
+}
+
+/// Lets a write wait until the memory is free that an earlier run has lacked.
+#[cold]
+pub(super) fn wait(ctx: &mut Context<'_, '_, '_>) -> Option<Flow> {
+    let (requester, now) = (ctx.requester(), ctx.net.now());
+    let node = &mut *ctx.node;
+    let RoomWait { bytes, since } = node.waiting.requests.carried.get(&requester)?.room?;
+    let spare = (node.memory.account.spare_bytes()).min(Limits::of(node).spare_of_others());
+    if bytes > spare && now - since <= wait_nanos_max(node, bytes) {
+        demand(node, bytes, now);
+        return Some(Flow::Waits(Reason::Room));
+    }
+    // A task of this write may take that memory before its next run.
+    node.waiting.requests.carried.get_mut(&requester)?.room = Some(RoomWait { bytes: 0, since });
+    None
+}
