@@ -1,5 +1,7 @@
 //! Commands that need much more memory than their arguments take. They are refused before anything is allocated.
 
+use marline_indexes::search::catalog::Growth;
+
 use crate::command::data::{Command, Counted, Many};
 use crate::command::modules::{ModuleCall, ModuleType};
 use crate::command::op::Action;
@@ -132,6 +134,19 @@ impl<'n> Limits<'n> {
         self.maxmemory_error(old, len)
             .or_else(|| self.lengthening_error(old, len))
             .or((len > old.max(LONG_BYTES).max(of_others)).then_some(REPLICAS_LACK_MEMORY))
+    }
+
+    /// The error of a command whose synonyms or words would exceed a limit on memory. Each replica builds its own
+    /// copy after the commit, and cannot refuse that.
+    pub(super) fn catalog_error(self, growth: Growth) -> Option<&'static str> {
+        let shards = 0..self.keyspace.count();
+        let replicas = shards.filter(|&it| !self.keyspace.is_absent(it)).count();
+        let kept = growth.main_bytes + growth.shared_bytes * replicas;
+        // The leader has further copies: for its check, and for the unit's view of the lenders.
+        let needed = kept + 2 * growth.shared_bytes;
+        self.maxmemory_error(0, kept)
+            .or_else(|| working::ask(needed).err())
+            .or((kept > LONG_BYTES.max(self.spare_of_others())).then_some(REPLICAS_LACK_MEMORY))
     }
 
     /// The error of RESTORE for a filter or a sketch that would exceed a limit on memory once it is decompressed.

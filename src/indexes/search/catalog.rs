@@ -7,9 +7,10 @@ use std::sync::Arc;
 use rpds::RedBlackTreeMapSync;
 
 use super::definition::Definition;
-use super::dictionaries::Dictionaries;
+use super::dictionaries::{Dictionaries, WORD_BYTES};
 use super::error::{Error, NO_INDEX, Result, at_most};
 use super::limits::{DEFINITION_BYTES_MAX, INDEXES_MAX};
+use super::synonyms::MEMBER_BYTES;
 use super::words::{Words, keyword};
 use crate::wire::rdb::index::VACANCY;
 use crate::wire::request::{Args, OwnedArgs};
@@ -67,6 +68,29 @@ pub enum Revision {
     Dictionaries(Dictionaries, usize),
     /// An index gets this vacancy.
     Vacancy(Arc<[u8]>, Vacancy),
+}
+
+/// The most bytes that a command adds to catalogs, if all its words are new.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Growth {
+    /// To that of each shard.
+    pub shared_bytes: usize,
+    /// To that of `main` alone.
+    pub main_bytes: usize,
+}
+
+impl Growth {
+    /// That of a command. It takes no memory, in contrast to [`Catalog::check`].
+    pub fn of(command: Args<'_>) -> Growth {
+        let bytes = |each: usize| command.iter().skip(2).map(|it| each + it.len()).sum();
+        let mut growth = Growth::default();
+        match (&keyword(command.at(0))[..], command.get(2)) {
+            ("FT.SYNUPDATE", Some(id)) => growth.shared_bytes = bytes(MEMBER_BYTES + id.len()),
+            ("FT.DICTADD", _) => growth.main_bytes = bytes(WORD_BYTES),
+            _ => {}
+        }
+        growth
+    }
 }
 
 impl Catalog {

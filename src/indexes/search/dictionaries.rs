@@ -11,7 +11,7 @@ use crate::wire::rdb::index::dictionary_commands;
 use crate::wire::request::OwnedArgs;
 
 /// About the bytes of a word, besides its text, and those of a dictionary.
-const WORD_BYTES: usize = 112;
+pub(super) const WORD_BYTES: usize = 112;
 const DICTIONARY_BYTES: usize = 512;
 
 /// All of them. None is empty. A clone takes constant time.

@@ -211,6 +211,8 @@ impl<'q> Marker<'q> {
         let matches = words.iter().filter(|it| it.term.is_some()).count();
         let added = matches * (tags[0].len() + tags[1].len() + separator.len());
         self.allowance.check(2 * (text.len() + added))?;
+        // A JSON value has many texts, which are all marked before it is counted.
+        self.allowance.keep(added)?;
         let mut out = Vec::new();
         let Some(summary) = style.summary else {
             put_marked(

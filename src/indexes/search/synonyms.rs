@@ -13,7 +13,7 @@ use crate::wire::rdb::index::synonym_commands;
 use crate::wire::request::OwnedArgs;
 
 /// About the bytes of a word in a group, besides its text.
-const MEMBER_BYTES: usize = 512;
+pub(super) const MEMBER_BYTES: usize = 512;
 
 /// Sorted texts. A clone takes constant time.
 pub(super) type Set = RedBlackTreeSetSync<Arc<[u8]>>;

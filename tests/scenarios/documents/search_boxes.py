@@ -1,5 +1,6 @@
 """Suggestions, synonyms, dictionaries and the default dialect: durable, permitted, and equal on all shards."""
 
+import json
 import re
 import sys
 
@@ -8,9 +9,10 @@ import redis
 from redis.commands.search.query import Query
 from redis.commands.search.suggestion import Suggestion
 
-from support import moves
+from support import caps, moves
 from support.balancer import balanced_cluster
-from support.deployment import Error, expect, pipeline, script, transaction
+from support.cluster import Cluster
+from support.deployment import OOM, Error, expect, pipeline, script, transaction
 from support.harness import contains, equal, run, scenario
 from support.loading import load
 from support.server import ROOT, Server, eventually
@@ -109,6 +111,32 @@ def bad_input_changes_nothing(server):
     ):
         expect(server, (command, Error()))
     expect(server, *READS)
+
+
+@scenario(only_marline=True)
+def long_marks_of_many_texts_in_one_document_get_an_error():
+    with Server(prefix=caps.ulimit("data", 512)) as node:
+        document = json.dumps({"t": ["puma"] * 10_000})
+        expect(node, ("FT.CREATE j ON JSON SCHEMA $.t AS t TEXT", "OK"), (("JSON.SET", "d", "$", document), "OK"))
+        for style in (("HIGHLIGHT", "TAGS", "<" * 400_000, ">"), ("SUMMARIZE", "SEPARATOR", "." * 400_000)):
+            expect(node, (("FT.SEARCH", "j", "puma", "RETURN", 1, "t", *style), OOM))
+        equal(node.call("FT.SEARCH", "j", "puma", "RETURN", 1, "t", "HIGHLIGHT")[2][1].count(b"<b>puma</b>"), 10_000)
+
+
+@scenario(only_marline=True, seconds=240)
+def synonyms_and_words_that_the_replicas_cannot_hold_are_refused():
+    words = [f"w{it}" for it in range(1_000_000)]
+    with Cluster(places=[("127.0.0.1", caps.ulimit("data", 256))] * 3, shards=16) as cluster:
+        with cluster.nodes[0].connect(60) as client:
+            expect(client, ("FT.CREATE i SCHEMA t TEXT", "OK"), ("HSET k t w1", 1))
+            expect(client, (("FT.SYNUPDATE", "i", "g", *words[:100_000]), OOM), ("FT.SYNDUMP i", []))
+            expect(client, (("FT.SYNUPDATE", "i", "g", *words[:5000]), "OK"))
+            equal(transaction(client, "FT.SEARCH i w2 NOCONTENT"), [[1, b"k"]])
+            changed = ["FT.SYNUPDATE i h w1 other", "FT.SEARCH i other NOCONTENT"]
+            equal(transaction(client, *changed), ["OK", [1, b"k"]])
+            expect(client, *((("SET", f"value:{it}", bytes(500_000)), "OK") for it in range(130)))
+            expect(client, (("FT.DICTADD", "d", *words), OOM), (("FT.DICTADD", "d", *words[:50_000]), 50_000))
+        cluster.wait_until_equal()
 
 
 @scenario(only_marline=True, seconds=120)

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use marline_documents::json::answer::Answer;
-use marline_indexes::search::catalog::Revision;
+use marline_indexes::search::catalog::{Growth, Revision};
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::limits::ROWS_MAX;
@@ -20,6 +20,7 @@ use crate::command::codec::{Encoded, Trailing};
 use crate::command::loan::{Claim, Extent};
 use crate::command::ranges::MAIN;
 use crate::exec::once;
+use crate::exec::sizes::Limits;
 use crate::node::Node;
 use crate::node::context::{self, Context};
 use crate::node::indexes::INTERRUPTED;
@@ -154,7 +155,8 @@ fn send(
     question: &Question,
 ) -> Result<u64> {
     let parties = node.owners().shards().into();
-    parts::check_length(node, question, parties)?;
+    let definition_bytes = keys.commands.iter().map(OwnedArgs::bytes).sum::<usize>();
+    parts::check_length(node, definition_bytes + question.bytes(), parties)?;
     let question = Question {
         bytes_max: parts::answer_bytes_max(node, parties),
         ..question.clone()
@@ -182,9 +184,13 @@ pub(super) fn has_begun_another(ctx: &Context<'_, '_, '_>, definition: &Definiti
 
 /// FT.CREATE, FT.DROPINDEX and the like. It replies, unless it fails.
 pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()> {
+    if let Some(text) = Limits::of(ctx.node).catalog_error(Growth::of(args)) {
+        return Err(Error(text.into()));
+    }
     let revision = ctx.interpreter().0.catalog().check(args)?;
     let mut deleted = Vec::new();
-    if let Revision::Dictionaries(_, changed) = revision {
+    if let Revision::Dictionaries(checked, changed) = revision {
+        drop(checked);
         if changed > 0 {
             ctx.interpreter().0.change_dictionary(args);
         }

@@ -30,6 +30,7 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::wire::decode::Value;
 use crate::wire::reply::{ReplyFormat, encoded};
+use crate::wire::request::OwnedArgs;
 
 /// The limit of the length of an answer, which depends on the memory of its receiver.
 const ANSWER_BYTES: Range<usize> = 1 << 20..256 << 20;
@@ -59,9 +60,8 @@ pub(super) fn answer_bytes_max(node: &Node, parties: usize) -> u64 {
     (jobs::spare_bytes(node) / parties.max(1)).clamp(ANSWER_BYTES.start, ANSWER_BYTES.end) as u64
 }
 
-/// Checks that this node can send a question to so many parties.
-pub(super) fn check_length(node: &Node, question: &Question, parties: usize) -> Result<()> {
-    let bytes = question.text.len() + question.args.args().iter().map(<[u8]>::len).sum::<usize>();
+/// Checks that this node can send a question of so many bytes to so many parties.
+pub(super) fn check_length(node: &Node, bytes: usize, parties: usize) -> Result<()> {
     match bytes * parties <= jobs::spare_bytes(node).min(ANSWER_BYTES.end) {
         true => Ok(()),
         false => Err(Error(
@@ -196,6 +196,21 @@ pub(super) fn start(cx: &mut Cx<'_, Node>, pending: Pending, kept: Arc<Kept>, qu
     });
 }
 
+/// The index that these commands define. It is usually in the shard's catalog, and many synonyms take long to insert.
+fn definition_of(commands: &[OwnedArgs], own: &Catalog) -> Result<Arc<Definition>> {
+    let name = commands.first().and_then(|it| it.args().get(1));
+    if let Ok(known) = own.find(name.ok_or(NO_INDEX)?)
+        && known.all_commands().eq(commands.iter().cloned())
+    {
+        return Ok(Arc::clone(known));
+    }
+    let mut catalog = Catalog::default();
+    for command in commands {
+        catalog.apply(catalog.check(command.args())?);
+    }
+    catalog.definitions().next().cloned().ok_or(NO_INDEX)
+}
+
 fn answer_locked(
     ctx: &mut Context<'_, '_, '_>,
     (shard, deadline): (u16, Nanos),
@@ -207,12 +222,8 @@ fn answer_locked(
     }: LockedKeys,
     question: &Question,
 ) -> Result<Vec<u8>> {
-    let mut catalog = Catalog::default();
-    for command in &commands {
-        catalog.apply(catalog.check(command.args())?);
-    }
-    let definition = catalog.definitions().next().ok_or(NO_INDEX)?;
     let store = ctx.node.engine.keyspace.shard_mut(shard).store_mut();
+    let definition = &definition_of(&commands, store.catalog(ctx.db))?;
     let view = ctx.net.keep_alive_during(|| {
         let removed = borrowed.into_iter().map(|key| (key, None));
         let view = store.view_of(ctx.db, definition);

@@ -142,7 +142,7 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
         },
         manner: Trailing(Some(query.manner.clone()).filter(|it| !matches!(it, Manner::Eager))),
     };
-    parts::check_length(cx.app, &question, moment.views.len())?;
+    parts::check_length(cx.app, question.bytes(), moment.views.len())?;
     let all = moment
         .views
         .iter()

@@ -93,6 +93,13 @@ pub struct Question {
     pub manner: Trailing<Manner>,
 }
 
+impl Question {
+    /// The bytes of its request and its text.
+    pub fn bytes(&self) -> usize {
+        self.text.len() + self.args.args().iter().map(<[u8]>::len).sum::<usize>()
+    }
+}
+
 /// The documents that a transaction or a script searches in a lender.
 #[derive(Debug, Clone)]
 pub struct LockedKeys {
