@@ -3,7 +3,7 @@
 //! [`Owners`](crate::command::route::Owners) finds the shards of its keys; this file adds what the node knows of their
 //! leaders, and of the client.
 
-use crate::command::data::{Command, Many};
+use crate::command::data::{Command, Many, SearchKind};
 use crate::command::id::CommandId;
 use crate::command::layout::MOVES_VERSION;
 use crate::command::ranges::MAIN;
@@ -18,6 +18,7 @@ use crate::exec::account;
 use crate::exec::admit::STOPPING;
 use crate::exec::command::Step;
 use crate::exec::run::{self, Place};
+use crate::exec::search::vacancies;
 use crate::exec::unit::{Unit, Work};
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
@@ -208,6 +209,9 @@ fn shard_of(
         return Err(Route::Done(Flow::Continue));
     }
     if ctx.node.has_loans() && borrows(ctx, unit, reach) {
+        if is_local_query(ctx, step) {
+            return Err(Route::Here(Place::Leader(MAIN)));
+        }
         // No one shard could keep the reply of a read with an id.
         let is_validated = scatter_gather::is_divisible(spec.id)
             && !unit.needs.may_write
@@ -252,6 +256,19 @@ fn shard_of(
         return Err(route);
     }
     Ok(shard)
+}
+
+/// Whether a command is a query of an index whose documents are all in `main`, which this node leads. It has no earlier
+/// request to follow, and needs no other shard, so the node does not forward it to itself.
+fn is_local_query(ctx: &mut Context<'_, '_, '_>, step: &Step<'_>) -> bool {
+    let Step::Data(Ok(Command::Many(Many::Search(SearchKind::Query, args)))) = step else {
+        return false;
+    };
+    ctx.request.id.is_none()
+        && ctx.request.ticket.is_none()
+        && !ctx.has_earlier_replies()
+        && runs_here(ctx.node, MAIN)
+        && vacancies::is_within_main(ctx.node, ctx.db, args.at(1))
 }
 
 /// Whether a command runs in `main` on borrowed keys, and not in parts.

@@ -235,6 +235,8 @@ pub struct Searches {
     pub moments: Vec<Rc<RefCell<Moment>>>,
     /// By database: the ends of their views that are not sent yet, each with its shard.
     pub closings: BTreeMap<u8, Vec<(u16, Part)>>,
+    /// The views of this node that were closed in this turn.
+    pub closed: Vec<Arc<Kept>>,
     /// See [`Surveys`].
     pub surveys: Surveys,
     /// See [`Settings`].

@@ -76,6 +76,11 @@ impl Synonyms {
         Ok(())
     }
 
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.members == 0
+    }
+
     /// The groups of a term.
     pub(super) fn of(&self, term: &[u8]) -> impl Iterator<Item = Group> {
         let ids = self.terms.get(term).into_iter().flatten();

@@ -112,21 +112,44 @@ pub(super) fn start<T: Send + 'static>(
         let is_stopped = || stop.is_set() || is_over.as_ref().is_some_and(|it| it());
         work(&Allowance::new(bytes, &is_stopped))
     };
-    let end = move |cx: &mut Cx<'_, Node>, result: Result<T>| {
-        let searches = &mut cx.app.waiting.searches;
-        (searches.running).retain(|it| Requester::of_ticket(&it.ticket) != requester);
-        let is_abandoned = !cx.app.waiting.tasks.unanswered.contains_key(&requester);
-        match (result, again) {
-            _ if is_abandoned => {}
-            (Ok(result), _) => then(cx, result),
-            (Err(error), Some(task)) if error == TIMEOUT || error == QUERY_TOO_LARGE => {
-                let is_long = true;
-                (searches.waiting).push_back((Pending { is_long, ..pending }, task));
-            }
-            (Err(error), _) => fail(cx, &pending, &error),
-        }
-    };
+    let end = move |cx: &mut Cx<'_, Node>, result| end(cx, pending, again, result, then);
     tasks::spawn(cx.app, &mut cx.net, Pool::Queries, run, end);
+}
+
+/// As [`start`], for work that takes less time than waking a thread. It runs now, and its result follows in a turn.
+pub(super) fn run_short<T: 'static>(
+    cx: &mut Cx<'_, Node>,
+    pending: Pending,
+    work: impl FnOnce(&Allowance<'_>) -> Result<T>,
+    then: impl FnOnce(&mut Cx<'_, Node>, T) + 'static,
+) {
+    let result = work(&Allowance::new(spare_bytes(cx.app), &|| false));
+    cx.app.waiting.searches.running.push(pending);
+    let end = move |cx: &mut Cx<'_, Node>| end(cx, pending, None, result, then);
+    cx.net.call_later(Duration::ZERO, end);
+}
+
+/// Continues a request with the result of its job.
+fn end<T>(
+    cx: &mut Cx<'_, Node>,
+    pending: Pending,
+    again: Option<Task>,
+    result: Result<T>,
+    then: impl FnOnce(&mut Cx<'_, Node>, T),
+) {
+    let requester = Requester::of_ticket(&pending.ticket);
+    let searches = &mut cx.app.waiting.searches;
+    (searches.running).retain(|it| Requester::of_ticket(&it.ticket) != requester);
+    let is_abandoned = !cx.app.waiting.tasks.unanswered.contains_key(&requester);
+    match (result, again) {
+        _ if is_abandoned => {}
+        (Ok(result), _) => then(cx, result),
+        (Err(error), Some(task)) if error == TIMEOUT || error == QUERY_TOO_LARGE => {
+            let is_long = true;
+            (searches.waiting).push_back((Pending { is_long, ..pending }, task));
+        }
+        (Err(error), _) => fail(cx, &pending, &error),
+    }
 }
 
 /// Whether the next job is a trial.

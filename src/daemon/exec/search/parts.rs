@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use marline_indexes::search::catalog::Catalog;
 use marline_indexes::search::definition::Definition;
@@ -126,7 +127,10 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
         }
         Part::Ask(id, _) | Part::Close(id, _) => {
             if let Some(kept) = searches.views.remove(&(ticket.conn, id)) {
-                ctx.net.defer_to_thread(move || drop(kept), |_, ()| {});
+                if searches.closed.is_empty() {
+                    ctx.net.call_later(Duration::ZERO, drop_closed);
+                }
+                searches.closed.push(kept);
             }
             ctx.reply.nil();
             return Flow::Continue;
@@ -165,6 +169,12 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, part: &[u8]) -> Flow {
         task,
     ));
     Flow::Pending
+}
+
+/// Frees the views that a turn has closed, in one job: each may keep the last reference to large segments.
+fn drop_closed(cx: &mut Cx<'_, Node>) {
+    let closed = std::mem::take(&mut cx.app.waiting.searches.closed);
+    cx.net.defer_to_thread(move || drop(closed), |_, ()| {});
 }
 
 fn answer_of(

@@ -39,9 +39,20 @@ pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
             advance_waiting(cx);
         }
         surveys::advance(cx);
-        upkeep::hasten(cx);
+        if (cx.app.waiting.searches.waiting.iter()).any(|it| may_await_builds(&it.1)) {
+            upkeep::hasten(cx);
+        }
     }
     is_busy
+}
+
+/// Whether a task has yet to open views of this node.
+fn may_await_builds(task: &Task) -> bool {
+    match task {
+        Task::Open(..) => true,
+        Task::Query(query) => query.moment.is_none(),
+        Task::Answer(..) => false,
+    }
 }
 
 /// Whether a request needs no reply. If its shard has another leader, it returns to its node: that sends nothing to

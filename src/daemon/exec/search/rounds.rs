@@ -24,6 +24,9 @@ const SMALL_POLLS_MAX: usize = SMALL_DIVISOR * FULL_POLLS_MAX / 2;
 const SMALL_DIVISOR: usize = 16;
 /// Answers of so many bytes are combined quickly.
 const SHORT_ANSWERS_BYTES_MAX: usize = 256 << 10;
+/// The reactor itself combines so many bytes of answers to an FT.SEARCH of so many bytes, in less than a millisecond.
+const TINY_ANSWERS_BYTES_MAX: usize = 4 << 10;
+const TINY_REQUEST_BYTES_MAX: usize = 512;
 
 /// The number of the queries that wait for answers.
 #[derive(Default)]
@@ -165,6 +168,12 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
         std::mem::take(&mut query.rounds),
         pending.ticket.format,
     );
+    // The steps of an aggregation, and the synonyms of a word, may take long whatever the answers are.
+    let answers = poll.replies.iter().chain(rounds.iter().flatten());
+    let is_tiny = pending.ticket.command == CommandId::FtSearch
+        && definition.synonyms.is_empty()
+        && args.bytes() <= TINY_REQUEST_BYTES_MAX
+        && answers.map(Vec::len).sum::<usize>() <= TINY_ANSWERS_BYTES_MAX;
     let (replies, used) = (poll.replies, Arc::clone(&definition));
     let (is_small, manner) = (query.answers == AnswerLength::Small, query.manner.clone());
     let surroundings = query.surroundings.clone();
@@ -188,7 +197,7 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
             }
         })
     };
-    jobs::start(cx, pending, None, work, move |cx, combined| {
+    let then = move |cx: &mut Cx<'_, Node>, combined| {
         match combined {
             Combined::Done(finished) => return finished.deliver(cx, pending, query, &used),
             Combined::Lost if let Some(id) = query.cursor => {
@@ -218,5 +227,9 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
             .searches
             .waiting
             .push_front((pending, Task::Query(query)));
-    });
+    };
+    match is_tiny {
+        true => jobs::run_short(cx, pending, work, then),
+        false => jobs::start(cx, pending, None, work, then),
+    }
 }

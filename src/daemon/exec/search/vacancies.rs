@@ -63,7 +63,7 @@ pub(super) fn shards_of(
 }
 
 /// Whether the committed state of `main` has all documents of an index.
-pub(super) fn is_within_main(node: &mut Node, db: u8, name: &[u8]) -> bool {
+pub fn is_within_main(node: &mut Node, db: u8, name: &[u8]) -> bool {
     let store = node.engine.keyspace.shard_mut(MAIN).store_mut();
     let catalog = store.committed_catalog(db).clone();
     let layout = node.engine.keyspace.ledger(MAIN).committed().layout();
