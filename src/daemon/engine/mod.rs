@@ -73,9 +73,7 @@ use log_writer::job::ShortWrite;
 use snapshots::{BackupError, Snapshots};
 use startup::{Loaded, Progress, Startup};
 
-/// Shards that are swept for expired keys in one tick.
-const SWEEP_SHARDS: usize = 4;
-/// Tables that are emptied in each. A sweep examines up to 64 times as many, each a cache miss: 8,192 in a tick take
+/// Tables that one sweep empties. A sweep examines up to 64 times as many, each a cache miss: 8,192 in a tick take
 /// about a millisecond, and ten million keys are examined in less than a second.
 const SWEEP_TABLES_MAX: usize = 32;
 
@@ -446,21 +444,22 @@ impl<T: Default + 'static> Engine<T> {
         self.events.push_back(Event::Fatal(reason));
     }
 
-    /// Ten times a second: the log, snapshots and expired keys.
-    pub fn tick(&mut self, now: Nanos, policy: &snapshots::Policy, sweeps: bool) {
+    /// Ten times a second: the log and snapshots.
+    pub fn tick(&mut self, now: Nanos, policy: &snapshots::Policy) {
         self.clock.now = now;
         self.clock.report();
         self.tick_log();
         self.tick_snapshots(policy);
+    }
+
+    /// Removes some expired keys of the next shard.
+    pub fn sweep(&mut self) {
         // While data are loaded, entries at the end of the log may concern keys that were alive at that time.
-        if sweeps && !self.is_loading() {
-            for _ in 0..SWEEP_SHARDS {
-                let at_ms = self.clock.at_ms;
-                self.keyspace
-                    .sweep(at_ms, SWEEP_TABLES_MAX, &mut self.changes);
-            }
+        if !self.is_loading() {
+            let at_ms = self.clock.at_ms;
+            self.keyspace
+                .sweep(at_ms, SWEEP_TABLES_MAX, &mut self.changes);
         }
-        self.free_removed();
     }
 
     /// Frees the memory of removed values on another thread.

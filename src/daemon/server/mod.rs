@@ -46,6 +46,8 @@ use crate::reactor::app::Cx;
 use crate::reactor::backend::Backend;
 
 use crate::reactor::limits::{Limits, ListenOptions};
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
 use crate::shard::state::TICK_NANOS;
 use crate::testing::buggify::{self, Size};
 
@@ -59,6 +61,9 @@ const TICK: Duration = Duration::from_nanos(TICK_NANOS);
 const CONNECT_MS: u64 = 1_000;
 /// Ticks per second.
 const TICKS_PER_SECOND: u64 = 1_000_000_000 / TICK_NANOS;
+/// Shards that are swept for expired keys in one tick, and the time after which the others follow in the next turn.
+const SWEEPS_PER_TICK: usize = 4;
+const SWEEP_NANOS: Nanos = 2_000_000;
 
 /// Starts a node on `backend`. Returns the reactor and the address that the node listens on.
 ///
@@ -158,11 +163,12 @@ fn tick(cx: &mut Cx<'_, Node>) {
     let now = cx.net.clock();
     let node = &mut *cx.app;
     let ticks = (cx.net.now() - node.lifecycle.started) / TICK_NANOS;
-    // A unit that pauses `main` needs the same keys in its next run.
-    let sweeps = ticks.is_multiple_of(buggify::size(Size::SweepRounds, 1) as u64)
-        && node.loans.borrower.pausing().is_none();
     let policy = node.snapshot_policy();
-    node.engine.tick(now, &policy, sweeps);
+    node.engine.tick(now, &policy);
+    if ticks.is_multiple_of(buggify::size(Size::SweepRounds, 1) as u64) {
+        sweep(node, &mut cx.net, SWEEPS_PER_TICK);
+    }
+    node.engine.free_removed();
     node.sample_indexes(ticks, TICKS_PER_SECOND);
     if ticks.is_multiple_of(TICKS_PER_SECOND) {
         log_loading(node);
@@ -183,6 +189,25 @@ fn tick(cx: &mut Cx<'_, Node>) {
     catalog::store_deferred(cx.app, &mut cx.net);
     cluster::tick(cx);
     cluster::redirect::notices::tick(cx);
+}
+
+/// Sweeps so many shards for expired keys. If many keys expire at once, that takes several turns.
+fn sweep(node: &mut Node, net: &mut Net<'_, Node>, count: usize) {
+    // A unit that pauses `main` needs the same keys in its next run.
+    if node.loans.borrower.pausing().is_some() {
+        return;
+    }
+    let end = net.clock() + SWEEP_NANOS;
+    for left in (0..count).rev() {
+        node.engine.sweep();
+        if left > 0 && net.clock() > end {
+            net.call_later(Duration::ZERO, move |cx| {
+                sweep(cx.app, &mut cx.net, left);
+                notifications::report_committed(cx.app, &mut cx.net);
+            });
+            return;
+        }
+    }
 }
 
 /// Logs the progress of loading.

@@ -83,7 +83,7 @@ fn a_backup_that_loses_a_shard_releases_the_others() {
         shards: (0..SHARDS).collect(),
         catalog: None,
     });
-    engine.tick(1, &POLICY, false);
+    engine.tick(1, &POLICY);
     assert!(engine.keyspace.is_snapshotting(SHARDS - 1));
     engine.remove_replica(0);
     let events = run(&mut engine, 1);
@@ -118,7 +118,7 @@ fn stored(engine: &Engine<()>) -> Recovery {
 fn begin_snapshot(engine: &mut Engine<()>) {
     write_segments(engine);
     engine.snapshots.queue_all(false);
-    engine.tick(1, &POLICY, false);
+    engine.tick(1, &POLICY);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn the_files_load_while_a_replaced_replica_waits_for_its_snapshot() {
     write_segments(&mut engine);
     engine.remove_replica(0);
     engine.keyspace.create_replica(0, 7 << 32 | 1, SEED);
-    engine.tick(2, &POLICY, false);
+    engine.tick(2, &POLICY);
     run(&mut engine, 2);
     assert_eq!(stored(&engine).replica(), NO_REPLICA);
 }
