@@ -260,8 +260,10 @@ pub fn index_error(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> Option<&'stat
     }
     let room = long_documents::room(Limits::of(ctx.node));
     let keyspace = &mut ctx.node.engine.keyspace;
-    let fits = ctx.net.keep_alive_during(|| keyspace.promise_room(room));
-    (!fits).then_some(WORDS_DO_NOT_FIT)
+    let promised = ctx.net.keep_alive_during(|| keyspace.promise_room(room));
+    working::refuse(promised.err()? + ctx.node.memory.account.spare_bytes());
+    ctx.reply.set_lack_of_memory();
+    Some(WORDS_DO_NOT_FIT)
 }
 
 /// The error of a unit whose messages, which are held until its end, exhaust the memory.

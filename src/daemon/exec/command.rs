@@ -127,6 +127,14 @@ pub fn execute(
     }
 }
 
+/// Whether a command may change what the undo of its unit leaves, such as the settings or the cache of scripts.
+#[inline]
+fn has_lasting_effect(spec: &CommandSpec, step: &Step<'_>) -> bool {
+    use CommandId::{Echo, Info, Ping, Publish, Select, Spublish, Time, Unwatch};
+    matches!(step, Step::Server)
+        && ![Echo, Info, Ping, Publish, Select, Spublish, Time, Unwatch].contains(&spec.id)
+}
+
 /// Executes a command of a transaction or a script. If the unit has exceeded a hard limit, it sets [`Context::abort`].
 pub fn execute_part(
     ctx: &mut Context<'_, '_, '_>,
@@ -136,6 +144,7 @@ pub fn execute_part(
     handle: Handle,
 ) -> Flow {
     ctx.reply.take_lack_of_memory();
+    ctx.node.waiting.requests.has_lasting_effect |= has_lasting_effect(spec, step);
     let flow = execute(ctx, spec, args, step, handle);
     if matches!(step, Step::Data(_)) && ctx.abort.is_none() {
         ctx.abort = admit::part_error(ctx);

@@ -15,6 +15,7 @@ use super::eviction;
 use super::hold::{self, Running};
 use super::overload::COPIES;
 use super::run::Plan;
+use super::search::long_documents::WORDS_DO_NOT_FIT;
 use super::shortage::{SETTLE_NANOS, freed_soon, is_cache, kept_bytes};
 use super::sizes::Limits;
 use crate::command::spec::CommandSpec;
@@ -115,8 +116,8 @@ pub fn demand_room(ctx: &mut Context<'_, '_, '_>, missing: Range<usize>, further
 /// Whether the reply after the first `before` bytes is the error of a lack of memory.
 #[cold]
 pub(super) fn is_lack(reply: &Reply<'_>, before: usize) -> bool {
-    reply.lacks_memory()
-        && reply.written_from(before) == encoded(reply.format(), |it| it.error(NO_MEMORY_LEFT))
+    let is = |text| reply.written_from(before) == encoded(reply.format(), |it| it.error(text));
+    reply.lacks_memory() && (is(NO_MEMORY_LEFT) || is(WORDS_DO_NOT_FIT))
 }
 
 /// Follows a unit that may have lacked memory. Returns true if it is undone, has no reply, and has to wait for room.
@@ -128,6 +129,10 @@ pub(super) fn on_lack(
     is_single: bool,
 ) -> bool {
     let needs = plan.needs;
+    let can_undo = match is_single {
+        true => !hold::has_written(ctx),
+        false => !ctx.node.waiting.requests.has_lasting_effect,
+    };
     // The lenders of a unit would keep their keys locked during its wait.
     let can_wait = (needs.space.is_some() || needs.has_script)
         && !needs.is_due
@@ -135,7 +140,7 @@ pub(super) fn on_lack(
         && running.shard.is_some()
         && running.flags & REPEATED == 0
         && ctx.request.attempt == Attempt::Wait
-        && !(is_single && hold::has_written(ctx))
+        && can_undo
         && is_lack(&ctx.reply, running.before);
     ctx.reply.take_lack_of_memory();
     let waits = Refused::take().is_some_and(|it| can_wait && begin_wait(ctx, it));

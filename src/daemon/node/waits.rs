@@ -190,6 +190,8 @@ pub struct Waits {
     pub queues: BTreeMap<Reason, Queue>,
     /// Whether all requests that are set aside run again in this turn.
     pub are_forwarded_due: bool,
+    /// Whether the present transaction or script has done what no undo takes back, so that it must not run again.
+    pub has_lasting_effect: bool,
     /// By the name of the reason, since the start or CONFIG RESETSTAT.
     pub totals: BTreeMap<&'static str, Total>,
 }

@@ -126,12 +126,14 @@ def large_writes():
     """Short requests that need more memory than a full cache has left, with their replies."""
     end, document = 60 * MEBIBYTE, json.dumps([{"number": it, "text": "x" * 80} for it in range(25_000)])
     counted = ["INCR {a}count", ("SETRANGE", "{a}part", end, "x")]
+    setting = "return {redis.call('INCR', KEYS[1]), redis.call('SETBIT', KEYS[2], ARGV[1], 1)}"
     return [
         ([("SETRANGE", "string", end, "x")], end + 1),
         ([("JSON.SET", "document", "$", document)], "OK"),
+        ([("HSET", "text", "words", " ".join(f"w{it * 7919:x}" for it in range(300_000)))], 1),
         (["BF.RESERVE filter 0.001 35000000"], "OK"),
         (["MULTI", *counted, "EXEC"], [1, end + 1]),
-        ([script(f"return {{redis.call('INCR', '{{a}}runs'), redis.call('SETBIT', '{{a}}bits', {8 * end}, 1)}}")], [1, 0]),
+        ([("EVAL", setting, 2, "{a}runs", "{a}bits", 8 * end)], [1, 0]),
     ]
 
 
@@ -141,12 +143,13 @@ def a_full_cache_evicts_for_the_memory_that_a_short_write_needs():
     for count, shards in ((1, 1), (3, 1), (3, 4)):
         with Cluster(options, places=[("127.0.0.1", caps.ulimit("data", 512))] * count, shards=shards) as cluster:
             with cluster.nodes[-1].connect(60) as client:
+                expect(client, ("FT.CREATE texts PREFIX 1 text SCHEMA words TEXT", "OK"))
                 write(client, "strings", "first", 300, 5_000)
                 for number, (commands, reply) in enumerate(large_writes()):
                     write(client, "strings", number, 150, 5_000)
                     *_, last, pong = pipeline(client, *commands, "PING")
-                    equal([last, pong], [reply, "PONG"], f"write {number} on {count} nodes")
-                    pipeline(client, *(("DEL", it) for it in ("string", "document", "filter", "{a}part", "{a}bits")))
+                    equal([last, pong], [reply, "PONG"], f"write {number} on {count} nodes with {shards} shards")
+                    client.call("DEL", "string", "document", "text", "filter", "{a}part", "{a}bits")
                 for node in cluster.nodes:
                     equal(info(node, "errorstats").get("errorstat_OOM"), None)
                 write(client, "strings", "last", 150, 5_000)
@@ -154,6 +157,16 @@ def a_full_cache_evicts_for_the_memory_that_a_short_write_needs():
                 expect(client, (("SETRANGE", "string", 400 * MEBIBYTE, "x"), OOM))
                 check(client.call("DBSIZE") > keys * 0.9, "keys were evicted in vain")
                 equal(info(cluster.nodes[-1], "errorstats")["errorstat_OOM"], "count=1")
+
+
+@scenario(only_marline=True, seconds=300)
+def a_transaction_that_has_changed_the_node_does_not_run_again_after_a_lack_of_memory():
+    options = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]
+    with Server(options=options, prefix=caps.ulimit("data", 512)) as node, node.connect() as client:
+        write(client, "strings", "first", 450, 10_000)
+        counting = ("EVALSHA", client.call("SCRIPT", "LOAD", "return redis.call('INCR', 'n')"), 0)
+        equal(transaction(client, counting, "SCRIPT FLUSH", ("SETRANGE", "long", 60 * MEBIBYTE, "x")), OOM)
+        expect(client, ("EXISTS n long", 0))
 
 
 @scenario(only_marline=True, seconds=300)

@@ -157,6 +157,15 @@ def units_wait_for_their_index_while_other_clients_go_on(deployment):
     check_waiting_units(deployment.connect(), deployment.connect())
 
 
+@scenario(only_marline=True, seconds=300)
+def a_transaction_that_has_changed_its_connection_does_not_run_again_for_an_index(server):
+    with server.connect(120) as client:
+        fill(client, DOCUMENTS, words)
+        count = ("EVAL", "return redis.call('FT.SEARCH', 'docs', '*', 'LIMIT', 0, 0, 'TIMEOUT', 100000)", 0)
+        expect(client, (CREATE, "OK"))
+        equal(transaction(client, "CLIENT GETNAME", "CLIENT SETNAME name", count), [None, "OK", [DOCUMENTS]])
+
+
 @scenario(only_marline=True, seconds=400, alone=True)
 def units_wait_for_an_index_of_several_shards():
     with Cluster() as cluster, cluster.nodes[1].connect(60) as client, cluster.nodes[2].connect(60) as other:

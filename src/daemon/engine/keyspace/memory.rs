@@ -97,9 +97,12 @@ impl Keyspace {
         open.any(|index| self.shards[index].store().has_long_writes(self.writes.mark))
     }
 
-    /// Whether the indexes can take the long documents of the present unit, besides those of other uncommitted writes,
-    /// in `room` bytes. If so, later units count them.
-    pub fn promise_room(&mut self, room: usize) -> bool {
+    /// Checks that the indexes can take the long documents of the present unit, besides those of other uncommitted
+    /// writes, in `room` bytes. Later units then count them.
+    ///
+    /// # Errors
+    /// The least number of bytes that they lack.
+    pub fn promise_room(&mut self, room: usize) -> Result<(), usize> {
         let promised: usize = self
             .shards
             .iter()
@@ -108,7 +111,7 @@ impl Keyspace {
         let counted = room - room / 8;
         let (mut room, mark) = (room.saturating_sub(promised), self.writes.mark);
         let mut open = self.writes.open.iter();
-        open.all(|index| {
+        open.try_for_each(|index| {
             self.shards[index]
                 .store_mut()
                 .promise_room(mark, &mut room, counted)

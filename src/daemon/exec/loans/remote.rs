@@ -176,7 +176,7 @@ fn answer(
             let key = answers.keys.get_mut(place).expect("the key is remote");
             key.answers.push(answer);
         }
-        match may_add && keyspace.has_long_writes() && !keyspace.promise_room(index_room) {
+        match may_add && keyspace.has_long_writes() && keyspace.promise_room(index_room).is_err() {
             true => Err(Refusal::NoMemory),
             false => Ok(()),
         }

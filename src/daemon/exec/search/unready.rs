@@ -85,7 +85,9 @@ fn find<'n>(node: &'n mut Node, shard: u16, index: &IndexName) -> Option<Found<'
 /// The index is not ready, and the unit is undone or has waited for too long.
 pub(super) fn check(node: &mut Node, db: u8, name: &[u8]) -> Result<()> {
     let unit = &node.waiting.indexes.unit;
-    let may_wait = unit.may_wait && node.engine.keyspace.borrowed().is_none();
+    let may_wait = unit.may_wait
+        && node.engine.keyspace.borrowed().is_none()
+        && !node.waiting.requests.has_lasting_effect;
     if unit.awaited.is_some() {
         return Err(in_unit::UNDONE);
     }

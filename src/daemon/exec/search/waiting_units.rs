@@ -2,7 +2,7 @@
 //!
 //! Their queries run on the reactor, so each would otherwise build an index of its own while all clients wait. A
 //! transaction is examined before it begins. A unit with a script is undone at its first such query, and runs again
-//! when the index is ready. A unit that has changed a definition, or has borrowed keys, cannot wait.
+//! when the index is ready. A unit that has changed a definition or the node, or has borrowed keys, cannot wait.
 
 use super::TIMEOUT_MS;
 use super::unready::{is_worth_waiting, must_wait};

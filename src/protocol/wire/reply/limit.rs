@@ -45,6 +45,12 @@ impl Reply<'_> {
         self.lacks_memory
     }
 
+    /// Lets another error count as a lack of memory.
+    #[doc(hidden)]
+    pub fn set_lack_of_memory(&mut self) {
+        self.lacks_memory = true;
+    }
+
     /// Returns true if a string was omitted: the reply must not be sent.
     pub fn is_over_limit(&self) -> bool {
         self.is_over_limit

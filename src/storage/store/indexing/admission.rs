@@ -49,8 +49,16 @@ impl Databases {
     }
 
     /// Deducts from `room` what the indexes will take for the long documents that the writes with this mark have
-    /// changed. Returns false if one does not fit. The last `counted` bytes are not spent on estimates, which are high.
-    pub fn promise_room(&mut self, mark: Mark, room: &mut usize, counted: usize) -> bool {
+    /// changed. The last `counted` bytes are not spent on estimates, which are high.
+    ///
+    /// # Errors
+    /// The bytes that the first document lacks which does not fit.
+    pub fn promise_room(
+        &mut self,
+        mark: Mark,
+        room: &mut usize,
+        counted: usize,
+    ) -> Result<(), usize> {
         for db in 0..self.stores.len() as u8 {
             let catalog = self.catalog(db).clone();
             let dict = &mut self.get_mut(db).dict;
@@ -65,7 +73,7 @@ impl Databases {
                     });
                     let need = need.unwrap_or_default();
                     if need.total() > *room {
-                        return false;
+                        return Err(need.total() - *room);
                     }
                     // Builds follow each other.
                     *room -= need.kept();
@@ -74,6 +82,6 @@ impl Databases {
                 }
             }
         }
-        true
+        Ok(())
     }
 }
