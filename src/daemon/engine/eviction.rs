@@ -20,6 +20,8 @@ use super::keyspace::{DbKey, Keyspace};
 const CANDIDATES_MAX: usize = 16;
 /// Keys that are chosen at a time: their choice takes a millisecond at most.
 const KEYS_MAX: usize = 500;
+/// Keys of each database and shard from which their mean size is estimated.
+const SIZE_SAMPLES: usize = 100;
 
 /// A key that was chosen for eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -166,6 +168,29 @@ fn sources<'k>(ranking: &Ranking<'k>, shards: &[u16]) -> Vec<Source<'k>> {
         })
     });
     all.filter(|source| source.keys > 0).collect()
+}
+
+impl Ranking<'_> {
+    /// The bytes of the keys that the policy may evict. If only those with an expiry count, it is an estimate.
+    pub fn evictable_bytes(&self) -> usize {
+        let all = self.keyspace.dataset_bytes();
+        if !self.policy.only_expiring {
+            return all;
+        }
+        let mut random = Rng::with_seed(self.at_ms);
+        let estimate = |source: &Source<'_>| {
+            let (mut count, mut bytes) = (0, 0);
+            let mut add = |sample: Sample<'_>| {
+                (count, bytes) = (count + 1, bytes + sample.bytes);
+                count < SIZE_SAMPLES
+            };
+            let at_ms = self.time_of(source.shard);
+            source.store.sample(random.u64(..), at_ms, true, &mut add);
+            bytes / count.max(1) * source.keys
+        };
+        let shards = Vec::from_iter(0..self.keyspace.count());
+        all.min(sources(self, &shards).iter().map(estimate).sum())
+    }
 }
 
 impl Candidates {

@@ -42,24 +42,32 @@ fn room_for(node: &Node, spare_bytes: usize) -> usize {
     spare_bytes.saturating_add_signed(account.room() - account.spare())
 }
 
-/// The most bytes that the node can spare after evictions, if its keys have their average size. 0 if it is no cache.
+/// The bytes of keys that demands leave: those that the policy may not evict, and half of the space for the others. So
+/// one client does not evict the hot keys of all. `None`: the node is no cache.
+fn key_bytes_min(node: &Node) -> Option<usize> {
+    let kept = kept_bytes(node).filter(|_| is_cache(node))?;
+    let evictable = eviction::ranking(node)?.evictable_bytes();
+    let lasting = node.engine.keyspace.dataset_bytes() - evictable;
+    Some(lasting.max(kept + lasting / 2))
+}
+
+/// The most bytes that the node can spare after evictions. 0 if it is no cache.
 fn spare_bytes_max(node: &Node) -> usize {
-    let Some(kept) = kept_bytes(node).filter(|_| is_cache(node)) else {
-        return 0;
-    };
-    let keyspace = &node.engine.keyspace;
-    let dataset = keyspace.dataset_bytes();
-    let evictable = dataset / keyspace.len().max(1) * eviction::all_evictable_keys(node);
-    let evictable = evictable.min(dataset.saturating_sub(kept));
-    (evictable + freed_soon(node)).saturating_add_signed(node.memory.account.spare())
+    key_bytes_min(node).map_or(0, |kept| {
+        let evicted = node.engine.keyspace.dataset_bytes().saturating_sub(kept);
+        (evicted + freed_soon(node)).saturating_add_signed(node.memory.account.spare())
+    })
 }
 
 /// Lets the node evict keys until it can spare so many bytes.
 fn demand(node: &mut Node, spare_bytes: usize, now: Nanos) {
-    let bytes = room_for(node, spare_bytes);
-    let demand = &mut node.memory.hard_limit.demand;
-    *demand = Demand {
-        bytes: bytes.max(demand.at(now)),
+    let earlier = node.memory.hard_limit.demand;
+    node.memory.hard_limit.demand = Demand {
+        bytes: room_for(node, spare_bytes).max(earlier.at(now)),
+        key_bytes_min: match earlier.at(now) {
+            0 => key_bytes_min(node).unwrap_or(usize::MAX),
+            _ => earlier.key_bytes_min,
+        },
         until: now + DEMAND_NANOS,
     };
 }

@@ -116,12 +116,6 @@ pub(super) fn has_evictable_keys(node: &Node) -> bool {
     (0..node.engine.keyspace.count()).any(|shard| evictable_keys(node, shard) > 0)
 }
 
-/// The number of the keys that the policy may evict.
-pub(super) fn all_evictable_keys(node: &Node) -> usize {
-    let shards = 0..node.engine.keyspace.count();
-    shards.map(|shard| evictable_keys(node, shard)).sum()
-}
-
 /// The order of eviction; `None` if the policy is `noeviction`.
 pub fn ranking(node: &Node) -> Option<Ranking<'_>> {
     Some(Ranking {

@@ -91,11 +91,11 @@ pub fn watch(node: &mut Node, net: &Net<'_, Node>) {
         return;
     };
     let dataset = node.engine.keyspace.dataset_bytes();
+    let room = node.memory.account.room() - node.memory.account.margin();
+    let fitting = (dataset + freed_soon(node)).saturating_add_signed(room);
     let demand = node.memory.hard_limit.demand.at(now);
-    let room = node.memory.account.room() - node.memory.account.margin() - demand.cast_signed();
-    let fitting = (dataset + freed_soon(node))
-        .saturating_add_signed(room)
-        .max(kept);
+    let left = node.memory.hard_limit.demand.key_bytes_min;
+    let fitting = (fitting.saturating_sub(demand).max(left.min(fitting))).max(kept);
     let state = &mut node.memory.hard_limit;
     if fitting >= dataset || demand > 0 || now >= state.derived_at + SETTLE_NANOS {
         state.key_bytes_max = Some(fitting);

@@ -22,6 +22,23 @@ const KEYS_PER_EVICTION: usize = 4;
 const TICK_KEYS: usize = 1_000;
 /// Keys of one turn at most: a few milliseconds.
 const TURN_KEYS_MAX: usize = 40_000;
+/// Keys beside each slice of a snapshot.
+const SLICE_KEYS: usize = 5_000;
+
+/// Beside a slice of a snapshot: begins or continues its pass. A crash between the ends of both loses the usage of the
+/// keys that were written last, so the pass does not wait for ticks.
+pub fn follow_snapshot(cx: &mut Cx<'_, Node>) {
+    let node = &mut *cx.app;
+    if node.lifecycle.stopping != Stopping::No || !is_needed(node) {
+        return;
+    }
+    let state = &node.memory.evictions.usage_file;
+    let has_snapshot = node.engine.snapshots.begun != state.snapshots_before_pass;
+    if has_snapshot && state.pass.is_none() && !state.is_writing {
+        begin(node, cx.net.now());
+    }
+    advance(cx, SLICE_KEYS);
+}
 
 /// Ten times a second: begins or continues a pass.
 pub fn tick(cx: &mut Cx<'_, Node>) {

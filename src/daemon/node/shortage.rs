@@ -34,6 +34,8 @@ impl ShortageClock {
 pub struct Demand {
     /// Its bytes.
     pub bytes: usize,
+    /// The bytes of keys that it leaves in any case.
+    pub key_bytes_min: usize,
     /// When it ends, unless a write renews it.
     pub until: Nanos,
 }

@@ -139,6 +139,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
         Event::ContinueSnapshot => {
             cx.net.call_later(Duration::ZERO, |cx| {
                 cx.app.engine.continue_snapshot(cx.net.clock());
+                usage_file::follow_snapshot(cx);
             });
         }
         Event::Finished(held, outcome) => {

@@ -170,6 +170,19 @@ def a_transaction_that_has_changed_the_node_does_not_run_again_after_a_lack_of_m
 
 
 @scenario(only_marline=True, seconds=300)
+def large_writes_leave_half_of_the_keys_with_an_expiry():
+    options = ["--maxmemory", "256mb", "--maxmemory-policy", "volatile-lru"]
+    with Server(options=options, prefix=caps.ulimit("data", 384)) as node, node.connect() as client:
+        write(client, "strings", "lasting", 160, 10_000)
+        equal(errors_of(client, (("SET", f"short:{it}", bytes(10_000), "EX", 1000) for it in range(12_000))), [])
+        expiring, accepted = client.call("DBSIZE") - 16_000, 0
+        for kilobytes in range(1000, 6000, 250):
+            accepted += client.call("JSON.SET", "long", "$", json.dumps("x" * 1000 * kilobytes)) == "OK"
+        left = client.call("DBSIZE") - 16_000
+        check(accepted > 2 and 0.4 * expiring < left < 0.9 * expiring, f"{accepted} writes left {left} of {expiring}")
+
+
+@scenario(only_marline=True, seconds=300)
 def the_copies_of_a_backup_cause_no_evictions():
     options = ["--maxmemory", "128mb", "--maxmemory-policy", "allkeys-lru", "--shards", 16]
     with Server(options=options, data="data") as node, node.connect() as client, node.connect() as other:
