@@ -44,8 +44,14 @@ pub fn submit(
     if let (Some(id), Place::Leader(shard)) = (ctx.request.id, place) {
         once::mark_unlogged(ctx.node, shard, id);
     }
-    let run = |ctx: &mut Context<'_, '_, '_>| run_here(ctx, unit, place, handle);
-    let flow = match (preconditions::around(ctx, unit, place, run), place) {
+    let flow = preconditions::around(
+        ctx,
+        unit,
+        place,
+        #[inline(always)]
+        |ctx| run_here(ctx, unit, place, handle),
+    );
+    let flow = match (flow, place) {
         (Flow::Waits(reason), Place::Leader(shard))
             if reason.needs_forwarding() && to != Destination::Here(shard) =>
         {
@@ -64,7 +70,7 @@ pub fn submit(
 }
 
 /// Runs a unit on this node, and counts it for the advice on moves.
-#[inline]
+#[inline(always)]
 fn run_here(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, place: Place, handle: Handle) -> Flow {
     let is_counted = place == Place::Leader(MAIN) && ctx.node.peers.is_some();
     if is_counted {

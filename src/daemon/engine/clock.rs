@@ -92,6 +92,7 @@ impl Clock {
 
     /// A random number that need not be secret: it chooses among elements, the same ones on all replicas. (SplitMix64;
     /// Steele, Lea and Flood, 2014.)
+    #[inline]
     pub(super) fn random(&self) -> u64 {
         let (state, salt) = self
             .pinned

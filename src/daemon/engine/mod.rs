@@ -251,6 +251,7 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     /// The time for commands that are parsed now.
+    #[inline(always)]
     pub fn time(&self) -> Time {
         Time {
             at_ms: self.clock.at_ms,

@@ -207,8 +207,9 @@ fn lacks_memory(node: &Node) -> bool {
 }
 
 /// Whether a unit has taken memory that the process cannot keep. Evictions give the reserve back after the unit.
+#[inline(always)]
 fn has_exceeded_memory(node: &Node) -> bool {
-    lacks_memory(node) && (node.memory.account.spare() < 0 || !shortage::can_make_room(node))
+    lacks_memory(node) && !shortage::can_restore_reserve(node)
 }
 
 /// Whether writes that need memory wait until keys are evicted or values are moved.

@@ -157,7 +157,7 @@ pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, shard: u1
 
 /// The error of the present request, which has no kept reply, if a later one of its pipeline has. Its earlier attempt
 /// has then ended in a way that could not be kept: on a full disk, for example, or before it reached this shard.
-#[inline]
+#[inline(always)]
 pub fn overtaken_error(
     ctx: &Context<'_, '_, '_>,
     command: CommandId,
@@ -168,6 +168,16 @@ pub fn overtaken_error(
         .pipeline
         .as_ref()
         .filter(|_| command != CommandId::Xread)?;
+    overtaken_error_in(ctx, pipeline, shard)
+}
+
+/// As [`overtaken_error`], for a request with the encoded numbers of its pipeline.
+#[inline(never)]
+fn overtaken_error_in(
+    ctx: &Context<'_, '_, '_>,
+    pipeline: &[u8],
+    shard: u16,
+) -> Option<&'static str> {
     let pipeline = decode_numbers(pipeline).ok()?;
     let id = ctx.request.id?;
     let sessions = ctx.node.engine.keyspace.shard(shard).store().sessions();

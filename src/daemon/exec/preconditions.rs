@@ -14,7 +14,7 @@ use crate::node::peers::messages;
 use crate::wire::request::Args;
 
 /// Runs a unit with `run`, unless it has to wait.
-#[inline]
+#[inline(always)]
 pub fn around(
     ctx: &mut Context<'_, '_, '_>,
     unit: &Unit<'_>,

@@ -38,9 +38,15 @@ pub(super) fn is_cache(node: &Node) -> bool {
 }
 
 /// Whether evictions or the end of unread replies can give the reserve back.
-pub(super) fn can_make_room(node: &Node) -> bool {
+fn can_make_room(node: &Node) -> bool {
     let lacking = node.memory.account.room().min(0).unsigned_abs();
     node.memory.hard_limit.unsent_bytes > lacking.max(UNREAD_BYTES_MIN) || is_cache(node)
+}
+
+/// Whether the node has used only the spare part of its reserve, and can free that again.
+#[cold]
+pub(super) fn can_restore_reserve(node: &Node) -> bool {
+    node.memory.account.spare() >= 0 && can_make_room(node)
 }
 
 /// Bytes that will be free without further evictions.
@@ -60,8 +66,16 @@ fn shards_without_memory(node: &Node) -> impl Iterator<Item = u16> {
 }
 
 /// Whether writes to a shard that need memory would be refused now, but wait because there will be room.
-#[inline]
+#[inline(always)]
 pub fn awaits_room(node: &Node, shard: u16) -> bool {
+    let has_shortages = |peers: &Peers| !peers.conditions.shortages.is_empty();
+    (node.memory.account.room() < 0 || node.peers.as_deref().is_some_and(has_shortages))
+        && expects_room(node, shard)
+}
+
+/// As [`awaits_room`], when this node or the replicas of any shard have a shortage.
+#[cold]
+fn expects_room(node: &Node, shard: u16) -> bool {
     let state = &node.memory.hard_limit;
     if node.memory.account.room() < 0 {
         return !state.own.is_overdue && (can_make_room(node) || defragment::is_pending(node));

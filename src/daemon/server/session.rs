@@ -282,6 +282,7 @@ impl Session {
     }
 
     /// Continues as a command demands. Returns false if nothing was done and the command has to be retried.
+    #[inline(always)]
     fn apply(&mut self, ctx: &mut Context<'_, '_, '_>, flow: Flow) -> bool {
         match flow {
             Flow::Continue | Flow::Pending => {}

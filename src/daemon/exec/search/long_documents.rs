@@ -1,7 +1,7 @@
 //! Refuses a write before its commit if an index would lack the memory for one of its long documents.
 
 use crate::command::data::Command;
-use crate::command::op::ValueType;
+use crate::command::op::{Action, ValueType};
 use crate::engine::keyspace::Keyspace;
 use crate::exec::sizes::Limits;
 
@@ -10,10 +10,15 @@ pub const WORDS_DO_NOT_FIT: &str =
     "OOM an index lacks the memory for the words of a long document: nothing was changed";
 
 /// Whether a command is a single operation that may write a document. It then has to run as a unit that can be undone.
-#[inline]
+#[inline(always)]
 pub fn may_write_document(keyspace: &Keyspace, command: &Command<'_>) -> bool {
-    matches!(command, Command::One(op)
-        if op.action.value_type() == Some(ValueType::Hash) && keyspace.may_index(op.db, op.key))
+    match command {
+        // The most frequent write does not pay for the lookup of its type.
+        Command::One(op) if !matches!(op.action, Action::Set(_)) => {
+            op.action.value_type() == Some(ValueType::Hash) && keyspace.may_index(op.db, op.key)
+        }
+        _ => false,
+    }
 }
 
 /// The bytes that the build of a long document may take on every replica. Half of them stay, so only the rest may
