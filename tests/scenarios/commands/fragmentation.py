@@ -141,22 +141,22 @@ def large_writes():
 def a_full_cache_evicts_for_the_memory_that_a_short_write_needs():
     options = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]
     for count, shards in ((1, 1), (3, 1), (3, 4)):
-        with Cluster(options, places=[("127.0.0.1", caps.ulimit("data", 512))] * count, shards=shards) as cluster:
-            with cluster.nodes[-1].connect(60) as client:
-                expect(client, ("FT.CREATE texts PREFIX 1 text SCHEMA words TEXT", "OK"))
-                write(client, "strings", "first", 300, 5_000)
-                for number, (commands, reply) in enumerate(large_writes()):
-                    write(client, "strings", number, 150, 5_000)
-                    *_, last, pong = pipeline(client, *commands, "PING")
-                    equal([last, pong], [reply, "PONG"], f"write {number} on {count} nodes with {shards} shards")
-                    client.call("DEL", "string", "document", "text", "filter", "{a}part", "{a}bits")
-                for node in cluster.nodes:
-                    equal(info(node, "errorstats").get("errorstat_OOM"), None)
-                write(client, "strings", "last", 150, 5_000)
-                keys = client.call("DBSIZE")
-                expect(client, (("SETRANGE", "string", 400 * MEBIBYTE, "x"), OOM))
-                check(client.call("DBSIZE") > keys * 0.9, "keys were evicted in vain")
-                equal(info(cluster.nodes[-1], "errorstats")["errorstat_OOM"], "count=1")
+        places = [("127.0.0.1", caps.ulimit("data", 512))] * count
+        with Cluster(options, places=places, shards=shards) as cluster, cluster.nodes[-1].connect(60) as client:
+            expect(client, ("FT.CREATE texts PREFIX 1 text SCHEMA words TEXT", "OK"))
+            write(client, "strings", "first", 300, 5_000)
+            for number, (commands, reply) in enumerate(large_writes()):
+                write(client, "strings", number, 150, 5_000)
+                *_, last, pong = pipeline(client, *commands, "PING")
+                equal([last, pong], [reply, "PONG"], f"write {number} on {count} nodes with {shards} shards")
+                client.call("DEL", "string", "document", "text", "filter", "{a}part", "{a}bits")
+            for node in cluster.nodes:
+                equal(info(node, "errorstats").get("errorstat_OOM"), None)
+            write(client, "strings", "last", 150, 5_000)
+            keys = client.call("DBSIZE")
+            expect(client, (("SETRANGE", "string", 400 * MEBIBYTE, "x"), OOM))
+            check(client.call("DBSIZE") > keys * 0.9, "keys were evicted in vain")
+            equal(info(cluster.nodes[-1], "errorstats")["errorstat_OOM"], "count=1")
 
 
 @scenario(only_marline=True, seconds=300)
