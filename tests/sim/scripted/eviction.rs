@@ -585,6 +585,7 @@ fn a_node_that_lags_makes_room_for_a_long_write() {
     assert_eq!(count(&world, "{a}", 200), 200);
     let memory = &mut world.node_mut(node).unwrap().memory;
     memory.hard_limit.demand = Demand {
+        key_bytes_min: 0,
         bytes: memory.account.room().unsigned_abs() + 20 * VALUE_BYTES,
         until: u64::MAX,
     };
