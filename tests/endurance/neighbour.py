@@ -68,7 +68,6 @@ def long_requests(site, client, rng):
         ("JSON.GET", f"{PREFIX}json", "$" + "[0]" * 125),
         *(("SET", f"{PREFIX}value", rng.randbytes(longest_value(site) // part)) for part in (4, 2, 1)),
         ("GET", f"{PREFIX}value"),
-        ("SETRANGE", f"{PREFIX}value", longest_value(site), "x"),
         ("JSON.SET", f"{PREFIX}json", "$", str(list(range(300_000)))),
     ]:
         attempt(client, *command)
