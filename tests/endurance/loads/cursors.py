@@ -38,8 +38,9 @@ class Cursors(Load):
             "FT.AGGREGATE", documents.INDEX, query, "LOAD", *fields, "WITHCURSOR", "COUNT", page_rows
         )
         while cursor:
-            self.stopped.wait(0.1)
+            # A node no longer counts as running shortly before it ends, so this precedes the pause.
             running = self.site.running()
+            self.stopped.wait(0.1)
             try:
                 (_, *page), cursor = self.client.call("FT.CURSOR", "READ", documents.INDEX, cursor)
             except Failure as failure:
