@@ -112,6 +112,10 @@ pub fn demand_room(ctx: &mut Context<'_, '_, '_>, missing: Range<usize>, further
     let copies = bytes * COPIES - received;
     let wait = (node.waiting.requests.get(ctx.requester())).filter(|it| it.reason == Reason::Room);
     let waits = match wait {
+        // The replicas free their memory later than this node, and no other client waits behind this request.
+        Some(wait) if bytes * COPIES > Limits::of(node).spare_of_others() => {
+            now - wait.since <= WAIT_NANOS_MAX
+        }
         Some(wait) => now - wait.since <= wait_nanos_max(node, copies),
         None => copies <= spare_bytes_max(node),
     };
