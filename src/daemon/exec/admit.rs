@@ -131,6 +131,11 @@ impl Needs {
         ..Needs::LATEST
     };
 
+    /// Whether a cache may evict for it. The lenders of a unit would keep their keys locked during that wait.
+    pub(super) fn may_await_room(self) -> bool {
+        (self.space.is_some() || self.has_script) && !self.is_due && !self.borrows
+    }
+
     /// What two commands of a transaction need together.
     pub fn and(self, other: Needs) -> Needs {
         Needs {

@@ -14,7 +14,6 @@ use std::ops::Range;
 use super::eviction;
 use super::hold::{self, Running};
 use super::overload::COPIES;
-use super::run::Plan;
 use super::search::long_documents::WORDS_DO_NOT_FIT;
 use super::shortage::{SETTLE_NANOS, freed_soon, is_cache, kept_bytes};
 use super::sizes::Limits;
@@ -136,19 +135,15 @@ pub(super) fn is_lack(reply: &Reply<'_>, before: usize) -> bool {
 #[cold]
 pub(super) fn on_lack(
     ctx: &mut Context<'_, '_, '_>,
-    plan: &Plan<'_>,
+    may_wait: bool,
     running: &Running<'_>,
     is_single: bool,
 ) -> bool {
-    let needs = plan.needs;
     let can_undo = match is_single {
         true => !hold::has_written(ctx),
         false => !ctx.node.waiting.requests.has_lasting_effect,
     };
-    // The lenders of a unit would keep their keys locked during its wait.
-    let can_wait = (needs.space.is_some() || needs.has_script)
-        && !needs.is_due
-        && !needs.borrows
+    let can_wait = may_wait
         && running.shard.is_some()
         && running.flags & REPEATED == 0
         && ctx.request.attempt == Attempt::Wait

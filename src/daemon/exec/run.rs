@@ -38,6 +38,17 @@ pub enum Place {
     Node,
 }
 
+impl Place {
+    /// The shard that this node leads for the unit.
+    #[inline(always)]
+    fn shard(self) -> Option<u16> {
+        match self {
+            Place::Leader(shard) => Some(shard),
+            Place::Node => None,
+        }
+    }
+}
+
 /// What the steps must know of a unit.
 pub struct Plan<'a> {
     /// Its command.
@@ -78,10 +89,7 @@ pub fn run(
     plan: &Plan<'_>,
     execute: impl FnOnce(&mut Context<'_, '_, '_>, bool) -> Flow,
 ) -> Flow {
-    let (needs, shard) = match plan.place {
-        Place::Leader(shard) => (plan.needs, Some(shard)),
-        Place::Node => (plan.needs, None),
-    };
+    let (needs, shard) = (plan.needs, plan.place.shard());
     if let Some(flow) = shard
         .filter(|_| !needs.is_admitted)
         .and_then(|shard| admit::wait(ctx, shard, needs))
@@ -125,7 +133,9 @@ pub fn run(
         // The caller knows what it has lacked.
         return Flow::Waits(Reason::Turn);
     }
-    if ctx.reply.lacks_memory() && demands::on_lack(ctx, plan, &running, is_single) {
+    if ctx.reply.lacks_memory()
+        && demands::on_lack(ctx, needs.may_await_room(), &running, is_single)
+    {
         return Flow::Waits(Reason::Room);
     }
     if view == View::Latest {

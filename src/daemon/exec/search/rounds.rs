@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::Result;
 use marline_indexes::search::limits::Allowance;
 use marline_indexes::search::manner::Manner;
@@ -154,7 +155,17 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
     Ok(())
 }
 
-/// Combines the answers of a complete poll on another thread.
+/// Whether the reactor combines these answers itself. The steps of an aggregation, and the synonyms of a word, may take
+/// long whatever the answers are.
+fn is_tiny(pending: &Pending, query: &Query, definition: &Definition, replies: &[Vec<u8>]) -> bool {
+    let answers = replies.iter().chain(query.rounds.iter().flatten());
+    pending.ticket.command == CommandId::FtSearch
+        && definition.synonyms.is_empty()
+        && query.args.bytes() <= TINY_REQUEST_BYTES_MAX
+        && answers.map(Vec::len).sum::<usize>() <= TINY_ANSWERS_BYTES_MAX
+}
+
+/// Combines the answers of a complete poll, usually on another thread.
 fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
     let poll = query
         .poll
@@ -163,17 +174,12 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
         .expect("the poll is complete");
     let moment = query.moment.as_ref().expect("the query has its views");
     let definition = Arc::clone(&moment.borrow().definition);
+    let is_tiny = is_tiny(&pending, &query, &definition, &poll.replies);
     let (args, mut rounds, format) = (
         query.args.clone(),
         std::mem::take(&mut query.rounds),
         pending.ticket.format,
     );
-    // The steps of an aggregation, and the synonyms of a word, may take long whatever the answers are.
-    let answers = poll.replies.iter().chain(rounds.iter().flatten());
-    let is_tiny = pending.ticket.command == CommandId::FtSearch
-        && definition.synonyms.is_empty()
-        && args.bytes() <= TINY_REQUEST_BYTES_MAX
-        && answers.map(Vec::len).sum::<usize>() <= TINY_ANSWERS_BYTES_MAX;
     let (replies, used) = (poll.replies, Arc::clone(&definition));
     let (is_small, manner) = (query.answers == AnswerLength::Small, query.manner.clone());
     let surroundings = query.surroundings.clone();
@@ -222,11 +228,8 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
                 }
             }
         }
-        cx.app
-            .waiting
-            .searches
-            .waiting
-            .push_front((pending, Task::Query(query)));
+        let waiting = &mut cx.app.waiting.searches.waiting;
+        waiting.push_front((pending, Task::Query(query)));
     };
     match is_tiny {
         true => jobs::run_short(cx, pending, work, then),
