@@ -97,7 +97,7 @@ def a_transaction_of_many_long_documents_that_fit_is_not_refused():
 @scenario(only_marline=True, seconds=400)
 def a_stored_document_that_does_not_fit_is_named_and_indexed_when_there_is_memory():
     with Server(data="data", prefix=limited(256)) as node:
-        equal(node.call("HSET", "d:long", "t", f"{distinct_words(7)} needle"), 1)
+        equal(node.call("HSET", "d:long", "t", f"{distinct_words(10)} needle"), 1)
         expect(node, SMALL, (CREATE, "OK"))
         for is_restarted in (False, True):
             equal(found(node, "needle"), [b"d:small"])
