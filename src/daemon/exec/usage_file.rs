@@ -173,7 +173,8 @@ fn advance(cx: &mut Cx<'_, Node>, keys: usize) {
     // The keys of the first tables thus seem hotter than they are, rather than the others colder.
     pass.summary.at_ms = node.engine.at_ms();
     node.memory.evictions.usage_file.is_writing = true;
-    let save = move || usage_file::save(&files, &pass.summary);
+    let is_last = node.memory.evictions.usage_file.is_final;
+    let save = move || usage_file::save(&files, &pass.summary, is_last);
     cx.net.defer_to_thread(save, |cx, saved| {
         let state = &mut cx.app.memory.evictions.usage_file;
         state.is_writing = false;

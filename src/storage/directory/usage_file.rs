@@ -7,6 +7,7 @@ use std::io::{self, Read, Write};
 
 use super::cache_file;
 use super::files::Files;
+use crate::disk::DIRECTORY;
 use crate::disk::cache::USAGE;
 use crate::shard::recovery::Recovery;
 use crate::store::memory::usage::Tracking;
@@ -22,14 +23,19 @@ fn code_of(tracking: Tracking) -> u8 {
     }
 }
 
-/// Replaces the file.
+/// Replaces the file. `is_last`: the node stops, so no later sync of the directory will make the new name durable.
 ///
 /// # Errors
 /// The disk's, or it is nearly full.
-pub fn save(files: &Files, summary: &UsageSummary) -> io::Result<()> {
+pub fn save(files: &Files, summary: &UsageSummary, is_last: bool) -> io::Result<()> {
     let code = code_of(summary.tracking);
     let meta = [TITLE, &[code], &summary.at_ms.to_le_bytes()].concat();
-    cache_file::save(files, USAGE, &meta, |out| out.write_all(&summary.slots))
+    cache_file::save(files, USAGE, &meta, |out| out.write_all(&summary.slots))?;
+    if is_last {
+        files.disk.sync(DIRECTORY)
+    } else {
+        Ok(())
+    }
 }
 
 /// Reads the file; `None` if it is for another policy.

@@ -114,8 +114,15 @@ pub fn shards(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 
 /// CLUSTER SLOTS.
 pub fn slots(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
+    let is_watch = it
+        .node
+        .clients
+        .get(it.conn)
+        .is_some_and(|client| client.modes.is_watch);
     match is_probe(it, is_rueidis) {
         true => reply.error(NO_CLUSTER),
+        // A balancer asks four times a second, which must not count among the errors of the node.
+        false if is_watch && it.node.peers.is_none() => reply.array(0),
         false => report(it, reply, |view, _, reply| view.slots(reply)),
     }
 }
