@@ -89,6 +89,8 @@ pub(super) struct Group {
     leader_term: Option<u64>,
     /// While it binds this replica, it neither votes nor campaigns.
     promise: Promise,
+    /// Ticks in which it repeats its pre-vote: other voters may not have noticed the end of the leader's process.
+    early_ticks: usize,
     /// The last tick.
     tick: Tick,
     /// The leader term in which a leadership transfer was started.
@@ -148,6 +150,7 @@ impl Group {
             is_loading: false,
             silent_nanos: BTreeMap::new(),
             losses: Losses::default(),
+            early_ticks: 0,
             promise: if is_alone {
                 Promise::default()
             } else {

@@ -8,6 +8,9 @@
 //! campaigns for that long. So no other leader can be elected before the first voter of the answering majority is free
 //! to vote, and it was bound at least from the *start* of the round on. Clocks drift: the lease is shorter by 5 %.
 //!
+//! *Promises are short while rounds are answered soon*, because the followers of a leader that has died wait for their
+//! end. A leader that finds a round late asks for long ones, so that its reads do not wait.
+//!
 //! *The election timeout may change at any time, and differ between replicas.* A leader derives the time from its own
 //! timeout, so that promises do not delay elections, but a voter keeps the promise whatever its timeout is. Promises
 //! are not persisted. Instead none exceeds [`PROMISE_NANOS_MAX`], and a replica starts with one of that length.
@@ -29,6 +32,12 @@ use super::state::{Clocks, ELECTION_TICKS, TICK_NANOS};
 /// The longest promise: the default election timeout, less the tick that may be nearly over when a heartbeat arrives.
 /// Replicas before version 12 of the protocol between nodes always give and expect this one.
 const PROMISE_NANOS_MAX: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NANOS;
+/// The shortest promise. Leases are renewed at ticks, so a promise also lasts for two of those.
+const PROMISE_NANOS_MIN: u64 = 2 * TICK_NANOS;
+/// A round is late if it has no answer after this time. A short lease may then end before the next one begins.
+const LATE_NANOS: u64 = PROMISE_NANOS_MIN / 4;
+/// Rounds that ask for long promises after a late one.
+const LONG_ROUNDS: u8 = 8;
 /// After this time without an answer, another round starts; raft drops read requests without an error.
 const ROUND_NANOS_MAX: u64 = 2 * TICK_NANOS;
 /// Rounds whose answers are awaited: enough for a round trip of the longest election timeout.
@@ -65,6 +74,8 @@ pub(super) struct Lease {
     rounds: u64,
     /// The last round that was confirmed.
     confirmed: Option<Round>,
+    /// Number of the next rounds that ask for long promises.
+    long_rounds: u8,
 }
 
 /// A voter's promise neither to vote nor to campaign. It is measured in ticks, which never take less than their length.
@@ -131,6 +142,10 @@ impl Lease {
     pub(super) fn begin(&mut self, clocks: Clocks, tick_nanos: u64) -> Option<Vec<u8>> {
         let is_pending = |round: Round| elapsed(round.start, clocks) < ROUND_NANOS_MAX;
         let is_fresh = |round: Round| elapsed(round.start, clocks) < round.lease_nanos() / 2;
+        let is_late = |round: &Round| elapsed(round.start, clocks) > LATE_NANOS;
+        if self.pending.first().is_some_and(is_late) {
+            self.long_rounds = LONG_ROUNDS;
+        }
         if self.pending.last().copied().is_some_and(is_pending)
             || self.confirmed.is_some_and(is_fresh)
         {
@@ -140,10 +155,16 @@ impl Lease {
         if self.pending.len() == ROUNDS_MAX {
             self.pending.remove(0);
         }
+        let longest = PROMISE_NANOS_MAX.min((ELECTION_TICKS as u64 - 1) * tick_nanos);
+        let promise_nanos = match self.long_rounds {
+            0 => longest.min(PROMISE_NANOS_MIN.max(2 * tick_nanos)),
+            _ => longest,
+        };
+        self.long_rounds = self.long_rounds.saturating_sub(1);
         self.pending.push(Round {
             number: self.rounds,
             start: clocks,
-            promise_nanos: PROMISE_NANOS_MAX.min((ELECTION_TICKS as u64 - 1) * tick_nanos),
+            promise_nanos,
         });
         self.pending.last().copied().map(Round::context)
     }
@@ -178,9 +199,34 @@ mod tests {
         Clocks { now, wall_ms }
     }
 
+    /// The lease of a leader that has had a late round.
+    fn distant() -> Lease {
+        Lease {
+            long_rounds: LONG_ROUNDS,
+            ..Lease::default()
+        }
+    }
+
+    #[test]
+    fn promises_are_long_only_for_some_rounds_after_a_late_one() {
+        let (mut lease, mut now) = (Lease::default(), 0);
+        let mut promise_ms = |answer_nanos: u64| {
+            now += PROMISE_NANOS_MAX;
+            let context = lease.begin(at(now), TICK_NANOS).expect("the lease is over");
+            assert_eq!(lease.begin(at(now + answer_nanos), TICK_NANOS), None);
+            lease.confirm(&context);
+            let mut promise = Promise::default();
+            promise.give(&context);
+            promise.left_nanos / 1_000_000
+        };
+        assert_eq!([LATE_NANOS, TICK_NANOS].map(&mut promise_ms), [200; 2]);
+        assert_eq!([0; 8].map(&mut promise_ms), [900; LONG_ROUNDS as usize]);
+        assert_eq!(promise_ms(0), 200);
+    }
+
     #[test]
     fn lease_lasts_from_the_start_of_its_round() {
-        let mut lease = Lease::default();
+        let mut lease = distant();
         assert!(!lease.is_valid(at(0)));
         let context = lease
             .begin(at(1_000), TICK_NANOS)
@@ -211,7 +257,7 @@ mod tests {
 
     #[test]
     fn each_of_several_rounds_confirms_a_lease_from_its_own_start() {
-        let mut lease = Lease::default();
+        let mut lease = distant();
         let [first, second, third] = [0, 1, 2].map(|nth| {
             let round = lease.begin(at(nth * ROUND_NANOS_MAX), TICK_NANOS);
             round.expect("the earlier rounds have no answer")
@@ -228,7 +274,7 @@ mod tests {
 
     #[test]
     fn lease_ends_when_one_clock_has_passed_its_end_although_the_other_stood_still() {
-        let mut lease = Lease::default();
+        let mut lease = distant();
         let context = lease.begin(at(0), TICK_NANOS).expect("there is no lease");
         lease.confirm(&context);
         let late = at(LEASE_NANOS);
@@ -253,8 +299,9 @@ mod tests {
     #[test]
     fn promise_outlasts_the_lease_whatever_ticks_leader_and_voter_have() {
         const TICKS: [u64; 4] = [30_000_000, 70_000_000, TICK_NANOS, 500_000_000];
-        for (of_leader, of_voter) in TICKS.into_iter().flat_map(|a| TICKS.map(|b| (a, b))) {
-            let mut lease = Lease::default();
+        let pairs = TICKS.into_iter().flat_map(|a| TICKS.map(|b| (a, b)));
+        let cases = pairs.flat_map(|ticks| [(Lease::default(), ticks), (distant(), ticks)]);
+        for (mut lease, (of_leader, of_voter)) in cases {
             let context = lease.begin(at(0), of_leader).expect("there is no lease");
             lease.confirm(&context);
             let mut given = Promise::default();

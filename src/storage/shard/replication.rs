@@ -166,6 +166,11 @@ impl Shard {
         self.group.on_busy(node);
     }
 
+    /// Before a tick: the process of a node seems to have ended. Its followers do not wait for their timeout.
+    pub fn on_process_ended(&mut self, node: u32) {
+        self.group.on_process_ended(node);
+    }
+
     /// Processes a raft message from the node `from`.
     ///
     /// # Errors

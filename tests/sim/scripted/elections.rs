@@ -52,6 +52,58 @@ fn write_waits_little_longer_than_the_timeout_after_the_death_of_the_leader() {
     }
 }
 
+/// The time from `fault` of a leader that has just answered reads to the next write on another node, in milliseconds.
+fn pause_ms(seed: u64, fault: fn(&mut World, usize)) -> u64 {
+    let mut world = cluster(seed, 1_000);
+    let leader = world.leader(0).unwrap();
+    for _ in 0..20 + seed % 10 {
+        assert_eq!(world.request(leader, "GET a"), "(nil)");
+        world.run_for(Duration::from_millis(10));
+    }
+    fault(&mut world, leader);
+    let began = world.net.now();
+    assert_eq!(world.request(leader % 3 + 1, "INCR a"), "1");
+    (world.net.now() - began) / 1_000_000
+}
+
+#[test]
+fn a_killed_leader_is_replaced_within_400_ms_and_a_silent_one_only_after_the_timeout() {
+    for seed in seed()..seed() + 12 {
+        let [killed, silent] = [World::kill, World::pause].map(|fault| pause_ms(seed, fault));
+        assert!(killed <= 400 && silent >= 700, "{killed} and {silent} ms");
+    }
+}
+
+#[test]
+fn a_leader_whose_links_are_reset_again_and_again_stays() {
+    let mut world = cluster(seed(), 1_000);
+    let leader = world.leader(0).unwrap();
+    let term = |world: &World| world.node(leader).unwrap().engine.keyspace.term(0);
+    let before = term(&world);
+    for _ in 0..20 {
+        for other in world.nodes().filter(|&it| it != leader) {
+            world.reset_connections(leader, other);
+        }
+        world.run_for(Duration::from_millis(470));
+    }
+    assert_eq!((world.leader(0), term(&world)), (Some(leader), before));
+}
+
+#[test]
+fn reads_of_a_distant_leader_wait_for_no_round_trip_between_the_nodes() {
+    let mut world = cluster(seed(), 1_000);
+    let leader = world.leader(0).unwrap();
+    world.set_round_trips(Duration::from_millis(150));
+    let client = world.connect(leader);
+    let mut waits = Vec::new();
+    for _ in 0..400 {
+        world.send(client, "GET a");
+        world.run_for(Duration::from_millis(20));
+        waits.push(world.node(leader).unwrap().waiting.requests.iter().len());
+    }
+    assert!(waits[100..].iter().all(|&it| it == 0), "{waits:?}");
+}
+
 #[test]
 fn long_timeout_keeps_a_leader_that_is_silent_for_three_seconds() {
     let mut world = cluster(seed(), 5_000);

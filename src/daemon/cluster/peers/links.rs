@@ -354,6 +354,7 @@ impl ClientFactory<Node> for LinkFactory {
                 log::warn!("no link to {}: {text}", link.address);
             }
             link.failures.reason = Some(text);
+            link.failures.is_refused = *reason == Reason::Lost(ErrorKind::ConnectionRefused);
         }
         Retry::Stop
     }
@@ -496,7 +497,7 @@ impl Protocol<Node> for LinkProtocol {
             return;
         };
         (link.conn, link.handshake) = (Some(conn), Some(handshake));
-        link.announced = Announced::default();
+        (link.announced, link.failures.is_refused) = (Announced::default(), false);
         link.ticks = LinkTicks {
             opened: ticks,
             received: ticks,

@@ -59,6 +59,8 @@ pub struct Failures {
     pub handshakes: u32,
     /// Why the last attempt failed.
     pub reason: Option<String>,
+    /// Whether its port refused it, and no connection has been made since.
+    pub is_refused: bool,
 }
 
 /// Ticks in the life of a connection.

@@ -6,6 +6,8 @@
 //!
 //! - The ticks of the other replica end later, so it still ignores requests. The candidate repeats its pre-vote.
 //! - The other replica has a longer log. In a group of three it campaigns at once.
+//!
+//! If the process of the leader has ended, the timeout is over when the promise is. Silence waits for all of it.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, StateRole};
@@ -14,6 +16,7 @@ use super::Group;
 use super::{RANK_TICKS, TIMEOUT_TICKS_MAX};
 use crate::shard::lease::Promise;
 use crate::shard::state::ELECTION_TICKS;
+use crate::topology::map::{NodeId, ReplicaId};
 
 /// Ticks after a pre-vote at which it is repeated.
 const REPEAT_TICKS: usize = 2;
@@ -49,9 +52,21 @@ impl Group {
             return raft.become_follower(term, 0);
         }
         raft.tick();
-        let is_repeated = (1..=REPEAT_TICKS).contains(&raft.election_elapsed);
+        self.early_ticks = self.early_ticks.saturating_sub(1);
+        let is_repeated =
+            self.early_ticks > 0 || (1..=REPEAT_TICKS).contains(&raft.election_elapsed);
         if raft.state == StateRole::PreCandidate && is_repeated {
             let _ = self.raft.campaign();
+        }
+    }
+
+    /// See [`Shard::on_process_ended`](crate::shard::Shard::on_process_ended). That may be an error, so the promise
+    /// stays: [`tick_election`](Self::tick_election) holds the timer back until its end.
+    pub(in crate::shard) fn on_process_ended(&mut self, node: NodeId) {
+        if self.leader().is_some_and(|it| ReplicaId(it).node() == node) && !self.is_leader() {
+            let elapsed = &mut self.raft.raft.election_elapsed;
+            *elapsed = (ELECTION_TICKS - 1).max(*elapsed);
+            self.early_ticks = ELECTION_TICKS + REPEAT_TICKS;
         }
     }
 
