@@ -16,6 +16,7 @@ pub(super) mod aside;
 pub(super) mod contention;
 pub mod cut;
 pub mod deferred;
+mod guests;
 pub(super) mod pending;
 pub(super) mod sharing;
 

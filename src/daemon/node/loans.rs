@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::indexes::Dropping;
-use super::peers::forwarded::{Lane, ParkedCommand};
-use super::sharing::{Open, Sharing};
+use super::peers::forwarded::ParkedCommand;
+use super::sharing::{AsideKey, Open, Sharing};
 use super::waits::Reason;
 use crate::command::codec::Key;
 use crate::command::loan::{Claim, LockName};
@@ -74,7 +74,11 @@ impl Progress {
     /// The open shared loan, if the unit has no loan of its own.
     pub fn shared_loan(&mut self) -> Option<&mut Open> {
         let has_own = self.unit.is_some();
-        self.sharing.as_mut()?.open.as_mut().filter(|_| !has_own)
+        self.sharing
+            .as_mut()?
+            .open
+            .as_deref_mut()
+            .filter(|_| !has_own)
     }
 }
 
@@ -219,7 +223,7 @@ pub struct Loans {
     /// The messages of this turn, each with its lender.
     pub outgoing: Vec<(u16, Message)>,
     /// The units that wait, by lane and client.
-    pub aside: BTreeMap<(Lane, u64), Aside>,
+    pub aside: BTreeMap<AsideKey, Aside>,
     /// The referred units, by token.
     pub referrals: BTreeMap<u64, Referral>,
     /// The unit of the present cut, and the ticks that it has left.
@@ -232,6 +236,8 @@ pub struct Loans {
     pub contended: BTreeMap<u32, Nanos>,
     /// The checksums of the keys that were too large for a shared loan since the last tick.
     pub too_large: BTreeSet<u32>,
+    /// The checksums of the keys that are lent to one client at a time, each with the time until which that counts.
+    pub unshared: BTreeMap<u32, Nanos>,
     /// The deferred writes, by client.
     pub deferred: BTreeMap<ConnId, Deferred>,
     /// Whether a blocked client was not served because one of its keys is lent.

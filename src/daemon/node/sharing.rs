@@ -1,12 +1,38 @@
 //! The state of the [shared loans](crate::loan::shared) of one connection, on the leader of `main`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
+use super::peers::forwarded::Lane;
 use crate::command::codec::Key;
 use crate::loan::shared::Images;
 
 /// The most units that share a loan.
-const UNITS_MAX: usize = 256;
+pub const UNITS_MAX: usize = 256;
+
+/// The lane and the client of units that are set aside.
+pub type AsideKey = (Lane, u64);
+
+/// The first units of another client, for which a loan has the keys too.
+#[derive(Debug)]
+pub struct Guest {
+    /// Where they wait.
+    pub key: AsideKey,
+    /// The number of the first one at the borrower.
+    pub number: u64,
+    /// How many there are.
+    pub units: usize,
+}
+
+/// A shared loan that has not been granted yet.
+#[derive(Debug)]
+pub struct Requested {
+    /// Its number at the borrower.
+    pub number: u64,
+    /// Number of the units of its own client that share it.
+    pub units: usize,
+    /// The clients that follow, in their order.
+    pub guests: VecDeque<Guest>,
+}
 
 /// A shared loan whose units are running.
 #[derive(Debug)]
@@ -15,10 +41,14 @@ pub struct Open {
     pub number: u64,
     /// Its keys.
     pub images: Images,
-    /// Number of the units for which it was requested.
+    /// Number of the current client's units for which it was requested.
     pub units: usize,
     /// Number of those that have ended.
     pub ended: usize,
+    /// The clients that follow.
+    pub guests: VecDeque<Guest>,
+    /// Whether it was requested for several clients.
+    pub has_had_guests: bool,
     /// The time of their entry, in Unix milliseconds.
     pub at_ms: u64,
     /// [`Keyspace::logged`](crate::engine::keyspace::Keyspace::logged) before the first one.
@@ -34,10 +64,10 @@ pub struct Sharing {
     pub considered: usize,
     /// The keys that were too large for the last loan.
     pub large: BTreeSet<Key>,
-    /// The number at the borrower of the loan that the first unit waits for, and how many units share it.
-    pub requested: Option<(u64, usize)>,
+    /// The loan that the first unit waits for.
+    pub requested: Option<Requested>,
     /// The loan on which the units are running. It is closed in the turn in which it was opened.
-    pub open: Option<Open>,
+    pub open: Option<Box<Open>>,
     /// Whether the first unit has failed because a lender has not answered.
     pub has_timed_out: bool,
     /// Number of the units that were waiting behind such a unit. They do not wait for that lender again.

@@ -157,6 +157,14 @@ impl<'u> Taken<'u> {
     }
 }
 
+/// What becomes of a unit without an attempt.
+struct Decision {
+    number: u64,
+    starts: bool,
+    /// Whether only other units keep it from starting.
+    is_queued: bool,
+}
+
 /// The progress of a unit.
 pub enum Status<'b> {
     /// It lacks keys.
@@ -524,11 +532,20 @@ impl Borrower {
         }
     }
 
-    /// Starts the units that conflict neither with a running attempt nor with an earlier unit that could start.
-    fn start(&mut self, replica: &mut impl Replica, has_leader: impl Fn(u16) -> bool) {
-        if self.units.len() == self.attempts.len() {
-            return;
+    /// The units that [`advance`](Self::advance) would start now, unless no other unit has to wait.
+    pub fn starting_before_others(&self, has_leader: impl Fn(u16) -> bool) -> Vec<u64> {
+        if self.is_held || !self.may_start || self.units.len() < self.attempts.len() + 2 {
+            return Vec::new();
         }
+        let decided = self.decide(has_leader);
+        let has_queue = decided.iter().any(|it| it.is_queued);
+        let starting = decided.iter().filter(|it| has_queue && it.starts);
+        starting.map(|it| it.number).collect()
+    }
+
+    /// A unit without an attempt starts if it conflicts neither with a running attempt nor with an earlier unit that
+    /// could start.
+    fn decide(&self, has_leader: impl Fn(u16) -> bool) -> Vec<Decision> {
         let (mut taken, mut decided) = (Taken::default(), Vec::new());
         let mut has_queue = false;
         self.attempts
@@ -539,17 +556,34 @@ impl Borrower {
                 && unit.backoff == 0
                 && unit.loans.keys().all(|&it| has_leader(it));
             let is_queued = is_able && taken.conflicts(unit);
-            decided.push((number, is_able, is_queued));
+            decided.push(Decision {
+                number,
+                starts: is_able && !is_queued,
+                is_queued,
+            });
             let gives_way = is_queued && has_queue && unit.needs_whole_shard();
             if is_able && !gives_way {
                 taken.add(unit);
             }
             has_queue |= is_queued;
         }
-        for (number, is_able, is_queued) in decided {
+        decided
+    }
+
+    /// Starts the units that can.
+    fn start(&mut self, replica: &mut impl Replica, has_leader: impl Fn(u16) -> bool) {
+        if self.units.len() == self.attempts.len() {
+            return;
+        }
+        for Decision {
+            number,
+            starts,
+            is_queued,
+        } in self.decide(has_leader)
+        {
             let unit = self.units.get_mut(&number).expect("it was just listed");
             unit.is_queued = is_queued;
-            if is_able && !is_queued {
+            if starts {
                 debug_assert!(
                     unit.loans.values().all(|it| it.grant.is_none()),
                     "an attempt begins without the grants of an earlier one"

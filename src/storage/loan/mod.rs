@@ -25,7 +25,7 @@
 //!   through the outbox too, so a deposed leader of `main` cannot release a lock.
 //! - Running attempts have no key in common, so they do not wait for each other.
 //!
-//! Consecutive units of one connection may [share](shared) a loan.
+//! Consecutive units of one connection, and units that wait for the same keys, may [share](shared) a loan.
 
 pub mod borrower;
 pub mod lender;

@@ -1,4 +1,4 @@
-//! A loan that consecutive units of one connection share.
+//! A loan that several units share: consecutive ones of a connection, and those that wait for the same keys.
 //!
 //! ```text
 //!   LEND the keys of all units ─▶ GRANT ─▶ unit 1 ─▶ unit 2 ─▶ … ─▶ one return for each lender

@@ -183,6 +183,86 @@ fn units_on_the_same_keys_see_each_other_within_one_loan() {
     assert_eq!(world.request(2, &format!("GET {}", y[0])), "50");
 }
 
+/// Lets fifty clients of a node send one unit each at the same time, and then calls `meanwhile`. Returns their sorted
+/// replies, and the number of the locks that they have taken in shard 1.
+fn crowd(
+    world: &mut World,
+    node: usize,
+    unit: impl Fn(usize) -> String,
+    meanwhile: impl FnOnce(&mut World),
+) -> (Vec<String>, u64) {
+    let before = locks(world);
+    let clients: Vec<Client> = (0..DEPTH).map(|at| send(world, node, &unit(at))).collect();
+    meanwhile(world);
+    let all = clients.iter().enumerate();
+    let mut all = Vec::from_iter(all.flat_map(|(at, &it)| replies(world, it, &unit(at))));
+    all.sort_by_key(|it| (it.len(), it.clone()));
+    (all, locks(world) - before)
+}
+
+#[test]
+fn fifty_clients_that_wait_for_the_same_keys_share_a_few_loans() {
+    let (mut world, [x, y]) = spread();
+    let (replies, locks) = crowd(&mut world, 1, |_| increments(&x[0], &y[0]), |_| ());
+    assert_eq!(replies, counted(1));
+    assert!(locks <= 3, "{locks} locks");
+    // Each also has a key of its own.
+    let (replies, locks) = crowd(
+        &mut world,
+        1,
+        |at| format!("MSET {} 1 {} 2", x[0], y[at]),
+        |_| (),
+    );
+    assert_eq!(replies, ["OK"; DEPTH]);
+    assert!(locks <= 3, "{locks} locks");
+    assert_eq!(
+        world.request(1, &format!("EXISTS {}", y.join(" "))),
+        DEPTH.to_string()
+    );
+    check_idle(world);
+}
+
+#[test]
+fn clients_whose_scripts_use_undeclared_keys_waste_one_shared_loan() {
+    let (mut world, [x, y]) = spread();
+    let script = "EVAL \"redis.call('INCR', KEYS[1]) return redis.call('INCR', ARGV[1])\" 2";
+    let (replies, locks) = crowd(
+        &mut world,
+        1,
+        |_| format!("{script} {} {} {}", x[0], y[0], y[1]),
+        |_| (),
+    );
+    assert_eq!(
+        replies,
+        Vec::from_iter((1..=DEPTH).map(|it| it.to_string()))
+    );
+    assert!(locks <= DEPTH as u64 + 2, "{locks} locks");
+    check_idle(world);
+}
+
+#[test]
+fn each_client_of_a_shared_loan_has_one_effect_whichever_leader_is_lost_at_whichever_step() {
+    for (lost, step) in [0, 1]
+        .into_iter()
+        .flat_map(|it| (2..7).map(move |step| (it, step)))
+    {
+        let (mut world, [x, y]) = spread();
+        let leader = world.leader(lost).unwrap();
+        let fault = |world: &mut World| {
+            world.run_for(ROUND_TRIP * step);
+            world.isolate(leader);
+        };
+        let (replies, _) = crowd(
+            &mut world,
+            leader % 3 + 1,
+            |_| increments(&x[0], &y[0]),
+            fault,
+        );
+        assert_eq!(replies, counted(1), "shard {lost} after {step} round trips");
+        check_idle(world);
+    }
+}
+
 #[test]
 fn commands_and_errors_between_units_across_shards_keep_their_places_in_one_loan() {
     let (mut world, [x, y]) = spread();

@@ -5,10 +5,12 @@
 
 use std::collections::VecDeque;
 
-use super::sharing;
+use super::{guests, sharing};
 use crate::command::ranges::MAIN;
-use crate::exec::loans::sharing::{close, on_ended};
+use crate::exec::admit;
+use crate::exec::loans::sharing::{add_returns, close, on_ended};
 use crate::loan::borrower::Status;
+use crate::loan::shared::SHARING_VERSION;
 use crate::node::Node;
 use crate::node::loans::{Aside, Progress};
 use crate::node::peers::forwarded::{Lane, ParkedCommand, Turn};
@@ -17,6 +19,7 @@ use crate::node::peers::gathering::Gathering;
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
+use crate::node::sharing::{AsideKey, Open};
 use crate::node::waits::Reason;
 use crate::reactor::net::Net;
 use crate::wire::request::OwnedArgs;
@@ -193,37 +196,71 @@ pub(in crate::cluster) fn resume(node: &mut Node, net: &mut Net<'_, Node>, run: 
         .aside
         .iter()
         .filter(|(((_, shard), _), it)| are_all_due || is_due(node, *shard, it));
-    let mut due: Vec<(u64, (Lane, u64))> = due.map(|(&key, it)| (it.arrival, key)).collect();
+    let mut due: Vec<(u64, AsideKey)> = due.map(|(&key, it)| (it.arrival, key)).collect();
     due.sort_unstable();
-    for (_, key) in due {
-        let Some(mut aside) = node.loans.aside.remove(&key) else {
-            continue;
-        };
-        while let Some(first) = aside.commands.front()
-            && step(
-                node,
-                net,
-                (key.0, Turn::Next),
-                &first.request(),
-                &mut aside.progress,
-                run,
-            )
-        {
-            aside.commands.pop_front();
-            let mut sharing = aside.progress.sharing.take();
-            sharing
-                .iter_mut()
-                .for_each(|it| on_ended(node, it, aside.commands.len()));
-            (aside.progress, aside.arrival) = (Progress::default(), node.loans.next_arrival());
-            (aside.progress.sharing, has_ended) = (sharing, true);
-        }
-        if let Some(sharing) = &mut aside.progress.sharing {
-            close(node, sharing);
-        }
-        if !aside.commands.is_empty() {
-            node.loans.aside.insert(key, aside);
+    for (_, mut key) in due {
+        while let Some(open) = resume_client(node, net, key, run, &mut has_ended) {
+            match guests::pass_on(&mut node.loans, open) {
+                Ok(guest) => key = guest,
+                Err(open) => {
+                    add_returns(node, *open);
+                    break;
+                }
+            }
         }
     }
-    sharing::widen_all(node, net);
+    // A read that had to wait for the lease of an idle `main` would end its loan. This renews it before the grants.
+    if node.common_version() >= SHARING_VERSION && sharing::widen_all(node) | guests::invite(node) {
+        admit::has_lease(node, net, MAIN);
+    }
     has_ended
+}
+
+/// Runs the units of one client until one has to wait, or those of a shared loan have ended. Returns that loan.
+fn resume_client(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    key: AsideKey,
+    run: Run<'_>,
+    has_ended: &mut bool,
+) -> Option<Box<Open>> {
+    let (mut aside, mut open) = (node.loans.aside.remove(&key)?, None);
+    while open.is_none()
+        && let Some(first) = aside.commands.front()
+        && step(
+            node,
+            net,
+            (key.0, Turn::Next),
+            &first.request(),
+            &mut aside.progress,
+            run,
+        )
+    {
+        aside.commands.pop_front();
+        let mut sharing = aside.progress.sharing.take();
+        open = (sharing.as_mut()).and_then(|it| on_ended(node, it, aside.commands.len()));
+        (aside.progress, aside.arrival) = (Progress::default(), node.loans.next_arrival());
+        (aside.progress.sharing, *has_ended) = (sharing, true);
+    }
+    let unused = aside
+        .progress
+        .sharing
+        .as_ref()
+        .and_then(|it| it.open.as_ref());
+    if unused.is_some_and(|it| it.has_had_guests)
+        && aside.progress.unit.is_some()
+        && let Some((declared, _)) = aside
+            .commands
+            .front()
+            .and_then(|it| sharing::needs(&it.request()))
+    {
+        guests::avoid(&mut node.loans, &declared, net.now());
+    }
+    if let Some(sharing) = &mut aside.progress.sharing {
+        close(node, sharing);
+    }
+    if !aside.commands.is_empty() {
+        node.loans.aside.insert(key, aside);
+    }
+    open
 }

@@ -32,6 +32,7 @@ pub(in crate::cluster) fn is_contended(node: &Node, key: &[u8]) -> bool {
 /// Ten times a second: names the contended keys, and forgets earlier ones.
 pub(in crate::cluster) fn tick(node: &mut Node, now: Nanos) {
     node.loans.contended.retain(|_, until| *until > now);
+    node.loans.unshared.retain(|_, until| *until > now);
     let large = std::mem::take(&mut node.loans.too_large);
     if node.loans.aside.len() < 2 && large.is_empty() || node.common_version() < SHARING_VERSION {
         return;

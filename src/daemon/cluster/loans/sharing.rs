@@ -4,24 +4,26 @@
 //! alone keep their places between them. A unit with watches, a blocking command, a unit on all keys, and one that a
 //! balancer repeats or another shard has referred, each get a loan of their own.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::cluster::forwarding::received;
 use crate::command::ranges::MAIN;
 use crate::command::route::Owners;
 use crate::command::session::RequestId;
 use crate::command::spec::flag;
-use crate::exec::admit::{self, Needs};
+use crate::exec::admit::Needs;
 use crate::exec::command::Step;
 use crate::exec::loans::sharing;
 use crate::exec::unit::{Exec, Part, Unit, Work};
 use crate::loan::borrower::Borrower;
-use crate::loan::message::Crossing;
-use crate::loan::shared::{Declared, SHARING_VERSION};
+use crate::loan::message::{Crossing, Demand};
+use crate::loan::shared::Declared;
 use crate::node::Node;
 use crate::node::loans::Aside;
 use crate::node::peers::forwarded::ParkedCommand;
 use crate::node::peers::frames::Request;
 use crate::node::peers::messages::{self, Message};
-use crate::reactor::net::Net;
+use crate::node::sharing::{Requested, UNITS_MAX};
 use crate::wire::request::OwnedArgs;
 
 /// The most keys that the units of a shared loan declare.
@@ -29,11 +31,96 @@ const KEYS_MAX: usize = 2_048;
 /// The most bytes of their requests.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// Before attempts start: lets the units of each connection share the loan that the first one needs.
-pub(in crate::cluster) fn widen_all(node: &mut Node, net: &Net<'_, Node>) {
-    if node.common_version() < SHARING_VERSION {
-        return;
+/// What some units need of one loan.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) declared: Declared,
+    guards: Vec<RequestId>,
+    pub(super) units: usize,
+    /// The bytes of their requests.
+    bytes: usize,
+    /// Whether one of them only reads, and whether one may write.
+    pub(super) has_read: bool,
+    has_write: bool,
+}
+
+impl Batch {
+    /// The first units of a client that can share a loan.
+    pub(super) fn of(aside: &Aside) -> Batch {
+        let (sharing, none) = (aside.progress.sharing.as_deref(), BTreeSet::new());
+        let (window, large) = sharing.map_or((UNITS_MAX, &none), |it| (it.window, &it.large));
+        let mut all = Batch::default();
+        for request in aside
+            .commands
+            .iter()
+            .take(window)
+            .map(ParkedCommand::request)
+        {
+            let bytes = request.args.iter().map(<[u8]>::len).sum::<usize>();
+            let needs = (bytes <= REQUEST_BYTES_MAX).then(|| needs(&request));
+            let next = needs.flatten().map(|(declared, is_read)| Batch {
+                declared,
+                guards: guard(&request).into_iter().collect(),
+                units: 1,
+                bytes,
+                has_read: is_read,
+                has_write: !is_read,
+            });
+            match next.filter(|it| all.has_room_for(it) && it.declared.keys.is_disjoint(large)) {
+                Some(next) => all.add(next),
+                None => break,
+            }
+        }
+        all
     }
+
+    /// Whether its loan can serve further units.
+    pub(super) fn has_room_for(&self, other: &Batch) -> bool {
+        self.declared.keys.len() + other.declared.keys.len() <= KEYS_MAX
+            && self.bytes + other.bytes <= REQUEST_BYTES_MAX
+    }
+
+    /// Adds the units that follow.
+    pub(super) fn add(&mut self, other: Batch) {
+        self.declared.keys.extend(other.declared.keys);
+        self.declared.read.extend(other.declared.read);
+        self.guards.extend(other.guards);
+        self.units += other.units;
+        self.bytes += other.bytes;
+        self.has_read |= other.has_read;
+        self.has_write |= other.has_write;
+    }
+
+    /// The demands of its loan, by lender.
+    pub(super) fn demands(mut self, owners: &Owners) -> BTreeMap<u16, Demand> {
+        self.guards.dedup();
+        self.declared.demands(owners, &self.guards, !self.has_write)
+    }
+}
+
+/// The number of a client's first unit at the borrower, if its loan can still get the keys of further units.
+pub(super) fn can_share(borrower: &Borrower, aside: &Aside, steps: u64) -> Option<u64> {
+    let progress = &aside.progress;
+    let has_met_keys = progress
+        .crossing
+        .as_ref()
+        .is_some_and(|it| !it.claim.is_empty());
+    let is_settled = progress.sharing.as_ref().is_some_and(|it| {
+        it.overdue > 0
+            || it
+                .requested
+                .as_ref()
+                .is_some_and(|it| !it.guests.is_empty())
+    });
+    let is_open = !has_met_keys && !is_settled && progress.steps == steps;
+    progress
+        .unit
+        .filter(|&it| is_open && borrower.is_unstarted(it))
+}
+
+/// Before attempts start: lets the units of each connection share the loan that the first one needs. Returns true if a
+/// unit that it has considered only reads.
+pub(super) fn widen_all(node: &mut Node) -> bool {
     let (owners, loans) = (node.engine.keyspace.owners(), &mut node.loans);
     let mut has_read = false;
     for (((_, shard), _), aside) in &mut loans.aside {
@@ -41,59 +128,28 @@ pub(in crate::cluster) fn widen_all(node: &mut Node, net: &Net<'_, Node>) {
             has_read |= widen(owners, &mut loans.borrower, aside);
         }
     }
-    // A read that had to wait for the lease of an idle `main` would end the loan. This renews it before the grants.
-    if has_read {
-        admit::has_lease(node, net, MAIN);
-    }
+    has_read
 }
 
 /// Extends the loan of one connection. Returns true if a unit that it has considered only reads.
 fn widen(owners: &Owners, borrower: &mut Borrower, aside: &mut Aside) -> bool {
-    let progress = &mut aside.progress;
-    let has_met_keys = |it: &Crossing| !it.claim.is_empty();
-    let Some(number) = progress.unit.filter(|&it| borrower.is_unstarted(it)) else {
+    let Some(number) = can_share(borrower, aside, owners.steps()) else {
         return false;
     };
-    if progress.crossing.as_ref().is_some_and(has_met_keys) || progress.steps != owners.steps() {
-        return false;
-    }
-    let sharing = progress.sharing.get_or_insert_default();
+    let sharing = aside.progress.sharing.get_or_insert_default();
     let count = aside.commands.len().min(sharing.window);
-    if count < 2
-        || sharing.overdue > 0
-        || std::mem::replace(&mut sharing.considered, count) == count
-    {
+    if count < 2 || std::mem::replace(&mut sharing.considered, count) == count {
         return false;
     }
-    let (mut all, mut guards, mut only_reads) = (Declared::default(), Vec::new(), true);
-    let (mut units, mut bytes, mut has_read) = (0, 0, false);
-    for request in aside
-        .commands
-        .iter()
-        .take(count)
-        .map(ParkedCommand::request)
-    {
-        bytes += request.args.iter().map(<[u8]>::len).sum::<usize>();
-        let fits = |(it, _): &(Declared, bool)| {
-            all.keys.len() + it.keys.len() <= KEYS_MAX && it.keys.is_disjoint(&sharing.large)
-        };
-        let request = Some(request).filter(|_| bytes <= REQUEST_BYTES_MAX);
-        let Some((request, (declared, is_read))) =
-            request.and_then(|it| Some((it, needs(&it).filter(fits)?)))
-        else {
-            break;
-        };
-        all.keys.extend(declared.keys);
-        all.read.extend(declared.read);
-        guards.extend(guard(&request));
-        only_reads &= is_read;
-        has_read |= is_read;
-        units += 1;
-    }
+    let batch = Batch::of(aside);
+    let (units, has_read) = (batch.units, batch.has_read);
     if units > 1 {
-        guards.dedup();
-        borrower.replace(number, all.demands(owners, &guards, only_reads));
-        sharing.requested = Some((number, units));
+        borrower.replace(number, batch.demands(owners));
+        aside.progress.sharing.get_or_insert_default().requested = Some(Requested {
+            number,
+            units,
+            guests: Default::default(),
+        });
     }
     has_read
 }
@@ -106,7 +162,7 @@ pub(in crate::cluster) fn guard(request: &Request<'_>) -> Option<RequestId> {
 }
 
 /// The keys of a request, and whether it only reads; `None` if it shares no loan.
-fn needs(request: &Request<'_>) -> Option<(Declared, bool)> {
+pub(super) fn needs(request: &Request<'_>) -> Option<(Declared, bool)> {
     let (crossing, args) =
         messages::split_crossing(request.args).unwrap_or((Crossing::default(), request.args));
     if crossing != Crossing::default() || !request.pipeline.is_empty() {

@@ -31,6 +31,8 @@ pub const UNAVAILABLE: &str = "CLUSTERDOWN the keys of another shard were not av
 
 /// The error of a script whose runs have not come to an end.
 const TOO_MANY_RUNS: &str = "ERR the script keeps naming further keys of other shards: nothing was changed; declare its keys";
+/// The same, if it has only waited for replies of large keys.
+const TOO_MANY_CALLS: &str = "ERR the script has too many dependent calls on a large key of another shard: nothing was changed; use a {tag}";
 /// Runs after which the time of a script stands still.
 const RUNS_BEFORE_PIN: u32 = 3;
 /// Runs that have computed other names than the one before, after which the other writes of `main` wait.
@@ -89,11 +91,13 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
             }
         }
         Some((_, Status::Failed(refusal))) => {
+            let has_all_keys = progress.missed.0.is_none();
             if let (Refusal::Unavailable, Some(progress)) = (refusal, &mut ctx.progress) {
                 progress.sharing.get_or_insert_default().has_timed_out = true;
             }
             return Verdict::Fails(match refusal {
                 Refusal::Unavailable => UNAVAILABLE,
+                Refusal::TooManyRuns if has_all_keys => TOO_MANY_CALLS,
                 Refusal::TooManyRuns => TOO_MANY_RUNS,
                 Refusal::TooLarge => TOO_LARGE,
                 Refusal::NoMemory => NO_MEMORY_LEFT,

@@ -18,7 +18,7 @@ use crate::loan::shared::{Declared, Images};
 use crate::node::Node;
 use crate::node::context::Context;
 use crate::node::loans::Progress;
-use crate::node::sharing::{Open, Sharing};
+use crate::node::sharing::{Open, Requested, Sharing};
 
 /// Bytes of changes, in `main` or in the images, after which no further unit joins the entry.
 const CHANGED_BYTES_MAX: usize = 4 << 20;
@@ -49,12 +49,13 @@ pub(super) enum Next {
 pub(super) fn advance(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Next> {
     let progress = ctx.progress.as_deref_mut()?;
     let requested = progress.sharing.as_mut()?.requested.take();
-    if let Some((number, units)) = requested.filter(|it| Some(it.0) == progress.unit) {
+    if let Some(requested) = requested.filter(|it| Some(it.number) == progress.unit) {
+        let number = requested.number;
         let (borrower, sharing) = (&ctx.node.loans.borrower, progress.sharing.as_mut()?);
         match borrower.status(number)? {
-            Status::Ready(..) => open(ctx.node, progress, number, units),
+            Status::Ready(..) => open(ctx.node, progress, requested),
             Status::Waiting if !borrower.is_late(number) => {
-                sharing.requested = requested;
+                sharing.requested = Some(requested);
                 return Some(Next::Wait);
             }
             Status::Waiting | Status::Failed(_) => {
@@ -66,8 +67,13 @@ pub(super) fn advance(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<
     begin_borrowing(ctx, unit)
 }
 
-/// Opens the loan with this number at the borrower, which was requested for so many units.
-fn open(node: &mut Node, progress: &mut Progress, number: u64, units: usize) {
+/// Opens a loan that has its grants.
+fn open(node: &mut Node, progress: &mut Progress, requested: Requested) {
+    let Requested {
+        number,
+        units,
+        guests,
+    } = requested;
     let Some(Status::Ready(loans, _)) = node.loans.borrower.status(number) else {
         unreachable!("the caller has seen the status");
     };
@@ -77,14 +83,16 @@ fn open(node: &mut Node, progress: &mut Progress, number: u64, units: usize) {
     (sharing.large, progress.unit) = (std::mem::take(&mut images.large), None);
     node.engine.keyspace.open_entry(MAIN, at_ms);
     node.loans.keeps_entry = true;
-    sharing.open = Some(Open {
+    sharing.open = Some(Box::new(Open {
         number,
         images,
         units,
         ended: 0,
+        has_had_guests: !guests.is_empty(),
+        guests,
         at_ms,
         logged: node.engine.keyspace.logged(),
-    });
+    }));
 }
 
 /// Gives the keyspace the images for a unit, if the open loan has its keys.
@@ -116,33 +124,47 @@ fn begin_borrowing(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Nex
     Some(Next::Run)
 }
 
-/// A unit has ended, and so many wait behind it. Closes the loan if the next unit must not run on it.
-pub fn on_ended(node: &mut Node, sharing: &mut Sharing, waiting: usize) {
+/// A unit has ended, and so many wait behind it. Closes the loan if no further unit may run on it. Returns it if the
+/// units of its guests are next.
+pub fn on_ended(node: &mut Node, sharing: &mut Sharing, waiting: usize) -> Option<Box<Open>> {
     sharing.overdue = match std::mem::take(&mut sharing.has_timed_out) {
         true => waiting,
         false => sharing.overdue.saturating_sub(1),
     };
     (sharing.requested, sharing.considered) = (None, 0);
     let Some(open) = &mut sharing.open else {
-        return sharing.double_window();
+        sharing.double_window();
+        return None;
     };
     open.ended += 1;
     // A blocked client is served directly after the unit that has added its element.
-    if open.ended == open.units
-        || open.images.has_woken
+    let must_end = open.images.has_woken
         || open.images.has_grown
         || open.images.changed_bytes > CHANGED_BYTES_MAX
-        || node.engine.keyspace.logged() - open.logged > CHANGED_BYTES_MAX as u64
-    {
+        || node.engine.keyspace.logged() - open.logged > CHANGED_BYTES_MAX as u64;
+    if must_end {
         close(node, sharing);
+    } else if open.ended == open.units {
+        sharing.double_window();
+        return sharing.open.take();
     }
+    None
 }
 
-/// Adds the returns of the open loan, if there is one, to the entry of its units.
+/// Closes the open loan of a client, if there is one.
 pub fn close(node: &mut Node, sharing: &mut Sharing) {
     let Some(open) = sharing.open.take() else {
         return;
     };
+    match open.ended == open.units {
+        true => sharing.double_window(),
+        false => sharing.limit_to(open.ended),
+    }
+    add_returns(node, *open);
+}
+
+/// Adds the returns of an open loan to the entry of its units.
+pub fn add_returns(node: &mut Node, open: Open) {
     assert_eq!(
         node.engine.at_ms(),
         open.at_ms,
@@ -156,8 +178,4 @@ pub fn close(node: &mut Node, sharing: &mut Sharing) {
         });
     });
     node.loans.keeps_entry = false;
-    match open.ended == open.units {
-        true => sharing.double_window(),
-        false => sharing.limit_to(open.ended),
-    }
 }
