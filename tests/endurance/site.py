@@ -37,6 +37,7 @@ TENANTS = {
     "neighbour": "~neighbour:* &neighbour:* +@all -@admin -@dangerous +sql +ft.dropindex",
 }
 WAIT_SECONDS = 120
+BALANCER_LOOPS = 4
 # A node that ends twice within this time gets more memory, so that the run can go on.
 CRASH_LOOP_SECONDS, EMERGENCY_FACTOR = 60, 8
 # After a node has ended and is ready again, its clients may take this long to notice both.
@@ -140,7 +141,7 @@ class Site:
         with self.admin() as admin:
             for user, rules in TENANTS.items():
                 admin.call("ACL", "SETUSER", user, "on", f">{self.logins[user][1]}", *rules.split())
-        balancer = Balancer(self.nodes, self.access("monitor"))
+        balancer = Balancer(self.nodes, [*self.access("monitor"), "--loops", BALANCER_LOOPS])
         self.port, self.balancer = balancer.port, self.start_service("balancer", balancer.command)
         eventually(balancer.answers, "the balancer does not answer")
         command = [marline_binary(), *self.backup_arguments(), "--every", f"{self.backup_seconds}s"]

@@ -14,6 +14,7 @@ mod contract;
 mod delays;
 mod failpoints;
 mod faults;
+mod loops;
 pub mod plan;
 mod running;
 mod secrets;

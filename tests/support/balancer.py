@@ -29,6 +29,8 @@ class Balancer:
             str(self.port + 100),
             *(["--tls-ca", nodes[0].authority] if getattr(nodes[0], "host_options", None) else []),
             *(["--io-threads", str(threads)] if threads else []),
+            # The scenarios with I/O threads also have several loops.
+            *(["--loops", "2"] if "MARLINE_IO_THREADS" in os.environ and "--loops" not in options else []),
             *map(str, options),
         ]
 

@@ -31,6 +31,8 @@ nodes:
 balancer:
   # With 0, the Service leads to the nodes.
   count: 2
+  # Event loops of each one. A loop uses up to one core.
+  loops: 1
   cpu: 250m
   memory: 512Mi
   nodeSelector: {}

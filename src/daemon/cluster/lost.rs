@@ -96,6 +96,7 @@ pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: 
         }
         Origin::Peer if is_unknown => send_error(cx, reply, answer::UNKNOWN),
         Origin::Peer => answer::reject_forwarded(node, ticket.conn, ticket.shard, ticket.number),
+        Origin::Shared => answer_with(cx, reply, REPEAT),
         Origin::Client | Origin::Blocked => fail_client(cx, reply, outcome, is_unknown),
     }
 }

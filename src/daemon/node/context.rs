@@ -187,6 +187,8 @@ pub struct Context<'c, 'n, 'o> {
     pub pipeline: Option<Rc<[u8]>>,
     /// The permit of the present `FT.*` command, if another node or a script has sent it.
     pub permit: Option<Rc<Permit>>,
+    /// The [client](crate::command::multiplex::SharedRequest::client) of a request on a shared connection.
+    pub shared_client: Option<&'c [u8]>,
     /// Whether a person may have typed the command: errors then explain more than Redis's.
     pub is_typed: bool,
     /// Messages to send after the reply of EXEC.
@@ -230,6 +232,7 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             request: Request::default(),
             pipeline: None,
             permit: None,
+            shared_client: None,
             is_typed: false,
             pushed: Vec::new(),
             progress: None,

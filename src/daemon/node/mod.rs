@@ -252,6 +252,8 @@ pub struct Scratch {
     pub replies: Vec<u8>,
     /// Replies that arrive from other nodes.
     pub forwarded: Vec<u8>,
+    /// Responses on a connection that the clients of a balancer share.
+    pub responses: Vec<u8>,
     /// Positions of arguments.
     pub ranges: Vec<Range<usize>>,
     /// A parser at the start of a request.

@@ -19,7 +19,7 @@ use super::peers::frames;
 /// This number of keys fits into the processor's cache: parsing twice would only cost time.
 const KEYS_IN_CACHE: usize = 10_000;
 /// Keys that are prefetched together.
-const KEYS_MAX: usize = 16;
+pub const KEYS_MAX: usize = 16;
 
 /// Prefetches for the requests at the start of `input`, if the client's last command was on keys. Returns the number
 /// of bytes after which to call it again.
@@ -84,6 +84,24 @@ pub fn prefetch_forwarded(node: &Node, frame: &[u8]) -> usize {
     }
     keys.prefetch();
     rest.len()
+}
+
+/// Prefetches for up to [`KEYS_MAX`] requests, if each has a key as its first argument.
+pub fn prefetch_texts<'t>(node: &Node, db: u8, texts: impl ExactSizeIterator<Item = &'t [u8]>) {
+    let keyspace = &node.engine.keyspace;
+    if texts.len() < 2 || keyspace.len() < KEYS_IN_CACHE {
+        return;
+    }
+    let limits = Limits::trusted(node.config.options.argument_bytes_max);
+    let mut keys = Gathered::new(keyspace);
+    for text in texts {
+        parse_short(text, &limits, |number, range| {
+            if number == 1 {
+                keys.add(db, &text[range]);
+            }
+        });
+    }
+    keys.prefetch();
 }
 
 /// The keys that are prefetched together.

@@ -36,7 +36,7 @@ use crate::wire::request::{Args, OwnedArgs};
 use super::commands::standby::{self, Restriction};
 use super::commands::{marks, pubsub, script, transaction};
 use super::handlers::handle;
-use super::{access, audit, catalog};
+use super::{access, audit, catalog, multiplexed};
 
 /// The error of commands before all data are in memory.
 const LOADING: &str = "LOADING Marline is loading the dataset in memory";
@@ -77,19 +77,9 @@ fn check_and_run(
         return Flow::Drain;
     }
     let spec = match found {
-        Ok(spec)
-            if spec.id == CommandId::ReplOnce
-                && let Some(once) = parse_once(ctx, args) =>
-        {
-            return run_once(ctx, once, args.skip(4), request_bytes);
+        Ok(spec) if let Some(flow) = run_for_balancer(ctx, spec, args, request_bytes) => {
+            return flow;
         }
-        Ok(spec)
-            if spec.id == CommandId::ReplScript
-                && let Some(call) = script::supply(ctx, args) =>
-        {
-            return request(ctx, call, request_bytes);
-        }
-        Ok(spec) if spec.id == CommandId::ReplRaw && marks::are_on(ctx) => return marks::end(ctx),
         Ok(spec) => spec,
         Err(_) if is_http(args) => return reject_http(ctx),
         Err((spec, text)) => return reject_with_syntax(ctx, spec, args, &text),
@@ -130,6 +120,29 @@ fn check_and_run(
         add_syntax(ctx, args, before);
     }
     flow
+}
+
+/// Runs a request of a balancer that needs no permission of its own: the commands that it contains are checked.
+#[inline(always)]
+fn run_for_balancer(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    request_bytes: usize,
+) -> Option<Flow> {
+    match spec.id {
+        CommandId::ReplOnce => {
+            let once = parse_once(ctx, args)?;
+            Some(run_once(ctx, once, args.skip(4), request_bytes))
+        }
+        CommandId::ReplScript => {
+            let call = script::supply(ctx, args)?;
+            Some(request(ctx, call, request_bytes))
+        }
+        CommandId::ReplShare => multiplexed::serve(ctx, spec, args),
+        CommandId::ReplRaw if marks::are_on(ctx) => Some(marks::end(ctx)),
+        _ => None,
+    }
 }
 
 /// Ends a request that the state of the node does not permit: it loads its data, is a standby, or runs a long script.

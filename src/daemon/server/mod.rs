@@ -23,6 +23,7 @@ pub mod http;
 mod input;
 mod login_timeout;
 pub mod main_loop;
+mod multiplexed;
 pub mod session;
 pub mod session_factory;
 pub mod shutdown;

@@ -28,6 +28,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use super::backend::{
     AcceptError, Backend, Background, Job, Lane, Lookup, NO_ADDRESS, Offloaded, Raw, Ready, Wake,
 };
+use super::dealer::{Backlog, Dealer, Role};
 use super::io_threads::IoThreads;
 use super::limits::ListenOptions;
 use super::pool::Pool;
@@ -63,6 +64,8 @@ enum Sock {
     Offloaded,
     Listener(TcpListener),
     UnixListener(UnixListener),
+    /// A port on which another backend listens.
+    Dealt(Arc<Backlog>),
 }
 
 /// The operating system's sockets, clocks and threads.
@@ -72,6 +75,12 @@ pub struct MioBackend {
     waker: Arc<Waker>,
     sockets: Slab<Sock>,
     io_threads: Option<IoThreads>,
+    /// The part of this backend in each shared port, until it listens there.
+    roles: Vec<(SocketAddr, Role)>,
+    /// The shared ports on which it listens.
+    dealers: Vec<(Raw, Dealer)>,
+    /// The tokens of those on which another backend listens.
+    dealt_tokens: Vec<u64>,
     reserved: Option<File>,
     pool: Pool,
     disk: Pool,
@@ -99,6 +108,9 @@ impl MioBackend {
             waker,
             sockets: Slab::new(),
             io_threads: None,
+            roles: Vec::new(),
+            dealers: Vec::new(),
+            dealt_tokens: Vec::new(),
             reserved: open_reserved(),
             pool: Pool::new("pool", threads),
             disk: Pool::new("disk", 1),
@@ -114,6 +126,21 @@ impl MioBackend {
             .map(|(name, kind)| Pool::new(name, kind.threads()).with_low_priority()),
             rng: fastrand::Rng::with_seed(seed),
         })
+    }
+
+    /// Lets the reactors of `others` listen on the same address as that of this backend, which then
+    /// [deals](super::dealer) the connections out. Must precede their calls of `listen`.
+    #[doc(hidden)]
+    pub fn share_port(&mut self, address: SocketAddr, others: &mut [MioBackend]) {
+        let backlogs = others.iter_mut().map(|other| {
+            let backlog = Backlog::new(other.waker());
+            other
+                .roles
+                .push((address, Role::Receives(Arc::clone(&backlog))));
+            backlog
+        });
+        let dealer = Dealer::new(backlogs.collect());
+        self.roles.push((address, Role::Deals(dealer)));
     }
 
     fn stream(&self, raw: Raw) -> io::Result<&TcpStream> {
@@ -141,8 +168,15 @@ impl MioBackend {
             polled => polled?,
         }
         for event in &self.events {
-            let threads = self.io_threads.as_mut();
-            if event.token() == WAKER || threads.is_some_and(|it| it.on_event(event.token())) {
+            if event.token() == WAKER {
+                ready.extend(self.dealt_tokens.iter().map(|&token| Ready {
+                    token,
+                    readable: true,
+                    writable: false,
+                    closed: false,
+                }));
+                continue;
+            } else if (self.io_threads.as_mut()).is_some_and(|it| it.on_event(event.token())) {
                 continue;
             }
             let failed = event.is_error();
@@ -162,6 +196,7 @@ impl MioBackend {
             Some(Sock::UnixListener(listener)) => {
                 (listener.accept()).map(|(stream, _)| (from_descriptor(stream.into()), NO_ADDRESS))
             }
+            Some(Sock::Dealt(backlog)) => backlog.take().ok_or(ErrorKind::WouldBlock.into()),
             _ => Err(ErrorKind::NotConnected.into()),
         };
         accepted.map_err(accept_error)
@@ -221,12 +256,24 @@ impl Backend for MioBackend {
     }
 
     fn listen(&mut self, options: &ListenOptions, token: u64) -> io::Result<(Raw, SocketAddr)> {
+        let role = self.roles.iter().position(|it| it.0 == options.addr);
+        let dealer = match role.map(|at| self.roles.remove(at).1) {
+            Some(Role::Receives(backlog)) => {
+                self.dealt_tokens.push(token);
+                return Ok((self.sockets.insert(Sock::Dealt(backlog)), options.addr));
+            }
+            Some(Role::Deals(dealer)) => Some(dealer),
+            None => None,
+        };
         let mut listener = TcpListener::from_std(bind(options)?);
         let addr = listener.local_addr()?;
         self.poll
             .registry()
             .register(&mut listener, Token(token as usize), Interest::READABLE)?;
-        Ok((self.sockets.insert(Sock::Listener(listener)), addr))
+        let raw = self.sockets.insert(Sock::Listener(listener));
+        self.dealers.retain(|it| it.0 != raw);
+        self.dealers.extend(dealer.map(|it| (raw, it)));
+        Ok((raw, addr))
     }
 
     fn listen_unix(&mut self, listener: net::UnixListener, token: u64) -> io::Result<Raw> {
@@ -239,7 +286,12 @@ impl Backend for MioBackend {
     }
 
     fn accept(&mut self, listener: Raw) -> Result<(Raw, SocketAddr), AcceptError> {
-        let (stream, peer) = self.accept_stream(listener)?;
+        let accepted = self.accept_stream(listener)?;
+        let (stream, peer) = match self.dealers.iter_mut().find(|it| it.0 == listener) {
+            // For this reactor, a connection of another one is like one that has failed.
+            Some((_, dealer)) => dealer.deal(accepted).ok_or(AcceptError::Aborted)?,
+            None => accepted,
+        };
         if peer != NO_ADDRESS {
             set_nodelay(&stream);
         }

@@ -116,6 +116,7 @@ mod close;
 mod conn;
 pub mod connector;
 mod core;
+mod dealer;
 mod flush;
 mod handshake;
 pub mod id;

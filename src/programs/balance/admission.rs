@@ -4,6 +4,7 @@
 //! admitted. Each [connection for clients](super::upstream) asks again, because the address may have changed hands.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde_json::{Value as Json, json};
 
@@ -15,7 +16,12 @@ use crate::config::address::Address;
 /// The cluster of the balancer, and which nodes belong to it.
 #[derive(Debug, Default)]
 pub struct Admission {
-    choice: Choice,
+    /// All loops make this choice together.
+    choice: Arc<Mutex<Choice>>,
+    /// The id that the clients of this loop may have read.
+    followed: Option<ClusterId>,
+    /// Whether another loop logs the state of the nodes.
+    pub(super) is_quiet: bool,
     /// The last answer on the watch of each node.
     answers: BTreeMap<usize, Answer>,
     /// Whether no node is admitted yet, because a given address that has not answered may report a recovery.
@@ -42,30 +48,38 @@ impl Admission {
         }
     }
 
-    /// Takes the value of `--cluster-id`.
-    pub(super) fn expect(&mut self, expected: Expected) {
-        self.choice = Choice::new(expected);
-        self.choice.allow_restarts();
+    /// Uses the choice of all loops. `is_first`: whether this one logs for them.
+    pub(super) fn share(&mut self, choice: Arc<Mutex<Choice>>, is_first: bool) {
+        (self.choice, self.is_quiet) = (choice, !is_first);
+    }
+
+    fn choice(&self) -> MutexGuard<'_, Choice> {
+        super::lock(&self.choice)
+    }
+
+    /// Whether this loop still watches members of a cluster that a recovery has replaced.
+    pub(super) fn has_admitted_replaced(&self) -> bool {
+        !self.admitted.is_empty() && self.is_replaced()
     }
 
     /// The id of the cluster, once it is known.
     pub fn cluster_id(&self) -> Option<ClusterId> {
-        self.choice.expected().id()
+        self.choice().expected().id()
     }
 
     /// Whether a recovery has replaced the cluster. No node is admitted from then on.
     pub fn is_replaced(&self) -> bool {
-        self.choice.replaced().is_some()
+        self.choice().replaced().is_some()
     }
 
     /// False with `--cluster-id any`.
     pub fn is_enabled(&self) -> bool {
-        self.choice.expected() != Expected::Any
+        self.choice().expected() != Expected::Any
     }
 
     /// Whether the given addresses have selected the cluster, or `--cluster-id` has.
     pub fn is_decided(&self) -> bool {
-        !self.is_surveying && self.choice.expected() != Expected::Undecided
+        !self.is_surveying && self.choice().expected() != Expected::Undecided
     }
 
     /// Each address that leads to another cluster, and the reason of its refusal.
@@ -75,7 +89,8 @@ impl Admission {
 
     /// Why the balancer has no cluster, and the remedy.
     fn failure(&self) -> Option<String> {
-        if let Some(replaced) = self.choice.replaced() {
+        let replaced = self.choice().replaced();
+        if let Some(replaced) = replaced {
             return Some(format!(
                 "{replaced}. Restart the balancer with that --cluster-id"
             ));
@@ -133,13 +148,15 @@ impl Admission {
     ) -> bool {
         self.vote(node, answer);
         let given = self.votes(self.given.iter().enumerate());
-        let has_restarted = self
-            .choice
-            .follow_restart(answer, &given, &self.votes(members));
-        if has_restarted {
+        if self
+            .choice()
+            .follow_restart(answer, &given, &self.votes(members))
+        {
             log::warn!("{RESTARTED}");
         }
-        has_restarted
+        // Another loop may have followed it first.
+        let id = self.cluster_id();
+        std::mem::replace(&mut self.followed, id).is_some_and(|it| Some(it) != id)
     }
 
     /// The watch of a node has no connection.
@@ -164,11 +181,12 @@ impl Admission {
     }
 
     fn check(&mut self, node: usize, address: &Address, answer: &Answer) -> Result<(), Refusal> {
-        if self.is_surveying {
+        let before = self.cluster_id();
+        if self.is_surveying || self.followed.is_some_and(|it| Some(it) != before) {
             return Err(Refusal::NotReady(identity::UNDECIDED.into()));
         }
-        let before = self.cluster_id();
-        let result = self.choice.check(answer);
+        let result = self.choice().check(answer);
+        self.followed = self.followed.or(self.cluster_id());
         if let Some(id) = self.cluster_id().filter(|&id| Some(id) != before) {
             log::info!("the cluster id is {id}");
         }
@@ -177,7 +195,7 @@ impl Admission {
             return result;
         };
         let before = self.foreign.insert(node, (address.clone(), wrong.clone()));
-        if before.is_none_or(|(_, before)| before != *wrong) {
+        if !self.is_quiet && before.is_none_or(|(_, before)| before != *wrong) {
             log::warn!(
                 "refusing {address}: {wrong}. If the cluster was replaced on purpose, restart the balancer"
             );
@@ -204,12 +222,14 @@ impl Admission {
         self.is_surveying = false;
         let before = self.cluster_id();
         let given = self.votes(self.given.iter().enumerate());
-        self.ambiguity = self.choice.choose(&given).err();
+        let chosen = self.choice().choose(&given);
+        self.ambiguity = chosen.err();
         if let Some(id) = self.cluster_id().filter(|&id| Some(id) != before) {
             log::info!("the cluster id is {id}");
         }
         let failure = self.failure();
         if failure != self.logged_failure
+            && !self.is_quiet
             && let Some(text) = &failure
         {
             log::error!("{text}");

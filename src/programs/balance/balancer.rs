@@ -1,28 +1,32 @@
-//! The state of the balancer: clients, nodes, and the connections between them.
+//! The state of a loop of the balancer: clients, nodes, and the connections between them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use slab::Slab;
 
+use crate::command::multiplex::Sessions;
 use crate::config::proxies::TrustedProxies;
-use crate::reactor::app::App;
+use crate::reactor::app::{App, Cx};
 use crate::reactor::id::{ConnId, ConnectorId};
 use crate::reactor::protocol::ClientFactory;
 use crate::reactor::timer::Nanos;
 use crate::tls::expiry::Expiry;
 
+use super::conversation::marks::Marks;
 use super::conversation::{Conversation, Loss};
-use super::direct::{Direct, Former, Rules};
 use super::fence::Fence;
 use super::limits::Limits;
 use super::lines::{Expected, Lines};
+use super::loops::{Common, Siblings};
 use super::metrics::Metrics;
 use super::nodes::{Need, Nodes};
 use super::numbering::Numbering;
 use super::placement::{Leaders, Placement, SAMPLE_KEYS};
 use super::scripts::Scripts;
+use super::sharing::Sharing;
 use crate::wire::replies::{Malformed, Replies, Responses};
 
 /// What distinguishes the connections for HTTP to a node: the address of their clients, unless those are on the
@@ -57,8 +61,6 @@ pub struct Client {
     pub conversation: Conversation,
     /// Its node if keys are spread.
     pub placement: Placement,
-    /// Its connections to other leaders.
-    pub direct: Direct,
     /// `None`: it sends commands.
     pub http: Option<HttpRequest>,
     /// The connection to a node that it uses.
@@ -67,6 +69,8 @@ pub struct Client {
     pub failing_since: Option<Nanos>,
     /// Whether it waits for its next attempt to find a node.
     pub is_pausing: bool,
+    /// Whether it is not read until its shared requests have their replies.
+    pub is_throttled: bool,
     /// Whether it is about to be disconnected: its requests are not sent.
     pub is_closing: bool,
     /// Whether it gets a connection to a node only for a request: it sends HTTP, or a node has refused it.
@@ -137,7 +141,18 @@ impl Scanner {
     }
 }
 
-/// A connection to a node.
+/// A connection that a client has left, and to which it may return.
+#[derive(Debug)]
+pub struct Former {
+    /// Its key among the connections to nodes.
+    pub key: usize,
+    /// Its id, because the key may be used again.
+    pub conn: ConnId,
+    /// The state of its marks.
+    pub marks: Marks,
+}
+
+/// A client's own connection to a node.
 #[derive(Debug)]
 pub struct Upstream {
     /// The number of the node.
@@ -146,10 +161,8 @@ pub struct Upstream {
     pub need: Need,
     /// Which HTTP requests it fits; `None`: it is for commands.
     pub http: Option<HttpAccess>,
-    /// Its client; `None`: it is being closed, parked, or kept for the next HTTP request.
+    /// Its client; `None`: it is being closed, or kept for the next HTTP request.
     pub owner: Option<ConnId>,
-    /// The client that uses another connection now, and may return to this one.
-    pub parked_for: Option<ConnId>,
     /// Its outgoing connection with all attempts.
     pub connector: Option<ConnectorId>,
     /// Its connection while the replies to settings are missing. Requests would run even if one of those fails.
@@ -168,9 +181,9 @@ pub struct Upstream {
     pub is_guarded: bool,
     /// Until when its client counts as one that reads too slowly.
     pub lags_until: Nanos,
-    /// When it was opened.
-    pub opened_at: Nanos,
-    /// When it last had a reply, or a request while none was pending.
+    /// When it was last sent a request.
+    pub sent_at: Nanos,
+    /// When it last had a reply or a request while none was pending, or its client has had a shared request.
     pub active_at: Nanos,
     /// Whether its node is not ready, so that it gets no further requests.
     pub is_draining: bool,
@@ -189,7 +202,7 @@ pub struct Upstream {
 /// Creates the factory of the connection to a node with this key, for the client with this address.
 pub type UpstreamFactory = fn(usize, Option<SocketAddr>) -> Box<dyn ClientFactory<Balancer>>;
 
-/// The state of the balancer.
+/// The state of a loop.
 #[derive(Debug)]
 pub struct Balancer {
     /// The nodes.
@@ -204,8 +217,10 @@ pub struct Balancer {
     pub leaders: Leaders,
     /// Keys by which the node of a client is chosen, at least 1. With fewer, simulated clients move more often.
     pub sample_keys: usize,
-    /// When a client gets connections to other leaders.
-    pub direct: Rules,
+    /// The connections that clients share.
+    pub sharing: Sharing,
+    /// The other loops.
+    pub siblings: Siblings,
     /// The number of the last client.
     accepted: usize,
     /// Opens them.
@@ -255,11 +270,28 @@ pub enum Message {
 
 impl App for Balancer {
     type Message = Message;
+
+    fn commit(cx: &mut Cx<'_, Balancer>) {
+        cx.app.sharing.flush(&mut cx.net);
+    }
 }
 
 impl Balancer {
-    /// A balancer for these nodes. `session` is a random number that no client can guess.
-    pub fn new(nodes: Nodes, session: u64, upstream_factory: UpstreamFactory) -> Balancer {
+    /// A further loop for these nodes. `session` is a random number that no client can guess, and no other loop has.
+    pub fn new(
+        mut nodes: Nodes,
+        session: u64,
+        common: &Common,
+        upstream_factory: UpstreamFactory,
+    ) -> Balancer {
+        let siblings = common.join();
+        nodes
+            .admission
+            .share(Arc::clone(&common.choice), siblings.is_first());
+        let sessions = Sessions {
+            of_numbers: session,
+            of_guards: common.guards.session(),
+        };
         Balancer {
             nodes,
             clients: BTreeMap::new(),
@@ -267,16 +299,17 @@ impl Balancer {
             idle: Vec::new(),
             leaders: Leaders::default(),
             sample_keys: SAMPLE_KEYS,
-            direct: Rules::default(),
+            sharing: Sharing::new(sessions),
+            siblings,
             accepted: (session >> 48) as usize,
             upstream_factory,
             buffer: Vec::new(),
             numbering: Numbering::new(session),
-            scripts: Scripts::default(),
+            scripts: common.scripts.clone(),
             limits: Limits::default(),
-            fence: Fence::new(session ^ 1),
+            fence: Fence::new(Arc::clone(&common.guards)),
             watches: BTreeMap::new(),
-            metrics: Metrics::default(),
+            metrics: Metrics::new(common.counters.clone()),
             login: Vec::new(),
             http_hosts: Vec::new(),
             io_threads: 0,
@@ -297,6 +330,11 @@ impl Balancer {
             ..Client::default()
         };
         self.clients.insert(id, client);
+    }
+
+    /// Number of its connections to clients and for them.
+    pub fn sockets(&self) -> usize {
+        self.clients.len() + self.upstreams.len() + self.sharing.connections()
     }
 
     /// Takes an idle connection to a node.

@@ -10,13 +10,12 @@ use crate::wire::request::{self, Parser, Progress, ProtocolError};
 
 use super::balancer::{Balancer, Client, Message};
 use super::conversation::Conversation;
+use super::conversation::flight::Router;
 use super::conversation::line_formats::Leniency;
-use super::direct::Rules;
 use super::http::HttpProtocol;
 use super::kind::Typed;
 use super::limits::Limits;
 use super::relay::{self, OUTPUT, forward};
-use super::routes::Routes;
 use super::{connections, eviction};
 
 /// A client that closes its side so soon after its last request may still read an element, as on a node.
@@ -43,7 +42,8 @@ impl ClientProtocol {
     fn parse(
         &mut self,
         client: &mut Client,
-        (limits, routes, rules): (&Limits, Option<&Routes>, &Rules),
+        limits: &Limits,
+        router: Router<'_>,
         input: &[u8],
     ) -> (u64, usize) {
         let (conversation, mut at, mut count) = (&mut client.conversation, 0, 0);
@@ -72,12 +72,10 @@ impl ClientProtocol {
                 }
                 Ok(Progress::Request { consumed }) => {
                     let args = self.parser.args(rest);
-                    if let Some(routes) = routes {
+                    if let Some(routes) = router.routes {
                         client.placement.sample(routes, args);
-                        let is_idle = conversation.is_idle();
-                        (client.direct).on_request((routes, rules), args, is_idle, count == 0);
                     }
-                    conversation.on_request(args, &rest[..consumed]);
+                    conversation.on_request(args, &rest[..consumed], Some(router));
                     (at, count) = (at + consumed, count + 1);
                 }
                 Ok(Progress::Telnet { consumed, refusal }) => {
@@ -171,8 +169,12 @@ impl Protocol<Balancer> for ClientProtocol {
             kept.extend_from_slice(data);
         }
         let input = if kept.is_empty() { data } else { &kept };
-        let routes = cx.app.nodes.routes.as_ref();
-        let (count, used) = self.parse(client, (&cx.app.limits, routes, &cx.app.direct), input);
+        let router = Router {
+            routes: cx.app.nodes.routes.as_ref(),
+            version: cx.app.nodes.routes_version,
+            rules: &cx.app.sharing.rules,
+        };
+        let (count, used) = self.parse(client, &cx.app.limits, router, input);
         client.placement.requests += count;
         let (limits, conversation) = (&cx.app.limits, &client.conversation);
         if conversation.bytes() > limits.kept_bytes()
@@ -184,7 +186,7 @@ impl Protocol<Balancer> for ClientProtocol {
             );
             return cx.net.abort_connection();
         }
-        cx.app.metrics.requests.inc_by(count);
+        cx.app.metrics.counters.requests.inc_by(count);
         match (kept.is_empty(), used == kept.len()) {
             (true, _) => kept.extend_from_slice(&data[used..]),
             (false, true) => kept = Vec::new(),

@@ -1,16 +1,31 @@
 //! Opens, pauses and closes the connections to the nodes.
 
+use std::time::Duration;
+
+use crate::client::identity::Answer;
 use crate::reactor::app::Cx;
-use crate::reactor::id::ConnId;
+use crate::reactor::id::{ConnId, ConnectorId};
+use crate::reactor::net::Net;
+use crate::reactor::protocol::ClientFactory;
 use crate::reactor::timer::Nanos;
 
-use super::balancer::{Balancer, Scanner, Upstream};
+use super::balancer::{Balancer, Former, Scanner, Upstream};
 use super::conversation::Loss;
-use super::direct::Former;
+use super::nodes::Node;
+use crate::wire::decode::{Decoder, Limits};
 use crate::wire::replies::{Replies, Responses};
 
 /// If a node closes a connection so soon after its subscriber has not read, that is the reason.
 const LAG: Nanos = 3_000_000_000;
+/// As long as a node waits for the end of a TLS handshake.
+pub(super) const HANDSHAKE_GRACE: Duration = Duration::from_secs(10);
+
+/// The answer in the reply to `CLUSTER ID`; `None` if the server does not know the command.
+pub(super) fn answer_in_reply(reply: &[u8]) -> Option<Answer> {
+    let mut decoder = Decoder::new(Limits::default());
+    decoder.feed(reply);
+    Answer::of_reply(&decoder.next_value().ok()??)
+}
 
 /// Opens a connection to a node for a client.
 pub(super) fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize {
@@ -24,7 +39,6 @@ pub(super) fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize 
         need: client.need(),
         http: client.http_access(),
         owner: Some(id),
-        parked_for: None,
         connector: None,
         opening: None,
         conn: None,
@@ -34,7 +48,7 @@ pub(super) fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize 
         guard: None,
         is_guarded: false,
         lags_until: 0,
-        opened_at: cx.net.now(),
+        sent_at: cx.net.now(),
         active_at: cx.net.now(),
         is_draining: false,
         doubts: cx.app.fence.of(node).doubts,
@@ -44,21 +58,31 @@ pub(super) fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize 
         former: None,
     });
     let factory = (cx.app.upstream_factory)(key, client.address);
-    cx.app.upstreams[key].connector = Some(match it.resolved {
+    cx.app.upstreams[key].connector = Some(dial(&mut cx.net, it, port, factory));
+    key
+}
+
+/// Begins to connect to a port of a node, without a lookup of its name if that has been reached before.
+pub(super) fn dial(
+    net: &mut Net<'_, Balancer>,
+    node: &Node,
+    port: u16,
+    factory: Box<dyn ClientFactory<Balancer>>,
+) -> ConnectorId {
+    match node.resolved {
         Some(mut address) => {
             address.set_port(port);
-            (cx.net).connect_at(address, it.address.host().to_string(), factory)
+            net.connect_at(address, node.address.host().to_string(), factory)
         }
-        None => (cx.net).connect(it.address.clone().with_port(port).to_string(), factory),
-    });
-    key
+        None => net.connect(node.address.clone().with_port(port).to_string(), factory),
+    }
 }
 
 /// Closes a connection to a node that its client does not need any more. One that `is_idle` is reset: otherwise its
 /// port would be in use for a minute.
 pub(super) fn release(cx: &mut Cx<'_, Balancer>, key: usize, is_idle: bool) {
     if let Some(upstream) = cx.app.upstreams.get_mut(key) {
-        (upstream.owner, upstream.parked_for) = (None, None);
+        upstream.owner = None;
         match upstream.conn.or(upstream.opening) {
             Some(conn) if is_idle => cx.net.abort(conn),
             Some(conn) => cx.net.lose(conn),
@@ -85,7 +109,10 @@ pub(super) fn is_open(app: &Balancer, former: &Former) -> bool {
 pub(super) fn retire(app: &mut Balancer, key: usize) {
     app.idle.retain(|idle| *idle != key);
     if let Some(upstream) = app.upstreams.get_mut(key) {
-        (upstream.opening, upstream.conn, upstream.guard) = (None, None, None);
+        (upstream.opening, upstream.conn) = (None, None);
+        if let Some(guard) = upstream.guard.take() {
+            app.fence.close_guard(guard);
+        }
     }
 }
 

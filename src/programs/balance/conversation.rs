@@ -15,11 +15,13 @@
 
 pub mod closure;
 pub mod early_writes;
+pub mod flight;
 pub mod line_formats;
 mod loss;
 pub mod marks;
 mod reply;
 mod request;
+pub mod shared;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -40,6 +42,7 @@ use super::scripts::{self, Scripts, Use};
 use super::state::{Settings, Subscriptions, with_args};
 use closure::Closure;
 use early_writes::EarlyWrites;
+use flight::{Flight, Router, Standing};
 use marks::Marks;
 use request::Request;
 
@@ -101,6 +104,8 @@ struct Sent {
     confirmations: (usize, usize),
     /// Whether SCRIPT FLUSH may be among them.
     is_flushing: bool,
+    /// The state of each, if they are on shared connections instead.
+    flight: Flight,
 }
 
 impl Sent {
@@ -179,7 +184,7 @@ pub struct Conversation {
     wants_marks: bool,
     /// Whether the client has sent CLUSTER ID.
     pub has_read_cluster_id: bool,
-    changes: u64,
+    standing: Standing,
 }
 
 impl Conversation {
@@ -237,23 +242,6 @@ impl Conversation {
     /// Whether the next request can be sent to another node than the last one, and nothing is lost by that.
     pub fn is_movable(&self) -> bool {
         self.prepared.is_empty() && !(self.is_bound() || self.is_waiting())
-    }
-
-    /// Whether the only request is a new command on keys that any connection with the client's settings can take.
-    pub fn has_single_command(&self) -> bool {
-        let is_plain = |it: &Request| {
-            matches!(it.kind, Kind::Read | Kind::Write) && it.script.is_none() && it.number == 0
-        };
-        self.requests.len() == 1
-            && is_plain(&self.requests[0])
-            && self.is_movable()
-            && !(self.has_ended || self.is_revoking)
-            && !(self.settings.reads_replicas() || self.settings.acks_on_leader())
-    }
-
-    /// How many requests have changed what a connection of this client is, or may have closed its other ones.
-    pub fn changes(&self) -> u64 {
-        self.changes
     }
 
     /// Whether the client would lose something on another node, also between two requests.
@@ -362,8 +350,8 @@ impl Conversation {
         numbers.filter(|&number| number > 0)
     }
 
-    /// The client has sent a request.
-    pub fn on_request(&mut self, args: Args<'_>, bytes: &[u8]) {
+    /// The client has sent a request. Without a router, it will use the client's own connection.
+    pub fn on_request(&mut self, args: Args<'_>, bytes: &[u8], router: Option<Router<'_>>) {
         let spec = resolve::command(args);
         let command = spec.filter(|it| it.takes(args.len())).map(|it| it.id);
         if command == Some(CommandId::Quit) {
@@ -395,14 +383,13 @@ impl Conversation {
         let is_setting = matches!(kind, Kind::Setting | Kind::Reset);
         self.may_log_in = is_setting || self.may_log_in && !self.is_idle();
         self.is_fixed |= !is_setting && spec.is_some_and(kind::names_connection);
-        let is_special = matches!(
-            kind,
-            Kind::Once | Kind::Subscription(..) | Kind::Queued(Queued::Setting | Queued::Once)
-        );
-        self.changes += u64::from(is_setting || is_special);
         self.has_listened |=
             matches!(kind, Kind::Subscription(..)) || command == Some(CommandId::ClientTracking);
+        let routed = router
+            .zip(spec)
+            .filter(|_| matches!(kind, Kind::Read | Kind::Write));
         let request = Request {
+            shard: routed.and_then(|(router, spec)| self.route(router, spec, args, bytes.len())),
             arguments: args.len(),
             script: command.and_then(Use::of),
             asks_for_marks: command == Some(CommandId::ReplMarks),
@@ -430,6 +417,7 @@ impl Conversation {
         self.text.extend_from_slice(bytes);
         self.unsent_writes += usize::from(request.kind.is_write());
         self.format_changes += usize::from(request.may_change_format);
+        self.standing.routed_reads += usize::from(request.is_routed_read());
         self.requests.push_back(request);
     }
 
@@ -447,16 +435,18 @@ impl Conversation {
     pub fn on_connected(&mut self) {
         self.supplied.clear();
         self.marks = Marks::default();
+        self.lose_credit();
     }
 
     /// Appends the requests that the node may get now. `scripts`: if the node accepts their texts.
     pub fn take_unsent(
         &mut self,
         numbering: &mut Numbering,
-        mut scripts: Option<&mut Scripts>,
+        scripts: Option<&Scripts>,
         now: Nanos,
         out: &mut Vec<u8>,
     ) {
+        debug_assert!(!self.has_shared(), "a request is on a shared connection");
         let sent = &mut self.sent;
         sent.is_flushing &= sent.count > 0;
         for request in self.requests.range_mut(sent.count..) {
@@ -490,7 +480,7 @@ impl Conversation {
             }
             sent.is_flushing |= request.script == Some(Use::Flush);
             if request.script == Some(Use::Call)
-                && let Some(scripts) = scripts.as_mut().filter(|_| !sent.is_flushing)
+                && let Some(scripts) = scripts.filter(|_| !sent.is_flushing)
             {
                 for hash in with_args(text, scripts::named).unwrap_or_default() {
                     if let Some(script) = scripts.get(&hash)
@@ -525,6 +515,7 @@ impl Conversation {
         };
         self.sent.remove(&request);
         self.format_changes -= usize::from(request.may_change_format);
+        self.standing.routed_reads -= usize::from(request.is_routed_read());
         let before = self.prepared.len();
         self.update_state(request, reply);
         match self.prepared.len() {
@@ -548,6 +539,7 @@ impl Conversation {
     /// Applies the first request, which has its reply, to the state of the client.
     fn update_state(&mut self, request: Request, reply: &[u8]) {
         let (is_error, format) = (lines::is_error(reply), self.settings.format());
+        self.earn_credit(request.kind, is_error, reply.len());
         let (text, prepared) = (
             &self.text[self.begin..][..request.bytes],
             &mut self.prepared,

@@ -15,7 +15,6 @@ use super::relay::{
     UNKNOWN, disconnect, errors, give_up, is_late, log_closure, pause_client, raise_fence,
     reply_unknown, settle,
 };
-use super::steering;
 
 /// Moves the clients of a node to others: all of them, or those that lose nothing by it. Of these, a client that still
 /// gets replies moves when it has all.
@@ -33,6 +32,17 @@ pub(super) fn evacuate(cx: &mut Cx<'_, Balancer>, node: usize, is_forced: bool) 
             && client.is_some_and(|it| it.conversation.expects_replies());
         upstream.is_draining = can_move;
         abandoned.extend((is_forced || can_move && !gets_replies).then_some(key));
+    }
+    for (_, link) in app
+        .sharing
+        .links
+        .iter_mut()
+        .filter(|(_, it)| it.node == node)
+    {
+        match !is_forced && answers && now.saturating_sub(link.active_at) < SUSPECTED {
+            true => link.retire(&mut cx.net),
+            false => link.abandon(&mut cx.net),
+        }
     }
     for key in abandoned {
         abandon(cx, key, Loss::Abandoned);
@@ -86,9 +96,6 @@ pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool
     };
     client.upstream = None;
     cx.net.resume_reading_of(id);
-    if steering::on_lost(cx, id) {
-        return settle(cx, id);
-    }
     if !was_connected || resume_elsewhere(cx, id, &upstream, upstream.is_streaming || is_too_slow) {
         match upstream.loss {
             _ if is_late(cx, id) => give_up(cx, id),
@@ -113,7 +120,7 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_c
         () => (client.conversation).on_lost(loss, now, app.numbering.is_accepted),
     };
     if let Ok(message) = resumed {
-        app.metrics.repeated.inc_by(was_waiting);
+        app.metrics.counters.repeated.inc_by(was_waiting);
         // A client that waits for an element also waits for a node that has one.
         let is_refused = loss == Loss::Refused && client.conversation.has_unsent();
         client.failing_since =
@@ -125,8 +132,10 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_c
         cx.net.write_buf_to(id, &mut app.buffer);
         return true;
     }
-    app.metrics.lost.inc_by(was_waiting);
+    app.metrics.counters.lost.inc_by(was_waiting);
     let may_write_later = client.conversation.may_write_later();
+    // The lost node knows nothing of a shared write.
+    let is_known = lost.has_ended && !client.conversation.has_shared();
     let gets_error = client.http.is_some() || client.takes_unknown();
     // A node closes a connection whose bytes are only passed on after QUIT, too.
     let has_ended = lost.has_ended && client.conversation.is_unread();
@@ -138,7 +147,7 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_c
     }
     if may_write_later {
         // The connections of a node that is killed end in order too.
-        if let Some(&watch) = app.watches.get(&lost.node).filter(|_| lost.has_ended) {
+        if let Some(&watch) = app.watches.get(&lost.node).filter(|_| is_known) {
             app.clients.entry(id).and_modify(|it| it.is_closing = true);
             let (node, doubts) = (lost.node, lost.doubts);
             app.fence.closing.push(Closing {

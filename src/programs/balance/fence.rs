@@ -2,15 +2,19 @@
 //!
 //! If a client is disconnected while a node may still have its write, the balancer raises its fence. Until a node has
 //! confirmed that, it gets no request; afterwards no write of a closed connection is executed behind a later request.
+//! That holds for all loops: they number their guards together, and each sends the fence to the nodes itself.
 //! See the daemon's `cluster::forwarding::fence`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use crate::command::session::{encode_numbers, finished_numbers};
 use crate::reactor::id::ConnId;
 use crate::wire::encode::encode_request;
 
+use super::lock;
 use super::numbering::RANGES_MAX;
 
 /// A client whose node has closed its connection in order. It is disconnected when that node has shown that it is alive
@@ -36,13 +40,45 @@ pub struct Confirmed {
     pub doubts: Option<i64>,
 }
 
-/// The guards, which have a session of their own: its numbers are never acknowledged otherwise.
+/// The guards so far.
+#[derive(Debug, Default)]
+struct Issued {
+    last: u64,
+    /// Those of open connections.
+    open: BTreeSet<u64>,
+}
+
+/// The guards of all loops. They have a session of their own: its numbers are never acknowledged otherwise.
+#[derive(Debug)]
+pub struct Guards {
+    session: u64,
+    issued: Mutex<Issued>,
+    /// How often the fence was raised.
+    height: AtomicU64,
+}
+
+impl Guards {
+    /// No guards. The session is a secret between the balancer and the nodes.
+    pub fn new(session: u64) -> Guards {
+        Guards {
+            session,
+            issued: Mutex::default(),
+            height: AtomicU64::new(0),
+        }
+    }
+
+    /// Their session.
+    pub fn session(&self) -> u64 {
+        self.session
+    }
+}
+
+/// The fence as one loop knows it.
 #[derive(Debug)]
 pub struct Fence {
-    session: u64,
-    last_guard: u64,
-    /// How often the fence was raised.
-    pub height: u64,
+    guards: Arc<Guards>,
+    /// The height that its watches have been asked to send.
+    pub announced: u64,
     /// By node, since its connection for questions was opened.
     pub confirmed: BTreeMap<usize, Confirmed>,
     /// Clients that wait for a sign of life of their node.
@@ -50,26 +86,44 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// No guards. The session is a secret between the balancer and the nodes.
-    pub fn new(session: u64) -> Fence {
+    /// A fence that no node has confirmed.
+    pub fn new(guards: Arc<Guards>) -> Fence {
         Fence {
-            session,
-            last_guard: 0,
-            height: 0,
+            guards,
+            announced: 0,
             confirmed: BTreeMap::new(),
             closing: Vec::new(),
         }
     }
 
+    /// How often any loop has raised it.
+    #[inline]
+    pub fn height(&self) -> u64 {
+        self.guards.height.load(Ordering::SeqCst)
+    }
+
+    /// Raises it. Another loop may send it at once, so the guards that it must end are closed before.
+    pub fn raise(&self) {
+        self.guards.height.fetch_add(1, Ordering::SeqCst);
+    }
+
     /// The guard of a new connection.
-    pub fn next_guard(&mut self) -> u64 {
-        self.last_guard += 1;
-        self.last_guard
+    pub fn next_guard(&self) -> u64 {
+        let mut issued = lock(&self.guards.issued);
+        let guard = issued.last + 1;
+        issued.last = guard;
+        issued.open.insert(guard);
+        guard
+    }
+
+    /// The connection with this guard is closed.
+    pub fn close_guard(&self, guard: u64) {
+        lock(&self.guards.issued).open.remove(&guard);
     }
 
     /// A guard as nodes read it.
     pub fn text(&self, guard: u64) -> String {
-        format!("{}:{guard}", self.session)
+        format!("{}:{guard}", self.guards.session)
     }
 
     /// The request that gives a connection its guard, and names the numbers of the requests that it repeats.
@@ -88,12 +142,15 @@ impl Fence {
     /// Whether a node may get requests.
     #[inline]
     pub fn admits(&self, node: usize) -> bool {
-        self.height == 0 || self.of(node).height == self.height
+        let height = self.height();
+        height == 0 || self.of(node).height == height
     }
 
-    /// The requests that end all guards except the `open` ones; at least one.
-    pub fn requests(&self, open: Vec<u64>) -> Vec<Vec<u8>> {
-        let ranges = finished_numbers(self.last_guard, open);
+    /// The requests that end the guards of all closed connections; at least one.
+    pub fn requests(&self) -> Vec<Vec<u8>> {
+        let issued = lock(&self.guards.issued);
+        let ranges = finished_numbers(issued.last, issued.open.iter().copied().collect());
+        drop(issued);
         let requests: Vec<_> = ranges
             .chunks(RANGES_MAX)
             .map(|it| self.request(&encode_numbers(it)))
@@ -111,7 +168,7 @@ impl Fence {
     }
 
     fn request(&self, numbers: &[u8]) -> Vec<u8> {
-        let (mut text, session) = (Vec::new(), self.session.to_string());
+        let (mut text, session) = (Vec::new(), self.guards.session.to_string());
         encode_request(
             &[&b"REPL"[..], b"FENCE", session.as_bytes(), numbers],
             &mut text,

@@ -30,6 +30,7 @@ pub struct Files {
 }
 
 /// What the files contain.
+#[derive(Clone)]
 pub struct Contents {
     tls: Option<tls::Loaded>,
     node_tls: Option<Arc<ClientConfig>>,

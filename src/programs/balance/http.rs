@@ -99,7 +99,7 @@ impl HttpProtocol {
 fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
     let (id, now) = (cx.net.id(), cx.net.now());
     let app = &mut *cx.app;
-    app.metrics.requests.inc();
+    app.metrics.counters.requests.inc();
     let is_read = matches!(request.method, Method::Get | Method::Head);
     let own = match request.path.as_str() {
         _ if !is_read => None,
@@ -115,8 +115,10 @@ fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
         }
         "/metrics" => {
             (app.metrics).set_certificates(&app.certificates, cx.net.wall_ms());
-            let connections = app.upstreams.len();
-            let text = app.metrics.text(&app.nodes, app.clients.len(), connections);
+            let others = app.siblings.of_others();
+            let connections = app.sockets() - app.clients.len() + others.connections;
+            let clients = app.clients.len() + others.clients;
+            let text = app.metrics.text(&app.nodes, clients, connections);
             Some(Response::new(200, METRICS, text))
         }
         _ => None,

@@ -23,7 +23,7 @@ pub struct Limits {
     pub(super) clients_bytes: usize,
     /// Whether its clients have to log in.
     pub(super) needs_login: bool,
-    /// The memory of all clients when it was last added up, and the bytes that had been received until then.
+    /// The memory of all clients when it was last added up, and the bytes that this loop had received until then.
     pub(super) measured: (usize, u64),
 }
 

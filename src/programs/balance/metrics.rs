@@ -10,10 +10,9 @@ use crate::tls::expiry::{self, Expiry};
 
 use super::nodes::Nodes;
 
-/// Counters, registered once.
-#[derive(Debug)]
-pub struct Metrics {
-    registry: Registry,
+/// What all loops have done.
+#[derive(Debug, Clone, Default)]
+pub struct Counters {
     /// Requests of clients.
     pub requests: Counter,
     /// Requests that were sent to a second node because the first was lost.
@@ -24,8 +23,16 @@ pub struct Metrics {
     pub failed: Counter,
     /// Clients that were moved to a better node between two requests.
     pub moved: Counter,
-    /// Requests that went to the leader of their keys instead of the node of their client.
+    /// Requests that went to the leader of their keys, on a shared connection.
     pub direct: Counter,
+}
+
+/// The metrics, registered once.
+#[derive(Debug)]
+pub struct Metrics {
+    registry: Registry,
+    /// The counters.
+    pub counters: Counters,
     clients: Gauge,
     connections: Gauge,
     /// The days left and the level of the renewal. Registered only if there is a certificate.
@@ -34,35 +41,40 @@ pub struct Metrics {
     foreign: Family<[(&'static str, String); 1], Gauge>,
 }
 
-impl Default for Metrics {
-    fn default() -> Metrics {
+impl Metrics {
+    /// Metrics that show these counters.
+    pub fn new(counters: Counters) -> Metrics {
         let mut registry = Registry::with_prefix("marline_balancer");
-        let mut counter = |name: &str, help: &str| {
-            let counter = Counter::default();
+        for (name, help, counter) in [
+            ("requests", "Requests of clients", &counters.requests),
+            (
+                "repeated_requests",
+                "Requests sent again after a node was lost",
+                &counters.repeated,
+            ),
+            (
+                "lost_requests",
+                "Requests whose node was lost and that may have been executed: their clients were disconnected",
+                &counters.lost,
+            ),
+            (
+                "failed_requests",
+                "Requests for which no node could be reached",
+                &counters.failed,
+            ),
+            (
+                "moved_clients",
+                "Clients that were moved to a better node between two requests",
+                &counters.moved,
+            ),
+            (
+                "direct_requests",
+                "Requests that went to the leader of their keys, on a shared connection",
+                &counters.direct,
+            ),
+        ] {
             registry.register(name, help, counter.clone());
-            counter
-        };
-        let requests = counter("requests", "Requests of clients");
-        let repeated = counter(
-            "repeated_requests",
-            "Requests sent again after a node was lost",
-        );
-        let lost = counter(
-            "lost_requests",
-            "Requests whose node was lost and that may have been executed: their clients were disconnected",
-        );
-        let failed = counter(
-            "failed_requests",
-            "Requests for which no node could be reached",
-        );
-        let moved = counter(
-            "moved_clients",
-            "Clients that were moved to a better node between two requests",
-        );
-        let direct = counter(
-            "direct_requests",
-            "Requests that went to the leader of their keys instead of the node of their client",
-        );
+        }
         let (clients, connections) = (Gauge::default(), Gauge::default());
         let nodes = Family::default();
         registry.register("clients", "Connections of clients", clients.clone());
@@ -80,12 +92,7 @@ impl Default for Metrics {
         );
         Metrics {
             registry,
-            requests,
-            repeated,
-            lost,
-            failed,
-            moved,
-            direct,
+            counters,
             clients,
             connections,
             certificate: None,
@@ -93,9 +100,7 @@ impl Default for Metrics {
             foreign,
         }
     }
-}
 
-impl Metrics {
     /// Updates the metrics of the certificates in use.
     pub fn set_certificates(&mut self, certificates: &Expiry, now_ms: u64) {
         let (end_ms, renewal) = (certificates.first_end_ms(), certificates.renewal(now_ms));

@@ -7,27 +7,26 @@
 //! ```
 //!
 //! Each client has a connection of its own to a node, so it never waits for another client, and the node applies its
-//! limits and rights as to its own clients. Every node accepts every command; a leader answers soonest.
+//! limits and permissions as to its own clients. Every node accepts every command; a leader answers soonest.
 //!
 //! - [`conversation`]: the requests without a reply, and what is repeated if a node is lost.
 //! - [`kind`]: what a request means. [`state`]: what a connection remembers. [`numbering`]: the client session.
 //! - [`placement`], [`rebalance`]: which node a client uses when keys are spread. [`routes`]: where the keys are.
-//! - [`direct`], [`steering`]: single commands go to the leaders of their keys.
+//! - [`sharing`], [`shortcut`], [`links`]: plain commands go to the leaders of their keys, on shared connections.
 //! - [`connections`]: to the nodes. [`failover`]: a node or a connection is lost.
 //! - [`admission`]: only nodes of the balancer's cluster are used.
 //! - [`fence`]: the writes of disconnected clients do not arrive late.
 //! - [`upstream`]: a connection to a node. [`lines`]: its replies after `HELLO LINE` and `HELLO JSON`.
 //! - [`scripts`]: for nodes that lack them. [`limits`], [`eviction`]: on the memory of clients.
-//! - [`balancer`]: the state.
+//! - [`balancer`]: the state of a loop. [`loops`]: what several ones have in common.
 //! - [`metrics`]: for Prometheus.
-//! - [`process`]: the command line. [`files`]: certificates and the password.
+//! - [`process`]: the command line. `serve`: threads and signals. [`files`]: certificates and the password.
 
 pub mod admission;
 pub mod balancer;
 pub mod client;
 pub mod connections;
 pub mod conversation;
-pub mod direct;
 pub mod eviction;
 pub mod failover;
 pub mod fence;
@@ -36,6 +35,8 @@ pub mod http;
 pub mod kind;
 pub mod limits;
 pub mod lines;
+pub mod links;
+pub mod loops;
 pub mod metrics;
 pub mod nodes;
 pub mod numbering;
@@ -45,10 +46,19 @@ pub mod rebalance;
 pub mod relay;
 pub mod routes;
 pub mod scripts;
+mod serve;
+pub mod sharing;
+pub mod shortcut;
 pub mod state;
-pub mod steering;
 pub mod upstream;
 pub mod watch;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 /// Ports of nodes for HTTP, relative to those for commands, unless a node reports another one.
 const HTTP_OFFSET: u16 = 100;
+
+/// Locks what several loops share. A panic ends the process, so no lock is poisoned for long.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

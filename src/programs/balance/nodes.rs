@@ -13,8 +13,8 @@ use crate::reactor::timer::Nanos;
 use crate::wire::decode::Value;
 
 use super::admission::Admission;
-use super::direct::Offer;
 use super::routes::Routes;
+use super::sharing::Offer;
 
 /// How long a node that could not be reached is avoided.
 const AVOIDED: Nanos = 1_000_000_000;
@@ -60,7 +60,7 @@ pub struct Node {
     pub is_busy: bool,
     /// False if its last report shows a release that does not understand the PROXY protocol.
     pub knows_proxy_header: bool,
-    /// What it has reported for direct connections.
+    /// What it has reported for shared connections.
     pub offer: Offer,
     /// Members that it reaches, according to its last report.
     reach: usize,
@@ -146,6 +146,8 @@ pub struct Nodes {
     ranges: Vec<Range>,
     /// `None` unless keys are spread.
     pub routes: Option<Routes>,
+    /// Counts their changes.
+    pub routes_version: u64,
     /// Whether the cluster has several shards, with or without spread keys.
     pub has_shards: bool,
     /// The state of the cluster in a sentence.
@@ -162,6 +164,7 @@ impl Nodes {
             list: addresses.into_iter().map(Node::new).collect(),
             ranges: Vec::new(),
             routes: None,
+            routes_version: 0,
             has_shards: false,
             verdict: String::new(),
         }
@@ -209,7 +212,7 @@ impl Nodes {
         self.list[node].works(now) && self.list[node].is_usable(now)
     }
 
-    /// What a node has reported for direct connections.
+    /// What a node has reported for shared connections.
     pub fn offer_mut(&mut self, node: usize) -> &mut Offer {
         &mut self.list[node].offer
     }
@@ -271,7 +274,8 @@ impl Nodes {
     pub fn on_silence(&mut self, node: usize) {
         self.admission.on_watch_lost(node);
         let node = &mut self.list[node];
-        if std::mem::replace(&mut node.health, Health::Silent) != Health::Silent && node.is_member {
+        let is_new = std::mem::replace(&mut node.health, Health::Silent) != Health::Silent;
+        if is_new && node.is_member && !self.admission.is_quiet {
             log::warn!("{} does not answer", node.address);
         }
     }
@@ -357,7 +361,8 @@ impl Nodes {
         if let Some(port) = fields.get("marline_http_port") {
             it.http_port = port.parse().unwrap_or_default();
         }
-        if std::mem::replace(&mut it.health, Health::Answering) == Health::Silent {
+        let was_silent = std::mem::replace(&mut it.health, Health::Answering) == Health::Silent;
+        if was_silent && !self.admission.is_quiet {
             log::info!("{} answers again", it.address);
         }
         let verdict = fields.get("marline_verdict").copied().unwrap_or_default();
@@ -387,7 +392,9 @@ impl Nodes {
             let node = self.find(address).or_else(|| {
                 self.list.push(Node::new(address.parse().ok()?));
                 is_member.push(false);
-                log::info!("found {address}, which belongs to the cluster");
+                if !self.admission.is_quiet {
+                    log::info!("found {address}, which belongs to the cluster");
+                }
                 Some(self.list.len() - 1)
             });
             if let Some(node) = node {
@@ -451,10 +458,12 @@ impl Nodes {
     }
 
     fn update_routes(&mut self, fields: &BTreeMap<&str, &str>) {
-        self.routes = Routes::parse(fields, |member| {
+        let routes = Routes::parse(fields, |member| {
             let mut items = fields.get(&*format!("node{member}"))?.split(',');
             self.find(items.find_map(|it| it.strip_prefix("address="))?)
         });
+        self.routes_version += u64::from(routes != self.routes);
+        self.routes = routes;
         self.has_shards = (fields.get("marline_leaders")).is_some_and(|it| it.contains(','));
         for node in &mut self.list {
             node.is_leader = node.slots > 0;

@@ -1,39 +1,18 @@
-//! The process of `marline balance`: its command line and signals.
+//! The command line of `marline balance`.
 
-use std::fmt::Display;
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::process::exit;
-use std::time::Duration;
 
 use getopts::{Matches, Options};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
 
 use crate::client::identity::Expected;
 use crate::config::address::Address;
 use crate::config::proxies::TrustedProxies;
 use crate::config::{environment, generic, parse_list};
-use crate::machine::systemd;
-use crate::machine::usage::{LIMITS_INTERVAL, Memory};
-use crate::reactor::Reactor;
-use crate::reactor::app::Cx;
-use crate::reactor::id::PortId;
-use crate::reactor::limits::{Limits, ListenOptions, raise_descriptor_limit};
-use crate::reactor::mio_backend::MioBackend;
-use crate::reactor::protocol::Factory;
-use crate::reactor::remote::Remote;
-use crate::reactor::timer::Nanos;
 use crate::tls::watch::Watch;
-use crate::wire::proxy;
 
-use super::balancer::Balancer;
-use super::client::ClientFactory;
-use super::files::{Contents, Files};
-use super::http::HttpFactory;
-use super::nodes::Nodes;
-use super::relay::drain;
-use super::{upstream, watch};
+use super::files::Files;
+use super::serve::{Config, serve};
 
 const USAGE: &str = "\
 Usage: marline balance --nodes HOST:PORT,HOST:PORT,… [options]
@@ -51,28 +30,7 @@ HTTP: /health shows all nodes, /metrics the work of the balancer; everything els
 
 Exit codes: 0 stopped · 1 cannot listen · 2 usage";
 
-const EXIT_FAILURE: i32 = 1;
 const EXIT_USAGE: i32 = 2;
-/// How long the balancer waits after SIGTERM while no client gets a reply.
-const DRAIN: Nanos = 10_000_000_000;
-/// Time between two checks whether all clients have left.
-const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
-
-/// What the command line selects.
-struct Config {
-    nodes: Vec<Address>,
-    cluster: Expected,
-    clients: SocketAddr,
-    http: Option<SocketAddr>,
-    has_http_on_main_port: bool,
-    http_hosts: Vec<String>,
-    io_threads: usize,
-    is_direct: bool,
-    trusted_proxies: TrustedProxies,
-    files: Files,
-    watch: Watch,
-    contents: Contents,
-}
 
 /// Runs the balancer with the arguments after `marline balance`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
@@ -86,7 +44,7 @@ pub fn run(args: &[String]) -> i32 {
         Err(error) => Err(error.to_string()),
     };
     match config {
-        Ok(config) => serve(config),
+        Ok((config, files, certificates)) => serve(&config, files, certificates),
         Err(error) => {
             let _ = writeln!(
                 io::stderr(),
@@ -129,8 +87,9 @@ pub fn grammar() -> Options {
             "addresses and networks of proxies that may name their clients (PROXY protocol)",
             "LIST",
         )
-        .optopt("", "io-threads", "threads: one relays, and the others read, write and encrypt (1)", "NUMBER")
-        .optflag("", "one-connection", "each client uses one node, also if its keys are spread")
+        .optopt("", "loops", "event loops, each with a thread and a share of the clients (1)", "NUMBER")
+        .optopt("", "io-threads", "threads of each loop: one relays, and the others read, write and encrypt (1)", "NUMBER")
+        .optflag("", "one-connection", "each client uses only its own connection to one node, and shares none")
         .optopt("", "user", "user that asks the nodes who leads", "NAME")
         .optopt("", "password-file", "file with its password", "FILE");
     add_tls(&mut grammar).optflag("", "help", "print this help");
@@ -175,7 +134,7 @@ fn add_tls(grammar: &mut Options) -> &mut Options {
         .optopt("", "tls-node-key", "its key", "FILE")
 }
 
-fn configuration(matches: &Matches) -> Result<Config, String> {
+fn configuration(matches: &Matches) -> Result<(Config, Files, Watch), String> {
     let mut taken = generic::of_balancer(&environment::variables());
     taken.retain(|(_, option, _)| !matches.opt_present(option));
     for (variable, option, value) in &taken {
@@ -205,11 +164,15 @@ fn configuration(matches: &Matches) -> Result<Config, String> {
         "no" => false,
         _ => return Err("--http-on-main-port needs auto, yes or no".to_owned()),
     };
-    let Ok(threads @ 1..=256) = option("io-threads", "1").parse::<usize>() else {
-        return Err("--io-threads needs a number from 1 to 256".to_owned());
+    let count = |name: &str| match option(name, "1").parse::<usize>() {
+        Ok(count @ 1..=256) => Ok(count),
+        _ => Err(format!("--{name} needs a number from 1 to 256")),
     };
+    let (loops, threads) = (count("loops")?, count("io-threads")?);
     let files = Files::new(matches)?;
-    Ok(Config {
+    // It begins before the files are read, so that it misses no change.
+    let certificates = Watch::new(&files.certificates());
+    let config = Config {
         nodes,
         cluster: (matches.opt_str("cluster-id"))
             .map_or(Ok(Expected::Undecided), |it| it.parse())?,
@@ -217,154 +180,12 @@ fn configuration(matches: &Matches) -> Result<Config, String> {
         http: (http > 0).then_some(SocketAddr::new(ip, http)),
         has_http_on_main_port,
         io_threads: threads - 1,
-        is_direct: !matches.opt_present("one-connection"),
+        loops,
+        shares_connections: !matches.opt_present("one-connection"),
         http_hosts: parse_list(&option("http-hosts", "")),
         trusted_proxies: TrustedProxies::parse(&parse_list(&option("trusted-proxies", "")))
             .map_err(|reason| format!("--trusted-proxies: {reason}"))?,
-        watch: Watch::new(&files.certificates()),
         contents: files.read()?,
-        files,
-    })
-}
-
-fn fail(what: &str, error: &dyn Display) -> i32 {
-    log::error!("{what}: {error}");
-    EXIT_FAILURE
-}
-
-fn serve(config: Config) -> i32 {
-    let backend = match MioBackend::new() {
-        Ok(backend) => backend,
-        Err(error) => return fail("cannot start", &error),
     };
-    let descriptors = raise_descriptor_limit();
-    let limits = Limits {
-        connections_max: usize::MAX,
-        connect_ms: 1_000,
-        ..Limits::default()
-    };
-
-    let Ok(session) = ring::rand::generate::<[u8; 8]>(&ring::rand::SystemRandom::new()) else {
-        return fail("cannot start", &"the system has no random numbers");
-    };
-    let mut balancer = Balancer::new(
-        Nodes::new(config.nodes),
-        u64::from_le_bytes(session.expose()),
-        upstream::factory,
-    );
-    balancer.nodes.admission.expect(config.cluster);
-    balancer.io_threads = config.io_threads;
-    balancer.direct.sockets_max = if config.is_direct { descriptors / 2 } else { 0 };
-    balancer.http_hosts = config.http_hosts;
-    balancer.trusted_proxies = config.trusted_proxies;
-    let mut reactor = Reactor::new(backend, balancer, limits);
-    reactor.with(|cx| cx.net.accept_preambles(proxy::length));
-    reactor.with(|cx| config.contents.apply(cx));
-    let accepts_http = config.has_http_on_main_port;
-    let factories: [(Option<SocketAddr>, Box<dyn Factory<Balancer>>); 2] = [
-        (
-            Some(config.clients),
-            Box::new(ClientFactory { accepts_http }),
-        ),
-        (config.http, Box::new(HttpFactory)),
-    ];
-    let mut ports = Vec::new();
-    for (address, factory) in factories {
-        let Some(address) = address else {
-            continue;
-        };
-        match reactor.listen(&ListenOptions::new(address), factory) {
-            Ok((port, address)) => {
-                ports.push(port);
-                log::info!("listening on {address}");
-            }
-            Err(error) => return fail(&format!("cannot listen on {address}"), &error),
-        }
-    }
-    let (files, remote) = (config.files.without_password(), reactor.remote());
-    let paths = files.certificates();
-    config
-        .watch
-        .start(move || paths.clone(), move || reload(&files, &remote));
-    handle_signals(&reactor, ports, config.files);
-    reactor.with(|cx| follow_memory_limit(cx, Memory::limits()));
-    reactor.with(watch::start);
-    systemd::notify("READY=1");
-    match reactor.run() {
-        Ok(()) => 0,
-        Err(error) => fail("the event loop failed", &error),
-    }
-}
-
-/// Applies the `limits` of this process, and later ones.
-fn follow_memory_limit(cx: &mut Cx<'_, Balancer>, limits: Memory) {
-    cx.app.limits.memory_bytes = limits.least();
-    cx.net.call_later(LIMITS_INTERVAL, move |cx| {
-        follow_memory_limit(cx, limits.changed_limits().unwrap_or(limits));
-    });
-}
-
-/// The first SIGTERM or SIGINT lets clients get their replies, the second ends the process. SIGHUP reads the files
-/// again.
-fn handle_signals(reactor: &Reactor<MioBackend, Balancer>, ports: Vec<PortId>, files: Files) {
-    let remote = reactor.remote();
-    let mut signals = match Signals::new([SIGTERM, SIGINT, SIGHUP]) {
-        Ok(signals) => signals,
-        Err(error) => return log::warn!("cannot handle signals: {error}"),
-    };
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "this thread only waits for signals"
-    )]
-    std::thread::spawn(move || {
-        let mut ports = Some(ports);
-        for signal in signals.forever() {
-            if signal == SIGHUP {
-                reload(&files, &remote);
-                continue;
-            }
-            let Some(ports) = ports.take() else {
-                exit(0);
-            };
-            remote.call(move |cx| {
-                ports
-                    .into_iter()
-                    .for_each(|port| cx.net.stop_listening(port));
-                drain(cx);
-                stop(cx, usize::MAX, 0);
-            });
-        }
-    });
-}
-
-/// Reads the files again. Returns whether they are in use.
-fn reload(files: &Files, remote: &Remote<Balancer>) -> bool {
-    let applied = files.read().map(|contents| {
-        remote.call(|cx| {
-            contents.apply(cx);
-            log::info!("read the files again");
-        });
-    });
-    let applied = applied.inspect_err(|error| {
-        log::error!("the certificates and the password are unchanged: {error}");
-    });
-    applied.is_ok()
-}
-
-/// Stops when all clients have left, or at the deadline. That moves on while the bytes of the requests without a reply
-/// fall below the `least` so far.
-fn stop(cx: &mut Cx<'_, Balancer>, least: usize, deadline: Nanos) {
-    let clients = cx.app.clients.values();
-    let bytes = clients.map(|it| it.conversation.bytes()).sum();
-    let (least, deadline) = match bytes < least {
-        true => (bytes, cx.net.now() + DRAIN),
-        false => (least, deadline),
-    };
-    match cx.app.clients.is_empty() || cx.net.now() >= deadline {
-        true => cx.net.stop(),
-        false => drop(
-            cx.net
-                .call_later(DRAIN_INTERVAL, move |cx| stop(cx, least, deadline)),
-        ),
-    }
+    Ok((config, files, certificates))
 }

@@ -17,9 +17,7 @@ const PERIOD: Nanos = 1_000_000_000;
 
 /// The node of a client, if it sends commands that need a leader.
 fn node_of(app: &Balancer, client: &Client) -> Option<usize> {
-    let upstream = app
-        .upstreams
-        .get(client.direct.home().or(client.upstream)?)?;
+    let upstream = app.upstreams.get(client.upstream?)?;
     matches!(client.need(), Need::Leader(_) | Need::Node(_)).then_some(upstream.node)
 }
 

@@ -4,7 +4,7 @@
 //! [placement](super::placement) chooses another one. As long as its node answers, its further requests are held back
 //! until the pending ones have their replies, so that none is repeated.
 //!
-//! Single commands may go [directly](super::direct) to other leaders.
+//! Plain commands may take a [shortcut](super::shortcut) to their leaders.
 //!
 //! A client that sends HTTP has a connection for each request, which is kept for the next one. Each connection begins
 //! with a PROXY header, so that the node applies its limits to the address of the client.
@@ -19,13 +19,12 @@ use crate::reactor::timer::Nanos;
 use crate::wire::http::{GUARD_HEADER, date, problem};
 use crate::wire::opening::{Found, Opening};
 
-use super::balancer::{Balancer, Client, Message, Scanner};
+use super::balancer::{Balancer, Client, Former, Message, Scanner};
 use super::connections::{abandon, is_open, open, release, release_former, retire};
 use super::conversation::Loss;
 use super::conversation::closure::Closure;
-use super::direct::Former;
 use super::nodes::Need;
-use super::steering::{self, Way};
+use super::shortcut::{self, Way};
 
 /// How long clients wait for a node before they get an error.
 const WAIT: Nanos = 10_000_000_000;
@@ -62,10 +61,8 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         }
         return;
     }
-    match client.direct.may_steer().then(|| steering::steer(cx, id)) {
-        None | Some(Way::Home) => send_home(cx, id),
-        Some(Way::Direct(key)) => send(cx, id, key),
-        Some(Way::Wait) => {}
+    if !client.conversation.is_routed() || shortcut::send(cx, id) == Way::Own {
+        send_home(cx, id);
     }
 }
 
@@ -75,6 +72,9 @@ fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = app.clients.get_mut(&id) else {
         return;
     };
+    if std::mem::take(&mut client.is_throttled) {
+        cx.net.resume_reading_of(id);
+    }
     if let Some(key) = client.upstream {
         let (upstream, need) = (&mut app.upstreams[key], client.need());
         let conversation = &client.conversation;
@@ -105,7 +105,7 @@ fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         } else if !conversation.is_movable() {
             return send(cx, id, key);
         }
-        app.metrics.moved.inc();
+        app.metrics.counters.moved.inc();
         let marks = std::mem::take(&mut client.conversation.marks);
         (client.upstream, upstream.owner) = (None, None);
         former = upstream.conn.map(|conn| Former { key, conn, marks });
@@ -125,10 +125,6 @@ fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 
 /// A node has rejected the client of a new connection. Returns true if it continues on its former one.
 pub(super) fn return_to_former(cx: &mut Cx<'_, Balancer>, key: usize) -> bool {
-    if let Some(id) = steering::on_rejected(cx, key) {
-        settle(cx, id);
-        return true;
-    }
     let upstream = cx.app.upstreams.get_mut(key);
     let left = upstream.and_then(|it| Some((it.owner?, it.former.take()?)));
     let Some((id, former)) = left.filter(|it| is_open(cx.app, &it.1)) else {
@@ -204,7 +200,6 @@ fn pass_on_end(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 /// The client of this connection has left. It stays until the elements that it has not got are put back.
 pub fn leave(cx: &mut Cx<'_, Balancer>) {
     let id = cx.net.id();
-    steering::close_all(cx, id);
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
@@ -325,7 +320,7 @@ pub(super) fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     if may_write_later {
         raise_fence(cx);
     }
-    cx.app.metrics.failed.inc_by(count as u64);
+    cx.app.metrics.counters.failed.inc_by(count as u64);
     if !is_unknown {
         cx.net.write_to(id, &errors);
     }
@@ -337,7 +332,7 @@ pub(super) fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 }
 
 /// Sends the requests of a client through a connection, if it is established.
-pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
+fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
     let app = &mut *cx.app;
     let (Some(client), Some(upstream)) = (app.clients.get_mut(&id), app.upstreams.get_mut(key))
     else {
@@ -351,15 +346,14 @@ pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
     } else if client.conversation.is_revoking() && !upstream.is_guarded {
         return disconnect(cx, id);
     } else if !app.fence.admits(upstream.node) {
+        announce_fence(cx);
         return pause_client(cx, id);
     }
     if !client.conversation.is_waiting() {
         upstream.active_at = cx.net.now();
     }
-    let (scripts, out) = (
-        upstream.is_guarded.then_some(&mut app.scripts),
-        &mut app.buffer,
-    );
+    upstream.sent_at = cx.net.now();
+    let (scripts, out) = (upstream.is_guarded.then_some(&app.scripts), &mut app.buffer);
     (client.conversation).take_unsent(&mut app.numbering, scripts, cx.net.now(), out);
     // Bytes that are only passed on may get no reply.
     client
@@ -386,15 +380,22 @@ fn add_header(request: &mut Vec<u8>, name: &str, value: &str) {
 
 /// Ends the guards of all closed connections before any node gets a further request.
 pub(super) fn raise_fence(cx: &mut Cx<'_, Balancer>) {
-    cx.app.fence.height += 1;
-    for &conn in cx.app.watches.values() {
-        cx.net.post(conn, Message::Fence);
+    cx.app.fence.raise();
+    announce_fence(cx);
+}
+
+/// Lets the watches of this loop send the fence, if any loop has raised it.
+fn announce_fence(cx: &mut Cx<'_, Balancer>) {
+    let height = cx.app.fence.height();
+    if std::mem::replace(&mut cx.app.fence.announced, height) != height {
+        for &conn in cx.app.watches.values() {
+            cx.net.post(conn, Message::Fence);
+        }
     }
 }
 
 /// Continues after a client has got replies: with its next requests, or with the end of its connection.
 pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
-    steering::come_back(cx, id);
     let app = &mut *cx.app;
     let Some(client) = app.clients.get_mut(&id) else {
         return;
@@ -451,7 +452,6 @@ pub(super) fn errors(wall_ms: u64, client: &Client, failure: Failure<'_>) -> Vec
 
 /// Fails all requests of a client that [takes `UNKNOWN`](Client::takes_unknown). Its writes must be fenced.
 pub(super) fn reply_unknown(cx: &mut Cx<'_, Balancer>, id: ConnId) {
-    steering::close_all(cx, id);
     if let Some(client) = cx.app.clients.get_mut(&id) {
         (client.is_closing, client.failing_since) = (false, None);
         let errors = client.conversation.fail_and_continue(UNKNOWN, NO_NODE);

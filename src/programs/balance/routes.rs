@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use crate::command::ranges::{MAIN, Ranges};
-use crate::command::resolve;
+use crate::command::spec::CommandSpec;
 use crate::slot;
 use crate::wire::http::percent_decoded;
 use crate::wire::request::Args;
 
 /// Which node has which keys.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct Routes {
     /// Only their prefixes are used.
     ranges: Ranges,
@@ -66,8 +66,8 @@ impl Routes {
     }
 
     /// The shard of all keys of a command; `None` if it has none, or keys of several.
-    pub fn shard_of_command(&self, args: Args<'_>) -> Option<u16> {
-        let spec = resolve::command(args).filter(|it| it.takes(args.len()))?;
+    #[inline]
+    pub fn shard_of_command(&self, spec: &CommandSpec, args: Args<'_>) -> Option<u16> {
         let keys = spec.keys.positions(args).filter_map(|at| args.get(at));
         let mut shards = keys.map(|key| self.shard_of(key));
         shards.next().filter(|&first| shards.all(|it| it == first))

@@ -2,7 +2,7 @@
 //! that its connection leads to another node.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 
 use crate::command::id::CommandId;
 use crate::command::parse;
@@ -10,6 +10,7 @@ use crate::script::machine::hash;
 use crate::wire::encode::encode_request;
 use crate::wire::request::Args;
 
+use super::lock;
 use super::state::with_args;
 
 /// Bytes of scripts after which those that were not used meanwhile are forgotten.
@@ -46,7 +47,7 @@ impl Use {
 /// A script.
 #[derive(Debug, Clone)]
 pub struct Script {
-    text: Rc<[u8]>,
+    text: Arc<[u8]>,
     /// Whether it came with SCRIPT LOAD, so that nodes keep it.
     is_loaded: bool,
 }
@@ -79,27 +80,43 @@ pub fn named(args: Args<'_>) -> Vec<String> {
         .collect()
 }
 
-/// The scripts by their hash: those that were used lately, and those of the generation before.
-#[derive(Debug, Default)]
-pub struct Scripts {
-    young: BTreeMap<String, Script>,
-    old: BTreeMap<String, Script>,
-    young_bytes: usize,
-}
+/// The scripts of all loops.
+#[derive(Debug, Clone, Default)]
+pub struct Scripts(Arc<Mutex<Generations>>);
 
 impl Scripts {
     /// Adds a script, and returns its hash.
-    pub fn learn(&mut self, text: &[u8], is_loaded: bool) -> String {
+    pub fn learn(&self, text: &[u8], is_loaded: bool) -> String {
         let hash = hash(text);
-        if self.get(&hash).is_none_or(|it| is_loaded && !it.is_loaded) {
+        let mut all = lock(&self.0);
+        if all.get(&hash).is_none_or(|it| is_loaded && !it.is_loaded) {
             let text = text.into();
-            self.insert(hash.clone(), Script { text, is_loaded });
+            all.insert(hash.clone(), Script { text, is_loaded });
         }
         hash
     }
 
     /// The script with this hash, which counts as used.
-    pub fn get(&mut self, hash: &str) -> Option<&Script> {
+    pub fn get(&self, hash: &str) -> Option<Script> {
+        lock(&self.0).get(hash).cloned()
+    }
+
+    /// Forgets all.
+    pub fn clear(&self) {
+        *lock(&self.0) = Generations::default();
+    }
+}
+
+/// The scripts by their hash: those that were used lately, and those of the generation before.
+#[derive(Debug, Default)]
+struct Generations {
+    young: BTreeMap<String, Script>,
+    old: BTreeMap<String, Script>,
+    young_bytes: usize,
+}
+
+impl Generations {
+    fn get(&mut self, hash: &str) -> Option<&Script> {
         if let Some((hash, script)) = self.old.remove_entry(hash) {
             self.insert(hash, script);
         }
@@ -121,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_script_in_use_outlasts_any_number_of_others() {
-        let mut scripts = Scripts::default();
+        let scripts = Scripts::default();
         let [used, unused] = [b"a", b"b"].map(|text| scripts.learn(text, false));
         for number in 0..40 {
             scripts.learn(&vec![number; 1 << 20], false);

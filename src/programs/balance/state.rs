@@ -52,6 +52,17 @@ enum Part {
     Tracking(Vec<u8>),
 }
 
+/// The settings on which a plain command depends. Clients with the same ones can share a connection.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Profile {
+    /// The requests that make them.
+    pub requests: Vec<u8>,
+    /// Their number.
+    pub count: usize,
+    /// Whether one of them is a login.
+    pub has_login: bool,
+}
+
 /// What a connection remembers.
 #[derive(Debug, Default)]
 pub struct Settings {
@@ -134,7 +145,36 @@ impl Settings {
 
     /// The requests that restore the settings, and how many there are.
     pub fn requests(&self) -> (Vec<u8>, usize) {
-        let mut parts: Vec<(&Part, &Vec<u8>)> = self.parts.iter().collect();
+        self.requests_of(|_| true)
+    }
+
+    /// Those of its settings that a shared connection needs.
+    pub fn profile(&self) -> Profile {
+        let (requests, count) = self.requests_of(|it| {
+            matches!(
+                it,
+                Part::Login | Part::Protocol | Part::Database | Part::NoTouch
+            )
+        });
+        Profile {
+            requests,
+            count,
+            has_login: self.has_login(),
+        }
+    }
+
+    /// The name of the client; empty if it has none.
+    pub fn name(&self) -> Vec<u8> {
+        let last = |args: Args<'_>| args.at(args.len() - 1).to_vec();
+        let request = self.parts.get(&Part::Name);
+        request
+            .and_then(|it| with_args(it, last))
+            .unwrap_or_default()
+    }
+
+    fn requests_of(&self, is_wanted: fn(&Part) -> bool) -> (Vec<u8>, usize) {
+        let wanted = self.parts.iter().filter(|(part, _)| is_wanted(part));
+        let mut parts: Vec<(&Part, &Vec<u8>)> = wanted.collect();
         parts.compact_sort_by_key(|(part, _)| !self.early.contains(part));
         let texts = parts.iter().flat_map(|(_, text)| *text);
         (texts.copied().collect(), parts.len())

@@ -14,24 +14,21 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::reactor::timer::Nanos;
-use crate::wire::decode::{Decoder, Limits};
 use crate::wire::opening::proxy_header;
 
 use super::balancer::{Balancer, Scanner, Upstream};
-use super::connections::{self, retire};
+use super::connections::{self, HANDSHAKE_GRACE, answer_in_reply, retire};
 use super::conversation::closure::Closure;
 use super::conversation::marks::Received;
 use super::conversation::{Conversation, Loss, Verdict};
 use super::lines::{self, Expected};
 use super::relay::{self, OUTPUT, reject};
 use super::state::RELOGIN;
-use super::{eviction, failover, steering, watch};
+use super::{eviction, failover, watch};
 use crate::wire::replies::Malformed;
 
 /// Unused connections for HTTP are closed after this time. Nodes close theirs after 60 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// As long as a node waits for the end of a TLS handshake.
-const HANDSHAKE_GRACE: Duration = Duration::from_secs(10);
 /// The first bytes of the errors with which a node refuses a client or its address, or the header that names it.
 const REFUSALS: [&[u8]; 3] = [
     b"-DENIED ",
@@ -85,13 +82,6 @@ impl From<Malformed> for Stop {
     fn from(_: Malformed) -> Stop {
         Stop::Close(Closure::Malformed)
     }
-}
-
-/// The answer in the reply to `CLUSTER ID`; `None` if the server does not know the command.
-fn answer_in_reply(reply: &[u8]) -> Option<Answer> {
-    let mut decoder = Decoder::new(Limits::default());
-    decoder.feed(reply);
-    Answer::of_reply(&decoder.next_value().ok()??)
 }
 
 /// The answer in the response to [`HTTP_QUESTION`]; `None` if the server does not send the header.
@@ -231,7 +221,6 @@ impl UpstreamProtocol {
         let (owner, former) = (upstream.owner, upstream.former.take());
         connections::release_former(cx, former);
         if let Some(id) = owner {
-            steering::on_accepted(cx.app, id, cx.net.now());
             relay::forward(cx, id);
         }
     }
@@ -239,10 +228,6 @@ impl UpstreamProtocol {
     /// Passes replies to the client.
     fn relay(&self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
         let Some(id) = cx.app.upstreams.get(self.key).and_then(|it| it.owner) else {
-            // The node closes the connection, and sends the reason.
-            if let Some(id) = steering::killed_client(cx.app, self.key, data) {
-                failover::close(cx, id, Closure::Killed);
-            }
             return cx.net.abort_connection();
         };
         if cx.net.is_disconnecting_of(id)
@@ -316,9 +301,12 @@ fn take_replies(
             conversation.finish_first(&[]);
             Verdict::Pass
         } else {
-            conversation.on_reply(now, reply, &mut app.numbering, &mut app.scripts)
+            conversation.on_reply(now, reply, &mut app.numbering, &app.scripts)
         };
         apply(conversation, verdict, rest, out)?;
+        if was_streamed {
+            conversation.lose_credit();
+        }
         if verdict != Verdict::Hide && !is_message || conversation.is_idle() {
             (client.failing_since, upstream.active_at) = (None, now);
         }

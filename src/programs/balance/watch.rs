@@ -16,7 +16,7 @@ use crate::wire::decode::{Decoder, Limits, Value};
 
 use super::balancer::{Balancer, Client, Message};
 use super::state::RELOGIN;
-use super::{failover, rebalance, relay, steering};
+use super::{eviction, failover, links, rebalance, relay};
 
 /// Time between two questions.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -107,23 +107,17 @@ impl Watch {
 
     /// Sends the present fence, unless the node has it.
     fn send_fence(&mut self, cx: &mut Cx<'_, Balancer>) {
-        let fence = &cx.app.fence;
-        if self.fence.replace(fence.height) == Some(fence.height) {
+        let (fence, height) = (&cx.app.fence, cx.app.fence.height());
+        if self.fence.replace(height) == Some(height) {
             return;
         }
-        let requests = match fence.height {
+        let requests = match height {
             0 => vec![fence.probe()],
-            _ => fence.requests(
-                cx.app
-                    .upstreams
-                    .iter()
-                    .filter_map(|(_, it)| it.guard)
-                    .collect(),
-            ),
+            _ => fence.requests(),
         };
         for (at, request) in requests.iter().enumerate() {
             cx.net.write(request);
-            let height = (at + 1 == requests.len()).then_some(fence.height);
+            let height = (at + 1 == requests.len()).then_some(height);
             self.questions.push_back(Question::Fence(height));
         }
     }
@@ -174,7 +168,7 @@ impl Watch {
                 self.on_id(cx, &Answer::Member(id, Details::of_reply(&reply)), false);
             }
             (Some(Question::Map), reply) => self.on_id(cx, &Answer::of_map(&reply), true),
-            (Some(Question::Login), Value::Error(text)) => {
+            (Some(Question::Login), Value::Error(text)) if cx.app.siblings.is_first() => {
                 let address = &cx.app.nodes.get(self.node).address;
                 let text = String::from_utf8_lossy(&text);
                 log::warn!("{address} rejects the user of the balancer: {text}");
@@ -312,6 +306,10 @@ fn reconnect(cx: &mut Cx<'_, Balancer>) {
 fn tick(cx: &mut Cx<'_, Balancer>) {
     cx.net.call_later(TICK, tick);
     let now = cx.net.now();
+    // Another loop may have noticed the recovery.
+    if cx.app.siblings.loops() > 1 && cx.app.nodes.admission.has_admitted_replaced() {
+        failover::on_cluster_replaced(cx);
+    }
     for node in 0..cx.app.nodes.len() {
         if cx.app.nodes.is_failing(node, now) {
             // The process of a silent node, or its machine, does not work, but its connections exist.
@@ -320,7 +318,10 @@ fn tick(cx: &mut Cx<'_, Balancer>) {
         }
     }
     rebalance::tick(cx.app, now);
-    steering::tick(cx);
+    links::tick(cx);
+    if cx.app.siblings.loops() > 1 {
+        eviction::measure(cx);
+    }
     acknowledge(cx, true);
 }
 

@@ -103,6 +103,7 @@ pub mod key_access;
 pub mod layout;
 pub mod loan;
 pub mod migrate;
+pub mod multiplex;
 pub mod notification;
 pub mod op;
 pub mod operands;

@@ -18,6 +18,7 @@ pub fn redact(spec: &CommandSpec, args: Args<'_>) -> Option<OwnedArgs> {
         // The id of a session is sufficient to finish its requests.
         _ if spec.is_of_balancer() => &|at| at == 2,
         CommandId::ReplOnce | CommandId::ReplScript => &|at| at > 2,
+        CommandId::ReplShare => &|at| at > 1,
         CommandId::AclSetuser => &|at| at > 2 && !is_plain_rule(args.at(at)),
         // The arguments of a command that is only checked.
         CommandId::AclDryrun => &|at| at > 3,

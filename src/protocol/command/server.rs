@@ -218,6 +218,10 @@ macro_rules! server_commands {
             {Write OwnNode Movable Base [] []} "That of the commands that it contains"
             "LOAD|EVAL script command arg [arg ...]"
             "From the balancer: a call of a script, with the text that the node may lack.",
+        ReplShare "repl|share" 3 [NOSCRIPT NO_MULTI] NONE Server "7.0.15"
+            {Write OwnNode Movable Base [] []} "That of the commands that it contains"
+            "commands"
+            "From the balancer: commands of several clients, each of which runs at once or is declined.",
         ReplOpen "repl|open" 2 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             {Admin OwnNode Movable Base [] []} "O(1)"
             ""

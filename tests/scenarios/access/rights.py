@@ -27,7 +27,8 @@ SIMILAR = {
     "key|rotate": ["BGREWRITEAOF"], "key|status": ["SAVE"], "repl|digest": ["SAVE"], "repl|help": ["MEMORY", "HELP"],
     "repl|ack": ["SAVE"], "repl|fence": ["SAVE"], "repl|guard": ["SAVE"], "repl|marks": ["SAVE"], "repl|raw": ["SAVE"],
     "repl|commands": ["SAVE"], "repl|standby": ["SAVE"], "repl|relogin": ["SAVE"],
-    "repl|once": ["MEMORY", "HELP"], "repl|script": ["MEMORY", "HELP"], "repl|status": ["SAVE"], "repl|tail": ["SAVE"],
+    "repl|once": ["MEMORY", "HELP"], "repl|script": ["MEMORY", "HELP"], "repl|share": ["MEMORY", "HELP"],
+    "repl|status": ["SAVE"], "repl|tail": ["SAVE"],
     **{f"sentinel|{name}": ["MEMORY", "HELP"] for name in (
         "ckquorum", "get-master-addr-by-name", "help", "master", "masters", "myid", "replicas", "sentinels", "slaves")},
     "sentinel|failover": ["FAILOVER"],

@@ -1,7 +1,7 @@
 //! The loss of a leader is a pause for the clients of a surviving node and of the balancer.
 
-mod direct;
 mod rebalancing;
+mod shared;
 
 use std::time::Duration;
 

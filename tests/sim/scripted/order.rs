@@ -136,7 +136,24 @@ fn a_line_client_of_a_stopped_node_continues_and_its_write_does_not_arrive_late(
 
 #[test]
 fn a_write_in_the_socket_of_a_stopped_follower_does_not_follow_a_later_one() {
-    let (mut world, mut followers) = (balanced(1), 0);
+    give_up_writes_on_followers(1);
+}
+
+#[test]
+fn a_write_that_one_loop_has_given_up_does_not_follow_a_later_one_through_another_loop() {
+    give_up_writes_on_followers(2);
+}
+
+/// Lets a balancer with so many loops give up writes that stopped followers have, and overwrites them.
+fn give_up_writes_on_followers(loops: usize) {
+    let mut world = World::bootstrapped(Plan {
+        db: 0,
+        shards: 1,
+        ..Plan::new(seed())
+    });
+    world.start_balancer_with(loops);
+    world.run_for(Duration::from_secs(2));
+    let mut followers = 0;
     for _ in 0..6 {
         let client = settled_client(&mut world, "READONLY");
         world.send(client, "CLIENT REPLY ON\nCONFIG GET port");

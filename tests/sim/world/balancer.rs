@@ -4,58 +4,73 @@ use std::net::SocketAddr;
 
 use marline::balance::balancer::Balancer;
 use marline::balance::client::ClientFactory;
+use marline::balance::loops::Common;
+use marline::balance::metrics::Counters;
 use marline::balance::nodes::Nodes;
 use marline::balance::{upstream, watch};
+use marline::client::choice::Choice;
 use marline::reactor::Reactor;
-
 use marline::reactor::limits::{Limits, ListenOptions};
 use marline::reactor::timer::Nanos;
-use simulation::net::SimBackend;
 
+use super::loops::LoopBackend;
 use super::troubles::{BALANCER, Trouble};
 use super::{Client, World};
 
 /// The machine of the balancer.
 pub(super) struct BalancerMachine {
-    process: Option<Reactor<SimBackend, Balancer>>,
+    /// Its loops; none while it is down.
+    loops: Vec<Reactor<LoopBackend, Balancer>>,
+    /// Number of the clients that have connected.
+    clients: usize,
     /// Its number in the simulated network.
     pub(super) at: usize,
     is_paused: bool,
 }
 
-fn address() -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], 9000))
+/// Each loop has a port of its own.
+fn address(number: usize) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], 9000 + number as u16))
 }
 
 impl World {
-    /// Starts the balancer, with the addresses of all nodes.
+    /// Starts the balancer, with the addresses of all nodes. In half of all runs it has two loops.
     pub fn start_balancer(&mut self) {
+        self.start_balancer_with(1 + self.net.random() as usize % 2);
+    }
+
+    /// Starts a balancer with so many loops. Its clients connect to them in turn.
+    pub fn start_balancer_with(&mut self, loops: usize) {
         self.log("balancer: start");
         self.note(Trouble::Down(BALANCER), false);
-        let addresses = self.nodes().map(|node| self.address(node).into());
         let backend = match &self.balancer {
             Some(machine) => self.net.restart(machine.at),
             None => self.net.node(),
         };
-        let nodes = Nodes::new(addresses.collect());
         let (at, session) = (backend.node(), self.net.random());
-        let mut balancer = Balancer::new(nodes, session, upstream::factory);
-        // In half of these runs, the clients of spread keys move all the time.
-        if self.plan().has_moves && session.is_multiple_of(2) {
-            balancer.sample_keys = 1;
-        }
-        // In half of all runs, their single commands go to the leaders from the start.
-        if session & 2 == 0 {
-            (balancer.direct.streak_min, balancer.direct.detours_min) = (1, 1);
-        }
-        let mut process = Reactor::new(backend, balancer, Limits::default());
-        let options = ListenOptions::new(address());
-        let factory = Box::new(ClientFactory::default());
-        process.listen(&options, factory).unwrap();
-
-        process.with(watch::start);
+        let common = Common::new(loops, session, Choice::default());
+        let backends = LoopBackend::split(backend, loops).into_iter().enumerate();
+        let loops = backends.map(|(number, backend)| {
+            let nodes = Nodes::new(self.nodes().map(|it| self.address(it).into()).collect());
+            let mut balancer = Balancer::new(nodes, self.net.random(), &common, upstream::factory);
+            // In half of these runs, the clients of spread keys move all the time.
+            if self.plan().has_moves && session.is_multiple_of(2) {
+                balancer.sample_keys = 1;
+            }
+            // In three of four runs, clients use shared connections from their first reply on.
+            if session & 6 != 0 {
+                balancer.sharing.rules.credit_min = 1;
+            }
+            let mut process = Reactor::new(backend, balancer, Limits::default());
+            let options = ListenOptions::new(address(number));
+            let factory = Box::new(ClientFactory::default());
+            process.listen(&options, factory).unwrap();
+            process.with(watch::start);
+            process
+        });
         self.balancer = Some(BalancerMachine {
-            process: Some(process),
+            loops: loops.collect(),
+            clients: 0,
             at,
             is_paused: false,
         });
@@ -65,27 +80,30 @@ impl World {
         self.balancer.is_some()
     }
 
-    /// The state of the running balancer.
-    pub fn balancer(&self) -> &Balancer {
-        let machine = self.balancer.as_ref().unwrap();
-        machine.process.as_ref().unwrap().app()
+    /// The state of the first loop of the running balancer.
+    fn balancer(&self) -> &Balancer {
+        self.balancer.as_ref().unwrap().loops[0].app()
     }
 
-    /// The node that each client of the balancer uses, in the order in which they have connected.
+    /// The counters of the running balancer.
+    pub fn balancer_counters(&self) -> &Counters {
+        &self.balancer().metrics.counters
+    }
+
+    /// The node that each client of a balancer with one loop uses, in the order in which they have connected.
     pub fn nodes_of_balanced_clients(&self) -> Vec<usize> {
         let balancer = self.balancer();
+        assert_eq!(balancer.siblings.loops(), 1);
         let mut clients: Vec<_> = balancer.clients.values().collect();
         clients.sort_by_key(|it| it.number);
-        let keys = clients
-            .iter()
-            .map(|it| it.direct.home().or(it.upstream).unwrap());
+        let keys = clients.iter().map(|it| it.upstream.unwrap());
         keys.map(|key| balancer.upstreams[key].node + 1).collect()
     }
 
     /// Whether the balancer runs and is not paused.
     pub fn is_balancer_running(&self) -> bool {
         let machine = self.balancer.as_ref();
-        machine.is_some_and(|it| it.process.is_some() && !it.is_paused)
+        machine.is_some_and(|it| !it.loops.is_empty() && !it.is_paused)
     }
 
     /// Pauses or resumes the balancer.
@@ -103,7 +121,7 @@ impl World {
     /// Ends the process of the balancer.
     pub fn stop_balancer(&mut self) {
         if let Some(machine) = &mut self.balancer {
-            machine.process = None;
+            machine.loops.clear();
             self.net.crash(machine.at);
             self.log("balancer: kill");
             self.note(Trouble::Down(BALANCER), true);
@@ -112,17 +130,27 @@ impl World {
 
     /// Connects a client to the balancer.
     pub fn connect_to_balancer(&mut self) -> Client {
-        self.connect_to(address())
+        let machine = self.balancer.as_mut().unwrap();
+        let number = machine.clients % machine.loops.len().max(1);
+        machine.clients += 1;
+        self.connect_to(address(number))
     }
 
     /// Runs a turn of the balancer if it has events. Returns when it needs the next one.
     pub(super) fn step_balancer(&mut self, now: Nanos) -> Option<Nanos> {
         let machine = self.balancer.as_mut().filter(|it| !it.is_paused)?;
-        let (process, at) = (machine.process.as_mut()?, &machine.at);
-        let due = |time: Option<Nanos>| time.map(|time| self.net.network_time_of(*at, time));
-        if self.net.has_events(*at) || due(process.next_wake()).is_some_and(|time| time <= now) {
-            assert!(process.turn(None).unwrap(), "the balancer has stopped");
+        let (net, at) = (&self.net, machine.at);
+        let due = |it: &mut Reactor<LoopBackend, Balancer>| match it.backend_mut().has_events() {
+            true => Some(now),
+            false => it.next_wake().map(|time| net.network_time_of(at, time)),
+        };
+        // The end of a job does not show whose it was.
+        let has_events = net.has_events(at);
+        for process in &mut machine.loops {
+            if has_events || due(process).is_some_and(|time| time <= now) {
+                assert!(process.turn(None).unwrap(), "the balancer has stopped");
+            }
         }
-        due(process.next_wake())
+        machine.loops.iter_mut().filter_map(due).min()
     }
 }

@@ -67,6 +67,9 @@ spec:
             - --nodes={{ include "marline.firstNodes" . }}
             - --user=monitor
             - --password-file=/secrets/monitor-password
+            {{- if gt (int .Values.balancer.loops) 1 }}
+            - --loops={{ int .Values.balancer.loops }}
+            {{- end }}
             {{- if .Values.tls.enabled }}
             - --tls-ca=/secrets/ca.crt
             - --tls-cert=/secrets/tls.crt

@@ -19,7 +19,8 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     };
     let waits = may_add
         && !needs.is_due
-        && ctx.can_stall()
+        // A shared request is declined, and waits on its client's own connection.
+        && (ctx.can_stall() || ctx.shared_client.is_some())
         && unit
             .claim(Claim::of_command)
             .keys

@@ -21,7 +21,7 @@ use super::marks::Marks;
 use super::message::Message;
 use super::reply_queue::CORK;
 use super::ticket::{ANSWERED, BLOCKING, Origin, SILENT, Ticket};
-use super::{output, popped};
+use super::{multiplexed, output, popped};
 use crate::node::peers::frames::Response;
 use crate::node::pubsub::barrier::Delayed;
 use crate::node::pubsub::invalidation;
@@ -141,6 +141,7 @@ pub fn answer(
         }
         _ if ticket.has(ANSWERED) => {}
         Origin::Peer => respond_with(node, conn, number, (outcome, reply)),
+        Origin::Shared => multiplexed::respond(node, net, ticket, outcome, reply),
         Origin::BlockedPeer => {
             let token = ticket.id.map_or(0, RequestId::token);
             respond(node, conn, number, Response::Served(token, reply));

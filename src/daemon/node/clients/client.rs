@@ -163,6 +163,8 @@ pub struct Modes {
     pub is_sentinel_client: bool,
     /// It has sent REPL FENCE: a balancer watches the node on this connection.
     pub is_watch: bool,
+    /// It has sent REPL SHARE: its requests are those of a balancer's clients.
+    pub is_shared: bool,
     /// What REPL RELOGIN has announced.
     pub next_login: LoginKind,
 }

@@ -10,6 +10,7 @@ pub mod filter;
 pub mod held;
 pub mod marks;
 pub mod message;
+mod multiplexed;
 pub mod output;
 pub mod pending;
 pub mod popped;

@@ -38,6 +38,8 @@ pub enum Origin {
     Peer,
     /// A blocked client of another node. The number of the ticket is the id of that client.
     BlockedPeer,
+    /// A balancer, on a connection that its clients share. The number of the ticket is the id of the request there.
+    Shared,
     /// This node itself, which needs no reply.
     Node,
 }

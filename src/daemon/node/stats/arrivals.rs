@@ -35,6 +35,11 @@ impl Arrivals {
         added
     }
 
+    /// Records a request of a shared connection that has become pending.
+    pub fn add_one(&mut self, since: Nanos) {
+        self.add(self.count + 1, since, false);
+    }
+
     /// Adds the latencies of the next `count` replies to a histogram.
     #[inline]
     pub fn answer(&mut self, mut count: u32, now: Nanos, latencies: &mut Histogram) {

@@ -60,6 +60,8 @@ pub struct Stats {
     pub commands: u64,
     /// Commands of clients that another node executed.
     pub forwarded: u64,
+    /// Commands on shared connections that were returned to their balancer.
+    pub declined: u64,
     /// Units across shards.
     pub loans: LoanStats,
     /// The time from the arrival of requests to their replies.

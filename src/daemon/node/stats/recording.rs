@@ -1,5 +1,7 @@
 //! How commands and events enter the statistics, the latency monitor and the slow log.
 
+use std::net::SocketAddr;
+
 use crate::command::id::CommandId;
 use crate::command::redaction::redact;
 use crate::command::spec::{CommandSpec, flag};
@@ -77,6 +79,26 @@ impl Context<'_, '_, '_> {
     }
 }
 
+/// The client of the present command. On a shared connection, its address counts only from a trusted proxy.
+fn address_and_name(ctx: &Context<'_, '_, '_>) -> (String, Vec<u8>) {
+    let client = ctx.node.clients.get(ctx.conn);
+    let own_address = ctx.node.clients.address_of(ctx.conn);
+    let Some(text) = ctx.shared_client else {
+        return (
+            own_address,
+            client.map_or_else(Vec::new, |it| it.name().to_vec()),
+        );
+    };
+    let text = String::from_utf8_lossy(text);
+    let (address, name) = text.split_once(' ').unwrap_or_default();
+    let proxy = client.and_then(|it| it.connection.peer.ip());
+    let trusted = &ctx.node.config.options.trusted_proxies;
+    let is_trusted = |named: &SocketAddr| proxy.is_some_and(|it| trusted.accepts(it, *named));
+    let named = address.parse().ok().filter(is_trusted);
+    let name = name.bytes().filter(u8::is_ascii_graphic).collect();
+    (named.map_or(own_address, |it| it.to_string()), name)
+}
+
 /// Adds a command to a log.
 pub fn slow_command(
     ctx: &mut Context<'_, '_, '_>,
@@ -85,11 +107,7 @@ pub fn slow_command(
     args: Args<'_>,
     amount: u64,
 ) {
-    let (clients, conn) = (&ctx.node.clients, ctx.conn);
-    let client_name = clients
-        .get(conn)
-        .map_or_else(Vec::new, |client| client.name().to_vec());
-    let address = clients.address_of(conn);
+    let (address, client_name) = address_and_name(ctx);
     let at_seconds = (ctx.node.engine.unix_ms() / 1000).cast_signed();
     let redacted = redact(spec, args);
     let args = redacted.as_ref().map_or(args, OwnedArgs::args);

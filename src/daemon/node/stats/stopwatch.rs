@@ -32,7 +32,8 @@ impl Stopwatch {
         let (conn, node) = (cx.net.id(), &mut *cx.app);
         let finished = std::mem::take(&mut self.finished);
         let since = self.held_since.take().unwrap_or(cx.net.now());
-        let Some(client) = node.clients.get_mut(conn).filter(|it| it.peer.is_none()) else {
+        let client = node.clients.get_mut(conn);
+        let Some(client) = client.filter(|it| it.peer.is_none() && !it.modes.is_shared) else {
             return;
         };
         let (pending, blocked) = (&mut client.pending, &node.waiting.blocked.commands);

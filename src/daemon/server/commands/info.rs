@@ -387,6 +387,7 @@ fn stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         out.add(&format!("acl_access_denied_{name}"), count.unwrap_or(&0));
     }
     out.add("marline_forwarded_commands", stats.forwarded);
+    out.add("marline_declined_commands", stats.declined);
     out.add("marline_loan_units", stats.loans.units);
     out.add("marline_loan_reruns", stats.loans.reruns);
     out.add("marline_loan_waits", stats.loans.waits);
@@ -594,8 +595,11 @@ fn routes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         for (name, value) in masters::routes(it.node) {
             out.add(name, value.join(","));
         }
+    }
+    if !it.node.is_loading() {
         out.add("marline_spare_clients", masters::spare_clients(it.node));
         out.add("marline_outdated_logins", it.node.access.outdated_logins);
+        out.add("marline_shared_connections", 1);
     }
 }
 

@@ -31,7 +31,7 @@ use MetricType::{Counter, Gauge};
 type Field = (&'static str, &'static str, MetricType, f64, &'static str);
 
 #[rustfmt::skip]
-const FIELDS: [Field; 67] = [
+const FIELDS: [Field; 68] = [
     ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0, "Seconds since the start."),
     ("connected_clients", "redis_connected_clients", Gauge, 1.0, "Open connections."),
     ("maxclients", "redis_config_maxclients", Gauge, 1.0, "Limit of open connections."),
@@ -70,6 +70,7 @@ const FIELDS: [Field; 67] = [
     ("marline_history_shortfall_seconds", "marline_history_shortfall_seconds", Gauge, 1.0, "Part of keep-history that was removed early, for lack of disk space."),
     ("marline_backup_age_seconds", "marline_backup_age_seconds", Gauge, 1.0, "Age of the latest backup that marline backup has stored."),
     ("marline_standby_lag_seconds", "marline_standby_lag_seconds", Gauge, 1.0, "Lag of the standby site, on both of its clusters."),
+    ("marline_declined_commands", "marline_declined_commands", Counter, 1.0, "Commands on a shared connection that the balancer had to send again on their client's own one."),
     ("marline_forwarded_commands", "marline_forwarded_commands", Counter, 1.0, "Commands that another node executed, because it leads the shard."),
     ("marline_pending_commands", "marline_pending_commands", Gauge, 1.0, "Commands that wait for the log."),
     ("marline_snapshot_last_bytes", "marline_snapshot_bytes", Gauge, 1.0, "Length of the last snapshot."),

@@ -47,6 +47,7 @@ impl Conversation {
             std::mem::take(&mut self.sent),
         );
         (self.unsent_writes, self.prepared_bytes, self.format_changes) = (0, 0, 0);
+        self.standing.routed_reads = 0;
         self.restore_subscriptions();
         for (request, text) in std::mem::take(&mut self.prepared) {
             self.push(request, &text);
@@ -67,6 +68,7 @@ impl Conversation {
             self.push(
                 Request {
                     bytes: text.len(),
+                    shard: None,
                     ..request
                 },
                 text,
@@ -115,7 +117,7 @@ impl Conversation {
             }
         }
         self.text.clear();
-        self.format_changes = 0;
+        (self.format_changes, self.standing.routed_reads) = (0, 0);
         (self.begin, self.sent, self.unsent_writes) = (0, Sent::default(), 0);
         let count = self
             .requests

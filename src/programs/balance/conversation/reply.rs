@@ -45,11 +45,12 @@ impl Conversation {
         now: Nanos,
         reply: &[u8],
         numbering: &mut Numbering,
-        scripts: &mut Scripts,
+        scripts: &Scripts,
     ) -> Verdict {
         match self.marks.on_received(reply) {
             Received::Mark => return Verdict::Hide,
             Received::Killed => return Verdict::Close(Closure::Killed),
+            Received::Other if self.has_shared() => return Verdict::Close(Closure::Malformed),
             Received::Other => {}
         }
         if let Some(number) = opening::waiting_number(reply) {
@@ -150,7 +151,7 @@ impl Conversation {
         &mut self,
         script: Use,
         (outcome, is_error): (Outcome, bool),
-        scripts: &mut Scripts,
+        scripts: &Scripts,
     ) {
         let text = &self.text[self.begin..];
         match script {
@@ -163,13 +164,13 @@ impl Conversation {
                 let hashes = with_args(text, scripts::named).unwrap_or_default();
                 self.supplied.retain(|hash| !hashes.contains(hash));
             }
-            Use::Flush if !is_error => *scripts = Scripts::default(),
+            Use::Flush if !is_error => scripts.clear(),
             Use::Define(_) | Use::Call | Use::Flush => {}
         }
     }
 
     /// What follows if the first request was not executed. `None`: the error is its reply.
-    fn on_failure(&mut self, outcome: Outcome) -> Option<Verdict> {
+    pub(super) fn on_failure(&mut self, outcome: Outcome) -> Option<Verdict> {
         let request = &mut self.requests[0];
         let is_again = request.is_repeated || request.hidden.is_some();
         let may_have_written = is_again && request.kind.is_write();

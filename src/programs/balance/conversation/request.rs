@@ -13,6 +13,8 @@ pub(super) struct Request {
     pub(super) arguments: usize,
     pub(super) kind: Kind,
     pub(super) script: Option<Use>,
+    /// The shard of its keys, if it may use a shared connection.
+    pub(super) shard: Option<u16>,
     /// Whether it is `REPL MARKS`.
     pub(super) asks_for_marks: bool,
     /// Whether it is a `HELLO` or `RESET` of a client that uses a line format.
@@ -49,6 +51,7 @@ impl Request {
             arguments: 0,
             kind,
             script: None,
+            shard: None,
             asks_for_marks: false,
             may_change_format: false,
             is_shutdown: false,
@@ -74,6 +77,12 @@ impl Request {
             Kind::Blocking => Some(order::Kind::Blocking),
             kind => kind.is_write().then_some(order::Kind::Write),
         }
+    }
+
+    /// Whether it is a read that may use a shared connection.
+    #[inline]
+    pub(super) fn is_routed_read(&self) -> bool {
+        self.shard.is_some() && self.kind == Kind::Read
     }
 
     pub(super) fn can_be_repeated(&self) -> bool {

@@ -23,7 +23,7 @@ impl Talk {
             let mut args = OwnedArgs::default();
             line.split(' ').for_each(|word| args.push(word.as_bytes()));
             self.0
-                .on_request(args.args(), format!("{line}\r\n").as_bytes());
+                .on_request(args.args(), format!("{line}\r\n").as_bytes(), None);
         }
     }
 
@@ -31,8 +31,7 @@ impl Talk {
     fn send(&mut self, lines: &[&str]) -> String {
         self.add(lines);
         let mut out = Vec::new();
-        self.0
-            .take_unsent(&mut self.1, Some(&mut self.2), 0, &mut out);
+        self.0.take_unsent(&mut self.1, Some(&self.2), 0, &mut out);
         String::from_utf8(out)
             .unwrap()
             .trim_end()
@@ -40,8 +39,7 @@ impl Talk {
     }
 
     fn reply(&mut self, reply: &str) -> Verdict {
-        self.0
-            .on_reply(0, reply.as_bytes(), &mut self.1, &mut self.2)
+        self.0.on_reply(0, reply.as_bytes(), &mut self.1, &self.2)
     }
 
     fn answer(&mut self, lines: &[&str]) {
@@ -102,7 +100,7 @@ fn a_crash_does_not_count_for_a_request_that_has_waited_in_a_backlog() {
         assert!(it.lose(Loss::Closed));
         it.send(&[]);
         for ms in [1_000, 1_000 + gap_ms] {
-            it.0.on_reply(ms * 1_000_000, OK.as_bytes(), &mut it.1, &mut it.2);
+            it.0.on_reply(ms * 1_000_000, OK.as_bytes(), &mut it.1, &it.2);
         }
         assert_eq!(it.lose(Loss::Closed), continues, "{first}, {gap_ms} ms");
         it.send(&[]);
@@ -389,7 +387,7 @@ fn a_reply_that_resembles_a_message_ends_at_the_timing_mark_after_it() {
             for line in ["greeting\n", confirmation, message, reply, message] {
                 assert!(it.reply(line) == Verdict::Pass && !it.0.is_idle());
             }
-            let verdict = it.0.on_reply(0, lines::TIMING_ANSWER, &mut it.1, &mut it.2);
+            let verdict = it.0.on_reply(0, lines::TIMING_ANSWER, &mut it.1, &it.2);
             assert!(verdict == Verdict::Hide && it.0.is_idle());
         }
     }

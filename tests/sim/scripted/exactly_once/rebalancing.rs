@@ -56,7 +56,7 @@ pub(super) fn cluster() -> World {
     });
     assert_eq!(world.request(1, "CLUSTER RESHARD 6"), "OK");
     moves::finish(&mut world);
-    world.start_balancer();
+    world.start_balancer_with(1);
     world.run_for(Duration::from_secs(3));
     world.set_round_trips(Duration::from_millis(30));
     world
@@ -104,7 +104,7 @@ fn busy_clients_are_divided_after_a_spread_and_those_of_main_stay_with_its_leade
     let nodes = world.nodes_of_balanced_clients();
     assert_eq!(BTreeSet::from_iter(&nodes).len(), 4, "{nodes:?}");
     assert_eq!(nodes[8], main);
-    assert_eq!(world.balancer().metrics.repeated.get(), 0);
+    assert_eq!(world.balancer_counters().repeated.get(), 0);
 }
 
 #[test]
@@ -130,5 +130,5 @@ fn no_request_is_repeated_when_a_node_stops_soon_after_a_move() {
         run(&mut world, &mut all, 100);
     }
     check_progress(&mut world, &mut all);
-    assert_eq!(world.balancer().metrics.repeated.get(), 0);
+    assert_eq!(world.balancer_counters().repeated.get(), 0);
 }

@@ -1,7 +1,8 @@
-"""The balancer sends the single commands of busy clients to the leaders of their keys."""
+"""The balancer sends the simple commands of busy clients to the leaders of their keys, on shared connections."""
 
 import contextlib
 import itertools
+import pathlib
 import re
 import time
 
@@ -55,6 +56,11 @@ def connections(cluster, name):
     return [line.split()[0].removeprefix("id=") for line in lines if f" name={name} " in line]
 
 
+def shared(cluster):
+    lines = cluster.nodes[0].call("CLIENT", "LIST").decode().splitlines()
+    return [line.split()[0].removeprefix("id=") for line in lines if " cmd=repl|share " in line]
+
+
 def is_closed(client):
     try:
         client.call("PING")
@@ -69,7 +75,7 @@ def single_commands_are_not_forwarded_and_keep_the_settings_of_their_client(_ser
         equal(cluster.nodes[0].call("ACL", "SETUSER", "reader", "on", ">secret", "~*", "+@read"), "OK")
         counter = Counter(balancer, "CLIENT SETNAME app", "SELECT 3")
         counter.become_direct(cluster)
-        equal(len(connections(cluster, "app")), 3)
+        equal((len(connections(cluster, "app")), len(shared(cluster))), (1, 3))
         check(metric(balancer, "direct_requests_total") > 0, "no request is counted")
         client, value = counter.client, next(counter.values)
         replies = list(client.pipeline([("MULTI",), *[("INCR", key) for key in KEYS], ("EXEC",)]))
@@ -87,14 +93,16 @@ def single_commands_are_not_forwarded_and_keep_the_settings_of_their_client(_ser
 
 
 @scenario(**BALANCED)
-def a_client_is_killed_by_each_of_its_connections_but_not_by_itself(_server):
+def a_client_is_killed_by_its_own_connection_but_not_by_a_shared_one_or_by_itself(_server):
     with balanced() as (cluster, balancer):
+        counter = Counter(balancer, "CLIENT SETNAME app")
         for number in range(3):
-            counter = Counter(balancer, f"CLIENT SETNAME app{number}", f"SELECT {number}")
             counter.become_direct(cluster)
-            equal(cluster.nodes[0].call("CLIENT", "KILL", "ID", connections(cluster, f"app{number}")[number]), 1)
-            eventually(lambda client=counter.client: is_closed(client), "the client is not killed")
-            eventually(lambda name=f"app{number}": not connections(cluster, name), "its connections stay")
+            eventually(lambda: counter.count() or len(shared(cluster)) == 3, "a connection is not opened again", 30)
+            equal(cluster.nodes[0].call("CLIENT", "KILL", "ID", shared(cluster)[number]), 1)
+            counter.count(3)
+        equal(cluster.nodes[0].call("CLIENT", "KILL", "ID", *connections(cluster, "app")), 1)
+        eventually(lambda: is_closed(counter.client), "the client is not killed")
         counter = Counter(balancer, "SELECT 5")
         counter.become_direct(cluster)
         counter.client.call("CLIENT", "KILL", "TYPE", "normal")
@@ -111,7 +119,7 @@ def a_client_that_connected_before_a_password_was_required_keeps_working(_server
 
 
 @scenario(**BALANCED, counts_writes=True)
-def direct_connections_yield_to_the_limits_of_the_nodes(_server):
+def shared_connections_yield_to_the_limits_of_the_nodes(_server):
     with balanced() as (cluster, balancer):
         counter = Counter(balancer, "CLIENT SETNAME app")
         for name, limited, former in (
@@ -125,9 +133,9 @@ def direct_connections_yield_to_the_limits_of_the_nodes(_server):
             with contextlib.ExitStack() as stack:
                 for node in cluster.nodes * 5:
                     equal(stack.enter_context(node.connect()).call("PING"), "PONG")
-                eventually(lambda: counter.count() or len(connections(cluster, "app")) == 1, f"{name} is ignored")
+                eventually(lambda: counter.count() or not shared(cluster), f"{name} is ignored")
                 counter.count(5)
-                equal(len(connections(cluster, "app")), 1, f"connections with {name}")
+                equal(shared(cluster), [], f"connections with {name}")
             for node in cluster.nodes:
                 equal(node.call("CONFIG", "SET", name, former), "OK")
 
@@ -171,13 +179,15 @@ def clients_with_a_removed_password_return_to_one_connection_after_one_failed_lo
         def have_returned():
             for counter in counters:
                 counter.count(2)
-            return len(connections(cluster, "app")) == len(counters)
+            return not shared(cluster)
 
-        eventually(have_returned, "direct connections stay")
+        eventually(have_returned, "shared connections stay")
         before = metric(balancer, "direct_requests_total")
         for _ in range(5):
-            check(have_returned(), "a direct connection was opened")
-        check(metric(balancer, "direct_requests_total") <= before + 1, "several logins were tried")
+            check(have_returned(), "a shared connection was opened")
+        equal(metric(balancer, "direct_requests_total"), before)
+        denied = sum(int(info(it, "stats")["acl_access_denied_auth"]) for it in cluster.nodes)
+        check(denied <= 1, f"{denied} logins were tried")
 
 
 @scenario(**BALANCED, counts_writes=True)
@@ -194,3 +204,84 @@ def a_client_that_reads_late_keeps_its_connection_after_a_failed_request(_server
         contains(replies.pop(3), "NOSCRIPT")
         equal(replies, [value] * 3 + ["OK"] * 21 + [1])
         equal(metric(balancer, "repeated_requests_total"), 0)
+
+
+@scenario(**BALANCED)
+def pipelined_reads_of_several_loops_are_not_forwarded_and_long_replies_keep_their_place(_server):
+    with balanced(balancer=["--loops", 4]) as (cluster, balancer), contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(balancer.connect()) for _ in range(8)]
+        for key in KEYS:
+            equal(clients[0].call("SET", key, key), "OK")
+        reads, values = [("GET", key) for key in KEYS * 10], [key.encode() for key in KEYS * 10]
+
+        def are_direct():
+            before = forwarded(cluster)
+            for client in clients:
+                equal(list(client.pipeline(reads)), values)
+            return forwarded(cluster) == before
+
+        eventually(are_direct, "reads are still forwarded", 30)
+        equal(len(shared(cluster)), 4 * 3)
+        eventually(lambda: metric(balancer, "clients") >= len(clients), "the metrics are those of one loop")
+        equal(clients[1].call("SETRANGE", "long", 99_999, "x"), 100_000)
+        for client in clients:
+            replies = list(client.pipeline([*reads, ("GET", "long"), *reads]))
+            equal(replies, [*values, bytes(99_999) + b"x", *values])
+
+
+@scenario(**BALANCED)
+def loops_share_their_scripts_and_end_together(_server):
+    with balanced(balancer=["--loops", 3]) as (cluster, balancer), contextlib.ExitStack() as stack:
+        check(len(list(pathlib.Path(f"/proc/{balancer.process.pid}/task").iterdir())) > 3, "a loop has no thread")
+        clients = [stack.enter_context(balancer.connect()) for _ in range(3)]
+        sha = clients[0].call("SCRIPT", "LOAD", "return redis.call('INCR', KEYS[1])")
+        for node in cluster.nodes:
+            node.kill()
+            node.start()
+            eventually(balancer.knows_leaders, "the balancer does not know the leaders", 30)
+        equal([it.call("EVALSHA", sha, 1, "runs") for it in clients], [1, 2, 3])
+        balancer.process.terminate()
+        equal(balancer.process.wait(10), 0)
+        check(all(is_closed(it) for it in clients), "a client is still connected")
+
+
+@scenario(**BALANCED)
+def the_slow_log_and_a_monitor_show_the_client_of_a_shared_command(_server):
+    with balanced() as (cluster, balancer):
+        counter = Counter(balancer, "CLIENT SETNAME app")
+        counter.become_direct(cluster)
+        for node in cluster.nodes:
+            equal(node.call("CONFIG", "SET", "slowlog-log-slower-than", 0), "OK")
+        counter.become_direct(cluster)
+        entries = [it for node in cluster.nodes for it in node.call("SLOWLOG", "GET", 10) if it[3][0] == b"INCR"]
+        equal({it[5] for it in entries}, {b"app"})
+        with cluster.leader_of(cluster.shard_of(KEYS[0])).connect() as monitor:
+            equal(monitor.call("MONITOR"), "OK")
+            counter.count()
+            eventually(lambda: f'"INCR" "{KEYS[0]}"' in monitor.read_reply(), "the command is not shown", 10, 0)
+
+
+@scenario(**BALANCED)
+def a_balancer_shares_its_connection_to_a_standalone_node_and_causes_no_errors_there(server):
+    with Balancer([server]) as balancer:
+        counter = Counter(balancer)
+        eventually(lambda: counter.count() or metric(balancer, "direct_requests_total"), "no command is shared")
+        before = info(server, "errorstats")
+        time.sleep(1)
+        equal(info(server, "errorstats"), before)
+
+
+@scenario(**BALANCED)
+def a_restricted_user_gets_only_its_own_keys_and_commands_on_a_shared_connection(_server):
+    with balanced() as (cluster, balancer):
+        first = cluster.nodes[0]
+        equal(first.call("SET", "secret", "text"), "OK")
+        equal(first.call("ACL", "SETUSER", "app", "on", ">a-long-password", "~key:*", "+incr", "+get"), "OK")
+        counter = Counter(balancer, "AUTH app a-long-password")
+        for denied in (("GET", "secret"), ("DEL", KEYS[0]), ("STRLEN", KEYS[0])):
+            counter.become_direct(cluster)
+            contains(counter.client.call(*denied), "NOPERM")
+        counter.become_direct(cluster)
+        equal(first.call("ACL", "SETUSER", "app", "-incr"), "OK")
+        for key in KEYS:
+            contains(counter.client.call("INCR", key), "NOPERM")
