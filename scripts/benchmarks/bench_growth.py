@@ -13,7 +13,9 @@ These cases print their goals, and take their sizes from --scale:
     large-tag  the same while a tag with a million keys moves
     pipeline   one connection with 50 scripts, MGET, MSET, DEL or transactions in flight, before and after a spread
     units      CPU time of small transactions and scripts that use a large key, or a command on all keys
-    busiest    CPU time of the busiest of six and twelve nodes, with a cluster client and the balancer; Valkey Cluster
+    hot-keys   fifty clients that transfer between the same two keys, in one shard and in two
+    busiest    CPU time of the busiest thread with six and twelve nodes: a cluster client, the balancer, Valkey Cluster
+    balancer   CPU time of the balancer with one loop and four, and of the nodes behind it, beside twemproxy
 
 Every sync is replaced by a sleep of 2 ms. All nodes and their clients share all cores.
 """
@@ -24,6 +26,7 @@ import functools
 import subprocess
 import time
 
+import growth_balancer
 import growth_busiest
 import growth_eviction
 import growth_moves
@@ -130,7 +133,7 @@ def cpu(benchmark: Benchmark) -> None:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--sizes", nargs="+", type=int, default=[2_000_000, 200_000], help="keys (2000000 200000)")
-    parser.add_argument("--connections", type=int, default=96, help="of the case busiest (96)")
+    parser.add_argument("--connections", type=int, default=96, help="of the cases busiest and balancer (96)")
     parser.add_argument("--scale", type=float, default=1, help="factor for the sizes of the cases with goals (1)")
     add_peers_option(parser)
     parser.set_defaults(rounds=3)
@@ -148,6 +151,8 @@ if __name__ == "__main__":
         "large-tag": growth_moves.large_tag,
         "pipeline": growth_units.pipelines,
         "units": growth_units.small_units,
+        "hot-keys": growth_units.hot_keys,
         "busiest": growth_busiest.busiest,
+        "balancer": growth_balancer.balancer,
     }
     main("scripts/bench growth", __doc__, parts, peer="before", add_options=add_options)

@@ -6,15 +6,17 @@ import itertools
 import time
 from collections.abc import Callable, Sequence
 
-from benchmark import Benchmark, goal_row, key
+from benchmark import Benchmark, goal_row, key, load_command, run_load
 from growth import BATCH, VALUE_BYTES, double, fill, move, new_cluster, scaled
 from support.cluster import Cluster, Node
-from support.harness import equal
+from support.deployment import info
+from support.harness import check, equal
 from support.resp import ErrorReply, encode
 
 Commands = Sequence[Sequence[object]]
 
 IN_FLIGHT, PIPELINE_KEYS = 50, 100_000
+HOT_CLIENTS, HOT_GOAL = 50, 0.2
 MEMBERS, ALL_KEYS, REPETITIONS, CPU_MS_MAX = 300_000, 200_000, 50, 5
 VALUE = "v" * VALUE_BYTES
 RATE_LIMITER = """
@@ -38,7 +40,12 @@ class Unit:
 UNITS = {
     "a script on one key": Unit(lambda a, _: [("EVAL", RATE_LIMITER, 1, f"limit:{a}", 3_600_000)], ":1\r\n", 0.6),
     "MGET of 2": Unit(lambda a, b: [("MGET", a, b)], "*2\r\n" + f"${VALUE_BYTES}\r\n{VALUE}\r\n" * 2, 0.3),
-    "MSET of 2": Unit(lambda a, b: [("MSET", a, VALUE, b, VALUE)], "+OK\r\n", 0.2),
+    "MSET of 2": Unit(lambda a, b: [("MSET", a, VALUE, b, VALUE)], "+OK\r\n", 0.25),
+    "a transaction with two reads": Unit(
+        lambda a, b: [("MULTI",), ("GET", a), ("GET", b), ("EXEC",)],
+        "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n" + f"${VALUE_BYTES}\r\n{VALUE}\r\n" * 2,
+        0.25,
+    ),
     "a transaction with two writes": Unit(
         lambda a, b: [("MULTI",), ("SET", a, VALUE), ("SET", b, VALUE), ("EXEC",)],
         "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n+OK\r\n",
@@ -85,6 +92,32 @@ def pipelines(benchmark: Benchmark) -> None:
             (old,), goal = before[name], UNITS[name].goal
             measured = f"{new / old:.2f}x of {old:,.0f}/s"
             goal_row(benchmark, f"{IN_FLIGHT} in flight: {name}", measured, f"{goal}x", new >= goal * old)
+
+
+def transfer_rate(benchmark: Benchmark, cluster: Cluster, source: str, target: str) -> list[float]:
+    """Transfers per second, of clients that each wait for their reply."""
+    commands = [("MULTI",), ("DECR", source), ("INCR", target), ("EXEC",)]
+    leader, seconds = cluster.leader_of("0"), benchmark.options.seconds
+    path = leader.home / "transfer"
+    path.write_bytes(b"".join(map(encode, commands)))
+    load = load_command([leader.port], HOT_CLIENTS, len(commands), 0, 1, 1, seconds, options=["-r", path])
+    _, rate, *_ = run_load(load, seconds).values()
+    equal(sum(map(int, leader.call("MGET", source, target))), 0)
+    return [rate / len(commands)]
+
+
+def hot_keys(benchmark: Benchmark) -> None:
+    with new_cluster() as cluster:
+        fill(cluster, BATCH)
+        double(cluster)
+        functions = {"transfers": functools.partial(transfer_rate, benchmark, cluster, "scores", "user")}
+        (old,) = benchmark.alternate(functions)["transfers"]
+        move(cluster.nodes[0], "SPREAD", "", "FORCE")
+        cluster.wait_until_caught_up()
+        (new,) = benchmark.alternate(functions)["transfers"]
+        check(int(info(cluster.leader_of("0"), "stats")["marline_loan_units"]) > 0, "the keys are in one shard")
+    measured = f"{new / old:.2f}x of {old:,.0f}/s"
+    goal_row(benchmark, "transfers between two hot keys", measured, f"{HOT_GOAL}x", new >= HOT_GOAL * old)
 
 
 def cpu_row(benchmark: Benchmark, cluster: Cluster, what: str, commands: Commands) -> None:
