@@ -148,15 +148,21 @@ impl Admission {
     ) -> bool {
         self.vote(node, answer);
         let given = self.votes(self.given.iter().enumerate());
-        if self
-            .choice()
-            .follow_restart(answer, &given, &self.votes(members))
-        {
+        let members = self.votes(members);
+        let has_restarted = self.choice().follow_restart(answer, &given, &members);
+        if has_restarted {
             log::warn!("{RESTARTED}");
         }
         // Another loop may have followed it first.
         let id = self.cluster_id();
-        std::mem::replace(&mut self.followed, id).is_some_and(|it| Some(it) != id)
+        let has_restarted = has_restarted || self.has_missed_restart(id);
+        self.followed = id;
+        has_restarted
+    }
+
+    /// Whether the chosen `id` is another one than this loop has followed. A standalone node may have grown.
+    fn has_missed_restart(&self, id: Option<ClusterId>) -> bool {
+        (self.followed.zip(id)).is_some_and(|(followed, id)| !followed.matches(id))
     }
 
     /// The watch of a node has no connection.
@@ -182,11 +188,11 @@ impl Admission {
 
     fn check(&mut self, node: usize, address: &Address, answer: &Answer) -> Result<(), Refusal> {
         let before = self.cluster_id();
-        if self.is_surveying || self.followed.is_some_and(|it| Some(it) != before) {
+        if self.is_surveying || self.has_missed_restart(before) {
             return Err(Refusal::NotReady(identity::UNDECIDED.into()));
         }
         let result = self.choice().check(answer);
-        self.followed = self.followed.or(self.cluster_id());
+        self.followed = before.or(self.cluster_id());
         if let Some(id) = self.cluster_id().filter(|&id| Some(id) != before) {
             log::info!("the cluster id is {id}");
         }
