@@ -47,6 +47,7 @@ mod partitions;
 mod plan;
 mod postgres;
 mod query;
+mod repeats;
 mod request;
 mod rules;
 mod schema;

@@ -25,6 +25,7 @@ use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
 use crate::postgres::planner;
 use crate::postgres::rows::Encoder;
+use crate::repeats::Repeats;
 use crate::request::Request;
 use crate::session::{Open, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
@@ -54,6 +55,7 @@ pub async fn attempt_until_done(
     steps: &Sender<Step>,
 ) -> Result<()> {
     let (mut strategy, mut losses, mut first_failure) = (Strategy::default(), 0, None);
+    let mut repeats = Repeats::new();
     loop {
         let mut cluster = Cluster::read(engine).await?;
         if first_failure.is_some() {
@@ -65,6 +67,7 @@ pub async fn attempt_until_done(
         else {
             return Ok(());
         };
+        repeats.add(&error);
         let is_lost = errors::is_lost(&error);
         if let Some(next) = strategy
             .after(&error)

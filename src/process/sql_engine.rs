@@ -110,7 +110,8 @@ pub fn start(reactor: &mut Reactor<MioBackend, Node>) -> io::Result<()> {
     }
     let remote = reactor.remote();
     reactor.with(|cx| {
-        cx.app.waiting.queries.is_installed = true;
+        let queries = &mut cx.app.waiting.queries;
+        (queries.is_installed, queries.is_starting) = (true, true);
         start_when_ready(
             cx,
             Arc::new(Launch {
@@ -170,6 +171,10 @@ fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
         cx.net.call_later(READY_INTERVAL, again);
         return;
     }
+    // The keys are more important than SQL, so no node waits for an engine that hangs.
+    cx.net.call_later(HEARTBEAT_TIMEOUT, |cx| {
+        cx.app.waiting.queries.is_starting = false;
+    });
     let configuration = configuration(cx.app, &launch.directory);
     let (sender, updates) = mpsc::channel();
     watch(cx, Basis::of(cx.app), launch.directory.clone(), sender);

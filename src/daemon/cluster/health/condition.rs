@@ -41,7 +41,7 @@ fn own(node: &Node, peers: &Peers, is_building: bool) -> Condition {
         log_bytes: log_bytes.map_or(PLENTY, |it| it.saturating_sub(LOG_MARGIN_BYTES)),
         wants_snapshots: peers.conditions.critical_ticks > CRITICAL_TICKS_MAX,
         is_indexing: is_building || indexes.scans + indexes.percent_waiting > 0,
-        is_building,
+        is_building: is_building || node.waiting.queries.is_starting,
     }
 }
 

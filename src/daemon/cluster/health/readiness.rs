@@ -203,5 +203,7 @@ fn judge(node: &Node, peers: &Peers, map: &Map, missing: &BTreeSet<u16>) -> Opti
         node.shard_behind_in_indexes()
             .filter(|_| !peers.readiness.was_ready)
     };
-    (own.find(lags).map(Unready::Lagging)).or_else(|| building().map(Unready::Building))
+    (own.find(lags).map(Unready::Lagging))
+        .or_else(|| building().map(Unready::Building))
+        .or((node.waiting.queries.is_starting).then_some(Unready::StartingSql))
 }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! No client sees an error. One shard is transferred at a time, when the transferee has nearly all of its log. Unless
-//! the leader has to give up, it also waits for the transferee's indexes.
+//! the leader has to give up, it also waits for the transferee's indexes and SQL engine.
 //!
 //! A leader with an impaired disk may take seconds to persist pending commands, so it only waits until the transferee
 //! has their entries, which that commits. If its disk is stuck, it undoes those that it has not proposed: only then do
@@ -121,7 +121,8 @@ fn next(node: &Node, map: &Map, when: When) -> Option<(u16, u64)> {
             false => peers.may_lead(node),
         };
         // Its queries would wait, while those of this node do not.
-        let is_early = condition.is_building && !peers.conditions.own.is_building && !gives_up_all;
+        let is_early =
+            condition.is_building && !peers.conditions.own.builds_index() && !gives_up_all;
         is_fit && !is_early && !peers.busy.contains_key(&node)
     };
     node.engine.keyspace.replicas().find_map(|shard| {

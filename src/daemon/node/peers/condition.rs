@@ -34,7 +34,7 @@ pub struct Condition {
     pub wants_snapshots: bool,
     /// Whether it builds an index or a vector graph, so that its queries would wait or be slow.
     pub is_indexing: bool,
-    /// Whether it builds an index, and that advances: it is worth waiting for.
+    /// Whether it starts its SQL engine, or builds an index and that advances: it is worth waiting for.
     pub is_building: bool,
 }
 
@@ -54,6 +54,11 @@ impl Default for Condition {
 }
 
 impl Condition {
+    /// Whether the node builds an index, and that advances.
+    pub fn builds_index(&self) -> bool {
+        self.is_building && self.is_indexing
+    }
+
     /// The request that announces it.
     pub fn encode(&self) -> OwnedArgs {
         let state = if self.is_impaired { "impaired" } else { "ok" };

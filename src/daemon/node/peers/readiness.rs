@@ -36,12 +36,15 @@ pub enum Unready {
     Lagging(u16),
     /// It has just started, and builds an index that the leader of this shard has.
     Building(u16),
+    /// It has just started, and its SQL engine has not.
+    StartingSql,
 }
 
 impl fmt::Display for Unready {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (shard, text) = match *self {
             Unready::Removed => return f.write_str("the node was removed from the cluster"),
+            Unready::StartingSql => return f.write_str("the SQL engine is starting"),
             Unready::NoShard => {
                 return f.write_str("no shard has a leader and a majority that the node reaches");
             }

@@ -306,6 +306,7 @@ pub fn on_engine_exit(cx: &mut Cx<'_, Node>, how: &str) {
     if cx.app.lifecycle.stopping == Stopping::No {
         log::warn!("the SQL engine has ended: {how}; starting it again");
     }
+    cx.app.waiting.queries.is_starting = false;
     if !std::mem::take(&mut cx.app.waiting.queries.has_connected) {
         for query in std::mem::take(&mut cx.app.waiting.queries.waiting) {
             fail(cx, query.client.conn, false);

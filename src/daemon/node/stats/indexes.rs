@@ -30,11 +30,11 @@ impl Node {
         let peers = self
             .peers
             .as_deref()
-            .filter(|it| it.conditions.own.is_building)?;
+            .filter(|it| it.conditions.own.builds_index())?;
         let has_indexes = |leader: NodeId| {
             leader != peers.own.node
                 && peers.is_reachable(leader)
-                && !peers.conditions.of(leader).is_building
+                && !peers.conditions.of(leader).builds_index()
         };
         let is_behind = |it: &&Shard| {
             it.store().scans_left() > 0.0

@@ -186,6 +186,8 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("run_id", &node.lifecycle.run_id);
     out.add("tcp_port", node.lifecycle.listening.port());
     out.add("marline_ready", u8::from(node.unready_reason().is_none()));
+    let is_sql_starting = node.waiting.queries.is_starting;
+    out.add("marline_sql_starting", u8::from(is_sql_starting));
     out.add("marline_http_port", node.lifecycle.http_port);
     out.add("marline_proxy_protocol", 1);
     out.add(

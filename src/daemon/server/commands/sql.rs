@@ -82,8 +82,8 @@ pub fn engine(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
 }
 
-/// The nodes whose engines can be reached, and the node that leads each shard. With one shard also its followers,
-/// and the keys of this node.
+/// The nodes whose engines take part in a query, and the node that leads each shard. With one shard also its
+/// followers, and the keys of this node.
 fn cluster(node: &Node) -> Json {
     let options = &node.config.options;
     let address = |id: u32, address: &Address| {
@@ -105,10 +105,12 @@ fn cluster(node: &Node) -> Json {
         return json!({"own": 0, "nodes": [address(0, &own)], "leaders": leaders, "cuts": has_cuts});
     };
     let own = peers.own.node;
-    let members = map.nodes.iter();
-    let members = members.filter(|&(&id, _)| id == own || peers.is_reachable(id));
-    let nodes: Vec<Json> = members.map(|(&id, it)| address(id, &it.address)).collect();
     let leaders: Vec<Option<u32>> = shards.map(|shard| masters::leader(node, shard)).collect();
+    // A node that stops would take its tasks with it, and the query would have to begin again.
+    let is_fit = |id: u32| !peers.conditions.of(id).is_failing || leaders.contains(&Some(id));
+    let members = map.nodes.iter();
+    let members = members.filter(|&(&id, _)| id == own || peers.is_reachable(id) && is_fit(id));
+    let nodes: Vec<Json> = members.map(|(&id, it)| address(id, &it.address)).collect();
     let replicas = map.voters(0).iter().map(|replica| replica.node());
     let is_follower = |id: &u32| matches!(leaders[..], [Some(leader)] if leader != *id);
     let followers: Vec<u32> = replicas.filter(is_follower).collect();

@@ -89,7 +89,7 @@ fn wait_until_whole(
         let result = collect(target, None).map(|report| {
             let problem = problem(&report, &mut goals)
                 .or_else(|| missing_link(target, &report.map))
-                .or_else(|| missing_index(target, &report.map));
+                .or_else(|| missing_queries(target, &report.map));
             (report, problem)
         });
         // While clients write, followers reach their goals only in a later report.
@@ -166,14 +166,18 @@ fn missing_link(target: &Target<'_>, map: &Map) -> Option<String> {
     })
 }
 
-/// A follower that builds its indexes could not answer queries in place of its leader.
-fn missing_index(target: &Target<'_>, map: &Map) -> Option<String> {
+/// A follower that builds its indexes, or starts its SQL engine, could not answer queries in place of its leader.
+fn missing_queries(target: &Target<'_>, map: &Map) -> Option<String> {
     map.nodes.iter().find_map(|(&node, member)| {
         let mut connection =
             Connection::open(&target.with_address(member.address.clone()), None).ok()?;
-        let text = members::text(&mut connection, "INFO search").ok()?;
-        (text.contains("marline_search_behind_leader:1"))
-            .then(|| format!("{} builds an index", map.describe(node)))
+        let text = members::text(&mut connection, "INFO server search").ok()?;
+        let reasons = [
+            ("marline_search_behind_leader:1", "builds an index"),
+            ("marline_sql_starting:1", "starts its SQL engine"),
+        ];
+        let (_, reason) = reasons.iter().find(|(field, _)| text.contains(field))?;
+        Some(format!("{} {reason}", map.describe(node)))
     })
 }
 

@@ -63,6 +63,8 @@ pub struct Queries {
     pub(super) engines: BTreeMap<ConnId, Task>,
     /// Whether there is an engine, which may have to start.
     pub is_installed: bool,
+    /// Whether the first engine since the start of the node is still expected to connect.
+    pub is_starting: bool,
     /// Whether the present engine has connected.
     pub(super) has_connected: bool,
 }
@@ -71,7 +73,7 @@ impl Queries {
     /// Notes a new connection of the engine.
     pub fn add_engine(&mut self, conn: ConnId) {
         self.engines.insert(conn, Task::None);
-        self.has_connected = true;
+        (self.has_connected, self.is_starting) = (true, false);
     }
 
     /// Whether a connection is one of the engine.
