@@ -3,7 +3,7 @@
 //! A *pass* adds all keys of the node to a [summary](UsageSummary), some in each tick, and a thread then writes the
 //! [file](usage_file). Passes keep pace with eviction, so that after a crash a hot key still seems newer than most cold
 //! ones. Each snapshot has a quick pass, because it replaces the times of the writes in the log. A node that stops has
-//! a last pass. No error stops the node.
+//! a last pass. Only a failed sync of the directory stops the node.
 
 use super::eviction::ranking;
 use crate::directory::usage_file;
@@ -173,9 +173,12 @@ fn advance(cx: &mut Cx<'_, Node>, keys: usize) {
     // The keys of the first tables thus seem hotter than they are, rather than the others colder.
     pass.summary.at_ms = node.engine.at_ms();
     node.memory.evictions.usage_file.is_writing = true;
-    let is_last = node.memory.evictions.usage_file.is_final;
-    let save = move || usage_file::save(&files, &pass.summary, is_last);
+    let save = move || usage_file::save(&files, &pass.summary);
     cx.net.defer_to_thread(save, |cx, saved| {
+        let saved = saved.unwrap_or_else(|error| {
+            cx.app.engine.fail_disk(&error);
+            Err(error)
+        });
         let state = &mut cx.app.memory.evictions.usage_file;
         state.is_writing = false;
         let had_failed = std::mem::replace(&mut state.has_failed, saved.is_err());

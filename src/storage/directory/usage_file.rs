@@ -9,6 +9,7 @@ use super::cache_file;
 use super::files::Files;
 use crate::disk::DIRECTORY;
 use crate::disk::cache::USAGE;
+use crate::disk::wal::is_full;
 use crate::shard::recovery::Recovery;
 use crate::store::memory::usage::Tracking;
 use crate::store::usage_summary::{SavedUsages, UsageSummary};
@@ -23,18 +24,21 @@ fn code_of(tracking: Tracking) -> u8 {
     }
 }
 
-/// Replaces the file. `is_last`: the node stops, so no later sync of the directory will make the new name durable.
+/// Replaces the file, durably: an older one would let hot keys seem cold. The inner error is the disk's, or it is
+/// nearly full.
 ///
 /// # Errors
-/// The disk's, or it is nearly full.
-pub fn save(files: &Files, summary: &UsageSummary, is_last: bool) -> io::Result<()> {
+/// The directory cannot be synced. The process must stop, because other names may have been lost with this one.
+pub fn save(files: &Files, summary: &UsageSummary) -> io::Result<io::Result<()>> {
     let code = code_of(summary.tracking);
     let meta = [TITLE, &[code], &summary.at_ms.to_le_bytes()].concat();
-    cache_file::save(files, USAGE, &meta, |out| out.write_all(&summary.slots))?;
-    if is_last {
-        files.disk.sync(DIRECTORY)
-    } else {
-        Ok(())
+    let saved = cache_file::save(files, USAGE, &meta, |out| out.write_all(&summary.slots));
+    if saved.is_err() {
+        return Ok(saved);
+    }
+    match files.disk.sync(DIRECTORY) {
+        Err(error) if !is_full(&error) => Err(error),
+        synced => Ok(synced),
     }
 }
 

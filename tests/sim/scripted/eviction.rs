@@ -337,8 +337,8 @@ fn hot_keys_stay_after_all_nodes_have_stopped_or_crashed() {
             cache.run(40, true);
             restart_all(&mut cache, end);
             cache.run_without_reads();
-            // A simulated end is a power failure, which can bring back a summary of several seconds ago. This cache
-            // turns over in six, and replicas merge their usage, so a sample may then have no colder key.
+            // After a crash, the summary can be two seconds old. This cache turns over in six, and replicas merge
+            // their usage, so a sample may then have no colder key.
             let (lost, lost_max) = (SESSIONS - cache.sessions(), if nodes > 1 { 3 } else { 0 });
             assert!(lost <= lost_max, "{nodes} nodes, {policy}: {lost} are lost");
         }
