@@ -9,8 +9,10 @@ from collections.abc import Callable, Iterator
 from benchmark import Benchmark, goal_row, load_command, load_result
 from growth import BATCH, VALUE_BYTES, double, fill, move, new_cluster, scaled
 from support.cluster import Cluster, Node
+from support.disk import written_to_files
 from support.harness import PROGRAMS, check, equal
 from support.moves import report
+from support.server import eventually
 
 # The keys that make a move last, and those whose latency is measured beside a large key or tag.
 CACHE_KEYS, OTHER_KEYS = 500_000, 20_000
@@ -72,12 +74,25 @@ def tagged_queue(benchmark: Benchmark) -> None:
                 )
 
 
+def written_by(cluster: Cluster) -> list[int]:
+    """The bytes that each node has written to files, once no snapshot is running."""
+    time.sleep(1)
+    for node in cluster.nodes:
+        wait_for_snapshots(node)
+    return [written_to_files(node.process.pid) for node in cluster.nodes if node.process]
+
+
+def wait_for_snapshots(node: Node) -> None:
+    eventually(lambda: b"rdb_bgsave_in_progress:0" in node.call("INFO", "persistence"), "a snapshot does not end", 300)
+
+
 def spread_beside_load(benchmark: Benchmark, cluster: Cluster, what: str) -> None:
     """Spreads all keys, while clients of every node read and write small ones. Adds the row of their longest wait."""
     keys = scaled(benchmark, OTHER_KEYS)
     fill(cluster, keys)
     double(cluster)
     node, count = cluster.nodes[0], cluster.nodes[0].call("DBSIZE")
+    before = written_by(cluster)
     command = load_command(cluster.ports, 60, 1, 90, keys, VALUE_BYTES, 3600, 1000, ["-e"])
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as load:
         try:
@@ -87,6 +102,8 @@ def spread_beside_load(benchmark: Benchmark, cluster: Cluster, what: str) -> Non
             load.terminate()
         result = load_result(load, 0)
     equal(node.call("DBSIZE"), count, "keys after the move")
+    most = max(now - then for now, then in zip(written_by(cluster), before, strict=True))
+    benchmark.row(f"{what} moves: the most that a node writes, with its last snapshots", "", f"{most / 1e6:,.0f} MB")
     wait_ms, errors, remark = result["max_us"] / 1000, result["errors"], stayed(node)
     goal_row(
         benchmark,

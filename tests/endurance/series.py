@@ -10,6 +10,7 @@ import threading
 
 from endurance.faults import Failure
 from support.caps import MEBIBYTE
+from support.disk import written_to_files
 
 SAMPLE_SECONDS = 1
 DIFFERENCE_MAX = 0.2
@@ -42,8 +43,7 @@ def resident(pid):
 
 
 def counters(pid):
-    """The main thread writes to the sockets, and the other ones to the files."""
-    written = field(f"/proc/{pid}/io", "wchar") - field(f"/proc/{pid}/task/{pid}/io", "wchar")
+    written = written_to_files(pid)
     user, system = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
     return {WRITTEN: written / MEBIBYTE, CPU: (int(user) + int(system)) * 1000 / os.sysconf("SC_CLK_TCK")}
 

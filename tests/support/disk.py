@@ -200,3 +200,12 @@ def apply_name_change(names, change):
         names[new_name or name] = change.inode
     if change.kind in "RU" and names.get(name) == change.inode:
         del names[name]
+
+
+def written_to_files(pid):
+    """The bytes that a node has written to files. Its main thread writes to the sockets, and the other ones to files."""
+
+    def written(path):
+        return int(dict(line.split(": ") for line in pathlib.Path(path).read_text().splitlines())["wchar"])
+
+    return written(f"/proc/{pid}/io") - written(f"/proc/{pid}/task/{pid}/io")

@@ -203,6 +203,10 @@ impl Disk for Reclaiming {
         self.with_space(name, || self.disk.write(name, offset, bytes))
     }
 
+    fn allocate(&self, name: &str, part: std::ops::Range<u64>) -> io::Result<()> {
+        self.with_space(name, || self.disk.allocate(name, part.clone()))
+    }
+
     /// A failed sync is never repeated: it would succeed without the data.
     fn sync(&self, name: &str) -> io::Result<()> {
         self.disk.sync(name).inspect_err(|error| {

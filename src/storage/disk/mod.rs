@@ -70,6 +70,12 @@ pub trait Disk: Send + Sync + 'static {
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
+    /// Takes the space for a part at the end of a file, which then reads as zeros. Creates a missing file.
+    /// If the file system can, nothing is written; the first write to each block then makes its sync slower.
+    fn allocate(&self, name: &str, part: Range<u64>) -> io::Result<()> {
+        write_zeros(self, name, part)
+    }
+
     /// Waits until no other process changes the files that it shares with this one, and keeps others from doing so
     /// until the returned file is closed. `None`: no files are shared.
     fn exclude_others(&self) -> io::Result<Option<std::fs::File>> {
@@ -143,11 +149,16 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 /// # Errors
 /// The disk's; a part of the file may exist then.
 pub fn fill_with_zeros(disk: &dyn Disk, name: &str, part: Range<u64>) -> io::Result<()> {
+    write_zeros(disk, name, part)?;
+    disk.sync(name)
+}
+
+fn write_zeros(disk: &(impl Disk + ?Sized), name: &str, part: Range<u64>) -> io::Result<()> {
     for at in part.clone().step_by(ZEROS.len()) {
         let piece = (part.end - at).min(ZEROS.len() as u64) as usize;
         disk.write(name, at, &ZEROS[..piece])?;
     }
-    disk.sync(name)
+    Ok(())
 }
 
 const NEWER: &str = "written by a newer version";

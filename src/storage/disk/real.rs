@@ -321,6 +321,23 @@ impl Disk for RealDisk {
         Ok(())
     }
 
+    #[cfg(target_os = "linux")]
+    fn allocate(&self, name: &str, part: std::ops::Range<u64>) -> io::Result<()> {
+        use nix::errno::Errno;
+        use nix::fcntl::{FallocateFlags, fallocate};
+
+        let open = self.file(name, true).map_err(named(name))?;
+        let (offset, len) = (part.start as _, (part.end - part.start) as _);
+        match fallocate(&open.file, FallocateFlags::empty(), offset, len) {
+            Ok(()) => Ok(()),
+            Err(error @ (Errno::ENOSPC | Errno::EDQUOT | Errno::EIO)) => {
+                Err(named(name)(error.into()))
+            }
+            // The file system or a sandbox does not know the call, or a signal has interrupted it.
+            Err(_) => super::write_zeros(self, name, part),
+        }
+    }
+
     fn sync(&self, name: &str) -> io::Result<()> {
         match name {
             DIRECTORY => (self.directory.sync_all()).map_err(named(self.path.display())),

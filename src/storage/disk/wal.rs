@@ -28,7 +28,7 @@
 //! wrong key. Every header has a random salt, also without encryption: it makes the checksums of each segment unique,
 //! so old records in a reused file are invalid, and a payload that contains records cannot be mistaken for them.
 //!
-//! **Writing** ([`writer`]). A segment is preallocated by writing zeros over its length. It is named `spare-…` until
+//! **Writing** ([`writer`]). A segment is preallocated, as a rule by writing zeros. It is named `spare-…` until
 //! its header, its open record and its first data record are durable; then it is renamed and the directory synced. So a
 //! full disk is noticed during preallocation, an append is one write and one sync without metadata changes, and a file
 //! called `wal-…` is valid up to its first data record, or it is corrupted. Every process starts a segment of its own

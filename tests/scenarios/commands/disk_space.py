@@ -6,8 +6,11 @@ import pathlib
 import random
 import time
 
+from support.cluster import Cluster
 from support.deployment import NOSPACE, expect, info, pipeline
+from support.disk import written_to_files
 from support.harness import check, equal, run, scenario
+from support.moves import move
 from support.server import Server, eventually
 
 MEBIBYTE = 1 << 20
@@ -64,6 +67,28 @@ def a_byte_is_written_about_twice_on_any_number_of_shards():
             wait_for_snapshots(node)
             ratio = (written_bytes(node) - before) / (6 * 128 * MEBIBYTE)
             check(ratio < 2.3, f"{shards} shards: {ratio:.2f} bytes for each byte")
+
+
+@scenario(only_marline=True, seconds=400)
+def a_moved_byte_is_logged_twice_and_saved_once():
+    mebibytes = 96
+    with Cluster(["--snapshot-log-size", "16mb", "--sync", "never"]) as cluster:
+        first = cluster.nodes[0]
+        with first.connect() as client:
+            for field in range(mebibytes * BATCH_KEYS):
+                equal(client.call("HSET", "large", field, random.randbytes(VALUE_BYTES)), 1)
+        cluster.wait_until_equal()
+        for node in cluster.nodes:
+            equal(node.call("SAVE", timeout=60), "OK")
+        before = [written_to_files(node.process.pid) for node in cluster.nodes]
+        move(first, "SPREAD", "", "FORCE")
+        equal(first.call("HLEN", "large"), mebibytes * BATCH_KEYS)
+        time.sleep(1)
+        for node, earlier in zip(cluster.nodes, before, strict=True):
+            wait_for_snapshots(node)
+            ratio = (written_to_files(node.process.pid) - earlier) / (mebibytes * MEBIBYTE)
+            check(2 < ratio < 3.5, f"{node}: {ratio:.2f} bytes for each byte")
+            check(mebibytes_of(node, "wal-*") < 64, f"{node} keeps the log of the move")
 
 
 @scenario(only_marline=True, seconds=200)

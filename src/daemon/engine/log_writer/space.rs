@@ -17,7 +17,7 @@ use crate::directory::files::BALLAST;
 use crate::disk::wal::is_full;
 use crate::disk::wal::preallocated::Preallocated;
 use crate::disk::wal::writer::Wal;
-use crate::disk::{DIRECTORY, Disk, fill_with_zeros};
+use crate::disk::{DIRECTORY, Disk};
 use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
 
@@ -49,7 +49,8 @@ fn extend_ballast(disk: &dyn Disk, step: u64, wanted: u64) -> io::Result<u64> {
     if next <= length {
         return Ok(length);
     }
-    let extended = fill_with_zeros(disk, BALLAST, length..next)
+    let extended = (disk.allocate(BALLAST, length..next))
+        .and_then(|()| disk.sync(BALLAST))
         .inspect(|()| failpoint::reach(Point::BallastFilled))
         .and_then(|()| disk.sync(DIRECTORY));
     match extended {
@@ -184,7 +185,10 @@ impl<T: Default + 'static> Engine<T> {
         };
         let needs_segment = wal.needs_preallocation() || wal.room() < bytes;
         // The batch grows while it waits.
-        let plan = needs_segment.then(|| wal.plan_preallocation(bytes + bytes / 4));
+        let mut plan = needs_segment.then(|| wal.plan_preallocation(bytes + bytes / 4));
+        if let Some(plan) = &mut plan {
+            plan.is_for_bulk = self.snapshots.plan.is_moving;
+        }
         let step = log.files.ballast_bytes;
         let wanted = step.max(self.snapshots.plan.ballast_bytes);
         // On a full disk, snapshots use the space of the ballast to shorten the log.

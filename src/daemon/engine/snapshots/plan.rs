@@ -6,7 +6,7 @@
 //!
 //! A *round* saves the changed shards one after the other. Each new file replaces an old one, and the log is shortened
 //! only after the last. With ample space, a round is due when the log is as long as the snapshots, so that a written
-//! byte costs two.
+//! byte costs two. While keys move, it waits for a longer log: the move would outdate its files at once.
 
 use crate::store::databases::Databases;
 
@@ -15,6 +15,8 @@ const SAMPLE_BYTES_MIN: u64 = 1 << 20;
 /// A round for lack of space waits for a log of this part of what it writes, and of so many segments.
 const EARLY_DIVISOR: u64 = 16;
 const EARLY_SEGMENTS_MIN: u64 = 2;
+/// During a move, the log may be so many times as long as the keys. A node logs each moved byte up to twice.
+const MOVE_FACTOR: u64 = 3;
 
 /// The latest snapshot of a shard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -90,6 +92,8 @@ pub(super) struct Space {
     pub(super) ballast_bytes_min: u64,
     /// With the files that give way to a write; `None`: unknown.
     pub(super) free_bytes: Option<u64>,
+    /// Whether keys move between shards.
+    pub(super) is_moving: bool,
 }
 
 impl Space {
@@ -115,6 +119,8 @@ pub struct DiskPlan {
     pub spare_segment_bytes: u64,
     /// The free space that the node should have: for the ballast, a round, and `snapshot-log-size`.
     pub needed_bytes: u64,
+    /// Whether keys move between shards, which fills the log with long records.
+    pub is_moving: bool,
 }
 
 impl DiskPlan {
@@ -128,9 +134,15 @@ impl DiskPlan {
         let ballast_bytes = round.max(1).next_multiple_of(space.ballast_bytes_min);
         let reserved = round + ballast_bytes.saturating_sub(space.ballast_bytes);
         let unused = space.free_bytes.map(|it| it + space.spare_segment_bytes);
+        let log_bytes_max = match space.is_moving {
+            true => MOVE_FACTOR * space.log_bytes_min.max(saved).max(next),
+            false => space.log_bytes_min.max(saved.min(kept)),
+        };
+        let has_shrunk = saved.saturating_sub(kept) >= kept.max(space.ballast_bytes_min);
         let mut plan = DiskPlan {
-            log_bytes_max: space.log_bytes_min.max(saved.min(kept)),
-            has_shrunk: saved.saturating_sub(kept) >= kept.max(space.ballast_bytes_min),
+            log_bytes_max,
+            has_shrunk,
+            is_moving: space.is_moving,
             ballast_bytes,
             spare_segment_bytes: 0,
             needed_bytes: (reserved + space.log_bytes_min)
@@ -161,6 +173,7 @@ mod tests {
         ballast_bytes: 0,
         ballast_bytes_min: 32 * MB,
         free_bytes: None,
+        is_moving: false,
     };
 
     /// A shard whose file takes half of its memory, with these megabytes of keys at its snapshot and now.
@@ -200,6 +213,21 @@ mod tests {
         assert_eq!(plan.log_bytes_max, 384 * MB);
         assert!(plan.needed_bytes <= space.free_bytes.unwrap());
         assert!(plan.spare_segment_bytes + keys <= space.free_bytes.unwrap());
+    }
+
+    #[test]
+    fn a_move_postpones_the_round_as_far_as_the_disk_allows() {
+        let log_bytes_max = |free: u64| {
+            let space = Space {
+                ballast_bytes: 512 * MB,
+                free_bytes: Some(free * MB),
+                is_moving: true,
+                ..SPACE
+            };
+            DiskPlan::new(&[shard(1024, 1024)], space).log_bytes_max
+        };
+        assert_eq!(log_bytes_max(8192), 1536 * MB);
+        assert_eq!(log_bytes_max(1536), 512 * MB);
     }
 
     #[test]

@@ -177,6 +177,7 @@ impl<T: Default + 'static> Engine<T> {
             ballast_bytes: self.log.ballast_bytes(),
             ballast_bytes_min: files.ballast_bytes,
             free_bytes: files.disk.free_bytes().map(|it| it + self.history.bytes),
+            is_moving: (self.keyspace.owners().layout()).is_some_and(|it| !it.moves.is_empty()),
         };
         if self.snapshots.is_busy() {
             space.include_round(&self.snapshots.space_at_rest);

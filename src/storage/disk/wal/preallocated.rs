@@ -23,6 +23,10 @@ pub struct Preallocated {
 pub struct PreallocationPlan {
     name: String,
     bytes: u64,
+    /// Whether its file exists. It may have old records then, which zeros must replace.
+    exists: bool,
+    /// Whether it is for long records, whose syncs gain less from written blocks than the zeros would cost.
+    pub is_for_bulk: bool,
 }
 
 impl PreallocationPlan {
@@ -31,12 +35,17 @@ impl PreallocationPlan {
         self.bytes
     }
 
-    /// Writes zeros over the length of the file, so that its blocks are allocated, and syncs it.
+    /// Allocates the blocks of the file, as a rule by writing zeros, and syncs it.
     ///
     /// # Errors
     /// The disk's; the file is removed then.
     pub fn make(self, disk: &dyn Disk) -> io::Result<Preallocated> {
-        if let Err(error) = fill_with_zeros(disk, &self.name, 0..self.bytes) {
+        let (name, part) = (&self.name, 0..self.bytes);
+        let made = match self.is_for_bulk && !self.exists {
+            true => disk.allocate(name, part).and_then(|()| disk.sync(name)),
+            false => fill_with_zeros(disk, name, part),
+        };
+        if let Err(error) = made {
             // If it cannot be removed either, the next process finds it.
             let _ = disk.remove(&self.name);
             return Err(error);
@@ -152,12 +161,12 @@ impl Pool {
     pub(super) fn plan(&mut self, needed: u64) -> PreallocationPlan {
         let is_short = |file: &Preallocated| self.bytes < file.bytes && file.bytes < needed;
         let short = self.ready.iter().position(is_short);
-        let name = match short.map(|at| self.ready.swap_remove(at).name) {
-            Some(name) => name,
-            None => self.leftover.take().unwrap_or_else(|| self.new_name()),
-        };
+        let existing = short.map(|at| self.ready.swap_remove(at).name);
+        let existing = existing.or_else(|| self.leftover.take());
         PreallocationPlan {
-            name,
+            exists: existing.is_some(),
+            is_for_bulk: false,
+            name: existing.unwrap_or_else(|| self.new_name()),
             bytes: self.bytes.max(needed),
         }
     }
