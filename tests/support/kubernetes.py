@@ -115,7 +115,8 @@ class Kubernetes:
         self.launch(program("kube-apiserver"), *options.split())
         eventually(lambda: succeeds(lambda: self.api.call("GET", "/readyz"), OSError), "no API server", 90, 1)
         options = [f"--kubeconfig={self.config}", "--leader-elect=false", "--secure-port=0"]
-        self.launch(program("kube-scheduler"), *options)
+        # It may see a pod before its claim, miss the event of that, and by default try again after five minutes.
+        self.launch(program("kube-scheduler"), *options, "--pod-max-in-unschedulable-pods-duration=5s")
         options += [f"--controllers={CONTROLLERS}", "--pvclaimbinder-sync-period=2s"]
         self.launch(program("kube-controller-manager"), *options)
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
