@@ -26,6 +26,7 @@ SLOW_RUST_TESTS=(
     scripted::exactly_once::direct::a_failed_write_is_not_repeated
     scripted::exactly_once::rebalancing::
     scripted::failover::chosen_leader_stays_over_restarts_and_clients_notice_nothing
+    scripted::loans::rehearsals::
     scripted::loans::remote::an_image_arrives_in_pieces
     scripted::loans::remote::random_members_and_new_ids
     scripted::loans::remote::small_units_copy_no_large_key

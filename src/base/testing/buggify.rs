@@ -59,7 +59,7 @@ pub enum Size {
     StepKeys,
     /// Bytes of a key that is not too large to move.
     MovedKey,
-    /// Bytes of a borrowed key that is not remote, and of a listing that is whole.
+    /// Bytes of a borrowed key that is not remote, and of a listing that is whole; runs before a rehearsal.
     LentKey,
     /// Bytes of a JSON document that is flat, and of a flat container in a larger one.
     FlatDocument,

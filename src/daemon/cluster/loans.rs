@@ -144,7 +144,7 @@ pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
     for shard in busy.map(|(&shard, _)| shard).collect::<Vec<u16>>() {
         if can_write(node, shard) {
             waiters::check(node, shard);
-            with_lender(node, shard, |it, keys| it.lender.advance(keys));
+            replica::advance_lender(node, &mut cx.net, shard);
         }
     }
     super::moves::mover::advance(node, &mut cx.net);

@@ -14,7 +14,7 @@ mod conditional;
 mod generic;
 mod lookups;
 mod modules;
-mod remote;
+pub mod remote;
 mod search;
 mod stream_settings;
 mod streams;

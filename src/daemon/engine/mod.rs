@@ -47,6 +47,7 @@ mod reruns;
 mod shard_sets;
 pub mod snapshots;
 pub mod startup;
+pub mod transcript;
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::transcript::Transcript;
 use crate::command::codec::Key;
 use crate::command::encode::Change;
 use crate::command::layout::POSITIONS;
-use crate::command::remote::{Answer, Answers, Call, Listing, Queries, Selection};
+use crate::command::remote::{Answer, Answers, Call, Listing, Queries, Selection, Task};
 use crate::config::DATABASES;
 
 /// Guessed calls that a script may add for a key, besides as many as twice the answered ones.
@@ -49,8 +50,11 @@ struct State {
     calls: Vec<Call>,
     /// The answers to the first calls.
     answers: Vec<Answer>,
-    /// Number of the calls that this run has made.
+    /// Number of the calls that this run has made, and of those among them that have followed no guess.
     made: usize,
+    certain: usize,
+    /// By position: the names and replies of the calls that this run has replaced.
+    replaced: BTreeMap<usize, (Key, Bytes)>,
     /// Whether this run has overwritten or deleted it. It is an ordinary image from then on.
     is_replaced: bool,
     /// Whether this run makes no further calls.
@@ -67,6 +71,25 @@ impl State {
             .take(GUESSES_MIN)
             .find(|(it, _)| it.task.name() == call.task.name() && it.is_resp3 == call.is_resp3);
         found.map(|(_, answer)| answer)
+    }
+
+    /// A guess of the reply to the next call. If a loop has changed only an argument, its later replies stay the same.
+    fn guess(&self, call: &Call) -> Option<Bytes> {
+        match self.replaced.get(&self.made) {
+            Some((name, reply)) if Some(&name[..]) == call.task.name() => Some(reply.clone()),
+            _ => self.similar(call).map(|it| it.reply.clone()),
+        }
+    }
+
+    /// Forgets the calls that this run has not made so far, and keeps their replies for guesses.
+    fn drop_later_calls(&mut self) {
+        let answered = self.calls.iter().zip(&self.answers).enumerate();
+        for (at, (call, answer)) in answered.skip(self.made) {
+            let guess = call.task.name().map(|it| (it.into(), answer.reply.clone()));
+            self.replaced.extend(guess.map(|it| (at, it)));
+        }
+        self.calls.truncate(self.made);
+        self.answers.truncate(self.made);
     }
 
     /// Whether so many rounds of its calls have cost more than its image would.
@@ -100,6 +123,8 @@ pub struct Remote {
     pub(super) is_undone: bool,
     /// The certainty of the current command.
     pub(super) certainty: Certainty,
+    /// The record of its script.
+    pub(super) transcript: Transcript,
 }
 
 impl Default for Remote {
@@ -112,6 +137,7 @@ impl Default for Remote {
             has_diverged: false,
             is_undone: false,
             certainty: Certainty::Certain,
+            transcript: Transcript::Off,
         }
     }
 }
@@ -129,6 +155,8 @@ impl Remote {
                 calls: queries.calls.get(place).cloned().unwrap_or_default(),
                 answers: key.answers.clone(),
                 made: 0,
+                certain: 0,
+                replaced: BTreeMap::new(),
                 is_replaced: false,
                 is_closed: false,
                 needs_image: false,
@@ -190,24 +218,31 @@ impl Remote {
             return state.answers.get(state.made - 1).cloned().ok_or(None);
         }
         if let Some(answer) = state.answers.get(state.made).filter(|_| is_at(state.made)) {
+            state.calls[state.made].is_guess &= call.is_guess;
             state.made += 1;
+            state.certain += usize::from(!call.is_guess);
             return Ok(answer.clone());
         }
-        let guess = state.similar(&call).map(|it| it.reply.clone());
-        let has_room = state.made < GUESSES_MIN + 3 * state.answers.len();
+        let answered = state.answers.len() + state.replaced.len();
+        let has_room = state.made < GUESSES_MIN + 3 * answered;
+        let replaced = state.calls.get(state.made);
+        let has_diverged = !call.is_guess && replaced.is_some_and(|it| !it.is_guess);
+        let guess = state.guess(&call);
         if certainty != Certainty::Certain
             && !(has_room && (certainty == Certainty::Cheap || guess.is_some()))
         {
             state.is_closed = true;
             return Err(None);
         }
-        let replaced = state.calls.get(state.made);
-        let has_diverged = !call.is_guess && replaced.is_some_and(|it| !it.is_guess);
-        state.calls.truncate(state.made);
-        state.answers.truncate(state.made);
+        let is_first = !call.is_guess && matches!(call.task, Task::Command(_));
+        state.drop_later_calls();
+        state.certain += usize::from(!call.is_guess);
         state.calls.push(call);
         state.made += 1;
         let lender = state.lender;
+        if is_first && let Some(origin) = self.origin(db) {
+            self.transcript.on_unanswered(origin, key);
+        }
         self.missed.insert(lender);
         self.has_diverged |= has_diverged;
         Err(guess)
@@ -341,12 +376,22 @@ impl Remote {
             (number, queries)
         };
         let mut all: BTreeMap<u16, Queries> = self.lenders.into_iter().map(begin).collect();
+        let mut rehearsed = None;
+        if let Transcript::Complete(rehearsal, place) = self.transcript {
+            let lender = self.keys[&place.0][&place.1].lender;
+            rehearsed = Some((lender, place, rehearsal));
+        }
         for (db, keys) in self.keys {
-            for (key, state) in keys {
+            for (key, mut state) in keys {
                 let Some(queries) = all.get_mut(&state.lender) else {
                     continue;
                 };
                 let is_asked = state.calls.len() > state.answers.len();
+                // The rehearsal continues from the first call without an answer.
+                let is_rehearsed = rehearsed.as_ref().is_some_and(|it| it.0 == state.lender);
+                if is_rehearsed && !state.is_assembled {
+                    state.calls.truncate(state.certain);
+                }
                 let fits = state.bytes <= bytes_max;
                 let asked: usize = state.calls.iter().map(|it| it.task.bytes()).sum();
                 // If the image does not fit either, the lender refuses the loan.
@@ -355,13 +400,21 @@ impl Remote {
                     || is_long
                     || is_asked && fits && state.is_image_cheaper(runs);
                 if takes_image && fits && state.has_pieces {
-                    queries.calls.insert((db, key), vec![Call::of_piece(0)]);
+                    queries
+                        .calls
+                        .insert((db, key), vec![Call::of(Task::Piece(0))]);
                 } else if takes_image {
                     queries.images.insert(key);
                 } else if !state.calls.is_empty() {
                     queries.calls.insert((db, key), state.calls);
                 }
             }
+        }
+        if let Some((lender, place, rehearsal)) = rehearsed
+            && let Some(calls) = all.get_mut(&lender).and_then(|it| it.calls.get_mut(&place))
+            && calls.last().is_some_and(|it| it.task.may_write())
+        {
+            calls.push(Call::of(Task::Rehearse(rehearsal.into())));
         }
         all
     }

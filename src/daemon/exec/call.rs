@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::access::user::User;
 use crate::command::id::CommandId;
 use crate::command::parse;
+use crate::command::rehearsal::{RECORD_BYTES_MAX, Rehearsal};
 use crate::command::spec::CommandSpec;
 use crate::node::Node;
 use crate::node::auth::login::Login;
@@ -63,6 +64,27 @@ impl Call<'_> {
             .chain(self.arguments.iter())
             .for_each(|argument| command.push(argument));
         command
+    }
+
+    /// The beginning of its record, for a lender that continues it; `None` if that is too long.
+    pub fn rehearsal(&self, scripts: &Scripts, seed: u64) -> Option<Rehearsal> {
+        let (source, function) = match &self.program {
+            Program::Script(hash) => (scripts.text(hash)?, None),
+            Program::Function(name) => {
+                let name = name.as_bytes();
+                (scripts.functions.code_of(name)?, Some(name.into()))
+            }
+        };
+        let texts = self.keys.iter().chain(self.arguments.iter());
+        let bytes: usize = texts.chain([source]).map(<[u8]>::len).sum();
+        (bytes <= RECORD_BYTES_MAX).then(|| Rehearsal {
+            source: source.to_vec().into(),
+            function,
+            keys: OwnedArgs::copy(self.keys),
+            arguments: OwnedArgs::copy(self.arguments),
+            seed,
+            past: Vec::new(),
+        })
     }
 
     /// The message with which it is forwarded.

@@ -34,7 +34,10 @@ use super::search::unready;
 use super::{account, hold};
 
 /// For so many checks of its time, a script that has lacked a key goes on to collect further names: a few milliseconds.
-const TRIAL_CHECKS_MAX: u32 = 500;
+const TRIAL_CHECKS_MIN: u32 = 500;
+/// It gets so many more for each check before that, so that the runs of a long loop take a linear time together.
+const TRIAL_GROWTH: u32 = 3;
+const EARLIER_CHECKS_MAX: u32 = 10_000;
 /// The error of a command with another number of arguments.
 const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
 /// The error of a script that exceeds the memory of Lua.
@@ -55,6 +58,9 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
     // Its commands need the whole node.
     let (scripts, errors) = (std::mem::take(&mut ctx.node.scripts), ctx.reply.errors());
     let before = ctx.reply.len();
+    if let Some(mut transcript) = ctx.node.engine.keyspace.transcript() {
+        transcript.on_script(|seed| call.rehearsal(&scripts, seed));
+    }
     let mut running = Running {
         node: ctx.node,
         net: ctx.net,
@@ -75,6 +81,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         has_written,
         reads: call.is_cached.then(Reads::default),
         has_failed: false,
+        earlier_checks: 0,
         trial_checks: 0,
         timer: ScriptTimer::new(&scripts, &call.program),
         abort: None,
@@ -90,6 +97,9 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
     let stopped = running.timer.finish(running.node);
     ctx.is_error_counted = running.has_failed && ctx.reply.errors() != errors;
     ctx.node.scripts = scripts;
+    if let Some(mut transcript) = ctx.node.engine.keyspace.transcript() {
+        transcript.on_script_end();
+    }
     let has_effect = may_have_written || !ctx.node.listeners.notices.is_empty();
     if !has_effect
         && ctx.reply.errors() != errors
@@ -133,7 +143,8 @@ struct Running<'r, 'n> {
     /// Whether its last command has failed.
     has_failed: bool,
     timer: ScriptTimer<'r>,
-    /// Checks of its time since it has first lacked a key.
+    /// Checks of its time before it has first lacked a key, and since then.
+    earlier_checks: u32,
     trial_checks: u32,
     /// The limit that it has exceeded.
     abort: Option<&'static str>,
@@ -141,8 +152,12 @@ struct Running<'r, 'n> {
 
 impl Commands for Running<'_, '_> {
     fn is_overdue(&mut self) -> bool {
-        self.trial_checks += u32::from(self.is_trial());
-        self.trial_checks > TRIAL_CHECKS_MAX || self.timer.check(self.node, self.net)
+        match self.is_trial() {
+            true => self.trial_checks += 1,
+            false => self.earlier_checks = self.earlier_checks.saturating_add(1),
+        }
+        let allowed = TRIAL_CHECKS_MIN + TRIAL_GROWTH * self.earlier_checks.min(EARLIER_CHECKS_MAX);
+        self.trial_checks > allowed || self.timer.check(self.node, self.net)
     }
 
     fn spare_bytes(&self) -> usize {
@@ -174,6 +189,9 @@ impl Commands for Running<'_, '_> {
         }
         ctx.reply.fail_if_over_limit(0);
         self.has_failed = reply::is_error(ctx.reply.written_from(0));
+        if let Some(mut transcript) = ctx.node.engine.keyspace.transcript() {
+            transcript.on_reply(args, ctx.reply.written_from(0));
+        }
         self.pushed.append(&mut ctx.pushed);
         *self.monitored = ctx.monitored.take();
         (self.db, self.abort) = (ctx.db, self.abort.or(ctx.abort));

@@ -106,8 +106,8 @@ pub struct RemoteProgress {
     pub earlier: Option<OwnedArgs>,
     /// By database and key: the images that it receives in pieces.
     pub assemblies: BTreeMap<(u8, Key), Assembly>,
-    /// Number of its rounds that have only requested pieces.
-    pub piece_rounds: u32,
+    /// Number of its rounds that have followed no run: for pieces, and for the calls of a rehearsal.
+    pub rounds_without_run: u32,
 }
 
 /// The pieces of an image so far.

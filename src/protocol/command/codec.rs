@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::binary::{Malformed, Reader, put_fixed, put_number, put_string};
 use super::session::RequestId;
+use crate::wire::request::OwnedArgs;
 
 /// The name of a key. A loan covers the keys of that name in all databases.
 pub type Key = Box<[u8]>;
@@ -175,6 +176,17 @@ impl Encoded for Bytes {
 
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         reader.string().map(Bytes::copy_from_slice)
+    }
+}
+
+impl Encoded for OwnedArgs {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_number(self.args().len() as u64, out);
+        self.args().iter().for_each(|word| put_string(word, out));
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        (0..reader.number()?).map(|_| reader.string()).collect()
     }
 }
 

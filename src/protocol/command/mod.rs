@@ -110,6 +110,7 @@ pub mod operands;
 pub mod parse;
 pub mod ranges;
 pub mod redaction;
+pub mod rehearsal;
 pub mod remote;
 pub mod resolve;
 pub mod route;

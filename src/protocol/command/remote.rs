@@ -4,15 +4,17 @@
 //! so a lender keeps nothing between two rounds. `docs/internals/large-keys.md` has the design.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::binary::{Coded, Malformed, Reader, put_number, put_string};
+use super::binary::{Coded, Malformed, Reader};
 use super::codec::{Encoded, Key, encoded, unknown};
 use super::data::{Command, Many};
 use super::encode::{self, Change};
 use super::notification::ChangedFields;
 use super::op::{Action, Effect, Event};
+use super::rehearsal::Rehearsal;
 use super::sort::Pattern;
 use crate::wire::request::OwnedArgs;
 
@@ -38,6 +40,8 @@ pub enum Task {
     Stored(OwnedArgs),
     /// Returns a piece of a collection from this position on. The reply is the optional position of the next one.
     Piece(u64),
+    /// Continues the script that has made the call before this one. The reply is the encoded further [`Calls`].
+    Rehearse(Arc<Rehearsal>),
 }
 
 impl Task {
@@ -51,6 +55,7 @@ impl Task {
         match self {
             Task::Command(args) | Task::Members(args) | Task::Stored(args) => args.bytes(),
             Task::Operation(op) => op.len(),
+            Task::Rehearse(rehearsal) => rehearsal.bytes(),
             Task::End(_) | Task::Entries(..) | Task::Group(..) | Task::Piece(_) => 0,
         }
     }
@@ -80,10 +85,10 @@ pub struct Call {
 }
 
 impl Call {
-    /// The call for the piece of an image that begins at this position.
-    pub fn of_piece(start: u64) -> Call {
+    /// The call for a task that is no part of a run, and whose result depends on no time.
+    pub fn of(task: Task) -> Call {
         Call {
-            task: Task::Piece(start),
+            task,
             is_resp3: false,
             is_guess: false,
             at_ms: 0,
@@ -91,6 +96,9 @@ impl Call {
         }
     }
 }
+
+/// By database and key: calls in their order.
+pub type Calls = BTreeMap<(u8, Key), Vec<Call>>;
 
 /// The result of a call.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -136,8 +144,8 @@ pub enum Selection {
 /// The requests of a unit to a lender, besides those for the images of its small keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Queries {
-    /// By database and key: the calls in order.
-    pub calls: BTreeMap<(u8, Key), Vec<Call>>,
+    /// The calls.
+    pub calls: Calls,
     /// The keys that get an image whatever their size.
     pub images: BTreeSet<Key>,
     /// The parts of a listing.
@@ -191,6 +199,14 @@ impl Queries {
 }
 
 impl Answer {
+    /// One that has only a reply.
+    pub fn of_reply(reply: Vec<u8>) -> Answer {
+        Answer {
+            reply: reply.into(),
+            ..Answer::default()
+        }
+    }
+
     /// About its size in a message.
     pub fn bytes(&self) -> usize {
         self.reply.len() + self.changes.len() + self.image.len()
@@ -241,17 +257,6 @@ pub fn sole_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
     }
 }
 
-impl Encoded for OwnedArgs {
-    fn put(&self, out: &mut Vec<u8>) {
-        put_number(self.args().len() as u64, out);
-        self.args().iter().for_each(|word| put_string(word, out));
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        (0..reader.number()?).map(|_| reader.string()).collect()
-    }
-}
-
 impl Encoded for Event {
     fn put(&self, out: &mut Vec<u8>) {
         out.push(self.code());
@@ -283,6 +288,7 @@ encoded! {
         5 => Group(group, consumer, claim_ms),
         6 => Stored(args),
         7 => Piece(start),
+        8 => Rehearse(rehearsal),
     }
 }
 encoded! { struct Call { task, is_resp3, is_guess, at_ms, random } }

@@ -73,6 +73,12 @@ impl Functions {
         self.find(name).map(|(_, function)| function)
     }
 
+    /// The code of the library that has the function with this name.
+    pub fn code_of(&self, name: &[u8]) -> Option<&[u8]> {
+        let (library, _) = self.find(name)?;
+        self.libraries.get(&library.name).map(|code| &code[..])
+    }
+
     fn find(&self, name: &[u8]) -> Option<(&Library, &Function)> {
         let name = str::from_utf8(name).ok()?.to_ascii_lowercase();
         let (library, at) = self.functions.get(&name)?;

@@ -110,6 +110,21 @@ pub fn shebang(text: &[u8]) -> Result<Option<u8>, String> {
 }
 
 impl Scripts {
+    /// A machine of its own for the text of a script, or for a `function` and the code of its library. `None`: that
+    /// cannot be loaded.
+    pub fn with_only(source: &[u8], function: Option<&[u8]>) -> Option<(Scripts, Program)> {
+        let mut scripts = Scripts::default();
+        let Some(name) = function else {
+            let hash = scripts.add(source, false).ok()?;
+            return Some((scripts, Program::Script(hash)));
+        };
+        let mut libraries = library::Libraries::new();
+        scripts.functions.add(&mut libraries, source, false).ok()?;
+        scripts.functions.replace(libraries);
+        let name = String::from_utf8_lossy(name).into_owned();
+        Some((scripts, Program::Function(name)))
+    }
+
     /// Adds a script. `is_evaluated`: it may be forgotten when there are many. Returns its hash.
     ///
     /// # Errors

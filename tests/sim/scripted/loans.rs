@@ -2,6 +2,7 @@
 //!
 //! There are three shards: `b` and `f` are in `main`, `c` and `g` in shard 1, `a` and `d` in shard 2.
 
+mod rehearsals;
 mod remote;
 
 use std::time::Duration;

@@ -18,7 +18,7 @@ use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 /// Whether an action has the same result on the outline of a key as on its value.
-fn needs_only_outline(action: &Action<'_>, outline: Option<Entry<'_>>) -> bool {
+pub fn needs_only_outline(action: &Action<'_>, outline: Option<Entry<'_>>) -> bool {
     match action {
         Action::Set(set) => set.answer != SetAnswer::OldValue,
         Action::GetIfString => outline.and_then(|it| it.string()).is_none(),
@@ -292,7 +292,7 @@ impl Interpreter<'_> {
                 reply.raw(&next.encode());
                 Some(image)
             }
-            Task::Command(_) | Task::Operation(_) | Task::Stored(_) => None,
+            Task::Command(_) | Task::Operation(_) | Task::Stored(_) | Task::Rehearse(_) => None,
         }
     }
 }

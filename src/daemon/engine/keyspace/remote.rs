@@ -14,6 +14,7 @@ use crate::command::remote::{Answer, Answers, Call, GroupState, Queries, Task};
 use crate::command::stream_id::GroupRead;
 use crate::engine::borrowed::IMAGES;
 use crate::engine::remote::{Certainty, Remote};
+use crate::engine::transcript::Transcript;
 use crate::store::types::excerpts::Excerpt;
 use crate::store::{Entry, Stamp};
 
@@ -35,6 +36,12 @@ impl Keyspace {
     pub(in crate::engine) fn remote(&self) -> Option<RefMut<'_, Remote>> {
         let missed = self.borrowed.as_ref()?.missed.borrow_mut();
         Some(RefMut::map(missed, |it| &mut it.remote))
+    }
+
+    /// The record of the script of the current unit, if that is one across shards.
+    #[inline]
+    pub fn transcript(&self) -> Option<RefMut<'_, Transcript>> {
+        Some(RefMut::map(self.remote()?, |it| &mut it.transcript))
     }
 
     /// Adds the answers of a lender to the images of the next unit.

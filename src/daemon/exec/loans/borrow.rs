@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::outbox::TOO_LARGE;
 use super::sharing::{self, Next};
-use super::{pieces, replica, searching};
+use super::{pieces, rehearsal, replica, searching};
 use crate::command::codec::Trailing;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
@@ -172,8 +172,8 @@ fn run_in_pipeline(
     None
 }
 
-/// Whether a unit can run on its grants. Otherwise it requests the next pieces of its images, or new locks because a
-/// remote key or a field has expired.
+/// Whether a unit can run on its grants. Otherwise it requests the next pieces of its images, the answers to the calls
+/// of a rehearsal, or new locks because a remote key or a field has expired.
 fn is_complete(ctx: &mut Context<'_, '_, '_>, number: u64) -> bool {
     let status = ctx.node.loans.borrower.status(number);
     let (Some(Status::Ready(loans, _)), Some(progress)) = (status, &mut ctx.progress) else {
@@ -186,10 +186,13 @@ fn is_complete(ctx: &mut Context<'_, '_, '_>, number: u64) -> bool {
         ctx.node.loans.borrower.release(number);
         return false;
     }
-    let queries = pieces::receive(&mut progress.remote, loans);
+    let mut queries = pieces::receive(&mut progress.remote, loans);
+    // The next piece is requested again after this round.
+    queries.extend(rehearsal::receive(loans));
     if queries.is_empty() {
         return true;
     }
+    progress.remote.rounds_without_run += 1;
     replica::with_borrower(ctx.node, |borrower, replica| {
         borrower.query(
             replica,
@@ -294,7 +297,7 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
     }
     let progress = &ctx.progress.as_ref().expect("the unit has waited").remote;
     pieces::add_to_images(&mut engine.keyspace, progress);
-    let runs = runs.saturating_sub(progress.piece_rounds);
+    let runs = runs.saturating_sub(progress.rounds_without_run);
     searching::exchange(ctx);
     let (flow, missed) = run_on_images(ctx, unit, runs, handle);
     searching::exchange(ctx);
@@ -382,5 +385,6 @@ fn pin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, runs: u32) {
     if unit.has_script() {
         ctx.node.engine.pin_time(*unix_us);
         ctx.node.scripts.seed(*seed);
+        rehearsal::prepare(ctx.node, runs, *seed);
     }
 }

@@ -10,7 +10,8 @@
 //! forwarded units wait: a node forwards those of its own clients to itself.
 //!
 //! - [`gate`]: what a unit does next. `access`: the check of each command of a script.
-//! - `borrow`: the runs of a unit in `main`. `outbox`: the end of the last one. `remote`, `pieces`: its large keys.
+//! - `borrow`: the runs of a unit in `main`. `outbox`: the end of the last one.
+//! - `remote`, `trial`, `pieces`, `rehearsal`: its large keys.
 //! - [`sharing`], `shared_grant`: several units of a pipeline on one loan.
 //! - [`step`]: a step of a move. [`inquiry`]: repeated requests whose keys have moved. `all_keys`: SCAN and the like
 //!   among keys that move. [`poll`]: their requests to other shards.
@@ -27,10 +28,12 @@ pub mod inquiry;
 pub(super) mod outbox;
 mod pieces;
 pub mod poll;
+mod rehearsal;
 pub(super) mod remote;
 pub mod replica;
 mod searching;
 mod shared_grant;
 pub mod sharing;
 pub mod step;
+mod trial;
 pub mod waiters;

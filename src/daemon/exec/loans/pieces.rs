@@ -49,12 +49,11 @@ pub(super) fn receive(
                 let queries = next.entry(lender).or_insert_with(|| queries.clone());
                 queries
                     .calls
-                    .insert(place.clone(), vec![Call::of_piece(start)]);
+                    .insert(place.clone(), vec![Call::of(Task::Piece(start))]);
             }
             progress.assemblies.insert(place.clone(), assembly);
         }
     }
-    progress.piece_rounds += u32::from(!next.is_empty());
     next
 }
 

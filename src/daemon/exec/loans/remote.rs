@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use super::rehearsal::{self, Clock};
+use super::trial::{Bounds, execute, parsed};
+use crate::command::codec::{Encoded, Key};
 use crate::command::data::{Command, Time};
-use crate::command::id::CommandId;
 use crate::command::remote::{Answer, Answers, Call, Queries, RemoteKey, Task};
+use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
-use crate::command::{parse, resolve};
-use crate::engine::interpreter::{Interpreter, Scope};
-use crate::engine::keyspace::{KeyChanges, Keyspace, View};
+use crate::engine::keyspace::Keyspace;
 use crate::exec::admit::{self, Space};
 use crate::exec::search::long_documents;
-use crate::exec::sizes::{LONG_BYTES, Limits};
+use crate::exec::sizes::LONG_BYTES;
 use crate::loan::BYTES_MAX;
 use crate::loan::message::{Demand, Refusal};
 use crate::node::Node;
 use crate::node::context::Context;
 use crate::store::images::{self, Lent};
 use crate::store::types::excerpts;
-use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
 /// In `main`: begins a command of a unit that borrows, and lets a lender execute it if possible. Returns whether it has
@@ -65,6 +65,7 @@ pub(super) fn grant(
     shard: u16,
     demand: &Demand,
     lock_ms: u64,
+    clock: Clock<'_>,
 ) -> Result<(Vec<u8>, Option<Answers>), Refusal> {
     let lent = lent(node, shard, demand);
     let Some(queries) = &demand.queries.0 else {
@@ -79,7 +80,7 @@ pub(super) fn grant(
         let listing = lent.select(&queries.selections, BYTES_MAX, &mut images);
         answers.listing = Some(listing.ok_or(Refusal::TooLarge)?);
     }
-    answer(node, shard, (queries, demand.bytes_max()), &mut answers)?;
+    answer(node, shard, demand, &mut answers, clock)?;
     Ok((images, Some(answers)))
 }
 
@@ -105,6 +106,36 @@ fn outlines(lent: &Lent<'_>, lock_ms: u64) -> Answers {
     }
 }
 
+/// A call that a lender executes.
+struct Due<'q> {
+    place: &'q (u8, Key),
+    call: &'q Call,
+    command: Option<Command<'q>>,
+    /// Whether its unit may never make it, nor any later call on its key.
+    is_optional: bool,
+}
+
+/// The calls on the remote keys among `answers`, without a rehearsal. The optional ones are last, so that a limit
+/// refuses a loan only for what its unit needs.
+fn due_calls<'q>(queries: &'q Queries, answers: &Answers, time: Time) -> Vec<Due<'q>> {
+    let mut all = Vec::new();
+    for (place, calls) in (queries.calls.iter()).filter(|it| answers.keys.contains_key(it.0)) {
+        let last_needed = calls.iter().rposition(|it| !it.is_guess);
+        for (at, call) in calls.iter().enumerate() {
+            if !matches!(call.task, Task::Rehearse(_)) {
+                all.push(Due {
+                    place,
+                    call,
+                    command: parsed(call, place.0, time),
+                    is_optional: Some(at) > last_needed,
+                });
+            }
+        }
+    }
+    all.sort_by_key(|it| it.is_optional);
+    all
+}
+
 /// Executes the calls on the remote keys among `answers`, adds their results, and undoes them.
 ///
 /// # Errors
@@ -112,28 +143,24 @@ fn outlines(lent: &Lent<'_>, lock_ms: u64) -> Answers {
 fn answer(
     node: &mut Node,
     shard: u16,
-    (queries, bytes_max): (&Queries, usize),
+    demand: &Demand,
     answers: &mut Answers,
+    clock: Clock<'_>,
 ) -> Result<(), Refusal> {
+    let queries = demand.queries.0.as_ref().expect("they have answers");
     let time = Time {
         at_ms: answers.at_ms,
         ..node.engine.time()
     };
-    let mut tasks = Vec::new();
-    for (place, calls) in &queries.calls {
-        for call in calls.iter().filter(|_| answers.keys.contains_key(place)) {
-            let command = parsed(call, place.0, time);
-            if call.task == Task::Piece(0) {
-                size_refusal(node, answers.keys[place].bytes as usize, bytes_max)
-                    .map_or(Ok(()), Err)?;
-            }
-            tasks.push((place, call, command));
-        }
-    }
-    if tasks.is_empty() {
+    let due = due_calls(queries, answers, time);
+    if due.is_empty() {
         return Ok(());
     }
-    node.metrics.stats.loans.calls += tasks.len() as u64;
+    for it in due.iter().filter(|it| it.call.task == Task::Piece(0)) {
+        let bytes = answers.keys[it.place].bytes as usize;
+        size_refusal(node, bytes, demand.bytes_max()).map_or(Ok(()), Err)?;
+    }
+    node.metrics.stats.loans.calls += due.len() as u64;
     let (all, memory) = (&node.engine.keyspace, &node.config.options.memory);
     let (other_bytes, others_expire) = match memory.bytes_max {
         0 => (0, false),
@@ -142,90 +169,64 @@ fn answer(
             all.expiring() > 0,
         ),
     };
-    let takes_space = |call: &Call| match &call.task {
+    let bounds = Bounds {
+        memory,
+        account: &node.memory.account,
+        peers: node.peers.as_deref(),
+        time,
+        other_bytes,
+        others_expire,
+    };
+    node.engine.keyspace.try_out(shard, |keyspace| {
+        let left = execute_all(keyspace, &bounds, &due, answers, demand.bytes_max())?;
+        if let Some((place, it)) = rehearsal::asked(queries) {
+            let calls = rehearsal::foresee(keyspace, &bounds, answers, place, it, left, clock);
+            if let Some(key) = answers.keys.get_mut(place) {
+                key.answers.push(Answer::of_reply(calls.encode()));
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Adds the answers to calls, up to the first optional one that exceeds a limit. Returns what is `left` of the bytes.
+fn execute_all(
+    keyspace: &mut Keyspace,
+    bounds: &Bounds<'_>,
+    calls: &[Due<'_>],
+    answers: &mut Answers,
+    mut left: usize,
+) -> Result<usize, Refusal> {
+    let mut index_room = usize::MAX;
+    for due in calls {
+        let (&(db, ref key), command) = (due.place, due.command.as_ref());
+        let answer = if command.is_some_and(|it| !bounds.allows(keyspace, db, it)) {
+            Err(Refusal::NoMemory)
+        } else {
+            index_room = long_documents::room(bounds.limits(keyspace));
+            let answer = execute(keyspace, bounds.time, (db, key), (due.call, command), left);
+            (answer.filter(|it| it.bytes() <= left)).ok_or(Refusal::TooLarge)
+        };
+        if answer.is_err() && due.is_optional {
+            break;
+        }
+        let (answer, key) = (answer?, answers.keys.get_mut(due.place));
+        left -= answer.bytes();
+        key.expect("the key is remote").answers.push(answer);
+    }
+    let may_add = calls.iter().any(|it| takes_space(it.call));
+    match may_add && keyspace.has_long_writes() && keyspace.promise_room(index_room).is_err() {
+        true => Err(Refusal::NoMemory),
+        false => Ok(left),
+    }
+}
+
+/// Whether a call may add data.
+fn takes_space(call: &Call) -> bool {
+    match &call.task {
         Task::Command(args) | Task::Stored(args) if !args.args().is_empty() => {
             resolve::command(args.args()).is_some_and(|it| Space::of(it) > Space::Little)
         }
         _ => false,
-    };
-    let may_add = tasks.iter().any(|it| takes_space(it.1));
-    node.engine.keyspace.try_out(shard, |keyspace| {
-        let (mut left, mut index_room) = (bytes_max, usize::MAX);
-        for (place, call, command) in tasks {
-            let limits = Limits {
-                memory,
-                account: &node.memory.account,
-                peers: node.peers.as_deref(),
-                keyspace,
-                at_ms: time.at_ms,
-                other_bytes,
-                others_expire,
-            };
-            if command
-                .as_ref()
-                .is_some_and(|it| limits.error(place.0, it).is_some())
-            {
-                return Err(Refusal::NoMemory);
-            }
-            index_room = long_documents::room(limits);
-            let task = (call, command.as_ref());
-            let answer = execute(keyspace, time, (place.0, &place.1), task, left);
-            let answer = answer.filter(|it| it.bytes() <= left);
-            let answer = answer.ok_or(Refusal::TooLarge)?;
-            left -= answer.bytes();
-            let key = answers.keys.get_mut(place).expect("the key is remote");
-            key.answers.push(answer);
-        }
-        match may_add && keyspace.has_long_writes() && keyspace.promise_room(index_room).is_err() {
-            true => Err(Refusal::NoMemory),
-            false => Ok(()),
-        }
-    })
-}
-
-/// The command of a call, at the time of the lock. The id of XADD stays the same when the lock is extended.
-fn parsed(call: &Call, db: u8, mut time: Time) -> Option<Command<'_>> {
-    let (Task::Command(args) | Task::Stored(args)) = &call.task else {
-        return None;
-    };
-    let args = Some(args.args()).filter(|it| !it.is_empty())?;
-    let spec = resolve::command(args).filter(|spec| spec.takes(args.len()))?;
-    time.random = call.random;
-    if spec.id == CommandId::Xadd {
-        time.at_ms = time.at_ms.min(call.at_ms);
     }
-    parse::data(spec, args, time, db)?.ok()
-}
-
-/// The answer to a call; `None` if its reply exceeds `bytes_max`.
-fn execute(
-    keyspace: &mut Keyspace,
-    time: Time,
-    (db, key): (u8, &[u8]),
-    (call, command): (&Call, Option<&Command<'_>>),
-    bytes_max: usize,
-) -> Option<Answer> {
-    let mut changes = KeyChanges {
-        recording: true,
-        records_fields: true,
-        ..KeyChanges::default()
-    };
-    let mut interpreter = Interpreter {
-        keyspace,
-        changes: &mut changes,
-        db,
-        time,
-        scope: Scope {
-            view: View::Latest,
-            ..Scope::default()
-        },
-    };
-    let mut out = Vec::new();
-    let format = [ReplyFormat::Resp2, ReplyFormat::Resp3][usize::from(call.is_resp3)];
-    let mut reply = Reply::new(&mut out, format).with_bytes_max(bytes_max);
-    let answer = interpreter.answer(key, (&call.task, command), &mut reply);
-    (!reply.is_over_limit()).then(|| Answer {
-        reply: out.into(),
-        ..answer
-    })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::rehearsal::Clock;
 use super::{remote, shared_grant, step};
 use crate::command::codec::Encoded;
 use crate::command::codec::Trailing;
@@ -38,6 +39,8 @@ use crate::wire::reply::Reply;
 pub struct Leading<'n> {
     node: &'n mut Node,
     shard: u16,
+    /// Only [`advance_lender`] has one, and only that grants keys.
+    clock: Option<Clock<'n>>,
 }
 
 /// Ends the roles of earlier terms, and gives a new leader of `main` its borrower.
@@ -57,7 +60,12 @@ pub fn update_roles(node: &mut Node, net: &mut Net<'_, Node>) {
 pub fn with_borrower(node: &mut Node, step: impl FnOnce(&mut Borrower, &mut Leading<'_>)) {
     debug_assert_eq!(node.loans.term, Some(node.engine.keyspace.term(MAIN)));
     let mut borrower = std::mem::take(&mut node.loans.borrower);
-    step(&mut borrower, &mut Leading { node, shard: MAIN });
+    let mut replica = Leading {
+        node,
+        shard: MAIN,
+        clock: None,
+    };
+    step(&mut borrower, &mut replica);
     node.loans.borrower = borrower;
 }
 
@@ -75,8 +83,20 @@ pub fn with_lender(node: &mut Node, shard: u16, step: impl FnOnce(&mut Lending, 
             checked: 0,
         });
     debug_assert!(lending.term == term && shard != MAIN);
-    step(&mut lending, &mut Leading { node, shard });
+    let clock = None;
+    step(&mut lending, &mut Leading { node, shard, clock });
     node.loans.lending.insert(shard, lending);
+}
+
+/// Lets a lender lock and grant the keys that it can.
+pub fn advance_lender(node: &mut Node, net: &mut Net<'_, Node>, shard: u16) {
+    with_lender(node, shard, |lending, keys| {
+        lending.lender.advance(&mut Leading {
+            node: keys.node,
+            shard,
+            clock: Some(&mut || net.clock()),
+        });
+    });
 }
 
 impl Replica for Leading<'_> {
@@ -185,7 +205,8 @@ impl Keys for Leading<'_> {
             contents.exclusions = Some(exclusions);
             images
         } else {
-            let (images, answers) = remote::grant(self.node, self.shard, demand, at_ms)?;
+            let clock = self.clock.as_mut().expect("the lender advances");
+            let (images, answers) = remote::grant(self.node, self.shard, demand, at_ms, clock)?;
             contents.answers = answers;
             images
         };

@@ -44,7 +44,7 @@ const SMALL_UNITS: &[&str] = &[
 ];
 
 /// Runs a script with this body, in the shard of a tag.
-fn fill(world: &mut World, tag: &str, body: &str) {
+pub(super) fn fill(world: &mut World, tag: &str, body: &str) {
     let script = format!("EVAL \"local t = KEYS[1] {body} return 1\" 1 {tag}");
     assert_eq!(world.request(1, &script), "1");
 }
@@ -67,7 +67,7 @@ fn fill_list(world: &mut World) {
 }
 
 /// The reply to a transaction whose commands are separated by `;`.
-fn transaction(world: &mut World, node: usize, commands: &str) -> String {
+pub(super) fn transaction(world: &mut World, node: usize, commands: &str) -> String {
     assert_eq!(world.request(node, "MULTI"), "OK");
     for command in commands.split("; ") {
         assert_eq!(world.request(node, command), "QUEUED", "{command}");
@@ -76,7 +76,7 @@ fn transaction(world: &mut World, node: usize, commands: &str) -> String {
 }
 
 /// The bytes of all grants and returns, after the returns have arrived.
-fn lent_bytes(world: &mut World) -> u64 {
+pub(super) fn lent_bytes(world: &mut World) -> u64 {
     let has_locks = |world: &World, node, shard| {
         let keyspace = &world.node(node).unwrap().engine.keyspace;
         keyspace.ledger(shard).has_locks()
@@ -100,7 +100,7 @@ fn small_transaction(world: &mut World, commands: &str) -> String {
     reply
 }
 
-fn three_nodes(shards: u16) -> World {
+pub(super) fn three_nodes(shards: u16) -> World {
     World::bootstrapped(Plan {
         shards,
         ..Plan::new(seed())
