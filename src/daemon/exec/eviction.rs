@@ -177,6 +177,10 @@ fn evict_excess(node: &mut Node) -> bool {
     if (awaits_usage(node, &shards) || lags(node)) && can_postpone(node) {
         return false;
     }
+    // While a cut locks all keys, each write would search for a millisecond, and the long turns would prolong the cut.
+    if node.memory.evictions.has_searched_in_vain {
+        return false;
+    }
     let mut candidates = std::mem::take(&mut node.memory.evictions.candidates);
     let (pending, samples) = (
         &node.memory.evictions.pending.keys,
@@ -186,6 +190,8 @@ fn evict_excess(node: &mut Node) -> bool {
     node.memory.evictions.candidates = candidates;
     let chosen = chosen.unwrap_or_default();
     let has_chosen = !chosen.is_empty();
+    node.memory.evictions.has_searched_in_vain = !has_chosen;
+    node.memory.evictions.vain_searches += u64::from(!has_chosen);
     for (shard, victim) in chosen {
         if can_remove(node, shard) {
             remove(node, shard, &victim);

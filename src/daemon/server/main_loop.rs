@@ -44,6 +44,7 @@ impl App for Node {
     fn begin(cx: &mut Cx<'_, Node>) {
         time::begin(cx);
         renewal::begin_turn(cx);
+        cx.app.memory.evictions.has_searched_in_vain = false;
         if !cx.app.waiting.fences.closed.is_empty() {
             responses::give_up_closed(cx);
         }

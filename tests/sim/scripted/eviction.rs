@@ -667,3 +667,26 @@ fn writes_are_rejected_while_a_follower_is_full_and_has_nothing_to_evict() {
         assert_eq!(world.request(leader, "SET new 3"), "OK");
     }
 }
+
+#[test]
+fn writes_do_not_each_search_for_a_key_while_a_cut_locks_all_that_may_be_evicted() {
+    const WRITES: usize = 500;
+    let mut world = cluster(3, 1, "volatile-lru");
+    run_move(&mut world, "RESHARD 4");
+    run_move(&mut world, "SPREAD c: FORCE");
+    fill(&mut world, "c:", CACHED, "EX 900000");
+    let main = world.leader(0).unwrap();
+    let limit = bytes(&world, main);
+    world.set_maxmemory(main, limit);
+    let token = world.request(main, "BACKUP CUT BEGIN");
+    let writes = Vec::from_iter((0..WRITES).map(|it| format!("SET s:{it} 1")));
+    assert_eq!(pipeline(&mut world, &writes), vec!["OK"; WRITES]);
+    let searches = world.node(main).unwrap().memory.evictions.vain_searches;
+    assert!((1..WRITES as u64 / 2).contains(&searches), "{searches}");
+    assert_eq!(
+        world.request(main, &format!("BACKUP CUT END {token}")),
+        "OK"
+    );
+    world.run_for(2 * SECOND);
+    assert!(bytes(&world, main) <= limit);
+}

@@ -229,6 +229,10 @@ pub struct Evictions {
     policy: Option<Eviction>,
     /// The next keys to evict.
     pub candidates: Candidates,
+    /// Whether a choice of this turn has found no key.
+    pub has_searched_in_vain: bool,
+    /// The number of such choices since the start.
+    pub vain_searches: u64,
     /// The keys in all queues.
     pub pending: Pending,
     /// By shard: the keys that its leader shall evict.
