@@ -13,6 +13,7 @@ These cases print their goals, and take their sizes from --scale:
     large-tag  the same while a tag with a million keys moves
     pipeline   one connection with 50 scripts, MGET, MSET, DEL or transactions in flight, before and after a spread
     units      CPU time of small transactions and scripts that use a large key, or a command on all keys
+    loop       a script that takes jobs from a large sorted set, one by one, and adds them to a list in another shard
     hot-keys   fifty clients that transfer between the same two keys, in one shard and in two
     busiest    CPU time of the busiest thread with six and twelve nodes: a cluster client, the balancer, Valkey Cluster
     balancer   CPU time of the balancer with one loop and four, and of the nodes behind it, beside twemproxy
@@ -151,6 +152,7 @@ if __name__ == "__main__":
         "large-tag": growth_moves.large_tag,
         "pipeline": growth_units.pipelines,
         "units": growth_units.small_units,
+        "loop": growth_units.dependent_calls,
         "hot-keys": growth_units.hot_keys,
         "busiest": growth_busiest.busiest,
         "balancer": growth_balancer.balancer,

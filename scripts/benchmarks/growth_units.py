@@ -23,6 +23,13 @@ RATE_LIMITER = """
 local key, ms = KEYS[1], ARGV[1]
 if redis.call('INCR', key) == 1 then redis.call('PEXPIRE', key, ms) end
 return 1"""
+LOOP_MEMBERS, LOOP_JOBS = 3_500_000, (500, 2_000, 8_000, 32_000)
+MOVE_JOBS = """
+for i = 1, ARGV[1] do
+    local job = redis.call('ZRANGE', KEYS[1], 0, 0)[1]
+    redis.call('ZREM', KEYS[1], job)
+    redis.call('RPUSH', KEYS[2], job)
+end"""
 FILL_SORTED_SET = "for i = ARGV[1], ARGV[2] do redis.call('ZADD', KEYS[1], i, 'member:' .. i) end"
 
 
@@ -161,3 +168,27 @@ def small_units(benchmark: Benchmark) -> None:
             cluster.wait_until_caught_up()
             for what, commands in units.items():
                 cpu_row(benchmark, cluster, what, commands)
+
+
+def loop_seconds(node: Node, jobs: int) -> str:
+    """The time of a script that moves jobs from a large sorted set to a list, or its error."""
+    before, start = node.call("LLEN", "user"), time.monotonic()
+    reply = node.call("EVAL", MOVE_JOBS, 2, "scores", "user", jobs, timeout=60)
+    seconds = time.monotonic() - start
+    if isinstance(reply, ErrorReply):
+        return str(reply)
+    equal(node.call("LLEN", "user"), before + jobs)
+    return f"{seconds:.2f} s"
+
+
+def dependent_calls(benchmark: Benchmark) -> None:
+    with new_cluster() as cluster:
+        node, members = cluster.nodes[0], max(2 * sum(LOOP_JOBS), scaled(benchmark, LOOP_MEMBERS))
+        double(cluster)
+        fill_sorted_set(node, "scores", members)
+        before = [loop_seconds(node, jobs) for jobs in LOOP_JOBS]
+        move(node, "SPREAD", "", "FORCE")
+        cluster.wait_until_caught_up()
+        for jobs, old in zip(LOOP_JOBS, before, strict=True):
+            benchmark.row(f"a script moves {jobs:,} of {members:,} jobs to a list", old, loop_seconds(node, jobs))
+        check(int(info(cluster.leader_of("0"), "stats")["marline_loan_units"]) > 0, "the keys are in one shard")

@@ -36,9 +36,10 @@ const PATIENT_RUNS: u32 = 16;
 /// A rehearsal adds at least so many commands, and so many for each earlier one. The cost of all rounds is thus linear.
 const COMMANDS_MIN: usize = 2_048;
 const GROWTH: usize = 8;
-/// The time for the earlier commands, and for the further ones: the lender serves no client meanwhile.
-const PAST_NANOS_MAX: Nanos = 200_000_000;
-const FURTHER_NANOS_MAX: Nanos = 50_000_000;
+/// The longest time for the earlier commands, and for the further ones: the lender serves no client meanwhile.
+const NANOS_MAX: Nanos = 200_000_000;
+/// The further ones get this time, or [`GROWTH`] times that of the earlier ones.
+const FURTHER_NANOS_MIN: Nanos = 50_000_000;
 /// The checks for each command, which end a script that never stops after a wrong guess.
 const COMMAND_CHECKS: usize = 4;
 /// The most bytes of the arguments and the answers of the further calls.
@@ -123,7 +124,7 @@ pub(super) fn foresee(
         past: Vec::from_iter(past.chain([&last.reply[..]])),
         samples,
         replaced: BTreeSet::new(),
-        deadline: clock() + PAST_NANOS_MAX,
+        deadline: clock() + NANOS_MAX,
         clock,
         commands: 0,
         checks: 0,
@@ -238,7 +239,9 @@ impl Commands for Stage<'_> {
         if let Some(known) = self.past.get(self.commands - 1) {
             reply.relay(known);
             if self.commands == self.past.len() {
-                self.deadline = (self.clock)() + FURTHER_NANOS_MAX;
+                let now = (self.clock)();
+                let spent = (now + NANOS_MAX).saturating_sub(self.deadline);
+                self.deadline = now + (GROWTH as u64 * spent).clamp(FURTHER_NANOS_MIN, NANOS_MAX);
             }
             return true;
         }
