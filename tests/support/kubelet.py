@@ -301,6 +301,8 @@ class Kubelet:
             for pod in self.pods.values():
                 pod.is_deleted.set()
                 if pod.process and pod.process.poll() is None:
-                    os.killpg(pod.process.pid, signal.SIGKILL)
+                    # It may have just ended, or not have begun its session yet.
+                    with contextlib.suppress(ProcessLookupError):
+                        os.killpg(pod.process.pid, signal.SIGKILL)
             time.sleep(0.1)
         shutil.rmtree(self.home)
