@@ -150,12 +150,14 @@ impl Settings {
 
     /// Those of its settings that a shared connection needs.
     pub fn profile(&self) -> Profile {
-        let (requests, count) = self.requests_of(|it| {
+        let (mut requests, count) = self.requests_of(|it| {
             matches!(
                 it,
                 Part::Login | Part::Protocol | Part::Database | Part::NoTouch
             )
         });
+        // Each shared request compares them, and `memcmp` is slow for the dangling pointer of an empty vector.
+        requests.reserve(1);
         Profile {
             requests,
             count,

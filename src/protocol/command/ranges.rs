@@ -16,6 +16,8 @@ use crate::slot::{self, SLOTS};
 pub const MAIN: u16 = 0;
 /// The most ranges of a cluster.
 pub const RANGES_MAX: usize = 1024;
+/// So many are tried one after the other.
+const FEW_RANGES: usize = 16;
 /// The longest prefix of a range, in bytes.
 pub const PREFIX_BYTES_MAX: usize = 256;
 /// The most shards of a cluster whose keys move.
@@ -144,6 +146,14 @@ impl Ranges {
 
     /// The prefix of the range of a name, and whether that is spread.
     pub fn range_of(&self, mut name: &[u8]) -> (&[u8], bool) {
+        // A search would compare the name with the empty prefix. With AVX-512, `memcmp` takes over 100 ns for the
+        // dangling pointer of that.
+        if self.prefixes.len() <= FEW_RANGES {
+            let mut longer_first = self.prefixes.iter().rev();
+            let found = longer_first.find(|(it, _)| it.is_empty() || name.starts_with(it));
+            let (prefix, &is_spread) = found.expect("the empty prefix is listed");
+            return (prefix, is_spread);
+        }
         loop {
             let mut before = self
                 .prefixes
@@ -294,3 +304,22 @@ impl Encoded for Ranges {
 
 encoded! { struct Slots { shards, runs } if Slots::is_valid }
 encoded! { enum Move, "a move" { 0 => Spread(prefix, shards), 1 => Gather(prefix), 2 => Reshard(shards), 3 => Unite } }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_has_the_range_of_its_longest_prefix_among_few_or_many() {
+        let word = |number: u32| format!("{number:b}").split_off(1).into_bytes();
+        let mut ranges = Ranges::first(1);
+        for number in (2..8 * FEW_RANGES as u32).step_by(3) {
+            ranges.prefixes.insert(word(number).into(), number % 2 == 0);
+            for name in (1..512).map(word) {
+                let listed = ranges.prefixes.iter().filter(|it| name.starts_with(it.0));
+                let (prefix, &is_spread) = listed.max_by_key(|it| it.0.len()).unwrap();
+                assert_eq!(ranges.range_of(&name), (&prefix[..], is_spread));
+            }
+        }
+    }
+}
