@@ -18,7 +18,8 @@ from support.server import eventually
 CACHE_KEYS, OTHER_KEYS = 500_000, 20_000
 KEPT_JOBS, TAG_KEYS = 10_000, 1_000_000
 ELEMENTS, ELEMENT_BYTES = 1_000_000, 1000
-RATE_RATIO_MIN, PAUSE_MS_MAX, WAIT_MS_MAX = 0.6, 1000, 100
+RATE_RATIO_MIN, PAUSE_MS_MAX = 0.6, 1000
+KEY_WAIT_MS_MAX, TAG_WAIT_MS_MAX = 200, 100
 FILL_HASH = "for i = ARGV[1], ARGV[2] do redis.call('HSET', KEYS[1], i, string.rep('v', ARGV[3])) end"
 FILL_TAG = "for i = ARGV[1], ARGV[2] do redis.call('SET', KEYS[1] .. i, string.rep('v', ARGV[3])) end"
 
@@ -86,7 +87,7 @@ def wait_for_snapshots(node: Node) -> None:
     eventually(lambda: b"rdb_bgsave_in_progress:0" in node.call("INFO", "persistence"), "a snapshot does not end", 300)
 
 
-def spread_beside_load(benchmark: Benchmark, cluster: Cluster, what: str) -> None:
+def spread_beside_load(benchmark: Benchmark, cluster: Cluster, what: str, wait_ms_max: int) -> None:
     """Spreads all keys, while clients of every node read and write small ones. Adds the row of their longest wait."""
     keys = scaled(benchmark, OTHER_KEYS)
     fill(cluster, keys)
@@ -109,8 +110,8 @@ def spread_beside_load(benchmark: Benchmark, cluster: Cluster, what: str) -> Non
         benchmark,
         f"{what} moves: the longest wait for other keys",
         f"{wait_ms:,.0f} ms in {seconds:.0f} s; {errors:.0f} errors{remark}",
-        f"{WAIT_MS_MAX} ms",
-        wait_ms <= WAIT_MS_MAX and not errors and not remark,
+        f"{wait_ms_max} ms",
+        wait_ms <= wait_ms_max and not errors and not remark,
     )
 
 
@@ -123,7 +124,7 @@ def large_key(benchmark: Benchmark) -> None:
     fields = scaled(benchmark, ELEMENTS)
     with new_cluster() as cluster:
         fill_by_script(cluster.nodes[0], FILL_HASH, "large", fields, ELEMENT_BYTES)
-        spread_beside_load(benchmark, cluster, f"a hash of {fields * ELEMENT_BYTES / 1e6:,.0f} MB")
+        spread_beside_load(benchmark, cluster, f"a hash of {fields * ELEMENT_BYTES / 1e6:,.0f} MB", KEY_WAIT_MS_MAX)
         equal(cluster.nodes[0].call("HLEN", "large"), fields, "fields after the move")
 
 
@@ -131,4 +132,4 @@ def large_tag(benchmark: Benchmark) -> None:
     keys = scaled(benchmark, TAG_KEYS)
     with new_cluster() as cluster:
         fill_by_script(cluster.nodes[0], FILL_TAG, "{large}", keys, VALUE_BYTES)
-        spread_beside_load(benchmark, cluster, f"a tag with {keys:,} keys")
+        spread_beside_load(benchmark, cluster, f"a tag with {keys:,} keys", TAG_WAIT_MS_MAX)

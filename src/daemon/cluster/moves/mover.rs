@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{commands, room};
+use crate::command::layout::bundle::Stage;
 use crate::command::layout::{BUNDLES_VERSION, Layout, POSITIONS, PREPARING_STEPS};
 use crate::command::loan::{Claim, Extent};
 use crate::command::ranges::MAIN;
@@ -45,6 +46,10 @@ const NOTICE_NANOS: Nanos = 300_000_000;
 /// A move that gives way rests this many times as long as a step has taken, unless the step was below these bytes.
 const REST_FACTOR: Nanos = 5;
 const LIGHT_BYTES: u64 = 64 << 10;
+/// After a large key has left, a move rests so long for each of its bytes, and at most the time that follows. The
+/// replicas of its source free it meanwhile, which would prolong the locks of the next steps on a machine with few cores.
+const FREEING_NANOS_PER_BYTE: Nanos = 2;
+const FREEING_NANOS_MAX: Nanos = 2_000_000_000;
 /// The positions of the first step, before the sizes of keys are known, and by what factor the next one may have more.
 const FIRST_WIDTH: u64 = POSITIONS >> 12;
 const GROWTH_MAX: u64 = 16;
@@ -350,6 +355,13 @@ fn plan_next(
     (mover.last.1, mover.is_copied) = (bytes, advance.is_complete);
     if layout.boundary.steps + 1 == u64::from(PREPARING_STEPS) {
         mover.rests_until = net.now() + NOTICE_NANOS;
+    }
+    if let Some(Stage::Sending(_, sent)) = layout.copying().map(|it| it.stage)
+        && advance.removals.is_some()
+    {
+        let rest = (FREEING_NANOS_PER_BYTE * sent).min(FREEING_NANOS_MAX);
+        mover.rests_until = net.now() + rest;
+        net.request_turn_at(mover.rests_until);
     }
     net.call_later(
         Duration::from_nanos((mover.last.0 + delay).saturating_sub(net.now())),
