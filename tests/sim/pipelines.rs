@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   writer   MSET a 1 b 1 ─ SET c 2 ─ MULTI SET b 3, SET d 3 EXEC ─ EVAL … 4 ─ …
-//!   reader   MGET a b c d ─ GET c ─ MGET a b c d ─ …
+//!   reader   MGET a b c d ─ GET c ─ MULTI GET a … GET d EXEC ─ …
 //! ```
 //!
 //! Each unit of the writer sets some keys to its number. A unit across shards, and a script, follows all earlier units
@@ -51,13 +51,21 @@ struct Connection<T> {
     pending: VecDeque<T>,
 }
 
+/// A read without a reply.
+#[derive(Clone, Copy)]
+struct Read {
+    generation: usize,
+    /// The key of a GET.
+    single: Option<usize>,
+}
+
 pub struct Pipelines {
     rng: Rng,
     generations: Vec<Generation>,
     /// With the index of the unit that a line ends.
     writer: Option<Connection<Option<usize>>>,
-    /// With the generation, and the key of a GET.
-    reader: Option<Connection<(usize, Option<usize>)>>,
+    /// `None` for the lines of a transaction before its EXEC.
+    reader: Option<Connection<Option<Read>>>,
     /// The least values that the reads of the present pipeline may return.
     least: State,
     next_at: u64,
@@ -188,11 +196,16 @@ impl Pipelines {
         };
         for _ in 0..self.rng.usize(2..=PIPELINE_MAX) {
             let single = Some(self.rng.usize(..3 * KEYS)).filter(|&it| it < KEYS);
+            let is_transaction = single.is_none() && self.rng.u8(..3) == 0;
             lines.push(match single {
                 Some(at) => format!("GET {}", all[at]),
+                None if is_transaction => {
+                    reader.pending.extend([None; KEYS + 1]);
+                    format!("MULTI\nGET {}\nEXEC", all.join("\nGET "))
+                }
                 None => format!("{snapshot} {}", all.join(" ")),
             });
-            reader.pending.push_back((generation, single));
+            reader.pending.push_back(Some(Read { generation, single }));
         }
         self.least = State::default();
         world.send(reader.client, &lines.join("\n"));
@@ -202,8 +215,12 @@ impl Pipelines {
         let Some(reader) = &mut self.reader else {
             return;
         };
-        while let Some(reply) = world.line(reader.client) {
-            let (generation, single) = reader.pending.pop_front().unwrap();
+        let mut is_over = false;
+        while !is_over && let Some(reply) = world.line(reader.client) {
+            let Some(Read { generation, single }) = reader.pending.pop_front().unwrap() else {
+                is_over = !is_result(&reply);
+                continue;
+            };
             if !is_result(&reply) {
                 continue;
             }
@@ -219,7 +236,7 @@ impl Pipelines {
                 self.generations[generation].seen.insert(state);
             }
         }
-        if world.is_closed(reader.client) || world.has_lost_entrance(reader.client) {
+        if is_over || world.is_closed(reader.client) || world.has_lost_entrance(reader.client) {
             world.close(reader.client);
             self.reader = None;
         }

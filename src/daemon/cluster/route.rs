@@ -124,7 +124,7 @@ pub fn route(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) ->
         }
         (Destination::Shard(shard), _) => shard,
         (Destination::Here(shard), _) => return check_received(ctx, unit, shard),
-        (Destination::Across, _) => return Route::Done(across::send(ctx, unit)),
+        (Destination::Across, _) => return Route::Done(send_across(ctx, unit)),
         (Destination::Node, _) => return on_node(ctx),
     };
     if ctx.node.has_loans()
@@ -136,6 +136,14 @@ pub fn route(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) ->
         return Route::Here(Place::Leader(shard));
     }
     Route::Done(forward(ctx, unit, shard))
+}
+
+/// Starts a unit whose keys are in several shards: with a loan, unless it only reads and can do without one.
+fn send_across(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
+    match validation::is_divisible_read(ctx, unit) && !across::takes_read(ctx, unit) {
+        true => validation::send(ctx, unit),
+        false => across::send(ctx, unit),
+    }
 }
 
 /// Keeps a write from running. A program gets no reply before its connection is closed: unlike after an error, it then
@@ -212,16 +220,7 @@ fn shard_of(
         if is_local_query(ctx, step) {
             return Err(Route::Here(Place::Leader(MAIN)));
         }
-        // No one shard could keep the reply of a read with an id.
-        let is_validated = scatter_gather::is_divisible(spec.id)
-            && !unit.needs.may_write
-            && matches!(step, Step::Data(Ok(_)))
-            && ctx.request.id.is_none()
-            && !across::takes_read(ctx, unit);
-        return Err(Route::Done(match is_validated {
-            true => validation::send(ctx, spec, args),
-            false => across::send(ctx, unit),
-        }));
+        return Err(Route::Done(send_across(ctx, unit)));
     }
     let shard = match (reach, step) {
         (Reach::One(shard), _) => shard,

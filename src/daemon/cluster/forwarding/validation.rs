@@ -9,36 +9,40 @@
 //! No key has changed between its two requests, and both wait for its locks. So the values are those of the moment
 //! between the rounds.
 //!
+//! A read is a command, or a transaction whose commands only read what a watch covers.
 //! Consecutive reads of a connection form a *batch*, which shares these rounds and that moment. Reads within one shard
 //! join it if they follow one across shards. A batch begins when all earlier requests of its connection are answered,
 //! so no read returns an older state than an earlier one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::{forward, scatter_gather};
 use crate::cluster::loans::pending;
 use crate::command::data::Command;
+use crate::command::id::CommandId;
 use crate::command::layout::MOVES_VERSION;
 use crate::command::ranges::MAIN;
+use crate::command::resolve;
 use crate::command::route::Reach;
-use crate::command::spec::{CommandSpec, flag};
-use crate::command::{resolve, table};
+use crate::command::spec::{CommandSpec, Group, flag};
 use crate::exec::command::Step;
 use crate::exec::unit::{Unit, Work};
 use crate::loan::message::Crossing;
+use crate::loan::shared::SHARING_VERSION;
 use crate::node::Node;
-use crate::node::clients::reads::{BATCH_MAX, Batch, Member, Part, Read, Reads};
+use crate::node::clients::reads::{BATCH_MAX, Batch, Member, Part, Read, Reading, Reads};
 use crate::node::clients::spread::Mixing;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::merge;
-use crate::node::peers::messages::{self, Message};
+use crate::node::peers::merge::{self, Merge};
+use crate::node::peers::messages::{self, Attempt, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::pubsub::monitor;
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::wire::replies::Replies;
-use crate::wire::reply::{self, ReplyFormat};
+use crate::wire::reply::{self, Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 /// The highest bit of the ids under which such reads watch their keys. No client has it.
@@ -50,19 +54,50 @@ const BORROWING_MAX: usize = 8;
 /// Arguments after which a batch takes no further read.
 const ARGUMENTS_MAX: usize = 4_096;
 
-/// Runs MGET, EXISTS or TOUCH of keys in several shards, between the other commands of its client.
-pub(in crate::cluster) fn send(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &CommandSpec,
-    args: Args<'_>,
-) -> Flow {
+/// Whether a unit can be split by the shards of its keys, and runs as such a read.
+pub(in crate::cluster) fn is_divisible_read(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
+    let format = ctx.reply.format();
+    let is_divisible = match unit.work {
+        Work::Command(_, Step::Data(Ok(_))) => scatter_gather::is_divisible(unit.spec.id),
+        Work::Transaction(exec) => {
+            exec.watched.is_none()
+                && ctx.request.attempt == Attempt::Wait
+                && ctx.node.common_version() >= SHARING_VERSION
+                && format_of_parts(format) == format
+                && !exec.parts.is_empty()
+                && exec.parts.iter().all(|it| is_covered(it.spec, it.args))
+        }
+        Work::Command(..) | Work::Watch(..) => false,
+    };
+    // No one shard could keep the reply of a read with an id.
+    is_divisible && !unit.needs.may_write && ctx.request.id.is_none()
+}
+
+/// Whether a command of a transaction can run in the shards of its keys, with a reply that stays the same as long as
+/// their watches hold. A time to live does not, nor does the state of a consumer group.
+fn is_covered(spec: &CommandSpec, args: Args<'_>) -> bool {
+    use CommandId::{Expiretime, Hpttl, Httl, Pexpiretime, Type, Xlen, Xrange, Xrevrange};
+    let is_stable = match spec.group {
+        Group::String | Group::Bitmap | Group::List => true,
+        Group::Set | Group::SortedSet | Group::Geo => true,
+        Group::Hash => !matches!(spec.id, Httl | Hpttl),
+        Group::Stream => matches!(spec.id, Xlen | Xrange | Xrevrange),
+        _ => matches!(spec.id, Type | Expiretime | Pexpiretime),
+    };
+    spec.is(flag::READONLY)
+        && (scatter_gather::is_divisible(spec.id)
+            || is_stable && spec.keys.positions(args).count() == 1)
+}
+
+/// Runs a [divisible read](is_divisible_read) of keys in several shards, between the other commands of its client.
+pub(in crate::cluster) fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
     if ctx.has_earlier_replies() && !pending::spread(ctx).has_atomic_reads {
         return Flow::Drain;
     }
     let spread = pending::spread(ctx);
     spread.add(Reach::Several, None);
     spread.has_atomic_reads = true;
-    add(ctx, spec, args, true)
+    add(ctx, unit, true)
 }
 
 /// Lets a unit within one shard follow the atomic reads of its client: in their batch, or after their replies.
@@ -70,38 +105,48 @@ pub(in crate::cluster) fn follow(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>)
     if unit.needs.may_write {
         ctx.client().pending.mixing = Mixing::Interrupted;
     }
-    let Work::Command(args, Step::Data(Ok(command))) = unit.work else {
-        return Flow::Drain;
-    };
     let (spec, format) = (unit.spec, ctx.reply.format());
-    let is_copied = matches!(command, Command::One(_))
-        && spec.keys.positions(args).count() == 1
-        && format_of_parts(format) == format;
+    let is_copied = matches!(unit.work, Work::Command(args, Step::Data(Ok(Command::One(_))))
+        if spec.keys.positions(args).count() == 1 && format_of_parts(format) == format);
     let is_read = spec.is(flag::READONLY) && !unit.needs.may_write && ctx.request.id.is_none();
     let reads = ctx.node.waiting.reads.get(&ctx.conn);
-    match is_read
-        && (is_copied || scatter_gather::is_divisible(spec.id))
+    match (is_read && is_copied || is_divisible_read(ctx, unit))
         && reads.is_some_and(Reads::has_crossing)
     {
-        true => add(ctx, spec, args, false),
+        true => add(ctx, unit, false),
         false => Flow::Drain,
     }
 }
 
-fn add(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &CommandSpec,
-    args: Args<'_>,
-    is_crossing: bool,
-) -> Flow {
-    monitor::report(ctx, spec, args);
+fn add(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, is_crossing: bool) -> Flow {
+    let reading = match unit.work {
+        Work::Command(args, _) => {
+            monitor::report(ctx, unit.spec, args);
+            Reading::Command(OwnedArgs::copy(args))
+        }
+        Work::Transaction(exec) => {
+            for part in &exec.parts {
+                monitor::report(ctx, part.spec, part.args);
+                ctx.count(part.spec.id);
+            }
+            Reading::Transaction(Arc::clone(exec.queued.expect("a client has queued them")))
+        }
+        Work::Watch(..) => unreachable!("WATCH is no read"),
+    };
+    let had_writes = ctx.client().pending.has_writes;
     let read = Read {
         flags: forward::flags(ctx),
-        ticket: ctx.reserve_reply(spec.id, MAIN),
-        args: OwnedArgs::copy(args),
+        ticket: ctx.reserve_reply(unit.spec.id, MAIN),
+        reading,
         is_crossing,
         failures: 0,
     };
+    if unit.spec.id == CommandId::Exec {
+        // Its reservation has taken it for a write.
+        let pending = &mut ctx.client().pending;
+        pending.has_writes = had_writes;
+        pending.bytes += pending.expected_reply_bytes();
+    }
     let reads = ctx.node.waiting.reads.entry(ctx.conn).or_default();
     reads.waiting.push_back(read);
     Flow::Pending
@@ -138,17 +183,24 @@ pub(in crate::cluster) fn start_all(cx: &mut Cx<'_, Node>) {
 
 fn start(cx: &mut Cx<'_, Node>, reads: &mut Reads) {
     if reads.waiting[0].failures >= ATTEMPTS_MAX {
-        while let Some(read) = reads.waiting.pop_front_if(|it| it.failures >= ATTEMPTS_MAX) {
-            let message = messages::with_crossing(&Crossing::default(), read.args.args());
+        // The transactions that follow share the loan: a pipeline of them would otherwise take one for every few.
+        let borrows = |it: &mut Read| {
+            it.failures >= ATTEMPTS_MAX || it.is_crossing && it.reading.is_transaction()
+        };
+        while let Some(read) = reads.waiting.pop_front_if(borrows) {
+            let whole = messages::arguments(&whole(&read.reading)).unwrap_or_default();
+            let message = messages::with_crossing(&Crossing::default(), whole.args());
             send_alone(cx, &read, MAIN, message);
         }
         return;
     }
     let (members, commands) = take_batch(cx.app, reads);
-    if members.iter().all(|it| it.shards.len() == 1) {
+    // If its keys have moved, a transaction borrows them and sees uncommitted writes, which a later read would miss.
+    let mut followed = members.iter().rev().skip(1);
+    if !members.iter().any(Member::crosses) && !followed.any(|it| it.read.reading.is_transaction())
+    {
         for Member { read, shards, .. } in members {
-            let message = Message::Command(read.args.args()).encode(MOVES_VERSION);
-            send_alone(cx, &read, shards[0], message);
+            send_alone(cx, &read, shards[0], whole(&read.reading));
         }
         reads.window = (2 * reads.window).min(BATCH_MAX);
         return;
@@ -178,16 +230,10 @@ fn take_batch(node: &Node, reads: &mut Reads) -> (Vec<Member>, BTreeMap<u16, Vec
         && arguments < ARGUMENTS_MAX
         && let Some(read) = reads.waiting.pop_front_if(|it| kind(it) == first)
     {
-        let (spec, args) = (table::spec(read.ticket.command), read.args.args());
-        let (merge, parts) = match node.owners().of_command(spec, args) {
-            Reach::One(shard) if !scatter_gather::is_divisible(spec.id) => {
-                (None, vec![(shard, read.args.clone())])
-            }
-            _ => {
-                let (merge, parts) = scatter_gather::split_by_keys(node, spec, args);
-                (Some(merge), parts)
-            }
-        };
+        let (mut merges, mut parts) = (Vec::new(), Vec::new());
+        for args in read.reading.commands() {
+            merges.push(split(node, args, &mut parts));
+        }
         // Earlier reads do not wait for the election that a later one needs.
         let is_served = |(shard, _): &(u16, _)| {
             commands.contains_key(shard) || forward::reaches_leader(node, *shard)
@@ -196,7 +242,7 @@ fn take_batch(node: &Node, reads: &mut Reads) -> (Vec<Member>, BTreeMap<u16, Vec
             reads.waiting.push_front(read);
             break;
         }
-        arguments += args.len();
+        arguments += parts.iter().map(|it| it.1.args().len()).sum::<usize>();
         let shards = parts.iter().map(|it| it.0).collect();
         for (shard, part) in parts {
             commands.entry(shard).or_default().push(part);
@@ -204,29 +250,66 @@ fn take_batch(node: &Node, reads: &mut Reads) -> (Vec<Member>, BTreeMap<u16, Vec
         members.push(Member {
             read,
             shards,
-            merge,
+            merges,
         });
     }
     (members, commands)
 }
 
-/// The encoded WATCH and EXEC for some commands in one shard.
-fn requests(watcher: u64, commands: &[OwnedArgs]) -> [Box<[u8]>; 2] {
-    let (mut keys, mut parts) = (BTreeSet::new(), OwnedArgs::default());
-    for args in commands.iter().map(OwnedArgs::args) {
-        let spec = resolve::command(args).expect("a client has sent the command");
-        keys.extend(spec.keys.positions(args).map(|at| args.at(at)));
-        parts.push(&Message::Command(args).encode(MOVES_VERSION));
+/// Adds the parts of a command, with their shards. Unless it has one key, returns their number and their merge.
+fn split(
+    node: &Node,
+    command: &OwnedArgs,
+    parts: &mut Vec<(u16, OwnedArgs)>,
+) -> Option<(usize, Merge)> {
+    let args = command.args();
+    let spec = resolve::command(args).expect("a client has sent the command");
+    if !scatter_gather::is_divisible(spec.id)
+        && let Reach::One(shard) = node.owners().of_command(spec, args)
+    {
+        parts.push((shard, command.clone()));
+        return None;
     }
-    let mut watched = OwnedArgs::default();
-    keys.iter().for_each(|key| watched.push(key));
+    let (merge, own) = scatter_gather::split_by_keys(node, spec, args);
+    let count = own.len();
+    parts.extend(own);
+    Some((count, merge))
+}
+
+/// The encoded message for a read that one shard executes.
+fn whole(reading: &Reading) -> Box<[u8]> {
+    match reading {
+        Reading::Command(args) => Message::Command(args.args()).encode(MOVES_VERSION),
+        Reading::Transaction(commands) => transaction(commands, None, 0),
+    }
+}
+
+/// The encoded EXEC for some commands. `watcher` watches so many keys.
+fn transaction(commands: &[OwnedArgs], watcher: Option<u64>, watched: usize) -> Box<[u8]> {
+    let mut parts = OwnedArgs::default();
+    for command in commands {
+        parts.push(&Message::Command(command.args()).encode(MOVES_VERSION));
+    }
     let exec = Message::Transaction {
-        client: Some(watcher),
-        watched: keys.len() as u32,
+        client: watcher,
+        watched: watched as u32,
         token: None,
         parts: parts.args(),
     };
-    [Message::Watch(watcher, watched.args()), exec].map(|it| it.encode(MOVES_VERSION))
+    exec.encode(MOVES_VERSION)
+}
+
+/// The encoded WATCH and EXEC for some commands in one shard.
+fn requests(watcher: u64, commands: &[OwnedArgs]) -> [Box<[u8]>; 2] {
+    let mut keys = BTreeSet::new();
+    for args in commands.iter().map(OwnedArgs::args) {
+        let spec = resolve::command(args).expect("a client has sent the command");
+        keys.extend(spec.keys.positions(args).map(|at| args.at(at)));
+    }
+    let mut watched = OwnedArgs::default();
+    keys.iter().for_each(|key| watched.push(key));
+    let watch = Message::Watch(watcher, watched.args()).encode(MOVES_VERSION);
+    [watch, transaction(commands, Some(watcher), keys.len())]
 }
 
 /// Forwards a read whose response is its reply.
@@ -288,7 +371,7 @@ fn response(part: &Part) -> &[u8] {
 /// A watched key has changed. A long batch is halved, so that one such key does not make all its reads borrow. So is a
 /// batch with reads within one shard, which never borrow.
 fn on_broken(reads: &mut Reads, mut members: Vec<Member>) {
-    match members.len() <= BORROWING_MAX && members.iter().all(|it| it.shards.len() > 1) {
+    match members.len() <= BORROWING_MAX && members.iter().all(Member::crosses) {
         true => members.iter_mut().for_each(|it| it.read.failures += 1),
         false => reads.window = members.len().div_ceil(2),
     }
@@ -304,7 +387,7 @@ fn on_error(cx: &mut Cx<'_, Node>, reads: &mut Reads, Batch { members, parts }: 
     }
     let (first, is_alone) = (&members[0], members.len() == 1);
     let own = parts.iter().filter(|it| first.shards.contains(&it.shard));
-    let is_final = |outcome| is_alone || outcome != Outcome::Executed && first.shards.len() > 1;
+    let is_final = |outcome| is_alone || outcome != Outcome::Executed && first.crosses();
     let error = own
         .filter_map(|it| it.response.as_ref())
         .find(|(outcome, text)| reply::is_error(text) && is_final(*outcome));
@@ -323,18 +406,38 @@ fn answer(cx: &mut Cx<'_, Node>, Batch { members, parts }: Batch) {
     let mut replies: BTreeMap<u16, _> = replies.collect();
     let mut next = |shard| replies.get_mut(&shard).and_then(Iterator::next);
     for member in members {
-        let (ticket, shards) = (member.read.ticket, member.shards.into_iter());
-        let own: Option<Vec<&[u8]>> = shards.map(&mut next).collect();
-        let bytes = match (own, member.merge) {
-            (None, _) => reply::encoded(ticket.format, |it| it.error(merge::MALFORMED)),
-            (Some(own), None) => own.concat(),
-            (Some(own), Some(merge)) => {
-                let parts = own.into_iter().map(merge::decode).collect();
-                reply::encoded(ticket.format, |it| merge(parts, it))
-            }
+        let ticket = member.read.ticket;
+        let own: Option<Vec<&[u8]>> = member.shards.iter().copied().map(&mut next).collect();
+        let bytes = match own {
+            Some(own) => merged(member, own),
+            None => reply::encoded(ticket.format, |it| it.error(merge::MALFORMED)),
         };
+        if let Some(client) = cx.app.clients.get_mut(ticket.conn)
+            && ticket.command == CommandId::Exec
+        {
+            client.pending.on_forwarded_reply(bytes.len());
+        }
         forward::deliver(cx, &ticket, (Outcome::Executed, &bytes));
     }
+}
+
+/// The reply to a read, from those to its parts.
+fn merged(Member { read, merges, .. }: Member, parts: Vec<&[u8]>) -> Vec<u8> {
+    let mut bytes = match read.reading {
+        Reading::Command(_) => Vec::new(),
+        Reading::Transaction(commands) => format!("*{}\r\n", commands.len()).into_bytes(),
+    };
+    let mut parts = parts.into_iter();
+    for merge in merges {
+        match merge {
+            None => bytes.extend_from_slice(parts.next().expect("each part has a reply")),
+            Some((count, merge)) => {
+                let own = parts.by_ref().take(count).map(merge::decode).collect();
+                merge(own, &mut Reply::new(&mut bytes, read.ticket.format));
+            }
+        }
+    }
+    bytes
 }
 
 /// The encoded elements of an encoded array.

@@ -128,7 +128,7 @@ fn borrowed_keys<'s>(
     }
     let warnings = greatest(sizes).map(|((key, command), bytes)| {
         let (key, size) = (key.escape_ascii(), bytes / MIB);
-        format!("{command} would use the key \"{key}\" of {size} MiB across shards, which takes further rounds or a copy")
+        format!("{command} would use the key \"{key}\" of {size} MiB across shards, which may take further rounds or a copy")
     });
     warnings.collect()
 }

@@ -1,6 +1,7 @@
 //! The [atomic reads](crate::cluster::forwarding::validation) of one connection, on the node of its client.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use super::ticket::Ticket;
 use crate::node::peers::merge::Merge;
@@ -10,12 +11,35 @@ use crate::wire::request::OwnedArgs;
 /// The most reads in one batch.
 pub const BATCH_MAX: usize = 256;
 
+/// What a read consists of.
+pub enum Reading {
+    /// One command.
+    Command(OwnedArgs),
+    /// Those of a transaction.
+    Transaction(Arc<Vec<OwnedArgs>>),
+}
+
+impl Reading {
+    /// Whether it is a transaction.
+    pub fn is_transaction(&self) -> bool {
+        matches!(self, Reading::Transaction(_))
+    }
+
+    /// Its commands.
+    pub fn commands(&self) -> &[OwnedArgs] {
+        match self {
+            Reading::Command(args) => std::slice::from_ref(args),
+            Reading::Transaction(all) => all,
+        }
+    }
+}
+
 /// A read that has its place among the replies.
 pub struct Read {
     /// The place of its reply.
     pub ticket: Ticket,
-    /// The command.
-    pub args: OwnedArgs,
+    /// What it reads.
+    pub reading: Reading,
     /// Flags of its requests.
     pub flags: u8,
     /// Whether its keys were in several shards when it arrived.
@@ -28,10 +52,17 @@ pub struct Read {
 pub struct Member {
     /// The read.
     pub read: Read,
-    /// The shard of each of its parts.
+    /// The shard of each part of its commands, in order.
     pub shards: Vec<u16>,
-    /// How their replies are merged; `None` if it is a command on one key.
-    pub merge: Option<Merge>,
+    /// For each command: the number of its parts, and how their replies are merged; `None` if it has one key.
+    pub merges: Vec<Option<(usize, Merge)>>,
+}
+
+impl Member {
+    /// Whether it has parts in several shards.
+    pub fn crosses(&self) -> bool {
+        self.shards.iter().any(|&it| it != self.shards[0])
+    }
 }
 
 /// The requests of a batch to one shard.

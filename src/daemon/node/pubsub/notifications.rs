@@ -39,9 +39,11 @@ pub fn collect(node: &mut Node, writer: Writer) {
     let changes = &mut node.engine.changes;
     for (key, effect) in changes.keys.drain(..) {
         node.waiting.blocked.queues.on_change(&key);
-        // An expired key did not exist any more when it was found: EXEC checks for that itself.
+        // An expired key did not exist any more when it was found: EXEC checks for that itself. A BITFIELD that
+        // only extends its key has no event.
         let has_existed = || {
             effect.is_of_module()
+                || effect.events().next().is_none()
                 || !effect
                     .events()
                     .all(|event| matches!(event, Event::Expired | Event::KeyMiss))

@@ -19,7 +19,7 @@ const ELEMENTS: usize = 2_000;
 
 /// Units whose commands are separated by `;`. Keys with the tag `{c}` or `{a}` are large, the others small.
 const SMALL_UNITS: &[&str] = &[
-    "ZSCORE {c}z e7; HGET {a}h e8; SISMEMBER {c}s e9; LINDEX {a}l 3; GETRANGE {c}t 5 9; XLEN {a}x",
+    "ZSCORE {c}z e7; HGET {a}h e8; SISMEMBER {c}s e9; LINDEX {a}l 3; GETRANGE {c}t 5 9; XLEN {a}x; TTL b",
     "ZADD {c}z 0.5 new; ZRANK {c}z new; ZRANGE {c}z 0 2 WITHSCORES; ZREMRANGEBYSCORE {c}z 0 1; INCR b",
     "HSET {c}h e1 x y z; HINCRBY {c}h e2 5; HDEL {c}h e3; HLEN {c}h; HMGET {c}h e1 e3; SET b 1",
     "LPUSH {c}l x; RPOP {c}l 2; LSET {c}l 1 y; LRANGE {c}l 0 2; LPUSH {c}z wrong; SADD {a}s x e1; SREM {a}s e2",
