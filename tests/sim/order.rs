@@ -11,6 +11,7 @@
 //! new keys, and the old ones are checked at the end.
 //!
 //! If a group is scattered over the shards, half of the pipelines consist mostly of units with several keys.
+//! A third of those through the balancer have only simple writes, which may take its shared connections.
 //! In some seeds, one client has two databases of its own, and sends FLUSHDB and SWAPDB too.
 
 mod commands;
@@ -365,11 +366,16 @@ impl Order {
         let mut may_wait = !half_closes && self.rng.u8(..3) == 0;
         let most = [SHORT_PIPELINE, self.pipeline_max][usize::from(self.rng.u8(..3) > 0)];
         let is_crossing = session.groups.iter().any(Group::is_scattered) && self.rng.bool();
+        let is_burst = session.entrance == Entrance::Balancer && self.rng.u8(..3) == 0;
         for _ in 0..self.rng.usize(1..=most) {
             let group = self.rng.usize(..expected.len());
             self.last_value += 1_000;
             let can_swap = plan.shards == 1 || plan.is_standalone || plan.has_loans;
             let (group, command) = match self.rng.u8(..64) {
+                _ if is_burst => (
+                    Some(group),
+                    Command::draw_write(&mut self.rng, self.last_value),
+                ),
                 0..4 => (None, Command::GetAll),
                 4 if session.databases.is_some() => (None, Command::Flush),
                 5 | 6 if session.databases.is_some() && can_swap => (None, Command::Swap),

@@ -9,6 +9,8 @@
 //! No request waits or is forwarded, so none delays another client. Whatever a session would let wait, refuse or show
 //! in `MONITOR` is declined; the client's own session then does that. A request has the login, the database and the
 //! format of the shared connection, and the guard of its client's own one.
+//!
+//! The writes of a client are adjacent in their frame. After one that was not executed, the others are declined.
 
 use crate::cluster::forwarding::{fence, sessions};
 use crate::cluster::route::{self, Destination};
@@ -56,6 +58,14 @@ enum Attempted {
     Held,
 }
 
+/// The last write of a frame so far.
+#[derive(Clone, Copy)]
+struct LastWrite {
+    guard: u64,
+    /// Otherwise the balancer may send it again, and no later write of its client may overtake it.
+    is_executed: bool,
+}
+
 /// Whether responses can be sent on a connection at any time. Through a balancer, they would pass for replies.
 fn may_share(client: &Client) -> bool {
     client.connection.login.is_authenticated
@@ -89,16 +99,27 @@ pub(super) fn serve(
             0
         },
     };
-    let mut responses = Vec::with_capacity(32 * requests.len());
+    let mut responses = std::mem::take(&mut ctx.node.scratch.responses);
     let mut parser = std::mem::take(&mut ctx.node.scratch.parser);
     let mut out = std::mem::take(&mut ctx.node.scratch.forwarded);
-    let mut ended = 0;
+    let (mut ended, mut last_write) = (0, None::<LastWrite>);
     ctx.node.engine.keyspace.set_touching(!frame.modes.no_touch);
     for requests in requests.chunks(prefetch::KEYS_MAX) {
         prefetch::prefetch_texts(ctx.node, frame.modes.db, requests.iter().map(|it| it.text));
         for request in requests {
             out.clear();
-            match attempt(ctx, &frame, request, &mut parser, &mut out) {
+            let attempted = match last_write.filter(|it| it.guard == request.guard) {
+                Some(earlier) if !earlier.is_executed => Attempted::Declined,
+                earlier => attempt(ctx, &frame, request, earlier, &mut parser, &mut out),
+            };
+            last_write = (request.number > 0).then_some(LastWrite {
+                guard: request.guard,
+                is_executed: matches!(
+                    attempted,
+                    Attempted::Held | Attempted::Ended(Outcome::Executed)
+                ),
+            });
+            match attempted {
                 Attempted::Declined => {
                     ctx.node.metrics.stats.declined += 1;
                     SharedAnswer::Declined.put(request.id, &mut responses);
@@ -120,6 +141,7 @@ pub(super) fn serve(
     if !responses.is_empty() || requests.is_empty() {
         ctx.reply.bulk(&responses);
     }
+    ctx.node.scratch.responses = Scratch::reuse(responses);
     Some(Flow::Continue)
 }
 
@@ -147,12 +169,13 @@ fn permitted(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<&'static C
     (is_allowed && route::feature_error(ctx.node, db, spec, args).is_none()).then_some(spec)
 }
 
-/// Runs a request, and writes its reply to `out`.
+/// Runs a request, and writes its reply to `out`. `earlier`: the write of its client that precedes it in the frame.
 #[inline]
 fn attempt(
     outer: &mut Context<'_, '_, '_>,
     frame: &Frame,
     request: &SharedRequest<'_>,
+    earlier: Option<LastWrite>,
     parser: &mut Parser,
     out: &mut Vec<u8>,
 ) -> Attempted {
@@ -171,6 +194,7 @@ fn attempt(
     let mut ctx = Context::new(outer.node, outer.net, reply, outer.conn);
     (ctx.db, ctx.shared_client) = (frame.modes.db, Some(request.client));
     ctx.request = facts(&ctx, frame, request, spec);
+    ctx.request.follows_write = earlier.is_some();
     let flow = run(&mut ctx, request.shard, spec, args);
     let is_write = request.number > 0;
     match flow {

@@ -13,6 +13,7 @@
 //!   had been connected to the lost node. In a [line format](line_formats), it gets an error instead.
 //! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
 
+mod burst;
 pub mod closure;
 pub mod early_writes;
 pub mod flight;
@@ -42,7 +43,7 @@ use super::scripts::{self, Scripts, Use};
 use super::state::{Settings, Subscriptions, with_args};
 use closure::Closure;
 use early_writes::EarlyWrites;
-use flight::{Flight, Router, Standing};
+use flight::{Flight, Overtakers, Router, Standing};
 use marks::Marks;
 use request::Request;
 
@@ -185,6 +186,8 @@ pub struct Conversation {
     /// Whether the client has sent CLUSTER ID.
     pub has_read_cluster_id: bool,
     standing: Standing,
+    /// Replies that wait for those to earlier writes of their [burst](burst), in their order.
+    overtakers: Vec<Overtakers>,
 }
 
 impl Conversation {

@@ -19,6 +19,8 @@ pub struct Routes {
     runs: Vec<(u16, u16)>,
     /// The leaders that are known, by shard.
     leaders: BTreeMap<u16, usize>,
+    /// Otherwise keys are moving, or have stayed behind: two keys may be in one shard although these name two.
+    pub are_exact: bool,
 }
 
 /// The items of a field, `name=number,…`; `None` if one is malformed.
@@ -52,6 +54,7 @@ impl Routes {
             ranges,
             runs: runs.collect::<Option<_>>()?,
             leaders: leaders.collect(),
+            are_exact: fields.get("marline_exact_routes") == Some(&"1"),
         })
     }
 
@@ -71,6 +74,13 @@ impl Routes {
         let keys = spec.keys.positions(args).filter_map(|at| args.get(at));
         let mut shards = keys.map(|key| self.shard_of(key));
         shards.next().filter(|&first| shards.all(|it| it == first))
+    }
+
+    /// Whether a write in this shard follows all earlier writes of its client: in `main`, if the cluster has begun with
+    /// that one. It then has no slots.
+    #[inline]
+    pub fn is_last(&self, shard: u16) -> bool {
+        shard == MAIN && self.runs.iter().all(|it| it.1 != MAIN)
     }
 
     /// The node that leads a shard.

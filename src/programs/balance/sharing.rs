@@ -3,7 +3,7 @@
 //! ```text
 //!   client ─┬─▶ its own connection: everything else, and what a leader has declined
 //!           ├─▶ shared with others ─▶ leader of shard 1      reads, also pipelined;
-//!           └─▶ shared with others ─▶ leader of shard 2      a write that is alone
+//!           └─▶ shared with others ─▶ leader of shard 2      bursts of writes
 //! ```
 //!
 //! A loop has one such *link* for each node and [profile](Profile). A shared request remains one of its client's own
@@ -12,7 +12,7 @@
 //! Invariants, which the [shortcut](super::shortcut) and the [conversation](super::conversation::shared) keep:
 //!
 //! 1. A client has requests on its own connection or on shared ones, never on both.
-//! 2. A shared write is the only request of its client that has been sent.
+//! 2. The shared writes of a client are one burst, and those for one link are in one frame.
 //! 3. The reads of one shard take one link, and keep their order. After a declined one, all later ones are sent again.
 //! 4. A client shares only after its own connection has run commands with its current settings.
 
@@ -37,7 +37,7 @@ const FRAME_BYTES_MAX: usize = 32 << 10;
 #[derive(Debug)]
 pub struct Rules {
     /// A client has got so many short replies to commands on keys; at least 1. Before a shared write, it has waited for
-    /// each of so many replies.
+    /// all its replies so often in a row.
     pub credit_min: u32,
     /// The loop has fewer connections to clients and nodes together. 0: nothing is shared.
     pub sockets_max: usize,
@@ -57,6 +57,8 @@ impl Default for Rules {
 pub struct Offer {
     /// How many more it accepts; if negative, it has so many too many. `None`: it is of an earlier release.
     spare_clients: Option<i64>,
+    /// Whether it keeps the writes of one client in a frame in their order.
+    pub(super) takes_bursts: bool,
     outdated_logins: u64,
     /// When that number has last changed.
     changed_at: Option<Nanos>,
@@ -71,6 +73,7 @@ impl Offer {
         );
         let spare = spare.filter(|_| fields.contains_key("marline_shared_connections"));
         self.spare_clients = spare.and_then(|it| it.parse().ok());
+        self.takes_bursts = fields.contains_key("marline_exact_routes");
         let outdated = outdated.and_then(|it| it.parse().ok()).unwrap_or(0);
         if std::mem::replace(&mut self.outdated_logins, outdated) != outdated {
             self.changed_at = Some(now);
@@ -266,6 +269,15 @@ impl Sharing {
         self.keys.remove(&(link.node, link.profile));
     }
 
+    /// Sends the frame of an open link, unless it has room for so many further requests.
+    #[inline]
+    pub(super) fn make_room(&mut self, net: &mut Net<'_, impl App>, key: usize, count: usize) {
+        let link = &mut self.links[key];
+        if link.frame_count + count > REQUESTS_MAX || link.frame.len() >= FRAME_BYTES_MAX {
+            link.flush(net, self.sessions);
+        }
+    }
+
     /// Adds a request to the frame of an open link, which chooses its id.
     #[inline]
     pub(super) fn add(
@@ -285,9 +297,7 @@ impl Sharing {
         let id = link.awaited.insert(awaited) as u64;
         SharedRequest { id, ..request }.put(&mut link.frame);
         link.frame_count += 1;
-        if link.frame_count == REQUESTS_MAX || link.frame.len() >= FRAME_BYTES_MAX {
-            link.flush(net, self.sessions);
-        }
+        debug_assert!(link.frame_count <= REQUESTS_MAX, "no room was made");
     }
 
     /// Whether a link has requests of this turn.

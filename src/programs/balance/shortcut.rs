@@ -65,13 +65,14 @@ pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId) -> Way {
     }
     let profile = conversation.profile(client.address);
     let mut chosen = std::mem::take(&mut app.sharing.chosen);
-    let mut has_all = true;
+    let (is_long_burst, mut has_all) = (conversation.has_long_burst(), true);
     for shard in conversation.next_shards() {
         let leader = nodes
             .routes
             .as_ref()
             .map_or(Some(own.node), |it| it.leader(shard));
         let leader = leader.filter(|&it| nodes.can_use(it, now) && app.fence.admits(it));
+        let leader = leader.filter(|&it| !is_long_burst || nodes.get(it).offer.takes_bursts);
         let link = leader.zip(profile.as_ref());
         match link.and_then(|(node, profile)| app.sharing.open_link(node, profile)) {
             Some(key) => chosen.push(key),
@@ -81,7 +82,13 @@ pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId) -> Way {
     if has_all {
         own.active_at = now;
         app.metrics.counters.direct.inc_by(chosen.len() as u64);
+        for &key in chosen.iter().filter(|_| is_long_burst) {
+            app.sharing.make_room(&mut cx.net, key, chosen.len());
+        }
         for &key in &chosen {
+            if !is_long_burst {
+                app.sharing.make_room(&mut cx.net, key, 1);
+            }
             let (serial, request) = conversation.take_shared(&mut app.numbering, guard, now);
             let awaited = Awaited { client: id, serial };
             app.sharing.add(&mut cx.net, key, awaited, request);

@@ -304,6 +304,7 @@ fn take_replies(
             conversation.on_reply(now, reply, &mut app.numbering, &app.scripts)
         };
         apply(conversation, verdict, rest, out)?;
+        conversation.pass_overtakers(out);
         if was_streamed {
             conversation.lose_credit();
         }

@@ -87,6 +87,13 @@ impl CommandSpec {
         self.is_on_all_keys() || self.group == Group::Cluster || has_patterns
     }
 
+    /// Whether it adds to a list, a sorted set or a stream, and so may signal that earlier writes are done.
+    #[inline]
+    pub fn is_push(&self) -> bool {
+        matches!(self.group, Group::List | Group::SortedSet | Group::Stream)
+            && self.is(flag::DENYOOM)
+    }
+
     /// Whether it runs a script or a function.
     #[inline]
     pub fn is_script(&self) -> bool {

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import pathlib
 import re
+import threading
 import time
 
 from support.balancer import Balancer
@@ -227,6 +228,63 @@ def pipelined_reads_of_several_loops_are_not_forwarded_and_long_replies_keep_the
         for client in clients:
             replies = list(client.pipeline([*reads, ("GET", "long"), *reads]))
             equal(replies, [*values, bytes(99_999) + b"x", *values])
+
+
+class Pipeliner(Counter):
+    """A client that increments all keys twice in one pipeline."""
+
+    def count(self, rounds=1):
+        for _ in range(rounds):
+            expected = [value for value in itertools.islice(self.values, 2) for _ in KEYS]
+            equal(list(self.client.pipeline([("INCR", key) for key in KEYS * 2])), expected)
+
+    def become_direct(self, cluster):
+        self.count(64)
+        super().become_direct(cluster)
+
+
+@scenario(**BALANCED, counts_writes=True)
+def pipelined_writes_are_not_forwarded_and_run_once_if_a_node_declines_them_or_is_killed(_server):
+    with balanced() as (cluster, balancer):
+        counter = Pipeliner(balancer)
+        for node in cluster.nodes:
+            counter.become_direct(cluster)
+            with node.connect() as monitor:
+                equal(monitor.call("MONITOR"), "OK")
+                counter.count(3)
+        equal(metric(balancer, "repeated_requests_total"), 0)
+        for node in cluster.nodes:
+            counter.become_direct(cluster)
+            killer = threading.Timer(0.05, node.kill)
+            killer.start()
+            while killer.is_alive():
+                counter.count()
+            counter.count(3)
+            node.start()
+            eventually(node.is_ready, "the node is not ready", 30)
+
+
+@scenario(**BALANCED, counts_writes=True)
+def each_write_of_a_shared_pipeline_has_its_own_error(_server):
+    with balanced() as (cluster, balancer):
+        first = cluster.nodes[0]
+        equal(first.call("ACL", "SETUSER", "app", "on", ">a-long-password", "~key:*", "+@all"), "OK")
+        equal(first.call("RPUSH", "key:list", "x"), 1)
+        counter = Pipeliner(balancer, "AUTH app a-long-password")
+        for command, error in (
+            (("SET", "secret", 1), "NOPERM"),
+            (("INCR", "key:list"), "WRONGTYPE"),
+            (("SET", "key:new", 1, "EX", 0), "invalid expire time"),
+        ):
+            counter.become_direct(cluster)
+            increments, value = [("INCR", key) for key in KEYS], next(counter.values)
+            replies = list(counter.client.pipeline([*increments[:5], command, *increments[5:]]))
+            contains(replies.pop(5), error)
+            equal(replies, [value] * len(KEYS))
+        counter.become_direct(cluster)
+        equal(first.call("CONFIG", "SET", "maxmemory", 1), "OK")
+        replies = list(counter.client.pipeline([it for key in KEYS for it in (("INCR", key), ("DEL", key))]))
+        equal([str(it).split()[0] for it in replies], ["OOM", "1"] * len(KEYS))
 
 
 @scenario(**BALANCED)

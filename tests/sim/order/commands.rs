@@ -92,6 +92,18 @@ impl Command {
         }
     }
 
+    /// A random write with a short reply. `value`: a number that was never written.
+    pub fn draw_write(rng: &mut Rng, value: i64) -> Command {
+        match rng.u8(..16) {
+            0..4 => Command::Set(value),
+            4 => Command::Del,
+            5 => Command::Push,
+            6 => Command::Clear,
+            7 => Command::SetTwo(value),
+            _ => Command::Incr,
+        }
+    }
+
     /// A random unit with several keys. `value`: a number that was never written.
     pub fn draw_compound(rng: &mut Rng, value: i64) -> Command {
         match rng.u8(..8) {

@@ -221,6 +221,7 @@ fn a_node_accepts_the_version_of_its_cluster_and_later_ones() {
         ("11", "1/22", too_old),
         ("11", "1/23", too_old),
         ("11", "1/24", too_old),
+        ("11", "1/25", too_old),
         ("11", "1/26", "11 "),
         (
             "one",

@@ -1,5 +1,6 @@
 //! The loss of a leader is a pause for the clients of a surviving node and of the balancer.
 
+mod bursts;
 mod rebalancing;
 mod shared;
 

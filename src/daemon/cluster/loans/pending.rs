@@ -1,16 +1,17 @@
 //! What the pending units of a connection have in common, by which its next unit is ordered.
 
-use crate::command::spec::{Group, flag};
 use crate::exec::unit::{Unit, Work};
 use crate::node::clients::spread::{Rank, Spread};
 use crate::node::context::Context;
 
 /// The rank of a unit that may write.
 pub(in crate::cluster) fn rank(unit: &Unit<'_>) -> Rank {
-    match unit.spec.group {
-        _ if unit.spec.is_script() || matches!(unit.work, Work::Transaction(_)) => Rank::Compound,
-        Group::List | Group::SortedSet | Group::Stream if unit.spec.is(flag::DENYOOM) => Rank::Push,
-        _ => Rank::Plain,
+    if unit.spec.is_script() || matches!(unit.work, Work::Transaction(_)) {
+        Rank::Compound
+    } else if unit.spec.is_push() {
+        Rank::Push
+    } else {
+        Rank::Plain
     }
 }
 

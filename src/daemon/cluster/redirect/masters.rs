@@ -32,6 +32,13 @@ fn ranges(owners: &Owners) -> Ranges {
     }
 }
 
+/// Whether each key is in the shard that the [`routes`] name.
+pub fn are_routes_exact(node: &Node) -> bool {
+    node.owners()
+        .layout()
+        .is_none_or(|it| it.moves.is_empty() && it.to.pinned.is_empty() && it.to.stayed.is_empty())
+}
+
 /// The shard that cluster clients are shown for each slot.
 pub fn slots(node: &Node) -> Slots {
     let shards = node.place().map_or(0, |(map, _)| map.shards);

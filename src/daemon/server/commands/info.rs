@@ -602,6 +602,10 @@ fn routes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         out.add("marline_spare_clients", masters::spare_clients(it.node));
         out.add("marline_outdated_logins", it.node.access.outdated_logins);
         out.add("marline_shared_connections", 1);
+        out.add(
+            "marline_exact_routes",
+            u8::from(masters::are_routes_exact(it.node)),
+        );
     }
 }
 

@@ -192,6 +192,7 @@ impl Conversation {
                 kind if kind.is_read() || kind == Kind::Repeatable => &read_error,
                 _ => &error,
             });
+            out.extend_from_slice(self.replies_after(request.number));
         }
         if self.is_raw {
             out.extend_from_slice(&error);

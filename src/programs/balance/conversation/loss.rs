@@ -38,6 +38,7 @@ impl Conversation {
             return Err(Closure::LostTwice);
         }
         self.has_lost_watches = false;
+        self.set_answered_aside();
         let (text, begin) = (
             std::mem::take(&mut self.text),
             std::mem::take(&mut self.begin),
@@ -117,6 +118,7 @@ impl Conversation {
             }
         }
         self.text.clear();
+        self.overtakers.clear();
         (self.format_changes, self.standing.routed_reads) = (0, 0);
         (self.begin, self.sent, self.unsent_writes) = (0, Sent::default(), 0);
         let count = self

@@ -7,7 +7,7 @@ use crate::command::multiplex::{REPLY_BYTES_MAX, SharedAnswer, SharedRequest, is
 use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, flag};
 use crate::order::mark::Mark;
-use crate::order::outcome::Outcome;
+use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::timer::Nanos;
 use crate::wire::request::Args;
 
@@ -16,11 +16,9 @@ use super::super::numbering::Numbering;
 use super::super::sharing::Rules;
 use super::super::state::Profile;
 use super::early_writes::EarlyWrites;
-use super::flight::{Router, Slot};
-use super::{Conversation, Sent, Verdict};
+use super::flight::{Router, Slot, WINDOW};
+use super::{Conversation, Loss, Sent, Verdict};
 
-/// The most shared requests of a client without a reply. With [`REPLY_BYTES_MAX`], it bounds the early replies.
-const WINDOW: usize = 128;
 /// A longer request would delay those of other clients.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Each request carries the name of its client, so a client with a longer one does not share.
@@ -45,24 +43,29 @@ impl Conversation {
         args: Args<'_>,
         bytes: usize,
     ) -> Option<u16> {
-        let has_credit = self.has_credit(router.rules);
+        let (has_credit, is_burst) = (self.has_credit(router.rules), self.is_burst());
         let standing = &mut self.standing;
-        standing.streak = standing.streak.saturating_add(1) * u32::from(self.requests.is_empty());
-        if standing.routed_reads == 0 {
+        standing.streak = match self.sent.count {
+            0 => (standing.streak).saturating_add(self.requests.is_empty().into()),
+            _ => 0,
+        };
+        if standing.routed_reads == 0 && !is_burst {
             standing.routes_version = router.version;
         }
-        // The later requests of a pipeline would have to wait for the commit of a shared write.
+        // A client that does not wait for its replies would have to wait for the commit of each burst.
+        let is_read = spec.is(flag::READONLY);
         let is_plain = has_credit
-            && (spec.is(flag::READONLY) || standing.streak >= router.rules.credit_min.max(1))
+            && (is_read || standing.streak >= router.rules.credit_min.max(1))
             && standing.routes_version == router.version
             && bytes <= REQUEST_BYTES_MAX
             && !self.has_lines
             && is_shareable(spec, args);
-        is_plain.then(|| {
-            router
-                .routes
-                .map_or(Some(MAIN), |it| it.shard_of_command(spec, args))
-        })?
+        let shard = match router.routes {
+            _ if !is_plain => return None,
+            Some(routes) => routes.shard_of_command(spec, args)?,
+            None => MAIN,
+        };
+        (is_read || self.join_burst(router, spec, args, shard, bytes)).then_some(shard)
     }
 
     /// Counts the reply to a request, on any connection.
@@ -93,6 +96,12 @@ impl Conversation {
         !self.sent.flight.slots.is_empty()
     }
 
+    /// Whether those are the responses to writes.
+    #[inline]
+    pub(super) fn has_shared_write(&self) -> bool {
+        self.has_shared() && self.requests[0].kind.is_write()
+    }
+
     /// Whether the [shortcut](super::super::shortcut) may have something to do.
     #[inline]
     pub fn is_routed(&self) -> bool {
@@ -107,17 +116,14 @@ impl Conversation {
 
     /// Bytes of the replies that wait for earlier ones.
     pub fn early_reply_bytes(&self) -> usize {
-        self.sent.flight.bytes
+        let of_burst = self.overtakers.iter().map(|it| it.replies.len());
+        self.sent.flight.bytes + of_burst.sum::<usize>()
     }
 
     /// Whether all its requests without a reply may use shared connections, by this version of the routes.
     #[inline]
     pub fn may_share(&self, rules: &Rules, routes_version: u64) -> bool {
-        let are_routed = match self.requests.len() {
-            1 => self.requests[0].shard.is_some(),
-            len => len == self.standing.routed_reads,
-        };
-        are_routed
+        (self.is_burst() || self.requests.len() == self.standing.routed_reads)
             && self.standing.routes_version == routes_version
             && self.has_credit(rules)
             && self.prepared.is_empty()
@@ -163,11 +169,7 @@ impl Conversation {
         );
         let request = &mut self.requests[sent.count];
         if request.kind.is_write() {
-            debug_assert_eq!(
-                (sent.count, request.number),
-                (0, 0),
-                "a shared write is new and alone"
-            );
+            debug_assert_eq!(request.number, 0, "a shared write is new");
             request.number = numbering.next_number();
             self.unsent_writes -= 1;
         }
@@ -210,15 +212,16 @@ impl Conversation {
     /// The link of a shared request has ended. Returns true if that is a write, which has to be repeated.
     /// `is_suspect`: the node may have crashed.
     pub fn on_link_lost(&mut self, serial: u64, is_suspect: bool) -> bool {
-        let is_write = self.position(serial).is_some() && self.requests[0].kind.is_write();
-        if is_write {
-            self.requests[0].was_lost |= is_suspect;
+        let at = self.position(serial).filter(|_| self.has_shared_write());
+        if let Some(at) = at {
+            self.requests[at].was_lost |= is_suspect;
         }
-        is_write
+        at.is_some()
     }
 
     /// Processes the response to a shared request, and appends the replies whose turn has come to `out`. The verdict
-    /// is `Pass` if further requests may be sent now, `Hide` if not, or what a failure of a write demands.
+    /// is `Pass` if further requests may be sent now, `Hide` if not, and `Repeat` if only the next leader knows whether
+    /// a write was executed.
     #[inline]
     pub fn on_shared_answer(
         &mut self,
@@ -230,41 +233,56 @@ impl Conversation {
         let Some(at) = self.position(serial) else {
             return Verdict::Hide;
         };
-        let is_write = self.requests[0].kind.is_write();
+        let is_write = self.has_shared_write();
+        let is_final = |outcome| match outcome {
+            Outcome::Executed => true,
+            Outcome::Failed | Outcome::Unknown | Outcome::Refused(Refusal::NoSpace) => is_write,
+            Outcome::Refused(_) | Outcome::Undecided | Outcome::Referred => false,
+        };
         match answer {
-            SharedAnswer::Ended(Outcome::Executed, reply) if at > 0 => {
-                self.sent.flight.bytes += reply.len();
-                self.sent.flight.slots[at] = Slot::Answered(reply.into());
-                return Verdict::Hide;
-            }
-            SharedAnswer::Ended(Outcome::Executed, reply) => {
-                self.finish_shared(Outcome::Executed, reply, numbering, out);
-            }
-            SharedAnswer::Ended(outcome, reply) if is_write => {
-                if let Some(verdict) = self.on_failure(outcome) {
-                    return verdict;
-                }
+            SharedAnswer::Ended(outcome, reply) if is_final(outcome) && at == 0 => {
                 self.finish_shared(outcome, reply, numbering, out);
+            }
+            SharedAnswer::Ended(outcome, reply) if is_final(outcome) => {
+                self.sent.flight.bytes += reply.len();
+                self.sent.flight.slots[at] = Slot::Answered(outcome, reply.into());
+                if !is_write {
+                    return Verdict::Hide;
+                }
+            }
+            SharedAnswer::Ended(Outcome::Undecided, _) if is_write => {
+                return Verdict::Repeat(Loss::Abandoned);
             }
             SharedAnswer::Ended(..) | SharedAnswer::Declined => {
                 self.sent.flight.slots[at] = Slot::Declined;
             }
         }
-        while let Some(slot) = self.sent.flight.slots.front_mut() {
-            match std::mem::replace(slot, Slot::Awaited) {
-                Slot::Awaited => break,
-                Slot::Answered(reply) => {
-                    self.sent.flight.bytes -= reply.len();
-                    self.finish_shared(Outcome::Executed, &reply, numbering, out);
-                }
-                Slot::Declined => self.unsend(),
-            }
+        while let Some(slot @ Slot::Answered(..)) = self.sent.flight.slots.front_mut()
+            && let Slot::Answered(outcome, reply) = std::mem::replace(slot, Slot::Awaited)
+        {
+            self.sent.flight.bytes -= reply.len();
+            self.finish_shared(outcome, &reply, numbering, out);
+        }
+        let slots = &self.sent.flight.slots;
+        if matches!(slots.front(), Some(Slot::Declined))
+            && !(is_write && slots.iter().any(|it| matches!(it, Slot::Awaited)))
+        {
+            self.unsend();
         }
         match self.sent.count {
             0 => Verdict::Pass,
             count if count <= WINDOW / 2 && self.standing.routed_reads > count => Verdict::Pass,
             _ => Verdict::Hide,
         }
+    }
+
+    /// Appends the reply to a shared request as its client gets it.
+    #[inline]
+    pub(super) fn write_reply(&self, outcome: Outcome, reply: &[u8], out: &mut Vec<u8>) {
+        if outcome != Outcome::Executed && self.wants_marks {
+            Mark::Next(outcome).write(out);
+        }
+        out.extend_from_slice(reply);
     }
 
     /// Ends the first request, which is shared.
@@ -276,10 +294,7 @@ impl Conversation {
         numbering: &mut Numbering,
         out: &mut Vec<u8>,
     ) {
-        if outcome != Outcome::Executed && self.wants_marks {
-            Mark::Next(outcome).write(out);
-        }
-        out.extend_from_slice(reply);
+        self.write_reply(outcome, reply, out);
         if self.requests[0].number > 0 {
             numbering.on_finished(reply.len(), outcome);
         }
@@ -287,14 +302,18 @@ impl Conversation {
         self.finish_first(reply);
     }
 
-    /// The first request was declined. It needs the own connection, and so do all later ones: their replies may be
+    /// The first request was declined. It needs the own connection, and so do all later reads: their replies may be
     /// older than its own will be.
     #[cold]
     fn unsend(&mut self) {
-        self.unsent_writes += usize::from(self.requests[0].kind.is_write());
+        if self.has_shared_write() {
+            // The declined writes of a burst have waited for the commit of the others.
+            self.standing.streak *= u32::from(self.sent.count == 1);
+            self.set_answered_aside();
+            self.unsent_writes += self.sent.count;
+        }
         self.sent = Sent::default();
         self.standing.credit = self.standing.credit.saturating_sub(DECLINE_COST);
         self.end_routing();
-        self.requests[0].shard = None;
     }
 }

@@ -7,12 +7,12 @@ use super::rebalancing::cluster;
 use crate::sim::moves;
 use crate::sim::world::{Client, Entrance, World};
 
-const KEYS: usize = 12;
+pub(super) const KEYS: usize = 12;
 /// That of the script which sets a key to 1.
 const SHA: &str = "910d072e1f1fc4238da25c6537442ddae22c6d46";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn spread_cluster() -> World {
+pub(super) fn spread_cluster() -> World {
     let mut world = cluster();
     world.set_round_trips(Duration::from_millis(1));
     assert_eq!(world.request(1, "CLUSTER SPREAD c: FORCE"), "OK");
@@ -21,12 +21,12 @@ fn spread_cluster() -> World {
     world
 }
 
-fn reply(world: &mut World, client: Client) -> String {
+pub(super) fn reply(world: &mut World, client: Client) -> String {
     let line = world.wait_for_line(client, TIMEOUT);
     line.expect("there is no reply").trim().to_owned()
 }
 
-fn call(world: &mut World, client: Client, text: &str) -> String {
+pub(super) fn call(world: &mut World, client: Client, text: &str) -> String {
     world.send(client, text);
     reply(world, client)
 }
@@ -40,7 +40,7 @@ fn count(world: &mut World, client: Client, values: std::ops::Range<usize>) {
 }
 
 /// A client that uses shared connections to all leaders, and whose keys have the value 20.
-fn sharing_client(world: &mut World) -> Client {
+pub(super) fn sharing_client(world: &mut World) -> Client {
     let client = world.connect_to_balancer();
     count(world, client, 1..10);
     world.run_for(Duration::from_millis(200));
@@ -54,7 +54,7 @@ fn sharing_client(world: &mut World) -> Client {
 }
 
 /// A key that another node leads than that of the first client, and its leader.
-fn distant_key(world: &World) -> (String, usize) {
+pub(super) fn distant_key(world: &World) -> (String, usize) {
     let own = world.nodes_of_balanced_clients()[0];
     let keys = (0..KEYS).map(|it| format!("c:{it}"));
     let mut keys = keys.map(|key| (world.leader(world.shard_of(&key)).unwrap(), key));
@@ -68,7 +68,7 @@ fn string(world: &mut World, client: Client) -> String {
     reply(world, client)
 }
 
-fn forwarded(world: &World) -> u64 {
+pub(super) fn forwarded(world: &World) -> u64 {
     let nodes = world.nodes().filter_map(|it| world.node(it));
     nodes.map(|it| it.metrics.stats.forwarded).sum()
 }
