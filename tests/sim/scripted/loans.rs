@@ -389,6 +389,23 @@ fn data_precede_their_signal_and_a_pipeline_shares_its_commits() {
 }
 
 #[test]
+fn a_deferred_push_does_not_wait_for_the_timeout_of_a_later_write() {
+    let (mut world, [main, lender, third]) = cluster("always");
+    world.cut(lender, main);
+    send(&mut world, main, "MSET b 1 g 1");
+    until(&mut world, (lender, 1), is_locked);
+    let sent_at = world.net.now();
+    let client = send(&mut world, third, "SET c 1\nRPUSH d 1\nRPUSH d 2\nSET g 2");
+    assert_eq!(
+        [(); 3].map(|()| reply(&mut world, client)),
+        ["OK", "1", "2"]
+    );
+    assert!(world.net.now() - sent_at < 2 * SECOND.as_nanos() as u64);
+    assert_eq!(world.line(client), None, "the later write has not waited");
+    finish(world, "LLEN d -> 2");
+}
+
+#[test]
 fn the_deferred_writes_of_a_client_that_has_left_are_executed() {
     let (mut world, [main, x, _]) = cluster("always");
     world.pause(x);

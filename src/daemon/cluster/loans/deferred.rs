@@ -7,7 +7,8 @@
 //!
 //! A unit is deferred while its connection has pending writes of a lower [rank](Rank) in other shards. Later writes to
 //! its shard queue behind it, and the other commands of the same turn go on. A deferred unit is a request that has its
-//! place among the replies, but no route yet.
+//! place among the replies, but no route yet. The deferred units leave together when all others are answered, so that
+//! they share their commits. If that takes long, each leaves when its earlier units are answered.
 //!
 //! After a step of a move, the same key may lead to another shard. A unit then waits for all pending ones.
 //!
@@ -22,17 +23,22 @@ use crate::exec::command::Step;
 use crate::exec::loans::confinement;
 use crate::exec::unit::{Unit, Work};
 use crate::node::Node;
+use crate::node::clients::client::Client;
 use crate::node::clients::spread::{Rank, Spread};
 use crate::node::context::{Context, Flow};
-use crate::node::peers::request::ForwardedRequest;
+use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
 
 use super::across;
 use super::pending::{rank, spread};
 use crate::cluster::forwarding::outbound::{self, Way};
 use crate::cluster::forwarding::wait::writes;
 use crate::cluster::forwarding::{forward, validation};
+
+/// After this time, a deferred unit no longer waits for later ones: their timeouts would add to its own.
+const PATIENCE_NANOS: Nanos = 1_000_000_000;
 
 /// Defers a client's unit for one shard, or lets it wait. `None`: it starts now.
 #[inline]
@@ -132,7 +138,31 @@ pub(in crate::cluster) fn release(cx: &mut Cx<'_, Node>) -> Vec<ForwardedRequest
     for conn in due.map(|(&conn, _)| conn).collect::<Vec<ConnId>>() {
         release_client(cx, conn, &mut refused);
     }
+    release_late(cx);
     refused
+}
+
+/// Sends the first deferred unit of each client that has waited too long, if only later units have no reply.
+fn release_late(cx: &mut Cx<'_, Node>) {
+    let (now, clients, mut late) = (cx.net.now(), &cx.app.clients, Vec::new());
+    cx.app.loans.deferred.retain(|&conn, deferred| {
+        // After CLIENT ACK LEADER, a reply does not show that its write is committed.
+        let client = clients.get(conn).filter(|it| !it.modes.ack_on_leader);
+        if now > deferred.since + PATIENCE_NANOS
+            && !cx.net.is_disconnecting_of(conn)
+            && let Some(Client { pending, .. }) = client
+            && let Some((first, _)) = deferred.requests.first()
+            && let ReplyTo::Client(ticket) = first.reply_to
+            && pending.queue.is_next(ticket.number)
+            && pending.order.may_start()
+        {
+            late.push(deferred.requests.remove(0).0);
+        }
+        !deferred.requests.is_empty()
+    });
+    for request in late {
+        forward::send(cx.app, now, request.shard, true, request);
+    }
 }
 
 fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<ForwardedRequest>) {
