@@ -66,7 +66,8 @@ pub(super) struct Overtakers {
 pub(super) struct Standing {
     /// Rises with each short reply since its settings have last changed, and falls with each declined request.
     pub(super) credit: u32,
-    /// How often in a row it has waited for all replies before its next commands on keys.
+    /// How often in a row it has waited for all replies before its next commands on keys. It falls with each
+    /// declined burst.
     pub(super) streak: u32,
     /// The shards of its present or last burst.
     pub(super) burst: Burst,

@@ -23,7 +23,7 @@ use super::{Conversation, Loss, Sent, Verdict};
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Each request carries the name of its client, so a client with a longer one does not share.
 const NAME_BYTES_MAX: usize = 256;
-/// The most credit of a client, and what a declined request costs. If all are declined, one in so many is tried.
+/// The most credit and streak of a client, and what a declined request costs. If all are declined, one in so many is tried.
 const CREDIT_MAX: u32 = 128;
 const DECLINE_COST: u32 = 16;
 
@@ -46,7 +46,7 @@ impl Conversation {
         let (has_credit, is_burst) = (self.has_credit(router.rules), self.is_burst());
         let standing = &mut self.standing;
         standing.streak = match self.sent.count {
-            0 => (standing.streak).saturating_add(self.requests.is_empty().into()),
+            0 => CREDIT_MAX.min(standing.streak + u32::from(self.requests.is_empty())),
             _ => 0,
         };
         if standing.routed_reads == 0 && !is_burst {
@@ -308,7 +308,8 @@ impl Conversation {
     fn unsend(&mut self) {
         if self.has_shared_write() {
             // The declined writes of a burst have waited for the commit of the others.
-            self.standing.streak *= u32::from(self.sent.count == 1);
+            let cost = DECLINE_COST * u32::from(self.sent.count > 1);
+            self.standing.streak = self.standing.streak.saturating_sub(cost);
             self.set_answered_aside();
             self.unsent_writes += self.sent.count;
         }

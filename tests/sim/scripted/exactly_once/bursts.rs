@@ -100,6 +100,11 @@ fn replies_keep_their_order_after_a_declined_write_also_if_the_own_node_is_lost(
         expect_increments(&mut world, client, 20);
         assert_eq!(world.balancer_counters().direct.get(), shared + 25);
         assert_eq!(world.balancer_counters().repeated.get(), u64::from(is_lost));
+        if !is_lost {
+            send_increments(&mut world, client, "");
+            expect_increments(&mut world, client, 22);
+            assert_eq!(world.balancer_counters().direct.get(), shared + 49);
+        }
     }
 }
 
