@@ -3,6 +3,7 @@
 //! The tests share a process, so none may change its environment, directory or limits. [`settings`] has the variables
 //! that all of them obey. The tests of the lower crates are in `lower.rs`.
 
+mod dead_values;
 #[path = "../fuzz/replay.rs"]
 mod fuzz;
 mod layers;

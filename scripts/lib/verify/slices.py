@@ -130,9 +130,9 @@ SLICES = [
     Slice(
         "model",
         2,
-        rust("--test main -- --ignored loan_model::"),
+        rust("--test main -- --ignored loan_model:: dead_values::"),
         RUST_TESTS,
-        ("src/storage/loan/", "tests/rust/loan_model/"),
+        ("src/storage/loan/", "tests/rust/loan_model/", "tests/rust/dead_values.rs"),
     ),
     Slice("scripted", 6, "MARLINE_SEED=3 " + rust("--test main scripted::"), RUST_TESTS, REPLICATION),
     Slice(
