@@ -274,6 +274,9 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
     cx.app.access.admission.candidates.remove(&conn);
     cx.app.end_units_of(conn);
     commit_notices::on_listen(cx.app, conn, false);
+    if let Some(sender) = peers::inbound::sender_on(cx.app, conn) {
+        eviction::full::forget(cx.app, sender);
+    }
     let Some(peers) = &mut cx.app.peers else {
         return;
     };

@@ -669,6 +669,19 @@ fn writes_are_rejected_while_a_follower_is_full_and_has_nothing_to_evict() {
 }
 
 #[test]
+fn the_report_of_a_full_follower_ends_with_its_link() {
+    let mut world = cluster(3, 1, "noeviction");
+    fill(&mut world, "k", 100, "");
+    let (leader, small) = (world.leader(0).unwrap(), follower_of(&world, 0));
+    world.set_maxmemory(small, 1);
+    world.run_for(SECOND);
+    assert!(world.request(leader, "SET new 1").starts_with("-OOM"));
+    world.kill(small);
+    world.run_for(SECOND / 10);
+    assert_eq!(world.request(leader, "SET new 1"), "OK");
+}
+
+#[test]
 fn writes_do_not_each_search_for_a_key_while_a_cut_locks_all_that_may_be_evicted() {
     const WRITES: usize = 500;
     let mut world = cluster(3, 1, "volatile-lru");

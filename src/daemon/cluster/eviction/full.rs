@@ -64,11 +64,16 @@ pub(super) fn withdraw(node: &mut Node) {
     }
 }
 
+/// Forgets the reports of a node that has room again, or whose link has closed: its withdrawal may be lost then.
+pub(in crate::cluster) fn forget(node: &mut Node, from: NodeId) {
+    let followers = &mut node.memory.evictions.full_followers;
+    followers.retain(|&(_, follower), _| follower != from);
+}
+
 /// Takes the report of the node `from`, which has applied these entries of its shards.
 pub(super) fn on_report(node: &mut Node, from: NodeId, epoch: u64, applied: &[(u16, u64)]) {
     if applied.is_empty() {
-        let followers = &mut node.memory.evictions.full_followers;
-        followers.retain(|&(_, follower), _| follower != from);
+        forget(node, from);
     }
     let now = ticks(node);
     for &(number, applied) in applied {

@@ -4,7 +4,7 @@
 //! - `usage`: only a leader sees the reads of a key, so the other replicas copy its idle time or its frequency.
 //! - `full`: leaders reject writes for a follower that has nothing to evict.
 
-mod full;
+pub(super) mod full;
 mod replicas;
 mod requests;
 mod usage;
