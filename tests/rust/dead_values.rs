@@ -3,12 +3,16 @@
 //! A spilled value gets the next *id*, and its key keeps only a *stub* with that id. Nothing counts the references to
 //! an id. Instead, **an id is dead if the last snapshot lacks it, and its spill had ended when that snapshot began.**
 //!
-//! The search takes every order of writes, undos, spills, loads, steps of a snapshot, readers, compactions and restarts.
-//! It checks that each id which a key, an undo record, a snapshot or a reader holds is in a file. That needs all
-//! [`Rules`]: without any one of them, it finds a lost value.
+//! The search takes every order of writes, undos, spills, loads, steps of a snapshot, readers, compactions and
+//! restarts. It checks that each id which a key, an undo record, a snapshot or a reader holds is in a file. That needs
+//! all [`Rules`]: without any one of them, it finds a lost value.
 //!
 //! A key also stands for a chunk of a list, which may be spilled while its key has uncommitted writes. The contents of
 //! values are absent: an id never changes its value.
+#![expect(
+    clippy::disallowed_types,
+    reason = "the search never iterates over its map"
+)]
 
 use std::collections::{HashMap, VecDeque};
 

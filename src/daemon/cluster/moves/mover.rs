@@ -47,7 +47,7 @@ const NOTICE_NANOS: Nanos = 300_000_000;
 const REST_FACTOR: Nanos = 5;
 const LIGHT_BYTES: u64 = 64 << 10;
 /// After a large key has left, a move rests so long for each of its bytes, and at most the time that follows. The
-/// replicas of its source free it meanwhile, which would prolong the locks of the next steps on a machine with few cores.
+/// replicas of its source free it meanwhile, which would prolong the locks of the next steps if cores are few.
 const FREEING_NANOS_PER_BYTE: Nanos = 2;
 const FREEING_NANOS_MAX: Nanos = 2_000_000_000;
 /// The positions of the first step, before the sizes of keys are known, and by what factor the next one may have more.

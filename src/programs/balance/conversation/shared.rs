@@ -23,7 +23,8 @@ use super::{Conversation, Loss, Sent, Verdict};
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Each request carries the name of its client, so a client with a longer one does not share.
 const NAME_BYTES_MAX: usize = 256;
-/// The most credit and streak of a client, and what a declined request costs. If all are declined, one in so many is tried.
+/// The most credit and streak of a client, and what a declined request costs. If all are declined, one in so many is
+/// tried.
 const CREDIT_MAX: u32 = 128;
 const DECLINE_COST: u32 = 16;
 
