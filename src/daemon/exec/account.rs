@@ -170,7 +170,8 @@ fn end_timing(
         Tally::Looped => {}
     }
     let (took_us, threshold) = (nanos / 1_000, ctx.node.config.options.slowlog_threshold_us);
-    if threshold.is_some_and(|threshold| took_us >= threshold) && !spec.is(flag::SKIP_SLOWLOG) {
+    let is_skipped = std::mem::take(&mut ctx.request.is_in_slow_log) || spec.is(flag::SKIP_SLOWLOG);
+    if threshold.is_some_and(|threshold| took_us >= threshold) && !is_skipped {
         shown.with(|args| recording::slow_command(ctx, LogType::Slow, spec, args, took_us));
     }
     // The commands of a transaction count, and a script as a whole.

@@ -74,6 +74,7 @@ pub fn account(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
     let (took_us, threshold) = (nanos / 1_000, ctx.node.config.options.slowlog_threshold_us);
     if threshold.is_some_and(|it| took_us >= it) {
         recording::slow_command(ctx, LogType::Slow, spec, args, took_us);
+        ctx.request.is_in_slow_log = true;
     }
 }
 

@@ -134,6 +134,8 @@ pub struct Request {
     pub lack: Lack,
     /// How it is counted.
     pub tally: Tally,
+    /// Whether the slow log has it already, as a task.
+    pub is_in_slow_log: bool,
 }
 
 impl Request {

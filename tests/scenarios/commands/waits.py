@@ -76,6 +76,11 @@ def short_tasks_pass_long_ones_and_each_is_in_the_slow_log_once():
         equal([node.call("LCS", "a", "b", "LEN"), len(node.call("KEYS", "k*"))], [9999, 100_000])
         node.call("JSON.GET", "doc", "$..*")
         equal([it for it in slow_commands(node) if it not in ("CONFIG", "SLOWLOG")], ["LCS", "KEYS", "JSON.GET"])
+        # The run that writes the reply of a task may be slow by itself.
+        equal(node.call("CONFIG", "SET", "slowlog-log-slower-than", 0), "OK")
+        node.call("SLOWLOG", "RESET")
+        node.call("JSON.GET", "doc", "$..*")
+        equal(slow_commands(node).count("JSON.GET"), 1)
 
 
 @scenario(only_marline=True)
