@@ -9,7 +9,7 @@
 //!
 //! - `across`: units across shards; `sharing`: those that share a loan; `aside`: forwarded units that wait for keys.
 //! - `contention`: keys that several clients wait for; `pending`, [`deferred`]: the order of pipelines over several
-//!   shards; [`cut`]: snapshots of all shards at one moment.
+//!   shards; `recall`: pipelines whose keys have moved; [`cut`]: snapshots of all shards at one moment.
 
 pub(super) mod across;
 pub(super) mod aside;
@@ -18,6 +18,7 @@ pub mod cut;
 pub mod deferred;
 mod guests;
 pub(super) mod pending;
+pub(super) mod recall;
 pub(super) mod sharing;
 
 use super::forwarding::forward;

@@ -18,7 +18,7 @@ use crate::node::clients::held::Again;
 use crate::node::clients::popped;
 use crate::node::clients::transaction::Watcher;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::messages::{Attempt, ScriptCall};
+use crate::node::peers::messages::{Attempt, Message, ScriptCall};
 use crate::node::pubsub::invalidation;
 use crate::slot;
 use crate::wire::request::{Args, OwnedArgs};
@@ -73,6 +73,22 @@ pub struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
+    /// A command of a forwarded transaction; `None` if it is malformed.
+    pub fn decode(args: Args<'a>) -> Option<Part<'a>> {
+        let (spec, message) = Message::decode_part(args)?;
+        let (args, call, permit) = match message {
+            Message::Script(call) => (args, Some(call), None),
+            Message::Search(permit, args) => (args, None, Some(permit)),
+            _ => (spec.takes(args.len()).then_some(args)?, None, None),
+        };
+        Some(Part {
+            spec,
+            args,
+            call,
+            permit,
+        })
+    }
+
     /// The commands that a client has queued.
     pub fn of_client(queued: &'a [OwnedArgs]) -> Vec<Part<'a>> {
         let part = |args| {

@@ -14,7 +14,7 @@ use crate::loan::lender::Lender;
 use crate::loan::message::{Crossing, Message, RemoteWaiter};
 use crate::node::clients::spread::Rank;
 use crate::node::clients::ticket::Ticket;
-use crate::node::peers::request::ForwardedRequest;
+use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::stats::tally::Tally;
 use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
@@ -138,6 +138,8 @@ pub struct Aside {
     pub commands: VecDeque<ParkedCommand>,
     /// The progress of the first one.
     pub progress: Progress,
+    /// By the id of a later one: the token of the poll that [asks](crate::exec::loans::inquiry) about it already.
+    pub inquiries: BTreeMap<u64, u64>,
     /// Orders it among all that wait for locks.
     pub arrival: u64,
 }
@@ -190,22 +192,27 @@ pub struct Lending {
     pub checked: u64,
 }
 
-/// The writes of a client that wait for its earlier ones in other shards.
+/// The writes of a client that wait for its earlier ones in other shards, and its recalled units.
 #[derive(Default)]
 pub struct Deferred {
     /// The turn in which they have arrived.
     pub since: Nanos,
     /// Their shards.
     pub shards: BTreeSet<u16>,
-    /// The writes in order, with their ranks.
+    /// The units in order, with their ranks.
     pub requests: Vec<(ForwardedRequest, Rank)>,
 }
 
 impl Deferred {
-    /// Adds a write.
-    pub fn add(&mut self, request: ForwardedRequest, rank: Rank) {
+    /// Adds a unit, in the place of its reply.
+    pub fn insert(&mut self, request: ForwardedRequest, rank: Rank) {
+        let number = |it: &ForwardedRequest| match it.reply_to {
+            ReplyTo::Client(ticket) => ticket.number,
+            _ => unreachable!("only a unit of a client is deferred"),
+        };
+        let at = (self.requests).partition_point(|(it, _)| number(it) < number(&request));
         self.shards.insert(request.shard);
-        self.requests.push((request, rank));
+        self.requests.insert(at, (request, rank));
     }
 }
 

@@ -1,8 +1,13 @@
 //! The end of a unit that has waited: it holds parts of the [loans](super::loans) and of the gatherings.
 
+use std::collections::BTreeSet;
+
 use super::Node;
 use super::loans::Progress;
+use super::peers::forwarded::ParkedCommand;
+use super::peers::frames::Response;
 use super::peers::gathering::Gathering;
+use super::sharing::AsideKey;
 use crate::reactor::id::ConnId;
 
 impl Node {
@@ -29,6 +34,35 @@ impl Node {
         let ended = waiting.extract_if(.., |((conn, _), _), _| *conn == link);
         for (_, aside) in ended.collect::<Vec<_>>() {
             self.end_unit(&aside.progress);
+            for token in aside.inquiries.into_values() {
+                self.end_poll(token);
+            }
+        }
+    }
+
+    /// RECALL: gives up the last waiting units of a client, as far as they have these ids. Its first one has begun.
+    pub fn recall_units(&mut self, key: AsideKey, ids: &[u8]) {
+        let (Some(aside), Some(peers)) = (self.loans.aside.get_mut(&key), &mut self.peers) else {
+            return;
+        };
+        let ids: BTreeSet<u64> = (ids.as_chunks().0.iter().copied())
+            .map(u64::from_le_bytes)
+            .collect();
+        let is_named = |it: &&ParkedCommand| ids.contains(&it.request().head.id);
+        let count = aside
+            .commands
+            .iter()
+            .skip(1)
+            .rev()
+            .take_while(is_named)
+            .count();
+        let ((link, _), _) = key;
+        for command in aside.commands.drain(aside.commands.len() - count..) {
+            let id = command.request().head.id;
+            peers.forwarded.respond(link, id, Response::Recalled);
+            if let Some(token) = aside.inquiries.remove(&id) {
+                peers.gatherings.remove(token);
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! Keys move between shards, in interleavings that random faults seldom produce.
 
+mod recalls;
 mod repeats;
 
 use std::collections::BTreeSet;

@@ -140,8 +140,8 @@ pub fn request_with(
     match deferral {
         Some(rank) => {
             let deferred = ctx.node.loans.deferred.entry(ctx.conn).or_default();
-            (deferred.since, request.shard) = (ctx.net.now(), shard);
-            deferred.add(request, rank);
+            (deferred.since, request.shard, request.is_write) = (ctx.net.now(), shard, is_write);
+            deferred.insert(request, rank);
         }
         None => send(ctx.node, ctx.net.now(), shard, is_write, request),
     }

@@ -275,6 +275,11 @@ impl Received {
                 self.run_command(ctx, args, None)
             }
             Message::Ask(id, guard, numbers) => inquiry::answer(ctx, shard, (id, guard), numbers),
+            Message::Recall(client, ids) => {
+                ctx.node.recall_units(((ctx.conn, shard), client), ids);
+                ctx.reply.ok();
+                Flow::Continue
+            }
             Message::Query(part) => parts::serve(ctx, shard, part),
             Message::Census(count) => moves::sizes::serve(ctx, shard, count),
             Message::Grow(shards, weight) => {
@@ -366,7 +371,7 @@ impl Received {
         let commands: Option<Vec<OwnedArgs>> = parts.iter().map(messages::arguments).collect();
         let parts = commands
             .as_ref()
-            .and_then(|all| all.iter().map(|it| decode_part(it.args())).collect());
+            .and_then(|all| all.iter().map(|it| Part::decode(it.args())).collect());
         let Some(parts) = parts else {
             return ctx.error("ERR malformed EXEC from another node");
         };
@@ -388,20 +393,4 @@ impl Received {
             self.submit(ctx, &unit)
         })
     }
-}
-
-/// A command of a forwarded transaction; `None` if it is malformed.
-pub(in crate::cluster) fn decode_part(args: Args<'_>) -> Option<Part<'_>> {
-    let (spec, message) = Message::decode_part(args)?;
-    let (args, call, permit) = match message {
-        Message::Script(call) => (args, Some(call), None),
-        Message::Search(permit, args) => (args, None, Some(permit)),
-        _ => (spec.takes(args.len()).then_some(args)?, None, None),
-    };
-    Some(Part {
-        spec,
-        args,
-        call,
-        permit,
-    })
 }

@@ -27,6 +27,7 @@ use crate::wire::reply::encoded;
 use crate::wire::request::OwnedArgs;
 
 use super::{fence, forward, scatter_gather, sessions, validation, wait};
+use crate::cluster::loans::recall;
 use crate::cluster::pubsub::broadcast;
 use crate::cluster::replicas::snapshot_send;
 use crate::cluster::{blocking, catalog, transaction};
@@ -99,6 +100,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
             once::note_unlogged(cx.app, request, None);
             None
         }
+        Response::Recalled => recall::on_recalled(cx.app, cx.net.now(), id),
         Response::Retry => {
             peers.requests.on_rejected(id, None);
             None
@@ -384,6 +386,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let mut unknown = expired.unknown;
     unknown.retain(|request| !blocking::on_late(cx, request));
     fail(cx, unknown, answer::UNKNOWN);
+    recall::tick(cx.app, now);
     // Last: a request that is rejected at every tick waits only until here.
     forward::pump_all(cx.app, true);
 }

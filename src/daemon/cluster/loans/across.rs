@@ -20,7 +20,7 @@ use crate::exec::unit::{Unit, Work};
 use crate::loan::message::Crossing;
 use crate::loan::shared::{KEY_BYTES_MAX, SHARING_VERSION};
 use crate::node::Node;
-use crate::node::clients::spread::Mixing;
+use crate::node::clients::spread::{Mixing, Rank};
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Lack;
 use crate::node::waits::Reason;
@@ -163,7 +163,7 @@ fn send_to_main(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, detours: u8) -> 
         return flow;
     }
     let spread = pending::spread(ctx);
-    spread.add(Reach::One(MAIN), Some(pending::rank(unit)));
+    spread.add(Reach::One(MAIN), Some(Rank::of(unit.spec)));
     (spread.has_crossing, spread.detours) = (true, detours);
     let (owners, client, mut crossing) =
         (ctx.node.owners().clone(), ctx.client(), Crossing::default());

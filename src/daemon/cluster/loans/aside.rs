@@ -3,11 +3,12 @@
 //! That may take many commits, or until a shard has a leader again. So such a unit leaves its
 //! [lane](crate::cluster::forwarding::serve), and only the later units of its own client wait behind it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::{guests, sharing};
 use crate::command::ranges::MAIN;
 use crate::exec::admit;
+use crate::exec::loans::inquiry;
 use crate::exec::loans::sharing::{add_returns, close, on_ended};
 use crate::loan::borrower::Status;
 use crate::loan::shared::SHARING_VERSION;
@@ -69,6 +70,7 @@ pub(in crate::cluster) fn attempt(
         Aside {
             commands,
             progress,
+            inquiries: BTreeMap::new(),
             arrival,
         },
     );
@@ -77,7 +79,7 @@ pub(in crate::cluster) fn attempt(
 
 /// The client whose earlier units a request has to follow.
 fn client_of(request: &Request<'_>) -> Option<u64> {
-    use Message::{Acknowledge, Ask, Census, Fence, Part, Query, Unblock, Unwatch};
+    use Message::{Acknowledge, Ask, Census, Fence, Part, Query, Recall, Unblock, Unwatch};
     // The error of `decode` would search for a similar command.
     if messages::has_crossing(request.args) {
         return Some(request.head.client);
@@ -93,6 +95,7 @@ fn client_of(request: &Request<'_>) -> Option<u64> {
             | Message::Purge(..)
             | Ask(..)
             | Census(_)
+            | Recall(..)
             | Query(_),
         )) => None,
         Ok((_, Unwatch(client))) => Some(client),
@@ -241,7 +244,10 @@ fn resume_client(
         open = (sharing.as_mut()).and_then(|it| on_ended(node, it, aside.commands.len()));
         (aside.progress, aside.arrival) = (Progress::default(), node.loans.next_arrival());
         (aside.progress.sharing, *has_ended) = (sharing, true);
+        let next = aside.commands.front().map(|it| it.request().head.id);
+        (aside.progress.polls).extend(next.and_then(|id| aside.inquiries.remove(&id)));
     }
+    inquiry::ask_ahead(node, net, &mut aside);
     let unused = aside
         .progress
         .sharing

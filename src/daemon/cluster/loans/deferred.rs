@@ -10,7 +10,8 @@
 //! place among the replies, but no route yet. The deferred units leave together when all others are answered, so that
 //! they share their commits. If that takes long, each leaves when its earlier units are answered.
 //!
-//! After a step of a move, the same key may lead to another shard. A unit then waits for all pending ones.
+//! After a step of a move, the same key may lead to another shard. A unit then waits for all pending ones. Those
+//! that are [recalled](recall) from their former shard are deferred too.
 //!
 //! A script may use any key, unless it is [confined](confinement). So it keeps its order in all shards. So
 //! does a unit with a `{tag}` whose keys are moving.
@@ -31,11 +32,11 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 
-use super::across;
-use super::pending::{rank, spread};
+use super::pending::spread;
+use super::{across, recall};
 use crate::cluster::forwarding::outbound::{self, Way};
 use crate::cluster::forwarding::wait::writes;
-use crate::cluster::forwarding::{forward, validation};
+use crate::cluster::forwarding::{forward, sessions, validation};
 
 /// After this time, a deferred unit no longer waits for later ones: their timeouts would add to its own.
 const PATIENCE_NANOS: Nanos = 1_000_000_000;
@@ -53,7 +54,7 @@ pub(in crate::cluster) fn order(
     if spread(ctx).has_atomic_reads {
         return Some(validation::follow(ctx, unit));
     }
-    let (rank, deferred) = (rank(unit), ctx.node.loans.deferred.get(&ctx.conn));
+    let (rank, deferred) = (Rank::of(unit.spec), ctx.node.loans.deferred.get(&ctx.conn));
     // Deferred units wait for the replies of all others.
     if deferred.is_some_and(|it| it.since != ctx.net.now() || unit.spec.is(flag::BLOCKING)) {
         return Some(Flow::Drain);
@@ -156,13 +157,25 @@ fn release_late(cx: &mut Cx<'_, Node>) {
             && pending.queue.is_next(ticket.number)
             && pending.order.may_start()
         {
-            late.push(deferred.requests.remove(0).0);
+            late.push((deferred.requests.remove(0).0, pending.spread.is_recalled));
         }
         !deferred.requests.is_empty()
     });
-    for request in late {
-        forward::send(cx.app, now, request.shard, true, request);
+    for (mut request, is_recalled) in late {
+        if is_recalled {
+            recall::reroute(cx.app.owners(), &mut request);
+        }
+        send(cx, request);
     }
+}
+
+fn send(cx: &mut Cx<'_, Node>, mut request: ForwardedRequest) {
+    let (shard, is_write) = (request.shard, request.is_write);
+    // A write of its client may leave together with a recalled read.
+    if !is_write && request.id.is_none() {
+        request.id = sessions::next_id(cx.app, shard);
+    }
+    forward::send(cx.app, cx.net.now(), shard, is_write, request);
 }
 
 fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<ForwardedRequest>) {
@@ -182,12 +195,17 @@ fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<Forward
     }
     deferred.shards.clear();
     let mut spread = Spread::new(cx.app.owners());
-    for (request, rank) in requests {
+    let is_recalled = is_recalled(cx.app, conn);
+    for (mut request, rank) in requests {
+        if is_recalled && !spread.may_collide() {
+            spread.is_strict |= !recall::reroute(cx.app.owners(), &mut request);
+        }
         let shard = request.shard;
         spread.add(Reach::One(shard), Some(rank));
-        match deferred.shards.contains(&shard) || spread.defers(shard, rank, true) {
-            true => deferred.add(request, rank),
-            false => forward::send(cx.app, cx.net.now(), shard, true, request),
+        let is_queued = deferred.shards.contains(&shard) || spread.may_collide();
+        match is_queued || spread.defers(shard, rank, true) {
+            true => deferred.insert(request, rank),
+            false => send(cx, request),
         }
     }
     if !deferred.requests.is_empty() {
@@ -195,12 +213,18 @@ fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<Forward
     }
 }
 
-/// Sends the deferred units of a client that has left by itself. A balancer repeats its own.
+fn is_recalled(node: &Node, conn: ConnId) -> bool {
+    (node.clients.get(conn)).is_some_and(|it| it.pending.spread.is_recalled)
+}
+
+/// Sends the deferred units of a client that has left by itself. A balancer repeats its own. After a recall they might
+/// overtake the earlier ones, so they are dropped like the commands that have not begun.
 pub fn send_left(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let deferred = cx.app.loans.deferred.remove(&conn);
+    let deferred = deferred.filter(|_| !is_recalled(cx.app, conn));
     for (request, _) in deferred.into_iter().flat_map(|it| it.requests) {
         if !request.id.is_some_and(RequestId::is_of_balancer) {
-            forward::send(cx.app, cx.net.now(), request.shard, true, request);
+            send(cx, request);
         }
     }
 }

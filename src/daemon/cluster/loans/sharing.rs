@@ -6,15 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::forwarding::received;
 use crate::command::ranges::MAIN;
 use crate::command::route::Owners;
 use crate::command::session::RequestId;
-use crate::command::spec::flag;
-use crate::exec::admit::Needs;
-use crate::exec::command::Step;
-use crate::exec::loans::sharing;
-use crate::exec::unit::{Exec, Part, Unit, Work};
+use crate::exec::loans::declared;
 use crate::loan::borrower::Borrower;
 use crate::loan::message::{Crossing, Demand};
 use crate::loan::shared::Declared;
@@ -22,9 +17,8 @@ use crate::node::Node;
 use crate::node::loans::Aside;
 use crate::node::peers::forwarded::ParkedCommand;
 use crate::node::peers::frames::Request;
-use crate::node::peers::messages::{self, Message};
+use crate::node::peers::messages;
 use crate::node::sharing::{Requested, UNITS_MAX};
-use crate::wire::request::OwnedArgs;
 
 /// The most keys that the units of a shared loan declare.
 const KEYS_MAX: usize = 2_048;
@@ -168,36 +162,5 @@ pub(super) fn needs(request: &Request<'_>) -> Option<(Declared, bool)> {
     if crossing != Crossing::default() || !request.pipeline.is_empty() {
         return None;
     }
-    let (spec, message) = Message::decode(args, request.head.flags).ok()?;
-    let declared = |work: Work<'_>| {
-        let needs = Needs::default();
-        sharing::declared(&Unit { spec, needs, work })
-    };
-    match message {
-        Message::Command(args) if spec.parser.is_some() && spec.takes(args.len()) => {
-            let declared = declared(Work::Command(args, &Step::Server))?;
-            (!spec.is(flag::BLOCKING)).then_some((declared, !spec.is(flag::WRITE)))
-        }
-        Message::Script(Ok(call)) => {
-            let [keys, read] = [(); 2].map(|()| call.keys.iter().map(Into::into).collect());
-            Some((Declared { keys, read }, call.is_readonly))
-        }
-        Message::Transaction {
-            client: None,
-            parts,
-            ..
-        } => {
-            let commands: Option<Vec<OwnedArgs>> = parts.iter().map(messages::arguments).collect();
-            let parts = commands.as_ref()?.iter().map(OwnedArgs::args);
-            let exec = Exec {
-                parts: parts.map(received::decode_part).collect::<Option<_>>()?,
-                watched: None,
-                queued: None,
-            };
-            let is_read = |part: &Part<'_>| part.spec.effect.is_read();
-            let only_reads = exec.parts.iter().all(is_read);
-            Some((declared(Work::Transaction(&exec))?, only_reads))
-        }
-        _ => None,
-    }
+    declared::of_message(args, request.head.flags)
 }

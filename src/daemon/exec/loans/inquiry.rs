@@ -3,14 +3,17 @@
 //! A node sends all attempts of its own request to one shard, which decides on it wherever the keys are. A balancer
 //! repeats a request through another node, which may choose another shard. That one first *asks* each shard that may
 //! have got an earlier attempt. They return the reply if they have one, and promise not to run an attempt with a lower
-//! guard, as in the first phase of Paxos.
+//! guard, as in the first phase of Paxos. A promise lasts, so the shard asks about the waiting units of a pipeline at
+//! the same time.
 
 use std::collections::BTreeSet;
 
 use super::borrow::Verdict;
-use super::poll;
+use super::declared;
+use super::poll::{self, Question};
+use crate::command::codec::Key;
 use crate::command::id::CommandId;
-use crate::command::layout::MOVES_VERSION;
+use crate::command::layout::{Layout, MOVES_VERSION};
 use crate::command::loan::Claim;
 use crate::command::session::RequestId;
 use crate::command::session::decode_numbers;
@@ -20,13 +23,17 @@ use crate::exec::run;
 use crate::exec::unit::Unit;
 use crate::exec::unit::Work;
 use crate::exec::{blocking, once};
+use crate::node::Node;
 use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::Context;
 use crate::node::context::Flow;
-use crate::node::peers::gathering::Topic;
+use crate::node::loans::Aside;
+use crate::node::peers::frames::{Head, REPEATED, Request};
+use crate::node::peers::gathering::{Gathering, Topic};
 use crate::node::peers::messages::Attempt;
-use crate::node::peers::messages::Message;
+use crate::node::peers::messages::{self, Message};
 use crate::node::waits::Reason;
+use crate::reactor::net::Net;
 use crate::store::sessions::session::{Found, NOTE};
 use crate::wire::reply;
 
@@ -40,11 +47,53 @@ const REPLIED: u8 = b'e';
 /// only have run beside it, in another shard.
 const ENDED: &[u8] = b"!";
 
+/// The most units of a client that are asked about before their turn.
+const AHEAD_MAX: usize = 255;
+
+/// The shards that are asked about a request.
+struct Asked {
+    /// Those that may have got an earlier attempt.
+    homes: BTreeSet<u16>,
+    /// Those that may have a later request of its pipeline on the same keys.
+    recent: BTreeSet<u16>,
+}
+
+impl Asked {
+    /// Those of a request with these keys, apart from the shard that asks.
+    fn new(layout: &Layout, keys: &BTreeSet<Key>, shard: u16, at_ms: u64) -> Asked {
+        let homes = keys.iter().flat_map(|key| layout.homes(key));
+        let recent = keys.iter().flat_map(|key| layout.recent_owners(key, at_ms));
+        Asked {
+            homes: homes.filter(|&it| it != shard).collect(),
+            recent: recent.collect(),
+        }
+    }
+
+    fn topic(&self, id: RequestId) -> Topic {
+        Topic::Request(id, self.homes.clone())
+    }
+
+    fn questions(&self, id: RequestId, guard: Option<RequestId>, pipeline: &[u8]) -> Vec<Question> {
+        let question = |shard: &u16| {
+            let numbers = Some(pipeline).filter(|_| self.recent.contains(shard));
+            let message = Message::Ask(id, guard, numbers.unwrap_or_default());
+            (*shard, message.encode(MOVES_VERSION))
+        };
+        self.homes.iter().map(question).collect()
+    }
+}
+
+/// Whether another shard may have got an attempt of a request whose client has chosen its id.
+#[inline]
+fn may_be_elsewhere(node: &Node, shard: u16, id: RequestId, is_repeated: bool) -> bool {
+    is_repeated || once::is_decided(node, shard, id.before_move())
+}
+
 /// The id of the present request, if another shard may have got an attempt of it.
 #[inline]
 pub(super) fn doubted(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<RequestId> {
-    ctx.request.id.filter(|id| match id.is_of_client() {
-        true => ctx.request.is_repeated || once::is_decided(ctx.node, shard, id.before_move()),
+    ctx.request.id.filter(|&id| match id.is_of_client() {
+        true => may_be_elsewhere(ctx.node, shard, id, ctx.request.is_repeated),
         // The element of a balancer's client is put back.
         false => unit.needs.is_due && id.number == 0,
     })
@@ -54,12 +103,8 @@ pub(super) fn doubted(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) ->
 pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Verdict> {
     let layout = ctx.node.owners().layout()?;
     let id = doubted(ctx, unit, shard).filter(|&id| !once::is_decided(ctx.node, shard, id))?;
-    let (keys, at_ms) = (unit.claim(Claim::of_command).keys, ctx.node.engine.at_ms());
-    let mut homes: BTreeSet<u16> = keys.iter().flat_map(|key| layout.homes(key)).collect();
-    let mut recent: BTreeSet<u16> = keys
-        .iter()
-        .flat_map(|key| layout.recent_owners(key, at_ms))
-        .collect();
+    let keys = unit.claim(Claim::of_command).keys;
+    let mut asked = Asked::new(layout, &keys, shard, ctx.node.engine.at_ms());
     // Its watches have chosen the shard, or its node lacks the script and has not sent the keys.
     if keys.is_empty()
         && matches!(
@@ -67,36 +112,53 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) ->
             Work::Transaction(_) | Work::Command(_, Step::Script(Err(_)))
         )
     {
-        homes.extend(0..layout.shards);
+        (asked.homes).extend((0..layout.shards).filter(|&it| it != shard));
     }
-    homes.remove(&shard);
-    homes.first()?;
+    asked.homes.first()?;
     // XREAD can read again, and an element is put back at any time.
-    recent.retain(|_| unit.spec.id != CommandId::Xread && !unit.needs.is_due);
+    (asked.recent).retain(|_| unit.spec.id != CommandId::Xread && !unit.needs.is_due);
     let (guard, pipeline) = (ctx.request.guard, ctx.pipeline.clone().unwrap_or_default());
-    let numbers = |shard| {
-        if recent.contains(&shard) {
-            &pipeline[..]
-        } else {
-            &[]
-        }
-    };
-    let questions = || {
-        homes
-            .iter()
-            .map(|&it| {
-                (
-                    it,
-                    Message::Ask(id, guard, numbers(it)).encode(MOVES_VERSION),
-                )
-            })
-            .collect()
-    };
-    let token = match poll::complete(ctx, Topic::Request(id, homes.clone()), questions) {
+    let questions = || asked.questions(id, guard, &pipeline);
+    let token = match poll::complete(ctx, asked.topic(id), questions) {
         Ok(token) if blocking::can_write(ctx.node, shard) => token,
         result => return Some(Verdict::Waits(result.err().unwrap_or(Reason::Shards))),
     };
     keep_answer(ctx, unit, (shard, id), token)
+}
+
+/// If the first unit of a client waits for such answers, asks about those behind it. Each would need a commit of its
+/// own otherwise.
+pub fn ask_ahead(node: &mut Node, net: &mut Net<'_, Node>, aside: &mut Aside) {
+    let Some(Reason::Poll(token)) = aside.progress.awaited else {
+        return;
+    };
+    let topic = node.poll(token).and_then(Gathering::topic);
+    if !matches!(topic, Some(Topic::Request(..))) || !aside.inquiries.is_empty() {
+        return;
+    }
+    for command in aside.commands.iter().skip(1).take(AHEAD_MAX) {
+        let Request { head, pipeline, .. } = command.request();
+        if let Some((id, asked)) = asked_about(node, &command.request()) {
+            let questions = asked.questions(id, head.guard, pipeline);
+            let token = poll::begin(node, net, (asked.topic(id), head.db), questions);
+            aside.inquiries.insert(head.id, token);
+        }
+    }
+}
+
+/// The id of a waiting request and the shards that [`run`] would ask about it now, if there are any.
+fn asked_about(node: &Node, request: &Request<'_>) -> Option<(RequestId, Asked)> {
+    let Head { shard, flags, .. } = request.head;
+    let id = request.head.request.filter(|&id| {
+        id.is_of_client()
+            && may_be_elsewhere(node, shard, id, flags & REPEATED != 0)
+            && !once::is_decided(node, shard, id)
+    })?;
+    let args = messages::split_crossing(request.args).map_or(request.args, |(_, args)| args);
+    let (declared, _) = declared::of_message(args, flags)?;
+    let layout = node.owners().layout()?;
+    let asked = Asked::new(layout, &declared.keys, shard, node.engine.at_ms());
+    (!asked.homes.is_empty()).then_some((id, asked))
 }
 
 /// Keeps the reply or the note that a complete poll has found. `None`: the unit goes on.

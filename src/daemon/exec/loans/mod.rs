@@ -12,7 +12,7 @@
 //! - [`gate`]: what a unit does next. `access`: the check of each command of a script.
 //! - `borrow`: the runs of a unit in `main`. `outbox`: the end of the last one.
 //! - `remote`, `trial`, `pieces`, `rehearsal`: its large keys.
-//! - [`sharing`], `shared_grant`: several units of a pipeline on one loan.
+//! - [`sharing`], `shared_grant`: several units of a pipeline on one loan. [`declared`]: the keys of those that wait.
 //! - [`step`]: a step of a move. [`inquiry`]: repeated requests whose keys have moved. `all_keys`: SCAN and the like
 //!   among keys that move. [`poll`]: their requests to other shards.
 //! - `searching`: a unit that waits for the lenders' parts of its queries.
@@ -23,6 +23,7 @@ pub(super) mod access;
 mod all_keys;
 pub mod borrow;
 pub mod confinement;
+pub mod declared;
 pub mod gate;
 pub mod inquiry;
 pub(super) mod outbox;

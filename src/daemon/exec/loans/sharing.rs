@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::replica;
+use super::{declared, replica};
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
 use crate::exec::unit::Unit;
@@ -22,18 +22,6 @@ use crate::node::sharing::{Open, Requested, Sharing};
 
 /// Bytes of changes, in `main` or in the images, after which no further unit joins the entry.
 const CHANGED_BYTES_MAX: usize = 4 << 20;
-
-/// The keys that a unit declares; `None` if it may need all keys of a shard.
-pub fn declared(unit: &Unit<'_>) -> Option<Declared> {
-    let claim = Some(unit.claim(Claim::of_access)).filter(|it| !it.is_whole())?;
-    Some(Declared {
-        read: match unit.has_script() {
-            true => claim.keys.clone(),
-            false => unit.claim(Claim::of_values).keys,
-        },
-        keys: claim.keys,
-    })
-}
 
 /// The next step of a unit that may use a shared loan.
 pub(super) enum Next {
@@ -99,7 +87,7 @@ fn open(node: &mut Node, progress: &mut Progress, requested: Requested) {
 fn begin_borrowing(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Next> {
     let progress = ctx.progress.as_ref().filter(|it| it.unit.is_none())?;
     let (open, owners) = (progress.sharing.as_ref()?.open.as_ref()?, ctx.node.owners());
-    let mut declared = declared(unit)?;
+    let mut declared = declared::of_unit(unit)?;
     if let Some(Crossing { claim, .. }) = &progress.crossing {
         declared.keys.extend(claim.keys.iter().cloned());
         declared.read.extend(claim.keys.iter().cloned());

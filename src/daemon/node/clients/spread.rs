@@ -1,8 +1,10 @@
 //! The shards of a client's pending units, by which later ones are deferred.
 
+use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::route::Owners;
 use crate::command::route::Reach;
+use crate::command::spec::CommandSpec;
 
 /// A unit follows the earlier writes of its connection that have a lower rank, in all shards. Units of one rank do not
 /// wait for each other, so that a pipeline of them shares its commits.
@@ -14,6 +16,19 @@ pub enum Rank {
     Compound,
     /// A command that adds to a list, a sorted set or a stream.
     Push,
+}
+
+impl Rank {
+    /// That of a unit with this command.
+    pub fn of(spec: &CommandSpec) -> Rank {
+        if spec.is_script() || spec.id == CommandId::Exec {
+            Rank::Compound
+        } else if spec.is_push() {
+            Rank::Push
+        } else {
+            Rank::Plain
+        }
+    }
 }
 
 /// How far a pipeline has alternated between reads across shards and writes. Each change drains it, unless `main` gets
@@ -46,6 +61,8 @@ pub struct Spread {
     pub has_atomic_reads: bool,
     /// The number of steps of moves at which they were routed.
     pub steps: u64,
+    /// Whether some were recalled after a later step. The deferred ones then get their shard when they leave.
+    pub is_recalled: bool,
     /// Whether a write in `main` follows all earlier writes, as it did while that was the only shard.
     is_main_last: bool,
 }

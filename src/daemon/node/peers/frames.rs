@@ -21,6 +21,7 @@
 //!             | id u64 | 8 | length u32 | [arguments]    before its reply: the keys that a script has read, if known
 //!             | id u64 | 9 | outcome u8 | length u32 | reply          the reply and the code of its outcome
 //!             | id u64 | 10                              before its reply: the log may never have that reply
+//!             | id u64 | 11                              not done: RECALL has named it
 //! ```
 //!
 //! Integers are little-endian. The shard [`ANY`] addresses the node itself. The sender chooses the ids; a request with
@@ -112,6 +113,8 @@ pub enum Response<'f> {
     Undecided,
     /// The reply that follows is [not logged](super::unlogged).
     Unlogged,
+    /// Nothing was done: the sender has [taken it back](super::messages::Message::Recall).
+    Recalled,
     /// Nothing was done: retry.
     Retry,
     /// Nothing was done: the client waits for elements.
@@ -231,6 +234,7 @@ pub fn put_response(out: &mut Vec<u8>, id: u64, response: Response<'_>) {
         Response::Ready => out.push(4),
         Response::Undecided => out.push(6),
         Response::Unlogged => out.push(10),
+        Response::Recalled => out.push(11),
         Response::Served(command, reply) => {
             out.push(5);
             out.extend_from_slice(&command.to_le_bytes());
@@ -359,6 +363,7 @@ pub fn take_response<'f>(frame: &mut &'f [u8]) -> Result<(u64, Response<'f>), &'
         [7] => Response::Invalidated(bytes(frame)?),
         [8] => Response::Read(bytes(frame)?),
         [10] => Response::Unlogged,
+        [11] => Response::Recalled,
         [9] => {
             let [code] = array(frame)?;
             Response::Ended(Outcome::from_code(code).ok_or(MALFORMED)?, bytes(frame)?)

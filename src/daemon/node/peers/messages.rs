@@ -21,6 +21,7 @@
 //!   a sample of keys   CENSUS count
 //!   further shards     GROW number-and-weight
 //!   a part of a query  QUERY part                                 since version 21
+//!   waiting units      RECALL client ids                          optional: a node may reply with an error
 //! ```
 //!
 //! `client` is the id of a client on its node, 8 bytes; in EXEC it is empty without watches. `watched` has 4 bytes.
@@ -142,6 +143,8 @@ pub enum Message<'a> {
     Grow(u16, u16),
     /// An encoded [part](super::search::Part) of a query across shards.
     Query(&'a [u8]),
+    /// The client with this id takes back its last units, if they have not begun. Their ids have 8 bytes each.
+    Recall(u64, &'a [u8]),
 }
 
 fn joined(head: &[&[u8]], rest: Args<'_>) -> OwnedArgs {
@@ -164,6 +167,9 @@ impl<'a> Message<'a> {
                 frames::command(&[b"ASK", &(id, guard).encode(), numbers])
             }
             Message::Query(part) => frames::command(&[b"QUERY", part]),
+            Message::Recall(client, ids) => {
+                frames::command(&[b"RECALL", &client.to_le_bytes(), ids])
+            }
             Message::Census(count) => frames::command(&[b"CENSUS", &count.encode()]),
             Message::Grow(shards, weight) => {
                 frames::command(&[b"GROW", &(shards, weight).encode()])
@@ -274,6 +280,7 @@ fn decode_of_move<'a>(name: &[u8], args: Args<'a>) -> Option<Message<'a>> {
         b"ASK" => Encoded::decode(bytes)
             .ok()
             .map(|(id, guard)| Message::Ask(id, guard, args.get(1).unwrap_or_default())),
+        b"RECALL" => Some(Message::Recall(fixed(bytes)?, args.get(1)?)),
         b"CENSUS" => Encoded::decode(bytes).ok().map(Message::Census),
         b"GROW" => Encoded::decode(bytes)
             .ok()

@@ -81,6 +81,11 @@ struct Entry<T> {
 }
 
 impl<T> Entry<T> {
+    /// The id of its last transmission.
+    fn id(&self, key: usize) -> u64 {
+        u64::from(self.serial) << 32 | key as u64
+    }
+
     fn is_lost_twice(&self) -> bool {
         !self.suspects.contains(&0)
     }
@@ -157,6 +162,18 @@ impl<T> Default for Routes<T> {
             routes: BTreeMap::new(),
         }
     }
+}
+
+/// A request that was sent, and has no response.
+pub struct Sent<'r, T> {
+    /// The id with which it was sent.
+    pub id: u64,
+    /// Its place in the order of its shard.
+    pub position: u64,
+    /// Whether a lost node may have executed it.
+    pub is_repeated: bool,
+    /// The request.
+    pub request: &'r T,
 }
 
 /// Requests that ended without a reply.
@@ -282,6 +299,19 @@ impl<T> Routes<T> {
         entries.filter_map(|(_, entry)| entry.request.as_ref())
     }
 
+    /// The sent requests of all shards, unless they were given up.
+    pub fn all_sent(&self) -> impl Iterator<Item = Sent<'_, T>> {
+        let entries = self.all.iter().filter(|(_, entry)| entry.node != 0);
+        entries.filter_map(|(key, entry)| {
+            Some(Sent {
+                id: entry.id(key),
+                position: entry.position,
+                is_repeated: entry.is_repeated,
+                request: entry.request.as_ref()?,
+            })
+        })
+    }
+
     /// Sends the waiting requests of a shard to its leader, if that is allowed now. `put` receives the id of each,
     /// whether it is fresh, and whether it is repeated. `is_tick`: time has passed since the last attempt.
     pub fn send(
@@ -311,9 +341,8 @@ impl<T> Routes<T> {
             (entry.serial, entry.node, entry.progress) = (self.serial, leader, None);
             let is_fresh = route.sent == 0;
             route.sent += 1;
-            let id = u64::from(entry.serial) << 32 | key as u64;
             if let Some(request) = &entry.request {
-                put(id, [is_fresh, entry.is_repeated], request);
+                put(entry.id(key), [is_fresh, entry.is_repeated], request);
             }
         }
     }

@@ -46,6 +46,8 @@ pub struct LoanStats {
     pub reruns: u64,
     /// Units that have waited for a lent key.
     pub waits: u64,
+    /// Units of its own clients that this node has recalled from the former shard of their keys.
+    pub recalled: u64,
     /// Calls that were executed on remote keys, in all rounds.
     pub calls: u64,
     /// Bytes of images, replies and changes that were granted to units or returned by them.

@@ -393,6 +393,7 @@ fn stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_loan_units", stats.loans.units);
     out.add("marline_loan_reruns", stats.loans.reruns);
     out.add("marline_loan_waits", stats.loans.waits);
+    out.add("marline_recalled_commands", stats.loans.recalled);
     out.add("marline_loan_calls", stats.loans.calls);
     out.add("marline_loan_bytes", stats.loans.bytes);
     out.add("marline_loop_turns", reactor.turns - base.turns);
