@@ -228,6 +228,8 @@ pub struct Settings {
     pub has_table: bool,
     /// Whether it continues after a failure. Then it prints only a line for each.
     pub goes_on: bool,
+    /// Whether the seeds without a balancer are skipped.
+    pub needs_balancer: bool,
 }
 
 impl Default for Settings {
@@ -236,6 +238,7 @@ impl Default for Settings {
             jobs: cores(),
             has_table: false,
             goes_on: false,
+            needs_balancer: false,
         }
     }
 }
@@ -246,6 +249,7 @@ pub fn run_many(seeds: &Seeds, options: &RunOptions, settings: Settings) -> i32 
         jobs,
         has_table,
         goes_on,
+        needs_balancer,
     } = settings;
     let start = Instant::now();
     let (first, last, until) = match seeds {
@@ -272,6 +276,10 @@ pub fn run_many(seeds: &Seeds, options: &RunOptions, settings: Settings) -> i32 
                 seed,
                 ..options.clone()
             };
+            if needs_balancer && !options.swarm().has_balancer {
+                bar.inc(1);
+                continue;
+            }
             let start = cpu_time();
             let (result, runs) = match seed % RUN_TWICE {
                 0 => (run_twice(&options), 2),

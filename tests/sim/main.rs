@@ -137,6 +137,7 @@ fn main() {
         jobs,
         has_table: matches.opt_present("points"),
         goes_on: matches.opt_present("keep-going"),
+        needs_balancer: matches.opt_present("balancer"),
     };
     exit(campaign::run_many(&seeds, &options, settings));
 }
@@ -188,6 +189,11 @@ fn grammar() -> getopts::Options {
             "",
             "keep-going",
             "with many seeds: continue after a failure",
+        )
+        .optflag(
+            "",
+            "balancer",
+            "with many seeds: skip those without a balancer",
         )
         .optflag("", "help", "print this text");
     grammar

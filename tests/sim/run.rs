@@ -73,7 +73,7 @@ impl RunOptions {
     }
 
     /// Keys move in a fifth of the fresh seeds. Those up to a million stay what tests and mutations have chosen.
-    fn swarm(&self) -> Swarm {
+    pub(super) fn swarm(&self) -> Swarm {
         let mut swarm =
             match self.needs_moves || self.seed > 1_000_000 && self.seed.is_multiple_of(5) {
                 true => Swarm::draw_with_moves(self.seed),
