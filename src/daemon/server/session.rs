@@ -626,7 +626,7 @@ impl Protocol<Node> for Session {
             log::warn!("closed client {address}: unread replies exceed client-output-limit");
         }
         self.cancel_timer(cx);
-        // The commands of a client that has left by itself are executed, as by Redis.
+        // The commands that have begun for a client that has left by itself are executed, as by Redis.
         if matches!(reason, Reason::Aborted | Reason::Overflow) {
             answer::note_doubt(cx.app, conn);
         } else if matches!(reason, Reason::Lost(_) | Reason::Tls(_)) {

@@ -145,7 +145,13 @@ fn on_reply(
         && request.id.is_some()
         && cx.app.owners().layout().is_some()
     {
+        let deferred = match request.reply_to {
+            ReplyTo::Client(ticket) => cx.app.loans.deferred.remove(&ticket.conn),
+            _ => None,
+        };
         fail(cx, vec![request], FENCED);
+        let deferred = deferred.into_iter().flat_map(|it| it.requests);
+        answer_with(cx, deferred.map(|(it, _)| it).collect(), FENCED);
     } else {
         finish(cx, &request, (outcome, reply));
     }

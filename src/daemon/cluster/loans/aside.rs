@@ -244,8 +244,7 @@ fn resume_client(
         open = (sharing.as_mut()).and_then(|it| on_ended(node, it, aside.commands.len()));
         (aside.progress, aside.arrival) = (Progress::default(), node.loans.next_arrival());
         (aside.progress.sharing, *has_ended) = (sharing, true);
-        let next = aside.commands.front().map(|it| it.request().head.id);
-        (aside.progress.polls).extend(next.and_then(|id| aside.inquiries.remove(&id)));
+        inquiry::hand_over(node, &mut aside);
     }
     inquiry::ask_ahead(node, net, &mut aside);
     let unused = aside

@@ -137,15 +137,31 @@ pub(in crate::cluster) fn release(cx: &mut Cx<'_, Node>) -> Vec<ForwardedRequest
                 .is_some_and(|client| client.pending.count as usize == it.requests.len())
     });
     for conn in due.map(|(&conn, _)| conn).collect::<Vec<ConnId>>() {
-        release_client(cx, conn, &mut refused);
+        if !awaits_balancer(cx, conn) {
+            release_client(cx, conn, &mut refused);
+        }
     }
     release_late(cx);
     refused
 }
 
+/// Whether the recalled units of a client wait like any that [follows a failure](across::follow_failure): in another
+/// shard, their replies would not keep the balancer from repeating the failed request.
+fn awaits_balancer(cx: &mut Cx<'_, Node>, conn: ConnId) -> bool {
+    if !is_recalled(cx.app, conn) {
+        return false;
+    }
+    let is_silent = cx.app.waiting.failures.wait(conn, true, cx.net.now());
+    if let Some(client) = (cx.app.clients.get_mut(conn)).filter(|_| is_silent == Some(true)) {
+        client.pending.order.on_refused();
+    }
+    is_silent == Some(false)
+}
+
 /// Sends the first deferred unit of each client that has waited too long, if only later units have no reply.
 fn release_late(cx: &mut Cx<'_, Node>) {
     let (now, clients, mut late) = (cx.net.now(), &cx.app.clients, Vec::new());
+    let failures = &cx.app.waiting.failures;
     cx.app.loans.deferred.retain(|&conn, deferred| {
         // After CLIENT ACK LEADER, a reply does not show that its write is committed.
         let client = clients.get(conn).filter(|it| !it.modes.ack_on_leader);
@@ -156,8 +172,10 @@ fn release_late(cx: &mut Cx<'_, Node>) {
             && let ReplyTo::Client(ticket) = first.reply_to
             && pending.queue.is_next(ticket.number)
             && pending.order.may_start()
+            && let is_recalled = pending.spread.recalled_at.is_some()
+            && !(is_recalled && failures.contains(conn))
         {
-            late.push((deferred.requests.remove(0).0, pending.spread.is_recalled));
+            late.push((deferred.requests.remove(0).0, is_recalled));
         }
         !deferred.requests.is_empty()
     });
@@ -214,7 +232,7 @@ fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<Forward
 }
 
 fn is_recalled(node: &Node, conn: ConnId) -> bool {
-    (node.clients.get(conn)).is_some_and(|it| it.pending.spread.is_recalled)
+    (node.clients.get(conn)).is_some_and(|it| it.pending.spread.recalled_at.is_some())
 }
 
 /// Sends the deferred units of a client that has left by itself. A balancer repeats its own. After a recall they might

@@ -29,6 +29,8 @@ use crate::reactor::timer::Nanos;
 
 /// Fewer units are referred in about the time that a recall takes.
 const UNITS_MIN: usize = 4;
+/// The time between two recalls of a client. Its leader may be stalled, or of an earlier release.
+const INTERVAL_NANOS: Nanos = 500_000_000;
 
 /// Where a unit belongs now.
 struct Home {
@@ -71,9 +73,9 @@ pub(super) fn reroute(owners: &Owners, request: &mut ForwardedRequest) -> bool {
 
 /// At every tick: recalls the pipelines whose first pending unit is in the wrong lender.
 pub(in crate::cluster) fn tick(node: &mut Node, now: Nanos) {
-    for ((shard, conn), ids) in misplaced(node) {
+    for ((shard, conn), ids) in misplaced(node, now) {
         if let Some(client) = node.clients.get_mut(conn) {
-            client.pending.spread.is_recalled = true;
+            client.pending.spread.recalled_at = Some(now);
             let message = Message::Recall(client.id, &ids);
             forward::send_own(node, now, shard, false, &message);
         }
@@ -81,7 +83,7 @@ pub(in crate::cluster) fn tick(node: &mut Node, now: Nanos) {
 }
 
 /// By shard and client: the encoded ids of the requests to recall.
-fn misplaced(node: &Node) -> BTreeMap<(u16, ConnId), Vec<u8>> {
+fn misplaced(node: &Node, now: Nanos) -> BTreeMap<(u16, ConnId), Vec<u8>> {
     let owners = node.owners();
     let has_moved = (owners.layout()).is_some_and(|it| it.is_recent(node.engine.at_ms()));
     let Some(peers) = node.peers.as_ref().filter(|_| has_moved) else {
@@ -90,6 +92,7 @@ fn misplaced(node: &Node) -> BTreeMap<(u16, ConnId), Vec<u8>> {
     // A deferred unit waits for all others of its client, and these two may wait for it.
     let may_recall = |conn: &ConnId| {
         let spread = node.clients.get(*conn).map(|it| &it.pending.spread);
+        let spread = spread.filter(|it| it.recalled_at.is_none_or(|at| now >= at + INTERVAL_NANOS));
         spread.is_some_and(|it| it.steps != owners.steps() && !it.has_atomic_reads)
             && !node.waiting.blocked.commands.contains_key(conn)
     };
@@ -106,10 +109,15 @@ fn misplaced(node: &Node) -> BTreeMap<(u16, ConnId), Vec<u8>> {
         sent.sort_unstable_by_key(|it| it.position);
         let (first, later) = sent.split_first()?;
         home(owners, first.request).filter(|it| it.shard != Some(key.0))?;
-        let last = later.iter().rev();
-        let last = last.take_while(|it| !it.is_repeated && home(owners, it.request).is_some());
-        let ids: Vec<[u8; 8]> = last.map(|it| it.id.to_le_bytes()).collect();
-        (ids.len() >= UNITS_MIN).then(|| (key, ids.into_flattened()))
+        let (mut ids, mut has_other_shard) = (Vec::new(), false);
+        for it in later.iter().rev().take_while(|it| !it.is_repeated) {
+            let Some(home) = home(owners, it.request) else {
+                break;
+            };
+            has_other_shard |= home.shard.is_some_and(|shard| shard != key.0);
+            ids.push(it.id.to_le_bytes());
+        }
+        (ids.len() >= UNITS_MIN && has_other_shard).then(|| (key, ids.into_flattened()))
     });
     recalls.collect()
 }

@@ -146,6 +146,19 @@ pub fn ask_ahead(node: &mut Node, net: &mut Net<'_, Node>, aside: &mut Aside) {
     }
 }
 
+/// Gives a unit that has become the first of its client the poll about it. If a question has failed, it asks again.
+pub fn hand_over(node: &mut Node, aside: &mut Aside) {
+    let id = aside.commands.front().map(|it| it.request().head.id);
+    let Some(token) = id.and_then(|id| aside.inquiries.remove(&id)) else {
+        return;
+    };
+    let answers = node.poll(token).into_iter().flat_map(|it| &it.replies);
+    match answers.filter_map(|it| it.first()).any(|&it| it < NEW) {
+        true => drop(node.end_poll(token)),
+        false => aside.progress.polls.push(token),
+    }
+}
+
 /// The id of a waiting request and the shards that [`run`] would ask about it now, if there are any.
 fn asked_about(node: &Node, request: &Request<'_>) -> Option<(RequestId, Asked)> {
     let Head { shard, flags, .. } = request.head;

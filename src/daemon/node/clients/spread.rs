@@ -5,6 +5,7 @@ use crate::command::ranges::MAIN;
 use crate::command::route::Owners;
 use crate::command::route::Reach;
 use crate::command::spec::CommandSpec;
+use crate::reactor::timer::Nanos;
 
 /// A unit follows the earlier writes of its connection that have a lower rank, in all shards. Units of one rank do not
 /// wait for each other, so that a pipeline of them shares its commits.
@@ -61,8 +62,8 @@ pub struct Spread {
     pub has_atomic_reads: bool,
     /// The number of steps of moves at which they were routed.
     pub steps: u64,
-    /// Whether some were recalled after a later step. The deferred ones then get their shard when they leave.
-    pub is_recalled: bool,
+    /// When some were last recalled, after a later step. The deferred ones then get their shard when they leave.
+    pub recalled_at: Option<Nanos>,
     /// Whether a write in `main` follows all earlier writes, as it did while that was the only shard.
     is_main_last: bool,
 }

@@ -106,6 +106,16 @@ fn recalled_units_of_several_shards_keep_the_order_of_each_key() {
 }
 
 #[test]
+fn units_that_would_return_to_their_shard_are_not_recalled() {
+    let (mut world, node, keys) = spread(true);
+    let lines = vec![format!("MSETNX {} 1", keys[..20].join(" 1 ")); 10];
+    let client = world.connect(node);
+    send_late(&mut world, (node, client), &lines, "RESHARD 3");
+    check(&mut world, client, &vec!["0".into(); 10], 80);
+    assert_eq!(recalled(&world, node), 0);
+}
+
+#[test]
 fn the_shards_are_asked_about_all_earlier_requests_of_a_balancer_at_once() {
     let (mut world, node, keys) = spread(false);
     let (key, main) = (&keys[0], world.leader(0).unwrap());
