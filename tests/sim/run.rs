@@ -265,6 +265,10 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
             run_until_enough(&mut world, &mut clients, options.seconds);
         }
     }
+    if swarm.is_throttled() && swarm.plan.has_moves {
+        // With one tiny fragment in each round trip, a step takes seconds.
+        buggify::set(Size::Fragment, None);
+    }
     clients.finish_moves(&mut world);
     if swarm.moves_replicas || swarm.plan.has_moves || !swarm.tolerates_failure() {
         wait_until_balanced(&mut world);
