@@ -79,6 +79,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<(Size, usize)> {
             // The clients expect that their writes are accepted.
             Size::StorePages => return None,
             Size::StepKeys | Size::MovedKey | Size::LentKey | Size::FlatDocument => return None,
+            Size::Backlog => return None,
             Size::Inflight | Size::SnapshotSlice | Size::BlocksAhead | Size::PendingReplies => 6,
         };
         let chosen = rng.usize(1..=most);
@@ -92,6 +93,13 @@ fn draw_lent_key(seed: u64) -> Option<(Size, usize)> {
     let mut rng = Rng::with_seed(seed.rotate_left(36));
     let bytes = choose(&mut rng, &[0, 0, 1, 1, 8, 60]);
     (bytes > 0).then_some((Size::LentKey, bytes))
+}
+
+/// Draws the entries that a leader may send from its files. In half of all seeds, a follower seldom needs a snapshot.
+fn draw_backlog(seed: u64) -> Option<(Size, usize)> {
+    let mut rng = Rng::with_seed(seed.rotate_left(44));
+    let bytes = choose(&mut rng, &[0, 0, 40_000, 1_000_000]);
+    (bytes > 0).then_some((Size::Backlog, bytes))
 }
 
 /// Draws the latency of the network and the disks, and the sizes of reads and writes.
@@ -391,6 +399,7 @@ impl Swarm {
         }
         let mut sizes = draw_sizes(&mut rng);
         sizes.extend(draw_lent_key(seed).filter(|_| has_loans));
+        sizes.extend(draw_backlog(seed));
         let has = |size| sizes.iter().any(|(it, _)| *it == size);
         // Whether each command takes many turns or round trips.
         let is_costly = plan.resolution_ns == 0

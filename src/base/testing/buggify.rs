@@ -63,11 +63,14 @@ pub enum Size {
     LentKey,
     /// Bytes of a JSON document that is flat, and of a flat container in a larger one.
     FlatDocument,
+    /// Bytes of the entries, and of the segments, that a leader may send from its files. The former follow
+    /// [`Size::LogRetained`] unless this is set.
+    Backlog,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 20] = [
+    pub const ALL: [Size; 21] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -88,6 +91,7 @@ impl Size {
         Size::MovedKey,
         Size::LentKey,
         Size::FlatDocument,
+        Size::Backlog,
     ];
 }
 

@@ -60,7 +60,8 @@ use peers::identity::own_identity;
 use peers::{busy, hash_seed, identity, links, log_format, time};
 use pubsub::{broadcast, subscriptions};
 use replicas::{
-    commit_notices, election, failover, leader_transfer, sentinel, snapshot_receive, snapshot_send,
+    commit_notices, election, failover, feeds, leader_transfer, sentinel, snapshot_receive,
+    snapshot_send,
 };
 
 /// Ticks between time stamps for expired keys.
@@ -235,6 +236,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     eviction::flush(cx);
     subscriptions::announce(cx.app);
     wait::follower::flush(cx.app, cx.net.now());
+    feeds::flush(cx);
     let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {
         return;
     };

@@ -25,6 +25,7 @@
 //!   retrying would report success without the data ("Can Applications Recover from fsync Failures?", USENIX ATC 2020).
 
 pub mod job;
+mod release;
 pub mod segments;
 pub mod space;
 mod write;
@@ -43,6 +44,7 @@ use crate::shard::section::RecordData;
 
 use super::histogram::Histogram;
 use super::shard_sets::PerShard;
+use release::Kept;
 use segments::Segments;
 
 const SECOND_NANOS: Nanos = 1_000_000_000;
@@ -117,6 +119,7 @@ pub struct LogWriter {
     pub stats: LogStats,
     /// Which segments hold which entries.
     pub segments: Segments,
+    kept: Kept,
     /// When the disk was last full or slow.
     failed_at: Option<Nanos>,
     /// Whether it was full at the last check, or had taken twice as long as it may.
@@ -217,6 +220,7 @@ impl LogWriter {
             log: None,
             stats: LogStats::default(),
             segments: Segments::default(),
+            kept: Kept::default(),
             failed_at: None,
             is_stuck: false,
             checked: (0, 0),
@@ -248,6 +252,7 @@ impl LogWriter {
                 ..LogStats::default()
             },
             segments,
+            kept: Kept::default(),
             failed_at: None,
             is_stuck: false,
             checked: (0, 0),

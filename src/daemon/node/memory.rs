@@ -120,10 +120,15 @@ impl Node {
         let half = |left: isize| {
             (own.saturating_add_signed(left) / 2).max(account.bytes_max() / LOG_DIVISOR)
         };
-        let wanted = LogBudget::of_data(engine.keyspace.memory_bytes());
+        let bytes = engine.keyspace.memory_bytes();
+        let wanted = match engine.log.is_none() {
+            true => LogBudget::of_data(bytes),
+            false => LogBudget::beside_files(bytes, engine.snapshots.plan.backlog_bytes),
+        };
         LogBudget {
             kept: wanted.kept.min(half(account.room())),
             needed: wanted.needed.min(half(account.spare())),
+            ..wanted
         }
     }
 

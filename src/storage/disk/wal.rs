@@ -50,6 +50,7 @@
 //! Deliberately absent: repair (a replicated node recovers from its peers), records that span segments, compression.
 
 pub mod check;
+pub mod cursor;
 pub mod manifest;
 pub mod preallocated;
 mod record;

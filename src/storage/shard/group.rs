@@ -14,6 +14,7 @@
 
 mod busy;
 mod election;
+mod feeds;
 mod loss;
 mod outbox;
 
@@ -99,6 +100,8 @@ pub(super) struct Group {
     pub(super) is_loading: bool,
     /// On a leader: the time since each follower was last active.
     silent_nanos: BTreeMap<u64, u64>,
+    /// On a leader: the followers that are fed, with the term and the last entry that was sent.
+    feeds: BTreeMap<u64, (u64, u64)>,
     losses: Losses,
 }
 
@@ -149,6 +152,7 @@ impl Group {
             transfer_term: None,
             is_loading: false,
             silent_nanos: BTreeMap::new(),
+            feeds: BTreeMap::new(),
             losses: Losses::default(),
             early_ticks: 0,
             promise: if is_alone {
@@ -300,7 +304,7 @@ impl Group {
     }
 
     /// Passes a [checked](Self::check) message of a peer to raft.
-    pub(super) fn step(&mut self, message: Message) {
+    pub(super) fn step(&mut self, mut message: Message) {
         let is_vote_request = matches!(
             message.get_msg_type(),
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
@@ -310,6 +314,7 @@ impl Group {
         }
         self.give_promise(&message);
         self.reset_match_index(&message);
+        self.note_response(&mut message);
         let vote = self.raft.raft.vote;
         self.step_raft(message);
         self.send_requested_notice();
@@ -622,16 +627,15 @@ impl Group {
         self.silent_nanos = silent_nanos.collect_map();
     }
 
-    /// The last entry that all followers have or will have with a snapshot, and a follower that has no later one. Only
-    /// followers count that need no other snapshot and have not been away for long.
+    /// The last entry that all followers have or will have with a snapshot or a feed, and a follower that has no later
+    /// one. Only followers count that lack nothing before the base and have not been away for long.
     fn last_common(&self) -> Option<(u64, u64)> {
-        let (base, receiver) = (self.base(), self.raft.store().receiver());
+        let base = self.base();
         let followers = self.silent_nanos.iter();
         let present = followers.filter(|&(_, &nanos)| nanos <= SILENT_NANOS_MAX);
         let last_indices = present.filter_map(|(&replica, _)| {
-            let snapshot = receiver.filter(|(id, _)| *id == replica);
-            let matched = self.progress().get(replica)?.matched;
-            Some((snapshot.map_or(0, |(_, index)| index).max(matched), replica))
+            let sent = self.fed(replica).map_or(0, |it| it.sent);
+            Some((self.expected(replica)?.max(sent), replica))
         });
         last_indices.filter(|(index, _)| *index >= base).min()
     }
@@ -644,7 +648,7 @@ impl Group {
         let common = self.last_common();
         let needed_after = common.map_or(u64::MAX, |(index, _)| index);
         self.raft.mut_store().trim(needed_after);
-        if let Some((_, replica)) = common.filter(|_| needed_after < self.base()) {
+        if let Some((_, replica)) = common.filter(|_| !self.log().continues(needed_after)) {
             log::warn!(
                 "shard {}: node {} needs a snapshot: it receives the log more slowly than clients write",
                 shard_name(self.number),

@@ -7,15 +7,14 @@
 //! ```
 //!
 //! Applied entries are removed from memory: at once if there are no followers, otherwise when they exceed their
-//! [budget](LogBudget), because a follower that was away needs a snapshot then. A restart reads the entries from the
-//! files. The term of entry `base` stays known, because raft needs it to append the next one.
+//! [budget](LogBudget). They then join the [`Backlog`], which a leader can send from its files. A restart reads them
+//! too. The term of entry `base` stays known, because raft needs it to append the next one.
 //!
 //! Entries that a follower lacks have a larger budget: while it is connected, for 30 s after that, and while a snapshot
 //! is sent to it. Otherwise the receiver of a snapshot would need a second one under load, then a third, and long
-//! values would force every follower but the fastest to fetch one. If more is written, the follower does need a
-//! snapshot.
+//! values would force every follower but the fastest to fetch one.
 //!
-//! A follower that lags behind the base needs a snapshot. Its data is transferred outside of raft. When the
+//! A follower that lags behind the backlog needs a snapshot. Its data is transferred outside of raft. When the
 //! transfer is complete, raft is given the position of the snapshot ([`Log::set_staged`]).
 //!
 //! Invariants: entries are contiguous from `base + 1`; appending at an existing index removes that entry and all later
@@ -27,7 +26,9 @@ use std::collections::{BTreeSet, VecDeque};
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
+use super::backlog::Backlog;
 use super::members::Members;
+use super::section::ENTRY_BYTES_MAX;
 use super::state::{AppliedState, LogBudget};
 use crate::testing::buggify::{self, Size};
 
@@ -53,6 +54,8 @@ pub(super) struct Log {
     /// The first entry that is known to have `base_term`.
     base_term_start: u64,
     entries: VecDeque<Entry>,
+    /// The entries up to `base`.
+    pub(super) backlog: Backlog,
     /// Bytes of the applied entries.
     kept_bytes: usize,
     budget: LogBudget,
@@ -74,6 +77,7 @@ impl Log {
             base_term,
             base_term_start: base,
             entries: VecDeque::new(),
+            backlog: Backlog::after(base, base_term),
             kept_bytes: 0,
             budget: LogBudget::of_data(0),
             applied: base,
@@ -174,12 +178,14 @@ impl Log {
             }
             (self.base, self.base_term) = (entry.index, entry.term);
             self.kept_bytes -= entry.data.len() + ENTRY_BYTES;
+            (self.backlog).push(entry.index, entry.term, entry.data.len() + ENTRY_BYTES_MAX);
         }
     }
 
     /// Replaces the log by an empty one after a snapshot.
     pub(super) fn restart(&mut self, index: u64, term: u64, members: Members) {
         self.entries.clear();
+        self.backlog = Backlog::after(index, term);
         (self.base, self.base_term, self.applied) = (index, term, index);
         self.base_term_start = index;
         (self.kept_bytes, self.receiver) = (0, None);
@@ -188,6 +194,11 @@ impl Log {
 
     pub(super) fn set_budget(&mut self, budget: LogBudget) {
         self.budget = budget;
+    }
+
+    /// Sets the length of the backlog, if the node has files.
+    pub(super) fn limit_backlog(&mut self, bytes: usize) {
+        (self.backlog).set_bytes_max(if self.budget.has_files { bytes } else { 0 });
     }
 
     /// Bytes of the applied entries, which are kept for followers.
@@ -212,6 +223,16 @@ impl Log {
     /// Sets the snapshot that raft may refer a follower to.
     pub(super) fn set_staged(&mut self, staged: Option<Staged>) {
         self.staged = staged;
+    }
+
+    /// A follower has the entries up to `index`. It may still lag behind the base, but needs no snapshot before that.
+    pub(super) fn on_acknowledged(&mut self, replica: u64, index: u64) {
+        (self.staged).take_if(|it| it.replica == replica && it.at.index <= index);
+    }
+
+    /// Whether the entries after `index` are in memory, or in the backlog.
+    pub(super) fn continues(&self, index: u64) -> bool {
+        index >= self.base || self.backlog.term(index).is_some()
     }
 
     /// Index of the last entry.
@@ -291,8 +312,8 @@ impl Storage for Log {
 
     fn snapshot(&self, _: u64, to: u64) -> Result<Snapshot> {
         match &self.staged {
-            // A snapshot that ends before the base would leave a gap in the follower's log.
-            Some(staged) if staged.replica == to && staged.at.index >= self.base => {
+            // A snapshot that ends before the backlog would leave a gap in the follower's log.
+            Some(staged) if staged.replica == to && self.continues(staged.at.index) => {
                 let mut snapshot = Snapshot::default();
                 let metadata = snapshot.mut_metadata();
                 (metadata.index, metadata.term) = (staged.at.index, staged.at.term);

@@ -27,8 +27,10 @@
 //! Sources: Ongaro & Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014); Ongaro's thesis,
 //! 10.2.1 (writing to the leader's disk in parallel).
 
+mod backlog;
 mod catch_up;
 pub mod committed;
+pub mod feeding;
 pub mod fragment;
 mod group;
 pub mod lease;

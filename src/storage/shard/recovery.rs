@@ -294,16 +294,7 @@ impl Recovery {
                 entry.index, entry.term
             )));
         }
-        let mut new = RaftEntry {
-            index: entry.index,
-            term: entry.term,
-            data: Bytes::copy_from_slice(entry.data),
-            ..RaftEntry::default()
-        };
-        entry.fragment.mark(&mut new);
-        if entry.is_members {
-            new.set_entry_type(EntryType::EntryConfChangeV2);
-        }
+        let new = entry.to_raft(Bytes::copy_from_slice(entry.data));
         self.log.append(vec![new]);
         Ok(())
     }

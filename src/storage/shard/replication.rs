@@ -140,6 +140,7 @@ impl Shard {
     pub fn leave_behind(&mut self, is_meant: impl Fn(u64) -> bool) {
         for follower in self.followers().iter().filter(|it| is_meant(it.replica)) {
             self.group.log_mut().remove_up_to(follower.matched + 1);
+            self.forget_backlog(follower.matched + 1);
         }
     }
 
@@ -152,6 +153,7 @@ impl Shard {
     /// Advances raft's clock by one tick.
     pub fn tick(&mut self, tick: Tick) {
         if !self.group.leads_alone() {
+            self.limit_backlog();
             self.group.tick(tick);
             if self.is_leader() && self.has_earlier_terms() {
                 self.catch_up.on_leading();
@@ -199,7 +201,11 @@ impl Shard {
         if !self.has_valid_changes(&message) {
             return Err(Rejection::Changes);
         }
-        if message.get_msg_type() == MessageType::MsgSnapshot && !self.is_staged(&message) {
+        // Raft only acknowledges a snapshot of committed entries. The first acknowledgement may have been lost.
+        if message.get_msg_type() == MessageType::MsgSnapshot
+            && message.get_snapshot().get_metadata().index > self.hard_state().commit
+            && !self.is_staged(&message)
+        {
             return Err(Rejection::Snapshot);
         }
         if matches!(
@@ -394,7 +400,7 @@ impl Shard {
 
     /// Whether the log continues a snapshot that ends at `index`. Otherwise a follower cannot use it.
     pub fn continues(&self, index: u64) -> bool {
-        self.group.base() <= index
+        self.group.log().continues(index)
     }
 
     /// Reports that a follower has a complete snapshot, which ends at `at`, when the group had these members. Raft then

@@ -96,6 +96,23 @@ pub struct Entry<'r> {
     pub data: &'r [u8],
 }
 
+impl Entry<'_> {
+    /// The same as an entry of raft, with a copy of its data or a reference to it.
+    pub(super) fn to_raft(self, data: Bytes) -> RaftEntry {
+        let mut entry = RaftEntry {
+            index: self.index,
+            term: self.term,
+            data,
+            ..RaftEntry::default()
+        };
+        self.fragment.mark(&mut entry);
+        if self.is_members {
+            entry.set_entry_type(EntryType::EntryConfChangeV2);
+        }
+        entry
+    }
+}
+
 /// The record that sections are appended to.
 pub trait RecordBuffer {
     /// Its bytes, to be appended to.

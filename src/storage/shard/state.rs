@@ -72,6 +72,26 @@ pub struct LastEntry {
     pub index: u64,
 }
 
+/// How far a follower is.
+#[derive(Debug, Clone, Copy)]
+pub struct Position {
+    /// The last entry that it has, or will have with a snapshot.
+    pub index: u64,
+    /// Whether it has been silent for longer than a restart takes.
+    pub is_away: bool,
+}
+
+/// A follower that gets entries from its leader's files.
+#[derive(Debug, Clone, Copy)]
+pub struct Fed {
+    /// The last entry that was sent.
+    pub sent: u64,
+    /// The last one that it has acknowledged.
+    pub matched: u64,
+    /// Whether the leader has all later ones in memory.
+    pub is_complete: bool,
+}
+
 /// The memory that applied entries may take, in bytes: those of all logs of a node, or of one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogBudget {
@@ -79,6 +99,8 @@ pub struct LogBudget {
     pub kept: usize,
     /// For followers that are known to lack them.
     pub needed: usize,
+    /// Whether followers can get older entries from files.
+    pub has_files: bool,
 }
 
 impl LogBudget {
@@ -87,6 +109,20 @@ impl LogBudget {
         LogBudget {
             kept: (bytes / 8).clamp(16 << 20, 256 << 20),
             needed: (bytes / 2).max(256 << 20),
+            has_files: false,
+        }
+    }
+
+    /// The same for a node with files, which has space to keep so many bytes of them for its followers.
+    pub fn beside_files(bytes: usize, space: u64) -> LogBudget {
+        let budget = LogBudget::of_data(bytes);
+        LogBudget {
+            needed: match space >= budget.needed as u64 {
+                true => LogBudget::of_data(0).needed,
+                false => budget.needed,
+            },
+            has_files: true,
+            ..budget
         }
     }
 
@@ -106,6 +142,7 @@ impl LogBudget {
         LogBudget {
             kept: share(self.kept),
             needed: share(self.needed),
+            ..self
         }
     }
 }
@@ -117,7 +154,14 @@ mod tests {
     #[test]
     fn logs_share_one_budget_and_a_busy_one_gets_what_the_others_leave() {
         let (kept, needed) = (100, 1000);
-        let share = |lengths: &[usize]| LogBudget { kept, needed }.divided(lengths.to_vec());
+        let share = |lengths: &[usize]| {
+            LogBudget {
+                kept,
+                needed,
+                has_files: false,
+            }
+            .divided(lengths.to_vec())
+        };
         assert_eq!((share(&[]).kept, share(&[0, 0, 0]).kept), (100, 100));
         assert_eq!(
             (share(&[90, 10, 0]).kept, share(&[90, 10, 90]).kept),
@@ -127,7 +171,8 @@ mod tests {
             share(&[90; 4]),
             LogBudget {
                 kept: 25,
-                needed: 730
+                needed: 730,
+                has_files: false
             }
         );
     }

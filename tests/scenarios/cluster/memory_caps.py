@@ -296,7 +296,8 @@ def the_numbers_of_the_kubernetes_manifest_hold_with_catch_up_backup_and_sql(tmp
 
         write("first", int(maxmemory))
         absent.terminate()
-        write("absent", 200)
+        # Less than half of the keys would come from the log on disk.
+        write("absent", 500)
         absent.start()
         with concurrent.futures.ThreadPoolExecutor(2) as pool:
             backup = pool.submit(run, leader.binary, "backup", leader.address, tmp_path / "backup", timeout=200)

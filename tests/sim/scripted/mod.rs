@@ -24,6 +24,7 @@ mod elections;
 mod eviction;
 mod exactly_once;
 mod failover;
+mod feeds;
 mod formats;
 mod founding;
 mod leaders;

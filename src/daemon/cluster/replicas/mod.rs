@@ -2,11 +2,12 @@
 //!
 //! - [`election`]: the ticks of Raft; [`leader_transfer`]: leaders move to where the map wants them.
 //! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
-//! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
+//! - [`feeds`], [`snapshot_send`], [`snapshot_receive`]: entries from the disk, or snapshots, for replicas that lag behind.
 
 pub mod commit_notices;
 pub mod election;
 pub mod failover;
+pub mod feeds;
 pub mod leader_transfer;
 pub mod sentinel;
 pub mod snapshot_receive;

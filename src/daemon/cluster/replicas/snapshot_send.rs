@@ -15,12 +15,13 @@
 //!
 //! One snapshot is sent at a time, with a few blocks that the receiver has not processed: it
 //! writes them to its disk, and clients of both nodes are served in between. The log after the snapshot is kept until
-//! the follower has caught up, unless that takes too much memory. Any failure, also the loss of the link, ends the
+//! the follower has caught up, in memory or [on disk](super::feeds). Any failure, also the loss of the link, ends the
 //! transfer; Raft requests another one.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::feeds;
 use crate::cluster::peers::log_format;
 use crate::node::Node;
 use crate::node::peers::SNAPSHOT_SIZE_VERSION;
@@ -56,7 +57,8 @@ fn outgoing_mut(node: &mut Node, id: u64) -> Option<&mut Outgoing> {
 
 /// At every tick: ends a finished or failed transfer, and starts the next one that Raft needs.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    let mut requests = cx.app.engine.keyspace.take_snapshot_requests();
+    let requests = cx.app.engine.keyspace.take_snapshot_requests();
+    let mut requests = feeds::begin(cx.app, cx.net.now(), requests);
     if let Some(last) = outgoing(cx.app).map(|it| (it.shard, it.to)) {
         end_if_over(cx);
         if outgoing(cx.app).is_some() {

@@ -4,6 +4,7 @@ use raft::eraftpb::Message;
 
 use crate::command::session::RequestId;
 use crate::shard::Shard;
+use crate::shard::feeding::ReadEntries;
 use crate::shard::members::Change;
 use crate::shard::meta::Part;
 use crate::shard::peer::check::Rejection;
@@ -180,6 +181,14 @@ impl Keyspace {
             }
         }
         self.outboxes = outboxes;
+    }
+
+    /// Sends a replica the next entries that were read for it: see [`Shard::feed`](crate::shard::Shard::feed).
+    pub fn feed(&mut self, number: u16, to: u64, read: &mut ReadEntries) -> Option<(u64, usize)> {
+        let index = self.index_of(number);
+        let append = self.shards[index].feed(to, read)?;
+        self.outboxes.push(index);
+        Some(append)
     }
 
     /// Replicas that need a snapshot of a shard that this node leads, since the last call: shard and replica id.

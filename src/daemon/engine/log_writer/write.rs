@@ -1,6 +1,5 @@
 //! How the engine starts the jobs that write and sync records, and what it does with their results.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use crate::config::Sync;
@@ -252,7 +251,7 @@ impl<T: Default + 'static> Engine<T> {
             log.queue.memory_bytes -= record.memory_bytes;
             log.is_unconfirmed = bytes > 0;
             is_persisted |= record.is_awaited;
-            writer.segments.note(segment, &record.last_indices);
+            (writer.segments).note_written(segment, &record.last_indices, bytes as u64);
         }
         let mut later = std::mem::replace(&mut log.queue.records, written.left);
         log.queue.records.append(&mut later);
@@ -328,6 +327,8 @@ impl<T: Default + 'static> Engine<T> {
     /// Encrypts the log with this key from now on. An empty record starts the new segment, so that old ones can be
     /// removed.
     pub fn set_log_key(&mut self, key: Option<(u32, [u8; KEY_BYTES])>) {
+        // The running job may begin another segment.
+        self.log.kept.last_of_old_key = self.log.segments.last() + 1;
         if let Some(log) = &mut self.log.log {
             log.new_key = Some(key.map(|(id, secret)| ActiveKey { id, secret }));
             log.queue.records.push_back(Record::empty());
@@ -344,28 +345,5 @@ impl<T: Default + 'static> Engine<T> {
         log.queue.records.push_back(Record::empty());
         self.run_log();
         true
-    }
-
-    /// Removes segments whose entries are all in snapshots. `saved` has the last index of a shard's snapshot. The
-    /// hard states of the replicas are written again first, because the removed segments may hold them.
-    pub(in crate::engine) fn recycle_log(&mut self, saved: BTreeMap<u16, u64>) {
-        let index = |shard| saved.get(&shard).copied().unwrap_or(0);
-        let below = self.log.segments.first_needed(index);
-        let states = self.keyspace.hard_states();
-        if let Some(log) = &mut self.log.log {
-            if !states.is_empty() {
-                log.queue.bytes += states.len();
-                log.queue.records.push_back(Record {
-                    bytes: states.len(),
-                    payload: states.into(),
-                    must_sync: true,
-                    ..Record::empty()
-                });
-            }
-            failpoint::reach(Point::HardStatesQueued);
-            (log.recycle_below, log.snapshots) = (below, Some(saved.into_iter().collect()));
-            log.update_wal();
-            self.run_log();
-        }
     }
 }

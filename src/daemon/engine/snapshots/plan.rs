@@ -90,7 +90,9 @@ pub(super) struct Space {
     /// The length of the ballast, and its least length.
     pub(super) ballast_bytes: u64,
     pub(super) ballast_bytes_min: u64,
-    /// With the files that give way to a write; `None`: unknown.
+    /// The bytes of the history.
+    pub(super) history_bytes: u64,
+    /// With the history and the segments for followers, which give way to a write; `None`: unknown.
     pub(super) free_bytes: Option<u64>,
     /// Whether keys move between shards.
     pub(super) is_moving: bool,
@@ -117,6 +119,8 @@ pub struct DiskPlan {
     pub ballast_bytes: u64,
     /// The bytes of released segments that are kept for reuse, so that the next log needs no zeros.
     pub spare_segment_bytes: u64,
+    /// The bytes of released segments that may be kept for followers.
+    pub backlog_bytes: u64,
     /// The free space that the node should have: for the ballast, a round, and `snapshot-log-size`.
     pub needed_bytes: u64,
     /// Whether keys move between shards, which fills the log with long records.
@@ -145,6 +149,7 @@ impl DiskPlan {
             is_moving: space.is_moving,
             ballast_bytes,
             spare_segment_bytes: 0,
+            backlog_bytes: 0,
             needed_bytes: (reserved + space.log_bytes_min)
                 .saturating_sub(space.spare_segment_bytes),
         };
@@ -155,6 +160,8 @@ impl DiskPlan {
             let least = (next / EARLY_DIVISOR).max(EARLY_SEGMENTS_MIN * space.segment_bytes);
             plan.log_bytes_max = plan.log_bytes_max.min(half.max(least));
             plan.spare_segment_bytes = plan.log_bytes_max.min(for_log / 2);
+            let planned = 2 * plan.log_bytes_max + space.history_bytes;
+            plan.backlog_bytes = for_log.saturating_sub(planned);
         }
         plan
     }
@@ -172,6 +179,7 @@ mod tests {
         spare_segment_bytes: 0,
         ballast_bytes: 0,
         ballast_bytes_min: 32 * MB,
+        history_bytes: 0,
         free_bytes: None,
         is_moving: false,
     };
@@ -228,6 +236,19 @@ mod tests {
         };
         assert_eq!(log_bytes_max(8192), 1536 * MB);
         assert_eq!(log_bytes_max(1536), 512 * MB);
+    }
+
+    #[test]
+    fn followers_get_only_the_space_that_no_round_needs() {
+        let backlog_bytes = |free: u64| {
+            let space = Space {
+                ballast_bytes: 512 * MB,
+                free_bytes: Some(free * MB),
+                ..SPACE
+            };
+            DiskPlan::new(&[shard(1024, 1024)], space).backlog_bytes
+        };
+        assert_eq!([1536, 2048].map(backlog_bytes), [0, 512 * MB]);
     }
 
     #[test]

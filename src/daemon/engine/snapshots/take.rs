@@ -176,7 +176,9 @@ impl<T: Default + 'static> Engine<T> {
             spare_segment_bytes: self.log.spare_segment_bytes(),
             ballast_bytes: self.log.ballast_bytes(),
             ballast_bytes_min: files.ballast_bytes,
-            free_bytes: files.disk.free_bytes().map(|it| it + self.history.bytes),
+            history_bytes: self.history.bytes,
+            free_bytes: (files.disk.free_bytes())
+                .map(|it| it + self.history.bytes + self.backlog_bytes()),
             is_moving: (self.keyspace.owners().layout()).is_some_and(|it| !it.moves.is_empty()),
         };
         if self.snapshots.is_busy() {
@@ -185,6 +187,7 @@ impl<T: Default + 'static> Engine<T> {
             self.snapshots.space_at_rest = space;
         }
         self.snapshots.plan = DiskPlan::new(&shards, space);
+        self.release_backlog();
         self.release_unplanned_space();
     }
 

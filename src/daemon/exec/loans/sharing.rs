@@ -14,7 +14,7 @@ use crate::command::ranges::MAIN;
 use crate::exec::unit::Unit;
 use crate::loan::borrower::Status;
 use crate::loan::message::Crossing;
-use crate::loan::shared::{Declared, Images};
+use crate::loan::shared::Images;
 use crate::node::Node;
 use crate::node::context::Context;
 use crate::node::loans::Progress;

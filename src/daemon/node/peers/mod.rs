@@ -13,13 +13,14 @@
 //! - [`forwarded`]: commands of other nodes' clients.
 //! - [`broadcast`]: published messages and keyspace notifications.
 //! - [`survey`]: commands about the clients of all nodes.
-//! - [`snapshot_transfer`]: snapshots for replicas that lag behind.
+//! - [`feeds`], [`snapshot_transfer`]: entries from the disk, or snapshots, for replicas that lag behind.
 //! - [`unlogged`]: the requests of balancers whose replies no log has.
 //! - [`waits`]: the copies that WAIT counts.
 
 pub mod broadcast;
 pub mod clocks;
 pub mod condition;
+pub mod feeds;
 pub mod forwarded;
 pub mod frames;
 pub mod gathering;
@@ -423,6 +424,8 @@ pub struct Peers {
     pub notices: Notices,
     /// Snapshots on their way.
     pub snapshots: SnapshotTransfers,
+    /// Entries on their way from the log on disk.
+    pub feeds: feeds::Feeds,
     /// Wall clocks.
     pub clocks: MemberClocks,
     /// Members that have sent a keep-alive recently, and no Raft message since.
@@ -458,6 +461,7 @@ impl Peers {
             leaders: Leaders::default(),
             notices: Notices::default(),
             snapshots: SnapshotTransfers::default(),
+            feeds: feeds::Feeds::default(),
             clocks: MemberClocks::default(),
             busy: BTreeMap::new(),
             ticks: 0,

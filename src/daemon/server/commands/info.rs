@@ -2,8 +2,10 @@
 //!
 //! Fields that Redis has keep its names, so that dashboards work; Marline's own begin with `marline_`.
 
-use std::fmt::{Display, Write};
-use std::sync::atomic::Ordering;
+mod persistence;
+mod writer;
+
+use std::fmt::Write;
 
 use crate::catalog::standby::Record;
 use crate::cluster::redirect::masters;
@@ -11,7 +13,6 @@ use crate::cluster::replicas::sentinel;
 use crate::command::parse;
 use crate::config::REDIS_VERSION;
 use crate::config::VALUE_BYTES_MAX;
-use crate::config::renamed;
 use crate::node::context::Observer;
 use crate::node::waits::Reason;
 use crate::secrets::require_private;
@@ -28,6 +29,8 @@ use crate::wire::request::Args;
 
 use super::connection::redis_mode;
 use crate::node::stats::log_lines;
+use persistence::persistence;
+use writer::InfoWriter;
 
 type Section = fn(&Observer<'_, '_>, &mut InfoWriter);
 
@@ -71,35 +74,6 @@ const SECTIONS: [(&str, Shown, Section); 24] = [
     ("Events", ByName, events),
     ("Log", ByName, log_lines),
 ];
-
-struct InfoWriter {
-    text: String,
-}
-
-impl InfoWriter {
-    fn add(&mut self, name: &str, value: impl Display) {
-        for name in renamed::field_names(name) {
-            self.text.extend([name, ":"]);
-            let _ = write!(self.text, "{value}\r\n");
-        }
-    }
-
-    /// Adds a number of bytes, and the same in a readable unit.
-    fn add_bytes(&mut self, name: &str, bytes: usize) {
-        self.add(name, bytes);
-        self.add(&format!("{name}_human"), human(bytes));
-    }
-}
-
-fn human(bytes: usize) -> String {
-    let bytes = bytes as f64;
-    match bytes {
-        _ if bytes < 1024.0 => format!("{bytes}B"),
-        _ if bytes < 1024.0 * 1024.0 => format!("{:.2}K", bytes / 1024.0),
-        _ if bytes < 1024.0 * 1024.0 * 1024.0 => format!("{:.2}M", bytes / (1024.0 * 1024.0)),
-        _ => format!("{:.2}G", bytes / (1024.0 * 1024.0 * 1024.0)),
-    }
-}
 
 /// INFO [section ...].
 pub fn info(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
@@ -279,62 +253,6 @@ fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_value_bytes_max", VALUE_BYTES_MAX);
     out.add("marline_memory_available", account.bytes_max());
     out.add("marline_memory_left", account.room().max(0));
-}
-
-fn persistence(it: &Observer<'_, '_>, out: &mut InfoWriter) {
-    let (node, engine) = (it.node, &it.node.engine);
-    let (snapshots, log) = (&engine.snapshots, &engine.log);
-    let last = snapshots.last;
-    let status = |failed: bool| if failed { "err" } else { "ok" };
-    out.add("loading", u8::from(engine.is_loading()));
-    if let Some(progress) = engine.loading_progress() {
-        let (total, read) = (&progress.bytes_total, &progress.bytes_read);
-        let keys = progress.keys.load(Ordering::Relaxed);
-        out.add("loading_total_bytes", total.load(Ordering::Relaxed));
-        out.add("loading_loaded_bytes", read.load(Ordering::Relaxed));
-        out.add("loading_loaded_perc", progress.percent());
-        out.add("marline_loading_keys", keys);
-    }
-    out.add("async_loading", 0);
-    out.add("rdb_changes_since_last_save", engine.unsaved_writes());
-    out.add("rdb_bgsave_in_progress", u8::from(snapshots.is_busy()));
-    out.add("rdb_last_save_time", node.last_save_ms() / 1000);
-    out.add("rdb_last_bgsave_status", status(last.failed));
-    out.add("aof_enabled", u8::from(!log.is_none()));
-    out.add("aof_rewrite_in_progress", 0);
-    out.add("aof_last_bgrewrite_status", "ok");
-    out.add("aof_last_write_status", status(log.is_full()));
-    out.add("marline_sync", node.config.values.get("sync"));
-    out.add("marline_snapshot_queue", snapshots.queued());
-    out.add("marline_snapshot_last_bytes", last.bytes);
-    out.add("marline_snapshot_last_keys", last.keys);
-    out.add("marline_snapshot_last_ms", last.took_ms);
-    out.add("marline_log_segments", log.segments.count());
-    out.add("marline_log_records", log.stats.records);
-    out.add("marline_log_bytes", log.stats.bytes);
-    out.add("marline_log_queued_bytes", log.queued_bytes());
-    out.add("marline_log_write_us_last", log.stats.last_ns / 1000);
-    out.add("marline_log_write_us_max", log.stats.max_ns / 1000);
-    out.add("marline_disk_full", u8::from(log.is_full()));
-    let free = node.config.options.data.as_deref();
-    if let Some(free) = free.and_then(usage::free_bytes) {
-        out.add("marline_disk_free_bytes", free);
-    }
-    out.add("marline_history_bytes", engine.history.bytes);
-    out.add(
-        "marline_history_shortfall_seconds",
-        engine.history.shortfall_s,
-    );
-    if let Some(age_s) = node.backup_age_s() {
-        out.add("marline_backup_age_seconds", age_s);
-    }
-    for (name, option) in [
-        ("marline_backup_max_age_seconds", "backup-max-age"),
-        ("marline_keep_history_seconds", "keep-history"),
-    ] {
-        out.add(name, node.config.values.number(option));
-    }
-    out.add("marline_pending_commands", engine.batches.len());
 }
 
 fn stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {

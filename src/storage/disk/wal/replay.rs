@@ -99,28 +99,14 @@ fn open_segments(disk: &dyn Disk, keys: KeyLookup<'_>) -> Result<Vec<Segment>, D
         if let Some(damage) = previous.and_then(|previous| segment::gap(previous, number)) {
             return Err(damage);
         }
-        segments.push(open_segment(disk, number, bytes, keys)?);
+        segments.push(Segment::open_with_key(disk, number, bytes, keys)?);
     }
     Ok(segments)
 }
 
-fn open_segment(
-    disk: &dyn Disk,
-    number: u64,
-    bytes: u64,
-    keys: KeyLookup<'_>,
-) -> Result<Segment, Damage> {
-    let segment = Segment::open(disk, number, bytes, keys)?;
-    if segment.open.is_none() {
-        let reason = format!("encryption key {} is missing", segment.key_id);
-        return Err(Damage::new(&segment.file, 12, reason).of_intact_file());
-    }
-    Ok(segment)
-}
-
 /// The errors of all segments that cannot be opened. Their records are not read.
 pub fn opening_errors(disk: &dyn Disk, keys: KeyLookup<'_>) -> Vec<Damage> {
-    let error = |(number, bytes)| open_segment(disk, number, bytes, keys).err();
+    let error = |(number, bytes)| Segment::open_with_key(disk, number, bytes, keys).err();
     match segment::list(disk) {
         Ok(listed) => listed.into_iter().filter_map(error).collect(),
         Err(error) => vec![Damage::unreadable("the directory", 0, &error)],

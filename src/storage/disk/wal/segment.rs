@@ -28,7 +28,7 @@ pub(super) struct Segment {
     /// Chain value in the open record.
     chain: u32,
     /// Checksum of the open record.
-    checksum: u32,
+    pub(super) checksum: u32,
 }
 
 /// Number and file length of every segment, in order.
@@ -113,6 +113,21 @@ impl Segment {
             checksum,
             file,
         })
+    }
+
+    /// As [`open`](Self::open), but a missing key is an error.
+    pub(super) fn open_with_key(
+        disk: &dyn Disk,
+        number: u64,
+        bytes: u64,
+        keys: KeyLookup<'_>,
+    ) -> Result<Segment, Damage> {
+        let segment = Segment::open(disk, number, bytes, keys)?;
+        if segment.open.is_none() {
+            let reason = format!("encryption key {} is missing", segment.key_id);
+            return Err(Damage::new(&segment.file, 12, reason).of_intact_file());
+        }
+        Ok(segment)
     }
 
     /// A reader at the first data record.
