@@ -44,8 +44,7 @@ use crate::shard::section::RecordData;
 
 use super::histogram::Histogram;
 use super::shard_sets::PerShard;
-use release::Kept;
-use segments::Segments;
+use segments::{Kept, Segments};
 
 const SECOND_NANOS: Nanos = 1_000_000_000;
 /// Longest record that is written on the node's own thread, in bytes.

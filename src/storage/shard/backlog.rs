@@ -1,7 +1,6 @@
 //! The *backlog* of a shard: applied entries that have left the memory, and that a follower may get from the files.
 //!
-//! Only their terms are known here. The files also have entries that were replaced later, and the term tells them from
-//! the committed ones.
+//! Only their terms are known here. The files also have entries that were replaced later, and these have other terms.
 
 use std::collections::VecDeque;
 

@@ -2,7 +2,7 @@
 //!
 //! - [`election`]: the ticks of Raft; [`leader_transfer`]: leaders move to where the map wants them.
 //! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
-//! - [`feeds`], [`snapshot_send`], [`snapshot_receive`]: entries from the disk, or snapshots, for replicas that lag behind.
+//! - [`feeds`], [`snapshot_send`], [`snapshot_receive`]: old entries or snapshots for replicas that lag behind.
 
 pub mod commit_notices;
 pub mod election;

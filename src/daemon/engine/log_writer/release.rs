@@ -14,17 +14,6 @@ use crate::testing::failpoint::{self, Point};
 /// The segments for a follower that is away take at most this part of the memory of the keys.
 const AWAY_DIVISOR: usize = 10;
 
-/// The segments that only followers need.
-#[derive(Debug, Default)]
-pub(super) struct Kept {
-    /// The first segment that a start needs.
-    end: u64,
-    /// The last index of each shard's snapshot.
-    saved: BTreeMap<u16, u64>,
-    /// The last segment that may have an earlier key.
-    pub(super) last_of_old_key: u64,
-}
-
 impl<T: Default + 'static> Engine<T> {
     /// Removes segments whose entries are all in snapshots. `saved` has the last index of a shard's snapshot.
     pub(in crate::engine) fn recycle_log(&mut self, saved: BTreeMap<u16, u64>) {

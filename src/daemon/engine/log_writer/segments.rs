@@ -20,6 +20,17 @@ pub struct Segments {
     removed: BTreeMap<u16, u64>,
 }
 
+/// The segments that only followers need.
+#[derive(Debug, Default)]
+pub(super) struct Kept {
+    /// The first segment that a start needs.
+    pub(super) end: u64,
+    /// The last index of each shard's snapshot.
+    pub(super) saved: BTreeMap<u16, u64>,
+    /// The last segment that may have an earlier key.
+    pub(super) last_of_old_key: u64,
+}
+
 fn raise(last_indices: &mut BTreeMap<u16, u64>, shard: u16, index: u64) {
     let last = last_indices.entry(shard).or_default();
     *last = index.max(*last);
@@ -70,7 +81,7 @@ impl Segments {
         (self.all.range(first..)).take_while(move |it| it.number < numbers.end)
     }
 
-    /// The first segment below `end` with an entry of a shard after this index, unless one of these entries was removed.
+    /// The first segment below `end` with an entry of a shard after this index, unless such an entry was removed.
     pub fn first_after(&self, shard: u16, index: u64, end: u64) -> Option<u64> {
         if self.last_removed(shard) > index {
             return None;

@@ -31,7 +31,7 @@ pub struct FedReplica {
 
 /// One pass over the log, for all replicas of a node that lag behind.
 pub struct Feed {
-    /// Tells it from the earlier ones.
+    /// Its number among those of this node.
     pub number: u64,
     /// The replicas, by shard.
     pub replicas: BTreeMap<u16, FedReplica>,
