@@ -134,6 +134,7 @@ impl Clients {
     pub fn wait_for_replies(&mut self, world: &mut World) {
         self.backups.iter_mut().for_each(|it| it.end(world));
         world.run_within(LAST_REPLIES, |world| {
+            world.observe_held_bundles();
             self.order.iter_mut().all(|it| it.receive_all(world))
                 & self.documents.iter_mut().all(|it| it.receive_all(world))
                 & self

@@ -218,6 +218,7 @@ fn run_until_enough(world: &mut World, clients: &mut Clients, seconds: u64) {
     while !clients.have_enough() && world.net.now() < end {
         clients.run(world);
         world.run_within(Duration::from_millis(50), World::take_has_received);
+        world.observe_held_bundles();
     }
 }
 

@@ -48,7 +48,8 @@ impl World {
         }
     }
 
-    fn observe_held_bundles(&mut self) {
+    /// Notes the clients that a forced move holds at this moment.
+    pub fn observe_held_bundles(&mut self) {
         let nodes = self.nodes().filter_map(|it| self.node(it));
         let ledgers = nodes
             .flat_map(|it| it.engine.keyspace.replicas())
