@@ -62,7 +62,10 @@ fn check_units(shards: &mut [Recovery], db: u8) {
     let accounts = shards
         .iter()
         .flat_map(|it| bank::ACCOUNTS.map(|key| it.store().lookup(db, key.as_bytes(), 0)));
-    let sum: i64 = accounts.flatten().map(|it| bank::balance(it.value)).sum();
+    let sum: i64 = accounts
+        .flatten()
+        .map(|it| bank::balance(it.read().value))
+        .sum();
     assert_eq!(sum, 0, "a restored state has a part of a transfer");
 }
 

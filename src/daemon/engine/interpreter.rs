@@ -25,6 +25,7 @@ use crate::command::op::{Action, Effect, Op};
 use crate::command::stream_options::StreamOptions;
 use crate::pulse;
 use crate::store::serialized::value_of;
+use crate::store::stored_key::StoredKey;
 use crate::store::{Entry, Source, working};
 use crate::wire::rdb::write::payload;
 use crate::wire::reply::Reply;
@@ -105,7 +106,7 @@ impl Interpreter<'_> {
     /// Bytes that [`serialize`](Self::serialize) takes for a key.
     pub fn serialized_bytes(&mut self, key: &[u8]) -> usize {
         self.prepare([key]);
-        let bytes = self.lookup(key).map_or(0, working::serialized_bytes);
+        let bytes = self.entry(key).map_or(0, working::serialized_bytes);
         self.keyspace.forward();
         bytes
     }
@@ -113,7 +114,7 @@ impl Interpreter<'_> {
     /// The value of a key without the fields that had expired at `at_ms`, and its expiry.
     pub fn serialize(&mut self, key: &[u8], at_ms: u64) -> Option<Serialized> {
         self.prepare([key]);
-        let serialized = self.lookup(key).map(|entry| Serialized {
+        let serialized = self.entry(key).map(|entry| Serialized {
             payload: payload(&value_of(entry, at_ms, self.time.ahead_ms)),
             expire_at_ms: entry.expire_at_ms,
         });
@@ -239,18 +240,23 @@ impl Interpreter<'_> {
         }
     }
 
-    fn lookup(&self, key: &[u8]) -> Option<Entry<'_>> {
+    fn lookup(&self, key: &[u8]) -> Option<StoredKey<'_>> {
         self.keyspace.lookup(self.db, key, self.time.at_ms)
     }
 
+    /// As [`lookup`](Self::lookup), with the value.
+    fn entry(&self, key: &[u8]) -> Option<Entry<'_>> {
+        self.lookup(key).map(StoredKey::read)
+    }
+
     /// As [`lookup`](Self::lookup), for a command that needs only the type and the expiry.
-    fn outline(&self, key: &[u8]) -> Option<Entry<'_>> {
+    fn outline(&self, key: &[u8]) -> Option<StoredKey<'_>> {
         self.keyspace.outline(self.db, key, self.time.at_ms)
     }
 
     fn entries(&mut self, keys: Args<'_>) -> Vec<Option<Entry<'_>>> {
         self.prepare(keys.iter());
-        keys.iter().map(|key| self.lookup(key)).collect()
+        keys.iter().map(|key| self.entry(key)).collect()
     }
 
 #[rustfmt::skip]

@@ -43,9 +43,10 @@ use crate::shared::Shared;
 use crate::slot;
 use crate::store::database::DeferredFree;
 use crate::store::memory::prefetch::Step;
+use crate::store::stored_key::StoredKey;
 use crate::store::types::stream_nodes::Walks;
 use crate::store::undo::undo_log::{COMMITTED, Mark};
-use crate::store::{Entry, HashSeed, KeyHash, Stamp};
+use crate::store::{HashSeed, KeyHash, Stamp};
 use crate::topology::map::META;
 use crate::wire::reply::Reply;
 
@@ -526,7 +527,7 @@ impl Keyspace {
     }
 
     /// As [`lookup`](Self::lookup), but a remote key has only its [outline](crate::store::types::excerpts).
-    pub fn outline(&self, db: u8, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
+    pub fn outline(&self, db: u8, key: &[u8], at_ms: u64) -> Option<StoredKey<'_>> {
         let Location { shard, hash, .. } = self.locate(db, key);
         let (shard, was_seen) = (&self.shards[shard], &self.writes.was_seen);
         was_seen.set(
@@ -561,8 +562,8 @@ impl Keyspace {
     /// The time after which a field of the hash `key` has expired; the end of time for other values. `None` if the key
     /// does not exist.
     pub fn next_field_expiry(&self, db: u8, key: &[u8], at_ms: u64) -> Option<u64> {
-        let entry = self.lookup(db, key, at_ms)?;
-        Some(entry.next_field_expiry(at_ms).unwrap_or(u64::MAX))
+        let stored = self.lookup(db, key, at_ms)?;
+        Some(stored.next_field_expiry(at_ms).unwrap_or(u64::MAX))
     }
 
     /// Whether reads from now on update the access time of keys; see [`Shard::set_touching`].

@@ -11,7 +11,7 @@ use crate::command::encode::{self, Change};
 use crate::command::loan::{self, Record};
 use crate::command::op::{Action, Op, TtlForm};
 use crate::compact::CollectMap;
-use crate::store::images;
+use crate::store::stored_key::StoredKey;
 use crate::wire::reply::Reply;
 
 /// The most that the keys of a mark and their values may take: other clients wait while they are read.
@@ -94,7 +94,7 @@ impl Marked {
             let bytes = keyspace
                 .shard(keyspace.shard_of(key))
                 .lookup(*db, key, time.at_ms)
-                .map_or(0, images::bytes);
+                .map_or(0, StoredKey::image_bytes);
             keyspace.forward();
             bytes
         };

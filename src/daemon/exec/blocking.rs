@@ -38,6 +38,7 @@ use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
+use crate::store::stored_key::StoredKey;
 use crate::store::types::{stream, stream_groups};
 use crate::wire::request::{Args, OwnedArgs};
 use crate::wire::{opening, reply};
@@ -86,7 +87,8 @@ pub fn timeout_ms(command: &Command<'_>) -> Option<u64> {
 /// Whether a blocking command has a result, or an error, without waiting.
 fn has_result(node: &Node, db: u8, many: &Many<'_>, keys: &[&[u8]]) -> bool {
     let keyspace = &node.engine.keyspace;
-    let entry = |key: &[u8]| keyspace.outline(db, key, node.engine.at_ms());
+    let stored = |key: &[u8]| keyspace.outline(db, key, node.engine.at_ms());
+    let entry = |key: &[u8]| stored(key).map(StoredKey::read);
     match many {
         Many::ReadStreams { after, .. } => keys
             .iter()
@@ -99,7 +101,7 @@ fn has_result(node: &Node, db: u8, many: &Many<'_>, keys: &[&[u8]]) -> bool {
                 || (keyspace.remote_group(db, key, read))
                     .map_or_else(|| entry(key).is_none_or(has_result), |it| it.has_result)
         }),
-        _ => keys.iter().any(|key| entry(key).is_some()),
+        _ => keys.iter().any(|key| stored(key).is_some()),
     }
 }
 
@@ -108,8 +110,8 @@ fn note_consumer(node: &mut Node, ticket: Ticket, many: &Many<'_>, args: Args<'_
     let Many::ReadGroup(read) = many else {
         return;
     };
-    let entry = |key| node.engine.keyspace.lookup(ticket.db, key, read.now_ms);
-    let mut streams = read.keys.iter().filter_map(entry);
+    let stored = |key| node.engine.keyspace.lookup(ticket.db, key, read.now_ms);
+    let mut streams = read.keys.iter().filter_map(stored).map(StoredKey::read);
     if streams.any(|it| stream_groups::is_unseen(it, read.group, read.consumer, read.now_ms)) {
         let unseen = &mut node.waiting.blocked.unseen;
         unseen.push((ticket, OwnedArgs::copy(args)));

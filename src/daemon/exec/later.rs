@@ -50,9 +50,8 @@ pub fn start(
             schedule_slice(ctx.net, ticket, stop, Box::new(scan));
         }
         Many::Lcs { keys, answer } if !keys.iter().any(|key| keyspace.is_pending(db, key)) => {
-            let entry = |key| keyspace.lookup(db, key, at_ms);
-            let [a, b] =
-                keys.map(|key| entry(key).and_then(|it| it.string()).map_or(0, <[u8]>::len));
+            let len = |key| keyspace.lookup(db, key, at_ms)?.string_len();
+            let [a, b] = keys.map(|key| len(key).unwrap_or(0));
             let pairs_max = buggify::size(Size::Job, LCS_PAIRS_MAX);
             if a * b <= pairs_max {
                 return None;

@@ -12,6 +12,7 @@ use crate::machine::account::Account;
 use crate::node::Node;
 use crate::node::peers::Peers;
 use crate::store::modules::key::checked_len;
+use crate::store::stored_key::StoredKey;
 use crate::store::{modules, working};
 use crate::wire::rdb::write;
 use crate::wire::reply::NO_MEMORY_LEFT;
@@ -107,8 +108,8 @@ impl<'n> Limits<'n> {
         if 3 * end.unwrap_or(VALUE_BYTES_MAX).min(VALUE_BYTES_MAX) <= spare {
             return None;
         }
-        let entry = self.keyspace.outline(op.db, op.key, self.at_ms);
-        let old = entry.map_or(0, |entry| entry.value.len());
+        let stored = self.keyspace.outline(op.db, op.key, self.at_ms);
+        let old = stored.map_or(0, StoredKey::value_len);
         let len = Some(end.unwrap_or(old + added)).filter(|&len| len <= VALUE_BYTES_MAX)?;
         self.lengthening_error(old, len)
     }
@@ -128,9 +129,9 @@ impl<'n> Limits<'n> {
         if self.memory.bytes_max == 0 && 3 * VALUE_BYTES_MAX <= spare {
             return None;
         }
-        let entry = self.keyspace.outline(db, key, self.at_ms);
-        let old = entry.map_or(0, |entry| entry.value.len());
-        let len = modules::bytes_after(entry, call).filter(|&len| len <= VALUE_BYTES_MAX)?;
+        let stored = self.keyspace.outline(db, key, self.at_ms);
+        let old = stored.map_or(0, StoredKey::value_len);
+        let len = modules::bytes_after(stored, call).filter(|&len| len <= VALUE_BYTES_MAX)?;
         self.maxmemory_error(old, len)
             .or_else(|| self.lengthening_error(old, len))
             .or((len > old.max(LONG_BYTES).max(of_others)).then_some(REPLICAS_LACK_MEMORY))
@@ -156,8 +157,8 @@ impl<'n> Limits<'n> {
             Ok(len) => len,
             Err(text) => return Some(text),
         };
-        let entry = self.keyspace.outline(db, key, self.at_ms);
-        if let Some(error) = self.maxmemory_error(entry.map_or(0, |it| it.value.len()), len) {
+        let stored = self.keyspace.outline(db, key, self.at_ms);
+        if let Some(error) = self.maxmemory_error(stored.map_or(0, StoredKey::value_len), len) {
             return Some(error);
         }
         match self.length_error(len).filter(|_| len > LONG_BYTES)? {
@@ -192,8 +193,8 @@ impl<'n> Limits<'n> {
     #[inline]
     fn removal_error(self, db: u8, command: &Command<'_>) -> Option<&'static str> {
         let bytes = |key: &[u8], action: &Action<'_>| {
-            let entry = self.keyspace.outline(db, key, self.at_ms);
-            entry.map_or(0, |entry| working::undo_bytes(entry, action))
+            let stored = self.keyspace.outline(db, key, self.at_ms);
+            stored.map_or(0, |it| working::undo_bytes(it, action))
         };
         let needed = match command {
             Command::One(op) => match op.action {

@@ -15,7 +15,7 @@ use crate::node::peers::frames::Response;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
-use crate::store::Entry;
+use crate::store::stored_key::StoredKey;
 use crate::store::types::{stream, stream_groups};
 use crate::wire::request::Args;
 
@@ -93,9 +93,9 @@ fn touch_consumer(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, arg
     }
 }
 
-fn lookup<'n>(node: &'n Node, (db, key): &DbKey, kind: ValueType) -> Option<Entry<'n>> {
-    let entry = node.engine.keyspace.lookup(*db, key, node.engine.at_ms());
-    entry.filter(|entry| entry.encoding.value_type() == kind)
+fn lookup<'n>(node: &'n Node, (db, key): &DbKey, kind: ValueType) -> Option<StoredKey<'n>> {
+    let stored = node.engine.keyspace.lookup(*db, key, node.engine.at_ms());
+    stored.filter(|it| it.value_type() == kind)
 }
 
 /// Whether the next client with this interest in a key may get a reply. XREADGROUP fails if its stream is gone.
@@ -104,8 +104,9 @@ fn is_ready(node: &Node, key: &DbKey, interest: &Interest) -> bool {
         Interest::List => lookup(node, key, ValueType::List).is_some(),
         Interest::SortedSet => lookup(node, key, ValueType::SortedSet).is_some(),
         Interest::Entries => lookup(node, key, ValueType::Stream).is_some(),
-        Interest::Group(group, claim_ms) => lookup(node, key, ValueType::Stream)
-            .is_none_or(|it| stream_groups::has_result(it, group, *claim_ms, node.engine.at_ms())),
+        Interest::Group(group, claim_ms) => lookup(node, key, ValueType::Stream).is_none_or(|it| {
+            stream_groups::has_result(it.read(), group, *claim_ms, node.engine.at_ms())
+        }),
     }
 }
 
@@ -122,13 +123,13 @@ fn parsed<'w>(node: &Node, waiter: &'w Waiter) -> Option<Command<'w>> {
 
 /// Whether a stream has entries that a client of XREAD does not know.
 fn has_entries(node: &Node, command: &Command<'_>, key: &DbKey) -> bool {
-    let (Command::Many(Many::ReadStreams { keys, after, .. }), Some(entry)) =
+    let (Command::Many(Many::ReadStreams { keys, after, .. }), Some(stored)) =
         (command, lookup(node, key, ValueType::Stream))
     else {
         return false;
     };
     let mut streams = keys.iter().zip(after);
-    streams.any(|(name, after)| *name == *key.1 && stream::has_news(entry, *after))
+    streams.any(|(name, after)| *name == *key.1 && stream::has_news(stored.read(), *after))
 }
 
 fn parse_blocking<'a>(node: &Node, db: u8, args: Args<'a>) -> Option<Command<'a>> {

@@ -408,7 +408,7 @@ fn latest_map(shards: &[Recovery], stored: Map) -> Map {
     let entry = shards
         .last()
         .and_then(|meta| meta.store().lookup(0, MAP_KEY, 0));
-    let logged = entry.and_then(|entry| Map::decode(entry.value).ok());
+    let logged = entry.and_then(|entry| Map::decode(entry.read().value).ok());
     logged
         .filter(|map| map.epoch > stored.epoch)
         .unwrap_or(stored)

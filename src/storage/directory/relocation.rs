@@ -259,9 +259,9 @@ impl Relocation {
             return;
         }
         let end = LogEnd::of(replica);
-        replica.store().for_each(0, &mut |db, key, entry| {
+        replica.store().for_each(0, &mut |db, key, stored| {
             if self.fate(end, db, key) == fate {
-                visit(db, key, entry);
+                visit(db, key, stored.read());
             }
         });
     }

@@ -57,8 +57,9 @@ use crate::store::departure;
 use crate::store::memory::prefetch::Step;
 use crate::store::memory::usage::Tracking;
 use crate::store::sessions::Sessions;
+use crate::store::stored_key::StoredKey;
 use crate::store::undo::undo_log::Mark;
-use crate::store::{Entry, HashSeed, KeyHash, Source, Stamp};
+use crate::store::{HashSeed, KeyHash, Source, Stamp};
 use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::Reply;
 use group::Group;
@@ -508,8 +509,8 @@ impl Shard {
         self.store.set_settled(at_ms);
     }
 
-    /// The entry of `key`, or `None` if it does not exist or has expired. Does not count as an access.
-    pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
+    /// Finds `key`, unless it has expired. Does not count as an access.
+    pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<StoredKey<'_>> {
         self.store.lookup(db, key, at_ms)
     }
 

@@ -5,9 +5,10 @@
 
 use super::memory::usage::{Tracking, idle_seconds};
 use super::serialized::value_of;
+use super::stored_key::StoredKey;
 use super::types::{bitfield, bits, geo, hash, hyperloglog_ops, list, set, sorted_set, stream_ops};
 use super::visit::Visit;
-use super::{Entry, NOT_FINITE, TOO_LONG, WOULD_OVERFLOW, WRONG_TYPE, modules, working};
+use super::{NOT_FINITE, TOO_LONG, WOULD_OVERFLOW, WRONG_TYPE, modules, working};
 use crate::command::conditional::digest;
 use crate::command::float;
 use crate::command::op::{
@@ -205,7 +206,7 @@ fn apply_to_any(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Repl
             reply.nil();
         }
         Action::Get => visit.reply(|len| 0..len, reply),
-        Action::Strlen => reply.count(visit.read().unwrap_or_default().len()),
+        Action::Strlen => reply.count(visit.access_key().map_or(0, StoredKey::value_len)),
         Action::Digest => {
             reply.bulk_or_nil(visit.read().map(digest).as_ref().map(String::as_bytes));
         }
@@ -222,22 +223,19 @@ fn apply_to_any(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Repl
             None => -i64::from(*bit),
         }),
         Action::PfCount => hyperloglog_ops::count(visit, reply),
-        Action::Touch => reply.int(i64::from(visit.read().is_some())),
+        Action::Touch => reply.int(i64::from(visit.access_key().is_some())),
         Action::Exists => reply.int(i64::from(visit.inspect().is_some())),
-        Action::Type => {
-            let entry = visit.inspect();
-            reply.simple(entry.map_or("none", |entry| entry.type_name()));
-        }
+        Action::Type => reply.simple(visit.inspect().map_or("none", StoredKey::type_name)),
         Action::Ttl { form } => {
             let at_ms = visit.at_ms;
             reply.int(ttl(visit.inspect(), *form, at_ms));
         }
         Action::Encoding => {
-            reply.bulk_or_nil(visit.entry().map(|entry| encoding_name(entry).as_bytes()));
+            reply.bulk_or_nil(visit.stored().map(|it| encoding_name(it).as_bytes()));
         }
         Action::Dump { ahead_ms } => dump(visit, *ahead_ms, reply),
         Action::IdleTime | Action::Frequency => usage(visit, action, reply),
-        Action::RefCount => int_or_nil(visit.entry().map(references), reply),
+        Action::RefCount => int_or_nil(visit.stored().map(references), reply),
         Action::MemoryUsage => int_or_nil(visit.bytes().map(|bytes| bytes as i64), reply),
         Action::DebugObject => debug_object(visit, reply),
 
@@ -269,7 +267,7 @@ fn apply_to_any(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Repl
 }
 
 fn dump(visit: &mut Visit<'_, '_>, ahead_ms: u64, reply: &mut Reply<'_>) {
-    visit.read();
+    visit.access_key();
     let at_ms = visit.at_ms;
     if let Err(text) = working::ask(visit.entry().map_or(0, working::serialized_bytes)) {
         return reply.error(text);
@@ -299,9 +297,9 @@ fn get_range(visit: &mut Visit<'_, '_>, start: i64, end: i64, reply: &mut Reply<
     visit.reply(range, reply);
 }
 
-fn ttl(entry: Option<Entry<'_>>, form: TtlForm, at_ms: u64) -> i64 {
-    let Some(entry) = entry else { return -2 };
-    let Some(expire_at_ms) = entry.expire_at_ms else {
+fn ttl(stored: Option<StoredKey<'_>>, form: TtlForm, at_ms: u64) -> i64 {
+    let Some(stored) = stored else { return -2 };
+    let Some(expire_at_ms) = stored.expire_at_ms else {
         return -1;
     };
     let left_ms = expire_at_ms.saturating_sub(at_ms);
@@ -316,25 +314,27 @@ fn ttl(entry: Option<Entry<'_>>, form: TtlForm, at_ms: u64) -> i64 {
     i64::try_from(time).unwrap_or(i64::MAX)
 }
 
-fn encoding_name(entry: Entry<'_>) -> &'static str {
-    if entry.encoding.value_type() != ValueType::String {
-        return entry.encoding.name();
-    }
-    let len = entry.value.len();
-    let is_integer = || len <= INTEGER_BYTES_MAX && number::parse_i64(entry.value).is_some();
-    match entry.encoding {
+/// The number in a string that Redis stores as an integer. Only a short value is read.
+fn integer(stored: StoredKey<'_>) -> Option<i64> {
+    let is_short = stored.encoding == Encoding::Plain && stored.value_len() <= INTEGER_BYTES_MAX;
+    is_short.then(|| number::parse_i64(stored.read().value))?
+}
+
+fn encoding_name(stored: StoredKey<'_>) -> &'static str {
+    let Some(len) = stored.string_len() else {
+        return stored.encoding.name();
+    };
+    match stored.encoding {
         Encoding::Raw => "raw",
-        Encoding::Plain if is_integer() => "int",
+        _ if integer(stored).is_some() => "int",
         _ if len <= EMBSTR_BYTES_MAX => "embstr",
         _ => "raw",
     }
 }
 
 /// The reference count in Redis, which shares small integers.
-fn references(entry: Entry<'_>) -> i64 {
-    let is_shared = entry.encoding == Encoding::Plain
-        && number::parse_i64(entry.value)
-            .is_some_and(|value| (0..SHARED_INTEGERS).contains(&value));
+fn references(stored: StoredKey<'_>) -> i64 {
+    let is_shared = integer(stored).is_some_and(|value| (0..SHARED_INTEGERS).contains(&value));
     if is_shared { i64::from(i32::MAX) } else { 1 }
 }
 
@@ -353,11 +353,11 @@ fn usage(visit: &Visit<'_, '_>, action: &Action<'_>, reply: &mut Reply<'_>) {
 }
 
 fn debug_object(visit: &Visit<'_, '_>, reply: &mut Reply<'_>) {
-    let (Some(entry), Some(access)) = (visit.entry(), visit.last_access()) else {
+    let (Some(stored), Some(access)) = (visit.stored(), visit.last_access()) else {
         return reply.error("ERR no such key");
     };
-    let (references, encoding) = (references(entry), encoding_name(entry));
-    let saved = saved_len(entry.value);
+    let (references, encoding) = (references(stored), encoding_name(stored));
+    let saved = saved_len(stored.read().value);
     let idle = idle_seconds(access, visit.at_ms);
     reply.simple(&format!(
         "Value at:0x0 refcount:{references} encoding:{encoding} serializedlength:{saved} lru:{access} lru_seconds_idle:{idle}"
@@ -433,11 +433,10 @@ fn set_expiry(visit: &mut Visit<'_, '_>, expire_at_ms: Option<u64>, event: Event
 }
 
 fn append(visit: &mut Visit<'_, '_>, tail: &[u8], reply: &mut Reply<'_>) {
-    let Some(entry) = visit.entry() else {
+    let Some(old_len) = visit.stored().map(StoredKey::value_len) else {
         reply.count(tail.len());
         return visit.put(tail, None, Encoding::Plain, Event::Append);
     };
-    let old_len = entry.value.len();
     let len = old_len + tail.len();
     if len > VALUE_BYTES_MAX {
         return reply.error(TOO_LONG);
@@ -448,7 +447,7 @@ fn append(visit: &mut Visit<'_, '_>, tail: &[u8], reply: &mut Reply<'_>) {
 }
 
 fn set_range(visit: &mut Visit<'_, '_>, offset: u64, part: &[u8], reply: &mut Reply<'_>) {
-    let old_len = visit.entry().map_or(0, |entry| entry.value.len());
+    let old_len = visit.stored().map_or(0, StoredKey::value_len);
     if part.is_empty() {
         return reply.count(old_len);
     }
@@ -535,10 +534,10 @@ fn expire(
     condition: Option<ExpireCondition>,
     reply: &mut Reply<'_>,
 ) {
-    let is_met = |entry: Entry<'_>| {
-        condition.is_none_or(|condition| condition.is_met(at_ms, entry.expire_at_ms))
+    let is_met = |stored: StoredKey<'_>| {
+        condition.is_none_or(|condition| condition.is_met(at_ms, stored.expire_at_ms))
     };
-    let is_met = visit.entry().is_some_and(is_met);
+    let is_met = visit.stored().is_some_and(is_met);
     reply.int(i64::from(is_met));
     visit.touch();
     match u64::try_from(at_ms) {

@@ -17,6 +17,7 @@ use crate::wire::reply::Reply;
 use super::memory::long::Long;
 use super::memory::usage::{Tracking, Usage};
 use super::snapshot::{Budget, Snapshot};
+use super::stored_key::StoredKey;
 use super::structures::dict::Dict;
 use super::structures::table::KeyTest;
 use super::undo::undo_log::{COMMITTED, Mark};
@@ -228,17 +229,17 @@ impl Store {
         self.dict.prefetch(hash.0, step)
     }
 
-    /// The entry of `key`, unless it has expired. Does not update the access time.
-    pub fn lookup(&self, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
+    /// Finds `key`, unless it has expired. Does not update the access time.
+    pub fn lookup(&self, key: &[u8], at_ms: u64) -> Option<StoredKey<'_>> {
         self.lookup_hashed(self.hash(key), key, at_ms)
     }
 
     /// As [`lookup`](Self::lookup), for a key whose hash is known.
     #[inline]
-    pub fn lookup_hashed(&self, hash: KeyHash, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
+    pub fn lookup_hashed(&self, hash: KeyHash, key: &[u8], at_ms: u64) -> Option<StoredKey<'_>> {
         let place = self.dict.place_of_hash(hash.0);
-        let entry = self.dict.entry(self.dict.find(place, key)?);
-        (!entry.has_expired(at_ms) && !self.dict.hides(key)).then_some(entry)
+        let stored = self.dict.stored(self.dict.find(place, key)?);
+        (!stored.has_expired(at_ms) && !self.dict.hides(key)).then_some(stored)
     }
 
     /// Records a read of a key that has no operation of its own.
@@ -259,10 +260,10 @@ impl Store {
     /// A reference to the value of `key`, for another thread. As [`lookup`](Self::lookup) otherwise.
     pub fn share(&mut self, key: &[u8], at_ms: u64) -> Option<Shared> {
         let at = self.dict.find(self.dict.place(key), key)?;
-        let entry = self.dict.entry(at);
-        if entry.has_expired(at_ms) {
+        if self.dict.has_expired(at, at_ms) {
             return None;
         }
+        let entry = self.dict.entry(at);
         let is_inline =
             entry.value.len() <= memory::entry::INLINE_BYTES_MAX && entry.large.is_none();
         let copy = is_inline.then(|| Shared::from(entry.value.to_vec()));
@@ -330,13 +331,13 @@ impl Store {
     }
 
     /// Calls `f` for every key that has not expired.
-    pub fn for_each(&self, at_ms: u64, f: &mut dyn FnMut(&[u8], Entry<'_>)) {
+    pub fn for_each(&self, at_ms: u64, f: &mut dyn FnMut(&[u8], StoredKey<'_>)) {
         for table in (0..self.dict.tables()).map(|number| self.dict.table(number)) {
             pulse::tick(table.len());
             for at in table.addresses() {
-                let entry = self.dict.entry(at);
-                if !entry.has_expired(at_ms) && !self.dict.hides(self.dict.key(at)) {
-                    f(self.dict.key(at), entry);
+                let stored = self.dict.stored(at);
+                if !stored.has_expired(at_ms) && !self.dict.hides(self.dict.key(at)) {
+                    f(self.dict.key(at), stored);
                 }
             }
         }
@@ -578,7 +579,8 @@ impl Store {
     /// bytes.
     pub fn digest(&self, at_ms: u64) -> u64 {
         let mut sum = 0u64;
-        self.for_each(at_ms, &mut |key, entry| {
+        self.for_each(at_ms, &mut |key, stored| {
+            let entry = stored.read();
             let mut hasher = SipHasher13::new_with_keys(0, 0);
             hasher.write(&(key.len() as u64).to_le_bytes());
             hasher.write(key);

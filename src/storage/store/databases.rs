@@ -18,6 +18,7 @@ mod changes;
 use std::collections::VecDeque;
 
 use super::ledger::{self, Ledger};
+use super::stored_key::StoredKey;
 use crate::command::encode::{self, Change};
 use crate::command::layout::bundle::Bundle;
 use crate::command::notification::ChangedFields;
@@ -416,7 +417,7 @@ impl Databases {
     }
 
     /// See [`Store::lookup`].
-    pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
+    pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<StoredKey<'_>> {
         self.get(db)?.lookup(key, at_ms)
     }
 
@@ -485,9 +486,9 @@ impl Databases {
     }
 
     /// Calls `f` for every key that has not expired.
-    pub fn for_each(&self, at_ms: u64, f: &mut dyn FnMut(u8, &[u8], Entry<'_>)) {
+    pub fn for_each(&self, at_ms: u64, f: &mut dyn FnMut(u8, &[u8], StoredKey<'_>)) {
         for (db, store) in self.iter() {
-            store.for_each(at_ms, &mut |key, entry| f(db, key, entry));
+            store.for_each(at_ms, &mut |key, stored| f(db, key, stored));
         }
     }
 

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::databases::Databases;
+use super::images;
 use super::moving::budget::{Budget, bundle_bytes_max};
 use super::moving::copier::Copier;
 use super::moving::listing::{Listed, TagListing};
 use super::moving::sender::Sender;
 use super::moving::slices;
-use super::structures::large::Large;
-use super::{Entry, images};
+use super::stored_key::StoredKey;
 use crate::command::binary::{Malformed, Reader};
 use crate::command::codec::{Encoded, Key, Trailing, encoded, unknown};
 use crate::command::encode;
@@ -124,10 +124,6 @@ encoded! { struct Departure { end, pinned, finished, keys, report } if Departure
 type Candidate<'k> = (u64, &'k [u8], &'k [u8]);
 
 /// Bytes of a value, with the consumer groups of a stream.
-fn value_bytes(entry: Entry<'_>) -> usize {
-    entry.large.map_or(entry.value.len(), Large::allocated)
-}
-
 impl Databases {
     /// The departure from a shard that this node leads, and the images of its keys.
     pub fn departure(&mut self, request: &StepRequest<'_>) -> (Departure, Vec<u8>) {
@@ -212,7 +208,7 @@ impl Databases {
     }
 
     /// The entries of a key in all databases, also expired ones.
-    fn entries<'s>(&'s self, key: &'s [u8]) -> impl Iterator<Item = (u8, Entry<'s>)> {
+    fn entries<'s>(&'s self, key: &'s [u8]) -> impl Iterator<Item = (u8, StoredKey<'s>)> {
         let (hash, stores) = (self.hash(key), self.iter().filter(|it| !it.1.is_empty()));
         stores.filter_map(move |(db, store)| Some((db, store.lookup_hashed(hash, key, 0)?)))
     }
@@ -326,7 +322,7 @@ impl Databases {
                 before = (position, out.len());
             }
             let entries = same.iter().flat_map(|it| self.entries(it.2));
-            let bytes: usize = entries.map(|it| value_bytes(it.1)).sum();
+            let bytes: usize = entries.map(|it| it.1.value_bytes()).sum();
             let listed = self.listing().and_then(|it| it.get(name));
             let crowded = listed.filter(|it| it.is_crowded());
             if layout.extension.is_none() && bytes > buggify::size(Size::MovedKey, PINNED_BYTES) {
@@ -342,14 +338,16 @@ impl Databases {
                 found.end = position;
                 return out.truncate(before.1);
             } else if crowded.is_some() {
-                self.for_each(0, &mut |db, key, entry| {
+                self.for_each(0, &mut |db, key, stored| {
                     if slot::hash_tag(key) == name {
-                        images::put(db, key, Some(entry), out);
+                        images::put(db, key, Some(stored.read()), out);
                     }
                 });
             } else {
                 for &(.., key) in same {
-                    (self.entries(key)).for_each(|(db, it)| images::put(db, key, Some(it), out));
+                    for (db, stored) in self.entries(key) {
+                        images::put(db, key, Some(stored.read()), out);
+                    }
                 }
             }
             if out.len() > request.budget.bytes {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::Entry;
 use super::databases::Databases;
+use super::stored_key::StoredKey;
 use super::structures::large::Large;
 use crate::command::codec::Key;
 use crate::command::encode;
@@ -34,8 +35,8 @@ pub fn put(db: u8, key: &[u8], entry: Option<Entry<'_>>, out: &mut Vec<u8>) {
 }
 
 /// The shortest entry with the same type and expiry, for a unit that does not read the value.
-pub(super) fn placeholder(entry: Entry<'_>) -> Entry<'_> {
-    let (encoding, value): (_, &[u8]) = match entry.encoding.value_type() {
+pub(super) fn placeholder(stored: StoredKey<'_>) -> Entry<'_> {
+    let (encoding, value): (_, &[u8]) = match stored.value_type() {
         ValueType::String => (Encoding::Plain, &[]),
         ValueType::List => (Encoding::ListFlat, &[0]),
         ValueType::Set => (Encoding::SetFlat, &[0]),
@@ -44,14 +45,15 @@ pub(super) fn placeholder(entry: Entry<'_>) -> Entry<'_> {
         ValueType::Stream => (Encoding::Stream, &[]),
         ValueType::Module => (
             Encoding::ModuleBytes,
-            entry.module_head().unwrap_or_default(),
+            stored.module_head().unwrap_or_default(),
         ),
     };
     Entry {
         value,
         encoding,
+        expire_at_ms: stored.expire_at_ms,
         large: None,
-        ..entry
+        continues: false,
     }
 }
 
@@ -70,30 +72,30 @@ pub struct Lent<'a> {
 }
 
 impl Lent<'_> {
-    fn stored(&self) -> impl Iterator<Item = (u8, &[u8], Entry<'_>)> {
+    fn stored(&self) -> impl Iterator<Item = (u8, &[u8], StoredKey<'_>)> {
         self.store.iter().flat_map(move |(db, store)| {
             let keys = self.claim.keys.iter();
             keys.filter_map(move |key| Some((db, &key[..], store.lookup(key, self.at_ms)?)))
         })
     }
 
-    fn is_remote(&self, key: &[u8], entry: Entry<'_>) -> bool {
+    fn is_remote(&self, key: &[u8], stored: StoredKey<'_>) -> bool {
         self.queries.is_some_and(|it| !it.images.contains(key))
-            && remote_bytes(entry) > buggify::size(Size::LentKey, COPIED_BYTES_MAX)
+            && stored.remote_bytes() > buggify::size(Size::LentKey, COPIED_BYTES_MAX)
     }
 
     /// The named keys that are remote, with their databases.
-    pub fn remote(&self) -> impl Iterator<Item = (u8, &[u8], Entry<'_>)> {
+    pub fn remote(&self) -> impl Iterator<Item = (u8, &[u8], StoredKey<'_>)> {
         self.stored().filter(|it| self.is_remote(it.1, it.2))
     }
 
     /// The named keys that exist, with their databases. Those whose values are not copied have placeholders.
-    pub fn named(&self) -> impl Iterator<Item = (u8, &[u8], Entry<'_>)> {
-        self.stored().map(|(db, key, entry)| {
-            let is_unread = self.unread.contains(key) && !entry.encoding.has_expiring_fields();
-            match is_unread || self.is_remote(key, entry) {
-                true => (db, key, placeholder(entry)),
-                false => (db, key, entry),
+    pub fn named(&self) -> impl Iterator<Item = (u8, &[u8], StoredKey<'_>)> {
+        self.stored().map(|(db, key, stored)| {
+            let is_unread = self.unread.contains(key) && !stored.encoding.has_expiring_fields();
+            match is_unread || self.is_remote(key, stored) {
+                true => (db, key, placeholder(stored).into()),
+                false => (db, key, stored),
             }
         })
     }
@@ -111,33 +113,36 @@ impl Lent<'_> {
 
     /// An estimate of the length of the [images](Self::images), which reads no value.
     pub fn bytes(&self) -> usize {
-        let named: usize = self.named().map(|(_, key, it)| key.len() + bytes(it)).sum();
-        named + usize::from(self.lists_all()) * LISTED_BYTES * self.store.len()
+        let named = self
+            .named()
+            .map(|(_, key, it)| key.len() + it.image_bytes());
+        named.sum::<usize>() + usize::from(self.lists_all()) * LISTED_BYTES * self.store.len()
     }
 
     /// The operations that create these keys in an empty store.
     pub fn images(&self) -> Vec<u8> {
         let mut out = Vec::new();
         if self.lists_all() {
-            self.store.for_each(self.at_ms, &mut |db, key, entry| {
-                put(db, key, Some(placeholder(entry)), &mut out);
+            self.store.for_each(self.at_ms, &mut |db, key, stored| {
+                put(db, key, Some(placeholder(stored)), &mut out);
             });
         }
-        self.named()
-            .for_each(|(db, key, entry)| put(db, key, Some(entry), &mut out));
+        for (db, key, stored) in self.named() {
+            put(db, key, Some(stored.read()), &mut out);
+        }
         out
     }
 }
 
 /// About the size of the image of a value.
-pub fn bytes(entry: Entry<'_>) -> usize {
+pub(super) fn bytes(entry: Entry<'_>) -> usize {
     entry
         .large
         .map_or(entry.value.len(), |it| it.items.allocated())
 }
 
 /// As [`bytes`], with the consumer groups of a stream.
-pub fn remote_bytes(entry: Entry<'_>) -> usize {
+pub(super) fn remote_bytes(entry: Entry<'_>) -> usize {
     let stream = entry.large.filter(|_| entry.encoding == Encoding::Stream);
     stream.map_or(bytes(entry), Large::allocated)
 }

@@ -50,7 +50,7 @@ impl Store {
         let hash = self.hash(key).0;
         let usage = self.usage(false);
         let mut visit = Visit::new(&mut self.dict, key, hash, at_ms, usage);
-        let encoding = visit.entry().map(|entry| entry.encoding);
+        let encoding = visit.stored().map(|it| it.encoding);
         if encoding != Some(more.encoding) || !more.encoding.is_tree() {
             return Err("elements of a collection that does not exist".to_owned());
         }

@@ -44,6 +44,7 @@ mod sending;
 pub mod serialized;
 pub mod sessions;
 mod snapshot;
+pub mod stored_key;
 pub mod structures;
 pub mod types;
 pub mod undo;
@@ -110,7 +111,7 @@ impl KeyHash {
     }
 }
 
-/// A key's value as it is stored.
+/// A key with its value; see [`StoredKey::read`](stored_key::StoredKey::read).
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     /// The bytes; those of a collection are drawn in `collection.rs`. Empty if it is a large one.

@@ -9,6 +9,7 @@ mod sketch;
 
 use std::borrow::Cow;
 
+use super::stored_key::StoredKey;
 use super::structures::large::Large;
 use super::visit::Visit;
 use super::{Entry, WRONG_TYPE};
@@ -82,14 +83,16 @@ fn effects(number: u8) -> Option<&'static Effects> {
 }
 
 /// Whether a key is missing, or has the type of a call.
-pub fn fits(entry: Option<Entry<'_>>, call: ModuleCall<'_>) -> bool {
-    entry.is_none_or(|it| it.module_head() == Some(&[call.number]))
+pub fn fits(stored: Option<StoredKey<'_>>, call: ModuleCall<'_>) -> bool {
+    stored.is_none_or(|it| it.module_head() == Some(&[call.number]))
 }
 
-/// The [length](Effects::bytes_after) to which a write pads the value of an entry.
-pub fn bytes_after(entry: Option<Entry<'_>>, call: ModuleCall<'_>) -> Option<usize> {
-    let effects = effects(call.number).filter(|_| fits(entry, call))?;
-    (effects.bytes_after)(entry.and_then(|it| Stored::of(it).as_bytes()), call)
+/// The [length](Effects::bytes_after) to which a write pads the value of a key.
+pub fn bytes_after(stored: Option<StoredKey<'_>>, call: ModuleCall<'_>) -> Option<usize> {
+    let effects = effects(call.number).filter(|_| fits(stored, call))?;
+    let padded = stored.filter(|it| it.encoding.is_bytes());
+    let bytes = padded.and_then(|it| Stored::of(it.read()).as_bytes());
+    (effects.bytes_after)(bytes, call)
 }
 
 /// See [`Plan`].
@@ -97,14 +100,14 @@ pub fn bytes_after(entry: Option<Entry<'_>>, call: ModuleCall<'_>) -> Option<usi
 /// # Errors
 /// The reply of a write that fails.
 pub fn plan(
-    (entry, planned_bytes): (Option<Entry<'_>>, usize),
+    (stored, planned_bytes): (Option<StoredKey<'_>>, usize),
     call: ModuleCall<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Option<Vec<u8>>, Rejection> {
     let plan = effects(call.number).and_then(|it| it.plan);
-    match fits(entry, call) {
+    match fits(stored, call) {
         true => plan.expect("the type has planned writes")(
-            (entry.map(Stored::of), planned_bytes),
+            (stored.map(|it| Stored::of(it.read())), planned_bytes),
             call,
             reply,
         ),
@@ -117,12 +120,12 @@ pub fn plan(
 /// # Errors
 /// The reply of a merge that fails.
 pub fn merged<'a>(
-    destination: Option<Entry<'a>>,
-    sources: impl Iterator<Item = Option<Entry<'a>>>,
+    destination: Option<StoredKey<'a>>,
+    sources: impl Iterator<Item = Option<StoredKey<'a>>>,
     call: ModuleCall<'_>,
 ) -> Result<Vec<u8>, &'static str> {
-    let bytes = |entry: Option<Entry<'a>>| match fits(entry, call) {
-        true => Ok(entry.and_then(|it| Stored::of(it).as_bytes())),
+    let bytes = |stored: Option<StoredKey<'a>>| match fits(stored, call) {
+        true => Ok(stored.and_then(|it| Stored::of(it.read()).as_bytes())),
         false => Err(WRONG_TYPE),
     };
     let (merge, sources) = (
@@ -156,7 +159,7 @@ pub(super) fn apply(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut 
         unreachable!("the table of operations names another type");
     };
     let effects = effects(call.number).expect("a call has a known type");
-    if !fits(visit.entry(), call) {
+    if !fits(visit.stored(), call) {
         match effects.ignores_other_types.contains(&call.operation) {
             true => visit.ignore_entry(),
             false => return reply.error(WRONG_TYPE),

@@ -7,6 +7,8 @@
 //! Invariant: `at` is the address of the entry. A change may move entries, so that it ends the visit: `at` is `None`
 //! then, and the operation must not use the key again before [`Visit::resume`].
 
+mod revert;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -14,6 +16,7 @@ use super::is_expired;
 use super::memory::entry::{self, Head};
 use super::memory::long::Long;
 use super::memory::usage::{Tracking, Usage};
+use super::stored_key::StoredKey;
 use super::structures::collection::{Collection, View};
 use super::structures::dict::{Dict, Place};
 use super::structures::large::Large;
@@ -127,17 +130,17 @@ impl<'d, 'k> Visit<'d, 'k> {
     /// Makes the key absent if it has expired. Its entry is removed if it had expired at `settled_ms`.
     #[inline]
     pub(super) fn expire(&mut self, settled_ms: u64) {
-        let Some(entry) = self.entry_if_may_expire() else {
+        let Some(stored) = self.stored_if_may_expire() else {
             return;
         };
-        let expire_at_ms = entry.expire_at_ms;
+        let expire_at_ms = stored.expire_at_ms;
         if is_expired(expire_at_ms, self.at_ms) {
             match is_expired(expire_at_ms, settled_ms) {
                 true => self.remove(Event::Expired),
                 false => self.at = None,
             }
-        } else if entry.encoding.has_expiring_fields() && entry.has_expired(self.at_ms) {
-            match entry.has_expired(settled_ms) {
+        } else if stored.encoding.has_expiring_fields() && stored.has_expired(self.at_ms) {
+            match stored.has_expired(settled_ms) {
                 true => self.remove_emptied(),
                 false => self.at = None,
             }
@@ -175,9 +178,9 @@ impl<'d, 'k> Visit<'d, 'k> {
     }
 
     #[inline]
-    fn entry_if_may_expire(&self) -> Option<Entry<'_>> {
+    fn stored_if_may_expire(&self) -> Option<StoredKey<'_>> {
         let at = self.at?;
-        entry::may_expire(self.dict.heap().get(at)).then(|| self.dict.entry(at))
+        entry::may_expire(self.dict.heap().get(at)).then(|| self.dict.stored(at))
     }
 
     /// Removes up to `most` fields of the hash that have expired, or the key if all have. The access time stays.
@@ -215,27 +218,38 @@ impl<'d, 'k> Visit<'d, 'k> {
         Some(entry::encoding(bytes).value_type())
     }
 
-    /// The entry. Records neither an access nor a miss.
+    /// The key, if it exists. Records neither an access nor a miss.
     #[inline]
-    pub(super) fn entry(&self) -> Option<Entry<'_>> {
-        let at = self.at?;
-        Some(self.dict.entry(at))
+    pub(super) fn stored(&self) -> Option<StoredKey<'_>> {
+        Some(self.dict.stored(self.at?))
     }
 
-    /// The entry, for a read of its properties. Records a miss, but no access.
+    /// As [`stored`](Self::stored), with the value.
     #[inline]
-    pub(super) fn inspect(&mut self) -> Option<Entry<'_>> {
+    pub(super) fn entry(&self) -> Option<Entry<'_>> {
+        self.stored().map(StoredKey::read)
+    }
+
+    /// The key, for a read of its properties. Records a miss, but no access.
+    #[inline]
+    pub(super) fn inspect(&mut self) -> Option<StoredKey<'_>> {
         if !self.exists() {
             self.effect.add(Event::KeyMiss);
         }
-        self.entry()
+        self.stored()
+    }
+
+    /// As [`inspect`](Self::inspect), and records the access.
+    #[inline]
+    pub(super) fn access_key(&mut self) -> Option<StoredKey<'_>> {
+        self.touch();
+        self.inspect()
     }
 
     /// The value. Records the access, or a miss.
     #[inline]
     pub(super) fn read(&mut self) -> Option<&[u8]> {
-        self.touch();
-        self.inspect().map(|entry| entry.value)
+        self.access_key().map(|it| it.read().value)
     }
 
     /// Records an access, once, unless reads are not recorded.
@@ -256,9 +270,8 @@ impl<'d, 'k> Visit<'d, 'k> {
 
     /// The collection. Records the access, or a miss.
     pub(super) fn collection(&mut self) -> Option<View<'_>> {
-        self.touch();
         let at_ms = self.at_ms;
-        self.inspect().map(|entry| View::of(entry).at(at_ms))
+        self.access_key().map(|it| View::of(it.read()).at(at_ms))
     }
 
     /// Changes a collection of the type `kind`, which the key has unless it does not exist. It is created if elements
@@ -385,52 +398,6 @@ impl<'d, 'k> Visit<'d, 'k> {
         self.effect.add(Event::New);
     }
 
-    /// Gives a long string its former encoding and length, and its former bytes at these positions.
-    pub(super) fn revert_bytes(
-        &mut self,
-        encoding: Encoding,
-        len: usize,
-        parts: &[(usize, &[u8])],
-    ) {
-        let (at, place) = self.outside();
-        if let Some(write) = self.begin_change() {
-            let ranges = parts.iter().map(|(start, part)| *start..start + part.len());
-            self.dict.save_bytes(
-                write,
-                at,
-                len,
-                ranges.chain(std::iter::once(len..usize::MAX)),
-            );
-        }
-        self.dict.heap_mut().change_outside(place, |value| {
-            value.resize(len, 0);
-            for &(start, part) in parts {
-                value[start..][..part.len()].copy_from_slice(part);
-            }
-        });
-        let bytes = self.dict.bytes_mut(at);
-        Head::read(bytes).write_encoding(bytes, encoding);
-    }
-
-    /// Reverts a change of a large collection, which had this encoding, for good.
-    pub(super) fn revert_trees(&mut self, encoding: Encoding, patch: &[u8]) {
-        let (at, place) = self.outside();
-        self.dict.change(self.place, |table, heap| {
-            let mut elements = heap.take_large(place);
-            elements.revert(patch);
-            heap.give_large(place, elements);
-            table.update_hash(at, encoding, heap);
-        });
-    }
-
-    /// The address of the entry and the place of its long value, which is about to be changed.
-    fn outside(&mut self) -> (u32, usize) {
-        let at = self.at.take().expect("a key with a patch exists");
-        self.dict.preserve(self.place.table, Some(at));
-        let place = Head::read(self.dict.heap().get(at)).outside();
-        (at, place.expect("only long values have patches"))
-    }
-
     /// Replaces the value of a field by one of the same length, in place. Returns false, and changes nothing, if it
     /// cannot. The caller reports the event.
     pub(super) fn overwrite_field(&mut self, field: &[u8], value: &[u8]) -> bool {
@@ -479,7 +446,7 @@ impl<'d, 'k> Visit<'d, 'k> {
     /// The expiry of the key.
     #[inline]
     pub(super) fn expiry(&self) -> Option<u64> {
-        self.entry().and_then(|entry| entry.expire_at_ms)
+        self.stored()?.expire_at_ms
     }
 
     /// Records that the key was changed, and how.
@@ -646,7 +613,7 @@ impl<'d, 'k> Visit<'d, 'k> {
             self.dict.save_bytes(write, at, len, ranges.into_iter());
         }
         let hash = self.place.hash;
-        let has_grown = self.dict.entry(at).value.len() < len;
+        let has_grown = self.dict.stored(at).value_len() < len;
         if has_grown {
             self.effect.set_modified();
         }

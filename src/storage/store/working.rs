@@ -6,6 +6,7 @@
 use std::cell::Cell;
 
 use super::Entry;
+use super::stored_key::StoredKey;
 use super::structures::collection::View;
 use super::structures::records::LEAF_BYTES_MAX;
 use super::types::sorted_set;
@@ -130,16 +131,18 @@ pub fn serialized_bytes(entry: Entry<'_>) -> usize {
     4 * large.items.allocated() + each * large.items.len()
 }
 
-/// Bytes that the undo log takes at most for a removal of this entry, or of many of its elements.
-pub fn undo_bytes(entry: Entry<'_>, action: &Action<'_>) -> usize {
-    let Some(large) = entry.large else {
-        let copied = Some(entry.value.len()).filter(|&len| len <= COPIED_BYTES_MAX);
+/// Bytes that the undo log takes at most for a removal of this key, or of many of its elements.
+pub fn undo_bytes(stored: StoredKey<'_>, action: &Action<'_>) -> usize {
+    if !stored.encoding.is_tree() {
+        let copied = Some(stored.value_len()).filter(|&len| len <= COPIED_BYTES_MAX);
         return 3 * (copied.unwrap_or(0) + RECORD_BYTES);
-    };
-    let (view, len) = (View::of(entry), large.items.len());
-    if action.value_type() != Some(entry.encoding.value_type()) {
+    }
+    if action.value_type() != Some(stored.value_type()) {
         return 0;
     }
+    let entry = stored.read();
+    let large = entry.large.expect("a tree is a large collection");
+    let (view, len) = (View::of(entry), large.items.len());
     // Elements that are removed one by one are noted, in a buffer that doubles. The leaves of the names are copied.
     let bytes_of = |count: usize| {
         let noted = 3 * count * (RECORD_BYTES + large.items.allocated() / len.max(1));

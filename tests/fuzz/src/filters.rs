@@ -110,7 +110,11 @@ fuzz_target!(|data: &[u8]| {
     );
     let keyspace = &mut Keyspace::new(1, HashSeed(1, 2));
     run_all(keyspace, kind, 2);
-    let mut dump = value_of(keyspace.outline(0, b"k", AT_MS).expect("a value"), AT_MS, 0);
+    let mut dump = value_of(
+        keyspace.outline(0, b"k", AT_MS).expect("a value").read(),
+        AT_MS,
+        0,
+    );
     if let ("BF" | "CF", _) = kind
         && let Value::Array(mut pair) = run(keyspace, &format!("{}.SCANDUMP", kind.0), &[b"0"])
         && let Some(Value::Bulk(mut header)) = pair.pop()

@@ -556,7 +556,7 @@ fn the_documented_log_is_valid() {
     let mut reply =
         marline::wire::reply::Reply::new(&mut reply, marline::wire::reply::ReplyFormat::Resp2);
     store.apply(op, 1, &mut reply);
-    assert_eq!(store.lookup(b"k", 1).unwrap().value, b"v");
+    assert_eq!(store.lookup(b"k", 1).unwrap().read().value, b"v");
     let mut again = Vec::new();
     encode::encode(&change, &mut again);
     assert_eq!(again, changes);
@@ -586,7 +586,7 @@ fn the_documented_backup_is_valid() {
     assert_eq!(reader.next(&mut block).unwrap(), Some(0));
     let mut store = Store::new(HashSeed(1, 2));
     assert_eq!(store.load(&block, part.applied.at_ms), Ok(1));
-    assert_eq!(store.lookup(b"k", 1).unwrap().value, b"v");
+    assert_eq!(store.lookup(b"k", 1).unwrap().read().value, b"v");
     assert_eq!(reader.next(&mut block).unwrap(), None);
 }
 

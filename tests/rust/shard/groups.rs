@@ -501,7 +501,10 @@ fn committed_writes_survive_crashes_partitions_and_message_loss() {
         for one in world.replicas.values() {
             for (key, value) in &committed {
                 let entry = one.shard.lookup(0, key.as_bytes(), world.now).unwrap();
-                let found: u64 = std::str::from_utf8(entry.value).unwrap().parse().unwrap();
+                let found: u64 = std::str::from_utf8(entry.read().value)
+                    .unwrap()
+                    .parse()
+                    .unwrap();
                 assert!(
                     found >= value.parse().unwrap(),
                     "seed {seed}: {key} has an older value"

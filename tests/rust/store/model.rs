@@ -75,7 +75,7 @@ impl Model {
         assert_eq!(effect.has(Event::Expired), !was_there && is_held);
         let now = self.store.lookup(key, self.at_ms);
         assert_eq!(effect.has(Event::New), !was_there && now.is_some());
-        let now = now.map(|entry| (entry.value.to_vec(), entry.expire_at_ms));
+        let now = now.map(|entry| (entry.read().value.to_vec(), entry.expire_at_ms));
         if now != before {
             assert!(effect.is_modified() && is_write);
         }
@@ -221,13 +221,20 @@ impl Model {
         let mut seen = 0;
         self.store.for_each(at_ms, &mut |key, entry| {
             let (value, expiry) = &self.keys[key];
-            assert_eq!((entry.value, entry.expire_at_ms), (&value[..], *expiry));
+            assert_eq!(
+                (entry.read().value, entry.expire_at_ms),
+                (&value[..], *expiry)
+            );
             seen += 1;
         });
         assert_eq!(seen, self.keys.len());
         for (key, (value, _)) in &self.keys {
             assert_eq!(
-                self.store.lookup(key, at_ms).expect("is there").value,
+                self.store
+                    .lookup(key, at_ms)
+                    .expect("is there")
+                    .read()
+                    .value,
                 value
             );
         }

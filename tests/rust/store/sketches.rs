@@ -118,7 +118,8 @@ fn damage(rng: &mut fastrand::Rng, part: &mut Part) {
 #[test]
 fn a_damaged_dump_is_rejected_or_gives_a_sketch_that_works() {
     let mut rng = fastrand::Rng::with_seed(crate::settings::seed());
-    let dump = |keyspace: &Keyspace| value_of(keyspace.lookup(0, b"k", AT_MS).unwrap(), AT_MS, 0);
+    let dump =
+        |keyspace: &Keyspace| value_of(keyspace.lookup(0, b"k", AT_MS).unwrap().read(), AT_MS, 0);
     let restore = |keyspace: &mut Keyspace, value: &Value| {
         let words: [&[u8]; 5] = [b"RESTORE", b"k", b"0", &payload(value), b"REPLACE"];
         run_words(keyspace, (0, &words), AT_MS, View::Latest) == b"+OK\r\n"

@@ -25,7 +25,11 @@ type Contents = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>, Encoding)>;
 fn contents(store: &Store) -> Contents {
     let mut contents = Contents::new();
     store.for_each(0, &mut |key, entry| {
-        let held = (entry.value.to_vec(), entry.expire_at_ms, entry.encoding);
+        let held = (
+            entry.read().value.to_vec(),
+            entry.expire_at_ms,
+            entry.encoding,
+        );
         assert!(contents.insert(key.to_vec(), held).is_none());
     });
     contents

@@ -170,7 +170,7 @@ pub fn check_indexes(world: &mut World) {
                 );
                 store.for_each(at_ms, &mut |of, key, entry| {
                     if of == db && definition.covers(key) {
-                        let (key, stored) = (text(key), Some(stored_fields(entry, at_ms)));
+                        let (key, stored) = (text(key), Some(stored_fields(entry.read(), at_ms)));
                         let found = indexed.remove(&key);
                         assert!(
                             found == stored,

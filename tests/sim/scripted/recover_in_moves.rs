@@ -130,7 +130,7 @@ impl Contents {
             };
             shard
                 .store()
-                .for_each(0, &mut |_, key, entry| add(key, entry.value.len()));
+                .for_each(0, &mut |_, key, entry| add(key, entry.value_len()));
             let hidden = shard.store().get(0).unwrap().hidden_at(&(0..1 << 38));
             hidden.iter().for_each(|key| add(key, 1));
             all.add_indexes(&shard);
@@ -145,9 +145,9 @@ impl Contents {
             assert_eq!(layout.owner(key), shard.number(), "{}", key.escape_ascii());
             let known = self
                 .lengths
-                .insert(key.escape_ascii().to_string(), entry.value.len());
+                .insert(key.escape_ascii().to_string(), entry.read().value.len());
             assert!(
-                known.is_none_or(|it| it == entry.value.len()),
+                known.is_none_or(|it| it == entry.read().value.len()),
                 "replicas differ"
             );
         });

@@ -38,7 +38,7 @@ pub const OLD_FIRST_MAP_KEY: &[u8] = b"founding";
 /// The map under a key of the meta shard, if this node has a replica of it.
 pub fn read_map(node: &Node, key: &[u8]) -> Option<Result<Map, String>> {
     let meta = node.engine.keyspace.meta()?;
-    let entry = meta.lookup(0, key, node.engine.at_ms())?;
+    let entry = meta.lookup(0, key, node.engine.at_ms())?.read();
     Some(Map::decode(entry.value).map_err(|reason| reason.to_string()))
 }
 

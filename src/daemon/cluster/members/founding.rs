@@ -39,7 +39,7 @@ pub fn details(node: &Node) -> Details {
     let meta = node.engine.keyspace.meta();
     let stored = meta.and_then(|meta| meta.lookup(0, FORMER_KEY, node.engine.at_ms()));
     let stored = stored
-        .and_then(|it| String::from_utf8(it.value.to_vec()).ok())
+        .and_then(|it| String::from_utf8(it.read().value.to_vec()).ok())
         .unwrap_or_default();
     let mut former: Vec<ClusterId> = stored.lines().filter_map(|it| it.parse().ok()).collect();
     let listed = node

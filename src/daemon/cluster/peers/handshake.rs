@@ -162,7 +162,7 @@ fn has_replaced(node: &Node, cluster: &str) -> bool {
     let meta = node.engine.keyspace.meta();
     let former = meta.and_then(|meta| meta.lookup(0, FORMER_KEY, node.engine.at_ms()));
     former.is_some_and(|it| {
-        String::from_utf8_lossy(it.value)
+        String::from_utf8_lossy(it.read().value)
             .lines()
             .any(|id| id == cluster)
     })

@@ -6,9 +6,10 @@ use crate::command::op::{Action, Encoding, Event, ValueType};
 use crate::command::operands::{End, PopCount};
 use crate::command::remote::Task;
 use crate::command::sort::{Pattern, Sort};
+use crate::store::stored_key::StoredKey;
 use crate::store::types::multi_key::{self, Members};
 use crate::store::types::{geo, sort};
-use crate::store::{Entry, WRONG_TYPE, working};
+use crate::store::{WRONG_TYPE, working};
 use crate::wire::reply::Reply;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -95,7 +96,7 @@ impl Interpreter<'_> {
             Many::StoreRange {
                 from, range, page, ..
             } => (
-                multi_key::range(self.lookup(from), range, page)?,
+                multi_key::range(self.entry(from), range, page)?,
                 Event::ZRangeStore,
             ),
             Many::StorePlaces {
@@ -105,7 +106,7 @@ impl Interpreter<'_> {
                 is_search,
                 ..
             } => (
-                geo::members(self.lookup(from), search, with_distances)?,
+                geo::members(self.entry(from), search, with_distances)?,
                 match is_search {
                     true => Event::GeoSearchStore,
                     false => Event::GeoRadiusStore,
@@ -143,14 +144,14 @@ impl Interpreter<'_> {
         let Some(source) = self.outline(from) else {
             return Ok(false);
         };
-        let is_set = |entry: Entry<'_>| entry.encoding.value_type() == ValueType::Set;
+        let is_set = |stored: StoredKey<'_>| stored.value_type() == ValueType::Set;
         if !is_set(source) || !self.outline(to).is_none_or(is_set) {
             return Err(WRONG_TYPE);
         }
         let has_member = match self.excerpt(from, || Task::Members(OwnedArgs::copy(member))) {
             Some(excerpt) => multi_key::has_member(excerpt.entry(), member.at(0)),
             // The guess saves a round.
-            None => self.is_remote(from) || multi_key::has_member(source, member.at(0)),
+            None => self.is_remote(from) || multi_key::has_member(source.read(), member.at(0)),
         };
         if has_member && from != to {
             let members = member.into();
@@ -197,7 +198,8 @@ impl Interpreter<'_> {
         count: Option<usize>,
         reply: &mut Reply<'_>,
     ) -> Result<(), Failure> {
-        let Some((key, entry)) = keys.iter().find_map(|key| Some((key, self.outline(key)?))) else {
+        let Some((key, stored)) = keys.iter().find_map(|key| Some((key, self.outline(key)?)))
+        else {
             reply.nil_array();
             return Ok(());
         };
@@ -205,6 +207,7 @@ impl Interpreter<'_> {
             self.pop_remote(key, (pop, count), reply);
             return Ok(());
         }
+        let entry = stored.read();
         if let (Pop::List(end), None) = (pop, count) {
             let element = multi_key::element_at(entry, end).ok_or(WRONG_TYPE)?;
             reply.array(2);
@@ -215,7 +218,7 @@ impl Interpreter<'_> {
         }
         let elements = multi_key::popped(entry, pop, count.unwrap_or(1))?;
         let action = pop_action(pop, Some(count.unwrap_or(1) as u64));
-        working::ask(working::undo_bytes(entry, &action))?;
+        working::ask(working::undo_bytes(stored, &action))?;
         self.change(key, action);
         let has_scores = !matches!(pop, Pop::List(_));
         reply.array(2 + usize::from(has_scores && count.is_none()));

@@ -23,17 +23,18 @@ impl Interpreter<'_> {
             Condition::Always | Condition::Exists(_) => action.value_type(),
             Condition::Matches { .. } => Some(ValueType::String),
         };
-        let entry = self.lookup(key);
-        if entry
+        let stored = self.lookup(key);
+        if stored
             .zip(expected)
-            .is_some_and(|(entry, expected)| entry.encoding.value_type() != expected)
+            .is_some_and(|(stored, expected)| stored.value_type() != expected)
         {
             return Err(conditional.wrong_type.unwrap_or(WRONG_TYPE));
         }
-        let action = match (
-            conditional.condition.is_met(entry.map(|it| it.value))?,
-            action,
-        ) {
+        let value = stored.map(|it| match conditional.condition {
+            Condition::Always | Condition::Exists(_) => &[],
+            Condition::Matches { .. } => it.read().value,
+        });
+        let action = match (conditional.condition.is_met(value)?, action) {
             (true, Action::Set(set)) if set.expiry.has_passed(self.time.at_ms) => {
                 self.set_expired(key, &set, reply);
                 return Ok(());
@@ -76,7 +77,7 @@ impl Interpreter<'_> {
         increment: &Increment<'_>,
         reply: &mut Reply<'_>,
     ) -> Result<(), Failure> {
-        let (key, entry) = (increment.key, self.lookup(increment.key));
+        let (key, entry) = (increment.key, self.entry(increment.key));
         let old = entry.map_or(Some(&b"0"[..]), |entry| entry.string());
         let sum = increment.sum(old.ok_or(WRONG_TYPE)?)?;
         let is_float = matches!(increment.amount, Amount::Float(_));

@@ -106,10 +106,10 @@ impl Interpreter<'_> {
         let (db, at_ms) = (self.db, self.time.at_ms);
         let is_free = || replace || !self.keyspace.exists(to.0, to.1, at_ms);
         let source = self.outline(from).filter(|_| is_free());
-        let Some(entry) = source.and_then(|_| self.lookup(from)) else {
+        let Some(stored) = source.and_then(|_| self.lookup(from)) else {
             return false;
         };
-        let (expire_at_ms, encoding) = (entry.expire_at_ms, entry.encoding);
+        let (expire_at_ms, encoding) = (stored.expire_at_ms, stored.encoding);
         let shard = self.keyspace.shard_of(from);
         if self.scope.logs_transfers && shard == self.keyspace.shard_of(to.1) {
             let change = Change::Transfer(Transfer {
@@ -219,7 +219,7 @@ impl Interpreter<'_> {
 
     pub(super) fn lcs(&mut self, keys: [&[u8]; 2], answer: LcsAnswer, reply: &mut Reply<'_>) {
         self.prepare(keys);
-        lcs::reply_to(keys.map(|key| self.lookup(key)), answer, reply);
+        lcs::reply_to(keys.map(|key| self.entry(key)), answer, reply);
     }
 
     /// PFCOUNT of several keys.

@@ -116,7 +116,7 @@ impl Interpreter<'_> {
 
     /// Looks a key up, and notes that in `deferred`.
     pub(super) fn lookup_deferred(&self, key: &[u8], deferred: &Deferred) -> Option<Entry<'_>> {
-        let entry = self.lookup(key);
+        let entry = self.entry(key);
         deferred.reads.update(|count| count + 1);
         match (entry, self.changes.recording) {
             (None, true) => deferred.missed.borrow_mut().push(key.into()),

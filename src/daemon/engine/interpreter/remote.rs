@@ -11,17 +11,18 @@ use crate::command::op::{Action, Effect, Op, SetAnswer};
 use crate::command::operands::End;
 use crate::command::remote::{self, Answer, GroupState, Task};
 use crate::command::stream_id::StreamId;
+use crate::store::Entry;
+use crate::store::stored_key::StoredKey;
 use crate::store::types::excerpts::{self, Excerpt};
 use crate::store::types::{stream, stream_groups};
-use crate::store::{Entry, images};
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 /// Whether an action has the same result on the outline of a key as on its value.
-pub fn needs_only_outline(action: &Action<'_>, outline: Option<Entry<'_>>) -> bool {
+pub fn needs_only_outline(action: &Action<'_>, outline: Option<StoredKey<'_>>) -> bool {
     match action {
         Action::Set(set) => set.answer != SetAnswer::OldValue,
-        Action::GetIfString => outline.and_then(|it| it.string()).is_none(),
+        Action::GetIfString => outline.and_then(StoredKey::string_len).is_none(),
         Action::Del | Action::Put { .. } | Action::Remove { .. } => true,
         Action::Exists | Action::Touch | Action::Type => true,
         _ => false,
@@ -179,7 +180,8 @@ impl Interpreter<'_> {
         key: &[u8],
         excerpt: Option<&'e Excerpt>,
     ) -> Option<Entry<'e>> {
-        excerpt.map(Excerpt::entry).or_else(|| self.outline(key))
+        let outline = || self.outline(key).map(StoredKey::read);
+        excerpt.map(Excerpt::entry).or_else(outline)
     }
 
     /// As [`entry_of`](Self::entry_of), for several keys.
@@ -211,10 +213,11 @@ impl Interpreter<'_> {
             SetOperator::Intersection if !combine.is_sorted || sources.len() < 3 => sources,
             SetOperator::Intersection | SetOperator::Union => return None,
         };
-        let bytes = |entry: &Option<Entry<'_>>| entry.map_or(0, images::bytes);
+        let bytes = |stored: &Option<StoredKey<'_>>| stored.map_or(0, StoredKey::image_bytes);
         let local = candidates.iter().filter(|key| !self.is_remote(key));
         let smallest = local.map(|key| self.outline(key)).min_by_key(bytes);
         let smallest = smallest.filter(|it| bytes(it) <= bytes_max)?;
+        let smallest = smallest.map(StoredKey::read);
         let task = || Task::Members(smallest.map(excerpts::names).unwrap_or_default());
         Some(sources.iter().map(|key| self.excerpt(key, task)).collect())
     }
@@ -268,7 +271,7 @@ impl Interpreter<'_> {
 
     /// The image of an excerpt or a piece. The state of a group is a reply instead.
     fn read_part(&self, key: &[u8], task: &Task, reply: &mut Reply<'_>) -> Option<Vec<u8>> {
-        let (entry, now_ms) = (self.lookup(key)?, self.time.at_ms);
+        let (entry, now_ms) = (self.entry(key)?, self.time.at_ms);
         match *task {
             Task::End(true) => Some(excerpts::end(entry, End::Left)),
             Task::End(false) => Some(excerpts::end(entry, End::Right)),

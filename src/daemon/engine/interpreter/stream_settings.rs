@@ -76,7 +76,7 @@ impl Interpreter<'_> {
     ) -> Effect {
         let (settings, walks) = (self.keyspace.streams, &self.keyspace.stream_walks);
         let counts = self
-            .lookup(key)
+            .entry(key)
             .and_then(|it| stream_nodes::trimmed(walks, (key, it), trim, settings));
         let trim = counts.map_or(Trim::None, |(len, count)| Trim::MaxLen {
             len: (len - count) as u64,
@@ -96,7 +96,7 @@ impl Interpreter<'_> {
         let (duration, messages) = (IdmpDuration(Some(seconds)), IdmpMaxSize(Some(messages)));
         self.change(key, Action::XCfgSet { duration, messages });
         let id = self
-            .lookup(key)
+            .entry(key)
             .and_then(|it| stream::start(it, ReadFrom::New));
         if let (Some(([producer, message], Action::XAdd { fields, .. })), Some(id)) = (first, id) {
             let content = stream_producers::name_of_content(fields.pairs());

@@ -6,6 +6,7 @@ use crate::command::stream_id::{
     ClaimIdle, Count, GroupRead, NoAck, Now, OptionalId, ReadFrom, StreamId,
 };
 use crate::command::stream_options::StreamOptions;
+use crate::store::stored_key::StoredKey;
 use crate::store::types::{stream, stream_groups};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -37,7 +38,7 @@ impl Interpreter<'_> {
         self.prepare([key]);
         let id = self
             .outline(key)
-            .and_then(|entry| stream::start(entry, from));
+            .and_then(|it| stream::start(it.read(), from));
         self.keyspace.forward();
         id
     }
@@ -59,6 +60,7 @@ impl Interpreter<'_> {
         let excerpt = |(key, &from): (&[u8], &ReadFrom)| {
             let outline = self
                 .outline(key)
+                .map(StoredKey::read)
                 .filter(|it| !fails && stream::has_news(*it, from))?;
             let id = stream::start(outline, from)?;
             self.excerpt(key, || Task::Entries(id.ms, id.number, count as u64))
@@ -105,7 +107,7 @@ impl Interpreter<'_> {
             };
             let is_due = match self.keyspace.remote_group(self.db, key, read) {
                 Some(group) => group.is_unseen && !group.has_result,
-                None => self.outline(key).is_some_and(is_due),
+                None => self.outline(key).is_some_and(|it| is_due(it.read())),
             };
             if is_due {
                 self.change(key, self.action_on(key, read, None));
@@ -134,7 +136,8 @@ impl Interpreter<'_> {
                 Some(group) => Ok(group.exists),
                 None => stream_groups::has_group(entry, read.group),
             };
-            let entry = match self.outline(key).map(|it| (it, has_group(it))) {
+            let entry = self.outline(key).map(StoredKey::read);
+            let entry = match entry.map(|it| (it, has_group(it))) {
                 Some((entry, Ok(true))) => entry,
                 Some((_, Err(text))) => return Err(text.into()),
                 None | Some((_, Ok(false))) => {

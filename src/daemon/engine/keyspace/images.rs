@@ -12,6 +12,7 @@ use crate::command::ranges::MAIN;
 use crate::engine::borrowed::{Borrowed, IMAGES, Missed};
 use crate::shard::Shard;
 use crate::store::ledger::Ledger;
+use crate::store::stored_key::StoredKey;
 use crate::store::{Stamp, images};
 
 impl Keyspace {
@@ -111,7 +112,12 @@ impl Keyspace {
             let out = changed.entry(self.owners.of_key(key)).or_default();
             match self.operations_on((db, key), at_ms) {
                 Some(operations) => out.extend(operations),
-                None => images::put(db, key, shard.lookup(db, key, at_ms), out),
+                None => images::put(
+                    db,
+                    key,
+                    shard.lookup(db, key, at_ms).map(StoredKey::read),
+                    out,
+                ),
             }
         }
         changed

@@ -15,8 +15,9 @@ use crate::command::stream_id::GroupRead;
 use crate::engine::borrowed::IMAGES;
 use crate::engine::remote::{Certainty, Remote};
 use crate::engine::transcript::Transcript;
+use crate::store::Stamp;
+use crate::store::stored_key::StoredKey;
 use crate::store::types::excerpts::Excerpt;
-use crate::store::{Entry, Stamp};
 
 /// Whether a write to a collection has the same effect at `at_ms` as at any earlier time at which its key exists.
 fn is_timeless(action: &Action<'_>, at_ms: u64) -> bool {
@@ -110,10 +111,10 @@ impl Keyspace {
         self.find_remote(db, key).is_some()
     }
 
-    /// The latest entry of `key`, unless it is missing or expired. Does not count as an access. If the key is remote,
+    /// The latest state of `key`, unless it is missing or expired. Does not count as an access. If the key is remote,
     /// the current unit runs again with its image.
     #[inline]
-    pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
+    pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<StoredKey<'_>> {
         if let Some(mut remote) = self.remote() {
             remote.need_image(db, key);
         }

@@ -206,9 +206,9 @@ impl Stage<'_> {
         if !self.bounds.allows(self.keyspace, self.db, &command) {
             return None;
         }
-        let entry = self.keyspace.lookup(self.db, &place.1, time.at_ms);
+        let stored = self.keyspace.lookup(self.db, &place.1, time.at_ms);
         let is_call = match &command {
-            Command::One(op) if needs_only_outline(&op.action, entry) => {
+            Command::One(op) if needs_only_outline(&op.action, stored) => {
                 if op.action.is_write() {
                     self.replaced.insert(place.1.clone());
                 }

@@ -17,7 +17,7 @@ use crate::loan::BYTES_MAX;
 use crate::loan::message::{Demand, Refusal};
 use crate::node::Node;
 use crate::node::context::Context;
-use crate::store::images::{self, Lent};
+use crate::store::images::Lent;
 use crate::store::types::excerpts;
 use crate::wire::request::Args;
 
@@ -87,13 +87,13 @@ pub(super) fn grant(
 /// The remote keys of a loan as they are at the time of its lock, without answers.
 fn outlines(lent: &Lent<'_>, lock_ms: u64) -> Answers {
     let (mut keys, mut until_ms) = (BTreeMap::new(), u64::MAX);
-    for (db, key, entry) in lent.remote() {
-        let expiries = [entry.expire_at_ms, entry.next_field_expiry(lock_ms)];
+    for (db, key, stored) in lent.remote() {
+        let expiries = [stored.expire_at_ms, stored.next_field_expiry(lock_ms)];
         until_ms = expiries.into_iter().flatten().fold(until_ms, u64::min);
         let remote = RemoteKey {
-            bytes: images::remote_bytes(entry) as u64,
-            has_pieces: excerpts::has_pieces(entry),
-            outline: excerpts::outline(Some(entry)).into(),
+            bytes: stored.remote_bytes() as u64,
+            has_pieces: excerpts::has_pieces(stored),
+            outline: excerpts::outline(Some(stored)).into(),
             answers: Vec::new(),
         };
         keys.insert((db, key.into()), remote);

@@ -373,8 +373,8 @@ impl Leading<'_> {
             else {
                 return Some(u64::MAX);
             };
-            let entry = keyspace.lookup(key.0, &key.1, self.at_ms())?;
-            Some(entry.expire_at_ms.unwrap_or(u64::MAX).min(fields_ms))
+            let stored = keyspace.lookup(key.0, &key.1, self.at_ms())?;
+            Some(stored.expire_at_ms.unwrap_or(u64::MAX).min(fields_ms))
         };
         watched
             .keys

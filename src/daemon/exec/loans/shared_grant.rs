@@ -30,9 +30,9 @@ pub(super) fn grant(
     };
     let bytes_max = buggify::size(Size::LentKey, KEY_BYTES_MAX);
     let (mut out, mut large) = (Vec::new(), BTreeSet::<Key>::new());
-    for (db, key, entry) in lent.named() {
-        match images::remote_bytes(entry) <= bytes_max && out.len() < GRANT_BYTES_MAX {
-            true => images::put(db, key, Some(entry), &mut out),
+    for (db, key, stored) in lent.named() {
+        match stored.remote_bytes() <= bytes_max && out.len() < GRANT_BYTES_MAX {
+            true => images::put(db, key, Some(stored.read()), &mut out),
             false => drop(large.insert(key.into())),
         }
     }

@@ -429,9 +429,9 @@ fn read_shards(shards: &[Recovery], bar: &ProgressBar, handle: Handler<'_>) -> R
     bar.set_length(shards.iter().map(|shard| shard.store().len() as u64).sum());
     let mut result = Ok(());
     for shard in shards {
-        shard.store().for_each(0, &mut |db, key, entry| {
+        shard.store().for_each(0, &mut |db, key, stored| {
             if result.is_ok() {
-                result = handle(Event::Key(key_of(db, key, entry)));
+                result = handle(Event::Key(key_of(db, key, stored.read())));
                 bar.inc(1);
             }
         });

@@ -242,7 +242,7 @@ impl<'p> Takeover<'p> {
         let mut former = meta
             .store()
             .lookup(0, FORMER_KEY, 0)
-            .map_or(Vec::new(), |it| it.value.to_vec());
+            .map_or(Vec::new(), |it| it.read().value.to_vec());
         former.extend(format!("{:016x}\n", self.plan.former.cluster).bytes());
         let mut changes = Vec::new();
         encode_op(

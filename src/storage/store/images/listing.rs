@@ -42,8 +42,8 @@ impl Lent<'_> {
             listing.unlisted.push((store.len() - stored.count()) as u64);
         }
         for (db, key) in selected.keys {
-            let entry = self.store.lookup(db, key, self.at_ms);
-            put(db, key, entry.map(placeholder), out);
+            let stored = self.store.lookup(db, key, self.at_ms);
+            put(db, key, stored.map(placeholder), out);
             listing.unlisted[usize::from(db)] -= 1;
         }
         Some(listing)

@@ -9,7 +9,6 @@ use marline_indexes::search::long_documents;
 
 use super::captured::Captured;
 use crate::store::databases::Databases;
-use crate::store::images;
 use crate::store::structures::dict::Dict;
 use crate::store::undo::undo_log::Mark;
 
@@ -18,7 +17,7 @@ impl Dict {
     fn long_keys(&self, mark: Mark) -> BTreeSet<Box<[u8]>> {
         let is_long = |&(hash, key): &(u64, &[u8])| {
             let at = self.find(self.place_of_hash(hash), key);
-            at.is_some_and(|at| images::bytes(self.entry(at)) > LONG_BYTES)
+            at.is_some_and(|at| self.stored(at).image_bytes() > LONG_BYTES)
         };
         let changed = self.undo_log.values_changed_since(mark);
         changed.filter(is_long).map(|it| it.1.into()).collect()

@@ -26,9 +26,9 @@ impl Captured {
     pub(super) fn of(dict: &mut Dict, key: &[u8]) -> Option<Arc<Captured>> {
         let hash = dict.seed().hash(key);
         let mut visit = Visit::new(dict, key, hash, 0, Usage::UNRECORDED);
-        visit.entry().filter(|it| {
+        visit.stored().filter(|it| {
             // A run that has read or copied the placeholder of a borrowed document is undone.
-            let is_placeholder = it.encoding == Encoding::ModuleBytes && it.value.len() == 1;
+            let is_placeholder = it.encoding == Encoding::ModuleBytes && it.value_len() == 1;
             it.encoding.value_type() == ValueType::Hash
                 || it.module_head() == Some(&[json::TYPE.number]) && !is_placeholder
         })?;

@@ -13,8 +13,8 @@ impl Dict {
             .as_ref()
             .and_then(|it| it.bytes_of(self.key(at)));
         let is_document = |_: &usize| {
-            let entry = self.entry(at);
-            entry.encoding.value_type() == ValueType::Hash || entry.module_head().is_some()
+            let stored = self.stored(at);
+            stored.value_type() == ValueType::Hash || stored.module_head().is_some()
         };
         bytes.filter(is_document).unwrap_or(0)
     }

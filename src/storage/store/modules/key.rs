@@ -219,7 +219,7 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
         is_write: bool,
     ) -> Self {
         if !is_write {
-            visit.read();
+            visit.access_key();
         }
         ModuleKey {
             visit,

@@ -26,6 +26,7 @@ use crate::command::loan::Record;
 use crate::command::op::{Action, Encoding, Event, Op};
 use crate::store::database::Store;
 use crate::store::memory::long::Long;
+use crate::store::stored_key::StoredKey;
 use crate::store::structures::collection::View;
 use crate::store::undo::undo_log::{COMMITTED, Mark};
 use crate::store::{Entry, Stamp};
@@ -224,7 +225,7 @@ impl Copier {
     /// Adds the current state of a key, also if it has expired.
     fn push_state(&mut self, stores: &mut [Store], (db, key): (u8, &[u8]), at: Stamp) {
         let store = &mut stores[usize::from(db)];
-        let entry = store.lookup(key, 0);
+        let entry = store.lookup(key, 0).map(StoredKey::read);
         let is_long = |it: &Entry<'_>| {
             it.large.is_some() || it.encoding.is_bytes() && it.value.len() > piece_bytes_max()
         };

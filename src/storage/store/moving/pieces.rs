@@ -67,11 +67,10 @@ impl Store {
                 visit.mark = mark;
                 let kind = encoding.value_type();
                 // A flush may have removed the first part. The source then begins again.
-                let Some(first) = visit.entry().filter(|it| it.encoding.value_type() == kind)
-                else {
+                let Some(first) = visit.stored().filter(|it| it.value_type() == kind) else {
                     return;
                 };
-                let len = first.value.len();
+                let len = first.value_len();
                 if encoding.is_bytes() {
                     visit.edit(len + value.len(), None, |all, _| {
                         all[len..].copy_from_slice(value);

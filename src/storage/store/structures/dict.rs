@@ -23,6 +23,7 @@ use crate::store::memory::heap::Heap;
 use crate::store::memory::long::Long;
 use crate::store::memory::prefetch::Step;
 use crate::store::snapshot::{Budget, Snapshot};
+use crate::store::stored_key::StoredKey;
 use crate::store::undo::undo_log::{Mark, UndoLog};
 use crate::store::{Entry, HashSeed};
 
@@ -233,8 +234,14 @@ impl Dict {
     }
 
     #[inline]
+    pub(in crate::store) fn stored(&self, at: u32) -> StoredKey<'_> {
+        self.heap.entry(at).into()
+    }
+
+    /// The key at `at` with its value.
+    #[inline]
     pub(in crate::store) fn entry(&self, at: u32) -> Entry<'_> {
-        self.heap.entry(at)
+        self.stored(at).read()
     }
 
     /// A reference to the value of an entry, if it is outside of the heap's pages. A large collection is copied.
@@ -272,9 +279,9 @@ impl Dict {
         self.heap.slot_bytes(at) + outside + INDEX_BYTES_PER_KEY
     }
 
-    /// Whether the entry is absent at this time; see [`Entry::has_expired`].
+    /// Whether the entry is absent at this time; see [`StoredKey::has_expired`].
     pub(in crate::store) fn has_expired(&self, at: u32, at_ms: u64) -> bool {
-        self.entry(at).has_expired(at_ms)
+        self.stored(at).has_expired(at_ms)
     }
 
     pub(in crate::store) fn expiry(&self, at: u32) -> Option<u64> {

@@ -12,6 +12,7 @@ use crate::command::op::{Action, Encoding, Op, ValueType};
 use crate::command::operands::{End, score_of};
 use crate::command::stream_id::{ID_BYTES, StreamId};
 use crate::store::databases::Databases;
+use crate::store::stored_key::StoredKey;
 use crate::store::structures::collection::{Collection, View, push_scored};
 use crate::store::structures::large::Large;
 use crate::store::structures::records;
@@ -114,16 +115,17 @@ fn image(entry: Entry<'_>, encoding: Encoding, value: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The image of the outline of an entry, or the deletion of its key.
-pub fn outline(entry: Option<Entry<'_>>) -> Vec<u8> {
-    if let Some(entry) = entry
+/// The image of the outline of a key, or its deletion.
+pub fn outline(stored: Option<StoredKey<'_>>) -> Vec<u8> {
+    let stream = stored.filter(|it| it.encoding == Encoding::Stream);
+    if let Some(entry) = stream.map(StoredKey::read)
         && let Ok(stream) = Stream::of_entry(entry)
     {
         let len = stream.entries.len();
         return of_stream(entry, len.saturating_sub(1)..len, ID_BYTES);
     }
     let mut out = Vec::new();
-    images::put(0, b"", entry.map(images::placeholder), &mut out);
+    images::put(0, b"", stored.map(images::placeholder), &mut out);
     out
 }
 
@@ -184,22 +186,22 @@ pub fn names(entry: Entry<'_>) -> OwnedArgs {
     all.into_iter().flatten().map(|(name, _)| name).collect()
 }
 
-fn piece_bytes(entry: Entry<'_>) -> usize {
+fn piece_bytes(stored: StoredKey<'_>) -> usize {
     let least = buggify::size(Size::LentKey, PIECE_BYTES_MIN);
-    least.max(images::remote_bytes(entry) / PIECES_MAX)
+    least.max(stored.remote_bytes() / PIECES_MAX)
 }
 
-/// Whether the image of an entry is sent in pieces. A sweep may remove fields of a hash between two of them.
-pub fn has_pieces(entry: Entry<'_>) -> bool {
-    entry.large.is_some()
-        && !entry.encoding.has_expiring_fields()
-        && images::remote_bytes(entry) > piece_bytes(entry)
+/// Whether the image of a key is sent in pieces. A sweep may remove fields of a hash between two of them.
+pub fn has_pieces(stored: StoredKey<'_>) -> bool {
+    stored.encoding.is_tree()
+        && !stored.encoding.has_expiring_fields()
+        && stored.remote_bytes() > piece_bytes(stored)
 }
 
 /// The image of the piece of a collection from a position on, and the position of the next piece.
 pub fn piece(entry: Entry<'_>, start: usize) -> (Vec<u8>, Option<u64>) {
     let len = entry.large.map_or(0, |it| it.flat_len(entry.encoding));
-    let (mut next, mut flat, bytes) = (start, Vec::new(), piece_bytes(entry));
+    let (mut next, mut flat, bytes) = (start, Vec::new(), piece_bytes(entry.into()));
     while next < len && flat.len() < bytes {
         View::of(entry).flatten(next..len.min(next + PIECE_STEP), &mut flat);
         next += PIECE_STEP;

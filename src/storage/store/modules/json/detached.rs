@@ -6,6 +6,7 @@ use marline_documents::json::answer::Answer;
 use marline_documents::json::patch::Patch;
 
 use super::{BUILT, check_patch, run, tree_of, write_answer};
+use crate::store::stored_key::StoredKey;
 use crate::command::modules::json;
 use crate::command::op::Encoding;
 use crate::shared::{SHARED_BYTES_MIN, Shared, SharedSlice};
@@ -29,21 +30,21 @@ pub enum Version {
 
 impl Version {
     /// The version of an entry. `bytes`: its value, if that [is flat](Self::is_flat).
-    pub fn of(entry: Option<Entry<'_>>, bytes: Option<Shared>) -> Version {
-        match entry {
+    pub fn of(stored: Option<StoredKey<'_>>, bytes: Option<Shared>) -> Version {
+        match stored {
             None => Version::Missing,
             Some(it) if !is_document(it) => Version::Other,
             Some(it) => Version::Document(
                 it.encoding,
                 bytes.unwrap_or_else(|| Vec::new().into()),
-                it.large.cloned(),
+                it.read().large.cloned(),
             ),
         }
     }
 
-    /// Whether an entry is a document in contiguous bytes.
-    pub fn is_flat(entry: Entry<'_>) -> bool {
-        is_document(entry) && entry.large.is_none()
+    /// Whether a key has a document in contiguous bytes.
+    pub fn is_flat(stored: StoredKey<'_>) -> bool {
+        is_document(stored) && !stored.encoding.is_tree()
     }
 
     fn stored(&self) -> Result<Option<Stored<'_>>, Rejection> {
@@ -61,8 +62,8 @@ impl Version {
     }
 }
 
-fn is_document(entry: Entry<'_>) -> bool {
-    entry.module_head() == Some(&[json::TYPE.number])
+fn is_document(stored: StoredKey<'_>) -> bool {
+    stored.module_head() == Some(&[json::TYPE.number])
 }
 
 /// The part of a command for one key.
@@ -183,20 +184,20 @@ impl Detached {
         Ok(Output::Encoded(out))
     }
 
-    /// Whether one of its parts would have the same result for this entry.
-    pub fn holds_for(&self, part: &Part, entry: Option<Entry<'_>>) -> bool {
+    /// Whether one of its parts would have the same result for this key.
+    pub fn holds_for(&self, part: &Part, stored: Option<StoredKey<'_>>) -> bool {
         // Only the path `$` lets these commands set the root, whatever the document is.
         let sets_root = matches!(self.name(), "json.set" | "json.mset")
             && part.patch.as_deref().and_then(Patch::new_root).is_some();
-        match (&part.version, entry) {
+        match (&part.version, stored) {
             (Version::Missing, None) => true,
             (Version::Other, Some(it)) => !is_document(it),
             (Version::Document(..), Some(it)) if sets_root => is_document(it),
             (Version::Document(.., Some(old)), Some(it)) => {
-                it.large.is_some_and(|it| it.items.is_same(&old.items))
+                (it.read().large).is_some_and(|it| it.items.is_same(&old.items))
             }
             (Version::Document(encoding, old, None), Some(it)) => {
-                it.encoding == *encoding && *it.value == **old
+                it.encoding == *encoding && *it.read().value == **old
             }
             _ => false,
         }
