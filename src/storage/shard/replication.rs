@@ -387,7 +387,9 @@ impl Shard {
 
     /// Followers that have come to need a snapshot since the last call.
     pub fn take_snapshot_requests(&mut self) -> Vec<u64> {
-        let requests = self.group.log_mut().take_snapshot_requests();
+        let mut requests = self.group.log_mut().take_snapshot_requests();
+        // A feed may have brought the follower up to the entries in memory since raft's request.
+        requests.retain(|&replica| self.group.lags_behind_memory(replica));
         requests.into_iter().collect()
     }
 

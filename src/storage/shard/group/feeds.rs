@@ -22,6 +22,12 @@ impl Group {
         Some(last)
     }
 
+    /// Whether the next entry for a follower has left the memory.
+    pub(in crate::shard) fn lags_behind_memory(&self, replica: u64) -> bool {
+        let progress = self.progress().get(replica);
+        progress.is_some_and(|it| it.next_idx <= self.base())
+    }
+
     /// The state of a feed; `None` if it has failed, or raft has taken over.
     pub(in crate::shard) fn fed(&self, replica: u64) -> Option<Fed> {
         let (&(term, sent), raft) = (self.feeds.get(&replica)?, &self.raft.raft);
