@@ -66,11 +66,17 @@ pub enum Size {
     /// Bytes of the entries, and of the segments, that a leader may send from its files. The former follow
     /// [`Size::LogRetained`] unless this is set.
     Backlog,
+    /// Bytes of the keys of a shard above which values are spilled to disk. Without it, none are.
+    HotBytes,
+    /// Bytes of the shortest value that is spilled.
+    ColdValue,
+    /// Bytes of the values in a value file.
+    ValueFile,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 21] = [
+    pub const ALL: [Size; 24] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -92,6 +98,9 @@ impl Size {
         Size::LentKey,
         Size::FlatDocument,
         Size::Backlog,
+        Size::HotBytes,
+        Size::ColdValue,
+        Size::ValueFile,
     ];
 }
 

@@ -3,7 +3,8 @@
 //! ```text
 //!   wal            the write-ahead log of all shards; the disk thread appends and syncs its records in batches
 //!   snapshot_file  a snapshot of one shard, or a backup of all: compressed blocks, published whole or not at all
-//!   encryption     AES-256-GCM for both, with a keyring
+//!   values         snapshot files with an index, for values that are on disk only
+//!   encryption     AES-256-GCM for all of them, with a keyring
 //!   header         the first 64 bytes of every file: kind, version, key, salt
 //!   history        replaced segments and snapshots, which are kept for a while
 //!   cache          the files of vector graphs, which give way to all others
@@ -31,6 +32,7 @@ pub mod owner;
 pub mod publish;
 pub mod real;
 pub mod snapshot_file;
+pub mod values;
 pub mod wal;
 
 use std::fmt;

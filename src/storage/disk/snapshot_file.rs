@@ -10,7 +10,7 @@
 //!            8  4  raw length: before compression
 //!           12  4  stored length: in the file, including the tag if encrypted
 //!           16  8  number, from 0
-//!           24  4  tag: chosen by the caller, for example the shard; 0 for meta and end
+//!           24  4  tag: chosen by the caller, for example the shard; 0 for meta and end, but see below
 //!           28  …  stored bytes: compressed, then, if the file has a key, encrypted
 //!                  (nonce: the number; context: the head without its checksum)
 //!
@@ -18,6 +18,9 @@
 //!            8  8  their raw bytes
 //!           16  4  CRC32C of the header and of the checksums of all blocks before, in order
 //! ```
+//!
+//! The last data block may be an *index*, with which the caller finds single blocks; see [`random`]. The tag of the end
+//! block is then its offset, and the end block is not compressed, so that its length is known.
 //!
 //! The checksums cover the bytes in the file, so a copy can be verified without a key. They detect accidents: a torn
 //! write, a flipped bit, a missing, repeated or misplaced block. They do not detect forgery, because anyone can compute
@@ -33,8 +36,9 @@
 //! LZ4 because it compresses 0.5 GB/s and decompresses several: the disk limits a snapshot, not the core that the node
 //! shares with it. (LZ4 block format, Yann Collet.)
 //!
-//! Deliberately absent: random access, an index, appending to a file, parallel writers, knowledge of the contents.
+//! Deliberately absent: appending to a file, parallel writers, knowledge of the contents.
 
+pub mod random;
 pub mod read;
 pub mod write;
 
@@ -47,6 +51,15 @@ const HEAD_BYTES: usize = 28;
 /// Where the checked part of a head begins.
 const CHECKED_FROM: usize = 4;
 const TOTALS_BYTES: usize = 20;
+
+/// The place of a block in its file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BlockPlace {
+    /// Position of its head.
+    pub offset: u64,
+    /// Its number.
+    pub number: u64,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {

@@ -13,12 +13,64 @@ const READ_BYTES: usize = 256 * 1024;
 const FIRST_READ_BYTES: usize = 4 * 1024;
 
 /// How the blocks of a file are decrypted.
-enum Decryption {
+pub(super) enum Decryption {
     /// They are not encrypted.
     NotNeeded,
     With(Box<Cipher>),
     /// They are encrypted, and only their checksums are verified.
     Skipped,
+}
+
+/// Why a block with a valid checksum has no contents.
+pub(super) enum Undecodable {
+    WrongKey,
+    Corrupted(&'static str),
+}
+
+impl Undecodable {
+    /// The damage, for a block at this position in a file.
+    pub(super) fn in_file(self, name: &str, offset: u64) -> Damage {
+        const WRONG_KEY: &str = "cannot be decrypted: the keyring has another key with this id, or the block was forged";
+        match self {
+            Undecodable::WrongKey => Damage::new(name, offset, WRONG_KEY).of_intact_file(),
+            Undecodable::Corrupted(reason) => Damage::new(name, offset, reason),
+        }
+    }
+}
+
+impl Decryption {
+    /// Appends the contents of a block with this head to `raw`. `decrypted` is a buffer.
+    pub(super) fn decode(
+        &self,
+        head: &Head,
+        block: &[u8],
+        decrypted: &mut Vec<u8>,
+        raw: &mut Vec<u8>,
+    ) -> Result<(), Undecodable> {
+        let (encoded, stored) = block.split_at(HEAD_BYTES);
+        let plain = match self {
+            Decryption::Skipped => return Ok(()),
+            Decryption::NotNeeded => stored,
+            Decryption::With(cipher) => {
+                decrypted.clear();
+                decrypted.extend_from_slice(stored);
+                let plain = cipher.decrypt(head.number, &encoded[CHECKED_FROM..], decrypted);
+                plain.ok_or(Undecodable::WrongKey)?
+            }
+        };
+        decompress(head, plain, raw).map_err(Undecodable::Corrupted)
+    }
+}
+
+/// Verifies the checksum of a whole block. Returns its head and the checksum.
+pub(super) fn verified_head(block: &[u8]) -> Result<(Head, u32), &'static str> {
+    let (encoded, stored) = block.split_first_chunk().ok_or("invalid block length")?;
+    let sum = checksum(encoded, stored);
+    if encoded[..CHECKED_FROM] != sum.to_le_bytes() {
+        return Err("block checksum mismatch");
+    }
+    let head = Head::decode(encoded).filter(|head| head.raw_bytes as usize <= BLOCK_BYTES_MAX);
+    Ok((head.ok_or("invalid block head")?, sum))
 }
 
 /// Reads one snapshot file. Every call blocks on the disk.
@@ -104,6 +156,10 @@ impl SnapshotReader {
     /// Id of the encryption key; 0: not encrypted.
     pub fn key_id(&self) -> u32 {
         self.key_id
+    }
+
+    pub(super) fn into_decryption(self) -> Decryption {
+        self.decryption
     }
 
     /// Number of bytes of the file that have been processed.
@@ -229,24 +285,8 @@ impl SnapshotReader {
         }
         let length = HEAD_BYTES + head.stored_bytes as usize;
         let block = &self.buffer[self.consumed..self.consumed + length];
-        let (encoded, stored) = block.split_at(HEAD_BYTES);
-        let decoded = match &self.decryption {
-            Decryption::Skipped => Ok(()),
-            Decryption::NotNeeded => decompress(&head, stored, raw),
-            Decryption::With(cipher) => {
-                self.decrypted.clear();
-                self.decrypted.extend_from_slice(stored);
-                let context = &encoded[CHECKED_FROM..];
-                match cipher.decrypt(head.number, context, &mut self.decrypted) {
-                    Some(decrypted) => decompress(&head, decrypted, raw),
-                    None => {
-                        let reason = "cannot be decrypted: the keyring has another key with this id, or the block was forged";
-                        return Err(self.damage(reason).of_intact_file());
-                    }
-                }
-            }
-        };
-        decoded.map_err(|reason| self.damage(reason))?;
+        let decoded = (self.decryption).decode(&head, block, &mut self.decrypted, raw);
+        decoded.map_err(|it| it.in_file(&self.name, self.position))?;
         match head.kind {
             Kind::End => self.end(length, raw)?,
             Kind::Meta | Kind::Data => self.totals.add(&head, sum),
@@ -272,14 +312,7 @@ impl SnapshotReader {
         if !self.fill(length)? {
             return Err(self.damage("the file ends within a block"));
         }
-        let sum = checksum(&encoded, &self.unread()[HEAD_BYTES..length]);
-        if encoded[..CHECKED_FROM] != sum.to_le_bytes() {
-            return Err(self.damage("block checksum mismatch"));
-        }
-        let head = Head::decode(&encoded)
-            .filter(|head| head.raw_bytes as usize <= BLOCK_BYTES_MAX)
-            .ok_or_else(|| self.damage("invalid block head"))?;
-        Ok((head, sum))
+        verified_head(&self.unread()[..length]).map_err(|reason| self.damage(reason))
     }
 
     /// Verifies the end block, which has `length` bytes in the buffer and the contents `raw`.

@@ -10,7 +10,7 @@ use super::super::Disk;
 use super::super::encryption::{Cipher, Entropy, KEY_BYTES, TAG_BYTES};
 use super::super::header::{self, Header, SALT_BYTES};
 use super::super::publish::{clear, publish, temporary};
-use super::{BLOCK_BYTES_MAX, CHECKED_FROM, Head, Kind, Totals, checksum};
+use super::{BLOCK_BYTES_MAX, BlockPlace, CHECKED_FROM, Head, Kind, Totals, checksum};
 use crate::testing::failpoint::{self, Point};
 
 /// Smallest write, except for the last.
@@ -101,14 +101,36 @@ impl SnapshotWriter {
         self.append(Kind::Data, tag, raw)
     }
 
+    /// The place of the next block.
+    pub fn next_place(&self) -> BlockPlace {
+        BlockPlace {
+            offset: self.written + self.buffer.len() as u64,
+            number: self.totals.blocks,
+        }
+    }
+
     /// Ends the file, gives it its name, replacing an earlier file, and returns its length. On return all of it is
     /// durable.
     ///
     /// # Errors
     /// The disk's. An earlier file is still there, unless the last step failed, the sync of the directory: then it is
     /// either the old or the new one.
-    pub fn finish(mut self) -> io::Result<u64> {
-        self.end()?;
+    pub fn finish(self) -> io::Result<u64> {
+        self.finish_with_tag(0)
+    }
+
+    /// As [`finish`](Self::finish), after a last block that a [reader](super::random) finds by itself.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn finish_with_index(mut self, index: &[u8]) -> io::Result<u64> {
+        let offset = u32::try_from(self.next_place().offset);
+        self.block(0, index)?;
+        self.finish_with_tag(offset.expect("a file with an index is shorter than 4 GiB"))
+    }
+
+    fn finish_with_tag(mut self, tag: u32) -> io::Result<u64> {
+        self.end(tag)?;
         publish(&*self.disk, &self.name)?;
         failpoint::reach(Point::FileNamed);
         self.is_published = true;
@@ -121,16 +143,16 @@ impl SnapshotWriter {
     /// # Errors
     /// The disk's.
     pub fn finish_as_cache(mut self) -> io::Result<()> {
-        self.end()?;
+        self.end(0)?;
         self.disk.sync(&temporary(&self.name))?;
         self.disk.rename(&temporary(&self.name), &self.name)?;
         self.is_published = true;
         Ok(())
     }
 
-    fn end(&mut self) -> io::Result<()> {
+    fn end(&mut self, tag: u32) -> io::Result<()> {
         let totals = self.totals.encode();
-        self.append(Kind::End, 0, &totals)?;
+        self.append(Kind::End, tag, &totals)?;
         self.write()
     }
 
@@ -140,7 +162,12 @@ impl SnapshotWriter {
             "a block of {} bytes",
             raw.len()
         );
-        let is_compressed = self.compress(raw);
+        let follows_index = kind == Kind::End && tag != 0;
+        let is_compressed = !follows_index && self.compress(raw);
+        if !is_compressed {
+            self.stored.clear();
+            self.stored.extend_from_slice(raw);
+        }
         let tag_bytes = self.cipher.as_ref().map_or(0, |_| TAG_BYTES);
         let head = Head {
             kind,
@@ -166,7 +193,7 @@ impl SnapshotWriter {
         }
     }
 
-    /// Puts `raw` into `stored`, compressed if that makes it smaller. Returns true if it is compressed.
+    /// Compresses `raw` into `stored`. Returns false if that does not make it smaller.
     fn compress(&mut self, raw: &[u8]) -> bool {
         let bytes_max = lz4_flex::block::get_maximum_output_size(raw.len());
         self.stored.resize(bytes_max, 0);
@@ -175,8 +202,6 @@ impl SnapshotWriter {
             self.stored.truncate(length);
             return true;
         }
-        self.stored.clear();
-        self.stored.extend_from_slice(raw);
         false
     }
 

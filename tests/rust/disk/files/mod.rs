@@ -1,10 +1,11 @@
-//! Files that are replaced as a whole, snapshot files and the keyring, on a disk in memory that can fail and crash.
+//! Files that are replaced as a whole, snapshot files, value files and the keyring, on disks in memory that can fail.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod keyring;
 mod memory;
 mod snapshot;
+mod values;
 
 use marline_storage::disk::encryption::Entropy;
 
