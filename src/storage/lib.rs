@@ -10,11 +10,12 @@ use marline_protocol::{catalog, command, script, slot, wire};
 
 // L1
 pub mod disk;
-pub mod store;
 // L2
+pub mod store;
+// L3
 pub mod loan;
 pub mod topology;
-// L3
-pub mod shard;
 // L4
+pub mod shard;
+// L5
 pub mod directory;

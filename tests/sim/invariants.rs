@@ -4,7 +4,7 @@
 //! - One reader: at most one node would serve reads of a shard at any time. Otherwise one of them could return a value
 //!   that the other has overwritten. No client needs to read for this check.
 //! - State machine safety: replicas that have applied the same entry have the same state. This includes log matching
-//!   and leader completeness, as far as they are visible from outside.
+//!   and leader completeness, as far as they are visible from outside. Each cold value is read from its file for that.
 //! - Durability: a process never reverts an applied entry, and after any restart or crash a replica still has every
 //!   entry in its log or snapshot that it had applied before.
 //! - Bounded resources: a node has few unsent bytes, timers and jobs, and no more pending commands than its clients can
@@ -250,7 +250,7 @@ impl Invariants {
     }
 
     fn check_state(&mut self, world: &World, node: usize, shard: u16, applied: AppliedState) {
-        let Some(digest) = world.node(node).and_then(|it| it.digest(shard)) else {
+        let Some(digest) = world.digest(node, shard) else {
             return;
         };
         let states = self.states.entry(shard).or_default();

@@ -112,6 +112,7 @@ fn main() {
     options.clients = number("clients").map(|clients| clients as usize);
     options.needs_moves = matches.opt_present("moves");
     options.needs_loans = matches.opt_present("loans");
+    options.needs_spills = matches.opt_present("spills");
     options.has_search = matches.opt_present("search");
     options.seconds = number("seconds").unwrap_or(options.seconds);
     if let Some(text) = matches.opt_str("without") {
@@ -168,6 +169,7 @@ fn grammar() -> getopts::Options {
         )
         .optflag("", "loans", "give every seed several shards that lend keys")
         .optflag("", "moves", "let every seed spread and gather its keys")
+        .optflag("", "spills", "let every seed keep values on disk only")
         .optflag(
             "",
             "search",

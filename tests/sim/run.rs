@@ -57,6 +57,8 @@ pub struct RunOptions {
     pub needs_moves: bool,
     /// Whether the clients are those of [`documents`](super::documents).
     pub has_search: bool,
+    /// Whether values are spilled to disk, whatever the seed draws.
+    pub needs_spills: bool,
 }
 
 impl RunOptions {
@@ -69,10 +71,12 @@ impl RunOptions {
             needs_loans: false,
             needs_moves: false,
             has_search: false,
+            needs_spills: false,
         }
     }
 
-    /// Keys move in a fifth of the fresh seeds. Those up to a million stay what tests and mutations have chosen.
+    /// Keys move in a fifth of the fresh seeds, and values are spilled in half of them. Those up to a million stay what
+    /// tests and mutations have chosen.
     pub(super) fn swarm(&self) -> Swarm {
         let mut swarm =
             match self.needs_moves || self.seed > 1_000_000 && self.seed.is_multiple_of(5) {
@@ -81,6 +85,9 @@ impl RunOptions {
             };
         if self.has_search {
             swarm.add_search(self.needs_loans);
+        }
+        if self.needs_spills || self.seed > 1_000_000 && self.seed % 2 == 1 {
+            swarm.add_spills();
         }
         swarm
     }
@@ -96,6 +103,9 @@ impl RunOptions {
         }
         if self.has_search {
             text.push_str(" --search");
+        }
+        if self.needs_spills {
+            text.push_str(" --spills");
         }
         if self.needs_moves {
             text.push_str(" --moves");

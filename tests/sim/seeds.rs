@@ -25,6 +25,19 @@ fn seeds_with_moves_pass() {
 }
 
 #[test]
+fn short_seeds_with_cold_values_pass() {
+    for (seed, needs_moves) in [(1, false), (2, false), (3, true)] {
+        let options = RunOptions {
+            needs_spills: true,
+            needs_moves,
+            seconds: 10,
+            ..RunOptions::new(0)
+        };
+        check(seed..=seed, &options);
+    }
+}
+
+#[test]
 fn short_seeds_with_search_pass() {
     for (seed, needs_loans, needs_moves) in [(1, false, false), (2, true, false), (3, false, true)]
     {

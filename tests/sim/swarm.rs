@@ -79,7 +79,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<(Size, usize)> {
             // The clients expect that their writes are accepted.
             Size::StorePages => return None,
             Size::StepKeys | Size::MovedKey | Size::LentKey | Size::FlatDocument => return None,
-            Size::Backlog => return None,
+            Size::Backlog | Size::HotBytes | Size::ColdValue | Size::ValueFile => return None,
             Size::Inflight | Size::SnapshotSlice | Size::BlocksAhead | Size::PendingReplies => 6,
         };
         let chosen = rng.usize(1..=most);
@@ -256,6 +256,21 @@ impl Swarm {
             .sizes
             .extend((rng.u8(..4) < 2).then(|| (Size::MovedKey, rng.usize(20..200))));
         swarm
+    }
+
+    /// Lets the nodes spill nearly all values, also tiny ones, into files that are mostly small.
+    pub fn add_spills(&mut self) {
+        let mut rng = Rng::with_seed(self.plan.seed.rotate_left(28));
+        self.sizes.extend([
+            (Size::HotBytes, 1),
+            (Size::ColdValue, choose(&mut rng, &[1, 1, 8])),
+            (Size::ValueFile, choose(&mut rng, &[400, 8_000, 64 << 20])),
+        ]);
+    }
+
+    /// Whether values are spilled to disk.
+    pub fn spills(&self) -> bool {
+        self.plan.has_disks && self.sizes.iter().any(|it| it.0 == Size::HotBytes)
     }
 
     /// Replaces the clients by those of documents. A cluster that needs neither loans nor moves gets one shard.
@@ -492,6 +507,7 @@ impl Swarm {
             ("loans", plan.has_loans),
             ("moves", plan.has_moves),
             ("search", self.has_search),
+            ("spills", self.spills()),
             ("TLS", plan.has_tls),
             ("host names", plan.has_containers),
             ("cluster secret", plan.has_secret),

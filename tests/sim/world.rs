@@ -648,12 +648,6 @@ impl World {
                 let fatal = process.app().fatal();
                 if !is_running || fatal.is_some() {
                     let text = format!("stopped: {}", fatal.unwrap_or("by itself"));
-                    assert!(
-                        machine.may_fail || machine.rot.is_some(),
-                        "node {} {text}",
-                        number + 1
-                    );
-                    machine.has_failed = true;
                     stopped.push((number + 1, text));
                     continue;
                 }
@@ -669,12 +663,7 @@ impl World {
             self.note_left(&left);
         }
         for (node, text) in stopped {
-            self.log_node(node, &text);
-            let chance = self.net.random();
-            self.remove_process(node, Crash::Random(chance), SimNet::crash);
-            if self.recovers_failed_nodes {
-                self.recover(node);
-            }
+            self.end_failed(node, &text);
         }
         if !has_run || wake > now {
             let advanced = failpoint::catch(|| self.net.advance(Some(wake)));
@@ -683,6 +672,22 @@ impl World {
         halted.into_iter().for_each(|halted| self.halted(halted));
         self.follow_repairs();
         self.receive();
+    }
+
+    /// Removes the process of a node that has stopped by itself. Only a fault of its disk may cause that.
+    fn end_failed(&mut self, node: usize, text: &str) {
+        let machine = self.machine(node);
+        assert!(
+            machine.may_fail || machine.rot.is_some(),
+            "node {node} {text}"
+        );
+        machine.has_failed = true;
+        self.log_node(node, text);
+        let chance = self.net.random();
+        self.remove_process(node, Crash::Random(chance), SimNet::crash);
+        if self.recovers_failed_nodes {
+            self.recover(node);
+        }
     }
 
     /// Fails if the nodes keep running without letting the time advance.

@@ -111,6 +111,7 @@ SLICES = [
     Slice("seeds-1", 6, seeds("", 244, first="13"), SIMULATOR, REPLICATION),
     Slice("seeds-2", 6, seeds("", 244, first="257"), SIMULATOR, REPLICATION),
     Slice("moves", 7, seeds("--moves", 200), SIMULATOR, MOVES),
+    Slice("spills", 3, seeds("--spills", 150), SIMULATOR, REPLICATION),
     Slice("search-plain", 3, seeds("--search", 100), SIMULATOR, SEARCH),
     Slice("search-loans", 3, seeds("--search --loans", 100), SIMULATOR, SEARCH),
     Slice("search-moves", 4, seeds("--search --moves", 100), SIMULATOR, SEARCH),

@@ -286,8 +286,8 @@ const COUNT: usize = Point::ALL.len();
 pub struct Halted {
     /// The number of the node in the simulated network.
     pub node: usize,
-    /// The point at which it stopped.
-    pub point: Point,
+    /// The point at which it stopped; `None`: it has [aborted](abort).
+    pub point: Option<Point>,
 }
 
 /// The hit at which a node will stop.
@@ -364,8 +364,20 @@ fn reach_armed(point: Point) {
         });
         disarm(node);
         leave();
+        let point = Some(point);
         panic::resume_unwind(Box::new(Halted { node, point }));
     }
+}
+
+/// Ends the process after an error from which no caller can continue. A simulated node unwinds to [`catch`] instead.
+#[cold]
+pub fn abort(reason: &str) -> ! {
+    let Some(node) = COUNTS.with(|counts| counts.running.get()) else {
+        panic!("{reason}");
+    };
+    log::error!("{reason}");
+    leave();
+    panic::resume_unwind(Box::new(Halted { node, point: None }));
 }
 
 /// Attributes all code that this thread runs to a node, until [`leave`].
@@ -483,7 +495,7 @@ mod tests {
         );
         let halted = Halted {
             node: 1,
-            point: FRAMED,
+            point: Some(FRAMED),
         };
         assert_eq!(run(1, &[WRITTEN, FRAMED, WRITTEN]), Some(halted));
         assert!(!is_armed(1));
@@ -507,7 +519,7 @@ mod tests {
         reset();
         arm(1, None, 2);
         let halted = run(1, &[FRAMED, WRITTEN, WRITTEN]);
-        assert_eq!(halted.map(|halted| halted.point), Some(WRITTEN));
+        assert_eq!(halted.and_then(|it| it.point), Some(WRITTEN));
         arm(1, None, 0);
         disarm(1);
         assert_eq!(run(1, &[FRAMED]), None);

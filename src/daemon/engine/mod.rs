@@ -47,6 +47,8 @@ mod reruns;
 mod shard_sets;
 pub mod snapshots;
 pub mod startup;
+mod tiering;
+mod tiers;
 pub mod transcript;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -198,6 +200,7 @@ pub struct Engine<T> {
     /// again at once.
     pub has_denied_room: bool,
     startup: Startup,
+    tiering: tiers::Tiering,
     record: InflightRecord,
     events: VecDeque<Event<T>>,
     clock: Clock,
@@ -223,6 +226,7 @@ impl<T: Default + 'static> Engine<T> {
             replica_room: BTreeMap::new(),
             has_denied_room: false,
             startup: Startup::default(),
+            tiering: tiers::Tiering::default(),
             record: InflightRecord {
                 open: RecordData::default(),
                 number: 1,
@@ -232,7 +236,6 @@ impl<T: Default + 'static> Engine<T> {
                 has_open_batch: false,
                 founding: None,
             },
-
             events: VecDeque::new(),
             clock: Clock::default(),
             delay: Delay::default(),
@@ -446,12 +449,13 @@ impl<T: Default + 'static> Engine<T> {
         self.events.push_back(Event::Fatal(reason));
     }
 
-    /// Ten times a second: the log and snapshots.
+    /// Ten times a second: the log, snapshots and value files.
     pub fn tick(&mut self, now: Nanos, policy: &snapshots::Policy) {
         self.clock.now = now;
         self.clock.report();
         self.tick_log();
         self.tick_snapshots(policy);
+        self.tick_tiering();
     }
 
     /// Removes some expired keys of the next shard.

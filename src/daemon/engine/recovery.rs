@@ -47,6 +47,7 @@ use super::log_writer::segments::Segments;
 use super::snapshots::Snapshots;
 use super::snapshots::plan::SavedSize;
 use super::startup::{FirstRecord, LoadOptions, Loaded, Loading, Progress};
+use super::tiers::Tiering;
 use super::{Engine, Event, Thread};
 
 /// The contents of a data directory.
@@ -70,6 +71,7 @@ struct Replayed {
     saved: Vec<(u16, u64)>,
     /// If the keys have their usage from before the stop: that of the entries which are not applied yet.
     usage: Option<Vec<usage_file::Tail>>,
+    tiering: Tiering,
 }
 
 /// Reads the contents of the directory, which gets `options.identity` if it is new.
@@ -97,7 +99,7 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
         file.name.starts_with("wal-")
             || matches!(
                 files::kind(&file.name),
-                Kind::Snapshot(..) | Kind::Map | Kind::Manifest
+                Kind::Snapshot(..) | Kind::Values | Kind::Map | Kind::Manifest
             )
     };
     let identity = match listed.iter().any(|file| file.name == IDENTITY) {
@@ -215,6 +217,7 @@ fn replay_log(
     failpoint::reach(Point::LogReplayed);
     Ok(Replayed {
         usage: usage_file::restore(files, tracking, now_ms, &mut shards),
+        tiering: Tiering::open(files, &shards, &saved)?,
         shards,
         end,
         segments,
@@ -414,6 +417,7 @@ impl<T: Default + 'static> Engine<T> {
             return;
         };
         loading.usage = replayed.usage;
+        self.tiering = replayed.tiering;
         let sizes = std::mem::take(&mut loading.sizes);
         if let Some(torn) = &replayed.end.torn {
             log::warn!(

@@ -18,11 +18,13 @@
 //! [`snapshot-log-size`]: crate::config::Options::snapshot_log_bytes
 //! [`snapshot-interval`]: crate::config::Options::snapshot_interval
 
+mod gather;
 pub mod plan;
 mod take;
 mod tombstone;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +33,7 @@ use bytes::Bytes;
 
 use crate::compact::CollectMap;
 use crate::directory::backup::CatalogBlock;
+use crate::directory::expansion::Expansion;
 use crate::directory::files::Files;
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::write::SnapshotWriter;
@@ -113,6 +116,19 @@ struct Active {
     is_invalid: bool,
     /// Whether it is invalid because the process had no memory for the old values of changed keys.
     lacks_memory: bool,
+    /// Of a backup: the expansion of the shard that is being read, unless a job holds it.
+    expansion: Option<Box<Expansion>>,
+    /// Whether a job holds the expansion.
+    is_expanding: bool,
+    /// The error of the expansion, which makes the backup invalid.
+    expansion_error: Option<io::Error>,
+}
+
+impl Active {
+    /// Whether all blocks have gathered.
+    fn is_read(&self) -> bool {
+        self.shards.is_empty() && self.expansion.is_none() && !self.is_expanding
+    }
 }
 
 /// The result of the last snapshot or backup.

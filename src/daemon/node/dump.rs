@@ -8,12 +8,14 @@
 //! snapshots of these shards wait meanwhile, so a client that does not read is disconnected.
 
 use std::collections::VecDeque;
+use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::Node;
 use super::clients::message::{Message, TaskResult};
+use crate::directory::expansion::{Expanded, Expansion, Slice};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -64,6 +66,10 @@ struct Transfer {
     mark: String,
     /// `None` after the last key.
     converter: Option<Converter>,
+    /// The expansion of the shard that is being read, if it has stubs.
+    expansion: Option<Box<Expansion>>,
+    /// Why a cold value could not be read.
+    error: Option<io::Error>,
     /// Converted bytes that are not written yet.
     unsent: Bytes,
     written_at: Nanos,
@@ -119,23 +125,29 @@ pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, dialect: Dialect) {
             encoder,
             ahead_ms: node.engine.time().ahead_ms,
         }),
+        expansion: None,
+        error: None,
         written_at: cx.net.now(),
     };
     advance(cx, transfer);
 }
 
 /// Why a transfer cannot be completed.
-fn failure(cx: &Cx<'_, Node>, transfer: &Transfer) -> Option<&'static str> {
+fn failure(cx: &Cx<'_, Node>, transfer: &Transfer) -> Option<String> {
+    if let Some(error) = &transfer.error {
+        return Some(error.to_string());
+    }
     let shards = shards_of(cx.app, transfer.conn);
     let has_failed = |&shard: &u16| cx.app.engine.keyspace.has_snapshot_failed(shard);
-    if transfer.converter.is_some() && shards.is_none() {
+    let reason = if transfer.converter.is_some() && shards.is_none() {
         Some("a replica was replaced")
     } else if shards.into_iter().flatten().any(has_failed) {
         Some("no memory for the old values of changed keys")
     } else {
         let is_stalled = cx.net.now().saturating_sub(transfer.written_at) > STALL_NANOS_MAX;
         is_stalled.then_some("it has read nothing for 30 s")
-    }
+    };
+    reason.map(str::to_owned)
 }
 
 /// Writes what is converted, or converts the next slice.
@@ -171,28 +183,38 @@ fn advance(cx: &mut Cx<'_, Node>, mut transfer: Transfer) {
         cx.net.call_later(pause, move |cx| advance(cx, transfer));
         return;
     }
+    convert_slice(cx, transfer);
+}
+
+/// Converts the next slice on another thread, or ends the file.
+fn convert_slice(cx: &mut Cx<'_, Node>, mut transfer: Transfer) {
     let (Some(mut converter), Some((_, shards))) =
         (transfer.converter.take(), &mut cx.app.waiting.dump)
     else {
-        return cx.net.post(conn, Message::Done(TaskResult::Sent));
+        return cx.net.post(transfer.conn, Message::Done(TaskResult::Sent));
     };
-    let (mut blocks, is_last) = (Vec::new(), shards.is_empty());
-    if let Some(&shard) = shards.front() {
-        let is_done;
-        (blocks, is_done) = cx.app.engine.keyspace.next_snapshot_blocks(shard);
-        shards.pop_front_if(|_| is_done);
-    } else {
-        cx.app.waiting.dump = None;
+    let expansion = transfer.expansion.take();
+    let shard = expansion.as_ref().map(|it| it.shard());
+    let slice =
+        (shard.or(shards.front().copied())).map(|it| cx.app.engine.next_slice(it, expansion));
+    match &slice {
+        Some(slice) => drop(shards.pop_front_if(|_| slice.is_last)),
+        None => cx.app.waiting.dump = None,
     }
     let convert = move || {
-        converter.convert(&blocks, is_last);
-        if is_last {
-            let mut bytes = converter.encoder.finish();
-            bytes.extend_from_slice(transfer.mark.as_bytes());
-            transfer.unsent = bytes.into();
-        } else {
-            transfer.unsent = converter.encoder.take().into();
-            transfer.converter = Some(converter);
+        match slice.map(Slice::expand) {
+            Some(Ok(Expanded { blocks, expansion })) => {
+                converter.convert(&blocks, false);
+                transfer.unsent = converter.encoder.take().into();
+                (transfer.converter, transfer.expansion) = (Some(converter), expansion);
+            }
+            Some(Err(error)) => transfer.error = Some(error),
+            None => {
+                converter.convert(&[], true);
+                let mut bytes = converter.encoder.finish();
+                bytes.extend_from_slice(transfer.mark.as_bytes());
+                transfer.unsent = bytes.into();
+            }
         }
         transfer
     };

@@ -6,6 +6,8 @@
 //!   manifest                     how far the log is synced, and which files it needs
 //!   spare-<number>               preallocated segments
 //!   snapshot-<shard>-<index>     one per shard; older ones are removed
+//!   values-<shard>-…             cold values, which the snapshot of the shard refers to
+//!   stubs-<number>               a temporary file of an expansion
 //!   graph-<shard>-<db>-<hash>    the vector graphs of an index, as a cache
 //!   usage                        which keys are hot, as a cache
 //!   map                          the cluster map, if the node is a member of a cluster
@@ -29,6 +31,8 @@ use crate::disk::cache::{GraphName, USAGE};
 use crate::disk::encryption::{Entropy, KEY_BYTES, Keyring};
 use crate::disk::history::{self, Reclaiming, Shortener};
 use crate::disk::publish::is_temporary;
+use crate::disk::values::file::{ValueFile, ValueWriter};
+use crate::disk::values::name::ValueFileName;
 use crate::disk::wal::ActiveKey;
 use crate::disk::wal::manifest::{self, MANIFEST, Snapshots};
 use crate::disk::wal::replay::End;
@@ -60,6 +64,7 @@ pub const BACKUPS: &str = "backups";
 /// The ballast of release 4606e55. It is removed like a temporary file.
 const OLD_BALLAST: &str = "reserve";
 const SNAPSHOT: &str = "snapshot-";
+const STUBS: &str = "stubs-";
 const SEGMENT: &str = "wal-";
 const PREALLOCATED: &str = "spare-";
 
@@ -80,6 +85,8 @@ pub enum Kind {
     Preallocated,
     /// A snapshot: shard and index of its last entry.
     Snapshot(u16, u64),
+    /// Cold values.
+    Values,
     /// The vector graphs of an index.
     Graph,
     /// The usage of keys.
@@ -151,6 +158,27 @@ impl Files {
         self.keys.as_ref()?.keyring.secret(id)
     }
 
+    /// Writes the value file with this name, to which `fill` adds the values. Returns it when it is durable.
+    ///
+    /// # Errors
+    /// The disk's, or that of `fill`.
+    pub fn write_values(
+        &self,
+        name: ValueFileName,
+        fill: impl FnOnce(&mut ValueWriter) -> io::Result<()>,
+    ) -> io::Result<ValueFile> {
+        let (disk, entropy) = (|| Arc::clone(&self.disk), &mut (self.entropy)());
+        let mut writer = ValueWriter::create(disk(), &name, self.active_key(), entropy)?;
+        fill(&mut writer)?;
+        let bytes = writer.finish()?;
+        let text = name.text();
+        ValueFile::open(disk(), name, bytes, &|id| self.secret(id)).map_err(|damage| {
+            // If it cannot be removed now, it is after the next start.
+            let _ = self.disk.remove(&text);
+            io::Error::other(damage)
+        })
+    }
+
     /// Opens the log of the node with this name at `end`, for appending. It continues these snapshots.
     ///
     /// # Errors
@@ -190,6 +218,12 @@ pub fn kind(name: &str) -> Kind {
     if name.strip_prefix(PREALLOCATED).is_some_and(is_number) {
         return Kind::Preallocated;
     }
+    if ValueFileName::parse(name).is_some() {
+        return Kind::Values;
+    }
+    if name.strip_prefix(STUBS).is_some_and(is_number) {
+        return Kind::Temporary;
+    }
     if GraphName::parse(name).is_some() {
         return Kind::Graph;
     }
@@ -214,6 +248,11 @@ pub fn snapshot_name(shard: u16, index: u64) -> String {
     format!("{SNAPSHOT}{shard:04x}-{index:016x}")
 }
 
+/// File name of the stubs of an expansion.
+pub(super) fn stubs_name(number: u64) -> String {
+    format!("{STUBS}{number:016x}")
+}
+
 /// Shard and index in the file name of a snapshot.
 pub fn parse_snapshot_name(name: &str) -> Option<(u16, u64)> {
     let (shard, index) = name.strip_prefix(SNAPSHOT)?.split_once('-')?;
@@ -234,6 +273,7 @@ mod tests {
     fn the_kind_of_a_file_follows_from_its_name() {
         let snapshot = snapshot_name(10, 0xabc);
         assert_eq!(snapshot, "snapshot-000a-0000000000000abc");
+        let values = "values-000a-0000000000000003-0000000000000010-00000000000000ff";
         for (name, expected) in [
             ("identity", Kind::Identity),
             ("map", Kind::Map),
@@ -255,6 +295,11 @@ mod tests {
             ("graph-000a-01-0000000000000abc", Kind::Graph),
             ("graph-000a-01-0000000000000abc.tmp", Kind::Temporary),
             ("graph-a-1-abc", Kind::Unknown),
+            (values, Kind::Values),
+            (&format!("{values}.tmp"), Kind::Temporary),
+            (&format!("{values}-1"), Kind::Unknown),
+            ("stubs-00000000000000ff", Kind::Temporary),
+            ("stubs-00000000000000ff.tmp", Kind::Temporary),
             ("notes.tmp", Kind::Unknown),
             (".tmp", Kind::Unknown),
         ] {

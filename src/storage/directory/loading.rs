@@ -7,6 +7,8 @@ use crate::catalog::Catalog;
 use crate::compact::CollectMap;
 use crate::disk::encryption::KeyLookup;
 use crate::disk::snapshot_file::read::SnapshotReader;
+use crate::disk::values::ValueFiles;
+use crate::disk::values::name::ValueId;
 use crate::disk::wal::Record;
 use crate::disk::wal::manifest::{self, Extent, Manifest, Snapshots};
 use crate::disk::wal::replay::{self, End};
@@ -16,6 +18,7 @@ use crate::shard::recovery::Recovery;
 use crate::shard::section;
 use crate::shard::state::{LogBudget, SOLE_REPLICA};
 use crate::store::HashSeed;
+use crate::store::cold::blocks::read_end;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
 
@@ -57,6 +60,21 @@ struct ShardLoader<'l> {
     shard: Recovery,
     seed: HashSeed,
     on_shard: &'l mut dyn FnMut(Recovery),
+    disk: Arc<dyn Disk>,
+    keys: KeyLookup<'l>,
+    /// Why the value files of the shard could not be opened.
+    damage: Option<Damage>,
+}
+
+impl ShardLoader<'_> {
+    /// Opens the value files for stubs whose ids are below `end`.
+    fn open_values(&mut self, end: ValueId) -> Result<(), Damage> {
+        let listed = self.disk.list();
+        let listed = listed.map_err(|error| Damage::unreadable("the directory", 0, &error))?;
+        let values = ValueFiles::open(&self.disk, &listed, self.shard.number(), end, self.keys)?;
+        self.shard.store_mut().set_value_files(Arc::new(values));
+        Ok(())
+    }
 }
 
 impl Loader for ShardLoader<'_> {
@@ -67,7 +85,12 @@ impl Loader for ShardLoader<'_> {
     }
 
     fn load(&mut self, entries: &[u8]) -> Result<usize, String> {
-        self.shard.load(entries)
+        let is_first = self.shard.store().value_files().is_none();
+        let Some(end) = read_end(entries).filter(|_| is_first) else {
+            return self.shard.load(entries);
+        };
+        self.damage = self.open_values(end).err();
+        (self.damage.as_ref()).map_or(Ok(0), |damage| Err(damage.to_string()))
     }
 
     fn end(&mut self) {
@@ -89,15 +112,19 @@ pub fn load_snapshot(
     on_progress: &mut dyn FnMut(u64, u64),
     on_shard: &mut dyn FnMut(Recovery),
 ) -> Result<Meta, Damage> {
-    let (mut reader, meta) = SnapshotReader::open(disk, name, keys)?;
+    let (mut reader, meta) = SnapshotReader::open(Arc::clone(&disk), name, keys)?;
     let meta = Meta::decode(&meta).map_err(|reason| Damage::new(name, 0, reason))?;
     check_key_count(&reader, name, &meta)?;
     let mut loader = ShardLoader {
         shard: Recovery::new(0, seed),
         seed,
         on_shard,
+        disk,
+        keys,
+        damage: None,
     };
-    read_parts(&mut reader, name, &meta, on_progress, &mut loader)?;
+    let read = read_parts(&mut reader, name, &meta, on_progress, &mut loader);
+    read.map_err(|damage| loader.damage.unwrap_or(damage))?;
     Ok(meta)
 }
 

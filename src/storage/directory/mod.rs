@@ -5,6 +5,7 @@
 //! - [`map_file`]: the last known cluster map; [`catalog_file`]: the catalog of a standalone node.
 //! - [`graph_file`]: the vector graphs of an index; [`usage_file`]: which keys are hot. Both are a `cache_file`.
 //! - [`loading`]: from files to shards.
+//! - [`compaction`]: value files without their dead values; [`expansion`]: snapshots with all their values.
 //! - [`backup`]: files with all shards of a node or cluster; [`restore`]: from a backup to a directory.
 //! - [`past`]: earlier states of a directory, from its log and its history.
 //! - [`repair`]: a member with damaged files starts again; [`recover`]: the last member of a cluster continues alone.
@@ -17,7 +18,9 @@
 pub mod backup;
 mod cache_file;
 pub mod catalog_file;
+pub mod compaction;
 mod definitions;
+pub mod expansion;
 pub mod files;
 pub mod formats;
 pub mod graph_file;

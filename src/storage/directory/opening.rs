@@ -58,7 +58,7 @@ pub fn require_usable(directory: &Path) -> Result<(), String> {
             // A node runs without making backups.
             _ if name == BACKUPS => false,
             Kind::Segment | Kind::Preallocated | Kind::Manifest | Kind::Ballast => true,
-            Kind::Identity | Kind::Map | Kind::Catalog | Kind::Snapshot(..) => false,
+            Kind::Identity | Kind::Map | Kind::Catalog | Kind::Snapshot(..) | Kind::Values => false,
             Kind::Graph | Kind::Usage | Kind::History | Kind::Temporary | Kind::Unknown => continue,
         };
         require_access(&entry.path(), to_write, directory)?;

@@ -273,15 +273,15 @@ impl Past {
                 let (name, keys) = (files::snapshot_name(number, plan.origin), |id| {
                     reader.secret(id)
                 });
-                let loaded = loading::load_snapshot(
-                    reader.disk(),
-                    &name,
-                    &keys,
-                    seed,
-                    &mut |_, _| {},
-                    &mut |it| shard = it,
-                );
-                loaded.map_err(|damage| reader.view.locate(damage))?;
+                let keep = &mut |it| shard = it;
+                // The node may have removed a value file of the history that this snapshot does not need.
+                while let Err(damage) =
+                    loading::load_snapshot(reader.disk(), &name, &keys, seed, &mut |_, _| {}, keep)
+                {
+                    if !reader.view.forget_removed() {
+                        return Err(reader.view.locate(damage));
+                    }
+                }
             }
             shards.insert(number, shard);
         }

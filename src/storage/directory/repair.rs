@@ -58,7 +58,10 @@ pub fn examine(files: &Files, damage: &Damage) -> Prognosis {
     // The first damage may hide a wrong key or a newer format in another file.
     let has_own_format = |name: &&String| {
         let kind = files::kind(name);
-        matches!(kind, Kind::Identity | Kind::Map | Kind::Snapshot(..))
+        matches!(
+            kind,
+            Kind::Identity | Kind::Map | Kind::Snapshot(..) | Kind::Values
+        )
     };
     let names = listed.iter().map(|file| &file.name).filter(has_own_format);
     let errors = names.filter_map(|name| SnapshotReader::open(disk(), name, &keys).err());
@@ -88,7 +91,7 @@ pub fn begin_again(files: &Files, identity: &Identity, map: &Map) -> io::Result<
     }
     for file in &listed {
         match files::kind(&file.name) {
-            Kind::Segment | Kind::Manifest | Kind::Snapshot(..) | Kind::Catalog => {
+            Kind::Segment | Kind::Manifest | Kind::Snapshot(..) | Kind::Values | Kind::Catalog => {
                 put_aside(&file.name)?;
             }
             Kind::Preallocated

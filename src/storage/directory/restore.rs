@@ -27,6 +27,7 @@ use crate::store::databases::Databases;
 
 use super::backup::{self, Backup};
 use super::catalog_file;
+use super::expansion::{Expansion, Slice};
 use super::files::{self, Files, Kind};
 use super::identity::{self, Identity};
 use super::loading::{CATALOG, LIBRARIES};
@@ -83,7 +84,7 @@ pub fn restore_shards(
             let format = store_format(shard.store());
             let writer = create_snapshot(target, identity.shards, &part, format)?;
             shard.store_mut().begin_snapshot();
-            write_store(writer, shard.number(), shard.store_mut())?;
+            write_store(target, writer, shard.number(), shard.store_mut())?;
         }
         Ok(())
     })
@@ -124,6 +125,7 @@ fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
             | Kind::Manifest
             | Kind::Preallocated
             | Kind::Snapshot(..)
+            | Kind::Values
             | Kind::Graph
             | Kind::Usage
             | Kind::History
@@ -195,31 +197,45 @@ fn create_snapshot(
 
 /// Writes and publishes the snapshot that the store of the shard `number` has begun.
 pub(super) fn write_store(
+    files: &Files,
     mut writer: SnapshotWriter,
     number: u16,
     store: &mut Databases,
 ) -> io::Result<()> {
-    write_blocks(number, store, &mut |tag, block| writer.block(tag, block))?;
+    write_blocks(files, number, store, &mut |tag, block| {
+        writer.block(tag, block)
+    })?;
     writer.finish().map(drop)
 }
 
 /// Passes the blocks of the snapshot that the store of the shard `number` has begun to `write`, with their tags.
+/// They have all values, also the cold ones.
 pub(super) fn write_blocks(
+    files: &Files,
     number: u16,
     store: &mut Databases,
     write: &mut dyn FnMut(u32, &[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    loop {
-        let is_done = store.advance_snapshot(SLICE_ENTRIES);
-        let mut blocks = store.take_session_blocks();
-        while store.snapshot_bytes() >= BLOCK_BYTES || is_done && store.snapshot_bytes() > 0 {
-            blocks.push(store.take_snapshot_block(BLOCK_BYTES));
-        }
-        for (tag, block) in blocks.into_iter().flat_map(|it| split_block(number, it)) {
+    let (mut expansion, mut is_gathered) = (Expansion::begin(store, files), false);
+    while !is_gathered || expansion.is_some() {
+        let slice = Slice::of(expansion, || next_blocks(store));
+        is_gathered |= slice.is_last;
+        let expanded = slice.expand()?;
+        let blocks = expanded.blocks.into_iter();
+        for (tag, block) in blocks.flat_map(|it| split_block(number, it)) {
             write(tag, &block)?;
         }
-        if is_done {
-            return Ok(());
-        }
+        expansion = expanded.expansion;
     }
+    Ok(())
+}
+
+/// The next blocks of the snapshot of a store, and whether they are the last ones.
+fn next_blocks(store: &mut Databases) -> (Vec<Vec<u8>>, bool) {
+    let is_done = store.advance_snapshot(SLICE_ENTRIES);
+    let mut blocks = store.take_session_blocks();
+    while store.snapshot_bytes() >= BLOCK_BYTES || is_done && store.snapshot_bytes() > 0 {
+        blocks.push(store.take_snapshot_block(BLOCK_BYTES));
+    }
+    (blocks, is_done)
 }

@@ -194,6 +194,7 @@ impl Store {
         if is_write && !visit.has_changed && at.mark != COMMITTED {
             visit.touch();
         }
+        visit.end_reads(touching);
         let (effect, has_changed) = (visit.effect, visit.has_changed);
         if has_changed && let Some(since) = op.action.since() {
             self.note_format(since);
@@ -242,10 +243,14 @@ impl Store {
         (!stored.has_expired(at_ms) && !self.dict.hides(key)).then_some(stored)
     }
 
-    /// Records a read of a key that has no operation of its own.
+    /// Records a read of a key that has no operation of its own. The second such read loads a cold value.
     pub fn touch(&mut self, hash: KeyHash, key: &[u8], at_ms: u64) {
         let usage = self.usage(self.touching);
-        Visit::new(&mut self.dict, key, hash.0, at_ms, usage).touch();
+        let mut visit = Visit::new(&mut self.dict, key, hash.0, at_ms, usage);
+        visit.touch();
+        if self.touching {
+            visit.load_if_cached();
+        }
     }
 
     /// Sets the seconds since the last use of a key, or its counter of uses: the one that is recorded.
@@ -332,12 +337,17 @@ impl Store {
 
     /// Calls `f` for every key that has not expired.
     pub fn for_each(&self, at_ms: u64, f: &mut dyn FnMut(&[u8], StoredKey<'_>)) {
+        // One cold value is in memory at a time.
+        let mut reader = self.dict.cold.as_ref().map(|it| it.without_cache());
         for table in (0..self.dict.tables()).map(|number| self.dict.table(number)) {
             pulse::tick(table.len());
             for at in table.addresses() {
-                let stored = self.dict.stored(at);
+                let stored = self.dict.stored_with(at, reader.as_ref());
                 if !stored.has_expired(at_ms) && !self.dict.hides(self.dict.key(at)) {
                     f(self.dict.key(at), stored);
+                }
+                if let Some(reader) = &mut reader {
+                    reader.release();
                 }
             }
         }
@@ -371,7 +381,7 @@ impl Store {
         Some(self.sample_at(at, at_ms))
     }
 
-    fn sample_at(&self, at: u32, at_ms: u64) -> Sample<'_> {
+    pub(super) fn sample_at(&self, at: u32, at_ms: u64) -> Sample<'_> {
         Sample {
             key: self.dict.key(at),
             expire_at_ms: self.dict.expiry(at),
@@ -403,6 +413,9 @@ impl Store {
         removed: &mut dyn FnMut(&[u8], Effect),
     ) -> usize {
         self.dict.undo_log.shrink();
+        if let Some(reader) = &mut self.dict.cold {
+            reader.release();
+        }
         if !self.may_expire() {
             return 0;
         }

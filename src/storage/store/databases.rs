@@ -8,12 +8,14 @@
 //! 81 | sessions            client sessions
 //! 82 | change              a record of the ledger
 //! 83 | change              the definition of an index
+//! 84 | number              the end of the ids of its stubs; see `cold::blocks`
 //! ```
 //!
 //! SWAPDB exchanges the stores, and with them what a snapshot in progress still has to gather: `labels` are the numbers
 //! that they had when it began.
 
 mod changes;
+pub(super) mod marks;
 
 use std::collections::VecDeque;
 
@@ -24,7 +26,6 @@ use crate::command::layout::bundle::Bundle;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Op};
 use crate::command::strings::Strings;
-use crate::config::DATABASES;
 use crate::shared::Shared;
 use crate::wire::reply::{Reply, ReplyFormat};
 
@@ -37,10 +38,9 @@ use super::sessions::transaction::OpenTransaction;
 use super::sessions::{self, Sessions};
 use super::undo::undo_log::{COMMITTED, Mark};
 use super::{Entry, HashSeed, KeyHash, Source, Stamp};
+use marks::{begin_block, split_block};
 
-/// First byte of a block that is not from database 0. No entry begins with it.
-const MARK: u8 = 0x80;
-/// That of a block with the definition of an index.
+/// First byte of a block with the definition of an index.
 pub(super) const INDEX_MARK: u8 = 0x83;
 
 /// See the module.
@@ -68,18 +68,6 @@ pub struct Databases {
     is_rewound: bool,
     /// Set by the first definition of an index.
     pub(super) may_have_indexes: bool,
-}
-
-/// Splits a block of a snapshot into the number of its database and the entries.
-///
-/// # Errors
-/// There is no such database.
-fn split_block(block: &[u8]) -> Result<(u8, &[u8]), String> {
-    match *block {
-        [MARK, db @ 1..DATABASES, ref entries @ ..] => Ok((db, entries)),
-        [MARK, ..] => Err("the number of the database is invalid".to_owned()),
-        _ => Ok((0, block)),
-    }
 }
 
 /// Passes the entries of one block of a snapshot, with the number of their database, to `f` until it returns false.
@@ -195,6 +183,7 @@ impl Databases {
             store.set_settled(self.settled_ms);
             store.fields = self.stores[0].fields.as_ref().map(|_| VecDeque::new());
             store.dict.marked = (self.stores[0].dict.marked.as_ref()).map(|it| it.without_keys());
+            store.dict.cold = self.stores[0].dict.cold.as_ref().map(|it| it.sibling());
             self.stores.push(store);
             self.labels.push(label as u8);
         }
@@ -634,8 +623,8 @@ impl Databases {
         if let Some(bundle) = &self.omitted {
             block = hidden::without(bundle, &block);
         }
-        if label > 0 && !block.is_empty() {
-            block.splice(0..0, [MARK, label]);
+        if !block.is_empty() {
+            begin_block(label, &mut block);
         }
         block
     }

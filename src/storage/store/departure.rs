@@ -123,7 +123,6 @@ encoded! { struct Departure { end, pinned, finished, keys, report } if Departure
 /// A key that may leave: the position and the name of its bundle, and the key.
 type Candidate<'k> = (u64, &'k [u8], &'k [u8]);
 
-/// Bytes of a value, with the consumer groups of a stream.
 impl Databases {
     /// The departure from a shard that this node leads, and the images of its keys.
     pub fn departure(&mut self, request: &StepRequest<'_>) -> (Departure, Vec<u8>) {

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use super::Entry;
 use super::databases::Databases;
 use super::stored_key::StoredKey;
-use super::structures::large::Large;
 use crate::command::codec::Key;
 use crate::command::encode;
 use crate::command::loan::{Claim, Extent};
@@ -132,17 +131,4 @@ impl Lent<'_> {
         }
         out
     }
-}
-
-/// About the size of the image of a value.
-pub(super) fn bytes(entry: Entry<'_>) -> usize {
-    entry
-        .large
-        .map_or(entry.value.len(), |it| it.items.allocated())
-}
-
-/// As [`bytes`], with the consumer groups of a stream.
-pub(super) fn remote_bytes(entry: Entry<'_>) -> usize {
-    let stream = entry.large.filter(|_| entry.encoding == Encoding::Stream);
-    stream.map_or(bytes(entry), Large::allocated)
 }

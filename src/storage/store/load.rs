@@ -1,6 +1,8 @@
 //! Filling a store from the blocks of a snapshot.
 
+use super::cold::stub::Stub;
 use super::database::Store;
+use super::snapshot::Record;
 use super::structures::dict::Dict;
 use super::structures::large::Large;
 use super::structures::table::Item;
@@ -8,6 +10,7 @@ use super::visit::Visit;
 use super::{Entry, snapshot};
 use crate::command::binary::Reader;
 use crate::command::modules::Since;
+use crate::command::op::Encoding;
 
 /// Entries that are loaded together.
 const LOAD_BATCH: usize = 32;
@@ -16,7 +19,8 @@ impl Store {
     /// Adds the entries of one block of a snapshot and returns their number. `at_ms` becomes their access time.
     ///
     /// # Errors
-    /// The block is malformed, or has a key that exists already. The entries before that one are added.
+    /// The block is malformed, or has a key that exists already, or a stub that no value file covers. The entries
+    /// before that one are added.
     pub fn load(&mut self, block: &[u8], at_ms: u64) -> Result<usize, String> {
         let (mut reader, mut count) = (Reader::new(block), 0);
         let mut batch = Vec::with_capacity(LOAD_BATCH);
@@ -28,9 +32,9 @@ impl Store {
                 && malformed.is_none()
                 && more.is_none()
             {
-                match snapshot::read_entry(&mut reader) {
-                    Ok((key, entry)) if entry.continues => more = Some((key, entry)),
-                    Ok((key, entry)) => batch.push((self.dict.seed().hash(key), key, entry)),
+                match snapshot::read_record(&mut reader) {
+                    Ok(record) if record.entry.continues => more = Some((record.key, record.entry)),
+                    Ok(record) => batch.push((self.dict.seed().hash(record.key), record)),
                     Err(why) => malformed = Some(why),
                 }
             }
@@ -65,26 +69,51 @@ impl Store {
     /// Adds some entries with their keys and the hashes of these.
     fn load_batch(
         &mut self,
-        batch: &mut Vec<(u64, &[u8], Entry<'_>)>,
+        batch: &mut Vec<(u64, Record<'_>)>,
         at_ms: u64,
         count: &mut usize,
     ) -> Result<(), String> {
         let usage = self.usage(false);
         // Keys are spread over memory. Searching all of a batch first lets the processor overlap the cache misses.
-        let exists = |&(hash, key, _): &(u64, &[u8], Entry<'_>)| {
-            self.dict.find(self.dict.place_of_hash(hash), key).is_some()
+        let exists = |(hash, record): &(u64, Record<'_>)| {
+            let place = self.dict.place_of_hash(*hash);
+            self.dict.find(place, record.key).is_some()
         };
         let first_existing = batch.iter().position(exists);
-        for (nth, (hash, key, entry)) in batch.drain(..).enumerate() {
+        for (nth, (hash, Record { key, entry, stub })) in batch.drain(..).enumerate() {
             let place = self.dict.place_of_hash(hash);
             // The second search finds a key that is in the batch twice.
             if Some(nth) == first_existing || self.dict.find(place, key).is_some() {
                 return Err(format!("entry {count}: its key exists already"));
             }
-            if let Some(since) = Since::of_value(entry.encoding, entry.value) {
+            let (since, large) = match stub {
+                None => (
+                    Since::of_value(entry.encoding, entry.value),
+                    Large::from_flat(entry.encoding, entry.value),
+                ),
+                Some(stub)
+                    if self
+                        .dict
+                        .cold
+                        .as_ref()
+                        .is_some_and(|it| it.files().covers(stub.id)) =>
+                {
+                    let head = Stub::module_head(entry.value, entry.encoding);
+                    (
+                        head.and_then(|it| Since::of_value(Encoding::ModuleBytes, it)),
+                        None,
+                    )
+                }
+                Some(stub) => {
+                    return Err(format!(
+                        "entry {count}: no value file has its value {}",
+                        stub.id
+                    ));
+                }
+            };
+            if let Some(since) = since {
                 self.note_format(since);
             }
-            let large = Large::from_flat(entry.encoding, entry.value);
             let item = Item {
                 key,
                 value: entry.value,
@@ -93,6 +122,7 @@ impl Store {
                 access: usage.next(|| None, at_ms),
                 shared: None,
                 large: large.as_ref(),
+                is_stub: stub.is_some(),
             };
             self.dict.insert(place, &item);
             *count += 1;

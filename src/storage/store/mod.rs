@@ -20,11 +20,13 @@
 //!   not remove it, even if it has expired.
 //! - A value is a string or a collection: a list, a set, a sorted set, a hash or a stream. [`modules`] has
 //!   further types.
+//! - A value may be [`cold`]. Reading it then blocks on the disk.
 //!
-//! Not here: operations on several keys (split above the store), the choice of keys to evict, files.
+//! Not here: operations on several keys (split above the store), the choice of keys to evict, the writing of files.
 
 mod apply;
 pub mod census;
+pub mod cold;
 pub mod columns;
 pub mod database;
 pub mod databases;

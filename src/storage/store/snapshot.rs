@@ -42,6 +42,8 @@
 //! k = v, expiring at 1700000000000:   04 01 01 00 68 e5 cf 8b 01 00 00 6b 76
 //! ```
 //!
+//! An entry whose value is [cold](super::cold) follows the byte `38`, and has its stub in place of the value.
+//!
 //! Number and fixed are those of [`binary`](crate::command::binary). Expired entries that are not yet removed are
 //! included, because later changes in the log may concern them. Access times are not included.
 //!
@@ -50,6 +52,7 @@
 use std::collections::VecDeque;
 
 use super::Entry;
+use super::cold::stub::Stub;
 use super::memory::entry::{self, Head};
 use super::memory::heap::Heap;
 use super::memory::long::Long;
@@ -68,6 +71,8 @@ const HEAD_BYTES_MAX: usize = 32;
 const ENCODING: u8 = 0b11_1011;
 const EXPIRY: u8 = 0b100;
 const CONTINUES: u8 = 0b100_0000;
+/// The byte before an entry with a stub. As flags, it would have no valid encoding.
+const STUB: u8 = 0x38;
 /// Elements that a part of a large collection is made of at a time.
 const PART_ELEMENTS: usize = 64;
 /// Bytes of one part of a large collection, plus the rest of its last element.
@@ -399,6 +404,9 @@ impl Snapshot {
                 large: None,
                 continues: false,
             };
+            if head.is_stub() {
+                self.gathered.push(STUB);
+            }
             put_entry(head.key(bytes), entry, &mut self.gathered);
         }
         entry::write_mark(heap.get_mut(at), mark);
@@ -436,7 +444,7 @@ impl Snapshot {
         }
         let mut reader = Reader::new(gathered);
         loop {
-            read_entry(&mut reader).expect("a snapshot gathers whole entries");
+            read_record(&mut reader).expect("a snapshot gathers whole entries");
             let len = gathered.len() - reader.left();
             if len >= block_bytes {
                 return len;
@@ -471,7 +479,7 @@ impl Part {
     }
 }
 
-fn put_entry(key: &[u8], entry: Entry<'_>, out: &mut Vec<u8>) {
+pub(super) fn put_entry(key: &[u8], entry: Entry<'_>, out: &mut Vec<u8>) {
     put_head(key, entry, out);
     out.extend_from_slice(entry.value);
 }
@@ -494,9 +502,43 @@ fn put_head(key: &[u8], entry: Entry<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(key);
 }
 
-/// The next entry of a block and its key.
+/// An entry of a block, which may have a stub.
+pub(super) struct Record<'a> {
+    pub(super) key: &'a [u8],
+    /// If the value is cold, it has the bytes of the stub instead.
+    pub(super) entry: Entry<'a>,
+    pub(super) stub: Option<Stub>,
+}
+
+/// The next entry of a block.
+#[inline]
+pub(super) fn read_record<'a>(reader: &mut Reader<'a>) -> Result<Record<'a>, Malformed> {
+    if reader.rest().first() != Some(&STUB) {
+        let (key, entry) = read_entry(reader)?;
+        let stub = None;
+        return Ok(Record { key, entry, stub });
+    }
+    reader.byte()?;
+    let (key, entry) = read_unchecked(reader)?;
+    match Stub::decode(entry.value, entry.encoding) {
+        stub @ Some(_) if !entry.continues => Ok(Record { key, entry, stub }),
+        _ => Err(Malformed::Code {
+            field: "the mark of a stub",
+            code: STUB,
+        }),
+    }
+}
+
+/// The next entry of a block and its key. A stub is malformed here.
 #[inline]
 pub(super) fn read_entry<'a>(reader: &mut Reader<'a>) -> Result<(&'a [u8], Entry<'a>), Malformed> {
+    let (key, entry) = read_unchecked(reader)?;
+    entry.encoding.check(entry.value)?;
+    Ok((key, entry))
+}
+
+#[inline]
+fn read_unchecked<'a>(reader: &mut Reader<'a>) -> Result<(&'a [u8], Entry<'a>), Malformed> {
     let flags = reader.byte()?;
     if flags & !(ENCODING | EXPIRY | CONTINUES) != 0 {
         return Err(Malformed::Code {
@@ -517,6 +559,5 @@ pub(super) fn read_entry<'a>(reader: &mut Reader<'a>) -> Result<(&'a [u8], Entry
         large: None,
         continues: flags & CONTINUES != 0,
     };
-    entry.encoding.check(value)?;
     Ok((key, entry))
 }

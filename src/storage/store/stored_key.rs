@@ -1,21 +1,27 @@
-//! What a lookup finds: the type, the size and the expiry of a key.
+//! The result of a lookup: the type, the size and the expiry of a key.
 //!
-//! The value needs a second call, [`StoredKey::read`]. So the readers of values are those that call it, and commands
-//! such as DEL, EXPIRE and TYPE do not depend on where a value is.
+//! The value needs a second call, [`StoredKey::read`], which waits for the disk if it is [cold](super::cold). Commands
+//! such as DEL, EXPIRE and TYPE do not call it.
 
+use super::cold::reader::ColdReader;
+use super::cold::stub::Stub;
 use super::structures::large::Large;
-use super::{Entry, images, is_expired};
+use super::{Entry, is_expired};
+use crate::command::modules::ModuleType;
 use crate::command::op::{Encoding, ValueType};
 
 /// A key in a store.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct StoredKey<'a> {
     /// Unix milliseconds after which the key is expired.
     pub expire_at_ms: Option<u64>,
     /// The type of the value, and how it was made, for `OBJECT ENCODING`.
     pub encoding: Encoding,
-    value: &'a [u8],
+    /// The value, or its stub.
+    bytes: &'a [u8],
     large: Option<&'a Large>,
+    /// Set if the value is cold.
+    reader: Option<&'a ColdReader>,
 }
 
 impl<'a> From<Entry<'a>> for StoredKey<'a> {
@@ -24,27 +30,40 @@ impl<'a> From<Entry<'a>> for StoredKey<'a> {
         StoredKey {
             expire_at_ms: entry.expire_at_ms,
             encoding: entry.encoding,
-            value: entry.value,
+            bytes: entry.value,
             large: entry.large,
+            reader: None,
         }
     }
 }
 
 impl<'a> StoredKey<'a> {
+    /// The same key, whose bytes are a stub for this reader.
+    #[inline]
+    pub(super) fn read_by(self, reader: &'a ColdReader) -> StoredKey<'a> {
+        let reader = Some(reader);
+        StoredKey { reader, ..self }
+    }
+
+    /// The stub, if the value is cold.
+    #[inline]
+    pub fn stub(self) -> Option<Stub> {
+        self.reader
+            .map(|_| Stub::in_entry(self.bytes, self.encoding))
+    }
+
     /// The key with its value.
     #[inline]
     pub fn read(self) -> Entry<'a> {
-        self.resident()
-    }
-
-    /// The part of the key that is always in memory.
-    #[inline]
-    fn resident(self) -> Entry<'a> {
+        let (value, large) = match self.reader {
+            None => (self.bytes, self.large),
+            Some(reader) => read_cold(reader, self.bytes, self.encoding),
+        };
         Entry {
-            value: self.value,
+            value,
             expire_at_ms: self.expire_at_ms,
             encoding: self.encoding,
-            large: self.large,
+            large,
             continues: false,
         }
     }
@@ -57,18 +76,26 @@ impl<'a> StoredKey<'a> {
 
     /// The name that TYPE returns.
     pub fn type_name(self) -> &'static str {
-        self.resident().type_name()
+        let module = self.module_head().and_then(|head| ModuleType::of(head[0]));
+        module.map_or(self.value_type().name(), |it| it.name)
     }
 
     /// The byte with the number of the module type, if the value has one.
     pub(super) fn module_head(self) -> Option<&'a [u8]> {
-        self.resident().module_head()
+        match self.reader {
+            None => self.read().module_head(),
+            Some(_) => Stub::module_head(self.bytes, self.encoding),
+        }
     }
 
     /// Length of [`Entry::value`]: 0 for a large collection.
     #[inline]
     pub fn value_len(self) -> usize {
-        self.value.len()
+        match self.stub() {
+            None => self.bytes.len(),
+            Some(_) if self.encoding.is_tree() => 0,
+            Some(stub) => stub.len,
+        }
     }
 
     /// Length of the value, if it is a string.
@@ -77,30 +104,55 @@ impl<'a> StoredKey<'a> {
         (self.value_type() == ValueType::String).then(|| self.value_len())
     }
 
+    /// The bytes of both trees of a large collection, as they are or were in memory.
+    fn tree_bytes(self) -> Option<[usize; 2]> {
+        match self.stub() {
+            Some(stub) => self.encoding.is_tree().then_some(stub.tree_bytes),
+            None => (self.large).map(|it| [it.items.allocated(), it.names.allocated()]),
+        }
+    }
+
     /// About the size of the image of the value.
     pub fn image_bytes(self) -> usize {
-        images::bytes(self.resident())
+        self.tree_bytes()
+            .map_or_else(|| self.value_len(), |[items, _]| items)
     }
 
     /// As [`image_bytes`](Self::image_bytes), with the consumer groups of a stream.
     pub fn remote_bytes(self) -> usize {
-        images::remote_bytes(self.resident())
+        match self.encoding {
+            Encoding::Stream => self.value_bytes(),
+            _ => self.image_bytes(),
+        }
     }
 
     /// Bytes of the value, or of both trees of a large collection.
     pub(super) fn value_bytes(self) -> usize {
-        self.large.map_or(self.value_len(), Large::allocated)
+        self.tree_bytes()
+            .map_or_else(|| self.value_len(), |[items, names]| items + names)
     }
 
     /// Whether the key is absent at this time: it has expired, or all fields of the hash have.
     #[inline]
     pub fn has_expired(self, at_ms: u64) -> bool {
+        // Such a hash is never cold.
         is_expired(self.expire_at_ms, at_ms)
-            || self.encoding.has_expiring_fields() && self.resident().has_expired(at_ms)
+            || self.encoding.has_expiring_fields() && self.read().has_expired(at_ms)
     }
 
     /// When the next field of a hash expires, unless none does after this time.
     pub fn next_field_expiry(self, at_ms: u64) -> Option<u64> {
-        self.resident().next_field_expiry(at_ms)
+        let has_expiring_fields = self.encoding.has_expiring_fields();
+        has_expiring_fields.then(|| self.read().next_field_expiry(at_ms))?
     }
+}
+
+#[cold]
+fn read_cold<'a>(
+    reader: &'a ColdReader,
+    stub: &[u8],
+    encoding: Encoding,
+) -> (&'a [u8], Option<&'a Large>) {
+    let value = reader.retain(Stub::in_entry(stub, encoding), encoding);
+    (value.bytes(), value.large())
 }

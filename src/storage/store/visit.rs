@@ -7,6 +7,7 @@
 //! Invariant: `at` is the address of the entry. A change may move entries, so that it ends the visit: `at` is `None`
 //! then, and the operation must not use the key again before [`Visit::resume`].
 
+mod cold;
 mod revert;
 
 use std::collections::VecDeque;
@@ -46,6 +47,37 @@ pub(super) struct Content {
     pub(super) value: Long,
     pub(super) expire_at_ms: Option<u64>,
     pub(super) encoding: Encoding,
+    /// Whether `value` is the stub of a cold value.
+    pub(super) is_stub: bool,
+}
+
+impl Content {
+    /// The content of the entry at `at`. A long value is shared, and a cold one is not read.
+    pub(super) fn of(dict: &mut Dict, at: u32) -> Content {
+        let bytes = dict.heap().get(at);
+        let head = Head::read(bytes);
+        Content {
+            expire_at_ms: head.expiry(bytes),
+            encoding: head.encoding(),
+            is_stub: head.is_stub(),
+            value: match head.outside() {
+                None => Long::Owned(head.inline(bytes).to_vec()),
+                Some(place) => dict.heap_mut().duplicate_outside(place),
+            },
+        }
+    }
+
+    /// The entry, if the value is not cold.
+    pub(super) fn entry(&self) -> Entry<'_> {
+        assert!(!self.is_stub, "a stub is no value");
+        Entry {
+            value: self.value.bytes(),
+            expire_at_ms: self.expire_at_ms,
+            encoding: self.encoding,
+            large: self.value.large(),
+            continues: false,
+        }
+    }
 }
 
 /// The key of one operation, and what the operation has done to it.
@@ -281,6 +313,7 @@ impl<'d, 'k> Visit<'d, 'k> {
         kind: ValueType,
         change: impl FnOnce(&mut Collection) -> R,
     ) -> R {
+        self.load();
         let (at, access) = (self.at, self.access());
         let (mut place, mut expire_at_ms) = (None, None);
         let mut flat = self.dict.take_buffer();
@@ -356,6 +389,7 @@ impl<'d, 'k> Visit<'d, 'k> {
                 access,
                 shared: None,
                 large: large.as_ref(),
+                is_stub: false,
             };
             self.store(&item);
             self.at = None;
@@ -365,18 +399,7 @@ impl<'d, 'k> Visit<'d, 'k> {
 
     /// The value, its expiry and its encoding, for another key. A long value is shared.
     pub(super) fn content(&mut self) -> Option<Content> {
-        let at = self.at?;
-        let entry = self.dict.entry(at);
-        let (expire_at_ms, encoding) = (entry.expire_at_ms, entry.encoding);
-        let value = match Head::read(self.dict.heap().get(at)).outside() {
-            Some(place) => self.dict.heap_mut().duplicate_outside(place),
-            None => Long::Owned(entry.value.to_vec()),
-        };
-        Some(Content {
-            value,
-            expire_at_ms,
-            encoding,
-        })
+        Some(Content::of(self.dict, self.at?))
     }
 
     /// Stores the content of another key.
@@ -389,6 +412,7 @@ impl<'d, 'k> Visit<'d, 'k> {
             access: self.access(),
             shared: None,
             large: None,
+            is_stub: content.is_stub,
         };
         self.note_overwriting(content.encoding);
         self.store(&item.with_value(&content.value));
@@ -401,6 +425,7 @@ impl<'d, 'k> Visit<'d, 'k> {
     /// Replaces the value of a field by one of the same length, in place. Returns false, and changes nothing, if it
     /// cannot. The caller reports the event.
     pub(super) fn overwrite_field(&mut self, field: &[u8], value: &[u8]) -> bool {
+        self.load();
         let Some(at) = self.at else { return false };
         if entry::encoding(self.dict.heap().get(at)) != Encoding::HashFlat {
             return false;
@@ -538,6 +563,7 @@ impl<'d, 'k> Visit<'d, 'k> {
             access: self.access(),
             shared: shared.as_ref(),
             large: large.as_ref(),
+            is_stub: false,
         });
         self.at = None;
     }
@@ -552,6 +578,7 @@ impl<'d, 'k> Visit<'d, 'k> {
             access: self.access(),
             shared: None,
             large: Some(large),
+            is_stub: false,
         });
         self.at = None;
     }
@@ -594,6 +621,7 @@ impl<'d, 'k> Visit<'d, 'k> {
         ranges: impl IntoIterator<Item = Range<usize>>,
         change: impl FnOnce(&mut [u8], bool) -> R,
     ) -> R {
+        self.load();
         let access = self.access();
         if self.at.is_none() {
             self.store(&Item {
@@ -604,6 +632,7 @@ impl<'d, 'k> Visit<'d, 'k> {
                 access,
                 shared: None,
                 large: None,
+                is_stub: false,
             });
             self.at = self.dict.find(self.place, self.key);
         }
@@ -651,6 +680,7 @@ impl<'d, 'k> Visit<'d, 'k> {
     }
 
     /// Makes the key pending without changing it: an uncommitted write depends on it, so it must not be swept.
+    /// The undo record also keeps the stub that a COPY has copied, so that the next snapshot has its id.
     pub(super) fn pin(&mut self) {
         if let (Some(at), Some(write)) = (self.at, self.write()) {
             self.dict.save_expiry(write, at);

@@ -12,12 +12,12 @@ use marline::store::HashSeed;
 use marline::wire::reply::{Reply, ReplyFormat, encoded};
 use marline::wire::request::{Limits, Parser};
 
-const SEED: HashSeed = HashSeed(1, 2);
+pub(super) const SEED: HashSeed = HashSeed(1, 2);
 
 /// A capital is a key of one type, `K` of any. `n` is a small number, `m` a member, `v` a value of any length. What
 /// follows `*` is repeated, sometimes often enough for a large collection.
 #[rustfmt::skip]
-const WRITES: &[&str] = &[
+pub(super) const WRITES: &[&str] = &[
     "SET T v", "SET K v PX n", "APPEND T v", "SETRANGE T n v", "SETBIT T n 1", "INCR T", "GETDEL T", "GETEX T PX n",
     "BITFIELD T SET u8 n 7 INCRBY i5 n 3", "MSET T v T v", "BITOP XOR T T T", "PFADD P * m", "PFMERGE P P",
     "DEL K", "UNLINK K K", "PEXPIRE K n", "PERSIST K", "RENAME K K", "RENAMENX L L", "COPY L L REPLACE",
@@ -37,7 +37,7 @@ const WRITES: &[&str] = &[
 ];
 const RARE_WRITES: &[&str] = &["FLUSHDB", "FLUSHALL", "SWAPDB 0 1"];
 #[rustfmt::skip]
-const READS: &[&str] = &[
+pub(super) const READS: &[&str] = &[
     "GET T", "MGET T T", "PTTL K", "TYPE K", "EXISTS K K", "OBJECT ENCODING K", "DUMP K", "LRANGE L 0 -1", "LINDEX L n",
     "HGETALL H", "HPTTL H FIELDS 1 m", "SMEMBERS S", "SINTER S S", "ZRANGE Z 0 -1 WITHSCORES", "ZRANK Z m",
     "XINFO STREAM X FULL", "PFCOUNT P P", "PFCOUNT P", "STRLEN T", "GETBIT T n", "GETRANGE T n n", "GETRANGE T n -2",
@@ -71,7 +71,12 @@ fn fill(template: &str, rng: &mut fastrand::Rng) -> String {
         .join(" ")
 }
 
-fn run(keyspace: &mut Keyspace, (db, line): &(u8, String), at_ms: u64, view: View) -> Vec<u8> {
+pub(super) fn run(
+    keyspace: &mut Keyspace,
+    (db, line): &(u8, String),
+    at_ms: u64,
+    view: View,
+) -> Vec<u8> {
     let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
     run_words(keyspace, (*db, &words), at_ms, view)
 }
@@ -118,7 +123,7 @@ pub(super) fn run_words(
 }
 
 /// Commits what was executed, and returns the record of the log.
-fn commit(keyspace: &mut Keyspace) -> Vec<u8> {
+pub(super) fn commit(keyspace: &mut Keyspace) -> Vec<u8> {
     let mut record = Vec::new();
     for index in keyspace.close_batch() {
         keyspace.propose(index);
@@ -131,12 +136,22 @@ fn commit(keyspace: &mut Keyspace) -> Vec<u8> {
     record
 }
 
-fn digest(keyspace: &Keyspace, at_ms: u64) -> u64 {
+pub(super) fn digest(keyspace: &Keyspace, at_ms: u64) -> u64 {
     keyspace.shard(0).store().digest(at_ms)
 }
 
 /// Plays random commands from these templates.
 pub(super) fn play(seed: u64, writes: &[&str], reads: &[&str]) {
+    play_beside(seed, writes, reads, &mut |_, _, _| {});
+}
+
+/// As [`play`]. After each write, `beside` gets the leader, the keyspace with the committed writes, and the time.
+pub(super) fn play_beside(
+    seed: u64,
+    writes: &[&str],
+    reads: &[&str],
+    beside: &mut dyn FnMut(&mut Keyspace, &Keyspace, u64),
+) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let [mut leader, mut reference] = [0; 2].map(|_| Keyspace::new(1, SEED));
     let mut follower = Recovery::new(0, SEED);
@@ -158,6 +173,7 @@ pub(super) fn play(seed: u64, writes: &[&str], reads: &[&str]) {
             for _ in 0..rng.u8(1..4) {
                 let (write, read) = (command(writes), command(reads));
                 pending.push((run(&mut leader, &write, at_ms, View::Latest), write));
+                beside(&mut leader, &reference, at_ms);
                 let [got, expected] =
                     [&mut leader, &mut reference].map(|it| run(it, &read, at_ms, View::Committed));
                 assert!(

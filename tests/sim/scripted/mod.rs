@@ -51,6 +51,7 @@ mod script;
 mod search;
 mod secrets;
 mod sessions;
+mod tiering;
 mod users;
 
 use crate::settings::seed;

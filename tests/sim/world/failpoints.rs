@@ -43,17 +43,20 @@ impl World {
         failpoint::is_armed(self.machines[node - 1].at)
     }
 
-    /// Handles a node that has stopped at a failpoint.
+    /// Handles a node that has stopped at a failpoint, or has aborted.
     pub(super) fn halted(&mut self, halted: Halted) {
         let mut machines = self.machines.iter();
         let index = machines.position(|machine| machine.at == halted.node);
         let node = index.expect("only nodes of this cluster are armed") + 1;
+        let Some(point) = halted.point else {
+            return self.end_failed(node, "stopped: it cannot read a value");
+        };
         let chance = self.net.random();
         let (how, what) = match chance % 2 {
             0 => (Crash::Random(chance), "crash"),
             _ => (Crash::KeepAll, "kill"),
         };
-        self.log_node(node, &format!("{what} at {}", halted.point.name()));
+        self.log_node(node, &format!("{what} at {}", point.name()));
         self.remove_process(node, how, SimNet::crash);
     }
 }

@@ -259,11 +259,22 @@ impl World {
         }
     }
 
+    /// The digest of a replica, which reads its cold values from the disk. `None` if that disk may fail a read.
+    pub fn digest(&self, node: usize, shard: u16) -> Option<u64> {
+        let process = self.node(node)?;
+        let mut replicas = process.engine.keyspace.replicas();
+        let has_cold_values = replicas.any(|it| it.store().value_files().is_some());
+        match has_cold_values && self.machines[node - 1].disk.may_fail_reads() {
+            true => None,
+            false => process.digest(shard),
+        }
+    }
+
     /// Describes how the replicas of a shard on running nodes differ; `None`: they are equal.
     pub fn replica_difference(&self, shard: u16) -> Option<String> {
         let replicas = self.replicas(shard);
         let what = |&(node, ref status): &(usize, ReplicaStatus<'_>)| {
-            let digest = self.node(node).and_then(|node| node.digest(shard));
+            let digest = self.digest(node, shard);
             (status.applied, status.last_index, digest)
         };
         let first = what(replicas.first()?);

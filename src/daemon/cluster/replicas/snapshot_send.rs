@@ -19,10 +19,12 @@
 //! transfer; Raft requests another one.
 
 use std::collections::VecDeque;
+use std::io;
 use std::time::Duration;
 
 use super::feeds;
 use crate::cluster::peers::log_format;
+use crate::directory::expansion::Expanded;
 use crate::node::Node;
 use crate::node::peers::SNAPSHOT_SIZE_VERSION;
 use crate::node::peers::frames::Response;
@@ -118,6 +120,7 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
         ahead: VecDeque::new(),
         acknowledged: 0,
         is_scheduled: true,
+        expansion: None,
         active: now,
     });
     failpoint::reach(Point::SnapshotSendBegun);
@@ -159,20 +162,48 @@ fn send_slice(cx: &mut Cx<'_, Node>, id: u64) {
     let ahead_max = buggify::size(Size::BlocksAhead, BLOCKS_AHEAD_MAX);
     let ahead = &outgoing.ahead;
     let is_ahead = ahead.len() >= ahead_max || ahead.iter().sum::<usize>() >= AHEAD_BYTES_MAX;
-    if outgoing.stage != Stage::Reading || is_ahead {
+    if !matches!(outgoing.stage, Stage::Reading | Stage::Expanding) || is_ahead {
         return;
     }
-    let (shard, to) = (outgoing.shard, outgoing.to);
-    if node.engine.keyspace.has_snapshot_failed(shard) {
+    let (shard, is_reading) = (outgoing.shard, outgoing.stage == Stage::Reading);
+    let expansion = outgoing.expansion.take();
+    if is_reading && node.engine.keyspace.has_snapshot_failed(shard) {
         return abandon(node, "no memory for the old values of changed keys");
     }
-    let (blocks, is_done) = node.engine.keyspace.next_snapshot_blocks(shard);
+    let slice = node.engine.next_slice(shard, expansion);
     if let Some(outgoing) = outgoing_mut(node, id) {
-        outgoing.ahead.extend(blocks.iter().map(Vec::len));
-        outgoing.is_scheduled = !is_done;
-        if is_done {
-            outgoing.stage = Stage::Sent;
+        outgoing.is_scheduled = true;
+        if slice.is_last {
+            outgoing.stage = Stage::Expanding;
         }
+    }
+    match slice.needs_disk() {
+        true => cx
+            .net
+            .defer_to_thread(|| slice.expand(), move |cx, it| send_blocks(cx, id, it)),
+        false => send_blocks(cx, id, slice.expand()),
+    }
+}
+
+/// Sends the blocks of a slice. Empty ones are sent too: their responses show that the receiver is alive.
+fn send_blocks(cx: &mut Cx<'_, Node>, id: u64, expanded: io::Result<Expanded>) {
+    let node = &mut *cx.app;
+    let Some(outgoing) = outgoing_mut(node, id) else {
+        return;
+    };
+    let Expanded { blocks, expansion } = match expanded {
+        Ok(expanded) => expanded,
+        Err(error) => return abandon(node, &error.to_string()),
+    };
+    let (to, is_done) = (
+        outgoing.to,
+        outgoing.stage == Stage::Expanding && expansion.is_none(),
+    );
+    outgoing.expansion = expansion;
+    outgoing.ahead.extend(blocks.iter().map(Vec::len));
+    outgoing.is_scheduled = !is_done;
+    if is_done {
+        outgoing.stage = Stage::Sent;
     }
     failpoint::reach(Point::BlocksSent);
     for block in blocks {

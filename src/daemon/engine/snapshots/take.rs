@@ -337,11 +337,15 @@ impl<T: Default + 'static> Engine<T> {
         let is_tombstone = shards
             .iter()
             .all(|&it| self.keyspace.shard(it).needs_no_file());
+        let first_block = match target {
+            Target::Snapshot(shard, _) => self.note_cutoff(shard).map(|it| split_block(shard, it)),
+            Target::Backup(_) => None,
+        };
         self.snapshots.begun += 1;
         self.snapshots.active = Some(Active {
             target: target.clone(),
             shards,
-            blocks: VecDeque::new(),
+            blocks: first_block.unwrap_or_default().into(),
             bytes: 0,
             writer: None,
             started: self.clock.now,
@@ -349,6 +353,9 @@ impl<T: Default + 'static> Engine<T> {
             size: size.unwrap_or_default(),
             is_invalid: false,
             lacks_memory: false,
+            expansion: None,
+            is_expanding: false,
+            expansion_error: None,
         });
         let create = move || {
             if let Target::Snapshot(_, index) = &mut target
@@ -423,45 +430,13 @@ impl<T: Default + 'static> Engine<T> {
         }
     }
 
-    /// Takes the next slice of the snapshot: once a turn, after [`Event::ContinueSnapshot`].
-    pub fn continue_snapshot(&mut self, now: Nanos) {
-        self.clock.now = now;
-        let Some(active) = &mut self.snapshots.active else {
-            return;
-        };
-        let has_failed = |&shard: &u16| self.keyspace.has_snapshot_failed(shard);
-        active.lacks_memory |= !active.is_invalid && active.shards.iter().any(has_failed);
-        active.is_invalid |= active.lacks_memory;
-        if active.is_invalid {
-            let shards = std::mem::take(&mut active.shards);
-            shards
-                .into_iter()
-                .for_each(|shard| self.keyspace.abandon_snapshot(shard));
-        }
-        if let Some(&shard) = active.shards.front() {
-            let (blocks, is_done) = self.keyspace.next_snapshot_blocks(shard);
-            for block in blocks {
-                active.bytes += block.len();
-                active.blocks.extend(split_block(shard, block));
-            }
-            if is_done {
-                active.shards.pop_front();
-            }
-        }
-        let goes_on = !active.shards.is_empty() && active.bytes < AHEAD_BYTES_MAX;
-        self.feed_snapshot();
-        if goes_on {
-            self.events.push_back(Event::ContinueSnapshot);
-        }
-    }
-
     /// Gives the writer the blocks that have gathered, if no job holds it.
     pub(in crate::engine) fn feed_snapshot(&mut self) {
         let Some(active) = &mut self.snapshots.active else {
             return;
         };
         if active.blocks.is_empty() {
-            if active.shards.is_empty() {
+            if active.is_read() {
                 self.publish_snapshot();
             }
             return;
@@ -490,7 +465,7 @@ impl<T: Default + 'static> Engine<T> {
         let was_ahead = active.bytes >= AHEAD_BYTES_MAX;
         active.writer = Some(writer);
         active.bytes = active.blocks.iter().map(|(_, block)| block.len()).sum();
-        match was_ahead && !active.shards.is_empty() {
+        match was_ahead && !active.is_read() {
             true => self.events.push_back(Event::ContinueSnapshot),
             false => self.feed_snapshot(),
         }
@@ -524,6 +499,9 @@ impl<T: Default + 'static> Engine<T> {
         let Some(active) = self.snapshots.active.take_if(has_writer) else {
             return;
         };
+        if let Some(error) = &active.expansion_error {
+            return self.retry_later(&active.target, &error.to_string());
+        }
         if active.lacks_memory {
             let reason = "the process has no memory for the old values of changed keys";
             return self.retry_later(&active.target, reason);
@@ -586,6 +564,7 @@ impl<T: Default + 'static> Engine<T> {
     pub(in crate::engine) fn record_installed(&mut self, shard: u16, index: u64) {
         self.snapshots.on_shard_replaced(shard);
         if self.snapshots.files.is_some() {
+            self.note_cutoff(shard);
             self.on_shard_saved(shard, index, None);
         }
     }
@@ -607,14 +586,15 @@ impl<T: Default + 'static> Engine<T> {
             return;
         };
         let (disk, history_ms) = (Arc::clone(&files.disk), self.history_ms());
+        let count = self.tiering.snapshots_of(shard);
         self.defer(
             Thread::Pool,
             move || remove_older(&*disk, shard, index, history_ms),
-            |engine, removed| match removed {
+            move |engine, removed| match removed {
                 // They are removed after the next snapshot.
                 Err(error) if is_full(&error) => log::warn!("cannot remove old snapshots: {error}"),
                 Err(error) => engine.fail_disk(&error),
-                Ok(()) => {}
+                Ok(()) => engine.tiering.on_older_removed(shard, count, index),
             },
         );
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
+use crate::directory::expansion::Expansion;
 use crate::directory::files::{self, Files};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::reactor::id::ConnId;
@@ -23,6 +24,8 @@ const RESERVED_KEYS_MAX: u64 = 1 << 20;
 pub enum Stage {
     /// Blocks are being read from the store.
     Reading,
+    /// The store has no further blocks; cold values are being read.
+    Expanding,
     /// The last block was sent.
     Sent,
     /// The follower has everything in memory and on disk; Raft continues from there.
@@ -45,8 +48,10 @@ pub struct Outgoing {
     pub ahead: VecDeque<usize>,
     /// Blocks that the receiver has processed.
     pub acknowledged: u64,
-    /// Whether the next slice is scheduled.
+    /// Whether the next slice is scheduled, or is being expanded.
     pub is_scheduled: bool,
+    /// The expansion of its stubs, unless a job holds it.
+    pub expansion: Option<Box<Expansion>>,
     /// When the receiver last responded.
     pub active: Nanos,
 }

@@ -12,6 +12,7 @@
 
 pub mod state;
 
+use std::io;
 use std::time::Duration;
 
 use crate::reactor::app::Cx;
@@ -21,7 +22,7 @@ use crate::reactor::net::Net;
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, LateReply};
-use state::{Converter, Scan};
+use state::{Converted, Scan};
 
 /// Bytes that may wait for the engine before the next slice is taken.
 const AHEAD_BYTES_MAX: usize = 1 << 20;
@@ -32,6 +33,8 @@ pub const MOVED: &str = "TRYAGAIN another node leads the shard";
 /// The error of a scan that cannot keep the old values of changed keys.
 const NO_MEMORY: &str =
     "OOM the node has no memory for the old values of keys that change during the query";
+/// The error of a scan whose expansion has failed.
+const UNREADABLE: &str = "ERR the node cannot read the values on its disk; its log has the cause";
 
 /// REPL SQL FETCH: the next columns; an empty string after the last ones.
 pub fn fetch(ctx: &mut Context<'_, '_, '_>) -> Flow {
@@ -50,7 +53,7 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
         return;
     };
     let is_idle = scan.converter.is_some() && !scan.is_scheduled;
-    let has_more = !scan.shards.is_empty();
+    let has_more = !scan.shards.is_empty() || scan.expansion.is_some() && scan.loss.is_none();
     if scan.is_awaited && (!scan.batches.is_empty() || is_idle && !has_more) {
         scan.is_awaited = false;
         let result = match scan.loss {
@@ -84,15 +87,31 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let Some(mut converter) = scan.converter.take_if(|_| scan.loss.is_none()) else {
         return advance(cx.app, &mut cx.net, conn);
     };
-    let (block, is_done) = cx.app.engine.keyspace.next_scan_block(scan.shards[0]);
-    scan.shards.pop_front_if(|_| is_done);
-    let is_last = scan.shards.is_empty();
-    let is_long = block.len() > INLINE_BYTES_MAX;
-    let convert = move || (converter.convert(&block, is_last), converter);
-    let enqueue = move |cx: &mut Cx<'_, Node>, (batches, converter): (Vec<Vec<u8>>, Converter)| {
+    let expansion = scan.expansion.take();
+    let shard = expansion
+        .as_ref()
+        .map_or_else(|| scan.shards[0], |it| it.shard());
+    let slice = cx.app.engine.next_scan_slice(shard, expansion);
+    scan.shards.pop_front_if(|_| slice.is_last);
+    let is_gathered = scan.shards.is_empty();
+    let is_long = slice.needs_disk() || slice.bytes() > INLINE_BYTES_MAX;
+    let convert = move || (converter.convert_slice(slice, is_gathered), converter);
+    let enqueue = move |cx: &mut Cx<'_, Node>,
+                        (converted, converter): (io::Result<Converted>, _)| {
         if let Some(scan) = cx.app.waiting.queries.scan(conn) {
             scan.converter = Some(converter);
-            scan.batches.extend(batches);
+            match converted {
+                Ok(converted) => {
+                    scan.batches.extend(converted.batches);
+                    scan.expansion = converted.expansion;
+                }
+                Err(error) => {
+                    log::warn!("shard {shard}: a scan for SQL has failed: {error}");
+                    let keyspace = &mut cx.app.engine.keyspace;
+                    (scan.shards.drain(..)).for_each(|it| keyspace.abandon_snapshot(it));
+                    scan.loss = Some(UNREADABLE);
+                }
+            }
         }
         advance(cx.app, &mut cx.net, conn);
     };

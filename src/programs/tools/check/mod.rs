@@ -132,7 +132,7 @@ impl Check {
         for file in &listed {
             match files::kind(&file.name) {
                 Kind::Identity | Kind::Segment | Kind::Manifest | Kind::Snapshot(..) => {}
-                Kind::Map | Kind::Catalog => {
+                Kind::Map | Kind::Catalog | Kind::Values => {
                     if let Err(damage) = read::verify(Arc::clone(&self.disk), &file.name, None) {
                         findings.damage(&damage);
                     }

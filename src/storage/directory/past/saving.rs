@@ -41,17 +41,22 @@ pub fn write(
     let mut written = 0;
     for mut shard in shards {
         shard.store_mut().begin_snapshot();
-        write_blocks(shard.number(), shard.store_mut(), &mut |tag, block| {
-            let free = files.backups.free_bytes().unwrap_or(u64::MAX);
-            written += block.len() as u64;
-            match free >= block.len() as u64 + FREE_BYTES_MIN.min(written) {
-                true => writer.block(tag, block),
-                false => Err(io::Error::other(
-                    "the disk lacks the space for a copy of the earlier keys; enlarge it, or use marline restore --until \
+        write_blocks(
+            files,
+            shard.number(),
+            shard.store_mut(),
+            &mut |tag, block| {
+                let free = files.backups.free_bytes().unwrap_or(u64::MAX);
+                written += block.len() as u64;
+                match free >= block.len() as u64 + FREE_BYTES_MIN.min(written) {
+                    true => writer.block(tag, block),
+                    false => Err(io::Error::other(
+                        "the disk lacks the space for a copy of the earlier keys; enlarge it, or use marline restore --until \
                      with a directory on another disk",
-                )),
-            }
-        })?;
+                    )),
+                }
+            },
+        )?;
     }
     writer.finish().map(drop)
 }

@@ -12,7 +12,7 @@ use crate::disk::{Damage, Disk, FileInfo, ReadOnly, history};
 /// Files by their original names.
 type Names = BTreeMap<String, FileInfo>;
 
-/// All snapshots, and the segments since the last gap.
+/// All snapshots and value files, and the segments since the last gap.
 pub(super) struct View {
     disk: Arc<dyn Disk>,
     listed: Mutex<Vec<FileInfo>>,
@@ -46,7 +46,10 @@ impl View {
                         disk.read(name, 0, &mut newest.1)?;
                     }
                 }
-                None if matches!(files::kind(name), Kind::Snapshot(..) | Kind::Map) => {}
+                None if matches!(
+                    files::kind(name),
+                    Kind::Snapshot(..) | Kind::Values | Kind::Map
+                ) => {}
                 _ => continue,
             }
             listed.push(FileInfo {

@@ -46,5 +46,5 @@ pub(super) fn write_snapshot_to(
     );
     let writer =
         SnapshotWriter::create_with(disk, name, files.active_key(), entropy, &meta, (format, 0))?;
-    restore::write_store(writer, number, store)
+    restore::write_store(files, writer, number, store)
 }

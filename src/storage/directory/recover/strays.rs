@@ -104,21 +104,28 @@ impl Strays<'_> {
                         images::put(db, key, Some(entry), &mut batch);
                     }
                     if batch.len() >= BATCH_BYTES {
-                        written = write_batch(&mut writer, &std::mem::take(&mut batch), seed);
+                        written = self.write_batch(&mut writer, &std::mem::take(&mut batch), seed);
                     }
                 });
-            written.and_then(|()| write_batch(&mut writer, &batch, seed))?;
+            written.and_then(|()| self.write_batch(&mut writer, &batch, seed))?;
         }
         writer.finish().map(drop)
     }
-}
 
-/// Appends the keys that these images create.
-fn write_batch(writer: &mut SnapshotWriter, images: &[u8], seed: HashSeed) -> io::Result<()> {
-    let mut store = Databases::new(seed);
-    for change in encode::changes(images) {
-        store.change(&change, Stamp::committed(0), &mut |_, _, _| {});
+    /// Appends the keys that these images create.
+    fn write_batch(
+        &self,
+        writer: &mut SnapshotWriter,
+        images: &[u8],
+        seed: HashSeed,
+    ) -> io::Result<()> {
+        let mut store = Databases::new(seed);
+        for change in encode::changes(images) {
+            store.change(&change, Stamp::committed(0), &mut |_, _, _| {});
+        }
+        store.begin_snapshot();
+        restore::write_blocks(self.files, 0, &mut store, &mut |tag, block| {
+            writer.block(tag, block)
+        })
     }
-    store.begin_snapshot();
-    restore::write_blocks(0, &mut store, &mut |tag, block| writer.block(tag, block))
 }

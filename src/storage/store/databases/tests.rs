@@ -1,5 +1,6 @@
 //! Snapshots of several databases, and samples of their keys.
 
+use super::marks::MARK;
 use super::*;
 use crate::command::op::{Encoding, Event};
 use crate::store::columns::{ColumnReader, Table};

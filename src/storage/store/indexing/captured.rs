@@ -11,6 +11,7 @@ use crate::command::op::{Encoding, ValueType};
 use crate::store::Entry;
 use crate::store::memory::long::Long;
 use crate::store::memory::usage::Usage;
+use crate::store::stored_key::StoredKey;
 use crate::store::structures::collection::View;
 use crate::store::structures::dict::Dict;
 use crate::store::visit::{Content, Visit};
@@ -32,6 +33,8 @@ impl Captured {
             it.encoding.value_type() == ValueType::Hash
                 || it.module_head() == Some(&[json::TYPE.number]) && !is_placeholder
         })?;
+        // The index shares the memory of the value.
+        visit.load();
         Some(Arc::new(Captured {
             content: visit.content()?,
             at_ms: 0,
@@ -47,18 +50,7 @@ impl Captured {
     }
 
     fn entry(&self) -> Entry<'_> {
-        let Content {
-            ref value,
-            expire_at_ms,
-            encoding,
-        } = self.content;
-        Entry {
-            value: value.bytes(),
-            expire_at_ms,
-            encoding,
-            large: value.large(),
-            continues: false,
-        }
+        self.content.entry()
     }
 
     fn hash(&self) -> Option<View<'_>> {
@@ -69,7 +61,7 @@ impl Captured {
 
 impl Document for Captured {
     fn bytes(&self) -> usize {
-        crate::store::images::bytes(self.entry())
+        StoredKey::from(self.entry()).image_bytes()
     }
 
     fn own_bytes(&self) -> usize {

@@ -145,7 +145,7 @@ impl Indexing {
     }
 
     /// The bytes that the indexes take for an average document with this key; `None` if it has no index.
-    pub(super) fn bytes_of(&self, key: &[u8]) -> Option<usize> {
+    pub(in crate::store) fn bytes_of(&self, key: &[u8]) -> Option<usize> {
         self.prefixes
             .of(key)
             .map(|it| it.bytes)

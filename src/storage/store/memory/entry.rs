@@ -13,7 +13,8 @@
 //! Integers are little-endian, varints LEB128. With key and value under 128 bytes, the header takes six bytes. The
 //! expiry field stays when an expiry is removed and then contains [`NEVER`], so that a key whose expiry is set
 //! repeatedly is rewritten in place. A value longer than [`INLINE_BYTES_MAX`] is outside: the entry then has its slot
-//! in the heap's slab instead of a length.
+//! in the heap's slab instead of a length. If the value is [cold](crate::store::cold), the entry has its stub inline,
+//! and the length has the bit [`STUB`].
 //!
 //! [`snapshot`](crate::store::snapshot) gives the mark its meaning; here it is a bit that stays with its entry.
 //!
@@ -30,6 +31,10 @@ pub(in crate::store) const INLINE_BYTES_MAX: usize = 512;
 /// The expiry field of an entry that has the field but no expiry.
 pub(in crate::store) const NEVER: u64 = u64::MAX;
 
+/// The bit of the length of an inline value that is a stub. No such length reaches it.
+const STUB: usize = 1 << 10;
+const _: () = assert!(INLINE_BYTES_MAX < STUB);
+
 const FORM: u8 = 0b11;
 const ENCODING: u8 = 0b1110_0011;
 const EXPIRY: u8 = 0b100;
@@ -45,7 +50,7 @@ pub(in crate::store) struct Head {
     flags: u8,
     key_at: usize,
     key_len: usize,
-    /// Length of the inline value, or slab slot of the outside one.
+    /// Length of the inline value with the bit [`STUB`], or slab slot of the outside one.
     value: usize,
 }
 
@@ -66,6 +71,8 @@ pub(in crate::store) enum Body<'a> {
     Inline(&'a [u8]),
     /// In this slot of the heap's slab.
     Outside(usize),
+    /// On disk. This stub follows the key.
+    Cold(&'a [u8]),
 }
 
 impl Body<'_> {
@@ -73,6 +80,7 @@ impl Body<'_> {
         match self {
             Body::Inline(value) => value.len(),
             Body::Outside(place) => place,
+            Body::Cold(stub) => stub.len() | STUB,
         }
     }
 }
@@ -110,7 +118,22 @@ impl Head {
         (self.flags & OUTSIDE != 0).then_some(self.value)
     }
 
-    /// The inline value; empty if it is outside.
+    /// Whether the value is cold.
+    #[inline]
+    pub(in crate::store) fn is_stub(&self) -> bool {
+        self.value & STUB != 0 && self.flags & OUTSIDE == 0
+    }
+
+    /// The place of the value, for another entry with the same one.
+    pub(in crate::store) fn body<'a>(&self, bytes: &'a [u8]) -> Body<'a> {
+        match self.outside() {
+            Some(place) => Body::Outside(place),
+            None if self.is_stub() => Body::Cold(self.inline(bytes)),
+            None => Body::Inline(self.inline(bytes)),
+        }
+    }
+
+    /// The inline value or the stub; empty if the value is outside.
     #[inline]
     pub(in crate::store) fn inline<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         &bytes[self.value_at()..self.end()]
@@ -131,7 +154,7 @@ impl Head {
     pub(in crate::store) fn end(&self) -> usize {
         self.value_at()
             + if self.flags & OUTSIDE == 0 {
-                self.value
+                self.value & !STUB
             } else {
                 0
             }
@@ -235,7 +258,7 @@ pub(in crate::store) fn len(label: Label, key: &[u8], body: Body<'_>) -> usize {
         0
     };
     let inline = match body {
-        Body::Inline(value) => value.len(),
+        Body::Inline(value) | Body::Cold(value) => value.len(),
         Body::Outside(_) => 0,
     };
     KEY_LEN_AT + varint_len(key.len()) + varint_len(body.number()) + expiry + key.len() + inline
@@ -265,7 +288,7 @@ pub(in crate::store) fn write(
         at += EXPIRY_BYTES;
     }
     bytes[at..at + key.len()].copy_from_slice(key);
-    if let Body::Inline(value) = body {
+    if let Body::Inline(value) | Body::Cold(value) = body {
         let at = at + key.len();
         bytes[at..at + value.len()].copy_from_slice(value);
     }
@@ -333,7 +356,8 @@ mod tests {
             let key = vec![b'k'; key_len];
             for body in bodies
                 .into_iter()
-                .chain([Body::Outside(0), Body::Outside(300)])
+                .chain([0, 300, STUB].map(Body::Outside))
+                .chain([Body::Cold(b"stub")])
             {
                 for expiry in [None, Some(0), Some(1 << 50), Some(NEVER)] {
                     let label = Label {
@@ -352,7 +376,9 @@ mod tests {
                     match body {
                         Body::Inline(value) => assert_eq!(head.inline(&bytes), value),
                         Body::Outside(place) => assert_eq!(head.outside(), Some(place)),
+                        Body::Cold(stub) => assert_eq!(head.inline(&bytes), stub),
                     }
+                    assert_eq!(head.is_stub(), matches!(body, Body::Cold(_)));
                     assert_eq!(head.expiry(&bytes), expiry.filter(|&at| at != NEVER));
                     assert_eq!(access(&bytes), 0xABCDEF);
                     assert_eq!(head.encoding(), Encoding::Text);

@@ -164,11 +164,18 @@ impl Heap {
         &self.pages[page].bytes[position * UNIT_BYTES..]
     }
 
-    /// The entry at `at`.
+    /// The entry at `at`, whose value is not cold.
     #[inline]
     pub(in crate::store) fn entry(&self, at: u32) -> Entry<'_> {
         let bytes = self.get(at);
         let head = Head::read(bytes);
+        debug_assert!(!head.is_stub());
+        self.entry_of(head, bytes)
+    }
+
+    /// The entry with this head and these bytes. If it has a stub, that is its value.
+    #[inline]
+    pub(in crate::store) fn entry_of<'h>(&'h self, head: Head, bytes: &'h [u8]) -> Entry<'h> {
         let outside = head.outside().map(|place| self.outside(place));
         Entry {
             value: outside.map_or_else(|| head.inline(bytes), Long::bytes),

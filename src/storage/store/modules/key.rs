@@ -283,6 +283,7 @@ impl<'v, 'd, 'k> ModuleKey<'v, 'd, 'k> {
             access: self.visit.access(),
             shared: (len >= SHARED_BYTES_MIN).then_some(&kept),
             large: None,
+            is_stub: false,
         });
         self.visit.resume();
     }

@@ -122,8 +122,8 @@ pub(in crate::store) fn without(bundle: &Bundle, entries: &[u8]) -> Vec<u8> {
     let (mut reader, mut out) = (Reader::new(entries), Vec::new());
     while reader.left() > 0 {
         let start = entries.len() - reader.left();
-        let (key, _) = snapshot::read_entry(&mut reader).expect("a snapshot gathers whole entries");
-        if !bundle.contains(key) {
+        let record = snapshot::read_record(&mut reader).expect("a snapshot gathers whole entries");
+        if !bundle.contains(record.key) {
             out.extend_from_slice(&entries[start..entries.len() - reader.left()]);
         }
     }

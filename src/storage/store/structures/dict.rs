@@ -18,6 +18,7 @@ use super::marked::MarkedKeys;
 use super::table::{ENTRIES_MAX, INDEX_BYTES_PER_KEY, Item, Table, Tally, hash_of};
 use super::tree::Edits;
 use crate::shared::Shared;
+use crate::store::cold::reader::ColdReader;
 use crate::store::memory::entry::{self, Head};
 use crate::store::memory::heap::Heap;
 use crate::store::memory::long::Long;
@@ -33,6 +34,7 @@ const GROUP_TABLES: usize = 16;
 /// Most keys per table in a reserved dictionary. With more, nearly all tables would split. So loaded keys take no more
 /// tables than they had when they were written.
 const RESERVED_PER_TABLE: usize = ENTRIES_MAX + 24;
+const HAS_READER: &str = "a dictionary with stubs has a reader";
 
 /// The place of a key: its hash and the number of its table.
 #[derive(Clone, Copy)]
@@ -64,6 +66,8 @@ pub(in crate::store) struct Dict {
     pub(in crate::store) marked: Option<Box<MarkedKeys>>,
     /// From the first definition of an index on.
     pub(in crate::store) indexing: Option<Box<crate::store::indexing::state::Indexing>>,
+    /// From the first spill of the shard on.
+    pub(in crate::store) cold: Option<Box<ColdReader>>,
 }
 
 impl Dict {
@@ -83,6 +87,7 @@ impl Dict {
             snapshot: None,
             marked: None,
             indexing: None,
+            cold: None,
         };
         dict.add_table(Table::new(0, 0));
         dict
@@ -112,6 +117,7 @@ impl Dict {
         // The new tables have the snapshot number 0, so the next snapshot ignores the marks of their entries.
         (self.heap, self.totals, self.snapshots) = (old.heap, old.totals, old.snapshots + 2);
         (self.undo_log, self.marked) = (old.undo_log, old.marked);
+        self.cold = old.cold;
         self.marked.iter_mut().for_each(|it| it.on_rehash());
         if let Some(indexing) = old.indexing {
             self.indexing.insert(indexing).on_rehash();
@@ -139,6 +145,7 @@ impl Dict {
     pub(in crate::store) fn take(&mut self) -> Dict {
         let old = std::mem::replace(self, Dict::new(self.seed));
         self.marked = old.marked.as_ref().map(|it| it.without_keys());
+        self.cold = old.cold.as_ref().map(|it| it.sibling());
         old
     }
 
@@ -235,7 +242,28 @@ impl Dict {
 
     #[inline]
     pub(in crate::store) fn stored(&self, at: u32) -> StoredKey<'_> {
-        self.heap.entry(at).into()
+        self.stored_with(at, self.cold.as_deref())
+    }
+
+    /// The key at `at`. If its value is cold, this reader retains it.
+    #[inline]
+    pub(in crate::store) fn stored_with<'d>(
+        &'d self,
+        at: u32,
+        reader: Option<&'d ColdReader>,
+    ) -> StoredKey<'d> {
+        let bytes = self.heap.get(at);
+        let head = Head::read(bytes);
+        let stored = StoredKey::from(self.heap.entry_of(head, bytes));
+        match head.is_stub() {
+            false => stored,
+            true => stored.read_by(reader.expect(HAS_READER)),
+        }
+    }
+
+    /// The reader of a dictionary that has a stub.
+    pub(in crate::store) fn cold_reader(&self) -> &ColdReader {
+        self.cold.as_ref().expect(HAS_READER)
     }
 
     /// The key at `at` with its value.
@@ -244,11 +272,14 @@ impl Dict {
         self.stored(at).read()
     }
 
-    /// A reference to the value of an entry, if it is outside of the heap's pages. A large collection is copied.
+    /// A reference to the value of an entry, unless it is in the heap's pages. A large collection is copied.
     pub(in crate::store) fn share(&mut self, at: u32) -> Option<Shared> {
         let entry = self.entry(at);
         if entry.large.is_some() {
             return Some(Shared::from(entry.flat().into_owned()));
+        }
+        if let Some(stub) = self.stored(at).stub() {
+            return Some(self.cold_reader().fetch(stub, entry.encoding).share());
         }
         let place = Head::read(self.heap.get(at)).outside()?;
         Some(self.heap.share_outside(place))

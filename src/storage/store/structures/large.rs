@@ -46,8 +46,4 @@ impl Large {
     pub(in crate::store) fn memory_bytes(&self) -> usize {
         size_of::<Large>() + self.items.memory_bytes() + self.names.memory_bytes()
     }
-
-    pub(in crate::store) fn allocated(&self) -> usize {
-        self.items.allocated() + self.names.allocated()
-    }
 }

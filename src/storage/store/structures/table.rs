@@ -53,6 +53,8 @@ pub(in crate::store) struct Item<'a> {
     pub(in crate::store) shared: Option<&'a Shared>,
     /// The elements, if the value is a large collection. `value` is not used then.
     pub(in crate::store) large: Option<&'a Large>,
+    /// Whether `value` is the stub of a cold value.
+    pub(in crate::store) is_stub: bool,
 }
 
 impl<'a> Item<'a> {
@@ -89,6 +91,15 @@ impl<'a> Item<'a> {
             continues: false,
         };
         View::of(entry).next_expiry()
+    }
+
+    /// The place of a value that is not outside.
+    #[inline]
+    fn inline(&self) -> Body<'a> {
+        match self.is_stub {
+            false => Body::Inline(self.value),
+            true => Body::Cold(self.value),
+        }
     }
 
     #[inline]
@@ -183,7 +194,7 @@ impl Table {
             access: item.access,
         };
         let body = match item.is_outside() {
-            false => Body::Inline(item.value),
+            false => item.inline(),
             true => Body::Outside(heap.add_outside(item.to_long())),
         };
         let at = heap.add(label, item.key, body);
@@ -212,11 +223,11 @@ impl Table {
             access: item.access,
         };
         let body = match (head.outside(), item.is_outside()) {
-            (None, false) => Body::Inline(item.value),
+            (None, false) => item.inline(),
             (None, true) => Body::Outside(heap.add_outside(item.to_long())),
             (Some(place), false) => {
                 heap.remove_outside(place);
-                Body::Inline(item.value)
+                item.inline()
             }
             (Some(place), true)
                 if item.large.is_none() && heap.outside(place).is_reusable_for(item.value) =>
@@ -322,11 +333,7 @@ impl Table {
                 expiry: expire_at_ms,
                 ..head.label(&old)
             };
-            let body = match head.outside() {
-                Some(place) => Body::Outside(place),
-                None => Body::Inline(head.inline(&old)),
-            };
-            self.rewrite(hash, at, label, head.key(&old), body, heap);
+            self.rewrite(hash, at, label, head.key(&old), head.body(&old), heap);
         }
     }
 
@@ -340,6 +347,7 @@ impl Table {
     ) -> &'h mut [u8] {
         let bytes = heap.get_mut(at);
         let head = Head::read(bytes);
+        assert!(!head.is_stub(), "a value is loaded before it is edited");
         if head.encoding() != Encoding::ModuleBytes {
             head.write_encoding(bytes, Encoding::Raw);
         }
@@ -435,7 +443,7 @@ pub(in crate::store) fn replace_in_place(bytes: &mut [u8], item: &Item<'_>) -> b
     let is_inline = head.outside().is_none() && !item.is_outside();
     let expires = head.has_expiry_field() || item.expire_at_ms.is_some();
     let fields_expire = [head.encoding(), item.encoding].map(Encoding::has_expiring_fields);
-    if !is_inline || expires || fields_expire != [false; 2] {
+    if !is_inline || head.is_stub() || item.is_stub || expires || fields_expire != [false; 2] {
         return false;
     }
     let value = head.inline_mut(bytes);

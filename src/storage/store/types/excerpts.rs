@@ -86,6 +86,7 @@ impl Excerpt {
             access: visit.last_access().unwrap_or(0),
             shared: None,
             large: Some(&self.large),
+            is_stub: false,
         };
         visit.store(&item);
     }

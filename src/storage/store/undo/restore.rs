@@ -41,6 +41,7 @@ fn item<'s>(saved: &'s Saved, long: Option<&'s Long>) -> Item<'s> {
         access: label.access,
         shared: None,
         large: None,
+        is_stub: head.is_stub(),
     };
     long.map_or(item, |long| item.with_value(long))
 }

@@ -486,6 +486,13 @@ impl SimDisk {
         self.state().read_plan = Some((read, is_sticky));
     }
 
+    /// Whether a read may still fail.
+    pub fn may_fail_reads(&self) -> bool {
+        let state = self.state();
+        let is_planned = |(at, is_sticky)| is_sticky || at >= state.reads;
+        state.is_down || state.read_plan.is_some_and(is_planned)
+    }
+
     /// Number of modifying calls so far, which is also the number of the next one.
     pub fn calls(&self) -> u64 {
         self.state().calls

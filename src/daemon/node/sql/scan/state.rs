@@ -1,8 +1,10 @@
 //! A scan of the keys of a shard, and the conversion of its entries to rows.
 
 use std::collections::VecDeque;
+use std::io;
 
 use crate::access::user::User;
+use crate::directory::expansion::{Expanded, Expansion, Slice};
 use crate::store::columns::ColumnReader;
 
 /// Bytes of columns in one reply, or up to one block more.
@@ -14,6 +16,8 @@ pub struct Scan {
     pub(super) shards: VecDeque<u16>,
     /// Converts blocks, unless another thread is doing that.
     pub(super) converter: Option<Converter>,
+    /// The expansion of the shard that is being read, if it has stubs, unless another thread holds it.
+    pub(super) expansion: Option<Box<Expansion>>,
     pub(super) batches: VecDeque<Vec<u8>>,
     pub(super) is_scheduled: bool,
     /// Whether the engine waits for the next columns.
@@ -28,9 +32,32 @@ pub(super) struct Converter {
     is_numbered: bool,
 }
 
+/// The result of a slice.
+pub(super) struct Converted {
+    /// The batches that are full, or the last ones.
+    pub(super) batches: Vec<Vec<u8>>,
+    /// The expansion, unless it has ended.
+    pub(super) expansion: Option<Box<Expansion>>,
+}
+
 impl Converter {
+    /// Adds the rows of a slice. `is_gathered`: the snapshots of all shards have ended.
+    pub(super) fn convert_slice(
+        &mut self,
+        slice: Slice,
+        is_gathered: bool,
+    ) -> io::Result<Converted> {
+        let Expanded { blocks, expansion } = slice.expand()?;
+        let mut batches = Vec::new();
+        for (nth, block) in (1..).zip(&blocks) {
+            let is_last = is_gathered && expansion.is_none() && nth == blocks.len();
+            batches.extend(self.convert(block, is_last));
+        }
+        Ok(Converted { batches, expansion })
+    }
+
     /// Adds the rows of a block. Returns the batches that are full or the last ones.
-    pub(super) fn convert(&mut self, block: &[u8], is_last: bool) -> Vec<Vec<u8>> {
+    fn convert(&mut self, block: &[u8], is_last: bool) -> Vec<Vec<u8>> {
         let mut batches = Vec::new();
         for (index, (reader, selection)) in (0u32..).zip(&mut self.parts) {
             let read = reader.read((block, is_last), &|key| selection.contains(key));
@@ -82,6 +109,7 @@ impl Scan {
         Scan {
             shards,
             converter: Some(Converter { parts, is_numbered }),
+            expansion: None,
             batches: VecDeque::new(),
             is_scheduled: false,
             is_awaited: false,

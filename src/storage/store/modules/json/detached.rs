@@ -6,13 +6,13 @@ use marline_documents::json::answer::Answer;
 use marline_documents::json::patch::Patch;
 
 use super::{BUILT, check_patch, run, tree_of, write_answer};
-use crate::store::stored_key::StoredKey;
 use crate::command::modules::json;
 use crate::command::op::Encoding;
 use crate::shared::{SHARED_BYTES_MIN, Shared, SharedSlice};
 use crate::store::memory::entry::INLINE_BYTES_MAX;
 use crate::store::modules::Rejection;
 use crate::store::modules::key::Stored;
+use crate::store::stored_key::StoredKey;
 use crate::store::structures::large::Large;
 use crate::store::{Entry, WRONG_TYPE, working};
 use crate::wire::reply::{Reply, ReplyFormat};

@@ -1,0 +1,124 @@
+//! The state of [`tiering`](super::tiering): the value files of each shard, and the work that is due on them.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use crate::directory::compaction::{Cutoff, Rewrite};
+use crate::directory::files::{Files, parse_snapshot_name};
+use crate::disk::Damage;
+use crate::disk::values::{self, ValueFiles};
+use crate::reactor::timer::Nanos;
+use crate::shard::recovery::Recovery;
+
+/// The value files of a shard, and their next compaction.
+pub(super) struct Tier {
+    pub(super) values: Arc<ValueFiles>,
+    /// Counts the snapshots that have begun or were installed. The plan of an earlier one is dropped.
+    pub(super) snapshots: u64,
+    /// The cutoff of the last snapshot, until its plan is made.
+    pub(super) cutoff: Option<Cutoff>,
+    /// The index of that snapshot, once it is durable and has replaced the older ones.
+    pub(super) saved_index: Option<u64>,
+    /// The planned rewrites. Later snapshots do not make them invalid.
+    pub(super) rewrites: VecDeque<Rewrite>,
+    /// Names of files that the last snapshot does not need.
+    pub(super) leftovers: Vec<String>,
+    /// Whether the start has found an older snapshot too, which may need the leftovers.
+    has_older_snapshot: bool,
+}
+
+impl Tier {
+    pub(super) fn new(values: Arc<ValueFiles>) -> Tier {
+        Tier {
+            leftovers: values.take_leftovers(),
+            values,
+            snapshots: 0,
+            cutoff: None,
+            saved_index: None,
+            rewrites: VecDeque::new(),
+            has_older_snapshot: false,
+        }
+    }
+
+    /// The index and the cutoff of the snapshot for which a plan is due.
+    pub(super) fn due_plan(&self) -> Option<(u64, &Cutoff)> {
+        let cutoff = self.cutoff.as_ref()?;
+        (!cutoff.has_older_reader(&self.values)).then_some((self.saved_index?, cutoff))
+    }
+
+    pub(super) fn has_due_leftovers(&self) -> bool {
+        !self.leftovers.is_empty() && !self.has_older_snapshot
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.has_due_leftovers() || !self.rewrites.is_empty() || self.due_plan().is_some()
+    }
+}
+
+/// The shards that have or have had value files.
+#[derive(Default)]
+pub(super) struct Tiering {
+    pub(super) tiers: BTreeMap<u16, Tier>,
+    pub(super) is_spilling: bool,
+    pub(super) is_compacting: bool,
+    /// The shard that is examined first for the next spill.
+    pub(super) next_shard: u16,
+    /// No spill begins before this time.
+    pub(super) paused_until: Nanos,
+}
+
+impl Tiering {
+    /// The state after a start with these shards. `saved` has the number and the index of each loaded snapshot.
+    ///
+    /// # Errors
+    /// The directory cannot be listed.
+    pub(super) fn open(
+        files: &Files,
+        shards: &[Recovery],
+        saved: &[(u16, u64)],
+    ) -> Result<Tiering, Damage> {
+        let listed = files.disk.list();
+        let listed = listed.map_err(|error| Damage::unreadable("the directory", 0, &error))?;
+        let mut tiering = Tiering::default();
+        for shard in shards {
+            if let Some(values) = shard.store().value_files() {
+                let own = saved.iter().find(|(number, _)| *number == shard.number());
+                let tier = Tier {
+                    cutoff: Some(Cutoff::now(values, shard.store())),
+                    saved_index: own.map(|&(_, index)| index),
+                    ..Tier::new(Arc::clone(values))
+                };
+                tiering.tiers.insert(shard.number(), tier);
+            }
+        }
+        for shard in listed.iter().filter_map(|it| values::shard_of(&it.name)) {
+            if let Entry::Vacant(place) = tiering.tiers.entry(shard) {
+                // Its snapshot has no stubs, so no file is opened.
+                let values = ValueFiles::open(&files.disk, &listed, shard, 0, &|_| None)?;
+                place.insert(Tier::new(Arc::new(values)));
+            }
+        }
+        for (shard, index) in listed.iter().filter_map(|it| parse_snapshot_name(&it.name)) {
+            if let Some(tier) = tiering.tiers.get_mut(&shard) {
+                tier.has_older_snapshot |= !saved.contains(&(shard, index));
+            }
+        }
+        Ok(tiering)
+    }
+
+    /// Counts the snapshots of a shard, for [`on_older_removed`](Self::on_older_removed).
+    pub(super) fn snapshots_of(&self, shard: u16) -> Option<u64> {
+        Some(self.tiers.get(&shard)?.snapshots)
+    }
+
+    /// The snapshot with this count and this index is durable, and has replaced the older ones of its shard.
+    pub(super) fn on_older_removed(&mut self, shard: u16, count: Option<u64>, index: u64) {
+        if let Some(tier) = self.tiers.get_mut(&shard)
+            && Some(tier.snapshots) == count
+        {
+            tier.saved_index = Some(index);
+            tier.has_older_snapshot = false;
+        }
+    }
+}

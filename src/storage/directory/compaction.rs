@@ -1,0 +1,288 @@
+//! Compaction: rewrites the value files of a shard without their dead values. It reads only files.
+//!
+//! Nothing counts the references to an id. **An id is dead if the snapshot files of the shard lack it, and its spill
+//! had ended when the last snapshot began.** A dead id stays dead. `tests/rust/dead_values.rs` checks that rule with a
+//! model.
+//!
+//! Uncommitted writes have no further ids. They get a stub only by copying it, and the undo record of their source then
+//! keeps it for a snapshot, which has the committed state.
+//!
+//! ```text
+//!   a snapshot begins: Cutoff ─▶ it is durable, older readers have ended ─▶ plan ─▶ Rewrite::run, one after the other
+//! ```
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::files::{self, Files};
+use crate::compact::CompactSort;
+use crate::disk::snapshot_file::read::SnapshotReader;
+use crate::disk::values::ValueFiles;
+use crate::disk::values::file::{ValueFile, file_bytes_max};
+use crate::disk::values::name::ValueId;
+use crate::disk::{DIRECTORY, Damage, FileInfo, history};
+use crate::shard::meta::CONTINUES;
+use crate::store::cold::blocks::{read_end, take_stubs};
+use crate::store::cold::stub::Stub;
+use crate::store::databases::Databases;
+
+/// Neighbours that are merged if their live values fit into one file.
+const MERGED_FILES_MIN: usize = 8;
+/// Live ids that a plan keeps in memory, plus those of its last rewrite.
+const PLANNED_IDS_MAX: usize = 1 << 20;
+
+/// What the files of a shard do not show about the moment at which a snapshot began.
+#[derive(Debug, Clone, Copy)]
+pub struct Cutoff {
+    /// The spills of all ids before this one had ended.
+    pub end: ValueId,
+    /// Whether the snapshot begins with the block that has `end`. Otherwise it has no stubs.
+    pub has_end_block: bool,
+    readers_begun: u64,
+}
+
+impl Cutoff {
+    /// The cutoff of a snapshot of this store that begins now.
+    pub fn now(values: &ValueFiles, store: &Databases) -> Cutoff {
+        Cutoff {
+            end: values.end(),
+            has_end_block: store.value_files().is_some(),
+            readers_begun: values.readers_begun(),
+        }
+    }
+
+    /// Whether a reader of an earlier snapshot may still need ids that this one lacks.
+    pub fn has_older_reader(&self, values: &ValueFiles) -> bool {
+        values.has_reader_among_first(self.readers_begun)
+    }
+}
+
+/// The replacement of neighbouring files by one with their live values.
+pub struct Rewrite {
+    names: Vec<String>,
+    ids: Range<ValueId>,
+    /// In ascending order. Without any, the files are only removed.
+    live: Vec<ValueId>,
+}
+
+/// The rewrites that are due.
+pub struct Plan {
+    /// In the order in which they run.
+    pub rewrites: Vec<Rewrite>,
+    /// Whether further ones are due afterwards.
+    pub is_partial: bool,
+}
+
+/// A value file, and how much of it is live.
+struct FileUsage {
+    file: Arc<ValueFile>,
+    /// A value with several stubs counts for each.
+    live_bytes: u64,
+    live_stubs: usize,
+}
+
+impl FileUsage {
+    fn live_bytes(&self) -> u64 {
+        self.live_bytes.min(self.file.value_bytes)
+    }
+
+    fn dead_bytes(&self) -> u64 {
+        self.file.value_bytes - self.live_bytes()
+    }
+}
+
+/// The position of the range that has an id, among ascending ones.
+fn position_of<T>(all: &[T], ids_of: impl Fn(&T) -> &Range<ValueId>, id: ValueId) -> Option<usize> {
+    let position = all.partition_point(|it| ids_of(it).end <= id);
+    ids_of(all.get(position)?).contains(&id).then_some(position)
+}
+
+/// Plans the compaction after the snapshot with this index and this cutoff. Blocks on the disk.
+///
+/// The plan is valid only if no later snapshot of the shard has begun or been installed before this call returns.
+///
+/// # Errors
+/// A snapshot is damaged or cannot be read, or was just replaced.
+pub fn plan(
+    files: &Files,
+    values: &ValueFiles,
+    index: u64,
+    cutoff: &Cutoff,
+) -> Result<Plan, Damage> {
+    let ended = values.current().into_iter();
+    let ended = ended.take_while(|it| it.name.ids.end <= cutoff.end);
+    let mut usages = Vec::from_iter(ended.map(|file| FileUsage {
+        file,
+        live_bytes: 0,
+        live_stubs: 0,
+    }));
+    let for_each_live =
+        |found: &mut dyn FnMut(Stub)| read_all_stubs(files, values.shard(), index, cutoff, found);
+    for_each_live(&mut |stub| {
+        if let Some(position) = position_of(&usages, |it| &it.file.name.ids, stub.id) {
+            usages[position].live_bytes += stub.len as u64;
+            usages[position].live_stubs += 1;
+        }
+    })?;
+    let mut plan = Plan {
+        rewrites: Vec::new(),
+        is_partial: false,
+    };
+    let mut planned_ids = 0;
+    let key_id = files.active_key().map_or(0, |(id, _)| id);
+    for group in choose(&usages, key_id).into_iter().map(|it| &usages[it]) {
+        let count: usize = group.iter().map(|it| it.live_stubs).sum();
+        if count > 0 && planned_ids >= PLANNED_IDS_MAX {
+            plan.is_partial = true;
+            continue;
+        }
+        planned_ids += count;
+        plan.rewrites.push(Rewrite {
+            names: group.iter().map(|it| it.file.name.text()).collect(),
+            ids: group[0].file.name.ids.start..group[group.len() - 1].file.name.ids.end,
+            live: Vec::with_capacity(count),
+        });
+    }
+    let rewrites = &mut plan.rewrites;
+    if planned_ids > 0 {
+        for_each_live(&mut |stub| {
+            if let Some(position) = position_of(rewrites, |it| &it.ids, stub.id) {
+                rewrites[position].live.push(stub.id);
+            }
+        })?;
+    }
+    for rewrite in rewrites.iter_mut() {
+        rewrite.live.sort_unstable();
+        rewrite.live.dedup();
+    }
+    // Removals need no space, and make some.
+    rewrites.compact_sort_by_key(|it| it.live.len());
+    Ok(plan)
+}
+
+/// Passes the stubs in all snapshot files of a shard to `found`, among them the one with this index and this cutoff.
+fn read_all_stubs(
+    files: &Files,
+    shard: u16,
+    index: u64,
+    cutoff: &Cutoff,
+    found: &mut dyn FnMut(Stub),
+) -> Result<(), Damage> {
+    let own = files::snapshot_name(shard, index);
+    // A snapshot of the leader with the same index replaces the file, even if it is never installed.
+    if read_stubs(files, &own, found)? != cutoff.has_end_block.then_some(cutoff.end) {
+        return Err(Damage::new(&own, 0, "another snapshot has replaced it").of_intact_file());
+    }
+    let listed = (files.disk.list()).map_err(|error| Damage::unreadable(&own, 0, &error))?;
+    for FileInfo { name, .. } in &listed {
+        if files::parse_snapshot_name(name).is_some_and(|it| it.0 == shard && it.1 != index) {
+            read_stubs(files, name, found)?;
+        }
+    }
+    Ok(())
+}
+
+/// Passes the stubs of a snapshot file to `found`. Returns the end of their ids; `None` if it cannot have any.
+fn read_stubs(
+    files: &Files,
+    name: &str,
+    found: &mut dyn FnMut(Stub),
+) -> Result<Option<ValueId>, Damage> {
+    let (mut reader, _) =
+        SnapshotReader::open(Arc::clone(&files.disk), name, &|id| files.secret(id))?;
+    let (mut block, mut entries) = (Vec::new(), Vec::new());
+    let Some(end) = reader.next(&mut block)?.and_then(|_| read_end(&block)) else {
+        return Ok(None);
+    };
+    while let Some(tag) = reader.next(&mut block)? {
+        entries.extend_from_slice(&block);
+        if tag & CONTINUES == 0 {
+            let taken = take_stubs(&entries, &mut |entry| found(entry.stub));
+            taken.map_err(|reason| Damage::new(name, reader.position(), reason))?;
+            entries.clear();
+        }
+    }
+    Ok(Some(end))
+}
+
+/// The positions of the groups of neighbours that are replaced, in ascending order. `key_id` is the active key's.
+fn choose(usages: &[FileUsage], key_id: u32) -> Vec<Range<usize>> {
+    let mut groups = Vec::new();
+    let mut single = Vec::new();
+    let mut start = 0;
+    while start < usages.len() {
+        let mut bytes = 0;
+        let fitting = usages[start..].iter().take_while(|it| {
+            bytes += it.live_bytes();
+            bytes <= file_bytes_max() as u64
+        });
+        let (count, live) = fitting.fold((0, 0), |(count, live), it| {
+            (count + 1, live + usize::from(it.live_stubs > 0))
+        });
+        let first = &usages[start];
+        let end = match first.live_stubs > 0 && live >= MERGED_FILES_MIN {
+            true => start + count,
+            false => start + 1,
+        };
+        match end > start + 1 || first.live_stubs == 0 || first.file.key_id() != key_id {
+            true => groups.push(start..end),
+            false => single.push(start),
+        }
+        start = end;
+    }
+    // While a third of the bytes that stay is dead, the emptiest file is rewritten.
+    let live: u64 = usages.iter().map(FileUsage::live_bytes).sum();
+    let mut dead: u64 = single.iter().map(|&it| usages[it].dead_bytes()).sum();
+    single.compact_sort_by_key(|&it| {
+        usages[it].live_bytes() * 1000 / usages[it].file.value_bytes.max(1)
+    });
+    for position in single {
+        if dead > 0 && 3 * dead >= live + dead {
+            dead -= usages[position].dead_bytes();
+            groups.push(position..position + 1);
+        }
+    }
+    groups.compact_sort_by_key(|it| it.start);
+    groups
+}
+
+impl Rewrite {
+    /// Writes the new file, and retires the former ones with the time `history_ms`. Blocks on the disk.
+    ///
+    /// # Errors
+    /// A value is damaged or cannot be read, or the disk's. No value is lost then.
+    pub fn run(
+        &self,
+        files: &Files,
+        values: &ValueFiles,
+        history_ms: Option<u64>,
+    ) -> io::Result<()> {
+        let mut replacement = None;
+        if !self.live.is_empty() {
+            let file = files.write_values(values.name_for(self.ids.clone()), |writer| {
+                let mut written = Ok(());
+                let read = values.read(&self.live, &mut |id, value| {
+                    if written.is_ok() {
+                        written = writer.add(id, value);
+                    }
+                });
+                read.map_err(io::Error::other).and(written)
+            });
+            replacement = Some(file?);
+        }
+        values.replace(&self.ids, replacement);
+        retire(files, &self.names, history_ms)
+    }
+}
+
+/// Moves value files to the history with the time `history_ms`; without one, removes them.
+///
+/// # Errors
+/// The disk's. The next start finds the files that are left.
+pub fn retire(files: &Files, names: &[String], history_ms: Option<u64>) -> io::Result<()> {
+    for name in names {
+        history::retire(&*files.disk, name, history_ms)?;
+    }
+    files.disk.sync(DIRECTORY)
+}

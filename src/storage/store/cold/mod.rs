@@ -1,0 +1,21 @@
+//! Cold values: those that a store keeps on disk only. No node has any yet, except in the simulator.
+//!
+//! ```text
+//!   value ── spill: written to a value file ──▶ stub ── a write, or a second read while it is cached ──▶ value
+//!                                                └─ a read: from the cache, or else from the file
+//! ```
+//!
+//! - [`stub`]: what stays in the entry. Undo, RENAME, COPY and snapshots treat it like a short string.
+//! - [`spill`]: the choice of values, and their replacement by stubs.
+//! - `cache`, `reader`: reads, which block on the disk after a miss.
+//! - [`blocks`]: stubs in the blocks of a snapshot.
+//!
+//! Invariants: no reply and no change of the log depends on which values are cold; a spill and a load give a snapshot
+//! in progress the former entry first, as a write does; a key with uncommitted writes is not spilled, because their
+//! patches need its value; hashes with expiring fields are never cold.
+
+pub mod blocks;
+pub(super) mod cache;
+pub(super) mod reader;
+pub mod spill;
+pub mod stub;

@@ -1,0 +1,151 @@
+//! Reads the values of stubs, through the cache of the shard.
+//!
+//! A lookup only borrows its store, and so do the values that it returns. The reader therefore *retains* a
+//! cold one until the store is next borrowed for a change.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::cache::Cache;
+use super::stub::Stub;
+use crate::command::op::Encoding;
+use crate::disk::values::ValueFiles;
+use crate::disk::values::name::ValueId;
+use crate::shared::Shared;
+use crate::store::memory::long::Long;
+use crate::store::structures::large::Large;
+use crate::testing::failpoint;
+
+/// Slots in the first chunk of retained values.
+const FIRST_SLOTS: usize = 4;
+
+/// The access of one dictionary to the cold values of its shard.
+pub(in crate::store) struct ColdReader {
+    files: Arc<ValueFiles>,
+    /// `None`: this reader visits each key once, and so does not displace cached values.
+    cache: Option<Arc<Mutex<Cache>>>,
+    retained: OnceCell<Box<Slots>>,
+    /// The position of each retained value. A command may name a key many times.
+    positions: RefCell<BTreeMap<ValueId, usize>>,
+    /// The last retained value, if an earlier read had cached it.
+    reread: Cell<Option<ValueId>>,
+}
+
+/// A list to which values are added while others are borrowed. Each chunk has twice the slots of the one before.
+struct Slots {
+    chunk: Box<[OnceCell<Long>]>,
+    next: OnceCell<Box<Slots>>,
+}
+
+impl Slots {
+    fn new(count: usize) -> Box<Slots> {
+        Box::new(Slots {
+            chunk: (0..count).map(|_| OnceCell::new()).collect(),
+            next: OnceCell::new(),
+        })
+    }
+
+    fn at(&self, position: usize) -> &OnceCell<Long> {
+        self.chunk.get(position).unwrap_or_else(|| {
+            let next = self.next.get_or_init(|| Slots::new(2 * self.chunk.len()));
+            next.at(position - self.chunk.len())
+        })
+    }
+}
+
+impl ColdReader {
+    /// A reader with a cache of its own.
+    pub(in crate::store) fn new(files: Arc<ValueFiles>) -> ColdReader {
+        ColdReader {
+            files,
+            cache: Some(Arc::default()),
+            retained: OnceCell::new(),
+            positions: RefCell::default(),
+            reread: Cell::new(None),
+        }
+    }
+
+    /// A further reader with the same cache.
+    pub(in crate::store) fn sibling(&self) -> Box<ColdReader> {
+        Box::new(ColdReader {
+            cache: self.cache.clone(),
+            ..self.without_cache()
+        })
+    }
+
+    /// A further reader for a pass over all keys.
+    pub(in crate::store) fn without_cache(&self) -> ColdReader {
+        ColdReader {
+            files: Arc::clone(&self.files),
+            cache: None,
+            retained: OnceCell::new(),
+            positions: RefCell::default(),
+            reread: Cell::new(None),
+        }
+    }
+
+    pub(in crate::store) fn files(&self) -> &Arc<ValueFiles> {
+        &self.files
+    }
+
+    fn cache(&self) -> Option<MutexGuard<'_, Cache>> {
+        let cache = self.cache.as_ref()?.lock();
+        Some(cache.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(in crate::store) fn is_cached(&self, id: ValueId) -> bool {
+        self.cache().is_some_and(|it| it.contains(id))
+    }
+
+    /// The value of a stub, which stays in memory until [`release`](Self::release).
+    pub(in crate::store) fn retain(&self, stub: Stub, encoding: Encoding) -> &Long {
+        let mut positions = self.positions.borrow_mut();
+        let next = positions.len();
+        let position = *positions.entry(stub.id).or_insert(next);
+        let slots = self.retained.get_or_init(|| Slots::new(FIRST_SLOTS));
+        slots.at(position).get_or_init(|| {
+            self.reread.set(self.is_cached(stub.id).then_some(stub.id));
+            self.fetch(stub, encoding)
+        })
+    }
+
+    /// Frees the retained values. Returns the id of the last one, if that was read for the second time.
+    pub(in crate::store) fn release(&mut self) -> Option<ValueId> {
+        self.retained.take()?;
+        self.positions.get_mut().clear();
+        self.reread.take()
+    }
+
+    /// The value of a stub. Blocks on the disk unless it is cached.
+    pub(in crate::store) fn fetch(&self, stub: Stub, encoding: Encoding) -> Long {
+        if let Some(value) = self.cache().and_then(|mut it| it.get(stub.id)) {
+            return value;
+        }
+        let mut value = self.read_file(stub, encoding);
+        if let Some(mut cache) = self.cache() {
+            cache.insert(stub.id, value.duplicate());
+        }
+        value
+    }
+
+    /// An operation of the log cannot fail, and no reply may have other bytes. So the process ends if this read fails.
+    fn read_file(&self, stub: Stub, encoding: Encoding) -> Long {
+        let mut value = None;
+        let read = self.files.read(&[stub.id], &mut |_, flat| {
+            value = stub
+                .matches(flat)
+                .then(|| match Large::from_flat(encoding, flat) {
+                    Some(large) => Long::Large(Box::new(large)),
+                    None => Long::Shared(Shared::from(flat.to_vec())),
+                });
+        });
+        let reason = match (read, value) {
+            (Ok(()), Some(value)) => return value,
+            (Ok(()), None) => format!("value {} differs from its checksum", stub.id),
+            (Err(damage), _) => damage.to_string(),
+        };
+        let shard = self.files.shard();
+        failpoint::abort(&format!("cannot read a value of shard {shard}: {reason}"))
+    }
+}

@@ -1,0 +1,92 @@
+//! A stub stands for a value in a value file. Its entry keeps the encoding and the expiry.
+//!
+//! ```text
+//! id number | length number | CRC32C of the value u32
+//!           | bytes of both trees, two numbers, if it is a large collection | number of the module type u8, if any
+//! ```
+
+use crate::command::binary::{Reader, put_number};
+use crate::command::op::{Encoding, ValueType};
+use crate::disk::values::file::VALUE_BYTES_MAX;
+use crate::disk::values::name::ValueId;
+use crate::store::Entry;
+use crate::store::structures::tree::Tree;
+
+/// The place and the properties of a cold value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stub {
+    /// The id of the value in the files of its shard.
+    pub id: ValueId,
+    /// Length of the value; of a large collection in its flat form.
+    pub len: usize,
+    /// Detects an intact file that has another value under the id, such as a file of another node.
+    checksum: u32,
+    /// Of a large collection: the bytes of its trees in memory, by which loans and moves decide. Otherwise zeros.
+    pub(in crate::store) tree_bytes: [usize; 2],
+}
+
+impl Stub {
+    /// The stub of an entry, whose value has this flat form.
+    pub(in crate::store) fn of(id: ValueId, entry: Entry<'_>, flat: &[u8]) -> Stub {
+        let trees = entry
+            .large
+            .map(|it| [&it.items, &it.names].map(Tree::allocated));
+        Stub {
+            id,
+            len: flat.len(),
+            checksum: crc32c::crc32c(flat),
+            tree_bytes: trees.unwrap_or_default(),
+        }
+    }
+
+    /// Whether it stands for the value with this flat form.
+    pub fn matches(self, flat: &[u8]) -> bool {
+        flat.len() == self.len && crc32c::crc32c(flat) == self.checksum
+    }
+
+    /// The bytes that replace the value of its entry.
+    pub(in crate::store) fn encode(self, entry: Entry<'_>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        put_number(self.id, &mut bytes);
+        put_number(self.len as u64, &mut bytes);
+        bytes.extend_from_slice(&self.checksum.to_le_bytes());
+        if entry.encoding.is_tree() {
+            for tree_bytes in self.tree_bytes {
+                put_number(tree_bytes as u64, &mut bytes);
+            }
+        }
+        bytes.extend_from_slice(entry.module_head().unwrap_or_default());
+        bytes
+    }
+
+    /// `None` unless these are the bytes of a stub for a value with this encoding.
+    pub(in crate::store) fn decode(bytes: &[u8], encoding: Encoding) -> Option<Stub> {
+        let mut reader = Reader::new(bytes);
+        let size =
+            |reader: &mut Reader<'_>| Some(u32::try_from(reader.number().ok()?).ok()? as usize);
+        let stub = Stub {
+            id: reader.number().ok()?,
+            len: size(&mut reader)?,
+            checksum: u32::from_le_bytes(reader.bytes(4).ok()?.try_into().ok()?),
+            tree_bytes: match encoding.is_tree() {
+                true => [size(&mut reader)?, size(&mut reader)?],
+                false => [0; 2],
+            },
+        };
+        let head_bytes = usize::from(encoding.value_type() == ValueType::Module);
+        let is_valid = reader.left() == head_bytes
+            && stub.len <= VALUE_BYTES_MAX
+            && !encoding.has_expiring_fields();
+        is_valid.then_some(stub)
+    }
+
+    /// The stub in an entry of the heap.
+    pub(in crate::store) fn in_entry(bytes: &[u8], encoding: Encoding) -> Stub {
+        Stub::decode(bytes, encoding).expect("a store has only valid stubs")
+    }
+
+    /// The byte with the number of the module type in the bytes of a stub, if its value has one.
+    pub(in crate::store) fn module_head(bytes: &[u8], encoding: Encoding) -> Option<&[u8]> {
+        (encoding.value_type() == ValueType::Module).then(|| &bytes[bytes.len() - 1..])
+    }
+}

@@ -1,0 +1,120 @@
+"""Values that are on disk only reach every reader. No setting spills them yet, but a build for tests can."""
+
+import os
+import random
+import shutil
+import subprocess
+import time
+
+from support.copying import compare, content, tool, wait_for_short_expiries, write
+from support.deployment import pipeline
+from support.harness import Skip, check, contains, equal, run, scenario
+from support.server import PEERS, REDIS, REDIS_8, Server, eventually, marline_binary
+from support.sql import ask, engine, rows
+
+SPILLS = {"BUGGIFY": "HotBytes=1,ColdValue=1,ValueFile=2000000"}
+KEYS = 500
+
+
+def value(number):
+    return random.Random(number).randbytes(500).hex().encode()
+
+
+def spilling(*options):
+    """A standalone node that spills all values."""
+    invalid = {**os.environ, "BUGGIFY": "none"}
+    if subprocess.run([marline_binary(), "--version"], env=invalid, capture_output=True, check=False).returncode == 0:
+        raise Skip("a release build spills no values")
+    return Server(data="data", options=["--shards", 2, *options], environment=SPILLS)
+
+
+def are_cold(node):
+    with node.connect() as client:
+        return max(pipeline(client, *(("MEMORY", "USAGE", f"cold:{it}") for it in range(KEYS)))) < 100
+
+
+def fill(node):
+    """Writes values of all types, and waits until a snapshot has their stubs."""
+    with node.connect() as client:
+        write(client, random.Random(1), 600)
+        client.call("SELECT", 0)
+        pipeline(client, *(("SET", f"cold:{it}", value(it)) for it in range(KEYS)))
+        pipeline(client, ("RPUSH", "list", *range(5_000)), ("HSET", "hash", *range(2_000)))
+    wait_for_short_expiries()
+    eventually(lambda: are_cold(node), "values stay in memory", 20)
+    equal(node.call("SAVE"), "OK")
+
+
+def value_files(node):
+    return sorted(it.name for it in node.data.glob("values-*"))
+
+
+@scenario(only_marline=True)
+def a_dump_a_backup_and_an_import_of_the_directory_have_all_values(tmp_path):
+    with spilling() as node:
+        fill(node)
+        run(PEERS / "redis-server-8.8/bin/redis-cli", "-p", node.port, "--rdb", tmp_path / "dump.rdb")
+        equal(node.call("BACKUP", "all"), "OK")
+        check(are_cold(node), "a copy has loaded values")
+        with Server(REDIS, ["--dir", tmp_path], environment=REDIS_8) as redis:
+            node.kill()
+            tool("check", node.data)
+            shutil.copytree(node.data, tmp_path / "copy")
+            node.start()
+            compare(redis, node)
+            for source in (node.data / "backups" / "all", tmp_path / "copy"):
+                with Server() as target:
+                    tool("import", target.address, source)
+                    compare(target, redis)
+
+
+@scenario(only_marline=True)
+def sql_reads_cold_values():
+    with spilling("--sql-engine", engine()) as node:
+        fill(node)
+        eventually(lambda: isinstance(node.call("SQL", "SELECT 1"), list), "no engine", 30)
+        found = rows(ask(node, "SELECT key, value FROM keys WHERE key LIKE 'cold:%'"))
+        equal(dict(found), {f"cold:{it}".encode(): value(it) for it in range(KEYS)})
+        equal(rows(ask(node, "SELECT type FROM keys WHERE key = 'list'")), [[b"list"]])
+        check(are_cold(node), "a query has loaded values")
+
+
+@scenario(only_marline=True)
+def the_history_has_the_values_that_compaction_has_removed(tmp_path):
+    with spilling("--keep-history", "1h") as node:
+        fill(node)
+        expected = content(node)
+        # The history then begins with a snapshot that has stubs.
+        for _ in range(2):
+            with node.connect() as client:
+                equal({client.call("SET", "filler", "x" * (1 << 20)) for _ in range(20)}, {"OK"})
+                pipeline(client, ("DEL", "filler"), ("SAVE",))
+        time.sleep(0.05)
+        until = f"{time.time():.3f}"
+        time.sleep(0.05)
+        equal([node.call("FLUSHALL"), node.call("SAVE")], ["OK", "OK"])
+        eventually(lambda: not value_files(node), "dead values stay", 20)
+        tool("restore", node.data, "--until", until, "--data", tmp_path / "earlier")
+        with Server(data=tmp_path / "earlier") as earlier:
+            equal(content(earlier), expected)
+        tool("unflush", node.address)
+        equal(content(node), expected)
+
+
+@scenario(only_marline=True)
+def a_new_key_replaces_all_value_files_and_check_names_a_damaged_one(tmp_path):
+    keys = ["--encryption-keys", tmp_path / "keys"]
+    with spilling(*keys) as node:
+        fill(node)
+        former = set(value_files(node))
+        node.call("KEY", "ROTATE")
+        eventually(lambda: not former & set(value_files(node)), "files keep the former key", 20)
+        equal(node.call("GET", "cold:7"), value(7))
+        node.terminate()
+        tool("check", *keys, node.data)
+        path = max(node.data.glob("values-*"), key=lambda it: it.stat().st_size)
+        damaged = bytearray(path.read_bytes())
+        check(value(8) not in damaged, "a value is not encrypted")
+        damaged[len(damaged) // 2] ^= 1
+        path.write_bytes(damaged)
+        contains(tool("check", *keys, node.data, code=1), path.name)
