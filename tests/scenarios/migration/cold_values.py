@@ -74,8 +74,8 @@ def sql_reads_cold_values():
         fill(node)
         eventually(lambda: isinstance(node.call("SQL", "SELECT 1"), list), "no engine", 30)
         found = rows(ask(node, "SELECT key, value FROM keys WHERE key LIKE 'cold:%'"))
-        equal(dict(found), {f"cold:{it}".encode(): value(it) for it in range(KEYS)})
-        equal(rows(ask(node, "SELECT type FROM keys WHERE key = 'list'")), [[b"list"]])
+        equal(dict(found), {f"cold:{it}": value(it).decode() for it in range(KEYS)})
+        equal(rows(ask(node, "SELECT type FROM keys WHERE key = 'list'")), [["list"]])
         check(are_cold(node), "a query has loaded values")
 
 

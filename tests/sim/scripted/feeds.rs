@@ -152,8 +152,10 @@ fn kept_segments_give_way_to_their_limit_a_full_disk_and_a_new_key() {
         give_way(&mut world, leader);
         world.run_for(SECOND);
         assert_eq!(kept_bytes(&world, leader), 0);
+        // A feed may have begun before the leader noticed the crash.
+        let (_, feeds) = sent(&world, leader);
         let world = play_in(world, "start 3\nreplicas are equal");
-        assert_eq!(sent(&world, leader).1, 0);
+        assert_eq!(sent(&world, leader).1, feeds);
     }
 }
 
