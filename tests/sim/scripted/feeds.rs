@@ -87,18 +87,14 @@ fn a_follower_that_was_away_needs_no_snapshot() {
 
 #[test]
 fn a_feed_that_ends_between_two_ticks_is_not_followed_by_a_snapshot() {
-    for disk_ms in [5, 20, 35, 50] {
-        let (world, leader) = cluster(Plan {
-            shards: 1,
-            ..Plan::new(seed())
-        });
+    for nth in 0..8 {
+        let (world, leader) = cluster(Plan::new(seed() + nth));
         let mut world = play_in(world, "crash 3");
         write(&mut world, leader, "a");
-        // Raft repeats its request at each acknowledgement but the last.
-        buggify::set(Size::Message, Some(1_000));
-        let steps = format!("disk of 3 takes {disk_ms} ms\nstart 3\nreplicas are equal\nsleep 1 s");
-        assert_eq!(sent(&play_in(world, &steps), leader), (0, 1), "{disk_ms}");
-        buggify::set(Size::Message, None);
+        // During the feed, Raft repeats its request for a snapshot at each write.
+        let steps = "load begins\nstart 3\nsleep 2 s\nload ends\nreplicas are equal";
+        let (snapshots, feeds) = sent(&play_in(world, steps), leader);
+        assert!(snapshots == 0 && feeds > 0, "{nth}: {snapshots} {feeds}");
     }
 }
 

@@ -215,6 +215,23 @@ fn spills_and_loads_during_snapshots_lose_no_value() {
 }
 
 #[test]
+fn a_snapshot_has_the_values_that_are_loaded_while_it_is_taken() {
+    let mut world = standalone(seed());
+    fill(&mut world, KEYS);
+    buggify::set(Size::HotBytes, None);
+    buggify::set(Size::SnapshotSlice, Some(1));
+    world.slow_cpu(1, Duration::from_micros(300));
+    let is_taken = |world: &mut World| world.node(1).unwrap().engine.keyspace.is_snapshotting(0);
+    let client = world.connect(1);
+    world.send(client, "BGSAVE");
+    world.run_until("the snapshot begins", is_taken);
+    check(&mut world, (0..5).flat_map(|it| [it, it]));
+    assert!(is_taken(&mut world) && hot_keys(&world, 1) == 5);
+    let mut world = play_in(world, "sleep 2 s\nrestart 1\nall have leaders within 10 s");
+    check(&mut world, 0..KEYS);
+}
+
+#[test]
 fn a_changed_value_does_not_become_a_stub() {
     let mut world = standalone(seed());
     world.slow_disk(1, Some(Duration::from_millis(150)));
