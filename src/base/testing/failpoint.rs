@@ -308,6 +308,8 @@ struct Counts {
     running: Cell<Option<usize>>,
     /// Whether that node is armed.
     is_armed: Cell<bool>,
+    /// The node that has [aborted](abort), until its stack has unwound.
+    aborted: Cell<Option<usize>>,
 }
 
 thread_local! {
@@ -317,6 +319,7 @@ thread_local! {
             kills: [const { Cell::new(0) }; COUNT],
             running: Cell::new(None),
             is_armed: Cell::new(false),
+            aborted: Cell::new(None),
         }
     };
     static ARMED: RefCell<BTreeMap<usize, Armed>> = const { RefCell::new(BTreeMap::new()) };
@@ -377,7 +380,18 @@ pub fn abort(reason: &str) -> ! {
     };
     log::error!("{reason}");
     leave();
+    COUNTS.with(|counts| counts.aborted.set(Some(node)));
     panic::resume_unwind(Box::new(Halted { node, point: None }));
+}
+
+/// Continues the [`abort`] of a simulated node, after a library has caught the unwinding.
+#[inline]
+pub fn resume_abort() {
+    if cfg!(debug_assertions)
+        && let Some(node) = COUNTS.with(|counts| counts.aborted.get())
+    {
+        panic::resume_unwind(Box::new(Halted { node, point: None }));
+    }
 }
 
 /// Attributes all code that this thread runs to a node, until [`leave`].
@@ -406,6 +420,7 @@ pub fn leave() {
 /// With every other panic of `run`.
 pub fn catch<T>(run: impl FnOnce() -> T) -> Result<T, Halted> {
     panic::catch_unwind(AssertUnwindSafe(run)).map_err(|payload| {
+        COUNTS.with(|counts| counts.aborted.set(None));
         match payload.downcast::<Halted>() {
             Ok(halted) => *halted,
             Err(other) => panic::resume_unwind(other),

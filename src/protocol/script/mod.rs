@@ -34,6 +34,7 @@ use std::rc::Rc;
 
 use mlua::{RegistryKey, Value};
 
+use crate::testing::failpoint;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -283,6 +284,8 @@ impl Scripts {
         };
         let result = COMMANDS.set(commands, || {
             let result = machine.run(callback, [keys, arguments], spare_bytes);
+            // Lua turns the unwinding of a command into an error of the script.
+            failpoint::resume_abort();
             if let Some(stop) = budget.stop.get() {
                 return Err(stop);
             }

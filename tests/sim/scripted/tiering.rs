@@ -293,7 +293,8 @@ fn a_damaged_or_foreign_value_reaches_no_client_and_no_backup() {
     other.run_for(SECOND);
     let name = files(&other, 1, "values-").remove(0).0;
     let foreign = other.files(1).remove(&name).unwrap();
-    for is_foreign in [false, true] {
+    let script = r#"EVAL "return redis.pcall('GET', KEYS[1])" 1 key0"#;
+    for (is_foreign, command) in [(false, "GET key0"), (true, "GET key0"), (false, script)] {
         let mut world = standalone(seed());
         fill(&mut world, 1);
         save(&mut world);
@@ -307,7 +308,7 @@ fn a_damaged_or_foreign_value_reaches_no_client_and_no_backup() {
         let mut world = play_in(world, "start 1\nall have leaders within 3 s");
         assert!(world.request(1, "BACKUP all").starts_with('-'));
         let client = world.connect(1);
-        world.send(client, "GET key0");
+        world.send(client, command);
         assert_eq!(world.wait_for_line(client, SECOND), None);
         assert!(world.has_stopped_by_rot(1));
     }
