@@ -112,7 +112,7 @@ SLICES = [
     Slice("seeds-2", 6, seeds("", 244, first="257"), SIMULATOR, REPLICATION),
     Slice("moves", 7, seeds("--moves", 200), SIMULATOR, MOVES),
     Slice("spills", 3, seeds("--spills", 150), SIMULATOR, REPLICATION),
-    Slice("search-plain", 3, seeds("--search", 100), SIMULATOR, SEARCH),
+    Slice("search-plain", 1, seeds("--search", 100), SIMULATOR, SEARCH),
     Slice("search-loans", 3, seeds("--search --loans", 100), SIMULATOR, SEARCH),
     Slice("search-moves", 4, seeds("--search --moves", 100), SIMULATOR, SEARCH),
     Slice("fresh-plain", 2, seeds("", 80, first="SEED"), SIMULATOR, REPLICATION, fresh_seed),
@@ -147,7 +147,7 @@ SLICES = [
     *folder(
         "applications", 1, 3, "engine", f"{COMMANDS} src/programs/tools/cli/ README.md docs/netcat.md scripts/lib/"
     ),
-    *folder("cluster", 3, 18, "engine deployment s3", f"{FAILOVERS} src/base/ src/process/ src/programs/tools/ docs/"),
+    *folder("cluster", 3, 21, "engine deployment s3", f"{FAILOVERS} src/base/ src/process/ src/programs/tools/ docs/"),
     *folder("commands", 1, 5, "old-redis", COMMANDS),
     *folder(
         "documents",
@@ -161,7 +161,7 @@ SLICES = [
     # Most of these scenarios start a control plane, which takes 500 MB.
     *folder("kubernetes", 2, 14, "deployment", "scripts/packaging/ docs/reference/kubernetes.md", "--numprocesses=3"),
     *folder(
-        "migration", 1, 9, "engine old-redis s3", "src/programs/tools/ src/storage/directory/ src/protocol/catalog/"
+        "migration", 1, 5, "engine old-redis s3", "src/programs/tools/ src/storage/directory/ src/protocol/catalog/"
     ),
     *folder("shards", 1, 4, "engine", "src/storage/loan/ src/daemon/cluster/ src/daemon/exec/ src/programs/balance/"),
     # Queries compute rather than wait, and with the lowest priority.
@@ -179,14 +179,14 @@ SLICES = [
     *shares(
         "differential",
         1,
-        4,
+        2,
         # One of these tests runs Cargo.
         "with_shared_crates " + scenarios('tests/differential -k "not million"'),
         "rust-tests",
         f"{COMMANDS} tests/differential/",
     ),
     *shares("million", 1, 10, scenarios("tests/differential -k million"), "", f"{COMMANDS} tests/differential/"),
-    *shares("faults", 1, 5, scenarios("tests/faults --ignore tests/faults/upgrade"), "", f"{FAILOVERS} tests/faults/"),
+    *shares("faults", 1, 2, scenarios("tests/faults --ignore tests/faults/upgrade"), "", f"{FAILOVERS} tests/faults/"),
     # BullMQ with flows through the balancer, while the leader is killed 100 times.
     *shares(
         "kills",
@@ -201,7 +201,7 @@ SLICES = [
     ),
     Slice(
         "toy",
-        5,
+        6,
         "suite tests tests/toy/run",
         ("clients",),
         ("tests/toy/", "src/storage/store/modules", "src/protocol/command/modules"),
@@ -209,7 +209,7 @@ SLICES = [
     *shares(
         "upgrade",
         1,
-        9,
+        11,
         scenarios("tests/faults/upgrade"),
         "releases",
         f"{FAILOVERS} src/protocol/ tests/faults/upgrade/",
