@@ -16,6 +16,7 @@
 
 pub mod blocks;
 pub(super) mod cache;
+mod fetch;
 pub(super) mod reader;
 pub mod spill;
 pub mod stub;

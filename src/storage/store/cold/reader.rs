@@ -8,14 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::cache::Cache;
+use super::fetch;
 use super::stub::Stub;
 use crate::command::op::Encoding;
 use crate::disk::values::ValueFiles;
 use crate::disk::values::name::ValueId;
-use crate::shared::Shared;
 use crate::store::memory::long::Long;
-use crate::store::structures::large::Large;
-use crate::testing::failpoint;
 
 /// Slots in the first chunk of retained values.
 const FIRST_SLOTS: usize = 4;
@@ -122,30 +120,10 @@ impl ColdReader {
         if let Some(value) = self.cache().and_then(|mut it| it.get(stub.id)) {
             return value;
         }
-        let mut value = self.read_file(stub, encoding);
+        let mut value = fetch::read_or_abort(&self.files, stub, encoding);
         if let Some(mut cache) = self.cache() {
             cache.insert(stub.id, value.duplicate());
         }
         value
-    }
-
-    /// An operation of the log cannot fail, and no reply may have other bytes. So the process ends if this read fails.
-    fn read_file(&self, stub: Stub, encoding: Encoding) -> Long {
-        let mut value = None;
-        let read = self.files.read(&[stub.id], &mut |_, flat| {
-            value = stub
-                .matches(flat)
-                .then(|| match Large::from_flat(encoding, flat) {
-                    Some(large) => Long::Large(Box::new(large)),
-                    None => Long::Shared(Shared::from(flat.to_vec())),
-                });
-        });
-        let reason = match (read, value) {
-            (Ok(()), Some(value)) => return value,
-            (Ok(()), None) => format!("value {} differs from its checksum", stub.id),
-            (Err(damage), _) => damage.to_string(),
-        };
-        let shard = self.files.shard();
-        failpoint::abort(&format!("cannot read a value of shard {shard}: {reason}"))
     }
 }
