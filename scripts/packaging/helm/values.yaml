@@ -17,6 +17,8 @@ nodes:
   cpu: 500m
   # In Mi or Gi. maxmemory is three quarters of it.
   memory: 1Gi
+  # Rarely used values that each node keeps only on its volume, such as 20Gi. Empty: all values stay in memory.
+  tiering: ""
   # Kubernetes does not let these two change after the installation. An empty class selects the default one.
   storage: 5Gi
   storageClass: ""

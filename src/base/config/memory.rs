@@ -23,6 +23,8 @@ pub(super) fn limit_default(values: &mut Values, name: &str, bytes: usize) -> us
 pub struct MemoryLimit {
     /// Bytes that the process may use; 0: unlimited.
     pub bytes_max: usize,
+    /// `tiering-size`: bytes of the values that may be on disk only.
+    pub cold_bytes_max: usize,
     /// Which keys are evicted; `None`: none, and writes that need memory are rejected.
     pub eviction: Option<Eviction>,
     /// Keys that are examined for each one that is evicted.
@@ -65,12 +67,23 @@ impl MemoryLimit {
         let number = |name: &str| values.get(name).parse().unwrap_or_default();
         MemoryLimit {
             bytes_max: parse_bytes(values.get("maxmemory")).unwrap_or_default() as usize,
+            cold_bytes_max: parse_bytes(values.get("tiering-size")).unwrap_or_default() as usize,
             eviction: eviction(values.get("maxmemory-policy")),
             samples: number("maxmemory-samples") as usize,
             log_factor: number("lfu-log-factor"),
             decay_minutes: number("lfu-decay-time"),
             defragments: values.get("activedefrag") == "yes",
         }
+    }
+}
+
+/// Why `tiering-size` cannot take effect with the other values, if it is set.
+pub fn tiering_error(values: &Values) -> Option<&'static str> {
+    match (values.get("maxmemory"), values.get("data")) {
+        _ if values.get("tiering-size") == "0" => None,
+        ("0", _) => Some("requires maxmemory, near which values are moved to the disk"),
+        (_, "none") => Some("requires a data directory, but data is none"),
+        _ => None,
     }
 }
 

@@ -354,6 +354,7 @@ impl Options {
     fn checked(self, values: &Values) -> Result<Options, (&'static str, String)> {
         let replicas = (!self.is_standalone()).then_some(self.replicas);
         redis::check_replicas(|name| values.get(name), replicas)?;
+        memory::tiering_error(values).map_or(Ok(()), |it| Err(("tiering-size", it.to_owned())))?;
         ignored_settings(values).map_err(|reason| ("ignore-settings", reason))?;
         self.check_hosts().map(|()| self.with_peer_ports())
     }

@@ -103,7 +103,7 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 126] = [
+pub static SETTINGS: [Setting; 127] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -169,6 +169,7 @@ pub static SETTINGS: [Setting; 126] = [
     row("maxmemory", "0", Bytes(0, 1 << 50), Shared, "memory of the node at which maxmemory-policy takes effect; 0: no limit"),
     row("maxmemory-policy", "noeviction", Choice(&EVICTION_POLICIES), Shared, "keys to evict at maxmemory: of all (allkeys) or with an expiry (volatile), those unused for longest (lru), unmodified for longest (lrm), used least (lfu), expiring first (ttl), or any (random); noeviction rejects writes instead"),
     row("maxmemory-samples", "5", Integer(1, 64), Shared, "keys that are examined for each evicted one: more find better ones, and take longer"),
+    row("tiering-size", "0", Bytes(0, 1 << 50), Shared, "size of the rarely used values that the node keeps only on disk when it nears maxmemory; 0: no further value leaves the memory"),
     row("lfu-log-factor", "10", Integer(0, 1_000_000), Shared, "how slowly the access counter of a key grows (policies with lfu)"),
     row("lfu-decay-time", "1", Integer(0, 1_000_000), Shared, "minutes after which the counter of an unused key is decremented; 0: never"),
     row("activedefrag", "yes", Choice(&["yes", "no"]), Shared, "whether values are moved in the background, so that the memory of deleted ones returns to the system; no: only near the hard limit"),
@@ -186,7 +187,7 @@ pub static SETTINGS: [Setting; 126] = [
     row("busy-reply-threshold", "5000", Integer(0, i64::MAX), Shared, "milliseconds after which other clients get the error BUSY instead of waiting for a script; 0: never"),
     row("script-time-limit", "60000", Integer(1, 86_400_000), Shared, "milliseconds after which a script is stopped and undone; in a cluster, keep it below keepalive-limit"),
     row("keepalive-limit", "120000", Integer(0, 86_400_000), Shared, "milliseconds for which a node that is busy with long commands keeps its place in the cluster; afterwards the others elect new leaders"),
-    row("slow-disk-time", "1000", Integer(0, 86_400_000), Runtime, "milliseconds of a write or sync after which the shards of this node get other leaders; 0: never"),
+    row("slow-disk-time", "1000", Integer(0, 86_400_000), Runtime, "milliseconds of a write, a sync or the read of a cold value after which the shards of this node get other leaders; 0: never"),
     row("election-timeout", "1000", Integer(300, 5_000), Shared, "milliseconds without a message of its leader after which a shard elects another one"),
     row("slowlog-log-slower-than", "10000", Integer(-1, i64::MAX), Runtime, "microseconds from which a command enters the slow log; -1 disables it"),
     row("commandlog-request-larger-than", "1048576", Integer(-1, i64::MAX), Runtime, "bytes from which a request enters the log of large requests; -1 disables it"),

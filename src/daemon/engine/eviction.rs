@@ -55,6 +55,8 @@ pub struct Ranking<'a> {
     pub tracking: Tracking,
     /// The shards that have not copied the usage of their keys since they were loaded.
     pub loaded: &'a BTreeMap<u16, LoadedShard>,
+    /// Whether the removal of a cold key makes room for a spill, and so counts with its value.
+    pub counts_cold: bool,
     /// The time of the node, in Unix milliseconds.
     pub at_ms: u64,
 }
@@ -112,6 +114,11 @@ impl<'a> Ranking<'a> {
     /// The coldness of a key.
     pub fn coldness(&self, shard: u16, sample: &Sample<'_>) -> u32 {
         sample.coldness.min(self.coldness_max(shard))
+    }
+
+    /// The bytes of memory that the eviction of a key frees.
+    pub fn bytes(&self, sample: &Sample<'_>) -> u64 {
+        (sample.bytes + usize::from(self.counts_cold) * sample.cold_bytes) as u64
     }
 
     /// The score of a key. The highest is evicted first.
@@ -284,7 +291,7 @@ impl Candidates {
         let best = (0..self.candidates.len()).max_by_key(|&at| self.candidates[at].score)?;
         let Candidate { score, shard, key } = self.candidates.swap_remove(best);
         let sample = ranking.evictable(shard, &key)?;
-        let bytes = sample.bytes as u64;
+        let bytes = ranking.bytes(&sample);
         (ranking.score(shard, &sample) >= score).then_some((shard, Victim { key, score, bytes }))
     }
 }

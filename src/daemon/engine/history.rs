@@ -33,7 +33,8 @@ impl<T: Default + 'static> Engine<T> {
             return;
         };
         state.sweep_at = Some(Nanos::MAX);
-        state.keys_bytes_max = (self.keyspace.memory_bytes() as u64).max(state.keys_bytes_max);
+        let data_bytes = self.keyspace.memory_bytes() + self.keyspace.cold().bytes;
+        state.keys_bytes_max = (data_bytes as u64).max(state.keys_bytes_max);
         let (disk, keys_bytes) = (Arc::clone(&files.disk), state.keys_bytes_max);
         let before_ms = self
             .history_ms()

@@ -29,6 +29,7 @@
 pub mod batches;
 pub mod borrowed;
 mod clock;
+pub mod cold_reads;
 pub mod cursor;
 mod delay;
 pub mod eviction;
@@ -46,9 +47,10 @@ pub mod remote;
 mod reruns;
 mod shard_sets;
 pub mod snapshots;
+mod spills;
 pub mod startup;
-mod tiering;
-mod tiers;
+pub mod tiering;
+pub mod tiers;
 pub mod transcript;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -87,6 +89,8 @@ pub enum Thread {
     Disk,
     /// Any thread of the pool.
     Pool,
+    /// Any of the threads that read cold values.
+    Reads,
 }
 
 /// The result of a job, for [`Engine::complete`].
@@ -199,8 +203,13 @@ pub struct Engine<T> {
     /// Whether a batch was rejected for lack of that space since the last tick. The next one then waits: some units run
     /// again at once.
     pub has_denied_room: bool,
+    /// The reads of cold values.
+    pub cold_reads: cold_reads::ColdReads,
+    /// The memory of the keys within which a snapshot of the leader is loaded; `None`: its values are not spilled.
+    pub hot_bytes_max: Option<usize>,
     startup: Startup,
     tiering: tiers::Tiering,
+    spills: spills::Spills,
     record: InflightRecord,
     events: VecDeque<Event<T>>,
     clock: Clock,
@@ -226,7 +235,10 @@ impl<T: Default + 'static> Engine<T> {
             replica_room: BTreeMap::new(),
             has_denied_room: false,
             startup: Startup::default(),
+            cold_reads: cold_reads::ColdReads::default(),
+            hot_bytes_max: None,
             tiering: tiers::Tiering::default(),
+            spills: spills::Spills::default(),
             record: InflightRecord {
                 open: RecordData::default(),
                 number: 1,
@@ -504,6 +516,7 @@ impl<T: Default + 'static> Engine<T> {
             || self.keyspace.has_work()
             || !self.record.open.is_empty()
             || self.delay.is_waiting()
+            || self.cold_reads.has_queued()
     }
 
     /// The next event, after as much progress as is possible without the caller. `now` is the present time.
@@ -535,6 +548,9 @@ impl<T: Default + 'static> Engine<T> {
             let committed = self.keyspace.take_committed();
             committed.iter().for_each(|&shard| self.apply_shard(shard));
             self.take_layouts(committed.into_iter());
+        }
+        if self.cold_reads.has_queued() {
+            self.start_reads();
         }
         let has_progress = has_proposed || has_processed || has_written || applies;
         if has_progress {
@@ -685,7 +701,17 @@ impl<T: Default + 'static> Engine<T> {
     /// Applies the committed entries of a shard, and ends the batches that wait for them.
     fn apply_shard(&mut self, index: usize) {
         let pending = self.batches.len();
-        while let Some(entry) = self.keyspace.shards()[index].next_committed() {
+        let may_wait = self.has_value_files();
+        loop {
+            if may_wait && self.awaits_values(index) {
+                break;
+            }
+            let Some(entry) = self.keyspace.shards()[index].next_committed() else {
+                if may_wait {
+                    self.release_values(index);
+                }
+                break;
+            };
             let at = (entry.term, entry.index);
             if self.reports_entries && !entry.is_members {
                 self.events.push_back(Event::Applied(AppliedEntry {

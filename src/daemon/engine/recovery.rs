@@ -15,7 +15,7 @@
 //! A torn last record is not damage: it is reported and left out. With `--sync always` it was never acknowledged. But
 //! records and files that the [`manifest`] misses are damage, so a replica never votes without them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,8 +24,10 @@ use crate::compact::CollectMap;
 use crate::directory::backup::is_fetched;
 use crate::directory::files::{self, BALLAST, Files, IDENTITY, Kind, MAP};
 use crate::directory::identity::{self, Identity};
+use crate::directory::loading::{self, OnRecord};
 use crate::directory::repair::{self, Prognosis};
-use crate::directory::{loading, map_file, usage_file};
+use crate::directory::spilling::LoadSpills;
+use crate::directory::{map_file, usage_file};
 use crate::disk::publish::is_temporary;
 use crate::disk::wal::is_full;
 use crate::disk::wal::manifest::{self, MANIFEST};
@@ -46,8 +48,8 @@ use super::log_writer::LogWriter;
 use super::log_writer::segments::Segments;
 use super::snapshots::Snapshots;
 use super::snapshots::plan::SavedSize;
-use super::startup::{FirstRecord, LoadOptions, Loaded, Loading, Progress};
-use super::tiers::Tiering;
+use super::startup::{FirstRecord, LoadOptions, Loaded, Loading, Progress, Spilling};
+use super::tiers::{TIERING_VERSION, Tiering};
 use super::{Engine, Event, Thread};
 
 /// The contents of a data directory.
@@ -60,6 +62,7 @@ struct Directory {
     bytes: u64,
     has_history: bool,
     has_graphs: bool,
+    has_values: bool,
 }
 
 /// All shards after the log was replayed.
@@ -130,6 +133,9 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
         has_graphs: listed
             .iter()
             .any(|file| files::kind(&file.name) == Kind::Graph),
+        has_values: listed
+            .iter()
+            .any(|file| files::kind(&file.name) == Kind::Values),
     })
 }
 
@@ -179,6 +185,7 @@ pub(super) fn load_snapshot(
     name: &str,
     seed: HashSeed,
     progress: &Progress,
+    mut spills: Option<&mut LoadSpills>,
 ) -> Result<Recovery, Damage> {
     let mut report = |bytes, keys| {
         progress.bytes_read.fetch_add(bytes, Ordering::Relaxed);
@@ -186,9 +193,9 @@ pub(super) fn load_snapshot(
     };
     let mut shards = Vec::new();
     let (disk, keys) = (Arc::clone(&files.disk), |id| files.secret(id));
-    loading::load_snapshot(disk, name, &keys, seed, &mut report, &mut |shard| {
-        shards.push(shard);
-    })?;
+    let keep = &mut |shard| shards.push(shard);
+    let relieve = &mut |all: &mut [Recovery]| spills.as_mut().map_or(Ok(()), |it| it.relieve(all));
+    loading::load_snapshot_with(disk, name, &keys, seed, &mut report, keep, relieve)?;
     match shards.pop() {
         Some(shard) if shards.is_empty() && shard.number() == number => Ok(shard),
         _ => {
@@ -205,19 +212,26 @@ fn replay_log(
     tracking: Option<Tracking>,
     now_ms: u64,
     progress: &Progress,
+    spilling: Option<Spilling>,
 ) -> Result<Replayed, Damage> {
     let disk = &*files.disk;
     let (mut segments, keys) = (Segments::default(), |id| files.secret(id));
-    let (end, saved) =
-        loading::replay_synced_log(disk, node, &keys, &mut shards, &mut |record, indices| {
-            segments.note(record.segment, indices);
-            let bytes = record.payload.len() as u64;
-            progress.bytes_read.fetch_add(bytes, Ordering::Relaxed);
-        })?;
+    let mut spills = spilling.as_ref().map(|it| it.of_part(files, 1, 1));
+    let note: OnRecord<'_> = &mut |record, indices| {
+        segments.note(record.segment, indices);
+        let bytes = record.payload.len() as u64;
+        progress.bytes_read.fetch_add(bytes, Ordering::Relaxed);
+    };
+    let relieve = &mut |all: &mut [Recovery]| spills.as_mut().map_or(Ok(()), |it| it.relieve(all));
+    let (end, saved) = loading::replay_synced_log(disk, node, &keys, &mut shards, note, relieve)?;
+    let has_spilled = |shard: u16| {
+        (spilling.as_ref()).is_some_and(|it| it.shards.contains(&shard))
+            || (spills.as_ref()).is_some_and(|it| it.freed.contains_key(&shard))
+    };
     failpoint::reach(Point::LogReplayed);
     Ok(Replayed {
         usage: usage_file::restore(files, tracking, now_ms, &mut shards),
-        tiering: Tiering::open(files, &shards, &saved)?,
+        tiering: Tiering::open(files, &shards, &saved, &has_spilled)?,
         shards,
         end,
         segments,
@@ -300,6 +314,7 @@ impl<T: Default + 'static> Engine<T> {
             damage: None,
             usage: None,
             sizes: BTreeMap::new(),
+            spilling: None,
         });
         self.defer(
             Thread::Pool,
@@ -324,6 +339,7 @@ impl<T: Default + 'static> Engine<T> {
             bytes,
             has_history,
             has_graphs,
+            has_values,
         } = match directory {
             Ok(directory) => directory,
             Err(damage) => return self.fail_loading(damage),
@@ -339,6 +355,16 @@ impl<T: Default + 'static> Engine<T> {
         }
         self.snapshots.has_graphs = has_graphs;
         self.hash_seed = seed;
+        // Values that were cold before the stop may be in the log, also if `tiering-size` is 0 by now.
+        let is_upgraded = map.as_ref().is_none_or(|it| it.version >= TIERING_VERSION);
+        let may_spill = has_values || loading.options.has_tiering && is_upgraded;
+        let bytes_max = loading.options.hot_bytes_max.filter(|_| may_spill);
+        loading.spilling = bytes_max.map(|bytes_max| Spilling {
+            bytes_max,
+            history_ms: has_history.then_some(self.clock.at_ms),
+            shards: BTreeSet::new(),
+        });
+        let snapshot_bytes = snapshots.values().map(|it| it.bytes).sum();
         (loading.options.identity, loading.map) = (identity, map);
         loading.progress.bytes_total.store(bytes, Ordering::Relaxed);
         loading.snapshots_left = snapshots.len();
@@ -355,15 +381,25 @@ impl<T: Default + 'static> Engine<T> {
                 return;
             };
             let (files, progress) = (loading.files.clone(), Arc::clone(&loading.progress));
-            self.defer(
-                Thread::Pool,
-                move || load_snapshot(&files, number, &name, seed, &progress),
-                move |engine, loaded| engine.on_snapshot_loaded(loaded, bytes),
-            );
+            let spilling = loading.spilling.as_ref();
+            let mut spills = spilling.map(|it| it.of_part(&files, bytes, snapshot_bytes));
+            let load = move || {
+                let loaded = load_snapshot(&files, number, &name, seed, &progress, spills.as_mut());
+                (loaded, spills.and_then(|it| it.freed.get(&number).copied()))
+            };
+            self.defer(Thread::Pool, load, move |engine, (loaded, freed)| {
+                engine.on_snapshot_loaded(loaded, bytes, freed);
+            });
         }
     }
 
-    fn on_snapshot_loaded(&mut self, recovery: Result<Recovery, Damage>, file_bytes: u64) {
+    /// `freed`: the bytes of memory that its spills have freed, if there were any.
+    fn on_snapshot_loaded(
+        &mut self,
+        recovery: Result<Recovery, Damage>,
+        file_bytes: u64,
+        freed: Option<usize>,
+    ) {
         let Some(loading) = &mut self.startup.loading else {
             return;
         };
@@ -373,10 +409,14 @@ impl<T: Default + 'static> Engine<T> {
                     META => loading.shards.len() - 1,
                     number => number.into(),
                 };
-                let size = SavedSize {
+                let mut size = SavedSize {
                     file_bytes,
                     ..SavedSize::of(recovery.store())
                 };
+                if let (Some(freed), Some(spilling)) = (freed, &mut loading.spilling) {
+                    size.key_bytes += freed as u64;
+                    spilling.shards.insert(recovery.number());
+                }
                 loading.sizes.insert(recovery.number(), size);
                 loading.shards[index] = Some(recovery);
             }
@@ -399,10 +439,11 @@ impl<T: Default + 'static> Engine<T> {
         let shards: Vec<Recovery> = loading.shards.drain(..).flatten().collect();
         let (files, progress) = (loading.files.clone(), Arc::clone(&loading.progress));
         let node = loading.options.identity.node.clone();
+        let spilling = loading.spilling.take();
         let (tracking, now_ms) = (loading.options.tracking, self.at_ms());
         self.defer(
             Thread::Pool,
-            move || replay_log(&files, &node, shards, tracking, now_ms, &progress),
+            move || replay_log(&files, &node, shards, tracking, now_ms, &progress, spilling),
             Engine::on_log_replayed,
         );
     }

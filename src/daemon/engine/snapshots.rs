@@ -38,6 +38,7 @@ use crate::directory::files::Files;
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::reactor::timer::Nanos;
+use crate::store::databases::Databases;
 
 use super::clock::Clock;
 use plan::{DiskPlan, SavedSize, Space};
@@ -330,7 +331,14 @@ impl Snapshots {
         }
     }
 
-    fn requeue(&mut self, shard: u16) {
+    /// Whether a database of a shard was flushed since its last snapshot.
+    pub(super) fn is_flushed(&self, shard: u16, store: &Databases) -> bool {
+        let size = self.saved.get(&shard).and_then(|it| it.size);
+        size.map_or(0, |it| it.flushes) != store.flushes()
+    }
+
+    /// Queues a snapshot of a shard, also if that has not changed.
+    pub(super) fn requeue(&mut self, shard: u16) {
         self.queue.shards.insert(shard);
         self.queue.forced.insert(shard);
     }

@@ -1,6 +1,6 @@
 //! The state of a node while [`recovery`](super::recovery) loads its data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,6 +8,7 @@ use super::snapshots::plan::SavedSize;
 use crate::config::Sync;
 use crate::directory::files::Files;
 use crate::directory::identity::Identity;
+use crate::directory::spilling::LoadSpills;
 use crate::directory::usage_file::Tail;
 use crate::disk::Damage;
 use crate::disk::wal::manifest::Snapshots;
@@ -52,6 +53,10 @@ pub struct LoadOptions {
     pub sync: Sync,
     /// What the eviction policy needs to know about the use of keys, if anything.
     pub tracking: Option<Tracking>,
+    /// The memory of the keys above which values are spilled, if there are or may be cold ones.
+    pub hot_bytes_max: Option<usize>,
+    /// Whether `tiering-size` is set.
+    pub has_tiering: bool,
 }
 
 /// What was loaded, beside the shards.
@@ -98,6 +103,26 @@ pub(super) struct Loading {
     pub(super) usage: Option<Vec<Tail>>,
     /// By shard: the size of its loaded snapshot.
     pub(super) sizes: BTreeMap<u16, SavedSize>,
+    /// Set if values are spilled while they are loaded.
+    pub(super) spilling: Option<Spilling>,
+}
+
+/// The spills of a start.
+pub(super) struct Spilling {
+    /// The memory of all keys.
+    pub(super) bytes_max: usize,
+    /// The time with which removed files enter the history, if there is one.
+    pub(super) history_ms: Option<u64>,
+    /// The shards whose snapshots were loaded with spills.
+    pub(super) shards: BTreeSet<u16>,
+}
+
+impl Spilling {
+    /// The spills for shards that have this part of the memory.
+    pub(super) fn of_part(&self, files: &Files, part: u64, of: u64) -> LoadSpills {
+        let bytes_max = self.bytes_max as u128 * u128::from(part) / u128::from(of.max(1));
+        LoadSpills::new(files.clone(), bytes_max as usize, self.history_ms)
+    }
 }
 
 /// The first record of the new segment.

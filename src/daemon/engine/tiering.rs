@@ -1,28 +1,47 @@
-//! Tiering: starts the spills of [cold values](crate::store::cold), and the [compaction] of their files.
+//! Tiering: the caches of [cold values](crate::store::cold), their expansion, and the [compaction] of their files.
 //!
-//! One spill and one job of compaction run at a time, on the thread pool. No setting starts a spill yet: only the
-//! simulator does, with [`Size::HotBytes`].
+//! One job of compaction runs at a time, on the thread pool. [`spills`](super::spills) writes the files, and
+//! [`cold_reads`](super::cold_reads) reads them.
 
 use std::io;
 use std::sync::Arc;
 
-use super::tiers::Tier;
+use super::tiers::Counts;
 use super::{Engine, Thread};
 use crate::directory::compaction::{self, Cutoff, Plan};
 use crate::directory::expansion::{Expansion, Slice};
 use crate::directory::files::Files;
 use crate::disk::Damage;
-use crate::disk::values::ValueFiles;
-use crate::disk::values::file::ValueFile;
+use crate::disk::values::file::file_bytes_max;
 use crate::disk::wal::is_full;
 use crate::reactor::timer::Nanos;
+use crate::shard::Shard;
 use crate::store::cold::blocks::end_block;
-use crate::store::cold::spill::Spill;
 use crate::testing::buggify::{self, Size};
 use crate::topology::map::shard_name;
 
 /// Time between a failure and the next spill.
 const RETRY_NANOS: Nanos = 2_000_000_000;
+/// A snapshot is due when this part of the cold bytes of a shard is deleted: only then can compaction free them.
+const DELETED_DIVISOR: usize = 10;
+/// The same while the disk has no space for spills.
+const URGENT_DIVISOR: usize = 64;
+/// Otherwise it waits so long, because the deletion may continue. After a flush it waits longer, for `marline unflush`.
+const DELETED_NANOS: Nanos = 30_000_000_000;
+const FLUSHED_NANOS: Nanos = 90_000_000_000;
+
+/// The value files of a node.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct TieringReport {
+    /// Their number.
+    pub files: usize,
+    /// The bytes of their values before compression, also of dead ones.
+    pub file_bytes: u64,
+    /// The bytes of the cached values.
+    pub cached_bytes: usize,
+    /// Counters since the start.
+    pub counts: Counts,
+}
 
 impl<T: Default + 'static> Engine<T> {
     /// The next slice of the snapshot that a shard is taking for a reader other than its own file. `expansion` is that
@@ -48,83 +67,106 @@ impl<T: Default + 'static> Engine<T> {
     /// A snapshot of a shard has begun for its own file, or one of the leader was installed. Returns the block with
     /// which that file begins, if it may have stubs.
     pub(super) fn note_cutoff(&mut self, shard: u16) -> Option<Vec<u8>> {
+        let is_urgent = self.lacks_spill_space();
         let tier = self.tiering.tiers.get_mut(&shard)?;
         let store = self.keyspace.shard(shard).store();
         let cutoff = tier.cutoff.insert(Cutoff::now(&tier.values, store));
+        cutoff.is_urgent = is_urgent;
         tier.snapshots += 1;
         tier.saved_index = None;
+        tier.expected_bytes = store.cold().bytes;
         cutoff.has_end_block.then(|| end_block(cutoff.end))
     }
 
-    /// Starts the next spill, and the next job of compaction.
-    pub(super) fn tick_tiering(&mut self) {
-        let hot_bytes_max = buggify::size(Size::HotBytes, usize::MAX);
-        if self.is_loading() || hot_bytes_max == usize::MAX && self.tiering.tiers.is_empty() {
-            return;
-        }
-        let Some(files) = self.snapshots.files().cloned() else {
-            return;
-        };
-        // On a full disk, snapshots need the space that the ballast has left.
-        let may_write = !self.log.is_full() && self.tiering.paused_until <= self.clock.now;
-        if may_write && !self.tiering.is_spilling {
-            self.begin_spill(files.clone(), hot_bytes_max);
-        }
-        self.continue_compaction(files);
+    /// Whether any shard has or has had value files.
+    #[inline]
+    pub fn has_value_files(&self) -> bool {
+        !self.tiering.tiers.is_empty()
     }
 
-    /// Begins a spill of the next shard whose keys take more than so many bytes.
-    fn begin_spill(&mut self, files: Files, hot_bytes_max: usize) {
-        let (count, first) = (self.keyspace.count(), self.tiering.next_shard);
-        let (random, at_ms) = (self.clock.random(), self.clock.at_ms);
-        let mut shards = (0..count).map(|step| (first + step) % count);
-        let chosen = shards.find_map(|shard| {
-            let replica = self.keyspace.shard(shard);
-            if replica.is_absent() || replica.store().key_bytes() <= hot_bytes_max {
-                return None;
+    /// Sets the bytes of all caches, and whether a second read loads a value.
+    pub fn set_caching(&mut self, bytes: usize, may_load: bool) {
+        if (self.tiering.cache_bytes, self.tiering.may_load) != (bytes, may_load) {
+            (self.tiering.cache_bytes, self.tiering.may_load) = (bytes, may_load);
+            self.configure_caches();
+        }
+    }
+
+    /// Divides the bytes of the caches by the cold bytes of the shards.
+    pub(super) fn configure_caches(&mut self) {
+        let (all, tiering) = (self.keyspace.cold().bytes.max(1), &mut self.tiering);
+        for store in self.keyspace.replicas().map(Shard::store) {
+            if let Some(cache) = store.value_cache() {
+                let share = tiering.cache_bytes as u128 * store.cold().bytes as u128 / all as u128;
+                cache.configure(share as usize, tiering.may_load);
+                let counts = cache.take_counts();
+                tiering.counts.blocking_reads += counts.blocking_reads;
+                tiering.counts.loaded += counts.loads;
+                tiering.replayed_bytes += counts.replayed_bytes;
             }
-            let store = self.keyspace.shard_mut(shard).store_mut();
-            Some((shard, store.choose_spill(random, at_ms)?))
-        });
-        let Some((shard, mut spill)) = chosen else {
-            return;
-        };
-        let new = || Tier::new(Arc::new(ValueFiles::new(shard)));
-        let tier = self.tiering.tiers.entry(shard).or_insert_with(new);
-        let name = tier.values.name_for_spill(spill.count());
-        (self.tiering.is_spilling, self.tiering.next_shard) = (true, shard + 1);
-        let write = move || {
-            let first = name.ids.start;
-            let file = files.write_values(name, |writer| spill.write(writer, first))?;
-            Ok((spill, file))
-        };
-        self.defer(Thread::Pool, write, move |engine, written| {
-            engine.on_spill_written(shard, written);
-        });
+        }
     }
 
-    fn on_spill_written(&mut self, shard: u16, written: io::Result<(Spill, ValueFile)>) {
-        self.tiering.is_spilling = false;
-        let (spill, file) = match written {
-            Ok(written) => written,
-            Err(error) => return self.on_tiering_failed(shard, &error),
-        };
-        let tier = self.tiering.tiers.get_mut(&shard).expect("a tier stays");
-        // No snapshot of a removed replica would follow and make these ids dead.
-        if self.keyspace.is_absent(shard) {
-            return tier.leftovers.push(file.name.text());
+    /// The value files and the caches. The counters are those of the last tick.
+    pub fn tiering_report(&self) -> TieringReport {
+        let tiers = self.tiering.tiers.values();
+        let files = Vec::from_iter(tiers.flat_map(|it| it.values.current()));
+        let caches = (self.keyspace.replicas()).filter_map(|it| it.store().value_cache());
+        TieringReport {
+            files: files.len(),
+            file_bytes: files.iter().map(|it| it.value_bytes).sum(),
+            cached_bytes: caches.map(|it| it.bytes()).sum(),
+            counts: self.tiering.counts,
         }
-        tier.values.add_spill(file);
-        let store = self.keyspace.shard_mut(shard).store_mut();
-        let count = store.finish_spill(&spill, &tier.values);
-        log::trace!(
-            "shard {shard}: {count} of {} values are spilled",
-            spill.count()
-        );
+    }
+
+    /// The free space that one job of compaction needs.
+    pub(super) fn compaction_bytes(&self) -> u64 {
+        self.keyspace.cold().bytes.min(file_bytes_max()) as u64
+    }
+
+    /// Starts the next job of compaction, and in the simulator the next spill.
+    pub(super) fn tick_tiering(&mut self) {
+        self.check_spill_space();
+        if buggify::size(Size::HotBytes, usize::MAX) < self.keyspace.dataset_bytes() {
+            while self.spill(usize::MAX) {}
+        }
+        let files = self.snapshots.files().filter(|_| self.has_value_files());
+        if let Some(files) = files.filter(|_| !self.is_loading()).cloned() {
+            self.configure_caches();
+            self.queue_for_deleted();
+            self.continue_compaction(files);
+        }
+    }
+
+    /// Queues the snapshots after which compaction frees more than they write.
+    fn queue_for_deleted(&mut self) {
+        let (now, count) = (self.clock.now, self.keyspace.count());
+        let is_urgent = self.lacks_spill_space();
+        for (&shard, tier) in self.tiering.tiers.range_mut(..count) {
+            let store = self.keyspace.shard(shard).store();
+            let deleted = tier.expected_bytes.saturating_sub(store.cold().bytes);
+            let least = (tier.expected_bytes / DELETED_DIVISOR).max(store.key_bytes() / 2);
+            let is_worthwhile = match is_urgent {
+                true => deleted > tier.expected_bytes / URGENT_DIVISOR,
+                false => deleted > least.max(file_bytes_max() / 64),
+            };
+            let since = tier.deleted_since.unwrap_or(now);
+            let pause = match self.snapshots.is_flushed(shard, store) {
+                _ if is_urgent => RETRY_NANOS,
+                true => FLUSHED_NANOS,
+                false => DELETED_NANOS,
+            };
+            let is_due = is_worthwhile && now - since >= pause;
+            tier.deleted_since = (is_worthwhile && !is_due).then_some(since);
+            if is_due {
+                self.snapshots.requeue(shard);
+            }
+        }
     }
 
     /// The values stay where they are. A write that has failed stops the node, unless the disk is full.
-    fn on_tiering_failed(&mut self, shard: u16, error: &io::Error) {
+    pub(super) fn on_tiering_failed(&mut self, shard: u16, error: &io::Error) {
         let is_of_read = matches!(error.get_ref(), Some(cause) if cause.is::<Damage>());
         if !is_full(error) && !is_of_read {
             return self.fail_disk(error);

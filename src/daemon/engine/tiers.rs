@@ -11,6 +11,20 @@ use crate::disk::values::{self, ValueFiles};
 use crate::reactor::timer::Nanos;
 use crate::shard::recovery::Recovery;
 
+/// The first version of the protocol between nodes whose members read value files. Until all have it, none writes any.
+pub const TIERING_VERSION: u32 = 27;
+
+/// What has happened to values since the start.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Counts {
+    /// Values that were replaced by stubs.
+    pub spilled: u64,
+    /// Values that have replaced their stubs.
+    pub loaded: u64,
+    /// Values that were read while the reactor waited.
+    pub blocking_reads: u64,
+}
+
 /// The value files of a shard, and their next compaction.
 pub(super) struct Tier {
     pub(super) values: Arc<ValueFiles>,
@@ -26,6 +40,14 @@ pub(super) struct Tier {
     pub(super) leftovers: Vec<String>,
     /// Whether the start has found an older snapshot too, which may need the leftovers.
     has_older_snapshot: bool,
+    /// The cold bytes at the last snapshot, and those that were spilled since.
+    pub(super) expected_bytes: usize,
+    /// Since when many of those are deleted.
+    pub(super) deleted_since: Option<Nanos>,
+    /// Whether a job loads a snapshot of the leader, and spills its values.
+    pub(super) is_loaded: bool,
+    /// Whether such a job has to begin when the running spill or load has ended.
+    pub(super) awaits_load: bool,
 }
 
 impl Tier {
@@ -38,6 +60,10 @@ impl Tier {
             saved_index: None,
             rewrites: VecDeque::new(),
             has_older_snapshot: false,
+            expected_bytes: 0,
+            deleted_since: None,
+            is_loaded: false,
+            awaits_load: false,
         }
     }
 
@@ -60,16 +86,21 @@ impl Tier {
 #[derive(Default)]
 pub(super) struct Tiering {
     pub(super) tiers: BTreeMap<u16, Tier>,
-    pub(super) is_spilling: bool,
     pub(super) is_compacting: bool,
-    /// The shard that is examined first for the next spill.
-    pub(super) next_shard: u16,
+    /// The bytes of all caches.
+    pub(super) cache_bytes: usize,
+    /// Whether a second read loads a value.
+    pub(super) may_load: bool,
+    /// The bytes of values that a replay of the log since the last round of snapshots would read.
+    pub(super) replayed_bytes: u64,
+    pub(super) counts: Counts,
     /// No spill begins before this time.
     pub(super) paused_until: Nanos,
 }
 
 impl Tiering {
     /// The state after a start with these shards. `saved` has the number and the index of each loaded snapshot.
+    /// `has_spilled`: whether the start has spilled values of a shard, whose snapshot then lacks their ids.
     ///
     /// # Errors
     /// The directory cannot be listed.
@@ -77,6 +108,7 @@ impl Tiering {
         files: &Files,
         shards: &[Recovery],
         saved: &[(u16, u64)],
+        has_spilled: &dyn Fn(u16) -> bool,
     ) -> Result<Tiering, Damage> {
         let listed = files.disk.list();
         let listed = listed.map_err(|error| Damage::unreadable("the directory", 0, &error))?;
@@ -84,8 +116,11 @@ impl Tiering {
         for shard in shards {
             if let Some(values) = shard.store().value_files() {
                 let own = saved.iter().find(|(number, _)| *number == shard.number());
+                let stored = values.current().into_iter().map(|it| it.value_bytes);
                 let tier = Tier {
-                    cutoff: Some(Cutoff::now(values, shard.store())),
+                    cutoff: (!has_spilled(shard.number()))
+                        .then(|| Cutoff::now(values, shard.store())),
+                    expected_bytes: stored.sum::<u64>() as usize,
                     saved_index: own.map(|&(_, index)| index),
                     ..Tier::new(Arc::clone(values))
                 };
@@ -105,6 +140,12 @@ impl Tiering {
             }
         }
         Ok(tiering)
+    }
+
+    /// The tier of a shard, which is created for its first spill.
+    pub(super) fn tier(&mut self, shard: u16) -> &mut Tier {
+        let new = || Tier::new(Arc::new(ValueFiles::new(shard)));
+        self.tiers.entry(shard).or_insert_with(new)
     }
 
     /// Counts the snapshots of a shard, for [`on_older_removed`](Self::on_older_removed).

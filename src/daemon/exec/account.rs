@@ -112,7 +112,8 @@ fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize)
         .engine
         .keyspace
         .borrowed()
-        .is_some_and(Borrowed::has_missed);
+        .is_some_and(Borrowed::has_missed)
+        || !ctx.node.waiting.cold.missed.is_empty();
     if !is_undone
         && (is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)))
     {

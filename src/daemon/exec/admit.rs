@@ -29,6 +29,7 @@ use super::overload::{UNCOMMITTED_BYTES_MAX, is_overloaded};
 use super::search::long_documents::{self, WORDS_DO_NOT_FIT};
 use super::shortage;
 use super::sizes::{LONG_BYTES, Limits, REPLICAS_LACK_MEMORY};
+use super::tiering;
 
 /// Bytes that one unit may log: enough for the longest value, and for the units before it in the same record.
 const CHANGES_BYTES_MAX: usize = 640 << 20;
@@ -174,7 +175,7 @@ fn shortage_error(node: &Node, shard: u16, space: Space, lack: Lack) -> Option<&
             Some(NO_MEMORY_LEFT)
         }
         _ if node.engine.keyspace.is_full() => Some(STORE_FULL),
-        _ if log.is_full() || lack.space => Some(DISK_FULL),
+        _ if node.is_disk_full() || lack.space => Some(DISK_FULL),
         _ => match node.peers.as_ref()?.conditions.shortages.get(&shard)? {
             Shortage::Disk => Some(REPLICAS_LACK_SPACE),
             Shortage::Memory => (space == Space::Memory).then_some(REPLICAS_LACK_MEMORY),
@@ -217,10 +218,10 @@ fn has_exceeded_memory(node: &Node) -> bool {
     lacks_memory(node) && !shortage::can_restore_reserve(node)
 }
 
-/// Whether writes that need memory wait until keys are evicted or values are moved.
+/// Whether writes that need memory wait until keys are evicted, or values are spilled or moved.
 #[inline]
 pub(super) fn awaits_memory(node: &Node, shard: u16) -> bool {
-    eviction::is_behind(node) || shortage::awaits_room(node, shard)
+    eviction::is_behind(node) || tiering::is_behind(node) || shortage::awaits_room(node, shard)
 }
 
 /// The error of a request of so many bytes, if this node or another one lacks the memory for it.

@@ -13,7 +13,7 @@ use super::admit::{self, Needs, Space};
 use super::call::{self, Call};
 use super::loans::remote;
 use super::sizes::Limits;
-use super::{blocking, documents, later, migrate, script};
+use super::{blocking, cold_values, documents, later, migrate, script};
 
 /// Runs a command that is neither on keys nor a script: the server layer passes its handlers.
 pub type Handle = fn(&mut Context<'_, '_, '_>, &'static CommandSpec, Args<'_>) -> Flow;
@@ -116,6 +116,12 @@ pub fn execute(
             let build = || call.shown();
             let shown = call.sent.map_or(Shown::Built(&build), Shown::Args);
             account::call(ctx, call.spec, shown, |ctx| script::run(ctx, call, &inner))
+        }
+        Step::Data(Ok(command))
+            if ctx.node.engine.has_value_files()
+                && let Some(flow) = cold_values::require(ctx, spec, args, command) =>
+        {
+            flow
         }
         _ => account::call(ctx, spec, Shown::Args(args), |ctx| match step {
             Step::Data(Ok(command)) => execute_data(ctx, spec, args, command),

@@ -12,6 +12,7 @@ use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
 use crate::command::loan::Record;
 use crate::command::op::{Action, Event, Op};
+use crate::config::memory::{Eviction, EvictionOrder};
 use crate::engine::eviction::{LoadedShard, Ranking, Victim};
 use crate::engine::keyspace::DbKey;
 use crate::node::Node;
@@ -76,7 +77,7 @@ fn tolerated_bytes(node: &Node) -> usize {
 pub fn has_full_follower(node: &Node, shard: u16) -> bool {
     let followers = &node.memory.evictions.full_followers;
     let is_reached = |follower: &FullFollower| {
-        let bytes = node.engine.keyspace.shard_bytes(shard);
+        let bytes = node.engine.keyspace.shard(shard).store().data_bytes();
         node.place().is_some_and(|it| it.0.epoch == follower.epoch)
             && follower.limit.is_some_and(|it| bytes >= it.0)
     };
@@ -93,11 +94,11 @@ pub fn excess_bytes(node: &Node) -> usize {
     }
 }
 
-/// The bytes by which keys and values alone exceed `maxmemory`, if that is set.
+/// The bytes by which keys and values alone exceed `maxmemory` if that is set, without those that spills can take.
 pub fn excess_of_keys(node: &Node) -> usize {
     match node.config.options.memory.bytes_max {
         0 => 0,
-        limit => node.engine.keyspace.dataset_bytes().saturating_sub(limit),
+        limit => (node.engine.keyspace.dataset_bytes()).saturating_sub(limit + node.spill_room()),
     }
 }
 
@@ -118,13 +119,29 @@ pub(super) fn has_evictable_keys(node: &Node) -> bool {
 
 /// The order of eviction; `None` if the policy is `noeviction`.
 pub fn ranking(node: &Node) -> Option<Ranking<'_>> {
-    Some(Ranking {
+    Some(ranking_by(node, node.config.options.memory.eviction?))
+}
+
+/// An order by the use of keys, if evictions or spills depend on that.
+pub fn usage_ranking(node: &Node) -> Option<Ranking<'_>> {
+    let of_spills = Eviction {
+        only_expiring: false,
+        order: EvictionOrder::Lru,
+    };
+    let of_policy = ranking(node).filter(Ranking::depends_on_usage);
+    let has_tiering = node.config.options.memory.cold_bytes_max > 0;
+    of_policy.or_else(|| has_tiering.then(|| ranking_by(node, of_spills)))
+}
+
+fn ranking_by(node: &Node, policy: Eviction) -> Ranking<'_> {
+    Ranking {
         keyspace: &node.engine.keyspace,
-        policy: node.config.options.memory.eviction?,
+        policy,
         tracking: node.tracking(),
         loaded: &node.memory.evictions.loaded,
+        counts_cold: node.cold_bytes_max() > 0 && node.engine.can_spill(),
         at_ms: node.engine.at_ms(),
-    })
+    }
 }
 
 /// Whether this node can remove keys of a shard itself.
@@ -307,7 +324,7 @@ pub fn serve(node: &mut Node, from: NodeId, shard: u16, request: Request) {
             continue;
         };
         if ranking.score(shard, &sample) >= victim.score || ranking.is_unknown(shard, &sample) {
-            let bytes = sample.bytes as u64;
+            let bytes = ranking.bytes(&sample);
             remove(node, shard, &Victim { bytes, ..victim });
         } else {
             let coldness = ranking.coldness(shard, &sample);
@@ -325,7 +342,7 @@ pub fn serve(node: &mut Node, from: NodeId, shard: u16, request: Request) {
 /// Sends the usage of the keys that leave a shard with these changes of a step, to the replicas of their next shards.
 pub fn send_departing(node: &mut Node, shard: u16, changes: &[u8]) {
     let layout = node.engine.keyspace.ledger(shard).latest().layout();
-    let ranking = ranking(node).filter(Ranking::depends_on_usage);
+    let ranking = usage_ranking(node);
     let (Some(layout), Some(ranking), Some((map, _))) = (layout, ranking, node.place()) else {
         return;
     };

@@ -18,6 +18,7 @@
 //!   [`usage_file`]: a restart remembers which are hot. [`sizes`]: values that would not fit.
 //! - [`shortage`]: what precedes a refusal at the hard limit. [`demands`]: a cache evicts for a large write.
 //!   [`defragment`]: the memory of deleted values returns.
+//! - [`tiering`]: values go to the disk before keys are evicted. [`cold_values`]: commands wait for them.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
 //! - [`waits`]: units that have done nothing yet run again. [`preconditions`]: what features let them wait for.
 //! - [`tasks`]: requests that take long, such as those of [`later`], [`documents`] and [`search`].
@@ -29,6 +30,7 @@ pub mod account;
 pub mod admit;
 pub mod blocking;
 pub mod call;
+pub mod cold_values;
 pub mod command;
 pub mod defragment;
 pub mod demands;
@@ -49,6 +51,7 @@ pub mod search;
 pub mod shortage;
 pub mod sizes;
 pub mod tasks;
+pub mod tiering;
 pub mod unit;
 pub mod usage_file;
 pub mod waits;

@@ -1,5 +1,6 @@
 //! What the features let a unit wait for, beside the [admission](super::admit) that all units need.
 
+use super::cold_values;
 use super::run::Place;
 use super::search::{pressure, purge, vacancies, waiting_units};
 use super::unit::Unit;
@@ -37,19 +38,28 @@ pub fn around(
     if may_query && let Some(flow) = waiting_units::begin(ctx, unit) {
         return flow;
     }
-    let flow = run(ctx);
+    let may_be_cold = cold_values::is_compound(ctx.node, unit);
+    let flow = match may_be_cold.then(|| cold_values::begin(ctx, unit)) {
+        Some(Some(flow)) => flow,
+        _ => run(ctx),
+    };
+    let flow = match may_be_cold {
+        true => cold_values::end(ctx, flow),
+        false => flow,
+    };
     match may_query {
         true => waiting_units::end(ctx, flow),
         false => flow,
     }
 }
 
-/// Whether a forwarded request may wait for an index or a task, and so [leave its
+/// Whether a forwarded request may wait for an index, a task or the disk, and so [leave its
 /// lane](crate::node::waits::Reason::leaves_lane).
 #[inline]
 pub fn may_wait(node: &Node, shard: u16, args: Args<'_>) -> bool {
     let has_commands = |spec: &CommandSpec| spec.is_script() || spec.id == CommandId::Exec;
     node.waiting.indexes.congestions > 0
+        || node.engine.has_value_files()
         || messages::has_permit(args)
         || vacancies::has_indexes(node, shard) && resolve::command(args).is_some_and(has_commands)
         || args.get(0).is_some_and(|name| json::TYPE.has_command(name))

@@ -257,7 +257,8 @@ fn end_compound(
     let space = plan.needs.space.unwrap_or(Space::Little);
     let error = ctx.abort.take().or_else(|| admit::limit_error(ctx, space));
     if let Some(text) = error.or_else(|| admit::index_error(ctx, plan.needs)) {
-        hold::abort(ctx, running, text);
+        let failure = ctx.node.waiting.cold.failure.take();
+        hold::abort(ctx, running, failure.as_deref().unwrap_or(text));
     }
     if !ctx.pushed.is_empty() {
         let pushed = std::mem::take(&mut ctx.pushed);

@@ -55,6 +55,8 @@ pub type Execute<'e> = &'e dyn Fn(&mut Context<'_, '_, '_>, &'static CommandSpec
 pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>) -> Flow {
     // A transaction that has begun to write is completed.
     let has_written = hold::has_written(ctx);
+    // A library keeps its variables, which no undo restores.
+    ctx.node.waiting.cold.may_undo &= !matches!(call.program, Program::Function(_));
     // Its commands need the whole node.
     let (scripts, errors) = (std::mem::take(&mut ctx.node.scripts), ctx.reply.errors());
     let before = ctx.reply.len();

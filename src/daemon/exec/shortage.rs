@@ -1,8 +1,8 @@
 //! What a node does near the hard limit of its memory, before it refuses a write.
 //!
 //! ```text
-//!   return free pages ─▶ move values ─▶ evict by the policy ─▶ close clients that do not read ─▶ refuse
-//!   (account)            (defragment)   (eviction)             (client_memory)                   (admit)
+//!   return free pages ─▶ move values ─▶ spill values ─▶ evict by the policy ─▶ close clients that do not read ─▶ refuse
+//!   (account)            (defragment)   (tiering)       (eviction)             (client_memory)                   (admit)
 //! ```
 //!
 //! For eviction, the hard limit becomes a limit of the keys: what they take now, plus what is free or soon will be,
@@ -37,10 +37,15 @@ pub(super) fn is_cache(node: &Node) -> bool {
     kept_bytes(node).is_some() && eviction::has_evictable_keys(node)
 }
 
-/// Whether evictions or the end of unread replies can give the reserve back.
+/// Whether evictions, spills or the end of unread replies can give the reserve back.
 fn can_make_room(node: &Node) -> bool {
     let lacking = node.memory.account.room().min(0).unsigned_abs();
-    node.memory.hard_limit.unsent_bytes > lacking.max(UNREAD_BYTES_MIN) || is_cache(node)
+    node.memory.hard_limit.unsent_bytes > lacking.max(UNREAD_BYTES_MIN) || frees_keys(node)
+}
+
+/// Whether the node makes room by evictions or spills.
+fn frees_keys(node: &Node) -> bool {
+    is_cache(node) || node.spill_room() > 0
 }
 
 /// Whether the node has used only the spare part of its reserve, and can free that again.
@@ -84,7 +89,7 @@ fn expects_room(node: &Node, shard: u16) -> bool {
     let was_short = |peers: &Peers| peers.conditions.own.lacks_memory;
     shards_without_memory(node).any(|it| it == shard)
         && !state.of_replicas.is_overdue
-        && (is_cache(node) || node.peers.as_deref().is_some_and(was_short))
+        && (frees_keys(node) || node.peers.as_deref().is_some_and(was_short))
 }
 
 /// At the end of each turn: derives the limit of the keys, and notes how long a shortage lasts.

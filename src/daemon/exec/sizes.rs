@@ -173,7 +173,11 @@ impl<'n> Limits<'n> {
         if memory.bytes_max == 0 || len <= old + UNCHECKED_GROWTH_BYTES_MAX {
             return None;
         }
-        let others = (self.other_bytes + self.keyspace.dataset_bytes()).saturating_sub(old);
+        let spilled = memory
+            .cold_bytes_max
+            .saturating_sub(self.keyspace.cold().bytes);
+        let others =
+            (self.other_bytes + self.keyspace.dataset_bytes()).saturating_sub(old + spilled);
         let kept = match memory.eviction {
             // No key is evicted during a transaction or a script.
             Some(policy)

@@ -5,7 +5,7 @@
 //! ones. Each snapshot has a quick pass, because it replaces the times of the writes in the log. A node that stops has
 //! a last pass. Only a failed sync of the directory stops the node.
 
-use super::eviction::ranking;
+use super::eviction::usage_ranking;
 use crate::directory::usage_file;
 use crate::node::eviction::Summarizing;
 use crate::node::{Node, Stopping};
@@ -190,7 +190,7 @@ fn advance(cx: &mut Cx<'_, Node>, keys: usize) {
 
 /// Adds tables with about `keys` keys. Returns true after the last table.
 fn summarize(node: &Node, pass: &mut Summarizing, mut keys: usize) -> bool {
-    let ranking = ranking(node).expect("the policy needs the usage");
+    let ranking = usage_ranking(node).expect("evictions or spills need the usage");
     while pass.shard < ranking.keyspace.count() {
         if keys == 0 {
             return false;

@@ -1,6 +1,7 @@
 //! The conditions of [waits](crate::node::waits), and the end of a request that has waited.
 
 use super::admit::{awaits_memory, has_lease, is_lease_overdue};
+use super::cold_values;
 use super::overload::is_overloaded;
 use crate::node::Node;
 use crate::node::clients::ticket::Requester;
@@ -21,6 +22,7 @@ fn is_over(node: &mut Node, net: &Net<'_, Node>, reason: Reason) -> bool {
         // An event or a pause ends these.
         Reason::Pause | Reason::Password | Reason::Catalog | Reason::Stop | Reason::Task => false,
         Reason::Leader | Reason::Balancer | Reason::Index | Reason::Purge | Reason::Room => false,
+        Reason::Disk => false,
         _ => true,
     }
 }
@@ -31,6 +33,9 @@ fn is_over(node: &mut Node, net: &Net<'_, Node>, reason: Reason) -> bool {
 /// returns true: the commands of other nodes must then wait until the resumed clients have run.
 #[inline]
 pub fn resume(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
+    if std::mem::take(&mut node.engine.cold_reads.has_progress) {
+        cold_values::wake(node, net);
+    }
     !node.waiting.requests.queues.is_empty() && resume_queues(node, net)
 }
 

@@ -1,11 +1,12 @@
 //! The memory that the process uses, the part of it that counts for `maxmemory`, and the shares of replies and logs.
 
-use crate::config::memory::EvictionOrder;
+use crate::config::memory::{Eviction, EvictionOrder};
 use crate::engine::keyspace::memory::Reserved;
 use crate::machine::allocator;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::state::LogBudget;
+use crate::store::databases::Databases;
 use crate::store::memory::usage::Tracking;
 use crate::wire::reply::{Reply, ReplyFormat};
 
@@ -41,8 +42,8 @@ impl Node {
 
     /// Bytes that eviction cannot free: the log that is kept for other nodes or waits for the disk or a link,
     /// uncommitted work, the replies of client sessions, Lua's memory, the earlier states that a thread builds,
-    /// the jobs of JSON commands, the jobs and dead documents of indexes, and the copies of snapshots, to which each
-    /// eviction would add.
+    /// the jobs of JSON commands, the jobs and dead documents of indexes, the cold values that commands need beyond the
+    /// caches, and the copies of snapshots, to which each eviction would add.
     pub fn uncounted_bytes(&self) -> usize {
         let of_documents = self.waiting.baseline.upgrade().map(|it| *it);
         let before = self.waiting.reading_past.or(of_documents);
@@ -61,9 +62,11 @@ impl Node {
         let lua = self.scripts.usage().1 + self.scripts.functions.usage().1;
         let log = self.engine.keyspace.reserved().log + self.engine.unwritten_bytes();
         let replicas = self.engine.keyspace.replicas();
-        let of_stores: usize = replicas
-            .map(|it| it.store().sessions().memory_bytes() + it.store().snapshot_memory())
-            .sum();
+        let of_store = |store: &Databases| {
+            let pinned = store.value_cache().map_or(0, |it| it.excess_bytes());
+            store.sessions().memory_bytes() + store.snapshot_memory() + pinned
+        };
+        let of_stores: usize = replicas.map(|it| of_store(it.store())).sum();
         let links = self.peers.iter().flat_map(|peers| peers.links.iter());
         let unsent: usize = links.map(|(_, link)| link.waiting_log_bytes()).sum();
         log + unsent
@@ -166,13 +169,17 @@ impl Node {
         }
         let dataset = self.engine.keyspace.dataset_bytes();
         let fitting = self.memory.hard_limit.key_bytes_max;
-        (self.excess_with(dataset)).max(fitting.map_or(0, |it| dataset.saturating_sub(it)))
+        let unfitting = match fitting.map_or(0, |it| dataset.saturating_sub(it)) {
+            0 => 0,
+            bytes => bytes.saturating_sub(self.spill_room()),
+        };
+        self.excess_with(dataset).max(unfitting)
     }
 
     /// Whether the process has no memory for writes, and no eviction is about to make room.
     pub fn is_at_hard_limit(&self) -> bool {
         let limit = &self.config.options.memory;
-        let evicts = limit.eviction.is_some() && limit.bytes_max > 0;
+        let evicts = limit.eviction.is_some() && limit.bytes_max > 0 || self.spill_room() > 0;
         self.memory.account.room() < 0 && (!evicts || self.memory.hard_limit.own.is_overdue)
     }
 
@@ -186,16 +193,33 @@ impl Node {
         self.excess_with(self.engine.keyspace.dataset_bytes()) > 0
     }
 
-    /// Bytes by which the node exceeds `maxmemory` if its keys take so many.
+    /// The bytes besides the keys that count for `maxmemory`.
     #[inline]
-    fn excess_with(&self, dataset_bytes: usize) -> usize {
+    fn counted_overhead(&self) -> usize {
         let limit = &self.config.options.memory;
-        let overhead = match limit.eviction {
-            _ if limit.bytes_max == 0 => return 0,
+        match limit.eviction {
             Some(_) => self.memory.overhead.min(limit.bytes_max / OVERHEAD_DIVISOR),
             None => self.memory.overhead,
-        };
-        (dataset_bytes + overhead).saturating_sub(limit.bytes_max)
+        }
+    }
+
+    /// The bytes that count for `maxmemory`.
+    pub fn counted_bytes(&self) -> usize {
+        self.engine.keyspace.dataset_bytes() + self.counted_overhead()
+    }
+
+    /// Bytes by which the node exceeds `maxmemory` if its keys take so many, without those that spills can take.
+    #[inline]
+    fn excess_with(&self, dataset_bytes: usize) -> usize {
+        let (limit, bytes) = (
+            &self.config.options.memory,
+            dataset_bytes + self.counted_overhead(),
+        );
+        match (limit.bytes_max, limit.cold_bytes_max) {
+            (0, _) => 0,
+            (bytes_max, 0) => bytes.saturating_sub(bytes_max),
+            (bytes_max, _) => self.unspilled_bytes(bytes.cast_signed() - bytes_max.cast_signed()),
+        }
     }
 
     /// Applies the options for memory.
@@ -204,6 +228,7 @@ impl Node {
         self.memory.hard_limit.key_bytes_max = None;
         (self.memory.evictions).set_policy(self.config.options.memory.eviction, self.config.seed);
         (self.memory.account).set_target(self.config.options.memory.bytes_max);
+        self.engine.hot_bytes_max = self.hot_bytes_max().filter(|_| self.has_tiering());
         self.measure_overhead();
     }
 
@@ -212,10 +237,12 @@ impl Node {
         self.engine.keyspace.set_tracking(self.tracking());
     }
 
-    /// As [`tracking`](Self::tracking), but `None` if the order of eviction does not depend on it.
+    /// As [`tracking`](Self::tracking), but `None` if neither evictions nor spills depend on it.
     pub fn needed_tracking(&self) -> Option<Tracking> {
-        let policy = self.config.options.memory.eviction?;
-        let is_needed = !matches!(policy.order, EvictionOrder::Random | EvictionOrder::Ttl);
+        let limit = &self.config.options.memory;
+        let is_ranked =
+            |it: Eviction| !matches!(it.order, EvictionOrder::Random | EvictionOrder::Ttl);
+        let is_needed = limit.eviction.is_some_and(is_ranked) || limit.cold_bytes_max > 0;
         is_needed.then(|| self.tracking())
     }
 

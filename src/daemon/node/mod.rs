@@ -38,6 +38,7 @@ pub mod shortage;
 pub mod sql;
 pub mod stats;
 pub mod tasks;
+pub mod tiering;
 mod waiting_units;
 pub mod waits;
 
@@ -55,6 +56,7 @@ use crate::config::streams::StreamSettings;
 use crate::config::values::{Origin, Values};
 use crate::directory::files::{self, Files};
 use crate::directory::identity::Identity;
+use crate::disk::real::value_descriptors;
 use crate::engine::Engine;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::snapshots::Policy;
@@ -211,6 +213,8 @@ pub struct Waiting {
     pub searches: searches::Searches,
     /// Cursors, and the work on indexes.
     pub indexes: indexes::Indexes,
+    /// The cold values of the present unit, and of loans.
+    pub cold: tiering::ColdUnits,
     /// SQL queries.
     pub queries: Queries,
     /// The keys of migrations that wait for their targets.
@@ -436,6 +440,8 @@ impl Node {
                 .to_string(),
             sync: options.sync,
             tracking: self.needed_tracking(),
+            hot_bytes_max: self.hot_bytes_max(),
+            has_tiering: self.has_tiering(),
         };
         self.engine.load(files, load, now);
     }
@@ -456,7 +462,12 @@ impl Node {
         }
         // An I/O thread has a descriptor to wait on, and one that wakes it.
         let of_threads = 2 * options.io_threads;
-        let clients_max = self.config.clients_max.saturating_sub(of_threads).max(1);
+        let of_values = usize::from(options.memory.cold_bytes_max > 0) * value_descriptors();
+        let clients_max = (self
+            .config
+            .clients_max
+            .saturating_sub(of_threads + of_values))
+        .max(1);
         if options.clients_max > clients_max {
             if self.config.options.clients_max != clients_max {
                 log::warn!(

@@ -20,6 +20,7 @@ use super::clients::ticket::Requester;
 use super::documents::Job;
 use super::indexes::{Dropping, UnitWait};
 use super::shortage::RoomWait;
+use super::tiering::ColdWait;
 use crate::reactor::app::App;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -68,6 +69,8 @@ pub enum Reason {
     Purge,
     /// The result of its [task](crate::exec::tasks).
     Task,
+    /// The [cold values](crate::exec::cold_values) that another thread reads.
+    Disk,
     /// A number, by which the next leader can continue it.
     Number,
     /// The end of the locks on its [claim](super::loans::Progress::awaited_claim).
@@ -88,9 +91,9 @@ pub enum Reason {
 
 impl Reason {
     /// All [names](Self::name).
-    pub const NAMES: [&str; 13] = [
+    pub const NAMES: [&str; 14] = [
         "pause", "password", "catalog", "leader", "commit", "memory", "order", "load", "index",
-        "task", "lock", "shards", "move",
+        "task", "lock", "shards", "move", "disk",
     ];
 
     /// The name in `CLIENT LIST`, `INFO` and the metrics. Reasons with the same remedy share one.
@@ -106,6 +109,7 @@ impl Reason {
             Reason::Link | Reason::Turn => "load",
             Reason::Index | Reason::Purge => "index",
             Reason::Task => "task",
+            Reason::Disk => "disk",
             Reason::Lock | Reason::Exclusion => "lock",
             Reason::Loan | Reason::Referral | Reason::Poll(_) | Reason::Shards => "shards",
             Reason::Step | Reason::Layout => "move",
@@ -134,7 +138,11 @@ impl Reason {
     /// Whether a forwarded request is set aside, so that only its own client waits behind it. The other reasons
     /// concern its whole lane.
     pub fn leaves_lane(self) -> bool {
-        self.needs_forwarding() || matches!(self, Reason::Index | Reason::Purge | Reason::Task)
+        self.needs_forwarding()
+            || matches!(
+                self,
+                Reason::Index | Reason::Purge | Reason::Task | Reason::Disk
+            )
     }
 }
 
@@ -156,6 +164,8 @@ pub struct Carried {
     pub index: Option<UnitWait>,
     /// The memory that a write needs.
     pub room: Option<RoomWait>,
+    /// The cold values that it needs.
+    pub cold: Option<ColdWait>,
     /// The state of a session's FT.DROPINDEX.
     pub dropping: Option<Box<Dropping>>,
 }

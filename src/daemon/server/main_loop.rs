@@ -12,7 +12,7 @@ use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
 use crate::exec::search::graph_files;
-use crate::exec::{defragment, eviction, release, shortage, usage_file, waits};
+use crate::exec::{defragment, eviction, release, shortage, tiering, usage_file, waits};
 use crate::node::catalog::renewal;
 use crate::node::clients::answer;
 use crate::node::clients::client::Client;
@@ -56,6 +56,9 @@ impl App for Node {
     fn commit(cx: &mut Cx<'_, Node>) {
         if eviction::evict(cx.app) {
             // There is more to evict.
+            cx.net.request_turn();
+        }
+        if tiering::advance(cx.app, cx.net.now()) {
             cx.net.request_turn();
         }
         run(cx);
@@ -203,6 +206,9 @@ fn run_job(cx: &mut Cx<'_, Node>, Job { thread, run: work }: Job<Held>) {
         Thread::Disk => cx.net.defer_to_disk(work, |cx, completion| {
             cx.app.engine.complete(completion, cx.net.clock());
             advance(cx);
+        }),
+        Thread::Reads => cx.net.defer_read(work, |cx, completion| {
+            cx.app.engine.complete(completion, cx.net.clock());
         }),
         Thread::Pool => cx.net.defer_to_thread(work, |cx, completion| {
             cx.app.engine.complete(completion, cx.net.clock());

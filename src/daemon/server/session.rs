@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use crate::cluster::peers::handshake;
 use crate::cluster::{self, redirect::notices};
-use crate::exec::{blocking, demands, sizes, waits};
+use crate::exec::{blocking, cold_values, demands, sizes, waits};
 use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::Client;
 use crate::node::clients::message::{Message, TaskResult};
@@ -31,6 +31,7 @@ use crate::node::clients::{answer, client_memory, output};
 use crate::node::context::{Context, DelayedReply, Flow, LateReply, Until};
 use crate::node::sql::queries;
 use crate::node::stats::stopwatch::{Stop, Stopwatch};
+use crate::node::waits::Reason as WaitReason;
 use crate::node::{Node, Scratch, prefetch};
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
@@ -270,6 +271,10 @@ impl Session {
                 if self.nodes_only.is_some() && ctx.client().peer.is_some() {
                     self.nodes_only = None;
                 }
+                if flow == Flow::Waits(WaitReason::Disk) {
+                    let db = ctx.client().modes.db;
+                    cold_values::prefetch_pipeline(ctx.node, db, &input[consumed..], is_lenient);
+                }
                 self.apply(ctx, flow).then_some(consumed)
             }
             Err(error) if ctx.client().pending.count > 0 => {
@@ -312,7 +317,7 @@ impl Session {
         if input::growth_max(received, bytes) <= ctx.node.memory.account.spare_bytes() {
             self.end_wait(ctx);
         } else if demands::demand_room(ctx, received..bytes, 0) {
-            self.apply(ctx, Flow::Waits(crate::node::waits::Reason::Room));
+            self.apply(ctx, Flow::Waits(WaitReason::Room));
         }
     }
 

@@ -61,6 +61,9 @@ impl Background {
     }
 }
 
+/// Threads for reads from a disk. An SSD reaches its rate only with many reads at once.
+pub const READ_THREADS: usize = 16;
+
 /// Work for another thread. It delivers its result itself.
 pub type Job = Box<dyn FnOnce() + Send>;
 
@@ -203,6 +206,11 @@ pub trait Backend: 'static {
 
     /// Runs a job that waits for a name server. It may block for many seconds, and should not delay other jobs.
     fn spawn_lookup(&mut self, job: Job) {
+        self.spawn(Lane::Pool, job);
+    }
+
+    /// Runs a job that reads from a disk. Many of them should run at once, and delay no other job.
+    fn spawn_read(&mut self, job: Job) {
         self.spawn(Lane::Pool, job);
     }
 

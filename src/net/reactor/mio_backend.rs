@@ -26,7 +26,8 @@ use slab::Slab;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
 use super::backend::{
-    AcceptError, Backend, Background, Job, Lane, Lookup, NO_ADDRESS, Offloaded, Raw, Ready, Wake,
+    AcceptError, Backend, Background, Job, Lane, Lookup, NO_ADDRESS, Offloaded, READ_THREADS, Raw,
+    Ready, Wake,
 };
 use super::dealer::{Backlog, Dealer, Role};
 use super::io_threads::IoThreads;
@@ -85,6 +86,7 @@ pub struct MioBackend {
     pool: Pool,
     disk: Pool,
     lookups: Pool,
+    reads: Pool,
     computations: Pool,
     /// By [`Background`].
     background: [Pool; 5],
@@ -114,7 +116,8 @@ impl MioBackend {
             reserved: open_reserved(),
             pool: Pool::new("pool", threads),
             disk: Pool::new("disk", 1),
-            lookups: Pool::new("lookup", LOOKUP_THREADS).with_small_stacks(),
+            lookups: Pool::new("lookup", LOOKUP_THREADS).frugal(),
+            reads: Pool::new("read", READ_THREADS).frugal(),
             computations: Pool::new("compute", 1),
             background: [
                 ("request", Background::Requests),
@@ -439,6 +442,10 @@ impl Backend for MioBackend {
 
     fn spawn_lookup(&mut self, job: Job) {
         self.lookups.spawn(job);
+    }
+
+    fn spawn_read(&mut self, job: Job) {
+        self.reads.spawn(job);
     }
 
     fn spawn_computation(&mut self, job: Job) {

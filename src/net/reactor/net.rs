@@ -444,6 +444,16 @@ impl<'a, A: App> Net<'a, A> {
         self.backend.spawn(Lane::Disk, job);
     }
 
+    /// Same as [`defer_to_thread`](Self::defer_to_thread), on the threads for reads from a disk.
+    pub fn defer_read<T: Send + 'static>(
+        &mut self,
+        job: impl FnOnce() -> T + Send + 'static,
+        then: impl FnOnce(&mut Cx<'_, A>, T) + 'static,
+    ) {
+        let job = self.defer(job, then);
+        self.backend.spawn_read(job);
+    }
+
     /// Same as [`defer_to_thread`](Self::defer_to_thread), on the single thread for jobs that never wait.
     pub fn defer_computation<T: Send + 'static>(
         &mut self,

@@ -15,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use log::error;
+use marline_base::machine::allocator;
 use marline_base::pulse;
 
 use super::backend::Job;
@@ -44,7 +45,7 @@ pub struct Pool {
     threads: usize,
     started: bool,
     has_low_priority: bool,
-    has_small_stacks: bool,
+    is_frugal: bool,
 }
 
 struct Shared {
@@ -73,7 +74,7 @@ impl Pool {
             threads: threads.max(1),
             started: false,
             has_low_priority: false,
-            has_small_stacks: false,
+            is_frugal: false,
         }
     }
 
@@ -83,9 +84,9 @@ impl Pool {
         self
     }
 
-    /// The same pool, for jobs that do not recurse.
-    pub fn with_small_stacks(mut self) -> Self {
-        self.has_small_stacks = true;
+    /// The same pool, for jobs that do not recurse. Its threads have small stacks, and keep no freed allocations.
+    pub fn frugal(mut self) -> Self {
+        self.is_frugal = true;
         self
     }
 
@@ -102,7 +103,8 @@ impl Pool {
     fn start(&self) {
         for number in 0..self.threads {
             let (shared, has_low_priority) = (Arc::clone(&self.shared), self.has_low_priority);
-            let builder = match self.has_small_stacks {
+            let is_frugal = self.is_frugal;
+            let builder = match is_frugal {
                 true => thread::Builder::new().stack_size(SMALL_STACK_BYTES),
                 false => thread::Builder::new(),
             };
@@ -114,7 +116,10 @@ impl Pool {
                         let _ = rustix::process::nice(LOW_PRIORITY);
                         return shared.work_in_slices();
                     }
-                    shared.work();
+                    match is_frugal {
+                        true => allocator::without_thread_cache(|| shared.work()),
+                        false => shared.work(),
+                    }
                 });
             if let Err(error) = started {
                 error!("cannot start thread {}-{number}: {error}", self.name);

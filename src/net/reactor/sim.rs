@@ -325,6 +325,11 @@ impl SimNet {
         self.world.borrow_mut().nodes[node].disk_delay_ns = delay_ns;
     }
 
+    /// Adds a fixed time in nanoseconds to each job on the threads that read from the disk of a node.
+    pub fn set_read_delay(&self, node: usize, delay_ns: u64) {
+        self.world.borrow_mut().nodes[node].read_delay_ns = delay_ns;
+    }
+
     /// Runs no jobs of a node until the time `until`, like a hanging disk; its reactor continues. Then the held jobs
     /// run, in order. The longest of several stalls applies, also to the next process of the node.
     pub fn stall(&self, node: usize, until: Nanos) {
@@ -547,6 +552,10 @@ impl Backend for SimBackend {
     fn spawn(&mut self, lane: Lane, job: Job) {
         let mut world = self.net.world.borrow_mut();
         world.spawn(self.node, Some(lane), job);
+    }
+
+    fn spawn_read(&mut self, job: Job) {
+        self.net.world.borrow_mut().spawn_read(self.node, job);
     }
 
     fn spawn_lookup(&mut self, job: Job) {

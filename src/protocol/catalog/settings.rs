@@ -2,19 +2,22 @@
 //!
 //! A node's own `maxmemory` describes its machine, so it remains a ceiling. `CONFIG SET` raises the ceiling of the node
 //! that receives it, with a second entry `maxmemory@NODE` whose value is `OWN RAISED`, in bytes. That entry has no
-//! effect after the node's own value has changed.
+//! effect after the node's own value has changed. The same holds for `tiering-size`.
 
 use std::collections::BTreeMap;
 
 use crate::config::ignored_settings;
+use crate::config::memory::tiering_error;
 use crate::config::table::{self, Mutability};
 use crate::config::values::{Origin, Values};
 
 /// The value that removes a setting from the catalog.
 pub const DEFAULT: &str = "default";
 
-/// The name of the setting that has a ceiling.
+/// The names of the settings that have a ceiling.
 pub const MAXMEMORY: &str = "maxmemory";
+const TIERING_SIZE: &str = "tiering-size";
+const WITH_CEILING: [&str; 2] = [MAXMEMORY, TIERING_SIZE];
 /// The name of the setting that the cluster map keeps outside of the catalog.
 pub const REPLICAS: &str = "replicas";
 /// The name of the option whose value the catalog has for each member.
@@ -55,36 +58,51 @@ pub fn limit(bytes: &str) -> u64 {
     bytes.unwrap_or(u64::MAX)
 }
 
-/// Adds the ceiling of `node` to the changes that it has received, if they contain `maxmemory`. `own`: its own values.
+/// Whether the value of a setting is above a ceiling, of which 0 is none. A `tiering-size` of 0 is below any.
+fn exceeds(name: &str, value: &str, ceiling: &str) -> bool {
+    limit(value) > limit(ceiling) && (name == MAXMEMORY || value != "0")
+}
+
+/// Adds the ceilings of `node` to the changes that it has received, for the settings that have one. `own`: its own
+/// values.
 pub fn add_ceiling(changes: &mut Settings, own: &Values, node: &str) {
-    let (Some(new), own) = (changes.get(MAXMEMORY), own.get(MAXMEMORY)) else {
-        return;
-    };
-    let ceiling = match new != DEFAULT && limit(new) > limit(own) {
-        true => format!("{own} {new}"),
-        false => DEFAULT.to_owned(),
-    };
-    changes.insert(of_node(MAXMEMORY, node), ceiling);
+    for name in WITH_CEILING {
+        if let (Some(new), own) = (changes.get(name), own.get(name)) {
+            let ceiling = match new != DEFAULT && exceeds(name, new, own) {
+                true => format!("{own} {new}"),
+                false => DEFAULT.to_owned(),
+            };
+            changes.insert(of_node(name, node), ceiling);
+        }
+    }
 }
 
 /// The values in effect on `node`, which has the values `own`. It keeps those that `ignore-settings` names.
 pub fn in_effect(settings: &Settings, own: &Values, node: &str) -> Values {
-    let raised = settings.get(&of_node(MAXMEMORY, node));
-    let raised = raised.and_then(|entry| entry.split_once(' '));
-    let raised = raised.filter(|(from, _)| *from == own.get(MAXMEMORY));
-    let ceiling = raised.map_or(own.get(MAXMEMORY), |(_, to)| to);
+    let ceiling = |name: &str| {
+        let raised = settings.get(&of_node(name, node));
+        let raised = raised.and_then(|entry| entry.split_once(' '));
+        let raised = raised.filter(|(from, _)| *from == own.get(name));
+        raised.map_or(own.get(name), |(_, to)| to)
+    };
     let mut values = own.clone();
     let ignored = ignored_settings(own).unwrap_or_default();
     let applies = |name: &str| !is_of_node(name) && !ignored.contains(&name);
     for (name, value) in settings.iter().filter(|(name, _)| applies(name)) {
-        let value = match name == MAXMEMORY && limit(value) > limit(ceiling) {
-            true => ceiling,
+        let value = match WITH_CEILING.contains(&&**name) && exceeds(name, value, ceiling(name)) {
+            true => ceiling(name),
             false => value,
         };
         // A later version may have other settings and values.
         if !is_shared(name) || values.set(name, value, Origin::Command).is_err() {
             log::warn!("the shared setting {name} '{value}' has no effect in this version");
         }
+    }
+    // The node that has accepted the setting may have another `maxmemory`.
+    if let Some(reason) = tiering_error(&values) {
+        log::warn!("{TIERING_SIZE} has no effect on this node: it {reason}");
+        let set = values.set(TIERING_SIZE, "0", Origin::Command);
+        set.expect("it is the default");
     }
     values
 }
@@ -136,6 +154,20 @@ mod tests {
         config_set(&mut settings, "a", "100", "200");
         let values = in_effect(&settings, &started_with("60"), "a");
         assert_eq!(values.get(MAXMEMORY), "60");
+    }
+
+    #[test]
+    fn tiering_size_has_a_ceiling_can_be_switched_off_and_needs_maxmemory() {
+        let size = |maxmemory: &str, own_size: &str, shared: &str| {
+            let mut own = started_with(maxmemory);
+            own.set(TIERING_SIZE, own_size, Origin::Flag).unwrap();
+            let settings = Settings::from([(TIERING_SIZE.to_owned(), shared.to_owned())]);
+            in_effect(&settings, &own, "a").get(TIERING_SIZE).to_owned()
+        };
+        assert_eq!(size("100", "0", "900"), "900");
+        assert_eq!(size("100", "500", "900"), "500");
+        assert_eq!(size("100", "500", "0"), "0");
+        assert_eq!(size("0", "0", "900"), "0");
     }
 
     #[test]

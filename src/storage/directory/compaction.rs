@@ -29,6 +29,8 @@ use crate::store::databases::Databases;
 
 /// Neighbours that are merged if their live values fit into one file.
 const MERGED_FILES_MIN: usize = 8;
+/// On a full disk, a file is rewritten if this part of it is dead.
+const URGENT_DIVISOR: u64 = 32;
 /// Live ids that a plan keeps in memory, plus those of its last rewrite.
 const PLANNED_IDS_MAX: usize = 1 << 20;
 
@@ -39,6 +41,8 @@ pub struct Cutoff {
     pub end: ValueId,
     /// Whether the snapshot begins with the block that has `end`. Otherwise it has no stubs.
     pub has_end_block: bool,
+    /// Whether the disk was full. Files are then also rewritten for few dead values.
+    pub is_urgent: bool,
     readers_begun: u64,
 }
 
@@ -48,6 +52,7 @@ impl Cutoff {
         Cutoff {
             end: values.end(),
             has_end_block: store.value_files().is_some(),
+            is_urgent: false,
             readers_begun: values.readers_begun(),
         }
     }
@@ -131,7 +136,10 @@ pub fn plan(
     };
     let mut planned_ids = 0;
     let key_id = files.active_key().map_or(0, |(id, _)| id);
-    for group in choose(&usages, key_id).into_iter().map(|it| &usages[it]) {
+    for group in choose(&usages, key_id, cutoff.is_urgent)
+        .into_iter()
+        .map(|it| &usages[it])
+    {
         let count: usize = group.iter().map(|it| it.live_stubs).sum();
         if count > 0 && planned_ids >= PLANNED_IDS_MAX {
             plan.is_partial = true;
@@ -207,7 +215,7 @@ fn read_stubs(
 }
 
 /// The positions of the groups of neighbours that are replaced, in ascending order. `key_id` is the active key's.
-fn choose(usages: &[FileUsage], key_id: u32) -> Vec<Range<usize>> {
+fn choose(usages: &[FileUsage], key_id: u32, is_urgent: bool) -> Vec<Range<usize>> {
     let mut groups = Vec::new();
     let mut single = Vec::new();
     let mut start = 0;
@@ -238,7 +246,9 @@ fn choose(usages: &[FileUsage], key_id: u32) -> Vec<Range<usize>> {
         usages[it].live_bytes() * 1000 / usages[it].file.value_bytes.max(1)
     });
     for position in single {
-        if dead > 0 && 3 * dead >= live + dead {
+        let usage = &usages[position];
+        let frees_space = is_urgent && URGENT_DIVISOR * usage.dead_bytes() > usage.file.value_bytes;
+        if dead > 0 && 3 * dead >= live + dead || frees_space {
             dead -= usages[position].dead_bytes();
             groups.push(position..position + 1);
         }

@@ -55,14 +55,18 @@ pub trait Loader {
     fn load_catalog(&mut self, _: Catalog) {}
 }
 
+/// Callback after shards have grown, which may spill their values.
+pub type OnGrowth<'g> = &'g mut dyn FnMut(&mut [Recovery]) -> Result<(), Damage>;
+
 /// Builds shards in memory, and passes them to `on_shard`.
 struct ShardLoader<'l> {
     shard: Recovery,
     seed: HashSeed,
     on_shard: &'l mut dyn FnMut(Recovery),
+    on_growth: OnGrowth<'l>,
     disk: Arc<dyn Disk>,
     keys: KeyLookup<'l>,
-    /// Why the value files of the shard could not be opened.
+    /// Why the value files of the shard could not be opened or written.
     damage: Option<Damage>,
 }
 
@@ -86,11 +90,15 @@ impl Loader for ShardLoader<'_> {
 
     fn load(&mut self, entries: &[u8]) -> Result<usize, String> {
         let is_first = self.shard.store().value_files().is_none();
-        let Some(end) = read_end(entries).filter(|_| is_first) else {
-            return self.shard.load(entries);
+        let (count, result) = match read_end(entries).filter(|_| is_first) {
+            Some(end) => (0, self.open_values(end)),
+            None => (
+                self.shard.load(entries)?,
+                (self.on_growth)(std::slice::from_mut(&mut self.shard)),
+            ),
         };
-        self.damage = self.open_values(end).err();
-        (self.damage.as_ref()).map_or(Ok(0), |damage| Err(damage.to_string()))
+        self.damage = result.err();
+        (self.damage.as_ref()).map_or(Ok(count), |damage| Err(damage.to_string()))
     }
 
     fn end(&mut self) {
@@ -112,6 +120,23 @@ pub fn load_snapshot(
     on_progress: &mut dyn FnMut(u64, u64),
     on_shard: &mut dyn FnMut(Recovery),
 ) -> Result<Meta, Damage> {
+    let on_growth: OnGrowth<'_> = &mut |_| Ok(());
+    load_snapshot_with(disk, name, keys, seed, on_progress, on_shard, on_growth)
+}
+
+/// As [`load_snapshot`], and calls `on_growth` after each block.
+///
+/// # Errors
+/// Those of [`load_snapshot`], or that of `on_growth`.
+pub fn load_snapshot_with(
+    disk: Arc<dyn Disk>,
+    name: &str,
+    keys: KeyLookup<'_>,
+    seed: HashSeed,
+    on_progress: &mut dyn FnMut(u64, u64),
+    on_shard: &mut dyn FnMut(Recovery),
+    on_growth: OnGrowth<'_>,
+) -> Result<Meta, Damage> {
     let (mut reader, meta) = SnapshotReader::open(Arc::clone(&disk), name, keys)?;
     let meta = Meta::decode(&meta).map_err(|reason| Damage::new(name, 0, reason))?;
     check_key_count(&reader, name, &meta)?;
@@ -119,6 +144,7 @@ pub fn load_snapshot(
         shard: Recovery::new(0, seed),
         seed,
         on_shard,
+        on_growth,
         disk,
         keys,
         damage: None,
@@ -223,10 +249,21 @@ pub fn replay_log(
     shards: &mut [Recovery],
     on_record: OnRecord<'_>,
 ) -> Result<End, Damage> {
+    replay_log_with(disk, keys, shards, on_record, &mut |_| Ok(()))
+}
+
+/// As [`replay_log`], and calls `on_growth` after each record.
+fn replay_log_with(
+    disk: &dyn Disk,
+    keys: KeyLookup<'_>,
+    shards: &mut [Recovery],
+    on_record: OnRecord<'_>,
+    on_growth: OnGrowth<'_>,
+) -> Result<End, Damage> {
     let data_shards = shards.iter().filter(|it| it.number() != META).count();
     let budget = LogBudget::of_data(0).divided(vec![usize::MAX; data_shards]);
     shards.iter_mut().for_each(|it| it.set_log_budget(budget));
-    let mut marks = Vec::new();
+    let (mut marks, mut of_growth) = (Vec::new(), None);
     let end = replay::replay(disk, keys, &mut |record| {
         marks.clear();
         for section in section::read(record.payload)? {
@@ -243,8 +280,9 @@ pub fn replay_log(
             marks.extend(base.max(last).map(|index| (section.shard, index)));
         }
         on_record(record, &marks);
-        Ok(())
-    })?;
+        on_growth(shards).map_err(|damage| of_growth.insert(damage).to_string())
+    });
+    let end = end.map_err(|damage| of_growth.unwrap_or(damage))?;
     for shard in shards {
         shard
             .check()
@@ -295,18 +333,19 @@ pub fn check_snapshots(manifest: &Manifest, shards: &mut [Recovery]) -> Result<(
 /// that the shards were loaded from.
 ///
 /// # Errors
-/// Those of [`replay_log`], or synced data are missing.
+/// Those of [`replay_log`] and of `on_growth`, which follows each record, or synced data are missing.
 pub fn replay_synced_log(
     disk: &dyn Disk,
     node: &str,
     keys: KeyLookup<'_>,
     shards: &mut [Recovery],
     on_record: OnRecord<'_>,
+    on_growth: OnGrowth<'_>,
 ) -> Result<(End, Snapshots), Damage> {
     let index = |shard: &Recovery| (shard.number(), shard.applied().index);
     let snapshots = shards.iter().map(index).collect();
     let manifest = Manifest::read(disk, node)?;
-    let mut end = replay_log(disk, keys, shards, on_record)?;
+    let mut end = replay_log_with(disk, keys, shards, on_record, on_growth)?;
     // A restored or received snapshot may have a later format than the log.
     let needed = shards.iter().filter_map(|it| it.store().modules_format());
     end.version = needed.fold(end.version, u16::max);
@@ -391,10 +430,9 @@ pub fn load_shards(
         load_snapshot(disk, name, keys, identity.seed, on_progress, &mut keep)?;
     }
     let node = &identity.node;
+    let on_record: OnRecord<'_> = &mut |record, _| on_progress(record.payload.len() as u64, 0);
     let (end, snapshots) =
-        replay_synced_log(&**disk, node, keys, &mut shards, &mut |record, _| {
-            on_progress(record.payload.len() as u64, 0);
-        })?;
+        replay_synced_log(&**disk, node, keys, &mut shards, on_record, &mut |_| Ok(()))?;
     Ok(Stored {
         identity,
         shards,

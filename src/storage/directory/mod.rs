@@ -34,4 +34,5 @@ pub mod relocation;
 pub mod repair;
 pub mod restore;
 pub mod settlement;
+pub mod spilling;
 pub mod usage_file;

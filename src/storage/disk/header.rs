@@ -21,7 +21,11 @@ pub const HEADER_BYTES: usize = 64;
 /// of operations. Any addition that an earlier release cannot read raises it;
 /// `tests/rust/releases/formats.rs` checks that.
 /// docs/internals/file-formats.md lists what each version adds.
-pub const VERSION: u16 = 10;
+pub const VERSION: u16 = 11;
+/// The version of value files, and of snapshots with stubs. Such files never leave their node.
+pub const TIERING_FORMAT: u16 = 11;
+/// The latest version of logs and backups.
+pub const LOG_FORMAT: u16 = 10;
 /// The first version in which a loan may return operations, which are executed at the time of its lock.
 pub const REMOTE_FORMAT: u16 = 6;
 /// The first version whose layouts move tags whole and large keys in pieces.

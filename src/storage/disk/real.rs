@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustix::fs::{Mode, OFlags};
 
 use super::owner::Owner;
-use super::{DIRECTORY, Disk, FileInfo};
+use super::{DIRECTORY, Disk, FileInfo, values};
 use crate::compact::CompactSort;
 use crate::machine::usage;
 
@@ -29,6 +29,15 @@ use crate::machine::usage;
 pub const LOCK: &str = "LOCK";
 /// Descriptors kept open, not counting those with unsynced writes.
 const OPEN_FILES_MAX: usize = 16;
+/// Further ones for value files, of which there may be thousands: this part of the limit of the process, at most.
+const VALUE_FILES_DIVISOR: u64 = 8;
+const VALUE_FILES_MAX: u64 = 4_096;
+
+/// The descriptors that a directory keeps open for its value files.
+pub fn value_descriptors() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    (limit.unwrap_or(u64::MAX) / VALUE_FILES_DIVISOR).min(VALUE_FILES_MAX) as usize
+}
 
 /// POSIX error numbers for which std has no kind: the system or the process has too many open files.
 pub(super) const ENFILE: i32 = 23;
@@ -198,8 +207,16 @@ impl RealDisk {
         }
         let file = self.open_file(&self.path_of(name), to_write)?;
         let mut files = self.files();
-        if files.len() >= OPEN_FILES_MAX {
-            files.retain(|_, open| open.is_dirty.load(SeqCst));
+        let is_of_values = |name: &str| name.starts_with(values::name::PREFIX);
+        let values = files.keys().filter(|it| is_of_values(it)).count();
+        let is_full = match is_of_values(name) {
+            true => values >= value_descriptors(),
+            false => files.len() - values >= OPEN_FILES_MAX,
+        };
+        if is_full {
+            files.retain(|other, open| {
+                open.is_dirty.load(SeqCst) || is_of_values(other) != is_of_values(name)
+            });
         }
         let open = Arc::new(Open {
             file,

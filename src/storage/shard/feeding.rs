@@ -48,7 +48,8 @@ impl ReadEntries {
 impl Shard {
     /// At every tick: fits the length of the backlog to the keys.
     pub(super) fn limit_backlog(&mut self) {
-        let bytes = buggify::size(Size::LogRetained, self.store.key_bytes() / BACKLOG_DIVISOR);
+        let data_bytes = self.store.key_bytes() + self.store.cold().bytes;
+        let bytes = buggify::size(Size::LogRetained, data_bytes / BACKLOG_DIVISOR);
         let bytes = buggify::size(Size::Backlog, bytes);
         self.group.log_mut().limit_backlog(bytes);
     }

@@ -600,6 +600,10 @@ impl Group {
         self.committed.front()
     }
 
+    pub(super) fn all_committed(&self) -> impl Iterator<Item = &Committed> {
+        self.committed.iter()
+    }
+
     pub(super) fn complete(&self) -> u64 {
         self.complete
     }

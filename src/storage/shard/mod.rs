@@ -438,6 +438,12 @@ impl Shard {
         (!waits && !self.group.is_loading).then_some(entry)
     }
 
+    /// The committed entries that are not applied, if another leader has executed them.
+    pub fn foreign_entries(&self) -> impl Iterator<Item = &section::Committed> {
+        let are_foreign = self.uncommitted.is_empty();
+        self.group.all_committed().take_while(move |_| are_foreign)
+    }
+
     /// Applies the [next committed entry](Self::next_committed), and passes each key and its effect to `touched`. If it
     /// was executed here, only its undo records are dropped.
     pub fn apply_entry(&mut self, touched: &mut dyn FnMut(u8, &[u8], Effect)) {

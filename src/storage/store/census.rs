@@ -38,14 +38,14 @@ pub struct Share {
     pub name: Name,
     /// Number of those keys.
     pub keys: u64,
-    /// Their bytes of memory.
+    /// Their bytes of memory, and those of their cold values.
     pub bytes: u64,
 }
 
 /// The sample of one shard.
 #[derive(Debug, Clone, Default)]
 pub struct Census {
-    /// Bytes of memory of all keys. Those of rare large ones are missing from the shares.
+    /// Bytes of memory and of cold values of all keys. Those of rare large ones are missing from the shares.
     pub bytes: u64,
     /// The sampled keys.
     pub shares: Vec<Share>,
@@ -68,7 +68,7 @@ impl Databases {
         for (_, store) in self.iter().filter(|(_, it)| !it.is_empty()) {
             let (all, all_bytes) = (
                 store.len() as u64,
-                (store.memory_bytes() - store.free_bytes()) as u64,
+                (store.memory_bytes() - store.free_bytes() + store.dict.heap().cold().bytes) as u64,
             );
             let (wanted, mut samples, mut cursor) =
                 ((most * store.len()).div_ceil(self.len()), Vec::new(), 0);
@@ -94,8 +94,8 @@ impl Databases {
 /// The unsampled bytes go to the smallest samples first. So a rare large key stands only for what the others leave, and
 /// for correspondingly few keys.
 fn shares(mut samples: Vec<Sample<'_>>, all: u64, all_bytes: u64) -> Vec<Share> {
-    samples.sort_by_key(|it| it.bytes);
-    let bytes_of = |it: &Sample<'_>| (it.bytes + INDEX_BYTES) as u64;
+    samples.sort_by_key(|it| it.bytes + it.cold_bytes);
+    let bytes_of = |it: &Sample<'_>| (it.bytes + it.cold_bytes + INDEX_BYTES) as u64;
     let mut left = all_bytes.saturating_sub(samples.iter().map(bytes_of).sum());
     let (count, mut shares) = (samples.len() as u64, Vec::<Share>::new());
     let (mut common, mut common_keys) = (0, all);

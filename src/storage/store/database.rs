@@ -36,6 +36,8 @@ pub struct Store {
     pub(super) dict: Dict,
     /// The table with which the next sweep begins.
     pub(super) sweep_next: u32,
+    /// The table that the search for a spill has examined last.
+    pub(super) searched_table: u32,
     /// Whether reads are recorded.
     touching: bool,
     tracking: Tracking,
@@ -113,6 +115,7 @@ impl Store {
         Store {
             dict: Dict::new(seed),
             sweep_next: 0,
+            searched_table: 0,
             touching: true,
             tracking: Tracking::default(),
             random: Rng::with_seed(0),
@@ -381,13 +384,18 @@ impl Store {
         Some(self.sample_at(at, at_ms))
     }
 
+    pub(super) fn coldness_at(&self, at: u32, at_ms: u64) -> u32 {
+        self.tracking.coldness(self.dict.access(at), at_ms)
+    }
+
     pub(super) fn sample_at(&self, at: u32, at_ms: u64) -> Sample<'_> {
         Sample {
             key: self.dict.key(at),
             expire_at_ms: self.dict.expiry(at),
-            coldness: self.tracking.coldness(self.dict.access(at), at_ms),
+            coldness: self.coldness_at(at, at_ms),
             idle_seconds: self.tracking.idle_seconds(self.dict.access(at), at_ms),
             bytes: self.dict.bytes_of(at) + self.dict.indexed_bytes_of(at),
+            cold_bytes: self.dict.stored(at).stub().map_or(0, |it| it.len),
         }
     }
 

@@ -68,6 +68,8 @@ pub struct Databases {
     is_rewound: bool,
     /// Set by the first definition of an index.
     pub(super) may_have_indexes: bool,
+    /// The database in which the search for a spill continues.
+    pub(super) searched_db: u8,
 }
 
 /// Passes the entries of one block of a snapshot, with the number of their database, to `f` until it returns false.
@@ -132,6 +134,7 @@ impl Databases {
 
             is_rewound: false,
             may_have_indexes: false,
+            searched_db: 0,
         }
     }
 

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::cold::cache::Presence;
+use super::cold::prefetch::ColdValue;
 use super::databases::Databases;
 use super::images;
 use super::moving::budget::{Budget, bundle_bytes_max};
@@ -124,8 +126,13 @@ encoded! { struct Departure { end, pinned, finished, keys, report } if Departure
 type Candidate<'k> = (u64, &'k [u8], &'k [u8]);
 
 impl Databases {
-    /// The departure from a shard that this node leads, and the images of its keys.
-    pub fn departure(&mut self, request: &StepRequest<'_>) -> (Departure, Vec<u8>) {
+    /// The departure from a shard that this node leads, and the images of its keys. It ends before the first value that
+    /// is on disk only. `cold` receives the cold values that it and the next departure need.
+    pub fn departure(
+        &mut self,
+        request: &StepRequest<'_>,
+        cold: &mut Vec<ColdValue>,
+    ) -> (Departure, Vec<u8>) {
         let StepRequest { shard, layout, .. } = *request;
         // Each move and each reversal begins with preparing steps.
         let is_prepared = layout.boundary.preparing == 0;
@@ -159,7 +166,7 @@ impl Databases {
         if may_pass && !may_leave {
             found.end = request.positions.end;
         } else if may_pass && self.has_listed(request) {
-            self.hand_over(request, &mut found, &mut out);
+            self.hand_over(request, &mut found, &mut out, cold);
         }
         (found, out)
     }
@@ -307,10 +314,17 @@ impl Databases {
     }
 
     /// Appends the images of the bundles at the locked positions, up to the first large one.
-    fn hand_over(&self, request: &StepRequest<'_>, found: &mut Departure, out: &mut Vec<u8>) {
+    fn hand_over(
+        &self,
+        request: &StepRequest<'_>,
+        found: &mut Departure,
+        out: &mut Vec<u8>,
+        cold: &mut Vec<ColdValue>,
+    ) {
         let (layout, (candidates, end)) = (request.layout, self.candidates(request));
         let (copied, mut before) = (layout.copying().map(|it| it.bundle.name()), (POSITIONS, 0));
         found.end = end;
+        let missing = self.first_missing(request, &candidates, cold);
         for same in candidates.chunk_by(|one, next| one.1 == next.1) {
             let (position, name, key) = same[0];
             if position >= found.end {
@@ -336,6 +350,9 @@ impl Databases {
                 found.report.0 = Some(Report::Large(layout.bundle_of(key), own * factor));
                 found.end = position;
                 return out.truncate(before.1);
+            } else if position >= missing {
+                found.end = position;
+                return out.truncate(before.1);
             } else if crowded.is_some() {
                 self.for_each(0, &mut |db, key, stored| {
                     if slot::hash_tag(key) == name {
@@ -353,6 +370,36 @@ impl Databases {
                 found.end = position + 1;
             }
         }
+    }
+
+    /// Adds the cold values of the first candidates to `cold`. Returns the first position that has one which is not
+    /// cached, or at which they exceed the budget. Large bundles are copied in pieces instead.
+    fn first_missing(
+        &self,
+        request: &StepRequest<'_>,
+        candidates: &[Candidate<'_>],
+        cold: &mut Vec<ColdValue>,
+    ) -> u64 {
+        let (mut missing, mut bytes, mut last) = (POSITIONS, 0, POSITIONS);
+        let bundles = candidates.chunk_by(|one, next| one.1 == next.1);
+        for same in bundles.filter(|_| self.cold().keys > 0) {
+            let position = same[0].0;
+            if bytes > request.budget.bytes && position != last {
+                return missing.min(position);
+            }
+            let entries = || same.iter().flat_map(|it| self.entries(it.2));
+            if entries().map(|it| it.1.value_bytes()).sum::<usize>() > bundle_bytes_max() {
+                continue;
+            }
+            for value in entries().filter_map(|it| ColdValue::of(it.1)) {
+                if value.presence() != Presence::Cached {
+                    missing = missing.min(position);
+                }
+                (bytes, last) = (bytes + value.bytes(), position);
+                cold.push(value);
+            }
+        }
+        missing
     }
 
     /// The fences of balancers follow the keys. A move also begins with a mark on their earlier requests.

@@ -141,6 +141,8 @@ pub struct Sample<'a> {
     pub idle_seconds: u32,
     /// Bytes of memory that it takes.
     pub bytes: usize,
+    /// The length of its value if that is cold, else 0.
+    pub cold_bytes: usize,
 }
 
 impl<'a> Entry<'a> {

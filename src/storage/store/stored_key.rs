@@ -45,6 +45,18 @@ impl<'a> StoredKey<'a> {
         StoredKey { reader, ..self }
     }
 
+    /// The reader, if the value is cold.
+    #[inline]
+    pub(super) fn reader(self) -> Option<&'a ColdReader> {
+        self.reader
+    }
+
+    /// Whether the value is cold.
+    #[inline]
+    pub fn is_cold(self) -> bool {
+        self.reader.is_some()
+    }
+
     /// The stub, if the value is cold.
     #[inline]
     pub fn stub(self) -> Option<Stub> {

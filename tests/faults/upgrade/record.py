@@ -4,6 +4,7 @@ python3 tests/faults/upgrade/record.py COMMIT [BINARY]
 python3 tests/faults/upgrade/record.py format-8 BINARY    only single/ and its backup, with documents and indexes
 python3 tests/faults/upgrade/record.py format-9 BINARY    the same with filters and sketches
 python3 tests/faults/upgrade/record.py format-10 BINARY   the same with suggestions, synonyms and dictionaries
+python3 tests/faults/upgrade/record.py format-11 BINARY   the same with cold values, from a build for tests
 
 single/ encrypted/ node-1/ ...   data directories after kill -9: half of the keys in snapshots, half in the log
 *.backup, keyring                a backup of each; the keys of the encrypted one, which protect nothing else
@@ -25,7 +26,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
 from faults.upgrade import release
 from support.cluster import Cluster
 from support.resp import ErrorReply
-from support.server import Server
+from support.server import Server, eventually
 
 # The stored cluster map makes nodes connect to this address, on which no test listens.
 HOST = "127.0.0.25"
@@ -95,7 +96,8 @@ SEARCH_BOXES = [
     (["FT.SYNUPDATE @i seasons summer ÉTÉ"], ["FT.SEARCH @i summer", "FT.SYNDUMP @i"]),
     (["FT.DICTADD @d one two three", "FT.DICTDEL @d two"], ["FT.DICTDUMP @d"]),
 ]
-FORMATS = {"format-8": DOCUMENTS, "format-9": PROBABILISTIC, "format-10": SEARCH_BOXES}
+FORMATS = {"format-8": DOCUMENTS, "format-9": PROBABILISTIC, "format-10": SEARCH_BOXES,
+           "format-11": STRINGS + COLLECTIONS}
 
 
 def checked(reply):
@@ -124,6 +126,7 @@ class Recording:
         self.has_only_strings = "--databases" not in self.help
         self.cases = STRINGS if self.has_only_strings else STRINGS + COLLECTIONS
         self.sizes, self.names, self.replies = [], set(), set()
+        self.environment = {"BUGGIFY": "HotBytes=1,ColdValue=1"} if folder.name == "format-11" else {}
 
     def keep(self, path, name):
         if path.is_dir():
@@ -149,6 +152,8 @@ class Recording:
             checked(nodes[0].call("FUNCTION", "LOAD", LIBRARY))
             checked(nodes[0].call("ACL", "SETUSER", "app", "on", ">golden", "~*", "+get"))
         self.write(nodes[0], "saved:")
+        if self.environment:
+            eventually(lambda: b"marline_spillable_bytes:0\r" in nodes[0].call("INFO", "tiering"), "values are hot")
         for node in nodes:
             checked(node.call("SAVE"))
         self.write(nodes[0], "logged:")
@@ -163,7 +168,7 @@ class Recording:
         self.keep(node.home / "backup", f"{name}.backup")
 
     def standalone(self, name, options):
-        with Server(self.binary, ["--shards", 2, *options], data="data", host=HOST) as node:
+        with Server(self.binary, ["--shards", 2, *options], data="data", environment=self.environment, host=HOST) as node:
             if options:
                 checked(node.call("KEY", "ROTATE"))
                 self.keep(node.home / "keyring", "keyring")
@@ -241,7 +246,7 @@ class Recording:
 
 
 def main():
-    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-(8|9|10)", sys.argv[1]):
+    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-(8|9|10|11)", sys.argv[1]):
         sys.exit(__doc__)
     commit = sys.argv[1]
     binary = str(pathlib.Path(sys.argv[2]).resolve()) if sys.argv[2:] else release.build(commit)

@@ -4,11 +4,12 @@ use std::fs;
 
 use super::sandbox::{RELEASES, Sandbox, golden};
 
-/// The recordings of the formats for module types and indexes; what an import of each reports.
-const MODULES: [(&str, &str); 3] = [
+/// The recordings of the formats for module types, indexes and cold values; what an import of each reports.
+const MODULES: [(&str, &str); 4] = [
     ("format-8", "indexes created: 2"),
     ("format-9", "imported: 15,"),
     ("format-10", "indexes created: 2"),
+    ("format-11", "imported: "),
 ];
 const KEYRING: &str = "--encryption-keys keyring";
 pub(super) const BACKUPS: [(&str, &str); 3] = [

@@ -64,6 +64,8 @@ fn loaded() -> Engine<()> {
         address: "127.0.0.1:8001".to_owned(),
         sync: Sync::Always,
         tracking: None,
+        hot_bytes_max: None,
+        has_tiering: false,
     };
     engine.load(files, options, 0);
     let events = run(&mut engine, 0);

@@ -13,7 +13,7 @@ use marline::directory::opening::kernel_entropy;
 use marline::disk::Disk;
 use marline::disk::snapshot_file::write::SnapshotWriter;
 use marline::disk::values::ValueFiles;
-use marline::disk::values::file::ValueFile;
+use marline::disk::values::file::{ValueFile, file_bytes_max};
 use marline::engine::keyspace::{Keyspace, View};
 use marline::shard::meta::{Meta, split_block};
 use marline::store::cold::blocks::end_block;
@@ -114,7 +114,9 @@ impl Background {
         if let Some((spill, file)) = self.spill.take() {
             self.values.add_spill(file);
             self.stubs += store.finish_spill(&spill, &self.values);
-        } else if let Some(mut spill) = store.choose_spill(self.rng.u64(..), at_ms) {
+            let cache = store.value_cache().unwrap();
+            cache.configure(file_bytes_max() / 4, true);
+        } else if let Some(mut spill) = store.search_spill(usize::MAX, at_ms).into_spill() {
             let name = self.values.name_for_spill(spill.count());
             let first = name.ids.start;
             let file = self.files.write_values(name, |it| spill.write(it, first));
@@ -395,7 +397,8 @@ fn a_command_reads_each_value_once_however_often_it_names_its_key() {
         Vec::from_iter((0..20).map(|it| format!("SET k{it} {}", it.to_string().repeat(100))));
     let (mut keyspace, background) = cold_keyspace(&lines);
     // The cache holds one value.
-    buggify::set(Size::ValueFile, Some(1));
+    let cache = keyspace.shard(0).store().value_cache().unwrap();
+    cache.configure(0, true);
     let (reads, keys) = (
         background.disk.reads(),
         String::from_iter((0..200).map(|it| format!(" k{}", it % 20))),

@@ -1,6 +1,9 @@
 {{- $name := include "marline.name" . }}
 {{- $labels := include "marline.labels" (list . "node") }}
 {{- $options := dict "maxmemory" (print (div (mul (include "marline.mebibytes" .Values.nodes.memory) 3) 4) "mb") }}
+{{- with .Values.nodes.tiering }}
+  {{- $_ := set $options "tiering-size" (print (include "marline.mebibytes" .) "mb") }}
+{{- end }}
 {{- if .Values.backup.enabled }}
   {{- $unit := get (dict "m" 1 "h" 60 "d" 1440) (regexFind "[mhd]$" .Values.backup.every) }}
   {{- $_ := set $options "backup-max-age" (print (add (mul (regexFind "^[0-9]+" .Values.backup.every) $unit) 60) "m") }}

@@ -90,7 +90,7 @@ pub(super) fn on_report(node: &mut Node, from: NodeId, epoch: u64, applied: &[(u
         if let Some((_, bytes)) = follower.mark.take_if(|it| it.0 <= applied) {
             follower.limit = Some((bytes, now));
         }
-        let bytes = node.engine.keyspace.shard_bytes(number);
+        let bytes = shard.store().data_bytes();
         follower.mark.get_or_insert((shard.last_index(), bytes));
     }
 }

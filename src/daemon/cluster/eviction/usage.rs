@@ -8,8 +8,7 @@
 //! it has completed a pass over all keys. If it leads before that, it asks another replica.
 
 use super::replicas::{holds, receiver, remote_leader, ticks};
-use crate::engine::eviction::Ranking;
-use crate::exec::eviction::{USAGE_KEY_BYTES_MAX, ranking};
+use crate::exec::eviction::{USAGE_KEY_BYTES_MAX, usage_ranking};
 use crate::node::Node;
 use crate::node::eviction::Pass;
 use crate::node::eviction::messages::{Message, Page, Position, Query, Usage};
@@ -59,7 +58,7 @@ pub(super) fn tick(node: &mut Node) {
         false => TICK_KEYS_MAX,
     };
     let (count, last) = (keyspace.count(), evictions.last_queried);
-    if !ranking(node).is_some_and(|it| it.depends_on_usage()) {
+    if usage_ranking(node).is_none() {
         return;
     }
     node.set_tracking();
@@ -134,7 +133,7 @@ pub(super) fn on_query(node: &mut Node, from: NodeId, shard: u16, query: Query) 
     // Keys that only count as new would hide the usage that the leader has from its file.
     let loaded = node.memory.evictions.loaded.get(&shard);
     let has_usage = replica.is_leader() || loaded.is_none_or(|it| it.knows_usage);
-    let Some(ranking) = ranking(node).filter(|_| replica.was_complete() && has_usage) else {
+    let Some(ranking) = usage_ranking(node).filter(|_| replica.was_complete() && has_usage) else {
         return;
     };
     let (mut left, mut bytes) = (TICK_KEYS_MAX.min(query.keys as usize), 0);
@@ -185,7 +184,7 @@ pub(super) fn on_page(node: &mut Node, from: NodeId, shard: u16, page: &Page) {
 /// Takes the usage that another replica has recorded, unless this one knows of a later or more frequent use.
 pub(super) fn merge(node: &mut Node, shard: u16, usages: &[Usage]) {
     for usage @ ((db, key), coldness) in usages {
-        let Some(ranking) = ranking(node).filter(Ranking::depends_on_usage) else {
+        let Some(ranking) = usage_ranking(node) else {
             return;
         };
         let own = ranking.sample(shard, *db, key);

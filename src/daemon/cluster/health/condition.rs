@@ -32,13 +32,15 @@ fn own(node: &Node, peers: &Peers, is_building: bool) -> Condition {
         || incoming.any(|it| it.unloaded_bytes.is_some())
         || engine.keyspace.replicas().any(Shard::awaits_file);
     let log_bytes = engine.log.room_when_full();
+    // A disk without space for spills counts as full, but its log has room for any number of deletions.
+    let open_log_bytes = PLENTY - usize::from(node.is_disk_full());
     let indexes = node.index_report();
     Condition {
         is_impaired: is_absent || engine.is_disk_impaired(),
         is_failing: is_absent || engine.is_disk_failing(),
         lacks_memory: account.room() < 0,
         spare_bytes: account.spare_bytes().min(PLENTY) / MEMORY_UNIT_BYTES * MEMORY_UNIT_BYTES,
-        log_bytes: log_bytes.map_or(PLENTY, |it| it.saturating_sub(LOG_MARGIN_BYTES)),
+        log_bytes: log_bytes.map_or(open_log_bytes, |it| it.saturating_sub(LOG_MARGIN_BYTES)),
         wants_snapshots: peers.conditions.critical_ticks > CRITICAL_TICKS_MAX,
         is_indexing: is_building || indexes.scans + indexes.percent_waiting > 0,
         is_building: is_building || node.waiting.queries.is_starting,

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::{guests, sharing};
 use crate::command::ranges::MAIN;
-use crate::exec::admit;
 use crate::exec::loans::inquiry;
 use crate::exec::loans::sharing::{add_returns, close, on_ended};
+use crate::exec::{admit, cold_values};
 use crate::loan::borrower::Status;
 use crate::loan::shared::SHARING_VERSION;
 use crate::node::Node;
+use crate::node::clients::ticket::Requester;
 use crate::node::loans::{Aside, Progress};
 use crate::node::peers::forwarded::{Lane, ParkedCommand, Turn};
 use crate::node::peers::frames::{NO_TOUCH, Request};
@@ -47,6 +48,9 @@ pub(in crate::cluster) fn attempt(
     for client in client.flatten().into_iter().flat_map(|it| [it, 0]) {
         if let Some(aside) = node.loans.aside.get_mut(&(lane, client)) {
             aside.commands.push_back(ParkedCommand::new(request));
+            if aside.progress.awaited == Some(Reason::Disk) {
+                cold_values::prefetch(node, request.head.db, request.args);
+            }
             return true;
         }
     }
@@ -193,13 +197,18 @@ fn is_due(node: &Node, shard: u16, aside: &Aside) -> bool {
 /// Runs the units that need not wait any longer, in the order of their arrival. Returns true if one has ended.
 pub(in crate::cluster) fn resume(node: &mut Node, net: &mut Net<'_, Node>, run: Run<'_>) -> bool {
     let are_all_due = std::mem::take(&mut node.waiting.requests.are_forwarded_due);
+    let has_read = std::mem::take(&mut node.waiting.cold.are_forwarded_due);
     let mut has_ended = false;
-    let due = node
-        .loans
-        .aside
-        .iter()
-        .filter(|(((_, shard), _), it)| are_all_due || is_due(node, *shard, it));
-    let mut due: Vec<(u64, AsideKey)> = due.map(|(&key, it)| (it.arrival, key)).collect();
+    let mut due: Vec<(u64, AsideKey)> = Vec::new();
+    for (&key @ ((conn, shard), _), it) in &node.loans.aside {
+        let has_values = it.progress.awaited == Some(Reason::Disk) && has_read && {
+            let number = Some(it.commands[0].request().head.id);
+            cold_values::is_due(&mut node.waiting.requests, Requester { conn, number })
+        };
+        if are_all_due || has_values || is_due(node, shard, it) {
+            due.push((it.arrival, key));
+        }
+    }
     due.sort_unstable();
     for (_, mut key) in due {
         while let Some(open) = resume_client(node, net, key, run, &mut has_ended) {

@@ -26,7 +26,7 @@ fn excess(state: &str, gain: i64) -> Option<u64> {
     let limit = number_in(state, "memory_limit")?;
     let excess = number_in(state, "used_memory")?
         .saturating_add_signed(gain)
-        .checked_sub(limit)?;
+        .checked_sub(limit + number_in(state, "spill_room").unwrap_or(0))?;
     (!evicts(state) || excess.min(gain.unsigned_abs()) > limit / EVICTED_DIVISOR).then_some(excess)
 }
 

@@ -105,7 +105,10 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             }
         };
         rest = &rest[used..];
-        if !message.entries.is_empty() && condition::drops_entries(ctx.node, shard) {
+        if !message.entries.is_empty()
+            && (condition::drops_entries(ctx.node, shard)
+                || ctx.node.engine.lags_behind_reads(shard))
+        {
             continue;
         }
         failpoint::reach(Point::MessageReceived);

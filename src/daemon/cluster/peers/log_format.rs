@@ -5,7 +5,7 @@
 //! Therefore every node announces its format with `REPL FORMAT`, before the messages that may need it: entries,
 //! snapshots and loans. So a format that one node raises at its first use reaches all members.
 
-use crate::disk::header::{FIRST_VERSION, LOANS_FORMAT, VERSION};
+use crate::disk::header::{FIRST_VERSION, LOANS_FORMAT, LOG_FORMAT};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::{FORMAT_3_VERSION, LOG_FORMAT_2_VERSION};
@@ -42,7 +42,7 @@ pub fn announce(cx: &mut Cx<'_, Node>) {
 /// REPL FORMAT version: the entries that follow may need this version of the log's format.
 pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let version = number::parse_u64(args.at(2)).and_then(|it| u16::try_from(it).ok());
-    let Some(version) = version.filter(|&version| version <= VERSION) else {
+    let Some(version) = version.filter(|&version| version <= LOG_FORMAT) else {
         log::warn!("closing a node's link: its log has a format that this version cannot read");
         return Flow::Close;
     };

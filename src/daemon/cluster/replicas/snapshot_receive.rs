@@ -19,6 +19,7 @@ use crate::node::peers::snapshot_transfer::{Frame, Incoming, Source, Worker};
 use crate::reactor::app::Cx;
 use crate::shard::meta::Meta;
 use crate::shard::recovery::Received;
+use crate::store::cold::search::resident_bytes;
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{META, NodeId, shard_name};
@@ -112,7 +113,9 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
     let doubled_max = buggify::size(Size::Job, DOUBLED_BYTES_MAX);
     let is_large = || keyspace.shard(part.shard).store().memory_bytes() > doubled_max;
     let has_file = is_wanted && files.is_some() && part.shard != META;
-    let stays_in_file = has_file && (is_large() || node.memory.account.room() < 0);
+    // Only the load of a file spills.
+    let stays_in_file =
+        has_file && (is_large() || node.memory.account.room() < 0 || node.cold_bytes_max() > 0);
     let is_writing = node.engine.snapshots.is_writing(part.shard);
     let peers = node.peers.as_mut();
     let peers = peers.filter(|it| {
@@ -137,6 +140,7 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
         blocks: Vec::new(),
         processed: 0,
         unloaded_bytes: stays_in_file.then_some((keys as usize).saturating_mul(KEY_BYTES)),
+        resident_bytes: 0,
         has_ended: false,
         idle_ticks: 0,
         worker: None,
@@ -202,6 +206,7 @@ fn on_size(cx: &mut Cx<'_, Node>, source: Source, bytes: usize) {
 
 /// Processes a block, or the end of the snapshot.
 fn on_block(cx: &mut Cx<'_, Node>, source: Source, block: Option<Vec<u8>>) {
+    let has_tiering = cx.app.cold_bytes_max() > 0;
     let peers = cx.app.peers.as_mut();
     let incoming = peers.and_then(|peers| peers.snapshots.incoming.get_mut(&source.node));
     let is_same =
@@ -211,6 +216,10 @@ fn on_block(cx: &mut Cx<'_, Node>, source: Source, block: Option<Vec<u8>>) {
         incoming.idle_ticks = 0;
         if let (Some(bytes), Some(block)) = (&mut incoming.unloaded_bytes, &block) {
             *bytes = bytes.saturating_add(block.len());
+            incoming.resident_bytes += match has_tiering {
+                true => resident_bytes(block),
+                false => block.len(),
+            };
         }
         incoming.blocks.extend(block);
         let serial = incoming.serial;
@@ -231,11 +240,12 @@ fn feed(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64) {
     };
     let (shard, keys) = (incoming.part.shard, incoming.part.keys);
     incoming.processed += incoming.blocks.len() as u64;
-    let (blocks, unloaded_bytes) = (
-        std::mem::take(&mut incoming.blocks),
-        incoming.unloaded_bytes,
-    );
-    if !fits(cx.app, shard, unloaded_bytes, &blocks) {
+    let blocks = std::mem::take(&mut incoming.blocks);
+    let unloaded = incoming.unloaded_bytes.map(|bytes| Unloaded {
+        bytes,
+        resident_bytes: incoming.resident_bytes,
+    });
+    if !fits(cx.app, shard, unloaded, &blocks) {
         if let Some(peers) = &mut cx.app.peers {
             peers.snapshots.paused_until = peers.ticks + PAUSE_TICKS;
         }
@@ -254,11 +264,20 @@ fn feed(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64) {
     });
 }
 
+/// The memory that the blocks of a snapshot so far will take.
+#[derive(Clone, Copy)]
+struct Unloaded {
+    /// Without spills.
+    bytes: usize,
+    /// At most, if all values are spilled that can be.
+    resident_bytes: usize,
+}
+
 /// Whether the process has the memory for a snapshot, of which these `blocks` have arrived last, and for those of other
 /// shards that are not loaded yet.
-fn fits(node: &Node, shard: u16, unloaded_bytes: Option<usize>, blocks: &[Vec<u8>]) -> bool {
+fn fits(node: &Node, shard: u16, unloaded: Option<Unloaded>, blocks: &[Vec<u8>]) -> bool {
     let (account, keyspace) = (&node.memory.account, &node.engine.keyspace);
-    let (Some(arrived), Some(peers)) = (unloaded_bytes, &node.peers) else {
+    let (Some(arrived), Some(peers)) = (unloaded, &node.peers) else {
         return shard == META || !account.is_critical(0);
     };
     let freed = |shard| {
@@ -270,10 +289,22 @@ fn fits(node: &Node, shard: u16, unloaded_bytes: Option<usize>, blocks: &[Vec<u8
         other != shard
             && (peers.snapshots.is_receiving(other) || keyspace.shard(other).awaits_file())
     };
-    let of_others = (sizes.iter().filter(|(other, _)| is_pending(**other)))
-        .map(|(&other, bytes)| bytes.saturating_sub(freed(other)))
-        .fold(0, usize::saturating_add);
-    let needed = arrived.max(sizes.get(&shard).copied().unwrap_or(0));
+    // The sender keeps what must stay in memory too. Its further values give way to spills, as those of this node do.
+    let size = sizes.get(&shard).copied();
+    let (needed, of_others) = match node.cold_bytes_max() {
+        0 => {
+            let others = sizes.iter().filter(|(other, _)| is_pending(**other));
+            let others = others.map(|(&other, bytes)| bytes.saturating_sub(freed(other)));
+            let needed = arrived.bytes.max(size.unwrap_or(0));
+            (needed, others.fold(0, usize::saturating_add))
+        }
+        cold_max => {
+            let stays = keyspace.cold().bytes - keyspace.shard(shard).store().cold().bytes;
+            let unspilled = arrived.bytes.saturating_sub(cold_max.saturating_sub(stays));
+            let resident = arrived.resident_bytes.min(size.unwrap_or(usize::MAX));
+            (resident.max(unspilled), 0)
+        }
+    };
     let in_blocks: usize = blocks.iter().map(Vec::capacity).sum();
     needed.saturating_add(of_others)
         <= freed(shard) + in_blocks.saturating_add_signed(account.spare())

@@ -79,14 +79,20 @@ impl Interpreter<'_> {
         let (deferred, at_ms) = (Deferred::default(), self.time.at_ms);
         let lookup = &|key: &[u8]| self.lookup_deferred(key, &deferred);
         let Some(to) = sort.to else {
+            let before = reply.len();
             sort::reply(sort, lookup, at_ms, reply);
-            self.count_deferred(deferred);
+            if let Some(text) = self.count_deferred(deferred) {
+                reply.discard_from(before);
+                reply.error(&text);
+            }
             return Ok(());
         };
         let value = sort::sorted(sort, lookup, at_ms)
             .and_then(|found| Ok((found.len(), sort::to_list(&found)?)));
-        self.count_deferred(deferred);
-        reply.count(self.store(to, &value?, Event::SortStore)?);
+        match self.count_deferred(deferred) {
+            Some(text) => reply.error(&text),
+            None => reply.count(self.store(to, &value?, Event::SortStore)?),
+        }
         Ok(())
     }
 

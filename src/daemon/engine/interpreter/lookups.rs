@@ -6,13 +6,17 @@ use std::cell::{Cell, RefCell};
 use crate::command::conditional::Condition;
 use crate::command::data::Many;
 use crate::command::op::{Action, BitFieldVerb, Effect, Event, Op, SetAnswer};
-use crate::store::Entry;
+use crate::store::cold::prefetch::{ColdValue, PinnedValues, unreadable_error};
+use crate::store::stored_key::StoredKey;
+use crate::store::{Entry, working};
 
 use super::Interpreter;
 
 /// The lookups of a command that cannot count them while it holds their results.
 #[derive(Default)]
 pub(super) struct Deferred {
+    /// The error for the first cold value that could not be read.
+    failure: RefCell<Option<String>>,
     reads: Cell<u64>,
     misses: Cell<u64>,
     /// The missed keys, if events are recorded.
@@ -116,7 +120,22 @@ impl Interpreter<'_> {
 
     /// Looks a key up, and notes that in `deferred`.
     pub(super) fn lookup_deferred(&self, key: &[u8], deferred: &Deferred) -> Option<Entry<'_>> {
-        let entry = self.entry(key);
+        let stored = self.lookup(key);
+        // No check before the command has known this key.
+        let mut pinned = PinnedValues::default();
+        if let Some(value) = stored.and_then(ColdValue::of) {
+            let mut failure = deferred.failure.borrow_mut();
+            if failure.is_none() {
+                *failure = match working::ask(value.bytes()) {
+                    Err(text) => Some(text.to_owned()),
+                    Ok(()) => (!pinned.add_blocking(&value)).then(|| unreadable_error(key)),
+                };
+            }
+            if failure.is_some() {
+                return None;
+            }
+        }
+        let entry = stored.map(StoredKey::read);
         deferred.reads.update(|count| count + 1);
         match (entry, self.changes.recording) {
             (None, true) => deferred.missed.borrow_mut().push(key.into()),
@@ -126,13 +145,14 @@ impl Interpreter<'_> {
         entry
     }
 
-    /// Counts such lookups.
-    pub(super) fn count_deferred(&mut self, deferred: Deferred) {
+    /// Counts such lookups. Returns the error of the command if one could not read its cold value.
+    pub(super) fn count_deferred(&mut self, deferred: Deferred) -> Option<String> {
         self.changes.reads += deferred.reads.get();
         self.changes.misses += deferred.misses.get();
         for key in deferred.missed.into_inner() {
             self.changes.add(self.db, &key, miss());
         }
+        deferred.failure.into_inner()
     }
 }
 

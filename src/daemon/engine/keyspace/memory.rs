@@ -3,12 +3,16 @@
 use std::collections::BTreeSet;
 
 use crate::command::codec::Key;
+use crate::command::op::Action;
+use crate::command::ranges::MAIN;
 use crate::shard::Shard;
 use crate::shard::state::LogBudget;
+use crate::store::cold::prefetch::ColdValue;
+use crate::store::cold::stub::ColdSize;
 use crate::store::database::DeferredFree;
 use crate::store::memory::usage::Tracking;
 
-use super::Keyspace;
+use super::{Keyspace, View};
 
 /// Memory that is allocated, but not for keys and values.
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +45,37 @@ impl Keyspace {
     pub fn shard_bytes(&self, number: u16) -> usize {
         let store = self.shard(number).store();
         store.memory_bytes() - store.free_bytes()
+    }
+
+    /// The keys whose values are on disk only.
+    pub fn cold(&self) -> ColdSize {
+        let shards = self.shards[..self.data_shards].iter();
+        shards.map(|shard| shard.store().cold()).sum()
+    }
+
+    /// The value of a key in this view, if it is cold and on this node. `read`: the operation that needs it, if any.
+    #[inline]
+    pub fn cold_value(
+        &mut self,
+        (db, key): (u8, &[u8]),
+        read: Option<&Action<'_>>,
+        view: View,
+        at_ms: u64,
+    ) -> Option<ColdValue> {
+        if self.borrowed.is_some() && self.owners.of_key(key) != MAIN {
+            return None;
+        }
+        let index = self.index_of_key(key);
+        let shard = &mut self.shards[index];
+        if view == View::Latest || !shard.has_uncommitted() {
+            return shard.store().cold_value(db, key, at_ms);
+        }
+        let store = shard.store_mut();
+        store.value_cache()?;
+        store.rewind(db, store.hash(key), key, read);
+        let value = store.cold_value(db, key, at_ms);
+        store.forward();
+        value
     }
 
     /// Memory that is allocated, but not for keys and values.

@@ -358,6 +358,11 @@ impl Keyspace {
         self.committed.push(self.index_of(number));
     }
 
+    /// The next committed entry of a shard need not wait any longer.
+    pub fn resume_applying(&mut self, number: u16) {
+        self.committed.push(self.index_of(number));
+    }
+
     /// Transfers the leadership of a shard to another replica.
     pub fn transfer_leader(&mut self, number: u16, to: u64) {
         self.shard_mut(number).transfer_leader(to);

@@ -48,7 +48,8 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     fn first_kept(&self) -> u64 {
-        let (kept, key_bytes) = (&self.log.kept, self.keyspace.memory_bytes());
+        let kept = &self.log.kept;
+        let key_bytes = self.keyspace.memory_bytes() + self.keyspace.cold().bytes;
         let room = match self.log.is_full() {
             true => 0,
             false => self.snapshots.plan.backlog_bytes,

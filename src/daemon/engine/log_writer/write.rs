@@ -206,7 +206,7 @@ impl<T: Default + 'static> Engine<T> {
         (self.log.failed_at).is_some_and(|at| self.clock.now < at + nanos)
     }
 
-    /// Checks whether the disk is full, or busy with a write or sync for too long.
+    /// Checks whether the disk is full, or busy with a write, a sync or a read for too long.
     fn check_disk(&mut self) {
         let now = self.clock.now;
         let writing = self.record.writing.map(|_| self.record.since);
@@ -221,9 +221,10 @@ impl<T: Default + 'static> Engine<T> {
             steady_since = now;
         }
         self.log.checked = (now, steady_since);
-        let since = writing.into_iter().chain(syncing).min();
+        let reading = self.cold_reads.running_since();
+        let since = [writing, syncing, reading].into_iter().flatten().min();
         let waited = since.map_or(0, |since| now.saturating_sub(since.max(steady_since)));
-        if self.log.is_full() || waited > allowed {
+        if self.lacks_spill_space() || waited > allowed {
             self.log.failed_at = Some(now);
         }
         self.log.is_stuck = self.log.is_full() || waited / 2 > allowed;

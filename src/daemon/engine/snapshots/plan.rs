@@ -92,6 +92,8 @@ pub(super) struct Space {
     pub(super) ballast_bytes_min: u64,
     /// The bytes of the history.
     pub(super) history_bytes: u64,
+    /// The free space that the compaction of value files needs.
+    pub(super) compaction_bytes: u64,
     /// With the history and the segments for followers, which give way to a write; `None`: unknown.
     pub(super) free_bytes: Option<u64>,
     /// Whether keys move between shards.
@@ -135,6 +137,7 @@ impl DiskPlan {
         // At its peak, a round has added all growth, and has two files of one shard.
         let doubled = shards.iter().map(|it| it.saved.min(it.next)).max();
         let round = sum(|it| it.next.saturating_sub(it.saved)) + doubled.unwrap_or(0);
+        let round = round + space.compaction_bytes;
         let ballast_bytes = round.max(1).next_multiple_of(space.ballast_bytes_min);
         let reserved = round + ballast_bytes.saturating_sub(space.ballast_bytes);
         let unused = space.free_bytes.map(|it| it + space.spare_segment_bytes);
@@ -180,6 +183,7 @@ mod tests {
         ballast_bytes: 0,
         ballast_bytes_min: 32 * MB,
         history_bytes: 0,
+        compaction_bytes: 0,
         free_bytes: None,
         is_moving: false,
     };

@@ -10,7 +10,7 @@ use crate::compact::CollectMap;
 use crate::directory::backup;
 use crate::directory::files::{self, Files};
 use crate::directory::formats::{keys_format, layout_format};
-use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
+use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT, TIERING_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::is_full;
 use crate::disk::{DIRECTORY, Disk, history};
@@ -177,6 +177,7 @@ impl<T: Default + 'static> Engine<T> {
             ballast_bytes: self.log.ballast_bytes(),
             ballast_bytes_min: files.ballast_bytes,
             history_bytes: self.history.bytes,
+            compaction_bytes: self.compaction_bytes(),
             free_bytes: (files.disk.free_bytes())
                 .map(|it| it + self.history.bytes + self.backlog_bytes()),
             is_moving: (self.keyspace.owners().layout()).is_some_and(|it| !it.moves.is_empty()),
@@ -210,8 +211,9 @@ impl<T: Default + 'static> Engine<T> {
     fn queue_due(&mut self, policy: &Policy) {
         let has_shrunk = self.queue_shrunk();
         let (snapshots, now) = (&mut self.snapshots, self.clock.now);
-        let is_log_long =
-            self.log.stats.bytes_since_snapshot >= snapshots.plan.log_bytes_max || has_shrunk;
+        // A replay also reads the cold values that its writes load.
+        let replayed_bytes = self.log.stats.bytes_since_snapshot + self.tiering.replayed_bytes;
+        let is_log_long = replayed_bytes >= snapshots.plan.log_bytes_max || has_shrunk;
         let interval_ms = match self.log.is_full() {
             true => Some(RETRY_PAUSE.as_millis() as u64),
             false => policy.interval_ms,
@@ -233,6 +235,7 @@ impl<T: Default + 'static> Engine<T> {
         }
         if is_log_long {
             self.log.stats.bytes_since_snapshot = 0;
+            self.tiering.replayed_bytes = 0;
         }
     }
 
@@ -341,6 +344,7 @@ impl<T: Default + 'static> Engine<T> {
             Target::Snapshot(shard, _) => self.note_cutoff(shard).map(|it| split_block(shard, it)),
             Target::Backup(_) => None,
         };
+        let version = version.max(first_block.as_ref().map_or(0, |_| TIERING_FORMAT));
         self.snapshots.begun += 1;
         self.snapshots.active = Some(Active {
             target: target.clone(),

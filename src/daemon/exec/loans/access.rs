@@ -61,11 +61,12 @@ pub(in crate::exec) fn is_locked(
     }
 }
 
-/// Whether the present unit has lacked a key or an index. It is undone, and runs again when it has that.
+/// Whether the present unit has lacked a key, a value or an index. It is undone, and runs again when it has that.
 #[inline]
 pub(in crate::exec) fn is_trial(node: &Node, obstacle: Option<&Obstacle>) -> bool {
     obstacle.is_some()
         || node.waiting.indexes.unit.awaited.is_some()
+        || !node.waiting.cold.missed.is_empty()
         || node
             .engine
             .keyspace

@@ -22,6 +22,7 @@
 pub(super) mod access;
 mod all_keys;
 pub mod borrow;
+mod cold_keys;
 pub mod confinement;
 pub mod declared;
 pub mod gate;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::rehearsal::Clock;
-use super::{remote, shared_grant, step};
+use super::{cold_keys, remote, shared_grant, step};
 use crate::command::codec::Encoded;
 use crate::command::codec::Trailing;
 use crate::command::encode::{self, Change};
@@ -13,7 +13,7 @@ use crate::command::op::{Action, Op};
 use crate::command::ranges::MAIN;
 use crate::command::remote::is_image;
 use crate::command::session::{RequestId, decode_numbers};
-use crate::disk::header::{self, LOANS_FORMAT, REMOTE_FORMAT};
+use crate::disk::header::{LOANS_FORMAT, LOG_FORMAT, REMOTE_FORMAT};
 use crate::engine::keyspace::replicas::Keeping;
 use crate::engine::keyspace::{DbKey, KeyChanges};
 use crate::exec::admit::{self, Space};
@@ -181,6 +181,9 @@ impl Keys for Leading<'_> {
         if let Some(refusal) = self.refusal(demand) {
             return Admission::Refuse(refusal);
         }
+        if let Some(admission) = cold_keys::admission(self.node, shard, request) {
+            return admission;
+        }
         self.remove_expired(&demand.claim);
         Admission::Lock(id)
     }
@@ -210,6 +213,7 @@ impl Keys for Leading<'_> {
             contents.answers = answers;
             images
         };
+        cold_keys::release(self.node, self.shard, request);
         let lacks =
             |space| admit::write_error(self.node, self.shard, space, Lack::default()).is_some();
         let contents = Contents {
@@ -280,7 +284,7 @@ impl Leading<'_> {
     /// Keeps earlier releases from opening a log whose return they cannot read, or would execute at another time.
     fn raise_format(&mut self, returned: &Return) {
         let log = &mut self.node.engine.log;
-        if log.version() == header::VERSION {
+        if log.version() == LOG_FORMAT {
             return;
         }
         for change in encode::changes(&returned.changes) {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::copying::Advance;
+use super::cold_keys;
 use crate::command::codec::{Encoded, Key};
 use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
@@ -69,7 +70,10 @@ pub fn departure(node: &mut Node, shard: u16, positions: Range<u64>) -> (Departu
         at_ms: node.engine.at_ms(),
     };
     let store = node.engine.keyspace.shard_mut(shard).store_mut();
-    store.departure(&request)
+    let mut cold = Vec::new();
+    let departure = store.departure(&request, &mut cold);
+    cold_keys::keep_for_step(node, shard, cold);
+    departure
 }
 
 /// Whether the keys of a shard are in the order of the running move. Those of an old cluster may still be rehashed.

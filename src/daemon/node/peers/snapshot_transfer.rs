@@ -72,6 +72,8 @@ pub struct Incoming {
     pub processed: u64,
     /// If the snapshot is kept in its file only: the memory that its blocks so far will take, in bytes.
     pub unloaded_bytes: Option<usize>,
+    /// The part of that memory that no spill can free, at most.
+    pub resident_bytes: usize,
     /// Whether the last block has arrived.
     pub has_ended: bool,
     /// Ticks for which the worker has waited for a block.

@@ -101,11 +101,23 @@ impl Node {
             ("tags_stayed", self.stayed_tags()),
             ("evicts", is_cache.then_some(1)),
             (
+                "tiering_size",
+                Some(self.cold_bytes_max() as i64).filter(|&it| it > 0),
+            ),
+            (
+                "cold_bytes",
+                Some(engine.keyspace.cold().bytes as i64).filter(|&it| it > 0),
+            ),
+            (
+                "spill_room",
+                Some(self.spill_room() as i64).filter(|&it| it > 0),
+            ),
+            (
                 "no_ttls",
                 (needs_ttls && engine.keyspace.expiring() == 0).then_some(1),
             ),
             ("out_of_memory", is_full.then_some(1)),
-            ("disk_full", engine.log.is_full().then_some(1)),
+            ("disk_full", self.is_disk_full().then_some(1)),
             ("disk_slow", engine.is_disk_failing().then_some(1)),
             (
                 "history_shortfall",

@@ -3,6 +3,7 @@
 //! Fields that Redis has keep its names, so that dashboards work; Marline's own begin with `marline_`.
 
 mod persistence;
+mod tiering;
 mod writer;
 
 use std::fmt::Write;
@@ -30,6 +31,7 @@ use crate::wire::request::Args;
 use super::connection::redis_mode;
 use crate::node::stats::log_lines;
 use persistence::persistence;
+use tiering::tiering;
 use writer::InfoWriter;
 
 type Section = fn(&Observer<'_, '_>, &mut InfoWriter);
@@ -48,7 +50,7 @@ enum Shown {
 use Shown::{Always, ByName, InAll};
 
 /// Sections by name.
-const SECTIONS: [(&str, Shown, Section); 24] = [
+const SECTIONS: [(&str, Shown, Section); 25] = [
     ("Server", Always, server),
     ("Clients", Always, clients),
     ("Memory", Always, memory),
@@ -62,6 +64,7 @@ const SECTIONS: [(&str, Shown, Section); 24] = [
     ("Latencystats", InAll, latency_stats),
     ("Latency", InAll, latency),
     ("Waits", InAll, waits),
+    ("Tiering", InAll, tiering),
     ("Errorstats", Always, error_stats),
     ("Cluster", Always, cluster),
     ("Keyspace", Always, keyspace),

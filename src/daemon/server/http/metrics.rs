@@ -31,7 +31,7 @@ use MetricType::{Counter, Gauge};
 type Field = (&'static str, &'static str, MetricType, f64, &'static str);
 
 #[rustfmt::skip]
-const FIELDS: [Field; 68] = [
+const FIELDS: [Field; 78] = [
     ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0, "Seconds since the start."),
     ("connected_clients", "redis_connected_clients", Gauge, 1.0, "Open connections."),
     ("maxclients", "redis_config_maxclients", Gauge, 1.0, "Limit of open connections."),
@@ -84,6 +84,16 @@ const FIELDS: [Field; 68] = [
     ("marline_certificate_level", "marline_certificate_level", Gauge, 1.0, "Urgency of its renewal: 0 none, 1 a warning, 2 a danger."),
     ("marline_ready", "marline_ready", Gauge, 1.0, "Whether the node is ready for requests, as /readyz reports it."),
     ("marline_memory_left", "marline_memory_left_bytes", Gauge, 1.0, "Memory of the process that data can still take."),
+    ("marline_tiering_size", "marline_tiering_size_bytes", Gauge, 1.0, "Limit of the values that are on disk only; 0: no further value leaves the memory."),
+    ("marline_cold_keys", "marline_cold_keys", Gauge, 1.0, "Keys whose values are on disk only."),
+    ("marline_cold_bytes", "marline_cold_bytes", Gauge, 1.0, "Length of those values."),
+    ("marline_resident_bytes", "marline_resident_bytes", Gauge, 1.0, "Memory of the keys that tiering cannot free, estimated."),
+    ("marline_value_file_bytes", "marline_value_file_bytes", Gauge, 1.0, "Length of all values in value files, also of deleted ones."),
+    ("marline_cold_cache_bytes", "marline_cold_cache_bytes", Gauge, 1.0, "Memory of the cold values that were read last."),
+    ("marline_spilled_values", "marline_spilled_values", Counter, 1.0, "Values that have left the memory."),
+    ("marline_loaded_values", "marline_loaded_values", Counter, 1.0, "Cold values that have returned to the memory."),
+    ("marline_cold_reads", "marline_cold_reads", Counter, 1.0, "Reads of cold values from the disk."),
+    ("marline_cold_blocking_reads", "marline_cold_blocking_reads", Counter, 1.0, "Reads of cold values for which all clients have waited."),
     ("marline_clients_overflowed", "marline_clients_overflowed", Counter, 1.0, "Clients that were closed because they did not read."),
     ("search_number_of_indexes", "marline_search_indexes", Gauge, 1.0, "Indexes of all databases."),
     ("search_total_num_docs_in_indexes", "marline_search_documents", Gauge, 1.0, "Indexed documents of the replicas on this node."),

@@ -150,6 +150,8 @@ pub(super) struct Node {
     pub(super) job_delay_max_ns: Option<Nanos>,
     /// What is added to the random delay of each job on the disk thread.
     pub(super) disk_delay_ns: Nanos,
+    /// What is added to the random delay of each read.
+    pub(super) read_delay_ns: Nanos,
     /// When each thread of its pool is no longer blocked.
     pool_free_at: [Nanos; POOL_THREADS],
     /// How long its next job blocks a thread.
@@ -247,6 +249,7 @@ impl World {
             disk_free_at: 0,
             job_delay_max_ns: None,
             disk_delay_ns: 0,
+            read_delay_ns: 0,
             pool_free_at: [0; POOL_THREADS],
             next_job_blocks_ns: 0,
             step_time_max_ns: 0,

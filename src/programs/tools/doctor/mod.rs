@@ -277,6 +277,7 @@ fn examine(state: &State) -> Vec<Finding> {
     examine_users(state, &mut add);
     examine_connections(state, &mut add);
     examine_files(state, &mut add);
+    examine_tiering(state, &mut add);
     examine_health(state, &mut add);
     findings.compact_sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings
@@ -355,6 +356,32 @@ fn examine_files(state: &State, add: &mut Add<'_>) {
             Level::Warning,
             "a power failure loses the latest acknowledged writes of this node",
             "start the node with --sync always",
+        );
+    }
+}
+
+/// What `tiering-size` would save, if the keys take half of the memory, and half of them could be spilled.
+fn examine_tiering(state: &State, add: &mut Add<'_>) {
+    let [keys, spillable, maxmemory, available] = [
+        "used_memory_dataset",
+        "marline_spillable_bytes",
+        "maxmemory",
+        "marline_memory_available",
+    ]
+    .map(|it| state.info(it).parse::<u64>().unwrap_or(0));
+    let limit = if maxmemory > 0 { maxmemory } else { available };
+    let is_possible = state.config("tiering-size") == "0" && state.config("data") != "none";
+    // The operator of a cache has chosen to lose its cold keys.
+    let is_cache = maxmemory > 0 && state.config("maxmemory-policy") != "noeviction";
+    if is_possible && !is_cache && 2 * keys > limit && 2 * spillable > keys {
+        let (saved, all) = (spillable >> 20, keys >> 20);
+        add(
+            Level::Notice,
+            &format!("tiering could move about {saved} of the {all} MiB of keys to the disk"),
+            match maxmemory {
+                0 => "CONFIG SET maxmemory SIZE tiering-size SIZE",
+                _ => "CONFIG SET tiering-size SIZE",
+            },
         );
     }
 }

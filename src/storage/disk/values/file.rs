@@ -15,6 +15,7 @@ use std::sync::Arc;
 use super::name::{ValueFileName, ValueId};
 use crate::command::binary::{Malformed, Reader, put_number, put_string};
 use crate::disk::encryption::{Entropy, KEY_BYTES, KeyLookup};
+use crate::disk::header::TIERING_FORMAT;
 use crate::disk::snapshot_file::random::BlockReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::snapshot_file::{self, BlockPlace};
@@ -61,8 +62,9 @@ impl ValueWriter {
         entropy: &mut Entropy,
     ) -> io::Result<ValueWriter> {
         let text = name.text();
+        let (meta, header) = (text.as_bytes(), (TIERING_FORMAT, 0));
         Ok(ValueWriter {
-            writer: SnapshotWriter::create(disk, &text, key, entropy, text.as_bytes())?,
+            writer: SnapshotWriter::create_with(disk, &text, key, entropy, meta, header)?,
             block: Vec::new(),
             index: Vec::new(),
             indexed: (0, 0),

@@ -5,7 +5,8 @@ use std::ops::Range;
 /// The id of a value in the files of one shard on one node. It is never used for another value.
 pub type ValueId = u64;
 
-const PREFIX: &str = "values-";
+/// The beginning of each name.
+pub const PREFIX: &str = "values-";
 
 /// The parts of the name of a value file.
 #[derive(Debug, Clone, PartialEq, Eq)]

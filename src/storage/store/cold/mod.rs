@@ -1,13 +1,13 @@
-//! Cold values: those that a store keeps on disk only. No node has any yet, except in the simulator.
+//! Cold values: those that a store keeps on disk only.
 //!
 //! ```text
-//!   value ── spill: written to a value file ──▶ stub ── a write, or a second read while it is cached ──▶ value
+//!   value ── spill: written to a value file ──▶ stub ── a write, or a second read soon afterwards ──▶ value
 //!                                                └─ a read: from the cache, or else from the file
 //! ```
 //!
 //! - [`stub`]: what stays in the entry. Undo, RENAME, COPY and snapshots treat it like a short string.
-//! - [`spill`]: the choice of values, and their replacement by stubs.
-//! - `cache`, `reader`: reads, which block on the disk after a miss.
+//! - [`search`]: the choice of values. [`spill`]: their replacement by stubs.
+//! - [`cache`], `reader`, `fetch`: reads, which block on the disk after a miss. [`prefetch`] makes misses rare.
 //! - [`blocks`]: stubs in the blocks of a snapshot.
 //!
 //! Invariants: no reply and no change of the log depends on which values are cold; a spill and a load give a snapshot
@@ -15,8 +15,11 @@
 //! patches need its value; hashes with expiring fields are never cold.
 
 pub mod blocks;
-pub(super) mod cache;
+pub mod cache;
 mod fetch;
+pub mod prefetch;
+mod read_ids;
 pub(super) mod reader;
+pub mod search;
 pub mod spill;
 pub mod stub;

@@ -5,9 +5,9 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use super::cache::Cache;
+use super::cache::ValueCache;
 use super::fetch;
 use super::stub::Stub;
 use crate::command::op::Encoding;
@@ -20,13 +20,13 @@ const FIRST_SLOTS: usize = 4;
 
 /// The access of one dictionary to the cold values of its shard.
 pub(in crate::store) struct ColdReader {
-    files: Arc<ValueFiles>,
-    /// `None`: this reader visits each key once, and so does not displace cached values.
-    cache: Option<Arc<Mutex<Cache>>>,
+    cache: Arc<ValueCache>,
+    /// Whether it visits each key once, and so does not displace cached values.
+    bypasses_cache: bool,
     retained: OnceCell<Box<Slots>>,
     /// The position of each retained value. A command may name a key many times.
     positions: RefCell<BTreeMap<ValueId, usize>>,
-    /// The last retained value, if an earlier read had cached it.
+    /// The last retained value, if this read loads it.
     reread: Cell<Option<ValueId>>,
 }
 
@@ -53,47 +53,37 @@ impl Slots {
 }
 
 impl ColdReader {
-    /// A reader with a cache of its own.
-    pub(in crate::store) fn new(files: Arc<ValueFiles>) -> ColdReader {
+    fn of(cache: Arc<ValueCache>, bypasses_cache: bool) -> ColdReader {
         ColdReader {
-            files,
-            cache: Some(Arc::default()),
+            cache,
+            bypasses_cache,
             retained: OnceCell::new(),
             positions: RefCell::default(),
             reread: Cell::new(None),
         }
+    }
+
+    /// A reader with a cache of its own.
+    pub(in crate::store) fn new(files: Arc<ValueFiles>) -> ColdReader {
+        ColdReader::of(Arc::new(ValueCache::new(files)), false)
     }
 
     /// A further reader with the same cache.
     pub(in crate::store) fn sibling(&self) -> Box<ColdReader> {
-        Box::new(ColdReader {
-            cache: self.cache.clone(),
-            ..self.without_cache()
-        })
+        Box::new(ColdReader::of(Arc::clone(&self.cache), false))
     }
 
     /// A further reader for a pass over all keys.
     pub(in crate::store) fn without_cache(&self) -> ColdReader {
-        ColdReader {
-            files: Arc::clone(&self.files),
-            cache: None,
-            retained: OnceCell::new(),
-            positions: RefCell::default(),
-            reread: Cell::new(None),
-        }
+        ColdReader::of(Arc::clone(&self.cache), true)
     }
 
     pub(in crate::store) fn files(&self) -> &Arc<ValueFiles> {
-        &self.files
+        self.cache.files()
     }
 
-    fn cache(&self) -> Option<MutexGuard<'_, Cache>> {
-        let cache = self.cache.as_ref()?.lock();
-        Some(cache.unwrap_or_else(PoisonError::into_inner))
-    }
-
-    pub(in crate::store) fn is_cached(&self, id: ValueId) -> bool {
-        self.cache().is_some_and(|it| it.contains(id))
+    pub(in crate::store) fn cache(&self) -> &Arc<ValueCache> {
+        &self.cache
     }
 
     /// The value of a stub, which stays in memory until [`release`](Self::release).
@@ -103,7 +93,8 @@ impl ColdReader {
         let position = *positions.entry(stub.id).or_insert(next);
         let slots = self.retained.get_or_init(|| Slots::new(FIRST_SLOTS));
         slots.at(position).get_or_init(|| {
-            self.reread.set(self.is_cached(stub.id).then_some(stub.id));
+            let loads = self.cache.loads_at_read(stub.id);
+            self.reread.set(loads.then_some(stub.id));
             self.fetch(stub, encoding)
         })
     }
@@ -117,13 +108,14 @@ impl ColdReader {
 
     /// The value of a stub. Blocks on the disk unless it is cached.
     pub(in crate::store) fn fetch(&self, stub: Stub, encoding: Encoding) -> Long {
-        if let Some(value) = self.cache().and_then(|mut it| it.get(stub.id)) {
-            return value;
+        if self.bypasses_cache {
+            return fetch::read_or_abort(self.files(), stub, encoding);
         }
-        let mut value = fetch::read_or_abort(&self.files, stub, encoding);
-        if let Some(mut cache) = self.cache() {
-            cache.insert(stub.id, value.duplicate());
-        }
-        value
+        self.cache.read(stub.id).unwrap_or_else(|| {
+            self.cache.count_blocking_read();
+            let value = fetch::read_or_abort(self.files(), stub, encoding);
+            self.cache.insert(stub.id, Some(value));
+            self.cache.read(stub.id).expect("the latest value stays")
+        })
     }
 }

@@ -1,18 +1,17 @@
 //! Spills: the least used values of a shard are written to a value file, and then replaced by stubs.
 //!
 //! ```text
-//!   choose_spill ─▶ Spill::write, on another thread ─▶ finish_spill: each value that is unchanged becomes a stub
+//!   search ─▶ Spill::write, on another thread ─▶ finish_spill: each value that is unchanged becomes a stub
 //! ```
 
 use std::io;
 use std::sync::Arc;
 
 use super::reader::ColdReader;
-use super::stub::Stub;
+use super::stub::{ColdSize, Stub};
 use crate::command::op::Encoding;
-use crate::compact::CompactSort;
 use crate::disk::values::ValueFiles;
-use crate::disk::values::file::{VALUE_BYTES_MAX, ValueWriter, file_bytes_max};
+use crate::disk::values::file::{VALUE_BYTES_MAX, ValueWriter};
 use crate::disk::values::name::ValueId;
 use crate::shared::SHARED_BYTES_MIN;
 use crate::store::database::Store;
@@ -25,16 +24,12 @@ use crate::store::{Entry, KeyHash};
 use crate::testing::buggify::{self, Size};
 
 /// A shorter value would save too little memory.
-const VALUE_BYTES_MIN: usize = 64;
+pub(super) const VALUE_BYTES_MIN: usize = 64;
 /// A collection with more elements takes too long to load.
 const ELEMENTS_MAX: usize = 10_000;
-/// Keys of a database that are examined for one spill.
-const SAMPLED_KEYS_MAX: usize = 16 << 10;
-/// Values of one spill. They get their stubs in one turn.
-const VALUES_MAX: usize = 8 << 10;
 
 /// A value as it was when it was chosen. A long one shares its memory with the store.
-struct Chosen {
+pub(super) struct Chosen {
     db: u8,
     key: Box<[u8]>,
     content: Content,
@@ -42,9 +37,21 @@ struct Chosen {
     stub: Option<Stub>,
 }
 
+impl Chosen {
+    /// The value at `at`, in the dictionary of a database.
+    pub(super) fn of(db: u8, dict: &mut Dict, at: u32) -> Chosen {
+        Chosen {
+            db,
+            key: dict.key(at).into(),
+            content: Content::of(dict, at),
+            stub: None,
+        }
+    }
+}
+
 /// The values for one value file.
 pub struct Spill {
-    values: Vec<Chosen>,
+    pub(super) values: Vec<Chosen>,
 }
 
 impl Spill {
@@ -85,10 +92,10 @@ fn is_unchanged(entry: Entry<'_>, chosen: Entry<'_>) -> bool {
 
 impl Dict {
     /// Whether the entry at `at` has a value in memory, of a kind that is spilled.
-    fn has_spillable_value(&self, at: u32) -> bool {
+    pub(super) fn has_spillable_value(&self, at: u32) -> bool {
         let stored = self.stored(at);
         let bytes_min = buggify::size(Size::ColdValue, VALUE_BYTES_MIN);
-        if stored.stub().is_some()
+        if stored.is_cold()
             || stored.encoding.has_expiring_fields()
             || !(bytes_min..=VALUE_BYTES_MAX).contains(&stored.value_bytes())
         {
@@ -106,9 +113,14 @@ impl Dict {
 }
 
 impl Store {
-    fn may_spill(&self, at: u32) -> bool {
+    /// Whether the key at `at` has uncommitted writes, whose patches need its value.
+    pub(super) fn is_pending_at(&self, at: u32) -> bool {
         let key = self.dict.key(at);
-        self.dict.has_spillable_value(at) && !self.is_pending(self.hash(key), key)
+        self.undo_records() > 0 && self.is_pending(self.hash(key), key)
+    }
+
+    fn may_spill(&self, at: u32) -> bool {
+        self.dict.has_spillable_value(at) && !self.is_pending_at(at)
     }
 
     /// Replaces a value by its stub, unless it has changed. Returns whether it did.
@@ -158,37 +170,15 @@ impl Databases {
         }
     }
 
-    /// Chooses the less used half of a sample that begins at a place that `random` chooses. `None` if the sample has no
-    /// value to spill.
-    pub fn choose_spill(&mut self, random: u64, at_ms: u64) -> Option<Spill> {
-        let mut candidates = Vec::new();
-        for (db, store) in self.iter() {
-            let mut examined = 0..SAMPLED_KEYS_MAX;
-            store.dict.sample(random, false, &mut |at| {
-                if store.may_spill(at) {
-                    candidates.push((store.sample_at(at, at_ms).coldness, db, at));
-                }
-                examined.next().is_some()
-            });
-        }
-        candidates.compact_sort_by(|one, other| other.0.cmp(&one.0));
-        candidates.truncate(candidates.len().div_ceil(2).min(VALUES_MAX));
-        let (mut values, mut bytes) = (Vec::new(), 0);
-        for (_, db, at) in candidates {
-            let dict = &mut self.get_mut(db).dict;
-            bytes += dict.stored(at).value_bytes();
-            // Eight spills are merged into one file later.
-            if bytes > file_bytes_max() / 8 && !values.is_empty() {
-                break;
-            }
-            values.push(Chosen {
-                db,
-                key: dict.key(at).into(),
-                content: Content::of(dict, at),
-                stub: None,
-            });
-        }
-        (!values.is_empty()).then_some(Spill { values })
+    /// The keys whose values are cold.
+    #[inline]
+    pub fn cold(&self) -> ColdSize {
+        self.stores.iter().map(|it| it.dict.heap().cold()).sum()
+    }
+
+    /// The bytes of the keys in memory, and of their cold values.
+    pub fn data_bytes(&self) -> usize {
+        self.memory_bytes() - self.free_bytes() + self.cold().bytes
     }
 
     /// Replaces the values of a spill by stubs, after its file was added to `files`. Returns the number of stubs.

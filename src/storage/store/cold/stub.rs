@@ -25,6 +25,40 @@ pub struct Stub {
     pub(in crate::store) tree_bytes: [usize; 2],
 }
 
+/// The keys whose values are cold.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ColdSize {
+    /// Their number.
+    pub keys: usize,
+    /// The length of their values, before compression. A value that was copied counts for each key.
+    pub bytes: usize,
+}
+
+impl ColdSize {
+    /// Counts a stub that a store has got.
+    #[cold]
+    pub(in crate::store) fn add(&mut self, stub: &[u8], encoding: Encoding) {
+        self.keys += 1;
+        self.bytes += Stub::in_entry(stub, encoding).len;
+    }
+
+    /// Counts a stub that a store has lost.
+    #[cold]
+    pub(in crate::store) fn remove(&mut self, stub: &[u8], encoding: Encoding) {
+        self.keys -= 1;
+        self.bytes -= Stub::in_entry(stub, encoding).len;
+    }
+}
+
+impl std::iter::Sum for ColdSize {
+    fn sum<I: Iterator<Item = ColdSize>>(sizes: I) -> ColdSize {
+        sizes.fold(ColdSize::default(), |sum, it| ColdSize {
+            keys: sum.keys + it.keys,
+            bytes: sum.bytes + it.bytes,
+        })
+    }
+}
+
 impl Stub {
     /// The stub of an entry, whose value has this flat form.
     pub(in crate::store) fn of(id: ValueId, entry: Entry<'_>, flat: &[u8]) -> Stub {
@@ -37,6 +71,11 @@ impl Stub {
             checksum: crc32c::crc32c(flat),
             tree_bytes: trees.unwrap_or_default(),
         }
+    }
+
+    /// About the memory that its value takes when it is loaded.
+    pub(in crate::store) fn value_bytes(self) -> usize {
+        self.len.max(self.tree_bytes[0] + self.tree_bytes[1])
     }
 
     /// Whether it stands for the value with this flat form.

@@ -35,8 +35,10 @@ use slab::Slab;
 use super::entry::{self, Body, Head, Label};
 use super::long::Long;
 use super::prefetch::Step;
+use crate::command::op::Encoding;
 use crate::shared::{DEFERRED_FREE_BYTES_MIN, Shared};
 use crate::store::Entry;
+use crate::store::cold::stub::ColdSize;
 use crate::store::structures::large::Large;
 use crate::testing::buggify::{self, Size};
 
@@ -107,6 +109,8 @@ pub(in crate::store) struct Heap {
     free_bytes: usize,
     /// The mark of all entries that are written.
     mark: bool,
+    /// The entries with stubs. The tables count them.
+    cold: ColdSize,
 }
 
 impl Heap {
@@ -122,6 +126,7 @@ impl Heap {
             bytes: 0,
             free_bytes: 0,
             mark: false,
+            cold: ColdSize::default(),
         }
     }
 
@@ -134,6 +139,25 @@ impl Heap {
     /// Bytes of allocated pages that new entries can use.
     pub(in crate::store) fn free_bytes(&self) -> usize {
         self.free_bytes
+    }
+
+    #[inline]
+    pub(in crate::store) fn cold(&self) -> ColdSize {
+        self.cold
+    }
+
+    /// Counts the stub of an entry that is added.
+    pub(in crate::store) fn count_stub(&mut self, stub: &[u8], encoding: Encoding) {
+        self.cold.add(stub, encoding);
+    }
+
+    /// Counts the stub of the entry at `at`, which is replaced or removed.
+    #[cold]
+    pub(in crate::store) fn uncount_stub(&mut self, at: u32) {
+        let (page, position) = split(at);
+        let bytes = &self.pages[page].bytes[position * UNIT_BYTES..];
+        let head = Head::read(bytes);
+        self.cold.remove(head.inline(bytes), head.encoding());
     }
 
     /// Length of the longest string if it has megabytes; otherwise it may be 0.
@@ -604,7 +628,6 @@ fn units_of(class: u8) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::op::Encoding;
 
     #[test]
     fn every_length_gets_the_smallest_slot_that_fits() {

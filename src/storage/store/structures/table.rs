@@ -197,6 +197,9 @@ impl Table {
             false => item.inline(),
             true => Body::Outside(heap.add_outside(item.to_long())),
         };
+        if item.is_stub {
+            heap.count_stub(item.value, item.encoding);
+        }
         let at = heap.add(label, item.key, body);
         self.count_expiry(None, item.expire_at_ms);
         self.count_fields(Encoding::Plain, item.encoding, || item.next_field_expiry());
@@ -216,6 +219,12 @@ impl Table {
         let head = Head::read(bytes);
         self.count_expiry(head.expiry(bytes), item.expire_at_ms);
         self.count_fields(head.encoding(), item.encoding, || item.next_field_expiry());
+        if head.is_stub() {
+            heap.uncount_stub(at);
+        }
+        if item.is_stub {
+            heap.count_stub(item.value, item.encoding);
+        }
         let kept_field = head.has_expiry_field().then_some(NEVER);
         let label = Label {
             encoding: item.encoding,
@@ -275,6 +284,8 @@ impl Table {
         self.count_fields(head.encoding(), Encoding::Plain, || None);
         if let Some(place) = head.outside() {
             heap.remove_outside(place);
+        } else if head.is_stub() {
+            heap.uncount_stub(at);
         }
         heap.free(at);
     }

@@ -9,21 +9,20 @@ impl Visit<'_, '_> {
     #[inline]
     pub(in crate::store) fn load(&mut self) {
         if self.dict.cold.is_some() {
-            self.load_if(|_| true);
+            self.load_if(true, |_| true);
         }
     }
 
-    /// Loads the value if it is cached. Precedes a read by a lookup, which cannot change the store.
+    /// Loads the value if it was read lately. Precedes a read by a lookup, which cannot change the store.
     #[inline]
     pub(in crate::store) fn load_if_cached(&mut self) {
         let Some(reader) = &mut self.dict.cold else {
             return;
         };
         reader.release();
-        let is_cached = self
-            .stub()
-            .is_some_and(|it| self.dict.cold_reader().is_cached(it.id));
-        self.load_if(|_| is_cached);
+        let cache = self.dict.cold_reader().cache();
+        let loads = self.stub().is_some_and(|it| cache.loads_at_read(it.id));
+        self.load_if(false, |_| loads);
     }
 
     /// Ends an operation. If that has read a cold value for the second time, and `counts_as_use`, it loads the value.
@@ -36,7 +35,7 @@ impl Visit<'_, '_> {
             && counts_as_use
         {
             self.resume();
-            self.load_if(|stub| stub.id == id);
+            self.load_if(false, |stub| stub.id == id);
         }
     }
 
@@ -45,7 +44,7 @@ impl Visit<'_, '_> {
     }
 
     #[inline(never)]
-    fn load_if(&mut self, is_wanted: impl FnOnce(Stub) -> bool) {
+    fn load_if(&mut self, is_for_write: bool, is_wanted: impl FnOnce(Stub) -> bool) {
         let (Some(at), Some(stub)) = (self.at, self.stub()) else {
             return;
         };
@@ -53,7 +52,9 @@ impl Visit<'_, '_> {
             return;
         }
         let stored = self.dict.stored(at);
-        let value = self.dict.cold_reader().fetch(stub, stored.encoding);
+        let reader = self.dict.cold_reader();
+        let value = reader.fetch(stub, stored.encoding);
+        reader.cache().count_load(stub.len, is_for_write);
         let item = Item {
             key: self.key,
             value: &[],

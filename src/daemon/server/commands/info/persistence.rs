@@ -46,7 +46,7 @@ pub(super) fn persistence(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_log_queued_bytes", log.queued_bytes());
     out.add("marline_log_write_us_last", log.stats.last_ns / 1000);
     out.add("marline_log_write_us_max", log.stats.max_ns / 1000);
-    out.add("marline_disk_full", u8::from(log.is_full()));
+    out.add("marline_disk_full", u8::from(node.is_disk_full()));
     let free = node.config.options.data.as_deref();
     if let Some(free) = free.and_then(usage::free_bytes) {
         out.add("marline_disk_free_bytes", free);

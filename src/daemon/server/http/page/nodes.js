@@ -12,8 +12,9 @@ function figure(title, field, format, hint) {
 }
 
 function memory(used, node) {
-  const max = Number(node.memory_limit), high = node.evicts ? max : 0.9 * max;
-  return [`${bytes(used)} of ${bytes(max)}`, Object.assign(element("meter"), { max, high, value: used })];
+  const max = Number(node.memory_limit), high = node.evicts || node.spill_room ? max : 0.9 * max;
+  const cold = node.cold_bytes ? `, and ${bytes(Number(node.cold_bytes))} on disk` : "";
+  return [`${bytes(used)} of ${bytes(max)}${cold}`, Object.assign(element("meter"), { max, high, value: used })];
 }
 
 function state(node) {

@@ -45,6 +45,12 @@ impl World {
         self.names.get(name).cloned().ok_or(ErrorKind::NotFound)
     }
 
+    /// Schedules a job that reads from the disk, on a thread of its own.
+    pub(crate) fn spawn_read(&mut self, node: usize, job: Job) {
+        self.nodes[node].next_job_blocks_ns = self.nodes[node].read_delay_ns;
+        self.spawn(node, None, job);
+    }
+
     /// Schedules a job. Without a lane, it has a thread of its own.
     pub(crate) fn spawn(&mut self, node: usize, lane: Option<Lane>, job: Job) {
         let (now, is_stalled) = (self.now_of(node), self.stalls(node));

@@ -1,0 +1,169 @@
+//! Prefetching: the reads of [cold values](crate::store::cold::prefetch) on other threads, for commands and for the
+//! entries that a follower applies.
+//!
+//! The values that are requested in one turn are divided among the threads at its end.
+
+use std::collections::BTreeMap;
+
+use super::{Engine, Thread};
+use crate::reactor::backend::READ_THREADS;
+use crate::reactor::timer::Nanos;
+use crate::store::cold::cache::Presence;
+use crate::store::cold::prefetch::{ColdValue, PinnedValues};
+use crate::testing::buggify::{self, Size};
+
+/// Values of one job. A slow read delays the others.
+const JOB_VALUES_MAX: usize = 16;
+/// Values that a follower requests at once.
+const AHEAD_VALUES_MAX: usize = 1_024;
+/// The entries of a shard that may wait for values.
+const BACKLOG_BYTES_MAX: usize = 4 << 20;
+
+/// The values for the next entries of a follower.
+struct AppliedValues {
+    /// The last entry that they belong to.
+    last_index: u64,
+    pinned: PinnedValues,
+}
+
+/// The reads that have not ended.
+#[derive(Default)]
+pub struct ColdReads {
+    queued: Vec<ColdValue>,
+    /// The bytes of the values that are queued or being read.
+    bytes: usize,
+    /// By their numbers: when the running jobs have begun.
+    running: BTreeMap<u64, Nanos>,
+    jobs_begun: u64,
+    /// By shard.
+    of_followers: BTreeMap<u16, AppliedValues>,
+    /// Whether a job has ended since this was last taken.
+    pub has_progress: bool,
+    /// The number of values that were read.
+    pub count: u64,
+}
+
+impl ColdReads {
+    /// Begins to read a value, unless its cache has it or waits for it.
+    pub fn request(&mut self, value: &ColdValue) {
+        if value.request() {
+            self.bytes += value.bytes();
+            self.queued.push(value.clone());
+        }
+    }
+
+    /// As [`request`](Self::request), and keeps the value in its cache.
+    pub fn pin(&mut self, value: ColdValue, pinned: &mut PinnedValues) {
+        self.request(&value);
+        pinned.add(value);
+    }
+
+    #[inline]
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    /// When the oldest running job has begun.
+    pub(super) fn running_since(&self) -> Option<Nanos> {
+        self.running.values().next().copied()
+    }
+}
+
+impl<T: Default + 'static> Engine<T> {
+    /// Whether a unit may request values now. If not, a job ends later. Their size does not matter: a large request would
+    /// never have its turn among small ones.
+    pub fn may_request(&self) -> bool {
+        self.cold_reads.bytes <= self.tiering.cache_bytes
+    }
+
+    /// Whether so many further bytes may be read ahead.
+    pub fn may_prefetch(&self, bytes: usize) -> bool {
+        let requested = self.cold_reads.bytes;
+        requested == 0 || requested + bytes <= self.tiering.cache_bytes
+    }
+
+    /// Whether a follower waits for values with so many entries that it should accept no further ones.
+    pub fn lags_behind_reads(&self, shard: u16) -> bool {
+        let bytes_max = buggify::size(Size::Uncommitted, BACKLOG_BYTES_MAX);
+        self.cold_reads.of_followers.contains_key(&shard) && {
+            let replica = self.keyspace.shard(shard);
+            let unapplied = replica.kept_log_bytes() - replica.applied_log_bytes();
+            unapplied > bytes_max && replica.foreign_entries().next().is_some()
+        }
+    }
+
+    /// Gives the queued values to the threads.
+    pub(super) fn start_reads(&mut self) {
+        let queued = std::mem::take(&mut self.cold_reads.queued);
+        let job_values = queued.len().div_ceil(READ_THREADS).min(JOB_VALUES_MAX);
+        for values in queued.chunks(job_values).map(<[_]>::to_vec) {
+            let number = self.cold_reads.jobs_begun;
+            self.cold_reads.jobs_begun += 1;
+            self.cold_reads.running.insert(number, self.clock.now);
+            let read = move || Vec::from_iter(values.into_iter().map(|it| (it.read(), it)));
+            self.defer(Thread::Reads, read, move |engine, results| {
+                let reads = &mut engine.cold_reads;
+                for (fetched, value) in results {
+                    reads.bytes -= value.bytes();
+                    reads.count += 1;
+                    value.insert(fetched);
+                }
+                reads.running.remove(&number);
+                reads.has_progress = true;
+                for (&shard, it) in &mut reads.of_followers {
+                    if it.pinned.is_complete() {
+                        engine.keyspace.resume_applying(shard);
+                    }
+                }
+            });
+        }
+    }
+
+    /// Whether the next entry of the shard with this index waits for values. They are requested together with those of
+    /// later entries.
+    #[cold]
+    pub(super) fn awaits_values(&mut self, index: usize) -> bool {
+        let (shard, reads) = (&self.keyspace.shards()[index], &mut self.cold_reads);
+        let (store, number) = (shard.store(), shard.number());
+        // A sole replica lets keys expire by its clock, so it must not lag behind its log.
+        let may_wait = store.cold().keys > 0 && !shard.is_alone();
+        let Some(next) = shard.foreign_entries().next().filter(|_| may_wait) else {
+            return false;
+        };
+        let is_requested = |it: &AppliedValues| next.index <= it.last_index;
+        if !reads.of_followers.get(&number).is_some_and(is_requested) {
+            let mut ahead = AppliedValues {
+                last_index: next.index,
+                pinned: PinnedValues::default(),
+            };
+            let mut values_left = buggify::size(Size::Job, AHEAD_VALUES_MAX);
+            let mut bytes_left =
+                (self.tiering.cache_bytes / usize::from(self.keyspace.count())).max(1);
+            for entry in shard.foreign_entries().filter(|it| !it.is_members) {
+                ahead.last_index = entry.index;
+                let mut is_missing = false;
+                store.cold_values_of(&entry.changes, entry.at_ms, &mut |value| {
+                    is_missing |= value.presence() != Presence::Cached;
+                    values_left -= 1;
+                    bytes_left = bytes_left.saturating_sub(value.bytes());
+                    reads.pin(value, &mut ahead.pinned);
+                    values_left > 0 && bytes_left > 0
+                });
+                // Later entries are examined only if there is time.
+                if entry.index == next.index && !is_missing || values_left == 0 || bytes_left == 0 {
+                    break;
+                }
+            }
+            reads.of_followers.insert(number, ahead);
+        }
+        let ahead = reads.of_followers.get_mut(&number).expect("it was added");
+        // A replica must not campaign with former members.
+        !ahead.pinned.is_complete() && shard.foreign_entries().all(|it| !it.is_members)
+    }
+
+    /// A shard has applied all entries that it can.
+    pub(super) fn release_values(&mut self, index: usize) {
+        let number = self.keyspace.shards()[index].number();
+        self.cold_reads.of_followers.remove(&number);
+    }
+}

@@ -1,0 +1,251 @@
+//! Spills: the choice of a shard, the [search](crate::store::cold::search) for its values, and their file.
+//!
+//! The node decides how many bytes are spilled. One spill runs at a time.
+//!
+//! ```text
+//!   search, a slice in each turn ─▶ the file is written, on the pool ─▶ stubs
+//! ```
+//!
+//! Invariant: while [`Engine::spill_room`] is not 0 and the disk works, repeated calls of [`Engine::spill`] free memory
+//! or end that room. So a write may wait for them.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::{Engine, Event, Thread};
+use crate::directory::files::Files;
+use crate::disk::values::file::ValueFile;
+use crate::disk::wal::is_full;
+use crate::reactor::timer::Nanos;
+use crate::store::cold::search::{SpillSearch, spill_bytes_max};
+use crate::store::cold::spill::Spill;
+
+/// A search that has found too little is repeated after this time for each key, so that it takes little CPU time.
+const PAUSE_NANOS_PER_KEY: Nanos = 1_000;
+const PAUSE_NANOS_MIN: Nanos = 100_000_000;
+/// The pause after a search whose values all had uncommitted writes, or have changed.
+const BUSY_NANOS: Nanos = 10_000_000;
+/// After so many searches without a stub, a shard counts as exhausted.
+const FUTILE_SEARCHES_MAX: u32 = 50;
+
+/// What the last searches in a shard have shown.
+#[derive(Default)]
+struct Searched {
+    /// The last use of the values that were spilled last, in Unix milliseconds. The earliest shard is next.
+    used_ms: u64,
+    /// Set if it has too little to spill.
+    exhausted: Option<Exhausted>,
+    /// The last searches that have found enough values, but have led to no stub yet.
+    futile: u32,
+    /// No search begins before this time, unless an exhausted shard has grown.
+    paused_until: Nanos,
+}
+
+/// A shard whose keys must stay in memory.
+#[derive(Clone, Copy)]
+struct Exhausted {
+    /// The fewest bytes that its keys have had since.
+    key_bytes: usize,
+    /// The growth after which it may have enough values again.
+    slack_bytes: usize,
+}
+
+/// The state of spilling.
+#[derive(Default)]
+pub(super) struct Spills {
+    searched: BTreeMap<u16, Searched>,
+    /// The search in progress, with its shard.
+    search: Option<(u16, SpillSearch)>,
+    /// The shard whose file is being written.
+    pub(super) writing: Option<u16>,
+    /// Whether the last spill that was due would have taken the space of the next snapshots.
+    pub(super) lacks_space: bool,
+}
+
+impl<T: Default + 'static> Engine<T> {
+    /// Whether spills may find values in a shard.
+    fn has_spillable(&self, shard: u16) -> bool {
+        let replica = self.keyspace.shard(shard);
+        let exhausted = self.spills.searched.get(&shard).and_then(|it| it.exhausted);
+        let has_grown = |it: Exhausted| replica.store().key_bytes() > it.key_bytes + it.slack_bytes;
+        !replica.is_absent() && !replica.is_loading() && exhausted.is_none_or(has_grown)
+    }
+
+    /// The bytes that spills can still take from the memory, if so many may be cold.
+    pub fn spill_room(&self, cold_bytes_max: usize) -> usize {
+        match self.can_spill() {
+            true => cold_bytes_max.saturating_sub(self.keyspace.cold().bytes),
+            false => 0,
+        }
+    }
+
+    /// Whether any shard may have values to spill.
+    pub fn can_spill(&self) -> bool {
+        self.snapshots.files().is_some()
+            && !self.is_loading()
+            && (0..self.keyspace.count()).any(|it| self.has_spillable(it))
+    }
+
+    /// Whether spills wait for space on the disk.
+    pub fn lacks_spill_space(&self) -> bool {
+        self.spills.lacks_space || self.log.is_full()
+    }
+
+    /// The free space that a spill needs. It leaves enough for a round of snapshots and a compaction: only they free
+    /// space after keys are deleted, and the ballast may be too short for them.
+    pub fn spill_space_bytes(&self) -> u64 {
+        let needed = self.snapshots.plan.ballast_bytes + spill_bytes_max() as u64;
+        needed.saturating_sub(self.history.bytes + self.backlog_bytes())
+    }
+
+    fn has_spill_space(&self) -> bool {
+        let free = self.snapshots.files().and_then(|it| it.disk.free_bytes());
+        free.is_none_or(|it| it >= self.spill_space_bytes())
+    }
+
+    /// Begins a spill of so many bytes unless one is running, or continues its search. Returns true if that has to
+    /// go on in the next turn.
+    pub fn spill(&mut self, bytes: usize) -> bool {
+        for (&shard, searched) in &mut self.spills.searched {
+            if let Some(it) = &mut searched.exhausted
+                && shard < self.keyspace.count()
+            {
+                it.key_bytes = (it.key_bytes).min(self.keyspace.shard(shard).store().key_bytes());
+            }
+        }
+        let search = self.spills.search.take();
+        let Some((shard, mut search)) = search.or_else(|| self.begin_search(bytes)) else {
+            return false;
+        };
+        if !self.may_search(shard) {
+            return true;
+        }
+        let at_ms = (self.clock.at_ms).max(self.keyspace.shard(shard).applied().at_ms);
+        let store = self.keyspace.shard_mut(shard).store_mut();
+        if !store.continue_search(&mut search, at_ms) {
+            self.spills.search = Some((shard, search));
+            return true;
+        }
+        self.end_search(shard, search);
+        self.spills.writing.is_none()
+    }
+
+    /// At every tick: lets spills continue if they have space again.
+    pub(super) fn check_spill_space(&mut self) {
+        self.spills.lacks_space = self.spills.lacks_space && !self.has_spill_space();
+    }
+
+    /// Whether a shard has a store, and no [load](super::received) writes its value files.
+    fn may_search(&self, shard: u16) -> bool {
+        let is_loaded = self
+            .tiering
+            .tiers
+            .get(&shard)
+            .is_some_and(|it| it.is_loaded);
+        shard < self.keyspace.count()
+            && !self.keyspace.is_absent(shard)
+            && !self.keyspace.shard(shard).is_loading()
+            && !is_loaded
+    }
+
+    fn begin_search(&mut self, bytes: usize) -> Option<(u16, SpillSearch)> {
+        let now = self.clock.now;
+        // On a full disk, snapshots need the space that the ballast has left.
+        let may_write = !self.lacks_spill_space() && self.tiering.paused_until <= now;
+        if bytes == 0 || self.spills.writing.is_some() || !may_write || self.is_loading() {
+            return None;
+        }
+        self.snapshots.files()?;
+        let searched = |shard: u16| self.spills.searched.get(&shard);
+        let is_due = |&shard: &u16| {
+            let has_grown = |it: &Searched| it.exhausted.is_some() && self.has_spillable(shard);
+            self.may_search(shard)
+                && searched(shard).is_none_or(|it| it.paused_until <= now || has_grown(it))
+        };
+        let due = (0..self.keyspace.count()).filter(is_due);
+        let shard = due.min_by_key(|&it| searched(it).map_or(0, |it| it.used_ms))?;
+        self.spills.lacks_space = !self.has_spill_space();
+        (!self.spills.lacks_space).then(|| (shard, SpillSearch::new(bytes)))
+    }
+
+    fn end_search(&mut self, shard: u16, search: SpillSearch) {
+        let (now, at_ms) = (self.clock.now, self.clock.at_ms);
+        let searched = self.spills.searched.entry(shard).or_default();
+        searched.used_ms = at_ms.saturating_sub(u64::from(search.idle_seconds) * 1_000);
+        searched.futile = match search.is_fruitful() {
+            true => searched.futile.saturating_add(1),
+            false => 0,
+        };
+        let is_exhausted = !search.is_fruitful() || searched.futile > FUTILE_SEARCHES_MAX;
+        searched.exhausted = is_exhausted.then(|| Exhausted {
+            key_bytes: self.keyspace.shard(shard).store().key_bytes(),
+            slack_bytes: search.keys,
+        });
+        searched.paused_until = now
+            + match is_exhausted {
+                true => PAUSE_NANOS_MIN.max(search.keys as Nanos * PAUSE_NANOS_PER_KEY),
+                false => BUSY_NANOS,
+            };
+        match (search.into_spill(), self.snapshots.files().cloned()) {
+            (Some(spill), Some(files)) => self.write_spill(files, shard, spill),
+            _ if is_exhausted => {}
+            _ => self.events.push_back(Event::WakeAt(now + BUSY_NANOS)),
+        }
+    }
+
+    fn write_spill(&mut self, files: Files, shard: u16, mut spill: Spill) {
+        let name = self
+            .tiering
+            .tier(shard)
+            .values
+            .name_for_spill(spill.count());
+        self.spills.writing = Some(shard);
+        let write = move || {
+            let first = name.ids.start;
+            let file = files.write_values(name, |writer| spill.write(writer, first))?;
+            Ok((spill, file))
+        };
+        self.defer(Thread::Pool, write, move |engine, written| {
+            engine.spills.writing = None;
+            engine.on_spill_written(shard, written);
+            engine.load_awaited(shard);
+        });
+    }
+
+    fn on_spill_written(&mut self, shard: u16, written: io::Result<(Spill, ValueFile)>) {
+        let (spill, file) = match written {
+            Ok(written) => written,
+            Err(error) => return self.on_spill_failed(shard, &error),
+        };
+        let tier = self.tiering.tier(shard);
+        // No snapshot of a removed replica would follow and make these ids dead.
+        if self.keyspace.is_absent(shard) {
+            return tier.leftovers.push(file.name.text());
+        }
+        tier.expected_bytes += file.value_bytes as usize;
+        tier.values.add_spill(file);
+        let store = self.keyspace.shard_mut(shard).store_mut();
+        let count = store.finish_spill(&spill, &tier.values);
+        log::trace!(
+            "shard {shard}: {count} of {} values are spilled",
+            spill.count()
+        );
+        self.tiering.counts.spilled += count as u64;
+        let searched = self.spills.searched.entry(shard).or_default();
+        if count > 0 && searched.futile > 0 {
+            *searched = Searched {
+                used_ms: searched.used_ms,
+                ..Searched::default()
+            };
+        }
+        self.configure_caches();
+    }
+
+    /// Without spills the memory fills, so a disk that has no space for one counts as full.
+    fn on_spill_failed(&mut self, shard: u16, error: &io::Error) {
+        if is_full(error) {
+            self.on_disk_full(error);
+        }
+        self.on_tiering_failed(shard, error);
+    }
+}

@@ -1,0 +1,329 @@
+//! Commands on [cold values](crate::store::cold) wait while another thread reads these, having done nothing.
+//!
+//! ```text
+//!   a command, or the declared keys of a unit ─▶ values are missing ─▶ waits ─▶ runs, with its values pinned
+//!   a later command of a transaction or script ─▶ values are missing ─▶ undone ─▶ waits ─▶ runs again
+//!   a unit that cannot wait ─▶ the reactor reads them
+//! ```
+//!
+//! Each command is checked before it runs. So a value that cannot be read is an error of its unit, which changes
+//! nothing. A unit without cold values sees no difference.
+
+use super::account;
+use super::command::Step;
+use super::tiering;
+use super::unit::{Unit, Work};
+use crate::command::data::{Command, Many};
+use crate::command::id::CommandId;
+use crate::command::loan::Claim;
+use crate::command::op::Action;
+use crate::command::spec::{CommandSpec, Keys};
+use crate::command::{parse, resolve};
+use crate::engine::keyspace::View;
+use crate::node::Node;
+use crate::node::clients::message::Message;
+use crate::node::clients::ticket::Requester;
+use crate::node::context::{Context, Flow};
+use crate::node::peers::TRANSFERS_VERSION;
+use crate::node::peers::messages::Attempt;
+use crate::node::waits::{Reason, Waits};
+use crate::order::outcome::Outcome;
+use crate::reactor::net::Net;
+use crate::store::cold::cache::Presence;
+use crate::store::cold::prefetch::{ColdValue, PinnedValues, needs_value, unreadable_error};
+use crate::store::working;
+use crate::wire::request::{Args, Limits, Parser, Progress};
+
+/// How often a request waits for values. Other clients may replace them meanwhile.
+const REQUESTS_MAX: u32 = 8;
+/// How often a transaction or script is undone for them.
+const UNDONE_RUNS_MAX: u32 = 2;
+/// Later requests of a pipeline whose values are read together with those of the first, and their bytes.
+const AHEAD_REQUESTS_MAX: usize = 256;
+const AHEAD_BYTES_MAX: usize = 256 << 10;
+
+/// Stands for the error of a unit that is undone for a value, until it runs again or gets its
+/// [`failure`](crate::node::tiering::ColdUnits::failure).
+pub const UNREAD: &str = "IOERR a value is not in memory";
+
+/// A cold value with its key.
+struct Needed<'a> {
+    key: &'a [u8],
+    value: ColdValue,
+}
+
+/// The cold values that a command may read.
+#[inline]
+fn needed<'a>(
+    node: &mut Node,
+    (db, view): (u8, View),
+    spec: &CommandSpec,
+    args: Args<'a>,
+    command: &Command<'a>,
+) -> Vec<Needed<'a>> {
+    let (at_ms, keeps_stubs) = (
+        node.engine.at_ms(),
+        node.common_version() >= TRANSFERS_VERSION,
+    );
+    let (keyspace, mut all) = (&mut node.engine.keyspace, Vec::new());
+    let is_transfer = match *command {
+        Command::Many(Many::Rename { from, to, .. } | Many::Copy { from, to, .. }) => {
+            keeps_stubs && keyspace.shard_of(from) == keyspace.shard_of(to)
+        }
+        Command::Many(Many::Move { .. }) => keeps_stubs,
+        _ => false,
+    };
+    let mut add = |key: &'a [u8], read: Option<&Action<'_>>| {
+        if let Some(value) = keyspace.cold_value((db, key), read, view, at_ms) {
+            all.push(Needed { key, value });
+        }
+    };
+    match command {
+        Command::One(op) if needs_value(&op.action) => add(op.key, Some(&op.action)),
+        Command::One(_)
+        | Command::Many(
+            Many::Set { .. } | Many::SetEx { .. } | Many::Count { .. } | Many::Restore { .. },
+        ) => {}
+        Command::Many(_) if is_transfer => {}
+        Command::Many(Many::Rename { from, .. } | Many::Copy { from, .. }) => add(from, None),
+        Command::Many(_) => (spec.keys.positions(args)).for_each(|at| add(args.at(at), None)),
+    }
+    all
+}
+
+/// Precedes a command. Returns its flow if it waits for values or cannot read them: it is then not executed.
+#[inline(never)]
+pub(super) fn require<'a>(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'a>,
+    command: &Command<'a>,
+) -> Option<Flow> {
+    let needed = needed(ctx.node, (ctx.db, ctx.scope.view), spec, args, command);
+    if needed.is_empty() {
+        return None;
+    }
+    // A write loads its values, also one that only removes elements.
+    if command.is_write() && may_wait(ctx) && tiering::is_behind(ctx.node) {
+        return Some(Flow::Waits(Reason::Memory(ctx.scope.only.unwrap_or(0))));
+    }
+    if needed
+        .iter()
+        .all(|it| it.value.presence() == Presence::Cached)
+    {
+        return None;
+    }
+    if let Err(text) = working::ask(missing_bytes(needed.iter().map(|it| &it.value))) {
+        ctx.reply.set_lack_of_memory();
+        return Some(fail(ctx, spec, text.to_owned()));
+    }
+    let values = || needed.iter().map(|it| it.value.clone());
+    if values().all(|it| it.presence() != Presence::Failed) {
+        if may_wait(ctx) {
+            return Some(wait(ctx, values().collect()));
+        }
+        if may_undo(ctx) {
+            ctx.node.waiting.cold.missed = values().collect();
+            ctx.abort = Some(UNREAD);
+            return Some(ctx.error(UNREAD));
+        }
+    }
+    let mut pinned = PinnedValues::default();
+    let mut read = || needed.iter().find(|it| !pinned.add_blocking(&it.value));
+    let unreadable = ctx.net.without_keepalives(&mut read);
+    ctx.node.waiting.cold.pinned = pinned;
+    unreadable.map(|it| fail(ctx, spec, unreadable_error(it.key)))
+}
+
+/// Rejects a command. Its transaction or script is undone.
+fn fail(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: String) -> Flow {
+    account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
+    if ctx.in_transaction {
+        ctx.abort = Some(UNREAD);
+        ctx.node.waiting.cold.failure = Some(text);
+    }
+    Flow::Continue
+}
+
+fn missing_bytes<'v>(values: impl Iterator<Item = &'v ColdValue>) -> usize {
+    let missing = values.filter(|it| it.presence() == Presence::Absent);
+    missing.map(ColdValue::bytes).sum()
+}
+
+/// Whether the present request may wait before its first command. One on a shared connection is declined instead, and
+/// finds its values when the balancer sends it again. One with a loan keeps that: other keys wait for no disk then.
+fn may_wait(ctx: &Context<'_, '_, '_>) -> bool {
+    let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
+    let earlier = carried.and_then(|it| it.cold.as_ref());
+    let has_loan = ctx.request.attempt == Attempt::Wait
+        && (ctx.progress.as_ref()).is_some_and(|it| it.referral.is_none());
+    !ctx.in_transaction
+        && (ctx.can_stall() || has_loan || ctx.shared_client.is_some())
+        && ctx.node.engine.keyspace.borrowed().is_none()
+        && earlier.is_none_or(|it| it.requests < REQUESTS_MAX)
+}
+
+fn may_undo(ctx: &Context<'_, '_, '_>) -> bool {
+    let node = &*ctx.node;
+    node.waiting.cold.may_undo
+        && !node.waiting.requests.has_lasting_effect
+        && node.engine.keyspace.borrowed().is_none()
+}
+
+/// Lets the present request wait for values. If many bytes are being read already, it waits for those first.
+fn wait(ctx: &mut Context<'_, '_, '_>, values: Vec<ColdValue>) -> Flow {
+    let (requester, bytes) = (ctx.requester(), missing_bytes(values.iter()));
+    let (engine, waiting) = (&mut ctx.node.engine, &mut ctx.node.waiting);
+    let carried = waiting.requests.carried.entry(requester).or_default();
+    let state = carried.cold.get_or_insert_default();
+    let may_request = bytes == 0 || engine.may_request();
+    if may_request {
+        state.requests += 1;
+        (values.into_iter()).for_each(|it| engine.cold_reads.pin(it, &mut state.pinned));
+    }
+    waiting.cold.has_requested = may_request && bytes > 0;
+    Flow::Waits(Reason::Disk)
+}
+
+/// Lets a unit wait for the values of the keys that it declares, unless the process lacks the memory for all of them.
+pub(super) fn wait_for_declared(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+    if !ctx.node.engine.has_value_files() || !may_wait(ctx) {
+        return None;
+    }
+    let (at_ms, mut db, mut values) = (ctx.node.engine.at_ms(), ctx.db, Vec::new());
+    let keyspace = &mut ctx.node.engine.keyspace;
+    let mut add = |db: u8, key: &[u8]| {
+        values.extend(keyspace.cold_value((db, key), None, View::Latest, at_ms));
+    };
+    match unit.work {
+        Work::Command(_, Step::Script(Ok(call))) => call.keys.iter().for_each(|key| add(db, key)),
+        Work::Command(args, Step::Data(Ok(_))) => {
+            (Claim::of_values(unit.spec, args).keys.iter()).for_each(|key| add(db, key));
+        }
+        Work::Transaction(exec) => {
+            for part in &exec.parts {
+                match &part.call {
+                    Some(call) => {
+                        (call.iter().flat_map(|it| it.keys.iter())).for_each(|key| add(db, key))
+                    }
+                    None if part.spec.id == CommandId::Select => {
+                        db = parse::selected(part.args).unwrap_or(db);
+                    }
+                    None => (Claim::of_values(part.spec, part.args).keys.iter())
+                        .for_each(|key| add(db, key)),
+                }
+            }
+        }
+        Work::Command(..) | Work::Watch(..) => {}
+    }
+    let is_missing =
+        |it: &ColdValue| matches!(it.presence(), Presence::Absent | Presence::Requested);
+    let fits = working::is_available(missing_bytes(values.iter()));
+    (fits && values.iter().any(is_missing)).then(|| wait(ctx, values))
+}
+
+/// Whether a unit has commands that [`begin`] has to precede.
+#[inline]
+pub(super) fn is_compound(node: &Node, unit: &Unit<'_>) -> bool {
+    matches!(
+        unit.work,
+        Work::Transaction(_) | Work::Command(_, Step::Script(_))
+    ) && node.engine.has_value_files()
+}
+
+/// Precedes a transaction or a script. Returns its flow if it waits; otherwise [`end`] has to follow.
+pub(super) fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+    if let Some(flow) = wait_for_declared(ctx, unit) {
+        return Some(flow);
+    }
+    let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
+    let earlier = carried.and_then(|it| it.cold.as_ref());
+    // MONITOR would show the commands of each run.
+    ctx.node.waiting.cold.may_undo = may_wait(ctx)
+        && ctx.can_stall()
+        && earlier.is_none_or(|it| it.undone_runs < UNDONE_RUNS_MAX)
+        && ctx.node.listeners.monitors.is_empty();
+    None
+}
+
+/// Follows the run of such a unit, and returns its flow.
+pub(super) fn end(ctx: &mut Context<'_, '_, '_>, flow: Flow) -> Flow {
+    let state = &mut ctx.node.waiting.cold;
+    (state.may_undo, state.failure) = (false, None);
+    let missed = std::mem::take(&mut state.missed);
+    if missed.is_empty() {
+        return flow;
+    }
+    assert!(flow.is_retried(), "the unit was undone");
+    let (flow, requester) = (wait(ctx, missed), ctx.requester());
+    let carried = ctx.node.waiting.requests.carried.get_mut(&requester);
+    let state = carried.and_then(|it| it.cold.as_mut());
+    state.expect("the request waits").undone_runs += 1;
+    flow
+}
+
+/// Whether a request that waits for values may get further now.
+pub fn is_due(waits: &mut Waits, requester: Requester) -> bool {
+    let carried = waits.carried.get_mut(&requester);
+    let state = carried.and_then(|it| it.cold.as_mut());
+    state.is_none_or(|it| it.pinned.is_complete())
+}
+
+/// After reads have ended: wakes the requests that have their values, or can request them now.
+pub(super) fn wake(node: &mut Node, net: &mut Net<'_, Node>) {
+    node.waiting.cold.are_forwarded_due = true;
+    let queues = &mut node.waiting.requests.queues;
+    let mut queue = queues.remove(&Reason::Disk).unwrap_or_default();
+    queue.sessions.retain(|&conn| {
+        let is_due = is_due(&mut node.waiting.requests, Requester::of_session(conn));
+        if is_due {
+            net.post(conn, Message::Resume);
+        }
+        !is_due
+    });
+    if !queue.sessions.is_empty() {
+        node.waiting.requests.queues.insert(Reason::Disk, queue);
+    }
+}
+
+/// Begins to read the values of a command that waits behind another one. Returns false if enough are being read.
+/// Whether the command is valid or allowed is decided when it runs.
+pub fn prefetch(node: &mut Node, db: u8, args: Args<'_>) -> bool {
+    let spec = resolve::command(args).filter(|it| it.keys != Keys::NONE && it.takes(args.len()));
+    let parsed = spec.and_then(|it| Some((it, parse::data(it, args, node.engine.time(), db)?)));
+    let Some((spec, Ok(command))) = parsed else {
+        return true;
+    };
+    for Needed { key, value } in needed(node, (db, View::Latest), spec, args, &command) {
+        let engine = &mut node.engine;
+        // They stay in the cache only until it has been filled once.
+        if !engine.may_prefetch(2 * value.bytes()) {
+            return false;
+        }
+        if engine.keyspace.is_leader(engine.keyspace.shard_of(key)) {
+            engine.cold_reads.request(&value);
+        }
+    }
+    true
+}
+
+/// Follows a request of a session that waits: prefetches for the requests in the `input` after it.
+#[cold]
+pub fn prefetch_pipeline(node: &mut Node, db: u8, input: &[u8], is_lenient: bool) {
+    if !std::mem::take(&mut node.waiting.cold.has_requested) {
+        return;
+    }
+    let limits = Limits::trusted(node.config.options.argument_bytes_max);
+    let (mut parser, mut rest) = (
+        Parser::default(),
+        &input[..input.len().min(AHEAD_BYTES_MAX)],
+    );
+    for _ in 0..AHEAD_REQUESTS_MAX {
+        match parser.next(rest, &limits, is_lenient) {
+            Ok(Progress::Request { consumed }) if prefetch(node, db, parser.args(rest)) => {
+                rest = &rest[consumed..];
+            }
+            _ => break,
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The limits of [tiering](crate::exec::tiering), and the state of the units that need
+//! [cold values](crate::exec::cold_values).
+
+use std::collections::BTreeMap;
+
+use super::Node;
+use crate::engine::tiers::TIERING_VERSION;
+use crate::reactor::timer::Nanos;
+use crate::store::cold::prefetch::{ColdValue, PinnedValues};
+use crate::testing::buggify::{self, Size};
+use crate::topology::map::META;
+
+/// Values are spilled while less than this part of `maxmemory` is free.
+pub const THRESHOLD_DIVISOR: usize = 16;
+/// A spill takes this part of `maxmemory`, or as much as its file may have.
+pub const SPILL_DIVISOR: usize = 32;
+/// The caches of cold values take this part of `maxmemory`.
+pub const CACHE_DIVISOR: usize = 16;
+
+/// The values that a request waits for, and keeps until it has ended.
+#[derive(Default)]
+pub struct ColdWait {
+    /// The values of all its waits.
+    pub pinned: PinnedValues,
+    /// How often it has requested values.
+    pub requests: u32,
+    /// How often a run of it was undone for that.
+    pub undone_runs: u32,
+}
+
+/// The values of a loan, from before its lock until its grant.
+pub struct LentValues {
+    /// The values.
+    pub pinned: PinnedValues,
+    /// When they are dropped, because the loan may have been given up.
+    pub expires_at: Nanos,
+}
+
+/// The cold values of the present unit, and of loans.
+#[derive(Default)]
+pub struct ColdUnits {
+    /// Whether the present transaction or script is undone if it lacks a value.
+    pub may_undo: bool,
+    /// The values that it has lacked. It is undone, and waits for them.
+    pub missed: Vec<ColdValue>,
+    /// The error for which it is undone.
+    pub failure: Option<String>,
+    /// The values that the last command has read while the reactor waited.
+    pub pinned: PinnedValues,
+    /// Whether the last request that waits for values has begun a read. Those after it in its pipeline may have to, too.
+    pub has_requested: bool,
+    /// Whether reads have ended since the forwarded requests that wait for values were last examined.
+    pub are_forwarded_due: bool,
+    /// By shard and attempt.
+    pub lent: BTreeMap<(u16, u64), LentValues>,
+}
+
+impl ColdUnits {
+    /// Drops the values that nothing needs any more.
+    pub fn end_turn(&mut self, now: Nanos) {
+        self.pinned = PinnedValues::default();
+        self.lent.retain(|_, it| now < it.expires_at);
+    }
+}
+
+impl Node {
+    /// `tiering-size`, once all members can read value files.
+    #[inline]
+    pub fn cold_bytes_max(&self) -> usize {
+        match self.config.options.memory.cold_bytes_max {
+            bytes @ 1.. if self.common_version() >= TIERING_VERSION => bytes,
+            _ => 0,
+        }
+    }
+
+    /// Whether values are spilled when the memory is short.
+    pub fn has_tiering(&self) -> bool {
+        self.cold_bytes_max() > 0 || buggify::size(Size::HotBytes, 0) > 0
+    }
+
+    /// The memory of the keys that a load keeps to.
+    pub fn hot_bytes_max(&self) -> Option<usize> {
+        let bytes = buggify::size(Size::HotBytes, self.config.options.memory.bytes_max);
+        (bytes > 0).then_some(bytes)
+    }
+
+    /// The bytes that spills can still take from the memory.
+    #[inline]
+    pub fn spill_room(&self) -> usize {
+        match self.cold_bytes_max() {
+            0 => 0,
+            bytes => self.engine.spill_room(bytes),
+        }
+    }
+
+    /// Whether the node exceeds `maxmemory` by values that it is going to spill.
+    #[inline]
+    pub fn needs_spills(&self) -> bool {
+        let limit = &self.config.options.memory;
+        limit.cold_bytes_max > 0 && self.counted_bytes() > limit.bytes_max && self.spill_room() > 0
+    }
+
+    /// Whether writes are rejected because the disk has no space for the log, or for spills.
+    #[inline]
+    pub fn is_disk_full(&self) -> bool {
+        self.engine.log.is_full() || self.engine.lacks_spill_space() && self.needs_spills()
+    }
+
+    /// An estimate of the memory that spilling all values would free. Keys that do not change give the same one.
+    pub fn spillable_bytes(&self) -> usize {
+        let stores = self
+            .engine
+            .keyspace
+            .replicas()
+            .filter(|it| it.number() != META);
+        stores.map(|it| it.store().spillable_bytes()).sum()
+    }
+
+    /// The part of an excess over `maxmemory` that spills cannot take. The excess may be negative.
+    ///
+    /// A cache evicts keys before it reaches `tiering-size`. So the next spill has room, and no write waits for it.
+    pub(super) fn unspilled_bytes(&self, excess: isize) -> usize {
+        let (limit, size) = (&self.config.options.memory, self.cold_bytes_max());
+        if !self.engine.can_spill() {
+            return excess.max(0).unsigned_abs();
+        }
+        let early = limit.eviction.map_or(0, |_| {
+            size.min(limit.bytes_max / THRESHOLD_DIVISOR + limit.bytes_max / SPILL_DIVISOR)
+        });
+        (early.saturating_add_signed(excess)).saturating_sub(self.engine.spill_room(size))
+    }
+}

@@ -1,0 +1,177 @@
+//! Prefetching: another thread reads the cold values that a command or an entry of the log will need.
+//!
+//! ```text
+//!   ColdValue::request ─▶ ColdValue::read, on another thread ─▶ ColdValue::insert
+//! ```
+//!
+//! It only fills the [cache](super::cache). Without it, the store reads the same values itself.
+
+use std::sync::Arc;
+
+use super::cache::{Presence, ValueCache};
+use super::fetch;
+use super::stub::Stub;
+use crate::command::encode::{self, Change};
+use crate::command::op::{Action, Encoding, SetAnswer};
+use crate::store::databases::Databases;
+use crate::store::memory::long::Long;
+use crate::store::stored_key::StoredKey;
+
+/// Bytes of a key that an error shows.
+const SHOWN_BYTES_MAX: usize = 128;
+
+/// The value of a key that is cold.
+#[derive(Clone)]
+pub struct ColdValue {
+    cache: Arc<ValueCache>,
+    stub: Stub,
+    encoding: Encoding,
+}
+
+/// The result of [`ColdValue::read`].
+pub struct Fetched(Option<Long>);
+
+impl ColdValue {
+    /// The value of a key, if it is cold.
+    #[inline]
+    pub fn of(stored: StoredKey<'_>) -> Option<ColdValue> {
+        Some(ColdValue {
+            cache: Arc::clone(stored.reader()?.cache()),
+            stub: stored.stub()?,
+            encoding: stored.encoding,
+        })
+    }
+
+    /// About the memory that it takes when it is read.
+    pub fn bytes(&self) -> usize {
+        self.stub.value_bytes()
+    }
+
+    /// What the cache has of it.
+    pub fn presence(&self) -> Presence {
+        self.cache.presence(self.stub.id)
+    }
+
+    /// Returns true if it was absent from the cache: the caller then has to [`insert`](Self::insert) it.
+    pub fn request(&self) -> bool {
+        let is_absent = self.presence() == Presence::Absent;
+        if is_absent {
+            self.cache.request(self.stub.id);
+        }
+        is_absent
+    }
+
+    /// Reads its file. Blocks on the disk.
+    pub fn read(&self) -> Fetched {
+        Fetched(fetch::read(self.cache.files(), self.stub, self.encoding).ok())
+    }
+
+    /// Gives the cache the result of a read.
+    pub fn insert(&self, fetched: Fetched) {
+        self.cache.insert(self.stub.id, fetched.0);
+    }
+}
+
+/// Values that stay in their caches until this is dropped.
+#[derive(Default)]
+pub struct PinnedValues {
+    values: Vec<ColdValue>,
+    /// The reads of so many first values have ended.
+    ended: usize,
+}
+
+impl PinnedValues {
+    /// Adds a value that was [requested](ColdValue::request).
+    pub fn add(&mut self, value: ColdValue) {
+        value.cache.pin(value.stub.id);
+        self.values.push(value);
+    }
+
+    /// Adds a value, and reads it at once unless the cache has a result. Returns false if it cannot be read.
+    pub fn add_blocking(&mut self, value: &ColdValue) -> bool {
+        value.request();
+        self.add(value.clone());
+        if value.presence() == Presence::Requested {
+            value.cache.count_blocking_read();
+            value.insert(value.read());
+        }
+        value.presence() == Presence::Cached
+    }
+
+    /// Whether the reads of all values have ended.
+    pub fn is_complete(&mut self) -> bool {
+        let left = self.values[self.ended..].iter();
+        self.ended += (left.take_while(|it| it.presence() != Presence::Requested)).count();
+        self.ended == self.values.len()
+    }
+}
+
+impl Drop for PinnedValues {
+    fn drop(&mut self) {
+        for value in &self.values {
+            value.cache.unpin(value.stub.id);
+        }
+    }
+}
+
+/// The error of a command that cannot read the value of this key.
+pub fn unreadable_error(key: &[u8]) -> String {
+    let shown = key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii();
+    format!("IOERR cannot read the value of '{shown}' from the disk: nothing was changed")
+}
+
+/// Whether an operation may read the value of its key.
+#[inline]
+pub fn needs_value(action: &Action<'_>) -> bool {
+    match action {
+        Action::Set(set) => set.answer == SetAnswer::OldValue,
+        Action::Del
+        | Action::Remove { .. }
+        | Action::Put { .. }
+        | Action::Expire { .. }
+        | Action::Persist
+        | Action::Touch
+        | Action::Exists
+        | Action::Type
+        | Action::Ttl { .. }
+        | Action::Strlen
+        | Action::Encoding
+        | Action::IdleTime
+        | Action::Frequency
+        | Action::RefCount
+        | Action::MemoryUsage => false,
+        _ => true,
+    }
+}
+
+impl Databases {
+    /// The cache of the cold values, from the first spill on.
+    pub fn value_cache(&self) -> Option<&Arc<ValueCache>> {
+        Some(self.stores[0].dict.cold.as_ref()?.cache())
+    }
+
+    /// The value of a key, if that is cold and has not expired.
+    #[inline]
+    pub fn cold_value(&self, db: u8, key: &[u8], at_ms: u64) -> Option<ColdValue> {
+        let store = self.get(db).filter(|it| it.dict.heap().cold().keys > 0)?;
+        ColdValue::of(store.lookup(key, at_ms)?)
+    }
+
+    /// Passes the cold values that the changes of an entry with this time need to `found`, until it returns false.
+    pub fn cold_values_of(
+        &self,
+        changes: &[u8],
+        at_ms: u64,
+        found: &mut dyn FnMut(ColdValue) -> bool,
+    ) {
+        for change in encode::changes(changes) {
+            if let Change::One(op) = change
+                && needs_value(&op.action)
+                && let Some(value) = self.cold_value(op.db, op.key, at_ms)
+                && !found(value)
+            {
+                return;
+            }
+        }
+    }
+}
