@@ -1,4 +1,4 @@
-"""Values that are on disk only reach every reader. No setting spills them yet, but a build for tests can."""
+"""Values that are on disk only reach every reader. A build for tests spills all of them at once."""
 
 import os
 import random

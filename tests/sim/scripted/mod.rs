@@ -52,6 +52,7 @@ mod search;
 mod secrets;
 mod sessions;
 mod tiering;
+mod tiering_size;
 mod users;
 
 use crate::settings::seed;

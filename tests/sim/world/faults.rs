@@ -354,6 +354,12 @@ impl World {
         self.net.set_job_delay_max(self.machines[node - 1].at, most);
     }
 
+    /// Lets each read of cold values on another thread take this much longer.
+    pub fn slow_reads(&mut self, node: usize, time: Duration) {
+        let at = self.machines[node - 1].at;
+        self.net.set_read_delay(at, time.as_nanos() as u64);
+    }
+
     /// Lets each write and sync of a node take this long, and up to a twentieth longer.
     pub fn steady_disk(&mut self, node: usize, time: Duration) {
         self.slow_disk(node, Some(time / 20));
@@ -370,12 +376,23 @@ impl World {
         disk.limit(bytes.map_or(u64::MAX, |bytes| used + bytes));
     }
 
+    /// Like [`World::limit_disk`], on a disk that tells its free space.
+    pub fn limit_disk_visibly(&mut self, node: usize, bytes: u64) {
+        self.limit_disk(node, Some(bytes));
+        self.machine(node).disk.report_space();
+    }
+
     /// Sets `maxmemory` of a running node until its next start; 0: unlimited.
     pub fn set_maxmemory(&mut self, node: usize, bytes: usize) {
         self.log_node(node, &format!("maxmemory {bytes}"));
         self.note(Trouble::Memory(node), bytes > 0);
         if let Some(process) = &mut self.machine(node).process {
-            process.with(|cx| cx.app.config.options.memory.bytes_max = bytes);
+            // Nodes that spill anyway also apply their policy only beyond a `tiering-size`.
+            let cold_bytes_max = bytes * usize::from(buggify::size(Size::HotBytes, 0) > 0);
+            process.with(|cx| {
+                let limit = &mut cx.app.config.options.memory;
+                (limit.bytes_max, limit.cold_bytes_max) = (bytes, cold_bytes_max);
+            });
         }
     }
 

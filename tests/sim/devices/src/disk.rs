@@ -76,6 +76,8 @@ struct State {
     read_plan: Option<(u64, bool)>,
     is_down: bool,
     capacity_bytes: u64,
+    /// Whether [`Disk::free_bytes`] is known. Otherwise a node learns of a full disk only from failed writes.
+    reports_space: bool,
     rng: Rng,
     /// Whether overwritten sectors are kept, for [`rot::Rot::StaleSector`].
     keeps_old_sectors: bool,
@@ -436,6 +438,7 @@ impl SimDisk {
                 read_plan: None,
                 is_down: false,
                 capacity_bytes: u64::MAX,
+                reports_space: false,
                 rng: Rng::with_seed(seed),
                 keeps_old_sectors: false,
                 misdirection: None,
@@ -538,6 +541,11 @@ impl SimDisk {
         self.state().capacity_bytes = capacity_bytes;
     }
 
+    /// Lets the node see the free space of a limited disk.
+    pub fn report_space(&self) {
+        self.state().reports_space = true;
+    }
+
     /// Flips the bits of `mask` in a byte of a file, in its durable contents too.
     pub fn flip(&self, name: &str, offset: usize, mask: u8) {
         let mut state = self.state();
@@ -579,6 +587,11 @@ impl SimDisk {
 }
 
 impl Disk for SimDisk {
+    fn free_bytes(&self) -> Option<u64> {
+        let state = self.state();
+        (state.reports_space).then(|| state.capacity_bytes.saturating_sub(state.used_bytes()))
+    }
+
     fn list(&self) -> io::Result<Vec<FileInfo>> {
         let state = self.state();
         state.check_up()?;
