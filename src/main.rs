@@ -39,7 +39,7 @@ use marline::jobs;
 use marline::machine::allocator::{self, Allocator};
 use marline::process::log_output;
 use marline::process::manual;
-use marline::process::{self, EXIT_USAGE};
+use marline::process::{self, EXIT_FAILURE, EXIT_USAGE};
 use marline::tools::output::print_error_line;
 use marline::tools::{self, Tool};
 
@@ -74,6 +74,7 @@ fn main() {
     };
     if command != "node" {
         warn_of_misspellings();
+        marline::testing::failpoint::set_exit(|reason| process::fail(EXIT_FAILURE, reason));
     }
     exit(match command {
         "node" => process::run(rest),

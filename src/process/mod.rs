@@ -43,6 +43,7 @@ use crate::reactor::backend::Backend;
 use crate::reactor::limits::raise_descriptor_limit;
 use crate::reactor::mio_backend::MioBackend;
 use crate::release;
+use crate::testing::failpoint;
 use crate::tls::Loaded;
 use crate::tls::watch::Watch;
 
@@ -54,7 +55,8 @@ use crate::server::user_files;
 
 use reload::Reload;
 
-const EXIT_FAILURE: i32 = 1;
+/// Cannot start or continue.
+pub const EXIT_FAILURE: i32 = 1;
 /// Wrong usage.
 pub const EXIT_USAGE: i32 = 2;
 const EXIT_IO: i32 = 74;
@@ -138,6 +140,11 @@ pub fn run(args: &[String]) -> ! {
         fail(EXIT_USAGE, error);
     }
     let (values, options) = configuration(&matches);
+    failpoint::set_exit(|reason| {
+        log::error!("{reason}");
+        log_output::flush();
+        exit(EXIT_IO)
+    });
     serve(values, options, args.to_vec())
 }
 
@@ -254,7 +261,12 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
     let version = release::name();
     log::info!("marline {version} listens on {address} (seed {seed}); try: {hint}");
     let ended = reactor.run();
-    let code = match (&ended, reactor.app().fatal()) {
+    end(&ended, reactor.app(), unix_socket)
+}
+
+/// Ends the process after its event loop, or replaces it by a new one.
+fn end(ended: &io::Result<()>, node: &Node, unix_socket: Option<UnixSocket>) -> ! {
+    let code = match (ended, node.fatal()) {
         (Err(error), _) => {
             log::error!("the event loop failed: {error}");
             EXIT_FAILURE
@@ -272,6 +284,18 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
         log::warn!("cannot remove {path}: {error}");
     }
     log_output::flush();
+    if code == 0 && node.lifecycle.restarts {
+        let mut args = std::env::args_os();
+        let mut command = Command::new(&node.lifecycle.executable);
+        let error = command
+            .arg0(args.next().unwrap_or_default())
+            .args(args)
+            .exec();
+        fail(
+            EXIT_FAILURE,
+            format!("cannot restart for the repair: {error}; start this node again"),
+        );
+    }
     // Without drops: returning millions of keys to the allocator one by one would take seconds.
     exit(code);
 }

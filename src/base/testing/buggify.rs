@@ -72,11 +72,13 @@ pub enum Size {
     ColdValue,
     /// Bytes of the values in a value file.
     ValueFile,
+    /// Milliseconds in which the scrub verifies all value files.
+    ScrubPeriod,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 24] = [
+    pub const ALL: [Size; 25] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -101,6 +103,7 @@ impl Size {
         Size::HotBytes,
         Size::ColdValue,
         Size::ValueFile,
+        Size::ScrubPeriod,
     ];
 }
 

@@ -27,6 +27,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::OnceLock;
 
 named! {
     /// A place where a node can be stopped: the step that has just been done, or is next.
@@ -372,11 +373,22 @@ fn reach_armed(point: Point) {
     }
 }
 
+/// Reports the reason of an [`abort`], and ends the process.
+static EXIT: OnceLock<fn(&str) -> !> = OnceLock::new();
+
+/// Sets how [`abort`] ends the process. Without it, that panics.
+pub fn set_exit(exit: fn(&str) -> !) {
+    assert!(EXIT.set(exit).is_ok(), "a process has one way to end");
+}
+
 /// Ends the process after an error from which no caller can continue. A simulated node unwinds to [`catch`] instead.
 #[cold]
 pub fn abort(reason: &str) -> ! {
     let Some(node) = COUNTS.with(|counts| counts.running.get()) else {
-        panic!("{reason}");
+        match EXIT.get() {
+            Some(exit) => exit(reason),
+            None => panic!("{reason}"),
+        }
     };
     log::error!("{reason}");
     leave();

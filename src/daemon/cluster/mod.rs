@@ -156,6 +156,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         membership::tick(cx);
         bootstrap::repeat_plan(cx);
         joining::tick(cx);
+        repair::watch(cx.app, cx.net.now());
     }
 }
 

@@ -29,6 +29,7 @@ use crate::directory::repair::{self, Prognosis};
 use crate::directory::spilling::LoadSpills;
 use crate::directory::{map_file, usage_file};
 use crate::disk::publish::is_temporary;
+use crate::disk::values::marker::MARKER;
 use crate::disk::wal::is_full;
 use crate::disk::wal::manifest::{self, MANIFEST};
 use crate::disk::wal::replay::End;
@@ -48,7 +49,7 @@ use super::log_writer::LogWriter;
 use super::log_writer::segments::Segments;
 use super::snapshots::Snapshots;
 use super::snapshots::plan::SavedSize;
-use super::startup::{FirstRecord, LoadOptions, Loaded, Loading, Progress, Spilling};
+use super::startup::{FirstRecord, LoadOptions, Loaded, Loading, Marked, Progress, Spilling};
 use super::tiers::{TIERING_VERSION, Tiering};
 use super::{Engine, Event, Thread};
 
@@ -63,6 +64,8 @@ struct Directory {
     has_history: bool,
     has_graphs: bool,
     has_values: bool,
+    /// The corruption of a value file for which the last process has stopped.
+    marked: Option<Damage>,
 }
 
 /// All shards after the log was replayed.
@@ -121,6 +124,7 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
     let (snapshots, bytes) = newest_snapshots(&listed);
     let has_map = listed.iter().any(|file| file.name == MAP);
     Ok(Directory {
+        marked: repair::marked_damage(files, &listed)?,
         identity,
         snapshots,
         map: has_map
@@ -223,7 +227,9 @@ fn replay_log(
         progress.bytes_read.fetch_add(bytes, Ordering::Relaxed);
     };
     let relieve = &mut |all: &mut [Recovery]| spills.as_mut().map_or(Ok(()), |it| it.relieve(all));
-    let (end, saved) = loading::replay_synced_log(disk, node, &keys, &mut shards, note, relieve)?;
+    let replayed = loading::replay_synced_log(disk, node, &keys, &mut shards, note, relieve);
+    let of_values = || shards.iter().find_map(Recovery::value_damage);
+    let (end, saved) = replayed.map_err(|damage| of_values().unwrap_or(damage))?;
     let has_spilled = |shard: u16| {
         (spilling.as_ref()).is_some_and(|it| it.shards.contains(&shard))
             || (spills.as_ref()).is_some_and(|it| it.freed.contains_key(&shard))
@@ -237,6 +243,13 @@ fn replay_log(
         segments,
         saved,
     })
+}
+
+/// Whether a value file is corrupted or missing.
+fn is_of_values(damage: &Damage) -> bool {
+    let names_values =
+        files::kind(&damage.file) == Kind::Values || damage.to_string().contains("value file");
+    damage.is_corruption && names_values
 }
 
 /// The shards that the node starts with: those of a standalone node, or those of a member of a cluster.
@@ -319,8 +332,22 @@ impl<T: Default + 'static> Engine<T> {
         self.defer(
             Thread::Pool,
             move || read_directory(&disk, &own),
-            Engine::on_directory,
+            Engine::on_directory_read,
         );
+    }
+
+    /// The damage for which the last process has stopped fails the first attempt to load.
+    fn on_directory_read(&mut self, directory: Result<Directory, Damage>) {
+        match directory.as_ref().ok().and_then(|it| it.marked.clone()) {
+            Some(damage) if self.startup.marked.is_none() => {
+                self.startup.marked = Some(Marked {
+                    damage: damage.clone(),
+                    is_tolerated: false,
+                });
+                self.fail_loading(damage);
+            }
+            _ => self.on_directory(directory),
+        }
     }
 
     fn on_directory(&mut self, directory: Result<Directory, Damage>) {
@@ -340,6 +367,7 @@ impl<T: Default + 'static> Engine<T> {
             has_history,
             has_graphs,
             has_values,
+            ..
         } = match directory {
             Ok(directory) => directory,
             Err(damage) => return self.fail_loading(damage),
@@ -479,6 +507,7 @@ impl<T: Default + 'static> Engine<T> {
             true => header::SESSIONS_FORMAT.max(replayed.end.version),
             false => replayed.end.version,
         };
+        self.watch_values(&files);
         let mut payload = Vec::new();
         let mut shards = Vec::with_capacity(recovered.len());
         for recovery in recovered {
@@ -584,6 +613,10 @@ impl<T: Default + 'static> Engine<T> {
         };
         let (directory, address) = (&options.directory, &options.address);
         let check = format!(". All damage: marline check {directory}");
+        let keep = match self.may_load_damaged() {
+            true => format!(". To start with the damaged values, remove {directory}/{MARKER}"),
+            false => String::new(),
+        };
         let (damage, advice) = match prognosis {
             Prognosis::Repairable(remains) => {
                 return self.events.push_back(Event::Damaged(damage, remains));
@@ -592,6 +625,12 @@ impl<T: Default + 'static> Engine<T> {
             Prognosis::Standalone if damage.lacks_key() => (damage, KEY_ADVICE.to_owned()),
             Prognosis::Refused(damage) => (damage, String::new()),
             Prognosis::Standalone if damage.is_newer() => (damage, String::new()),
+            Prognosis::Standalone if is_of_values(&damage) => {
+                let drop = format!(
+                    ". To remove the damaged keys: marline recover --drop-damaged {directory}"
+                );
+                (damage, format!("{check}{drop}{keep}"))
+            }
             Prognosis::Standalone => {
                 let restore =
                     "To restore a backup, start with another --data, then: marline import";
@@ -609,7 +648,7 @@ impl<T: Default + 'static> Engine<T> {
             Prognosis::Indispensable => {
                 let recover = "The cluster has too few replicas to repair this one; to continue with another member \
                     alone, stop it and run marline recover on its directory";
-                (damage, format!("{check}. {recover}"))
+                (damage, format!("{check}{keep}. {recover}"))
             }
         };
         self.fail(format!(
@@ -628,9 +667,26 @@ impl<T: Default + 'static> Engine<T> {
             if let Err(error) = replaced {
                 return engine.fail_disk(&error);
             }
-            if let Some(Loading { files, options, .. }) = engine.startup.loading.take() {
-                engine.load(files, options, engine.clock.now);
-            }
+            engine.startup.marked = None;
+            engine.load_again();
         });
+    }
+
+    /// After [`Event::Damaged`]: whether the only known damage is that of a value file, which a start does not need.
+    pub fn may_load_damaged(&self) -> bool {
+        (self.startup.marked.as_ref()).is_some_and(|it| !it.is_tolerated)
+    }
+
+    /// Loads the directory with that damage, in place of [`begin_again`](Self::begin_again).
+    pub fn load_damaged(&mut self) {
+        let marked = self.startup.marked.as_mut();
+        marked.expect("other damage prevents a start").is_tolerated = true;
+        self.load_again();
+    }
+
+    fn load_again(&mut self) {
+        if let Some(Loading { files, options, .. }) = self.startup.loading.take() {
+            self.load(files, options, self.clock.now);
+        }
     }
 }

@@ -75,6 +75,14 @@ pub(super) struct Startup {
     pub(super) loading: Option<Loading>,
     /// The first record of a log that could not be begun on a full disk.
     pub(super) unwritten: Option<FirstRecord>,
+    pub(super) marked: Option<Marked>,
+}
+
+/// The corruption of a value file for which the last process has stopped.
+pub(super) struct Marked {
+    pub(super) damage: Damage,
+    /// Whether the data are loaded nevertheless, because the cluster has not admitted a repair.
+    pub(super) is_tolerated: bool,
 }
 
 impl Startup {

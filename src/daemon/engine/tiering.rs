@@ -3,6 +3,9 @@
 //! One job of compaction runs at a time, on the thread pool. [`spills`](super::spills) writes the files, and
 //! [`cold_reads`](super::cold_reads) reads them.
 
+mod damage;
+mod scrub;
+
 use std::io;
 use std::sync::Arc;
 
@@ -128,6 +131,8 @@ impl<T: Default + 'static> Engine<T> {
     /// Starts the next job of compaction, and in the simulator the next spill.
     pub(super) fn tick_tiering(&mut self) {
         self.check_spill_space();
+        self.tick_damage();
+        self.tick_scrub();
         if buggify::size(Size::HotBytes, usize::MAX) < self.keyspace.dataset_bytes() {
             while self.spill(usize::MAX) {}
         }

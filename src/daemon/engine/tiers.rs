@@ -1,5 +1,7 @@
 //! The state of [`tiering`](super::tiering): the value files of each shard, and the work that is due on them.
 
+pub(super) mod checks;
+
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -96,6 +98,7 @@ pub(super) struct Tiering {
     pub(super) counts: Counts,
     /// No spill begins before this time.
     pub(super) paused_until: Nanos,
+    pub(super) checks: checks::Checks,
 }
 
 impl Tiering {
@@ -113,6 +116,7 @@ impl Tiering {
         let listed = files.disk.list();
         let listed = listed.map_err(|error| Damage::unreadable("the directory", 0, &error))?;
         let mut tiering = Tiering::default();
+        tiering.checks.note_files(&listed);
         for shard in shards {
             if let Some(values) = shard.store().value_files() {
                 let own = saved.iter().find(|(number, _)| *number == shard.number());

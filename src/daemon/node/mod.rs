@@ -135,6 +135,8 @@ pub struct Lifecycle {
     pub stopping: Stopping,
     /// When a client last got `MOVED` because of it, or the handover last kept clients from getting that.
     pub redirected_at: Option<Nanos>,
+    /// Whether the node starts again after this stop, to repair its files.
+    pub restarts: bool,
     /// Why the process must end with an error.
     pub fatal: Option<String>,
     /// The data directory until it is loaded.
@@ -346,6 +348,7 @@ impl Node {
                 redirected_at: None,
                 fatal: None,
                 files: None,
+                restarts: false,
                 name: run_id.clone(),
                 run_id,
                 listening: SocketAddr::from(([0, 0, 0, 0], 0)),

@@ -5,6 +5,7 @@ use crate::reactor::net::Net;
 
 /// Stops a node: pending commands are persisted and answered first.
 pub fn stop(node: &mut Node, net: &mut Net<'_, Node>) {
+    node.lifecycle.restarts = false;
     if node.is_loading() || node.lifecycle.fatal.is_some() {
         return net.stop();
     }

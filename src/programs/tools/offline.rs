@@ -22,6 +22,8 @@ use crate::disk::Disk;
 use crate::disk::encryption::{KEY_BYTES, Keyring};
 use crate::disk::header::{HEADER_BYTES, Header, Kind};
 use crate::store::HashSeed;
+use crate::store::damaged::DamagedKey;
+use crate::wire::quote;
 
 pub(super) const EXIT_OK: i32 = 0;
 pub(super) const EXIT_ERROR: i32 = 1;
@@ -185,4 +187,14 @@ pub(super) fn key_text(id: u32) -> String {
         0 => "plain".to_owned(),
         id => format!("key {id}"),
     }
+}
+
+/// A key whose cold value is lost, as printed.
+pub(super) fn damaged_key_text(DamagedKey { db, key, damage }: &DamagedKey) -> String {
+    let mut quoted = Vec::new();
+    quote::quoted(key, &mut quoted);
+    format!(
+        "key {} in database {db}: {damage}",
+        String::from_utf8_lossy(&quoted)
+    )
 }

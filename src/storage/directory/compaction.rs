@@ -20,7 +20,7 @@ use crate::compact::CompactSort;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::values::ValueFiles;
 use crate::disk::values::file::{ValueFile, file_bytes_max};
-use crate::disk::values::name::ValueId;
+use crate::disk::values::name::{ValueFileName, ValueId};
 use crate::disk::{DIRECTORY, Damage, FileInfo, history};
 use crate::shard::meta::CONTINUES;
 use crate::store::cold::blocks::{read_end, take_stubs};
@@ -68,7 +68,20 @@ pub struct Rewrite {
     names: Vec<String>,
     ids: Range<ValueId>,
     /// In ascending order. Without any, the files are only removed.
-    live: Vec<ValueId>,
+    live: Vec<Live>,
+}
+
+/// A value that a stub refers to.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Live {
+    id: ValueId,
+    checksum: u32,
+}
+
+impl Live {
+    fn of(Stub { id, checksum, .. }: Stub) -> Live {
+        Live { id, checksum }
+    }
 }
 
 /// The rewrites that are due.
@@ -85,6 +98,8 @@ struct FileUsage {
     /// A value with several stubs counts for each.
     live_bytes: u64,
     live_stubs: usize,
+    /// Whether it is corrupted. A rewrite succeeds once the damaged values are dead.
+    is_damaged: bool,
 }
 
 impl FileUsage {
@@ -115,9 +130,13 @@ pub fn plan(
     index: u64,
     cutoff: &Cutoff,
 ) -> Result<Plan, Damage> {
+    let mut damages = values.damages();
+    damages.retain(|it| it.is_corruption);
+    let is_damaged = |name: &String| damages.iter().any(|it| it.file == *name);
     let ended = values.current().into_iter();
     let ended = ended.take_while(|it| it.name.ids.end <= cutoff.end);
     let mut usages = Vec::from_iter(ended.map(|file| FileUsage {
+        is_damaged: is_damaged(&file.name.text()),
         file,
         live_bytes: 0,
         live_stubs: 0,
@@ -156,7 +175,7 @@ pub fn plan(
     if planned_ids > 0 {
         for_each_live(&mut |stub| {
             if let Some(position) = position_of(rewrites, |it| &it.ids, stub.id) {
-                rewrites[position].live.push(stub.id);
+                rewrites[position].live.push(Live::of(stub));
             }
         })?;
     }
@@ -164,8 +183,8 @@ pub fn plan(
         rewrite.live.sort_unstable();
         rewrite.live.dedup();
     }
-    // Removals need no space, and make some.
-    rewrites.compact_sort_by_key(|it| it.live.len());
+    // Removals need no space, and make some. A rewrite that fails ends the plan.
+    rewrites.compact_sort_by_key(|it| (it.names.iter().any(is_damaged), it.live.len()));
     Ok(plan)
 }
 
@@ -233,7 +252,8 @@ fn choose(usages: &[FileUsage], key_id: u32, is_urgent: bool) -> Vec<Range<usize
             true => start + count,
             false => start + 1,
         };
-        match end > start + 1 || first.live_stubs == 0 || first.file.key_id() != key_id {
+        let is_due = first.live_stubs == 0 || first.is_damaged || first.file.key_id() != key_id;
+        match end > start + 1 || is_due {
             true => groups.push(start..end),
             false => single.push(start),
         }
@@ -268,13 +288,37 @@ impl Rewrite {
         values: &ValueFiles,
         history_ms: Option<u64>,
     ) -> io::Result<()> {
+        self.replace(files, values)?;
+        retire(files, &self.names, history_ms)
+    }
+
+    /// The rewrite of one file, which keeps the values of those `stubs` that it covers.
+    pub(super) fn of_file(name: &ValueFileName, stubs: &[Stub]) -> Rewrite {
+        let own = stubs.iter().filter(|it| name.ids.contains(&it.id));
+        let mut live = Vec::from_iter(own.copied().map(Live::of));
+        live.sort_unstable();
+        live.dedup();
+        Rewrite {
+            names: vec![name.text()],
+            ids: name.ids.clone(),
+            live,
+        }
+    }
+
+    /// Writes the new file, from which `values` reads afterwards.
+    pub(super) fn replace(&self, files: &Files, values: &ValueFiles) -> io::Result<()> {
         let mut replacement = None;
         if !self.live.is_empty() {
             let file = files.write_values(values.name_for(self.ids.clone()), |writer| {
-                let mut written = Ok(());
-                let read = values.read(&self.live, &mut |id, value| {
+                let ids = Vec::from_iter(self.live.iter().map(|it| it.id));
+                let (mut live, mut written) = (self.live.iter(), Ok(()));
+                let read = values.read(&ids, &mut |id, value| {
+                    let checksum = live.next().expect("each id has one value").checksum;
                     if written.is_ok() {
-                        written = writer.add(id, value);
+                        written = match crc32c::crc32c(value) == checksum {
+                            true => writer.add(id, value),
+                            false => Err(io::Error::other(values.note_mismatch(id))),
+                        };
                     }
                 });
                 read.map_err(io::Error::other).and(written)
@@ -282,7 +326,7 @@ impl Rewrite {
             replacement = Some(file?);
         }
         values.replace(&self.ids, replacement);
-        retire(files, &self.names, history_ms)
+        Ok(())
     }
 }
 

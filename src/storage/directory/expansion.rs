@@ -148,10 +148,7 @@ impl Expansion {
         read.map_err(io::Error::other)?;
         match wrong {
             None => Ok(blocks.into_values().collect()),
-            Some(id) => Err(io::Error::other(format!(
-                "value {id} of shard {} differs from its checksum",
-                self.shard()
-            ))),
+            Some(id) => Err(io::Error::other(self.reader.files.note_mismatch(id))),
         }
     }
 }

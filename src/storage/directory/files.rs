@@ -7,6 +7,8 @@
 //!   spare-<number>               preallocated segments
 //!   snapshot-<shard>-<index>     one per shard; older ones are removed
 //!   values-<shard>-…             cold values, which the snapshot of the shard refers to
+//!   damage                       the node has stopped because of a corrupted value file
+//!   scrub                        which value file is verified next
 //!   stubs-<number>               a temporary file of an expansion
 //!   graph-<shard>-<db>-<hash>    the vector graphs of an index, as a cache
 //!   usage                        which keys are hot, as a cache
@@ -32,6 +34,7 @@ use crate::disk::encryption::{Entropy, KEY_BYTES, Keyring};
 use crate::disk::history::{self, Reclaiming, Shortener};
 use crate::disk::publish::is_temporary;
 use crate::disk::values::file::{ValueFile, ValueWriter};
+use crate::disk::values::marker::MARKER;
 use crate::disk::values::name::ValueFileName;
 use crate::disk::wal::ActiveKey;
 use crate::disk::wal::manifest::{self, MANIFEST, Snapshots};
@@ -52,6 +55,8 @@ pub const FUNCTIONS: &str = "functions";
 pub const RECOVERING: &str = "recovering";
 /// Name of the file with the report of the last recovery in place.
 pub const RECOVERED: &str = "recovered";
+/// Name of the file with the position of the scrub.
+pub const SCRUB: &str = "scrub";
 /// Name of the file that is removed when the disk is full.
 pub const BALLAST: &str = "ballast";
 /// Least length of the ballast.
@@ -87,6 +92,10 @@ pub enum Kind {
     Snapshot(u16, u64),
     /// Cold values.
     Values,
+    /// The marker of a corrupted value file.
+    Marker,
+    /// The position of the scrub.
+    Scrub,
     /// The vector graphs of an index.
     Graph,
     /// The usage of keys.
@@ -206,6 +215,8 @@ pub fn kind(name: &str) -> Kind {
         CATALOG | USERS | FUNCTIONS => return Kind::Catalog,
         BALLAST => return Kind::Ballast,
         USAGE => return Kind::Usage,
+        MARKER => return Kind::Marker,
+        SCRUB => return Kind::Scrub,
         OLD_BALLAST => return Kind::Temporary,
         _ => {}
     }
@@ -283,6 +294,8 @@ mod tests {
             ("functions", Kind::Catalog),
             ("ballast", Kind::Ballast),
             ("usage", Kind::Usage),
+            ("damage", Kind::Marker),
+            ("scrub", Kind::Scrub),
             (snapshot.as_str(), Kind::Snapshot(10, 0xabc)),
             ("wal-00000000000000ff", Kind::Segment),
             ("spare-0000000000000001", Kind::Preallocated),

@@ -6,6 +6,7 @@
 //! - [`graph_file`]: the vector graphs of an index; [`usage_file`]: which keys are hot. Both are a `cache_file`.
 //! - [`loading`]: from files to shards.
 //! - [`compaction`]: value files without their dead values; [`expansion`]: snapshots with all their values.
+//! - [`scrub`]: verifies the value files of a running node; [`damaged_keys`]: drops the keys of corrupted ones.
 //! - [`backup`]: files with all shards of a node or cluster; [`restore`]: from a backup to a directory.
 //! - [`past`]: earlier states of a directory, from its log and its history.
 //! - [`repair`]: a member with damaged files starts again; [`recover`]: the last member of a cluster continues alone.
@@ -19,6 +20,7 @@ pub mod backup;
 mod cache_file;
 pub mod catalog_file;
 pub mod compaction;
+pub mod damaged_keys;
 mod definitions;
 pub mod expansion;
 pub mod files;
@@ -33,6 +35,7 @@ pub mod recover;
 pub mod relocation;
 pub mod repair;
 pub mod restore;
+pub mod scrub;
 pub mod settlement;
 pub mod spilling;
 pub mod usage_file;

@@ -59,7 +59,13 @@ pub fn require_usable(directory: &Path) -> Result<(), String> {
             _ if name == BACKUPS => false,
             Kind::Segment | Kind::Preallocated | Kind::Manifest | Kind::Ballast => true,
             Kind::Identity | Kind::Map | Kind::Catalog | Kind::Snapshot(..) | Kind::Values => false,
-            Kind::Graph | Kind::Usage | Kind::History | Kind::Temporary | Kind::Unknown => continue,
+            Kind::Marker
+            | Kind::Scrub
+            | Kind::Graph
+            | Kind::Usage
+            | Kind::History
+            | Kind::Temporary
+            | Kind::Unknown => continue,
         };
         require_access(&entry.path(), to_write, directory)?;
     }

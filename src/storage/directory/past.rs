@@ -285,16 +285,18 @@ impl Past {
             }
             shards.insert(number, shard);
         }
-        let mut on_step = |number, step: &Step<'_>| match shards.get_mut(&number) {
-            Some(shard)
-                if step.after == shard.applied().index && step.index <= plans[&number].last =>
-            {
-                shard.apply_step(step)
-            }
-            _ => Ok(()),
+        let is_next = |shard: &&mut Recovery, step: &Step<'_>| {
+            step.after == shard.applied().index && step.index <= plans[&shard.number()].last
         };
         // The node shortens its history meanwhile, and the plans may not need the oldest segments.
-        while let Err(damage) = reader.replay(&mut on_step) {
+        while let Err(damage) = reader.replay(&mut |number, step| {
+            let shard = shards.get_mut(&number).filter(|it| is_next(it, step));
+            shard.map_or(Ok(()), |it| it.apply_step(step))
+        }) {
+            // That shard has a part of a step, so it cannot continue.
+            if let Some(damage) = shards.values().find_map(Recovery::value_damage) {
+                return Err(reader.view.locate(damage));
+            }
             if !reader.view.forget_removed() {
                 return Err(reader.view.locate(damage));
             }

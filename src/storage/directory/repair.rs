@@ -9,13 +9,19 @@
 //! ```
 //!
 //! Each step is durable before the next. After a crash, the next start repeats the repair.
+//!
+//! The former value files are removed when the new member has all its replicas. If the disk has no space for both, they
+//! are removed at once.
 
 use std::io;
 use std::sync::Arc;
 
 use crate::disk::snapshot_file::read::SnapshotReader;
+use crate::disk::values::marker::{self, MARKER};
+use crate::disk::values::name::ValueFileName;
 use crate::disk::wal::{manifest, replay};
-use crate::disk::{DIRECTORY, Damage};
+use crate::disk::{DIRECTORY, Damage, Disk, FileInfo};
+use crate::store::cold::blocks::read_end;
 use crate::topology::map::{META, Map};
 
 use super::files::{self, DAMAGED, Files, IDENTITY, Kind, MAP};
@@ -23,7 +29,7 @@ use super::identity::{self, Identity};
 use super::map_file;
 
 /// With fewer replicas, the others are no majority.
-const REPLICAS_MIN: usize = 3;
+pub const REPLICAS_MIN: usize = 3;
 
 /// What can still be read of a damaged member.
 #[derive(Debug, Clone)]
@@ -89,12 +95,21 @@ pub fn begin_again(files: &Files, identity: &Identity, map: &Map) -> io::Result<
         put_aside(IDENTITY)?;
         disk.sync(DIRECTORY)?;
     }
+    let values = listed
+        .iter()
+        .filter(|it| files::kind(&it.name) == Kind::Values);
+    let value_bytes: u64 = values.map(|it| it.bytes).sum();
+    // Their successors need as much, and the files of a transfer beside them.
+    let lacks_space = value_bytes > 0 && disk.free_bytes().is_some_and(|it| it < 2 * value_bytes);
     for file in &listed {
         match files::kind(&file.name) {
+            Kind::Values if lacks_space => disk.remove(&file.name)?,
             Kind::Segment | Kind::Manifest | Kind::Snapshot(..) | Kind::Values | Kind::Catalog => {
                 put_aside(&file.name)?;
             }
             Kind::Preallocated
+            | Kind::Marker
+            | Kind::Scrub
             | Kind::Graph
             | Kind::Usage
             | Kind::History
@@ -110,4 +125,51 @@ pub fn begin_again(files: &Files, identity: &Identity, map: &Map) -> io::Result<
     let entropy = &mut (files.entropy)();
     map_file::write(Arc::clone(disk), entropy, map)?;
     identity::write(Arc::clone(disk), entropy, identity)
+}
+
+/// Whether this is the name of a value file that a repair has put aside.
+pub fn is_former_values(name: &str) -> bool {
+    (name.strip_prefix(DAMAGED)).is_some_and(|it| files::kind(it) == Kind::Values)
+}
+
+/// Removes the value files that a repair has put aside.
+///
+/// # Errors
+/// The disk's.
+pub fn remove_former_values(disk: &dyn Disk) -> io::Result<()> {
+    let listed = disk.list()?;
+    let mut former = listed.iter().filter(|it| is_former_values(&it.name));
+    former.try_for_each(|it| disk.remove(&it.name))
+}
+
+/// The corruption for which the node has stopped, if the last snapshot of its shard needs that value file. Otherwise
+/// the marker is removed: the values of a later spill are in the snapshot or the log.
+///
+/// # Errors
+/// That snapshot is damaged, or the marker cannot be removed.
+pub fn marked_damage(files: &Files, listed: &[FileInfo]) -> Result<Option<Damage>, Damage> {
+    let is_listed = |name: &str| listed.iter().any(|file| file.name == name);
+    if !is_listed(MARKER) {
+        return Ok(None);
+    }
+    let marked = marker::read(Arc::clone(&files.disk)).filter(|it| is_listed(&it.file));
+    if let Some(name) = marked
+        .as_ref()
+        .and_then(|it| ValueFileName::parse(&it.file))
+    {
+        let shard_of = |file: &FileInfo| Some(files::parse_snapshot_name(&file.name)?.0);
+        // Names are sorted, so a later snapshot of a shard is newer.
+        if let Some(snapshot) = listed.iter().rfind(|it| shard_of(it) == Some(name.shard)) {
+            let (disk, keys) = (Arc::clone(&files.disk), |id| files.secret(id));
+            let (mut reader, _) = SnapshotReader::open(disk, &snapshot.name, &keys)?;
+            let mut block = Vec::new();
+            reader.next(&mut block)?;
+            if read_end(&block).is_some_and(|end| name.ids.start < end) {
+                return Ok(marked);
+            }
+        }
+    }
+    let removed = files.disk.remove(MARKER);
+    removed.map_err(|error| Damage::new(MARKER, 0, error.to_string()).of_intact_file())?;
+    Ok(None)
 }

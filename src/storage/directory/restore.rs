@@ -126,6 +126,8 @@ fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
             | Kind::Preallocated
             | Kind::Snapshot(..)
             | Kind::Values
+            | Kind::Marker
+            | Kind::Scrub
             | Kind::Graph
             | Kind::Usage
             | Kind::History
@@ -231,7 +233,7 @@ pub(super) fn write_blocks(
 }
 
 /// The next blocks of the snapshot of a store, and whether they are the last ones.
-fn next_blocks(store: &mut Databases) -> (Vec<Vec<u8>>, bool) {
+pub(super) fn next_blocks(store: &mut Databases) -> (Vec<Vec<u8>>, bool) {
     let is_done = store.advance_snapshot(SLICE_ENTRIES);
     let mut blocks = store.take_session_blocks();
     while store.snapshot_bytes() >= BLOCK_BYTES || is_done && store.snapshot_bytes() > 0 {

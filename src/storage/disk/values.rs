@@ -10,18 +10,22 @@
 //! Invariants: an id is never used for a second value, also not after a failed write or a restart; a file is added
 //! only when it is durable; the ranges of the current files do not overlap.
 //!
+//! Every failed read is [noted](ValueFiles::damages) here, on whichever thread it runs.
+//!
 //! Not here: keys, and which ids are dead; see `directory::compaction`.
 
 pub mod file;
+pub mod marker;
 pub mod name;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::encryption::KeyLookup;
-use super::{Damage, Disk, FileInfo, history};
+use super::{Damage, Disk, FileInfo, history, snapshot_file};
 use crate::compact::CompactSort;
 use file::ValueFile;
 use name::{ValueFileName, ValueId};
@@ -47,6 +51,14 @@ struct State {
     /// The numbers of the readers that have not ended.
     readers: BTreeSet<u64>,
     readers_begun: u64,
+    /// By the name of the file: its first corruption, or else its first failed read.
+    damages: BTreeMap<String, Damage>,
+    /// The directory that gets the [`marker`]. Only a running node has one.
+    marker_disk: Option<Arc<dyn Disk>>,
+    /// Verified values that are about to be read again.
+    pinned: BTreeMap<ValueId, Vec<u8>>,
+    /// Whether an id without a file counts as covered, so that only its read fails.
+    allows_gaps: bool,
 }
 
 impl State {
@@ -65,6 +77,10 @@ impl State {
         let superseded = self.superseded.iter();
         let superseded = superseded.filter(move |it| it.name.ids.contains(&id));
         self.current_of(id).into_iter().chain(superseded)
+    }
+
+    fn has_file(&self, name: &ValueFileName) -> bool {
+        self.files_of(name.ids.start).any(|it| it.name == *name)
     }
 }
 
@@ -92,8 +108,35 @@ impl ValueFiles {
         end: ValueId,
         keys: KeyLookup<'_>,
     ) -> Result<ValueFiles, Damage> {
+        ValueFiles::open_with(disk, listed, shard, end, keys, false)
+    }
+
+    /// As [`open`](Self::open), for a tool that finds the damaged keys: the values of a file that is missing, or too
+    /// corrupted to open, fail only when they are read.
+    ///
+    /// # Errors
+    /// A file cannot be read, or `keys` does not have its key.
+    pub fn open_with_gaps(
+        disk: &Arc<dyn Disk>,
+        listed: &[FileInfo],
+        shard: u16,
+        end: ValueId,
+        keys: KeyLookup<'_>,
+    ) -> Result<ValueFiles, Damage> {
+        ValueFiles::open_with(disk, listed, shard, end, keys, true)
+    }
+
+    fn open_with(
+        disk: &Arc<dyn Disk>,
+        listed: &[FileInfo],
+        shard: u16,
+        end: ValueId,
+        keys: KeyLookup<'_>,
+        allows_gaps: bool,
+    ) -> Result<ValueFiles, Damage> {
         let mut state = State {
             end,
+            allows_gaps,
             next_id: end,
             ..State::default()
         };
@@ -114,7 +157,10 @@ impl ValueFiles {
         }
         needed.compact_sort_by_key(|(name, _)| Reverse(name.number));
         for (name, bytes) in needed {
-            let file = Arc::new(ValueFile::open(Arc::clone(disk), name, bytes, keys)?);
+            let file = match ValueFile::open(Arc::clone(disk), name, bytes, keys) {
+                Err(damage) if allows_gaps && damage.is_corruption => continue,
+                opened => Arc::new(opened?),
+            };
             match state.overlaps(&file.name.ids) {
                 true => state.superseded.push(file),
                 false => drop(state.current.insert(file.name.ids.start, file)),
@@ -145,7 +191,13 @@ impl ValueFiles {
 
     /// Whether a file covers an id.
     pub fn covers(&self, id: ValueId) -> bool {
-        self.state().files_of(id).next().is_some()
+        let state = self.state();
+        state.allows_gaps || state.files_of(id).next().is_some()
+    }
+
+    /// Whether values are read from the file with this name.
+    pub fn has_file(&self, name: &ValueFileName) -> bool {
+        self.state().has_file(name)
     }
 
     /// The name for a spill of so many values, with new ids.
@@ -197,7 +249,7 @@ impl ValueFiles {
     /// Passes the values of these ascending ids to `found`. Blocks on the disk.
     ///
     /// # Errors
-    /// A file is corrupted or cannot be read, or none has one of the ids.
+    /// A file is corrupted or cannot be read, or none has one of the ids. The values before that id were passed.
     pub fn read(
         &self,
         mut ids: &[ValueId],
@@ -205,7 +257,8 @@ impl ValueFiles {
     ) -> Result<(), Damage> {
         debug_assert!(ids.is_sorted());
         while !ids.is_empty() {
-            ids = &ids[self.read_first(ids, found)?..];
+            let count = self.read_first(ids, found);
+            ids = &ids[count.inspect_err(|damage| self.note(damage))?..];
         }
         Ok(())
     }
@@ -225,12 +278,79 @@ impl ValueFiles {
                 result => return result,
             }
         }
-        let name = format!("the value files of shard {}", self.shard);
-        Err(Damage::new(
-            &name,
-            0,
-            format!("value {} is missing", ids[0]),
-        ))
+        Err(self.damage_of(ids[0], "is missing"))
+    }
+
+    /// The corruption of a value, in the file that covers its id.
+    fn damage_of(&self, id: ValueId, predicate: &str) -> Damage {
+        let name = self.state().files_of(id).next().map(|it| it.name.text());
+        let name = name.unwrap_or_else(|| format!("the value files of shard {}", self.shard));
+        Damage::new(&name, 0, format!("value {id} {predicate}"))
+    }
+
+    /// Notes and returns the damage of a value that was read, but is not the one that its key had.
+    pub fn note_mismatch(&self, id: ValueId) -> Damage {
+        let damage = self.damage_of(id, "differs from its checksum");
+        self.note(&damage);
+        damage
+    }
+
+    /// Notes a failed read of one of the files.
+    pub fn note(&self, damage: &Damage) {
+        let damages = &mut self.state().damages;
+        let known = damages.get(&damage.file);
+        if known.is_none_or(|it| damage.is_corruption && !it.is_corruption) {
+            damages.insert(damage.file.clone(), damage.clone());
+        }
+    }
+
+    /// One failed read for each file that has had any, corruptions first. It ends when its file is replaced.
+    pub fn damages(&self) -> Vec<Damage> {
+        let mut state = self.state();
+        let mut damages = std::mem::take(&mut state.damages);
+        damages.retain(|name, _| ValueFileName::parse(name).is_none_or(|it| state.has_file(&it)));
+        let mut all = Vec::from_iter(damages.values().cloned());
+        state.damages = damages;
+        all.compact_sort_by_key(|it| !it.is_corruption);
+        all
+    }
+
+    /// Verifies all checksums of a file, and notes the result: a file that has only failed a read is intact again.
+    /// Blocks on the disk.
+    pub fn verify(&self, disk: &Arc<dyn Disk>, name: &str) {
+        match snapshot_file::read::verify(Arc::clone(disk), name, None) {
+            Ok(_) => (self.state().damages).retain(|file, it| file != name || it.is_corruption),
+            Err(damage) => self.note(&damage),
+        }
+    }
+
+    /// Lets [`mark`](Self::mark) write to this directory.
+    pub fn allow_marker(&self, disk: &Arc<dyn Disk>) {
+        (self.state().marker_disk).get_or_insert_with(|| Arc::clone(disk));
+    }
+
+    /// Writes the [`marker`] of a corruption, if that is [allowed](Self::allow_marker).
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn mark(&self, damage: &Damage) -> io::Result<()> {
+        let disk = self.state().marker_disk.clone();
+        disk.map_or(Ok(()), |disk| marker::write(disk, damage))
+    }
+
+    /// Keeps a verified value in memory, for a reader that cannot fail.
+    pub fn pin(&self, id: ValueId, value: Vec<u8>) {
+        self.state().pinned.insert(id, value);
+    }
+
+    /// A value that is [pinned](Self::pin).
+    pub fn pinned(&self, id: ValueId) -> Option<Vec<u8>> {
+        self.state().pinned.get(&id).cloned()
+    }
+
+    /// Frees the pinned values.
+    pub fn unpin_all(&self) {
+        self.state().pinned.clear();
     }
 
     /// Begins a reader, which may keep ids that the store no longer has.

@@ -27,9 +27,11 @@ use super::peer::change::check_change;
 use super::section::{self, Base, HardState, NUMBER_MAX, Section};
 use super::state::{AppliedState, LastEntry, LogBudget, NO_REPLICA, SOLE_REPLICA};
 use crate::command::encode::{self, Change};
+use crate::disk::Damage;
+use crate::store::HashSeed;
+use crate::store::damaged::OnDamage;
 use crate::store::databases::Databases;
 use crate::store::usage_summary::UsageSummary;
-use crate::store::{HashSeed, Stamp};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::shard_name;
 
@@ -48,6 +50,8 @@ pub struct Recovery {
     budget: LogBudget,
     /// The time of the loaded snapshot, in Unix milliseconds; 0: none.
     snapshot_ms: u64,
+    /// What becomes of an operation that needs a corrupted cold value.
+    pub on_damage: OnDamage,
 }
 
 /// A complete snapshot of the leader.
@@ -81,6 +85,7 @@ impl Recovery {
             log: Log::new(Members::from_voters(&[SOLE_REPLICA]), 0, 0),
             budget: LogBudget::of_data(0),
             snapshot_ms: 0,
+            on_damage: OnDamage::Fail,
         }
     }
 
@@ -359,8 +364,8 @@ impl Recovery {
         while !changes.is_empty() {
             let (change, used) = encode::decode(changes)
                 .map_err(|error| self.error(&format!("entry {index}: {error}")))?;
-            self.store
-                .change(&change, Stamp::committed(at_ms), &mut |_, _, _| {});
+            let replayed = self.store.replay(&change, at_ms, self.on_damage);
+            replayed.map_err(|damage| self.error(&format!("entry {index}: {damage}")))?;
             if !matches!(change, Change::One(_)) {
                 drop(self.store.take_deferred_free());
             }
@@ -498,6 +503,11 @@ impl Recovery {
     /// The store as restored so far.
     pub fn store(&self) -> &Databases {
         &self.store
+    }
+
+    /// A cold value that could not be read, which is the cause if the replay has failed.
+    pub fn value_damage(&self) -> Option<Damage> {
+        self.store.value_files()?.damages().into_iter().next()
     }
 
     /// The latest timestamp in the snapshot and the log, including entries that are not applied.

@@ -28,6 +28,7 @@ mod apply;
 pub mod census;
 pub mod cold;
 pub mod columns;
+pub mod damaged;
 pub mod database;
 pub mod databases;
 pub mod defragment;

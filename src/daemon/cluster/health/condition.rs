@@ -36,7 +36,7 @@ fn own(node: &Node, peers: &Peers, is_building: bool) -> Condition {
     let open_log_bytes = PLENTY - usize::from(node.is_disk_full());
     let indexes = node.index_report();
     Condition {
-        is_impaired: is_absent || engine.is_disk_impaired(),
+        is_impaired: is_absent || engine.is_disk_impaired() || engine.value_damage().is_some(),
         is_failing: is_absent || engine.is_disk_failing(),
         lacks_memory: account.room() < 0,
         spare_bytes: account.spare_bytes().min(PLENTY) / MEMORY_UNIT_BYTES * MEMORY_UNIT_BYTES,

@@ -14,22 +14,29 @@
 //!
 //! Until then the node accepts no link. Its error contains its new name, which shows the others at which member's
 //! address it runs, also if it can no longer read its identity.
+//!
+//! A running member with a corrupted value file has its log and its votes. It transfers its leaderships, and keeps
+//! voting until the others can [do without it](can_do_without). Then it records the damage and restarts, which leads to
+//! the request above. If that is not admitted soon, it loads its data and votes again.
 
 use std::collections::BTreeSet;
 
 use crate::config::address::Address;
 use crate::directory::files::DAMAGED;
 use crate::directory::identity::Identity;
-use crate::directory::repair::Remains;
+use crate::directory::repair::{REPLICAS_MIN, Remains};
 use crate::disk::Damage;
-use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::{Peers, REPAIR_VERSION, Repair};
+use crate::node::stats::value_damage::ValueDamage;
+use crate::node::{Node, Stopping};
 use crate::reactor::app::Cx;
-use crate::topology::map::{Map, Member, NodeId};
+use crate::reactor::timer::Nanos;
+use crate::topology::map::{META, Map, Member, NodeId};
 use crate::wire::request::Args;
 
 use super::membership;
+use crate::cluster::health::isolation;
 use crate::cluster::peers::identity;
 use crate::cluster::peers::{inbound, links};
 
@@ -39,6 +46,8 @@ const REQUEST_TICKS: u64 = 3;
 const QUIET_TICKS: u64 = 30;
 /// Different refusals that are logged.
 const REFUSALS_MAX: usize = 20;
+/// Ticks after which a node with only a corrupted value file stops waiting for its admission.
+const ADMISSION_TICKS: u64 = 100;
 /// In place of a former name that is unknown.
 const UNKNOWN_NAME: &str = "-";
 
@@ -88,6 +97,14 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         return;
     };
     peers.ticks += 1;
+    if peers.ticks >= ADMISSION_TICKS && cx.app.engine.may_load_damaged() {
+        // If a request is admitted later, the leader of the meta shard finds the former member and keeps it.
+        log::warn!(
+            "the repair is not admitted: continuing as the former member, with the damaged values"
+        );
+        disconnect(cx);
+        return cx.app.engine.load_damaged();
+    }
     let repair = peers.membership.repair.as_ref();
     let Some(repair) = repair.filter(|_| peers.ticks.is_multiple_of(REQUEST_TICKS)) else {
         return;
@@ -127,14 +144,73 @@ pub fn on_reply(cx: &mut Cx<'_, Node>, reply: &[u8]) {
     log::warn!(
         "admitted as a new member: the former files are kept as {DAMAGED}*; remove them when this node has caught up"
     );
-    for connector in peers.links.retain(|_| false) {
-        cx.net.disconnect(connector);
-    }
-    cx.app.peers = None;
+    disconnect(cx);
     cx.app.apply_catalog(map.catalog.clone(), &mut cx.net);
     let shards = map.shards;
     let identity = Identity { shards, node, seed };
     cx.app.engine.begin_again(identity, map);
+}
+
+/// Ends the requests, before the data are loaded again.
+fn disconnect(cx: &mut Cx<'_, Node>) {
+    if let Some(mut peers) = cx.app.peers.take() {
+        for connector in peers.links.retain(|_| false) {
+            cx.net.disconnect(connector);
+        }
+    }
+}
+
+/// Several times a second, in a running member: begins the repair of its value files, or completes one.
+pub fn watch(node: &mut Node, now: Nanos) {
+    let is_due = node.engine.is_repair_due() && node.lifecycle.stopping == Stopping::No;
+    if !is_due && !node.engine.has_former_values() {
+        return;
+    }
+    let Some((peers, (map, _))) = node.peers.as_deref().zip(node.place()) else {
+        return;
+    };
+    let is_settled = map.nodes.values().all(Member::is_active)
+        && map.every_placement().all(|(_, it)| it.next.is_none());
+    if !is_settled {
+        return;
+    }
+    if node.engine.has_former_values() {
+        return node.engine.remove_former_values();
+    }
+    if can_do_without(node, peers, map) && node.engine.mark_for_repair() {
+        log::warn!(
+            "restarting, to replace the damaged value files by the data of the other members"
+        );
+        node.lifecycle.restarts = true;
+        node.lifecycle.stopping = Stopping::HandingOver(now);
+    }
+}
+
+/// Whether all other members are up, none is repaired before this one, and each of its shards keeps a majority and has
+/// an intact replica.
+fn can_do_without(node: &Node, peers: &Peers, map: &Map) -> bool {
+    let (own, mut intact) = (peers.own.node, BTreeSet::new());
+    for &other in map.nodes.keys().filter(|&&it| it != own) {
+        let state = node.state_of(other);
+        let is_up = peers.is_reachable(other)
+            && !isolation::is_silent(peers, other)
+            && !peers.conditions.of(other).is_failing;
+        let damage = ValueDamage::in_state(&state);
+        if !is_up || state.is_empty() || other < own && damage.is_some_and(|it| it.is_corruption) {
+            return false;
+        }
+        intact.extend(damage.is_none().then_some(other));
+    }
+    let is_replaceable = |shard: u16| {
+        let voters = map.voters(shard);
+        voters.len() >= REPLICAS_MIN && voters.iter().any(|it| intact.contains(&it.node()))
+    };
+    let mut shards = map
+        .replicas_on(own)
+        .into_iter()
+        .map(|it| it.0)
+        .chain([META]);
+    node.led_shards().next().is_none() && shards.all(is_replaceable)
 }
 
 /// REPL REPLACE name former address, from a damaged node.

@@ -1,6 +1,6 @@
 //! Transfers of leadership: to the replica that the cluster map prefers, away from replicas that are removed, and away
-//! from nodes whose disk is full or slow, that are about to stop, or that [reach](crate::node::peers::reach) fewer
-//! members than others.
+//! from nodes whose disk is full or slow, that have a damaged value file, that are about to stop, or that
+//! [reach](crate::node::peers::reach) fewer members than others.
 //!
 //! ```text
 //!   begun: commands for the shard wait on their nodes ─▶ pending ones finish ─▶ Raft transfers the leadership
@@ -67,9 +67,11 @@ pub fn begin(node: &mut Node, shard: u16, to: u64) {
     }
 }
 
-/// Whether the disk of this node is full or slow, or the node is about to stop.
+/// Whether the disk of this node is full or slow, a value file is damaged, or the node is about to stop.
 fn is_impaired(node: &Node) -> bool {
-    node.engine.is_disk_impaired() || matches!(node.lifecycle.stopping, Stopping::HandingOver(_))
+    node.engine.is_disk_impaired()
+        || node.engine.value_damage().is_some()
+        || matches!(node.lifecycle.stopping, Stopping::HandingOver(_))
 }
 
 /// Whether this node should lead no shard.
@@ -127,7 +129,9 @@ fn next(node: &Node, map: &Map, when: When) -> Option<(u16, u64)> {
     };
     node.engine.keyspace.replicas().find_map(|shard| {
         let placement = map.placement(shard.number())?;
-        let is_stable = placement.next.is_none() && !shard.members().is_joint();
+        // A leader with damaged values cannot send the snapshot that the change of its members waits for.
+        let is_damaged = node.engine.value_damage().is_some();
+        let is_stable = (placement.next.is_none() || is_damaged) && !shard.members().is_joint();
         if !shard.is_leader() || !is_stable {
             return None;
         }

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use super::finding::Level::{Danger, Notice, Warning};
 use super::finding::{Finding, KINDS, Level};
 use super::overview::{number_in, text_in};
+use super::value_damage::ValueDamage;
 use crate::catalog::settings::LAST_BACKUP;
 use crate::command::ranges::SHARDS_MAX;
 use crate::compact::CompactSort;
@@ -22,7 +23,7 @@ use crate::node::Node;
 use crate::node::peers::Peers;
 use crate::node::peers::clocks::DIFFERENCE_MS_MAX;
 use crate::reactor::timer::Nanos;
-use crate::topology::map::{Map, NodeId, Placement, ReplicaId};
+use crate::topology::map::{Map, NodeId, Placement, ReplicaId, shard_name};
 use crate::topology::zones::{self, ZONES_MIN};
 
 /// Percent of its limit from which the memory of a node is short.
@@ -204,8 +205,33 @@ impl Health {
                 "look at its other load, or replace it",
             );
         }
+        self.examine_values(node, id, &name, state);
         self.examine_history(id, &name, state);
         self.examine_certificate(id, &name, state);
+    }
+
+    fn examine_values(&mut self, node: &Node, id: NodeId, name: &str, state: &str) {
+        let Some(damage) = ValueDamage::in_state(state) else {
+            return;
+        };
+        let (shard, file) = (shard_name(damage.shard), damage.pattern());
+        let text = match damage.is_corruption {
+            true => format!("{name} has a damaged value file in shard {shard}: {file}"),
+            false => format!("{name} cannot read a value file of shard {shard}: {file}"),
+        };
+        let fix = match node.place() {
+            _ if !damage.is_corruption => "check its disk; the node reads the file again by itself",
+            Some((map, _)) if map.voters(damage.shard).len() >= REPLICAS_MIN => {
+                "it repairs itself when all members are up, and another replica is intact; check its disk"
+            }
+            Some(_) => {
+                "add nodes until there are three replicas, then it repairs itself; check its disk"
+            }
+            None => {
+                "stop it; marline check DIR lists the damaged keys, and marline recover --drop-damaged DIR removes them"
+            }
+        };
+        self.add((Danger, "disk", id), text, fix);
     }
 
     fn examine_history(&mut self, id: NodeId, name: &str, state: &str) {

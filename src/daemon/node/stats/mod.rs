@@ -20,4 +20,5 @@ pub mod status;
 pub mod stopwatch;
 mod takeovers;
 pub mod tally;
+pub mod value_damage;
 mod view;

@@ -3,6 +3,7 @@
 //! Every second each node takes a [`Sample`] and sends it to the others, so that every node can show all of them.
 
 use super::history::Sample;
+use super::value_damage::ValueDamage;
 use crate::catalog::settings::ZONE;
 use crate::config::NODES_MAX;
 use crate::machine::usage;
@@ -124,9 +125,15 @@ impl Node {
                 Some(engine.history.shortfall_s.cast_signed()).filter(|&it| it > 0),
             ),
         ];
-        let optional = optional.into_iter().chain(self.index_fields());
+        let optional = optional.into_iter().chain(self.store_fields());
         state.extend(optional.filter_map(|(name, value)| Some(format!(",{name}={}", value?))));
         state
+    }
+
+    /// The fields of the state about indexes and value files.
+    fn store_fields(&self) -> impl Iterator<Item = (&'static str, Option<i64>)> {
+        let damage = self.engine.value_damage().map(ValueDamage::fields);
+        damage.into_iter().flatten().chain(self.index_fields())
     }
 
     /// The [state](Self::state) of a member, as it has last sent it. A node without a cluster map has the id 0.

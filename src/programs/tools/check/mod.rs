@@ -19,14 +19,15 @@ use std::sync::Arc;
 
 use super::backup::verify;
 use super::offline::{
-    CommandLine, KeyStatus, Output, Verdict, kernel_seed, key_text, print, run_tool, secret,
+    CommandLine, KeyStatus, Output, Verdict, damaged_key_text, kernel_seed, key_text, print,
+    run_tool, secret,
 };
 use super::options::table;
 use crate::command::encode;
 use crate::command::encode::describe;
 use crate::date;
 use crate::directory::files::{self, BACKUPS, IDENTITY, Kind};
-use crate::directory::{backup, identity, loading, opening};
+use crate::directory::{backup, damaged_keys, identity, loading, opening};
 use crate::disk::encryption::{KEY_BYTES, Keyring};
 use crate::disk::header;
 use crate::disk::publish::is_temporary;
@@ -41,6 +42,7 @@ use crate::shard::recovery::Recovery;
 use crate::shard::section::{self, Section};
 use crate::shard::state::{NO_REPLICA, SOLE_REPLICA};
 use crate::store::HashSeed;
+use crate::store::databases::Databases;
 use crate::topology::map::{META, shard_name};
 
 const USAGE: &str = "\
@@ -48,6 +50,7 @@ Usage: marline check DIR [--encryption-keys FILE] [--verbose]
 
 Verifies a data directory that no node is using: reads every file and replays the log, without changing
 anything. Prints a line for each file, for each shard, and for each damage: FILE at byte OFFSET: REASON.
+It also names each key whose value is in a damaged part of a value file.
 
 Exit codes: 0 intact · 1 damaged, in use, or cannot be read · 2 usage";
 
@@ -115,6 +118,7 @@ impl Check {
         let mut findings = Findings {
             output,
             damages: 0,
+            of_values: 0,
             not_decrypted: 0,
             shards: None,
             seed: self.seed,
@@ -132,11 +136,16 @@ impl Check {
         for file in &listed {
             match files::kind(&file.name) {
                 Kind::Identity | Kind::Segment | Kind::Manifest | Kind::Snapshot(..) => {}
-                Kind::Map | Kind::Catalog | Kind::Values => {
+                kind @ (Kind::Map | Kind::Catalog | Kind::Values) => {
                     if let Err(damage) = read::verify(Arc::clone(&self.disk), &file.name, None) {
                         findings.damage(&damage);
+                        findings.of_values += u64::from(kind == Kind::Values);
                     }
                 }
+                Kind::Marker => {
+                    findings.other_file(file, "the node has stopped for a damaged value");
+                }
+                Kind::Scrub => findings.other_file(file, "which value file is verified next"),
                 Kind::Preallocated => findings.other_file(file, "space for the log"),
                 Kind::Ballast => findings.other_file(file, "space for when the disk is full"),
                 Kind::Graph => {
@@ -166,7 +175,7 @@ impl Check {
                 Kind::Unknown => findings.other_file(file, "unknown"),
             }
         }
-        let is_readable = findings.damages == 0 && findings.not_decrypted == 0;
+        let is_readable = findings.damages == findings.of_values && findings.not_decrypted == 0;
         if let Some(shards) = findings.shards.filter(|_| is_readable) {
             self.replay(shards, &mut findings);
         }
@@ -262,6 +271,10 @@ impl Check {
             KeyStatus::Available => {}
         }
         let keys = |id| self.secret(id);
+        if let Some((meta, shard)) = damaged_keys::load_with_gaps(&self.disk, name, &keys, seed)? {
+            keep(shard);
+            return Ok((key_id, Some(meta)));
+        }
         let meta = loading::load_snapshot(disk(), name, &keys, seed, &mut |_, _| {}, keep)?;
         Ok((key_id, Some(meta)))
     }
@@ -368,7 +381,7 @@ impl Check {
             return findings.damage(&damage);
         }
         let at_ms = shards.iter().map(Recovery::at_ms).max().unwrap_or(0);
-        for (recovery, snapshot) in shards.into_iter().zip(snapshots) {
+        for (mut recovery, snapshot) in shards.into_iter().zip(snapshots) {
             let (number, last) = (recovery.number(), recovery.last_index());
             let name = shard_name(number);
             if recovery.replica() == NO_REPLICA {
@@ -381,12 +394,15 @@ impl Check {
                 continue;
             }
             let term = recovery.last_entry().term;
-            let shard = apply_committed(recovery.finish());
-            let mut keys = 0;
-            shard.store().for_each(at_ms, &mut |_, _, _| keys += 1);
+            let contents = match recovery.store().value_files() {
+                None => contents(apply_committed(recovery.finish()).store(), at_ms),
+                Some(_) => match findings.cold_values(&mut recovery) {
+                    Ok(()) => contents(recovery.store(), at_ms),
+                    Err(damage) => return findings.damage(&damage),
+                },
+            };
             (findings.output)(&format!(
-                "shard {name}: snapshot {snapshot}, log to entry {last}, {keys} keys, digest {:016x}",
-                shard.store().digest(at_ms)
+                "shard {name}: snapshot {snapshot}, log to entry {last}, {contents}"
             ));
             if is_member {
                 (findings.output)(&format!(
@@ -416,6 +432,13 @@ fn summary(meta: &Meta) -> String {
     parts.collect::<Vec<_>>().join("; ")
 }
 
+/// The number and the digest of the keys that are not expired at this time.
+fn contents(store: &Databases, at_ms: u64) -> String {
+    let mut keys = 0;
+    store.for_each(at_ms, &mut |_, _, _| keys += 1);
+    format!("{keys} keys, digest {:016x}", store.digest(at_ms))
+}
+
 /// Applies all committed log entries of a shard.
 fn apply_committed(mut shard: Shard) -> Shard {
     shard.process_ready(None, 1);
@@ -430,6 +453,8 @@ struct Findings<'o> {
     output: Output<'o>,
     /// Number of damages.
     damages: u64,
+    /// Those of them that are in value files.
+    of_values: u64,
     /// Number of encrypted files that were not decrypted, because there is no keyring.
     not_decrypted: u64,
     /// Number of shards, if the identity file can be read.
@@ -445,6 +470,22 @@ impl Findings<'_> {
     fn damage(&mut self, damage: &Damage) {
         self.damages += 1;
         (self.output)(&damage.to_string());
+    }
+
+    /// Applies the committed entries of a shard with stubs, and prints and removes its damaged keys.
+    fn cold_values(&mut self, shard: &mut Recovery) -> Result<(), Damage> {
+        if shard.replica() == SOLE_REPLICA {
+            loading::apply_all(std::slice::from_mut(shard))?;
+        }
+        let keys = shard.store_mut().remove_damaged()?;
+        // A start needs a value that the log changes, even if its key is replaced later.
+        if let Some(damage) = shard.value_damage().filter(|_| self.of_values == 0) {
+            self.damage(&damage);
+        }
+        for key in &keys {
+            (self.output)(&format!("damaged {}", damaged_key_text(key)));
+        }
+        Ok(())
     }
 
     fn file(&mut self, file: &FileInfo, key_id: u32, contents: &str) {

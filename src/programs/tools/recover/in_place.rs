@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use super::drop_damaged;
 use super::survey::Survey;
 use crate::config::shell::word;
 use crate::directory::files::{BACKUPS, Files};
@@ -29,6 +30,8 @@ pub(super) enum Step {
     Plan,
     Apply,
     Cancel,
+    /// No step of a recovery in place, but with the same arguments.
+    DropDamaged,
 }
 
 /// A locked data directory.
@@ -45,6 +48,7 @@ impl Step {
             ("plan", Step::Plan),
             ("apply", Step::Apply),
             ("cancel", Step::Cancel),
+            ("drop-damaged", Step::DropDamaged),
         ];
         let is_given = |name: &&str| line.matches.opt_present(name);
         let given: Vec<(&str, Step)> = steps.into_iter().filter(|it| is_given(&it.0)).collect();
@@ -91,6 +95,7 @@ impl Step {
             Step::Report => write_report(line, shared),
             Step::Plan => print_plan(line, shared),
             Step::Apply => apply_plan(line, shared),
+            Step::DropDamaged => Directory::open(line).and_then(|it| drop_damaged::run(&it.files)),
             Step::Cancel => Directory::open(line)
                 .and_then(|it| report::cancel(&it.files, shared))
                 .map(|was_reported| {

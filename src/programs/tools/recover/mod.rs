@@ -5,6 +5,7 @@
 //!
 //! [`in_place`] continues with all remaining nodes instead.
 
+mod drop_damaged;
 mod in_place;
 pub(super) mod survey;
 
@@ -27,6 +28,7 @@ Usage: marline recover DIR [OTHER-DIR ...] [--encryption-keys FILE ...] [--force
        marline recover --plan REPORT ... [--incomplete]
        marline recover --apply DIR REPORT ... [--incomplete]
        marline recover --cancel DIR
+       marline recover --drop-damaged DIR
 
 The first form turns the data directory of a stopped member into a new cluster of that one node,
 with its keys, users and functions. Use it only if most members are lost for good, and on one node
@@ -39,13 +41,16 @@ that are still running, and changes nothing if one of them has a later entry.
 
 Then start the node as before, and the others with empty directories. Former members are refused.
 
-The other forms recover a cluster in place: each remaining node keeps its shards.
+The next four forms recover a cluster in place: each remaining node keeps its shards.
   1. Stop all remaining nodes, and run --report on each. Collect the reports, in one file or several.
   2. --plan prints which shards may have lost writes. Up to here, --cancel reverts the first step.
   3. Run --apply on each of these nodes, with all reports; - is stdin. This cannot be undone: the
      writes that only the lost nodes have are lost, even if those nodes return.
   4. Start the nodes as before. They copy the shards that have too few replicas.
 Each step can be repeated. Encrypted nodes need their --encryption-keys, and common --backup-keys.
+
+The last form is for a stopped standalone node with a damaged value file. It prints and removes the
+keys whose values are lost. marline check prints the same keys, and changes nothing.
 
 Exit codes: 0 recovered · 1 failed · 2 usage";
 

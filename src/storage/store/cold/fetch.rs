@@ -9,31 +9,33 @@ use crate::store::memory::long::Long;
 use crate::store::structures::large::Large;
 use crate::testing::failpoint;
 
+const DAMAGE_ADVICE: &str = "A member of a cluster repairs itself when it is started again. For a standalone node, \
+    marline check lists the damaged keys, and marline recover --drop-damaged removes them";
+
 /// The value of a stub. Blocks on the disk.
 ///
 /// # Errors
-/// Its file is corrupted or cannot be read, or has another value.
+/// Its file is corrupted or cannot be read, or has another value. `files` has noted that.
 pub(super) fn read(files: &ValueFiles, stub: Stub, encoding: Encoding) -> Result<Long, Damage> {
-    let mut value = None;
-    files.read(&[stub.id], &mut |_, flat| {
-        value = stub
-            .matches(flat)
-            .then(|| match Large::from_flat(encoding, flat) {
-                Some(large) => Long::Large(Box::new(large)),
-                None => Long::Shared(Shared::from(flat.to_vec())),
-            });
-    })?;
-    value.ok_or_else(|| {
-        let name = format!("the value files of shard {}", files.shard());
-        let reason = format!("value {} differs from its checksum", stub.id);
-        Damage::new(&name, 0, reason)
+    let flat = stub.read(files)?;
+    Ok(match Large::from_flat(encoding, &flat) {
+        Some(large) => Long::Large(Box::new(large)),
+        None => Long::Shared(Shared::from(flat)),
     })
 }
 
-/// An operation of the log cannot fail, and no reply may have other bytes. So the process ends if this read fails.
+/// An operation of the log cannot fail, and no reply may have other bytes. So the process ends if this read fails. A
+/// node first records a corruption for its next start.
 pub(super) fn read_or_abort(files: &ValueFiles, stub: Stub, encoding: Encoding) -> Long {
     read(files, stub, encoding).unwrap_or_else(|damage| {
+        let advice = match damage.is_corruption.then(|| files.mark(&damage)) {
+            None => "Check the disk, then try again".to_owned(),
+            Some(Ok(())) => DAMAGE_ADVICE.to_owned(),
+            Some(Err(error)) => format!("This cannot be recorded: {error}. {DAMAGE_ADVICE}"),
+        };
         let shard = files.shard();
-        failpoint::abort(&format!("cannot read a value of shard {shard}: {damage}"))
+        failpoint::abort(&format!(
+            "cannot read a value of shard {shard}: {damage}. {advice}"
+        ))
     })
 }

@@ -7,6 +7,8 @@
 
 use crate::command::binary::{Reader, put_number};
 use crate::command::op::{Encoding, ValueType};
+use crate::disk::Damage;
+use crate::disk::values::ValueFiles;
 use crate::disk::values::file::VALUE_BYTES_MAX;
 use crate::disk::values::name::ValueId;
 use crate::store::Entry;
@@ -20,7 +22,7 @@ pub struct Stub {
     /// Length of the value; of a large collection in its flat form.
     pub len: usize,
     /// Detects an intact file that has another value under the id, such as a file of another node.
-    checksum: u32,
+    pub checksum: u32,
     /// Of a large collection: the bytes of its trees in memory, by which loans and moves decide. Otherwise zeros.
     pub(in crate::store) tree_bytes: [usize; 2],
 }
@@ -81,6 +83,19 @@ impl Stub {
     /// Whether it stands for the value with this flat form.
     pub fn matches(self, flat: &[u8]) -> bool {
         flat.len() == self.len && crc32c::crc32c(flat) == self.checksum
+    }
+
+    /// The flat form of its value. Blocks on the disk, unless the value is pinned.
+    ///
+    /// # Errors
+    /// Its file is corrupted or cannot be read, or has another value. `files` has noted that.
+    pub(in crate::store) fn read(self, files: &ValueFiles) -> Result<Vec<u8>, Damage> {
+        let mut value = files.pinned(self.id);
+        if value.is_none() {
+            files.read(&[self.id], &mut |_, flat| value = Some(flat.to_vec()))?;
+        }
+        let value = value.filter(|flat| self.matches(flat));
+        value.ok_or_else(|| files.note_mismatch(self.id))
     }
 
     /// The bytes that replace the value of its entry.
