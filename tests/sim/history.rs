@@ -371,7 +371,7 @@ pub fn is_rejection(reply: &str) -> bool {
     let code = reply.split(' ').next().unwrap_or_default();
     matches!(
         code,
-        "-CLUSTERDOWN" | "-TRYAGAIN" | "-LOADING" | "-NOSPACE" | "-OOM" | "-EXECABORT"
+        "-CLUSTERDOWN" | "-TRYAGAIN" | "-LOADING" | "-NOSPACE" | "-OOM" | "-EXECABORT" | "-IOERR"
     )
 }
 

@@ -128,6 +128,8 @@ struct Machine {
     restore_count: u64,
     /// Whether its last process was stopped by a disk error.
     has_failed: bool,
+    /// Whether that was a failed read of a value, after which a start can repair the node.
+    has_aborted: bool,
     /// Whether its process serves clients, and the shards that it leads with their terms, after its last turn.
     is_ready: bool,
     leaderships: Vec<(u16, u64)>,
@@ -294,6 +296,7 @@ impl World {
             disk_number: 1,
             disks: 1,
             rot: None,
+            has_aborted: false,
             awaits_repair: false,
             restore_count: 0,
             has_failed: false,
@@ -479,7 +482,7 @@ impl World {
         let machine = self.machine(node);
         assert!(machine.process.is_none(), "node {node} is running");
         machine.incarnation += 1;
-        machine.has_failed = false;
+        (machine.has_failed, machine.has_aborted) = (false, false);
         let process_id = node as u64 * 1_000 + machine.incarnation;
         let seed = seed.wrapping_mul(1_000_000).wrapping_add(process_id);
         let mut state = Node::new(values, options, seed);
@@ -508,7 +511,7 @@ impl World {
 
     /// Starts a node that has run before, unless it is running. Wipes its disk first if corrupted data have stopped it.
     pub fn recover(&mut self, node: usize) {
-        if self.has_stopped_by_rot(node) {
+        if self.has_stopped_by_rot(node) && !self.machine(node).has_aborted {
             self.wipe(node);
         }
         if !self.is_up(node) && self.was_started(node) {
@@ -682,6 +685,11 @@ impl World {
             "node {node} {text}"
         );
         machine.has_failed = true;
+        if (self.node(node)).is_some_and(|it| it.lifecycle.restarts && it.fatal().is_none()) {
+            self.log_node(node, "restarts for its repair");
+            self.remove_process(node, Crash::KeepAll, SimNet::crash);
+            return self.start(node);
+        }
         self.log_node(node, text);
         let chance = self.net.random();
         self.remove_process(node, Crash::Random(chance), SimNet::crash);

@@ -136,16 +136,7 @@ impl Nemesis {
                 world.start(node);
                 return Some(Vec::new());
             }
-            FaultKind::Rot => {
-                let node = expendable_node(world, rng).filter(|_| replicas_are_equal(world))?;
-                world.kill(node);
-                let kind = match rng.bool() {
-                    true => Rot::Bit,
-                    false => Rot::ALL[rng.usize(..Rot::ALL.len())],
-                };
-                world.rot(node, kind, ["", "wal-"][rng.usize(..2)], rng);
-                Step::Down(node)
-            }
+            FaultKind::Rot => Step::Down(corrupt(world, rng)?),
             FaultKind::LostFiles => return self.begin_lag(world, rng),
             FaultKind::Restore => Step::Down(self.restore_backup(world, rng)?),
             _ => return self.start_link_fault(world, rng, kind, node),
@@ -366,6 +357,23 @@ pub(super) fn expendable_node(world: &World, rng: &mut Rng) -> Option<usize> {
         && world.placement_error().is_none()
         && !world.nodes().any(|node| world.has_rot(node));
     rng.choice(members).filter(|_| is_allowed)
+}
+
+/// Corrupts a file of a node, which is returned. A value file is damaged while the node runs; otherwise it is killed.
+fn corrupt(world: &mut World, rng: &mut Rng) -> Option<usize> {
+    let node = expendable_node(world, rng).filter(|_| replicas_are_equal(world))?;
+    let kind = match rng.bool() {
+        true => Rot::Bit,
+        false => Rot::ALL[rng.usize(..Rot::ALL.len())],
+    };
+    let has_values = world.files(node).keys().any(|it| it.starts_with("values-"));
+    let prefixes = ["", "wal-", "values-", "values-"];
+    let prefix = prefixes[rng.usize(..if has_values { 4 } else { 2 })];
+    if prefix != "values-" {
+        world.kill(node);
+    }
+    world.rot(node, kind, prefix, rng);
+    Some(node)
 }
 
 /// Whether all replicas have the same entries. Then one may lose some without any other needing them.

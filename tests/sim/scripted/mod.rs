@@ -18,6 +18,7 @@ mod clients;
 mod clocks;
 mod commit_notices;
 mod confinement;
+mod damaged_values;
 mod delays;
 mod disks;
 mod elections;

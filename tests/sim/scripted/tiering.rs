@@ -17,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const KEYS: usize = 120;
 
 /// A cluster with one shard, which node 1 leads. A follower that was away needs a snapshot.
-fn cluster(plan: Plan) -> World {
+pub(super) fn cluster(plan: Plan) -> World {
     buggify::set(Size::HotBytes, Some(1));
     buggify::set(Size::ValueFile, Some(16 << 10));
     buggify::set(Size::LogRetained, Some(500));
@@ -30,7 +30,7 @@ fn cluster(plan: Plan) -> World {
     world
 }
 
-fn standalone(seed: u64) -> World {
+pub(super) fn standalone(seed: u64) -> World {
     cluster(Plan {
         nodes: 1,
         is_standalone: true,
@@ -39,7 +39,7 @@ fn standalone(seed: u64) -> World {
 }
 
 /// A value that hardly compresses.
-fn value(number: usize) -> String {
+pub(super) fn value(number: usize) -> String {
     let mut rng = fastrand::Rng::with_seed(number as u64);
     (0..500).map(|_| rng.alphanumeric()).collect()
 }
@@ -49,32 +49,32 @@ fn set(world: &mut World, number: usize) {
     assert_eq!(world.request(1, &command), "OK");
 }
 
-fn check(world: &mut World, numbers: impl IntoIterator<Item = usize>) {
+pub(super) fn check(world: &mut World, numbers: impl IntoIterator<Item = usize>) {
     for number in numbers {
         let reply = world.request(1, &format!("GET key{number}"));
         assert_eq!(reply.trim_matches('"'), value(number), "key{number}");
     }
 }
 
-fn hot_keys(world: &World, node: usize) -> usize {
+pub(super) fn hot_keys(world: &World, node: usize) -> usize {
     let (shard, mut count) = (world.node(node).unwrap().engine.keyspace.shard(0), 0);
     (shard.store()).for_each(0, &mut |_, _, it| count += usize::from(it.stub().is_none()));
     count
 }
 
 /// Sets so many keys, and waits until they are cold on node 1.
-fn fill(world: &mut World, count: usize) {
+pub(super) fn fill(world: &mut World, count: usize) {
     (0..count).for_each(|number| set(world, number));
     world.run_until("all values are cold", |world| hot_keys(world, 1) == 0);
 }
 
-fn save(world: &mut World) {
+pub(super) fn save(world: &mut World) {
     assert_eq!(world.request(1, "SAVE"), "OK");
     world.run_for(SECOND);
 }
 
 /// The names and lengths of the files of a node that begin with `prefix`.
-fn files(world: &World, node: usize, prefix: &str) -> Vec<(String, usize)> {
+pub(super) fn files(world: &World, node: usize, prefix: &str) -> Vec<(String, usize)> {
     let own = world.files(node).into_iter();
     let own = own.filter(|(name, _)| name.starts_with(prefix));
     own.map(|(name, bytes)| (name, bytes.len())).collect()
@@ -307,8 +307,10 @@ fn a_damaged_or_foreign_value_reaches_no_client_and_no_backup() {
         }
         let mut world = play_in(world, "start 1\nall have leaders within 3 s");
         assert!(world.request(1, "BACKUP all").starts_with('-'));
+        assert!(world.request(1, command).starts_with("-IOERR"));
+        // This command reads without prefetching.
         let client = world.connect(1);
-        world.send(client, command);
+        world.send(client, "REPL DIGEST");
         assert_eq!(world.wait_for_line(client, SECOND), None);
         assert!(world.has_stopped_by_rot(1));
     }
@@ -327,6 +329,9 @@ fn a_member_without_one_of_its_value_files_is_repaired() {
     world.note_damage(3, "a value file is lost");
     world.start(3);
     world.run_until("node 3 is repaired", |world| !world.has_rot(3));
-    let world = play_in(world, "rebalanced within 60 s\nreplicas are equal");
     assert_ne!(files(&world, 3, "damaged.values-"), []);
+    let world = play_in(world, "rebalanced within 60 s\nreplicas are equal");
+    assert_ne!(files(&world, 3, "damaged.snapshot-"), []);
+    let world = play_in(world, "sleep 1 s");
+    assert_eq!(files(&world, 3, "damaged.values-"), []);
 }

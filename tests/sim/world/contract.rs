@@ -6,6 +6,7 @@
 //! | anything | its node or balancer has died |
 //! | `LOADING` | its node was loading |
 //! | `OOM`, `NOSPACE` | a node lacked memory or space |
+//! | `IOERR` | a disk has failed a read or corrupted a file, while values were spilled |
 //! | `TRYAGAIN` | its node was deposed, or the balancer lost an error that no leader keeps |
 //! | `CLUSTERDOWN` | the command has waited for ten seconds, two nodes were lost, or its node is no member |
 //! | the same, for a locked key | the cluster has had trouble just before |
@@ -171,6 +172,7 @@ impl Contract {
             "-LOADING" => had(Trouble::Unready(machine)),
             "-OOM" => lacks_memory(),
             "-NOSPACE" => lacks_space(),
+            "-IOERR" => troubles.any_since(0, |it| it == Trouble::Unreadable),
             "-EXECABORT" => self.failed_at.is_some() || lacks_memory() || lacks_space(),
             // Meant for the balancer: the command may have been executed.
             "-TRYAGAIN" if reply.contains("repeat the request") => false,
@@ -420,6 +422,7 @@ fn is_healthy(troubles: &Troubles, machine: usize, survives_loss: bool, since: N
             | Trouble::Deposed(_)
             | Trouble::PowerFailure
             | Trouble::Wipe
+            | Trouble::Unreadable
             | Trouble::Names => {}
         }
     }

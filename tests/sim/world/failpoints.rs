@@ -49,6 +49,7 @@ impl World {
         let index = machines.position(|machine| machine.at == halted.node);
         let node = index.expect("only nodes of this cluster are armed") + 1;
         let Some(point) = halted.point else {
+            self.machine(node).has_aborted = true;
             return self.end_failed(node, "stopped: it cannot read a value");
         };
         let chance = self.net.random();

@@ -6,10 +6,11 @@ use std::time::Duration;
 use marline::cluster::members::repair;
 use marline::config::address::Address;
 use marline::directory::files::{DAMAGED, Files};
+use marline::disk::values::marker::MARKER;
 use marline::reactor::timer::Nanos;
 use marline::server::shutdown;
 use marline::testing::buggify::{self, Size};
-use marline::topology::map::{Map, Member};
+use marline::topology::map::{META, Map, Member};
 use simulation::disk::rot::Rot;
 use simulation::disk::{Crash, Fault, SimDisk};
 use simulation::net::SimNet;
@@ -209,22 +210,30 @@ impl World {
         prefix: &str,
         rng: &mut fastrand::Rng,
     ) -> Option<String> {
+        let has_spare_replica = self.map().is_some_and(|it| it.voters(META).len() >= 3);
         let machine = self.machine(node);
         let is_read = |name: &str| !name.starts_with("spare-") && !name.starts_with(DAMAGED);
-        // A node does not yet repair a value file whose damage its start has missed.
+        // The digests of the checks read values, and would meet a damage before it is known to exist.
         let spills = buggify::size(Size::HotBytes, 0) > 0;
         if spills && kind == Rot::Misdirected {
             return None;
         }
-        let may_rot =
-            |name: &str| name.starts_with(prefix) && is_read(name) && !name.starts_with("values-");
+        let is_repaired = |name: &str| has_spare_replica || !name.starts_with("values-");
+        let may_rot = |name: &str| name.starts_with(prefix) && is_read(name) && is_repaired(name);
         let what = machine.disk.rot(kind, rng, may_rot)?;
         machine.rot = Some(kind);
+        self.note_unreadable();
         self.log_node(node, &format!("rot: {what}"));
         Some(what)
     }
 
-    /// Flips a bit of a file of a stopped node.
+    fn note_unreadable(&mut self) {
+        if buggify::size(Size::HotBytes, 0) > 0 {
+            self.note_for(Trouble::Unreadable, Duration::ZERO);
+        }
+    }
+
+    /// Flips a bit of a file.
     pub fn flip(&mut self, node: usize, name: &str, offset: usize) {
         self.log_node(node, &format!("rot: {name} at {offset}"));
         let machine = self.machine(node);
@@ -269,6 +278,11 @@ impl World {
             let Some(state) = self.node(node).filter(|_| self.has_rot(node)) else {
                 continue;
             };
+            // The clients of a random run expect no clean stop, so the process ends as soon as it has begun one.
+            if state.lifecycle.restarts {
+                self.end_failed(node, "stopped: for its repair");
+                continue;
+            }
             let (repair, is_loaded) = (repair::pending(state), !state.is_loading());
             let (is_waiting, address) = (repair.is_some(), Address::from(self.address(node)));
             let name = repair.and_then(|repair| repair.former_name.as_ref());
@@ -279,7 +293,11 @@ impl World {
                 self.start(node);
             } else if is_waiting {
                 self.machine(node).awaits_repair = true;
-            } else if is_loaded && std::mem::take(&mut self.machine(node).awaits_repair) {
+            } else if is_loaded
+                && std::mem::take(&mut self.machine(node).awaits_repair)
+                // With this file, it has continued as its former member.
+                && !self.files(node).contains_key(MARKER)
+            {
                 self.log_node(node, "repaired");
                 self.machine(node).rot = None;
             }
@@ -339,6 +357,7 @@ impl World {
     /// Makes a disk read fail, `reads` reads from now. This may stop the node.
     pub fn fail_read(&mut self, node: usize, reads: u64) {
         self.log_node(node, &format!("disk: a read fails in {reads} reads"));
+        self.note_unreadable();
         let machine = self.machine(node);
         machine.let_fail();
         machine

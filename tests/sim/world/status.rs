@@ -1,10 +1,12 @@
 //! The state of the cluster: leaders, placement, and whether the replicas are equal.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use marline::command::layout::Layout;
 use marline::config::address::Address;
+use marline::disk::snapshot_file::read::verify;
 use marline::node::Node;
 use marline::node::stats::status::ReplicaStatus;
 use marline::reactor::stats::ResourceUsage;
@@ -259,15 +261,28 @@ impl World {
         }
     }
 
-    /// The digest of a replica, which reads its cold values from the disk. `None` if that disk may fail a read.
+    /// The digest of a replica, which reads its cold values from the disk. `None` if such a read may fail.
     pub fn digest(&self, node: usize, shard: u16) -> Option<u64> {
         let process = self.node(node)?;
         let mut replicas = process.engine.keyspace.replicas();
         let has_cold_values = replicas.any(|it| it.store().value_files().is_some());
-        match has_cold_values && self.machines[node - 1].disk.may_fail_reads() {
+        let may_fail =
+            || self.machines[node - 1].disk.may_fail_reads() || self.has_damaged_values(node);
+        match has_cold_values && may_fail() {
             true => None,
             false => process.digest(shard),
         }
+    }
+
+    /// Whether a running node reads from a corrupted value file. The node does not learn of it by this call.
+    pub fn has_damaged_values(&self, node: usize) -> bool {
+        let process = self.node(node).filter(|_| self.has_rot(node));
+        let replicas = process.iter().flat_map(|it| it.engine.keyspace.replicas());
+        let mut files = replicas
+            .filter_map(|it| it.store().value_files())
+            .flat_map(|it| it.current());
+        let disk = &self.machines[node - 1].disk;
+        files.any(|it| verify(Arc::new(disk.clone()), &it.name.text(), None).is_err())
     }
 
     /// Describes how the replicas of a shard on running nodes differ; `None`: they are equal.

@@ -25,6 +25,8 @@ pub enum Trouble {
     Link(usize, usize),
     /// The disk of a node is slow, hangs or fails.
     Disk(usize),
+    /// From now on, the read of a cold value may fail.
+    Unreadable,
     /// The disk of a node is full.
     Space(usize),
     /// A node exceeds `maxmemory`.

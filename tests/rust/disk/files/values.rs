@@ -167,3 +167,30 @@ fn ids_of_a_file_in_the_history_are_not_used_again() {
     let next = files.name_for_spill(1);
     assert_eq!((next.number, next.ids), (1, 10..11));
 }
+
+#[test]
+fn a_failed_read_is_noted_until_its_file_is_verified_or_replaced() {
+    let (disk, files) = (SimDisk::new(0), ValueFiles::new(SHARD));
+    spill(&disk, &files, 5);
+    let name = files.current()[0].name.text();
+    let noted = || {
+        Vec::from_iter(
+            files
+                .damages()
+                .into_iter()
+                .map(|it| (it.file, it.is_corruption)),
+        )
+    };
+    disk.fail_read_at(disk.reads(), false);
+    assert!(read(&files, &[1]).is_err());
+    assert_eq!(noted(), [(name.clone(), false)]);
+    files.verify(&shared(&disk), &name);
+    assert_eq!(noted(), []);
+
+    // The checksums of a file do not show that it has another value than a stub.
+    files.note_mismatch(1);
+    files.verify(&shared(&disk), &name);
+    assert_eq!(noted(), [(name, true)]);
+    files.replace(&(0..5), None);
+    assert_eq!(noted(), []);
+}

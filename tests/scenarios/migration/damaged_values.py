@@ -1,0 +1,97 @@
+"""Real processes whose value files are damaged: exit codes, the tools, and the restart for a repair."""
+
+import contextlib
+import os
+import random
+import subprocess
+
+from support.cluster import Cluster
+from support.copying import tool
+from support.deployment import pipeline
+from support.harness import Skip, check, contains, equal, scenario
+from support.server import Server, eventually, marline_binary
+
+SPILLS = {"BUGGIFY": "HotBytes=1"}
+KEYS = 40
+
+
+def require_spills():
+    invalid = {**os.environ, "BUGGIFY": "none"}
+    if subprocess.run([marline_binary(), "--version"], env=invalid, capture_output=True, check=False).returncode == 0:
+        raise Skip("a release build spills no values")
+
+
+def value(number):
+    """A value that has a block of its own."""
+    return random.Random(number).randbytes(5000)
+
+
+def files_with(node, number):
+    with contextlib.suppress(FileNotFoundError):
+        return [it for it in node.data.glob("values-*[0-9a-f]") if value(number)[400:420] in it.read_bytes()]
+    return []
+
+
+def fill(*nodes):
+    """Writes the keys, and waits until the snapshots of the last node have their stubs."""
+    with nodes[0].connect() as client:
+        pipeline(client, *(("SET", f"key{it}", value(it)) for it in range(KEYS)))
+    eventually(lambda: all(files_with(nodes[-1], it) for it in range(KEYS)), "values stay in memory", 20, 0.2)
+    equal(nodes[-1].call("SAVE"), "OK")
+
+
+def damage(node, number):
+    """Flips a bit of the value of a key, in a stopped node."""
+    for path in files_with(node, number):
+        data = bytearray(path.read_bytes())
+        data[data.index(value(number)[400:420])] ^= 1
+        path.write_bytes(data)
+
+
+def exit_log(node):
+    """Waits until the node has exited with code 74, and returns its log."""
+    equal(node.process.wait(20), 74)
+    node.process = None
+    return node.process_log()
+
+
+@scenario(only_marline=True)
+def a_standalone_node_exits_with_74_until_its_damaged_keys_are_dropped():
+    require_spills()
+    with Server(data="data", options=["--shards", 1], environment=SPILLS) as node:
+        fill(node)
+        node.terminate()
+        damage(node, 7)
+        node.start()
+        with contextlib.suppress(OSError, ValueError):
+            node.call("REPL", "DIGEST")
+        log = exit_log(node)
+        check("cannot read a value" in log and "panicked" not in log, log)
+        node.launch()
+        contains(exit_log(node), f"marline recover --drop-damaged {node.data}")
+        contains(tool("check", node.data, code=1), "damaged key key7 in database 0")
+        contains(tool("recover", "--drop-damaged", node.data), "dropped 1 key")
+        tool("check", node.data)
+        node.start()
+        for number in range(KEYS):
+            equal(node.call("GET", f"key{number}"), None if number == 7 else value(number))
+
+
+@scenario(only_marline=True, seconds=40, loopback="the node is given its own environment")
+def a_member_restarts_by_itself_and_is_repaired_when_its_scrub_finds_damage():
+    require_spills()
+    cluster = Cluster()
+    node = cluster.nodes[2]
+    node.environment.update(SPILLS)
+    with cluster:
+        fill(cluster.nodes[0], node)
+        node.terminate()
+        damage(node, 7)
+        node.environment["BUGGIFY"] += ",ScrubPeriod=1000"
+        node.launch()
+        eventually(lambda: "the repair is complete" in node.process_log(), "no repair", 60, 0.2)
+        contains(node.process_log(), "restarting, to replace the damaged value files")
+        check(node.is_running, "the process has ended")
+        equal(list(node.data.glob("damaged.values-*")), [])
+        cluster.wait_until_fully_replicated()
+        cluster.wait_until_equal()
