@@ -149,6 +149,37 @@ impl Health {
         });
     }
 
+    fn examine_memory(&mut self, node: &Node, id: NodeId, name: &str, state: &str) {
+        let has = |field| text_in(state, field).is_some();
+        let percent_of = |part, whole| {
+            let [part, whole] = [part, whole].map(|it| number_in(state, it).unwrap_or(0));
+            part.saturating_mul(100).checked_div(whole).unwrap_or(0)
+        };
+        let percent = percent_of("used_memory", "memory_limit");
+        let cold_percent = percent_of("cold_bytes", "tiering_size");
+        let lacks_tiering_size = cold_percent >= MEMORY_PERCENT_MAX;
+        // A node that spills keeps its memory nearly full.
+        let is_short = percent >= MEMORY_PERCENT_MAX && (lacks_tiering_size || !has("spill_room"));
+        let (level, text) = match () {
+            () if has("out_of_memory") => {
+                (Danger, "is out of memory and rejects writes".to_owned())
+            }
+            () if !is_short || has("evicts") && !has("no_ttls") => return,
+            () if lacks_tiering_size => (Warning, format!("uses {cold_percent} % of tiering-size")),
+            () => (Warning, format!("uses {percent} % of its memory")),
+        };
+        let limit = match lacks_tiering_size {
+            true => "tiering-size",
+            false => "maxmemory and the memory of the node",
+        };
+        let reshard = (node.place()).and_then(|(map, _)| reshard_command(node, map, 1));
+        let fix = format!(
+            "delete keys, choose a maxmemory-policy that evicts, or raise {limit}; or add nodes and run {}",
+            reshard.unwrap_or_else(|| node.command_line("spread"))
+        );
+        self.add((level, "memory", id), format!("{name} {text}"), &fix);
+    }
+
     /// The memory, the disk and the certificate of the node `id`, which has this state.
     fn examine_resources(&mut self, node: &Node, id: NodeId, state: &str) {
         let name = node.describe(id);
@@ -156,32 +187,8 @@ impl Health {
             |field| number_in(state, field),
             |field| text_in(state, field).is_some(),
         );
-        let [keys, used, limit] =
-            ["memory", "used_memory", "memory_limit"].map(|it| number(it).unwrap_or(0));
-        let percent = used.saturating_mul(100).checked_div(limit).unwrap_or(0);
-        let fix = || {
-            let reshard = node
-                .place()
-                .and_then(|(map, _)| reshard_command(node, map, 1));
-            format!(
-                "delete keys, choose a maxmemory-policy that evicts, or raise maxmemory and the memory of the node; or add \
-                 nodes and run {}",
-                reshard.unwrap_or_else(|| node.command_line("spread"))
-            )
-        };
-        if has("out_of_memory") {
-            self.add(
-                (Danger, "memory", id),
-                format!("{name} is out of memory and rejects writes"),
-                &fix(),
-            );
-        } else if percent >= MEMORY_PERCENT_MAX && (!has("evicts") || has("no_ttls")) {
-            self.add(
-                (Warning, "memory", id),
-                format!("{name} uses {percent} % of its memory"),
-                &fix(),
-            );
-        }
+        self.examine_memory(node, id, &name, state);
+        let keys = number("memory").unwrap_or(0);
         // Earlier releases send neither their need nor their `snapshot-log-size`.
         let log_bytes = number("log_size").unwrap_or(node.config.options.snapshot_log_bytes);
         let needed = number("disk_needed").unwrap_or(keys.saturating_add(log_bytes));
