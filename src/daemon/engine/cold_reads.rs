@@ -3,13 +3,11 @@
 //!
 //! The values that are requested in one turn are divided among the threads at its end.
 
-use std::collections::BTreeMap;
-
+use super::tiers::reads::AppliedValues;
 use super::{Engine, Thread};
 use crate::reactor::backend::READ_THREADS;
-use crate::reactor::timer::Nanos;
 use crate::store::cold::cache::Presence;
-use crate::store::cold::prefetch::{ColdValue, PinnedValues};
+use crate::store::cold::prefetch::PinnedValues;
 use crate::testing::buggify::{self, Size};
 
 /// Values of one job. A slow read delays the others.
@@ -19,59 +17,9 @@ const AHEAD_VALUES_MAX: usize = 1_024;
 /// The entries of a shard that may wait for values.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
-/// The values for the next entries of a follower.
-struct AppliedValues {
-    /// The last entry that they belong to.
-    last_index: u64,
-    pinned: PinnedValues,
-}
-
-/// The reads that have not ended.
-#[derive(Default)]
-pub struct ColdReads {
-    queued: Vec<ColdValue>,
-    /// The bytes of the values that are queued or being read.
-    bytes: usize,
-    /// By their numbers: when the running jobs have begun.
-    running: BTreeMap<u64, Nanos>,
-    jobs_begun: u64,
-    /// By shard.
-    of_followers: BTreeMap<u16, AppliedValues>,
-    /// Whether a job has ended since this was last taken.
-    pub has_progress: bool,
-    /// The number of values that were read.
-    pub count: u64,
-}
-
-impl ColdReads {
-    /// Begins to read a value, unless its cache has it or waits for it.
-    pub fn request(&mut self, value: &ColdValue) {
-        if value.request() {
-            self.bytes += value.bytes();
-            self.queued.push(value.clone());
-        }
-    }
-
-    /// As [`request`](Self::request), and keeps the value in its cache.
-    pub fn pin(&mut self, value: ColdValue, pinned: &mut PinnedValues) {
-        self.request(&value);
-        pinned.add(value);
-    }
-
-    #[inline]
-    pub(super) fn has_queued(&self) -> bool {
-        !self.queued.is_empty()
-    }
-
-    /// When the oldest running job has begun.
-    pub(super) fn running_since(&self) -> Option<Nanos> {
-        self.running.values().next().copied()
-    }
-}
-
 impl<T: Default + 'static> Engine<T> {
-    /// Whether a unit may request values now. If not, a job ends later. Their size does not matter: a large request would
-    /// never have its turn among small ones.
+    /// Whether a unit may request values now. If not, a job ends later. Their size does not matter: a large request
+    /// would never have its turn among small ones.
     pub fn may_request(&self) -> bool {
         self.cold_reads.bytes <= self.tiering.cache_bytes
     }

@@ -26,6 +26,7 @@
 //! - [`eviction`]: the choice of keys to remove for lack of memory.
 //! - [`recovery`]: from the files of a data directory to shards in memory.
 
+mod apply;
 pub mod batches;
 pub mod borrowed;
 mod clock;
@@ -66,7 +67,6 @@ use crate::shard::section::{Base, RecordBuffer, RecordData};
 use crate::shard::state::Clocks;
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
-use crate::topology::map::META;
 
 use batches::{Batch, Batches, Outcome};
 use clock::Clock;
@@ -204,12 +204,12 @@ pub struct Engine<T> {
     /// again at once.
     pub has_denied_room: bool,
     /// The reads of cold values.
-    pub cold_reads: cold_reads::ColdReads,
+    pub cold_reads: tiers::reads::ColdReads,
     /// The memory of the keys within which a snapshot of the leader is loaded; `None`: its values are not spilled.
     pub hot_bytes_max: Option<usize>,
     startup: Startup,
     tiering: tiers::Tiering,
-    spills: spills::Spills,
+    spills: tiers::searches::Spills,
     record: InflightRecord,
     events: VecDeque<Event<T>>,
     clock: Clock,
@@ -235,10 +235,10 @@ impl<T: Default + 'static> Engine<T> {
             replica_room: BTreeMap::new(),
             has_denied_room: false,
             startup: Startup::default(),
-            cold_reads: cold_reads::ColdReads::default(),
+            cold_reads: tiers::reads::ColdReads::default(),
             hot_bytes_max: None,
             tiering: tiers::Tiering::default(),
-            spills: spills::Spills::default(),
+            spills: tiers::searches::Spills::default(),
             record: InflightRecord {
                 open: RecordData::default(),
                 number: 1,
@@ -695,52 +695,6 @@ impl<T: Default + 'static> Engine<T> {
         if let Some(sync_ns) = self.log.sync_ns().filter(|_| self.record.has_commands) {
             self.delay
                 .on_synced(self.clock.now, sync_ns, self.batches.last_commit_ns);
-        }
-    }
-
-    /// Applies the committed entries of a shard, and ends the batches that wait for them.
-    fn apply_shard(&mut self, index: usize) {
-        let pending = self.batches.len();
-        let may_wait = self.has_value_files();
-        loop {
-            if may_wait && self.awaits_values(index) {
-                break;
-            }
-            let Some(entry) = self.keyspace.shards()[index].next_committed() else {
-                if may_wait {
-                    self.release_values(index);
-                }
-                break;
-            };
-            let at = (entry.term, entry.index);
-            if self.reports_entries && !entry.is_members {
-                self.events.push_back(Event::Applied(AppliedEntry {
-                    shard: self.keyspace.shards()[index].number(),
-                    index: entry.index,
-                    term: entry.term,
-                    at_ms: entry.at_ms,
-                    changes: entry.changes.clone(),
-                }));
-            }
-            for marked in self.marks.values_mut().filter(|_| !entry.is_members) {
-                marked.on_applied(self.keyspace.shards()[index].number(), &entry.changes);
-            }
-            failpoint::reach(Point::EntryCommitted);
-            self.keyspace.apply_entry(index, &mut self.changes);
-            let end = |held, outcome| self.events.push_back(Event::Finished(held, outcome));
-            self.batches.on_applied(self.clock.now, index, at, end);
-        }
-        let waiting = self.batches.len();
-        self.delay
-            .on_committed(self.clock.now, pending - waiting, waiting);
-        failpoint::reach(Point::ShardApplied);
-        self.keyspace.finish_apply(index);
-        self.keyspace.schedule_notice(index, self.clock.now);
-        let shard = &self.keyspace.shards()[index];
-        // Keys expire no earlier than in the log.
-        self.clock.keep(shard.applied().at_ms);
-        if shard.number() == META {
-            self.events.push_back(Event::MapChanged);
         }
     }
 }

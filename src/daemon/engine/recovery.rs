@@ -216,11 +216,11 @@ fn replay_log(
     tracking: Option<Tracking>,
     now_ms: u64,
     progress: &Progress,
-    spilling: Option<Spilling>,
+    spilling: Option<&Spilling>,
 ) -> Result<Replayed, Damage> {
     let disk = &*files.disk;
     let (mut segments, keys) = (Segments::default(), |id| files.secret(id));
-    let mut spills = spilling.as_ref().map(|it| it.of_part(files, 1, 1));
+    let mut spills = spilling.map(|it| it.of_part(files, 1, 1));
     let note: OnRecord<'_> = &mut |record, indices| {
         segments.note(record.segment, indices);
         let bytes = record.payload.len() as u64;
@@ -231,7 +231,7 @@ fn replay_log(
     let of_values = || shards.iter().find_map(Recovery::value_damage);
     let (end, saved) = replayed.map_err(|damage| of_values().unwrap_or(damage))?;
     let has_spilled = |shard: u16| {
-        (spilling.as_ref()).is_some_and(|it| it.shards.contains(&shard))
+        spilling.is_some_and(|it| it.shards.contains(&shard))
             || (spills.as_ref()).is_some_and(|it| it.freed.contains_key(&shard))
     };
     failpoint::reach(Point::LogReplayed);
@@ -471,7 +471,17 @@ impl<T: Default + 'static> Engine<T> {
         let (tracking, now_ms) = (loading.options.tracking, self.at_ms());
         self.defer(
             Thread::Pool,
-            move || replay_log(&files, &node, shards, tracking, now_ms, &progress, spilling),
+            move || {
+                replay_log(
+                    &files,
+                    &node,
+                    shards,
+                    tracking,
+                    now_ms,
+                    &progress,
+                    spilling.as_ref(),
+                )
+            },
             Engine::on_log_replayed,
         );
     }

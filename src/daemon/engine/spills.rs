@@ -9,9 +9,9 @@
 //! Invariant: while [`Engine::spill_room`] is not 0 and the disk works, repeated calls of [`Engine::spill`] free memory
 //! or end that room. So a write may wait for them.
 
-use std::collections::BTreeMap;
 use std::io;
 
+use super::tiers::searches::{Exhausted, Searched};
 use super::{Engine, Event, Thread};
 use crate::directory::files::Files;
 use crate::disk::values::file::ValueFile;
@@ -27,40 +27,6 @@ const PAUSE_NANOS_MIN: Nanos = 100_000_000;
 const BUSY_NANOS: Nanos = 10_000_000;
 /// After so many searches without a stub, a shard counts as exhausted.
 const FUTILE_SEARCHES_MAX: u32 = 50;
-
-/// What the last searches in a shard have shown.
-#[derive(Default)]
-struct Searched {
-    /// The last use of the values that were spilled last, in Unix milliseconds. The earliest shard is next.
-    used_ms: u64,
-    /// Set if it has too little to spill.
-    exhausted: Option<Exhausted>,
-    /// The last searches that have found enough values, but have led to no stub yet.
-    futile: u32,
-    /// No search begins before this time, unless an exhausted shard has grown.
-    paused_until: Nanos,
-}
-
-/// A shard whose keys must stay in memory.
-#[derive(Clone, Copy)]
-struct Exhausted {
-    /// The fewest bytes that its keys have had since.
-    key_bytes: usize,
-    /// The growth after which it may have enough values again.
-    slack_bytes: usize,
-}
-
-/// The state of spilling.
-#[derive(Default)]
-pub(super) struct Spills {
-    searched: BTreeMap<u16, Searched>,
-    /// The search in progress, with its shard.
-    search: Option<(u16, SpillSearch)>,
-    /// The shard whose file is being written.
-    pub(super) writing: Option<u16>,
-    /// Whether the last spill that was due would have taken the space of the next snapshots.
-    pub(super) lacks_space: bool,
-}
 
 impl<T: Default + 'static> Engine<T> {
     /// Whether spills may find values in a shard.

@@ -1,6 +1,8 @@
 //! The state of [`tiering`](super::tiering): the value files of each shard, and the work that is due on them.
 
 pub(super) mod checks;
+pub mod reads;
+pub(super) mod searches;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};

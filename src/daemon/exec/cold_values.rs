@@ -10,12 +10,8 @@
 //! nothing. A unit without cold values sees no difference.
 
 use super::account;
-use super::command::Step;
 use super::tiering;
-use super::unit::{Unit, Work};
 use crate::command::data::{Command, Many};
-use crate::command::id::CommandId;
-use crate::command::loan::Claim;
 use crate::command::op::Action;
 use crate::command::spec::{CommandSpec, Keys};
 use crate::command::{parse, resolve};
@@ -36,15 +32,13 @@ use crate::wire::request::{Args, Limits, Parser, Progress};
 
 /// How often a request waits for values. Other clients may replace them meanwhile.
 const REQUESTS_MAX: u32 = 8;
-/// How often a transaction or script is undone for them.
-const UNDONE_RUNS_MAX: u32 = 2;
 /// Later requests of a pipeline whose values are read together with those of the first, and their bytes.
 const AHEAD_REQUESTS_MAX: usize = 256;
 const AHEAD_BYTES_MAX: usize = 256 << 10;
 
 /// Stands for the error of a unit that is undone for a value, until it runs again or gets its
 /// [`failure`](crate::node::tiering::ColdUnits::failure).
-pub const UNREAD: &str = "IOERR a value is not in memory";
+pub const UNREAD: &str = "IOERR cannot read the value of '<key>' from the disk";
 
 /// A cold value with its key.
 struct Needed<'a> {
@@ -145,14 +139,14 @@ fn fail(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: String) -> Flow
     Flow::Continue
 }
 
-fn missing_bytes<'v>(values: impl Iterator<Item = &'v ColdValue>) -> usize {
+pub(super) fn missing_bytes<'v>(values: impl Iterator<Item = &'v ColdValue>) -> usize {
     let missing = values.filter(|it| it.presence() == Presence::Absent);
     missing.map(ColdValue::bytes).sum()
 }
 
 /// Whether the present request may wait before its first command. One on a shared connection is declined instead, and
 /// finds its values when the balancer sends it again. One with a loan keeps that: other keys wait for no disk then.
-fn may_wait(ctx: &Context<'_, '_, '_>) -> bool {
+pub(super) fn may_wait(ctx: &Context<'_, '_, '_>) -> bool {
     let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
     let earlier = carried.and_then(|it| it.cold.as_ref());
     let has_loan = ctx.request.attempt == Attempt::Wait
@@ -171,7 +165,7 @@ fn may_undo(ctx: &Context<'_, '_, '_>) -> bool {
 }
 
 /// Lets the present request wait for values. If many bytes are being read already, it waits for those first.
-fn wait(ctx: &mut Context<'_, '_, '_>, values: Vec<ColdValue>) -> Flow {
+pub(super) fn wait(ctx: &mut Context<'_, '_, '_>, values: Vec<ColdValue>) -> Flow {
     let (requester, bytes) = (ctx.requester(), missing_bytes(values.iter()));
     let (engine, waiting) = (&mut ctx.node.engine, &mut ctx.node.waiting);
     let carried = waiting.requests.carried.entry(requester).or_default();
@@ -183,83 +177,6 @@ fn wait(ctx: &mut Context<'_, '_, '_>, values: Vec<ColdValue>) -> Flow {
     }
     waiting.cold.has_requested = may_request && bytes > 0;
     Flow::Waits(Reason::Disk)
-}
-
-/// Lets a unit wait for the values of the keys that it declares, unless the process lacks the memory for all of them.
-pub(super) fn wait_for_declared(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
-    if !ctx.node.engine.has_value_files() || !may_wait(ctx) {
-        return None;
-    }
-    let (at_ms, mut db, mut values) = (ctx.node.engine.at_ms(), ctx.db, Vec::new());
-    let keyspace = &mut ctx.node.engine.keyspace;
-    let mut add = |db: u8, key: &[u8]| {
-        values.extend(keyspace.cold_value((db, key), None, View::Latest, at_ms));
-    };
-    match unit.work {
-        Work::Command(_, Step::Script(Ok(call))) => call.keys.iter().for_each(|key| add(db, key)),
-        Work::Command(args, Step::Data(Ok(_))) => {
-            (Claim::of_values(unit.spec, args).keys.iter()).for_each(|key| add(db, key));
-        }
-        Work::Transaction(exec) => {
-            for part in &exec.parts {
-                match &part.call {
-                    Some(call) => {
-                        (call.iter().flat_map(|it| it.keys.iter())).for_each(|key| add(db, key))
-                    }
-                    None if part.spec.id == CommandId::Select => {
-                        db = parse::selected(part.args).unwrap_or(db);
-                    }
-                    None => (Claim::of_values(part.spec, part.args).keys.iter())
-                        .for_each(|key| add(db, key)),
-                }
-            }
-        }
-        Work::Command(..) | Work::Watch(..) => {}
-    }
-    let is_missing =
-        |it: &ColdValue| matches!(it.presence(), Presence::Absent | Presence::Requested);
-    let fits = working::is_available(missing_bytes(values.iter()));
-    (fits && values.iter().any(is_missing)).then(|| wait(ctx, values))
-}
-
-/// Whether a unit has commands that [`begin`] has to precede.
-#[inline]
-pub(super) fn is_compound(node: &Node, unit: &Unit<'_>) -> bool {
-    matches!(
-        unit.work,
-        Work::Transaction(_) | Work::Command(_, Step::Script(_))
-    ) && node.engine.has_value_files()
-}
-
-/// Precedes a transaction or a script. Returns its flow if it waits; otherwise [`end`] has to follow.
-pub(super) fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
-    if let Some(flow) = wait_for_declared(ctx, unit) {
-        return Some(flow);
-    }
-    let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
-    let earlier = carried.and_then(|it| it.cold.as_ref());
-    // MONITOR would show the commands of each run.
-    ctx.node.waiting.cold.may_undo = may_wait(ctx)
-        && ctx.can_stall()
-        && earlier.is_none_or(|it| it.undone_runs < UNDONE_RUNS_MAX)
-        && ctx.node.listeners.monitors.is_empty();
-    None
-}
-
-/// Follows the run of such a unit, and returns its flow.
-pub(super) fn end(ctx: &mut Context<'_, '_, '_>, flow: Flow) -> Flow {
-    let state = &mut ctx.node.waiting.cold;
-    (state.may_undo, state.failure) = (false, None);
-    let missed = std::mem::take(&mut state.missed);
-    if missed.is_empty() {
-        return flow;
-    }
-    assert!(flow.is_retried(), "the unit was undone");
-    let (flow, requester) = (wait(ctx, missed), ctx.requester());
-    let carried = ctx.node.waiting.requests.carried.get_mut(&requester);
-    let state = carried.and_then(|it| it.cold.as_mut());
-    state.expect("the request waits").undone_runs += 1;
-    flow
 }
 
 /// Whether a request that waits for values may get further now.

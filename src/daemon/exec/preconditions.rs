@@ -1,6 +1,6 @@
 //! What the features let a unit wait for, beside the [admission](super::admit) that all units need.
 
-use super::cold_values;
+use super::cold_units;
 use super::run::Place;
 use super::search::{pressure, purge, vacancies, waiting_units};
 use super::unit::Unit;
@@ -38,13 +38,13 @@ pub fn around(
     if may_query && let Some(flow) = waiting_units::begin(ctx, unit) {
         return flow;
     }
-    let may_be_cold = cold_values::is_compound(ctx.node, unit);
-    let flow = match may_be_cold.then(|| cold_values::begin(ctx, unit)) {
+    let may_be_cold = cold_units::is_compound(ctx.node, unit);
+    let flow = match may_be_cold.then(|| cold_units::begin(ctx, unit)) {
         Some(Some(flow)) => flow,
         _ => run(ctx),
     };
     let flow = match may_be_cold {
-        true => cold_values::end(ctx, flow),
+        true => cold_units::end(ctx, flow),
         false => flow,
     };
     match may_query {

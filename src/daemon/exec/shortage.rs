@@ -1,8 +1,8 @@
 //! What a node does near the hard limit of its memory, before it refuses a write.
 //!
 //! ```text
-//!   return free pages ─▶ move values ─▶ spill values ─▶ evict by the policy ─▶ close clients that do not read ─▶ refuse
-//!   (account)            (defragment)   (tiering)       (eviction)             (client_memory)                   (admit)
+//!   return free pages ─▶ move values ─▶ spill ──▶ evict by the policy ─▶ close clients that do not read ─▶ refuse
+//!   (account)            (defragment)   (tiering) (eviction)             (client_memory)                   (admit)
 //! ```
 //!
 //! For eviction, the hard limit becomes a limit of the keys: what they take now, plus what is free or soon will be,

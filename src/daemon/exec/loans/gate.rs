@@ -21,7 +21,7 @@ use crate::exec::command::{Handle, Step};
 use crate::exec::run::{self, Place, Plan};
 use crate::exec::search::vacancies;
 use crate::exec::unit::{Unit, Work};
-use crate::exec::{blocking, cold_values, once};
+use crate::exec::{blocking, cold_units, once};
 use crate::loan::message::{Crossing, Watched};
 use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::{Context, Flow};
@@ -156,7 +156,7 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
             }
             None if is_paused => Verdict::Waits(Reason::Exclusion),
             None if is_unexpected_read(ctx, unit) => refer_read(ctx, unit),
-            None if cold_values::wait_for_declared(ctx, unit).is_some() => {
+            None if cold_units::wait_for_declared(ctx, unit).is_some() => {
                 Verdict::Waits(Reason::Disk)
             }
             None => borrow::run(ctx, unit, handle),

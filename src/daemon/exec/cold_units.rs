@@ -1,0 +1,95 @@
+//! Transactions and scripts on [cold values](super::cold_values): they wait for their declared keys, and are undone at
+//! another one.
+
+use super::cold_values::{may_wait, missing_bytes, wait};
+use super::command::Step;
+use super::unit::{Unit, Work};
+use crate::command::id::CommandId;
+use crate::command::loan::Claim;
+use crate::command::parse;
+use crate::engine::keyspace::View;
+use crate::node::Node;
+use crate::node::context::{Context, Flow};
+use crate::store::cold::cache::Presence;
+use crate::store::cold::prefetch::ColdValue;
+use crate::store::working;
+
+/// How often a transaction or script is undone for values.
+const UNDONE_RUNS_MAX: u32 = 2;
+
+/// Lets a unit wait for the values of the keys that it declares, unless the process lacks the memory for all of them.
+pub(super) fn wait_for_declared(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+    if !ctx.node.engine.has_value_files() || !may_wait(ctx) {
+        return None;
+    }
+    let (at_ms, mut db, mut values) = (ctx.node.engine.at_ms(), ctx.db, Vec::new());
+    let keyspace = &mut ctx.node.engine.keyspace;
+    let mut add = |db: u8, key: &[u8]| {
+        values.extend(keyspace.cold_value((db, key), None, View::Latest, at_ms));
+    };
+    match unit.work {
+        Work::Command(_, Step::Script(Ok(call))) => call.keys.iter().for_each(|key| add(db, key)),
+        Work::Command(args, Step::Data(Ok(_))) => {
+            (Claim::of_values(unit.spec, args).keys.iter()).for_each(|key| add(db, key));
+        }
+        Work::Transaction(exec) => {
+            for part in &exec.parts {
+                match &part.call {
+                    Some(call) => {
+                        (call.iter().flat_map(|it| it.keys.iter())).for_each(|key| add(db, key));
+                    }
+                    None if part.spec.id == CommandId::Select => {
+                        db = parse::selected(part.args).unwrap_or(db);
+                    }
+                    None => (Claim::of_values(part.spec, part.args).keys.iter())
+                        .for_each(|key| add(db, key)),
+                }
+            }
+        }
+        Work::Command(..) | Work::Watch(..) => {}
+    }
+    let is_missing =
+        |it: &ColdValue| matches!(it.presence(), Presence::Absent | Presence::Requested);
+    let fits = working::is_available(missing_bytes(values.iter()));
+    (fits && values.iter().any(is_missing)).then(|| wait(ctx, values))
+}
+
+/// Whether a unit has commands that [`begin`] has to precede.
+#[inline]
+pub(super) fn is_compound(node: &Node, unit: &Unit<'_>) -> bool {
+    matches!(
+        unit.work,
+        Work::Transaction(_) | Work::Command(_, Step::Script(_))
+    ) && node.engine.has_value_files()
+}
+
+/// Precedes a transaction or a script. Returns its flow if it waits; otherwise [`end`] has to follow.
+pub(super) fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+    if let Some(flow) = wait_for_declared(ctx, unit) {
+        return Some(flow);
+    }
+    let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
+    let earlier = carried.and_then(|it| it.cold.as_ref());
+    // MONITOR would show the commands of each run.
+    ctx.node.waiting.cold.may_undo = may_wait(ctx)
+        && ctx.can_stall()
+        && earlier.is_none_or(|it| it.undone_runs < UNDONE_RUNS_MAX)
+        && ctx.node.listeners.monitors.is_empty();
+    None
+}
+
+/// Follows the run of such a unit, and returns its flow.
+pub(super) fn end(ctx: &mut Context<'_, '_, '_>, flow: Flow) -> Flow {
+    let state = &mut ctx.node.waiting.cold;
+    (state.may_undo, state.failure) = (false, None);
+    let missed = std::mem::take(&mut state.missed);
+    if missed.is_empty() {
+        return flow;
+    }
+    assert!(flow.is_retried(), "the unit was undone");
+    let (flow, requester) = (wait(ctx, missed), ctx.requester());
+    let carried = ctx.node.waiting.requests.carried.get_mut(&requester);
+    let state = carried.and_then(|it| it.cold.as_mut());
+    state.expect("the request waits").undone_runs += 1;
+    flow
+}
