@@ -96,8 +96,12 @@ SEARCH_BOXES = [
     (["FT.SYNUPDATE @i seasons summer ÉTÉ"], ["FT.SEARCH @i summer", "FT.SYNDUMP @i"]),
     (["FT.DICTADD @d one two three", "FT.DICTDEL @d two"], ["FT.DICTDUMP @d"]),
 ]
-FORMATS = {"format-8": DOCUMENTS, "format-9": PROBABILISTIC, "format-10": SEARCH_BOXES,
-           "format-11": STRINGS + COLLECTIONS}
+FORMATS = {
+    "format-8": DOCUMENTS,
+    "format-9": PROBABILISTIC,
+    "format-10": SEARCH_BOXES,
+    "format-11": STRINGS + COLLECTIONS,
+}
 
 
 def checked(reply):
@@ -168,7 +172,9 @@ class Recording:
         self.keep(node.home / "backup", f"{name}.backup")
 
     def standalone(self, name, options):
-        with Server(self.binary, ["--shards", 2, *options], data="data", environment=self.environment, host=HOST) as node:
+        with Server(
+            self.binary, ["--shards", 2, *options], data="data", environment=self.environment, host=HOST
+        ) as node:
             if options:
                 checked(node.call("KEY", "ROTATE"))
                 self.keep(node.home / "keyring", "keyring")

@@ -59,10 +59,16 @@ def check_peak(node, maxmemory_mib):
 
 @scenario(only_marline=True, quick=True)
 def tiering_needs_maxmemory_and_a_data_directory(tmp_path):
-    for flags, reason in ((["--data", tmp_path], "requires maxmemory"),
-                          (["--data", "none", "--maxmemory", "1gb"], "requires a data directory")):
-        result = subprocess.run([marline_binary(), "--check-config", "--tiering-size", "1gb", *flags],
-                                capture_output=True, text=True, check=False)
+    for flags, reason in (
+        (["--data", tmp_path], "requires maxmemory"),
+        (["--data", "none", "--maxmemory", "1gb"], "requires a data directory"),
+    ):
+        result = subprocess.run(
+            [marline_binary(), "--check-config", "--tiering-size", "1gb", *flags],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         check(result.returncode != 0, "the options are accepted")
         contains(result.stdout + result.stderr, reason)
     with Server(data="data") as node:
@@ -87,6 +93,8 @@ def a_node_holds_more_than_maxmemory_and_reports_it():
         check(number(node, "marline_cold_reads") > count / 2, "reads are not counted")
         contains(info(node)["marline_wait_disk"], "waiting=0")
         check("memory" not in info(node)["marline_verdict"], "the health warns of memory that spills free")
+        equal(node.call("CONFIG", "SET", "tiering-size", "18mb", "maxmemory", "8mb"), "OK")
+        eventually(lambda: "raise tiering-size" in node.process_log(), "the advice omits tiering-size")
 
 
 @scenario(only_marline=True, quick=True)
@@ -105,8 +113,9 @@ def doctor_estimates_what_tiering_would_save():
         fill(node, 20_000)
         saved = number(node, "marline_spillable_bytes")
         check(19_000_000 < saved < 22_000_000, f"{saved} bytes")
-        report = subprocess.run([marline_binary(), "doctor", "-p", str(node.port)], capture_output=True, text=True,
-                                check=False).stdout
+        report = subprocess.run(
+            [marline_binary(), "doctor", "-p", str(node.port)], capture_output=True, text=True, check=False
+        ).stdout
         contains(report, f"tiering could move about {saved >> 20} of the")
         equal(list(node.data.glob("values-*")), [])
 

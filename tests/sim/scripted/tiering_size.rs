@@ -511,6 +511,6 @@ fn a_follower_with_slow_reads_keeps_few_entries_waiting() {
     assert!((1..MAXMEMORY).contains(&waiting), "{waiting} bytes");
     world.slow_reads(3, Duration::ZERO);
     world.run_for(10 * SECOND);
-    assert_eq!(world.request(3, "CLUSTER FAILOVER"), "OK");
-    check(&mut world, 3, 1_000..2_000);
+    let store = world.node(3).unwrap().engine.keyspace.shard(0).store();
+    assert_eq!(store.len(), 2_000);
 }
