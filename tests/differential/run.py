@@ -471,9 +471,12 @@ def main():
     parser.add_argument("--shards", type=int, default=1, help="with --through: the number of shards")
     parser.add_argument("--spread", action="store_true", help="with --through: spread all keys of one shard over four")
     parser.add_argument("--remote", action="store_true", help="with several shards: copy no borrowed key; needs a debug build")
+    parser.add_argument("--cold", action="store_true", help="with --through: spill all values at each tick; needs a debug build")
     parser.add_argument("--balanced", action="store_true", help="send all commands through a balancer to the one node")
     parser.add_argument("--self-test", action="store_true", help="test that simulated bugs are found")
     options = parser.parse_args()
+    if options.cold and not options.through:
+        parser.error("--cold needs --through")
     if options.self_test:
         return self_test(options.seed)
     with contextlib.ExitStack() as stack:
@@ -485,8 +488,9 @@ def main():
                 Commands.redirects = 0
             return run(Pair(redis, node), options)
         cluster = Deployment(True, shards=options.shards)
-        for node in cluster.nodes if options.remote else ():
-            node.environment["BUGGIFY"] = "LentKey=1"
+        sizes = ["LentKey=1"] * options.remote + ["HotBytes=1", "ColdValue=1"] * options.cold
+        for node in cluster.nodes if sizes else ():
+            node.environment["BUGGIFY"] = ",".join(sizes)
         stack.enter_context(cluster)
         if options.spread:
             move(cluster.front, "RESHARD", 4)
@@ -497,6 +501,10 @@ def main():
             calls = sum(int(info(node, "stats")["marline_loan_calls"]) for node in cluster.nodes)
             print(f"{calls} calls on remote keys")
             code = code or int(calls == 0)
+        if options.cold:
+            reads = sum(int(info(node, "tiering")["marline_cold_reads"]) for node in cluster.nodes)
+            print(f"{reads} reads of cold values")
+            code = code or int(reads == 0)
         cluster.check_health()
         return code
 

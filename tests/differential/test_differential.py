@@ -45,6 +45,11 @@ def test_remote_keys_reply_as_one_redis(seed, layout):
     compare("--seed", seed + 5, "--commands", 20_000, "--through", "follower", "--remote", *layout)
 
 
+@pytest.mark.parametrize("layout", [[], ["--shards", 16, "--remote"]], ids=["one", "shards"])
+def test_cold_values_reply_as_redis(seed, layout):
+    compare("--seed", seed + 6, "--commands", 20_000, "--through", "balancer", "--cold", *layout)
+
+
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("path", ["node", "follower", "balancer"])
 def test_a_million_commands_reply_as_redis(seed, path):

@@ -167,6 +167,7 @@ def parse_options():
     add("--seed", type=int, default=random.randrange(10**9), help="chooses the nodes, what is spread, and the loads")
     add("--nodes", type=int, choices=(1, 3, 5), help="number of nodes, instead of the seed's")
     add("--maxmemory", type=int, default=128, metavar="MIB", help="all other sizes follow from it (128)")
+    add("--tiering", type=int, default=0, metavar="MIB", help="tiering-size, which the cache fills too (0)")
     add("--only", nargs="+", choices=names, metavar="ACTIVITY", help=f"only these of: {', '.join(names)}")
     add("--output", type=pathlib.Path, metavar="DIRECTORY", help="for the chart and the logs (target/endurance/SEED)")
     options = parser.parse_args()
@@ -196,13 +197,14 @@ def check_programs():
 
 def main():
     options = parse_options()
-    rng, sizes = random.Random(options.seed), Sizes(options.maxmemory)
+    rng, sizes = random.Random(options.seed), Sizes(options.maxmemory, options.tiering)
     nodes = rng.choice([1, 3, 5])
     spread = [load.spreadable for load in all_loads().values() if load.spreadable and rng.random() < 0.5]
     plan = Plan(options.seed, options.minutes * 60, options.nodes or nodes, spread, rng)
     heading = (
         f"seed {plan.seed}, {options.minutes:g} minutes, nodes: {plan.nodes}, each with maxmemory {sizes.maxmemory} "
-        f"MiB, memory {sizes.memory} MiB, disk {sizes.disk} MiB; spread prefixes: {' '.join(['account:', *spread])}"
+        f"MiB, tiering-size {sizes.tiering} MiB, memory {sizes.memory} MiB, disk {sizes.disk} MiB; "
+        f"spread prefixes: {' '.join(['account:', *spread])}"
     )
     print(heading, flush=True)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

@@ -164,6 +164,7 @@ class Site:
         node.tls = ssl.create_default_context(cafile=self.authority)
         options = {
             "maxmemory": f"{self.sizes.maxmemory}mb",
+            "tiering-size": f"{self.sizes.tiering}mb",
             "maxmemory-policy": "volatile-lru",
             "snapshot-log-size": f"{SNAPSHOT_LOG_MEBIBYTES}mb",
             "keep-history": f"{HISTORY_SECONDS}s",

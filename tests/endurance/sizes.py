@@ -17,6 +17,7 @@ class Sizes:
     """All in MiB. The cache fills a node, so `maxmemory` stands for the length of keys and values."""
 
     maxmemory: int
+    tiering: int = 0
 
     @property
     def memory(self):
@@ -28,7 +29,9 @@ class Sizes:
         data = self.maxmemory
         writes = data * (1 + OTHER_WRITES) * HISTORY_SECONDS / TURNOVER_SECONDS
         node, backup, history = 3 * data + 2 * SNAPSHOT_LOG_MEBIBYTES + 256e6 / MEBIBYTE, data, 2 * writes + data
-        return round(node + backup + history)
+        # By docs/tiering.md: the value files, a backup, a new copy, and the files that the history keeps.
+        cold = (1.7 + 3) * self.tiering + 2 * data if self.tiering else 0
+        return round(node + backup + history + cold)
 
     def share(self, fraction):
         """That part of `maxmemory`, in bytes."""

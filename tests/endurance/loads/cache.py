@@ -27,9 +27,10 @@ class Cache(Load):
         self.recent, self.popular = collections.deque(maxlen=RECENT_KEYS), collections.deque()
         self.popular_bytes, self.turn = 0, 0
         # The run begins with full nodes.
-        for _ in range(150):
+        sizes = self.site.sizes
+        for _ in range(150 + 167 * sizes.tiering // sizes.maxmemory):
             with self.site.journal.checking(self.name):
-                self.write(self.site.sizes.share(0.006))
+                self.write(sizes.share(0.006))
 
     def value(self, entry):
         return self.noise[entry.offset : entry.offset + entry.length]
