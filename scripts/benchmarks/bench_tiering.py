@@ -1,6 +1,6 @@
 """One node with ten times more data than `maxmemory`, beside Kvrocks with a block cache of that size; with goals.
 
-    hot      CPU time of GET and SET on keys that fit the memory, also beside a node without tiering
+    hot      CPU time of GET and SET on keys that fit the memory, also beside a node that has all values in memory
     cold     GET of any key, while the page cache is emptied; beside random reads of the disk
     slow     p99 of a hot GET beside cold reads that take 10 ms
     start    bytes that a restart reads
@@ -127,7 +127,9 @@ def check_memory(benchmark: Benchmark, when: str) -> None:
 def measure(benchmark: Benchmark, server: Server, keys: int, get_percent: int, pipeline: int) -> list[float]:
     """Commands per second; CPU nanoseconds, and bytes from the disk, for each command."""
     cpu, read, seconds = server.cpu_ns(), counted(server, "read_bytes"), benchmark.options.seconds
-    done = run_load(load_command([server.port], CONNECTIONS, pipeline, get_percent, keys, VALUE_BYTES, seconds), seconds)
+    done = run_load(
+        load_command([server.port], CONNECTIONS, pipeline, get_percent, keys, VALUE_BYTES, seconds), seconds
+    )
     costs = (server.cpu_ns() - cpu, counted(server, "read_bytes") - read)
     return [done["rate"], *(it / done["commands"] for it in costs)]
 
@@ -142,8 +144,10 @@ def hot(benchmark: Benchmark) -> None:
     plain, keys = Server(options=["--sync", "1s"], data="data"), hot_keys(benchmark)
     with running({"without tiering": plain}):
         servers = [*filled(benchmark).values(), plain]
+        write(plain, range(benchmark.options.keys))
         for server in servers:
             write(server, range(keys))
+            settle(server)
         for name, percent in (("GET", 100), ("SET", 0)):
             run = functools.partial(measure, benchmark, keys=keys, get_percent=percent, pipeline=16)
             *cpu, of_plain = in_turn(benchmark, servers, run)[1]
