@@ -20,6 +20,7 @@
 
 use std::collections::BTreeMap;
 
+use marline::engine::tiers::reads::READ_JOBS_MAX;
 use marline::node::Node;
 use marline::node::stats::status::ReplicaStatus;
 use marline::shard::state::AppliedState;
@@ -273,10 +274,12 @@ fn check_resources(world: &World, node: usize, underway_max: usize) {
         return;
     };
     let underway = state.pending_work();
+    let reads = READ_JOBS_MAX * usize::from(state.engine.has_value_files());
     let is_bounded = underway.iter().all(|(_, count)| *count <= underway_max)
         && holdings.unsent_bytes <= UNSENT_BYTES_MAX
         && holdings.timers <= TIMERS_MAX
-        && holdings.deferred <= TIMERS_MAX + JOBS_PER_SHARD * usize::from(world.shard_count());
+        && holdings.deferred
+            <= TIMERS_MAX + JOBS_PER_SHARD * usize::from(world.shard_count()) + reads;
     assert!(
         is_bounded,
         "node {node} exceeds a resource limit: {underway:?}, {holdings:?}"

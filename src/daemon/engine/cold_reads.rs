@@ -42,9 +42,10 @@ impl<T: Default + 'static> Engine<T> {
 
     /// Gives the queued values to the threads.
     pub(super) fn start_reads(&mut self) {
-        let queued = std::mem::take(&mut self.cold_reads.queued);
-        let job_values = queued.len().div_ceil(READ_THREADS).min(JOB_VALUES_MAX);
-        for values in queued.chunks(job_values).map(<[_]>::to_vec) {
+        let job_values = (self.cold_reads.queued.len().div_ceil(READ_THREADS)).min(JOB_VALUES_MAX);
+        while self.cold_reads.has_job() {
+            let queued = &mut self.cold_reads.queued;
+            let values = Vec::from_iter(queued.drain(..job_values.min(queued.len())));
             let number = self.cold_reads.jobs_begun;
             self.cold_reads.jobs_begun += 1;
             self.cold_reads.running.insert(number, self.clock.now);

@@ -516,7 +516,7 @@ impl<T: Default + 'static> Engine<T> {
             || self.keyspace.has_work()
             || !self.record.open.is_empty()
             || self.delay.is_waiting()
-            || self.cold_reads.has_queued()
+            || self.cold_reads.has_job()
     }
 
     /// The next event, after as much progress as is possible without the caller. `now` is the present time.
@@ -549,7 +549,7 @@ impl<T: Default + 'static> Engine<T> {
             committed.iter().for_each(|&shard| self.apply_shard(shard));
             self.take_layouts(committed.into_iter());
         }
-        if self.cold_reads.has_queued() {
+        if self.cold_reads.has_job() {
             self.start_reads();
         }
         let has_progress = has_proposed || has_processed || has_written || applies;

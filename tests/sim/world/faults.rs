@@ -395,7 +395,7 @@ impl World {
         disk.limit(bytes.map_or(u64::MAX, |bytes| used + bytes));
     }
 
-    /// Like [`World::limit_disk`], on a disk that tells its free space.
+    /// Like [`World::limit_disk`], on a disk that reports its free space.
     pub fn limit_disk_visibly(&mut self, node: usize, bytes: u64) {
         self.limit_disk(node, Some(bytes));
         self.machine(node).disk.report_space();

@@ -1,9 +1,13 @@
 //! The state of [prefetching](crate::engine::cold_reads).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
+use crate::reactor::backend::READ_THREADS;
 use crate::reactor::timer::Nanos;
 use crate::store::cold::prefetch::{ColdValue, PinnedValues};
+
+/// Jobs that have not ended: each thread finds its next one without a turn of the reactor.
+pub const READ_JOBS_MAX: usize = 2 * READ_THREADS;
 
 /// The values for the next entries of a follower.
 pub(in crate::engine) struct AppliedValues {
@@ -15,7 +19,7 @@ pub(in crate::engine) struct AppliedValues {
 /// The reads that have not ended.
 #[derive(Default)]
 pub struct ColdReads {
-    pub(in crate::engine) queued: Vec<ColdValue>,
+    pub(in crate::engine) queued: VecDeque<ColdValue>,
     /// The bytes of the values that are queued or being read.
     pub(in crate::engine) bytes: usize,
     /// By their numbers: when the running jobs have begun.
@@ -34,7 +38,7 @@ impl ColdReads {
     pub fn request(&mut self, value: &ColdValue) {
         if value.request() {
             self.bytes += value.bytes();
-            self.queued.push(value.clone());
+            self.queued.push_back(value.clone());
         }
     }
 
@@ -44,9 +48,10 @@ impl ColdReads {
         pinned.add(value);
     }
 
+    /// Whether a further job can begin.
     #[inline]
-    pub(in crate::engine) fn has_queued(&self) -> bool {
-        !self.queued.is_empty()
+    pub(in crate::engine) fn has_job(&self) -> bool {
+        !self.queued.is_empty() && self.running.len() < READ_JOBS_MAX
     }
 
     /// When the oldest running job has begun.
