@@ -37,7 +37,7 @@ const AHEAD_REQUESTS_MAX: usize = 256;
 const AHEAD_BYTES_MAX: usize = 256 << 10;
 
 /// Stands for the error of a unit that is undone for a value, until it runs again or gets its
-/// [`failure`](crate::node::tiering::ColdUnits::failure).
+/// [`failure`](crate::node::cold::ColdUnits::failure).
 pub const UNREAD: &str = "IOERR cannot read the value of '<key>' from the disk";
 
 /// A cold value with its key.
@@ -226,7 +226,8 @@ pub fn prefetch(node: &mut Node, db: u8, args: Args<'_>) -> bool {
 
 /// Follows a request of a session that waits: prefetches for the requests in the `input` after it.
 #[cold]
-pub fn prefetch_pipeline(node: &mut Node, db: u8, input: &[u8], is_lenient: bool) {
+pub fn prefetch_pipeline(ctx: &mut Context<'_, '_, '_>, input: &[u8], is_lenient: bool) {
+    let (db, node) = (ctx.client().modes.db, &mut *ctx.node);
     if !std::mem::take(&mut node.waiting.cold.has_requested) {
         return;
     }

@@ -18,6 +18,7 @@
 pub mod auth;
 pub mod catalog;
 pub mod clients;
+pub mod cold;
 pub mod context;
 pub mod documents;
 pub mod dump;
@@ -216,7 +217,7 @@ pub struct Waiting {
     /// Cursors, and the work on indexes.
     pub indexes: indexes::Indexes,
     /// The cold values of the present unit, and of loans.
-    pub cold: tiering::ColdUnits,
+    pub cold: cold::ColdUnits,
     /// SQL queries.
     pub queries: Queries,
     /// The keys of migrations that wait for their targets.

@@ -17,10 +17,10 @@ use std::collections::BTreeMap;
 
 use super::clients::message::Message;
 use super::clients::ticket::Requester;
+use super::cold::ColdWait;
 use super::documents::Job;
 use super::indexes::{Dropping, UnitWait};
 use super::shortage::RoomWait;
-use super::tiering::ColdWait;
 use crate::reactor::app::App;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;

@@ -272,8 +272,7 @@ impl Session {
                     self.nodes_only = None;
                 }
                 if flow == Flow::Waits(WaitReason::Disk) {
-                    let db = ctx.client().modes.db;
-                    cold_values::prefetch_pipeline(ctx.node, db, &input[consumed..], is_lenient);
+                    cold_values::prefetch_pipeline(ctx, &input[consumed..], is_lenient);
                 }
                 self.apply(ctx, flow).then_some(consumed)
             }

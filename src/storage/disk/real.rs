@@ -21,7 +21,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustix::fs::{Mode, OFlags};
 
 use super::owner::Owner;
-use super::{DIRECTORY, Disk, FileInfo, values};
+use super::values::name::PREFIX;
+use super::{DIRECTORY, Disk, FileInfo};
 use crate::compact::CompactSort;
 use crate::machine::usage;
 
@@ -207,7 +208,7 @@ impl RealDisk {
         }
         let file = self.open_file(&self.path_of(name), to_write)?;
         let mut files = self.files();
-        let is_of_values = |name: &str| name.starts_with(values::name::PREFIX);
+        let is_of_values = |name: &str| name.starts_with(PREFIX);
         let values = files.keys().filter(|it| is_of_values(it)).count();
         let is_full = match is_of_values(name) {
             true => values >= value_descriptors(),

@@ -4,7 +4,7 @@
 use crate::loan::lender::Admission;
 use crate::loan::message::{Refusal, Request};
 use crate::node::Node;
-use crate::node::tiering::LentValues;
+use crate::node::cold::LentValues;
 use crate::reactor::timer::Nanos;
 use crate::store::cold::cache::Presence;
 use crate::store::cold::prefetch::{ColdValue, PinnedValues};

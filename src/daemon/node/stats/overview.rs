@@ -102,18 +102,6 @@ impl Node {
             ("tags_stayed", self.stayed_tags()),
             ("evicts", is_cache.then_some(1)),
             (
-                "tiering_size",
-                Some(self.cold_bytes_max() as i64).filter(|&it| it > 0),
-            ),
-            (
-                "cold_bytes",
-                Some(engine.keyspace.cold().bytes as i64).filter(|&it| it > 0),
-            ),
-            (
-                "spill_room",
-                Some(self.spill_room() as i64).filter(|&it| it > 0),
-            ),
-            (
                 "no_ttls",
                 (needs_ttls && engine.keyspace.expiring() == 0).then_some(1),
             ),
@@ -133,7 +121,13 @@ impl Node {
     /// The fields of the state about indexes and value files.
     fn store_fields(&self) -> impl Iterator<Item = (&'static str, Option<i64>)> {
         let damage = self.engine.value_damage().map(ValueDamage::fields);
-        damage.into_iter().flatten().chain(self.index_fields())
+        let tiering = [
+            ("tiering_size", self.cold_bytes_max()),
+            ("cold_bytes", self.engine.keyspace.cold().bytes),
+            ("spill_room", self.spill_room()),
+        ];
+        let tiering = tiering.map(|(name, bytes)| (name, Some(bytes as i64).filter(|&it| it > 0)));
+        (tiering.into_iter().chain(damage.into_iter().flatten())).chain(self.index_fields())
     }
 
     /// The [state](Self::state) of a member, as it has last sent it. A node without a cluster map has the id 0.
