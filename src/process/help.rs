@@ -17,7 +17,7 @@ const GROUPS: [(&str, &str); 11] = [
     ("Snapshots and backups", "snapshot- keep-history backup-"),
     ("Cluster", "shards replicas availability-zone election-timeout replace-after move-rate keepalive-limit slow-disk-time unknown-outcome"),
     ("Clients of Redis Cluster and Sentinel", "redis-mode cluster-masters cluster-notices cluster-redirects sentinel-"),
-    ("Limits of clients and memory", "maxclients maxclients- timeout proto- client- maxmemory- lfu- activedefrag tracking- shutdown-timeout"),
+    ("Limits of clients and memory", "maxclients maxclients- timeout proto- client- maxmemory- tiering-size lfu- activedefrag tracking- shutdown-timeout"),
     ("Commands and scripts", "databases notify- stream- busy- script- search- seed"),
     ("SQL", "sql- postgres-"),
     ("Logs and statistics", "log- slowlog- commandlog- latency- cluster-slot-stats-enabled"),
