@@ -23,3 +23,4 @@ pub(super) mod reader;
 pub mod search;
 pub mod spill;
 pub mod stub;
+mod whole;

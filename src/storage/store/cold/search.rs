@@ -3,7 +3,8 @@
 //! It visits the tables of a shard in turn, a slice at a time, and takes the less used third of the values in each
 //! slice. Most keys may be cold already, so one file may need many slices.
 
-use super::spill::{Chosen, Spill, VALUE_BYTES_MIN};
+use super::spill::{Chosen, Spill};
+use super::whole::VALUE_BYTES_MIN;
 use crate::compact::CompactSort;
 use crate::disk::values::file::{VALUE_BYTES_MAX, file_bytes_max};
 use crate::store::Entry;
