@@ -18,18 +18,22 @@ const WHOLE_BYTES_MAX: usize = 16 << 10;
 /// The same for a JSON document.
 const WHOLE_JSON_BYTES_MAX: usize = 256 << 10;
 
-/// The most bytes that the build of one document takes.
+/// The most bytes that the build of one document takes. A cold one counts whole.
 pub fn build_bytes(definition: &Definition, key: &[u8], document: &dyn Document) -> usize {
     // Such a path visits the whole document.
     let is_recursive = |it: &Field| it.identifier.windows(2).any(|pair| pair == b"..");
     let mut bytes = document.bytes();
-    if bytes > WHOLE_BYTES_MAX && !definition.is_json {
+    let is_examined = bytes > WHOLE_BYTES_MAX && document.cold().is_none();
+    if is_examined && !definition.is_json {
         let values = definition
             .fields
             .iter()
             .filter_map(|it| document.field(&it.identifier));
         bytes = values.map(<[u8]>::len).sum();
-    } else if bytes > WHOLE_JSON_BYTES_MAX && !definition.fields.iter().any(is_recursive) {
+    } else if is_examined
+        && bytes > WHOLE_JSON_BYTES_MAX
+        && !definition.fields.iter().any(is_recursive)
+    {
         bytes = Extractor::new(definition).sizes(document).bytes;
     }
     BUILD_COPIES * (bytes + definition.fields.len()) + 2 * (key.len() + CHANGE_BYTES)

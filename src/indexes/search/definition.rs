@@ -9,7 +9,7 @@ use twox_hash::XxHash3_64;
 use super::error::{Error, Result, at_most, shown};
 use super::expression::Expression;
 use super::limits::{FIELDS_MAX, TEXT_FIELDS_MAX};
-use super::schema::{Field, Mask};
+use super::schema::{Field, Mask, Type};
 use super::synonyms::Synonyms;
 use super::text::{self, STOP_WORDS};
 use super::tokenizer::Tokenizer;
@@ -227,6 +227,12 @@ impl Definition {
     /// Whether a key has one of its prefixes.
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|it| key.starts_with(it))
+    }
+
+    /// Whether its segments read vectors from the documents, which therefore cannot be cold.
+    pub fn needs_hot_documents(&self) -> bool {
+        let is_shared = |it: &Field| matches!(&it.kind, Type::Vector(space) if space.is_shared());
+        !self.is_json && self.fields.iter().any(is_shared)
     }
 
     pub(super) fn has(&self, option: &str) -> bool {

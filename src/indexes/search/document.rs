@@ -25,6 +25,11 @@ pub trait Document: Send + Sync {
         self.bytes()
     }
 
+    /// Set if its value is on disk only. Then `field`, `fields` and `root` must not be called.
+    fn cold(&self) -> Option<&dyn Cold> {
+        None
+    }
+
     /// The last millisecond in which neither the key nor a field has expired.
     fn whole_until_ms(&self) -> u64;
 
@@ -39,6 +44,18 @@ pub trait Document: Send + Sync {
 
     /// The outermost value, if it is a JSON document.
     fn root(&self) -> Option<Value<'_>>;
+}
+
+/// The value of a [cold](super::cold) document.
+pub trait Cold {
+    /// Documents of one shard with the same id have the same value.
+    fn id(&self) -> u64;
+
+    /// The document with its value. Blocks on the disk.
+    ///
+    /// # Errors
+    /// An [`IOERR`](super::error::Error::is_unreadable) with the name of the key.
+    fn read(&self, key: &[u8]) -> Result<Arc<dyn Document>>;
 }
 
 /// Keys with their new documents, or with none.

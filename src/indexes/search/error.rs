@@ -40,6 +40,11 @@ pub const LEFT_OUT: Error = Error(Cow::Borrowed(
 ));
 
 impl Error {
+    /// Whether a cold document could not be read.
+    pub fn is_unreadable(&self) -> bool {
+        self.0.starts_with("IOERR ")
+    }
+
     pub(super) fn new(code: &str, text: impl Display) -> Error {
         Error(format!("SEARCH_{code} {text}").into())
     }

@@ -4,7 +4,7 @@ use frostem::Algorithm;
 
 use super::cell::{Cell, position};
 use super::definition::{Definition, Filter};
-use super::document::{Document, Source};
+use super::document::{Cold, Document, Source};
 use super::error::{Error, Result, at_most, shown};
 use super::limits::{Allowance, LONG_BYTES};
 use super::schema::{Field, Flag, Type};
@@ -240,8 +240,13 @@ impl<'a> Extractor<'a> {
         sizes
     }
 
-    /// Whether two documents of a key are indexed, and a segment would have the same entries for both.
+    /// Whether a segment would have the same entries for an indexed document of a key and its next one. It reads no
+    /// cold one: the value of the former may be gone.
     pub(super) fn are_alike(&self, key: &[u8], both: [&dyn Document; 2]) -> bool {
+        let [old_id, new_id] = both.map(|it| it.cold().map(Cold::id));
+        if old_id.or(new_id).is_some() {
+            return old_id == new_id;
+        }
         let memory = || both.iter().map(|it| self.sizes(*it).memory).sum();
         if both.iter().any(|it| it.bytes() > LONG_BYTES) && !account::can_spare(memory()) {
             return false;

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::cold::{Opened, Reader};
 use super::definition::Definition;
 use super::document::{Changes, Document};
 use super::extraction::Extractor;
@@ -17,6 +18,7 @@ use super::graphs::{Coded, JOB_BYTES_MAX, Pace, Progress, reloaded};
 use super::long_documents::is_long;
 use super::memory::{Footprint, Load, Room};
 use super::part::{self, Merged, Part};
+use super::tail::{Change, Tail};
 use super::vectors::PRIVATE_BUILD;
 
 /// A merge joins so many parts of a similar size.
@@ -56,7 +58,7 @@ impl<T: Send + 'static> Slot<T> {
 
 /// A build that is running.
 struct Build {
-    frozen: Arc<Changes>,
+    frozen: Arc<Tail>,
     load: Load,
     result: Slot<Vec<Part>>,
     installs_merge: bool,
@@ -71,7 +73,7 @@ pub type Hidden = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 /// A change of a view that its parts lack.
 #[derive(Clone)]
 enum Layer {
-    With(Arc<Changes>),
+    With(Arc<Tail>),
     Without(Hidden),
 }
 
@@ -83,9 +85,16 @@ pub struct View {
     graphs: Graphs,
     /// The definition of its parts, if FT.ALTER has replaced that.
     former: Option<Arc<Definition>>,
+    /// Keeps its cold documents readable.
+    pub(super) reader: Option<Reader>,
 }
 
 impl View {
+    /// The same with a reader that has begun while the store had the values of all its living documents.
+    pub fn read_by(self, reader: Option<Reader>) -> View {
+        View { reader, ..self }
+    }
+
     /// The same for the queries of a later definition.
     pub fn of_former(self, definition: &Arc<Definition>) -> View {
         let former = Some(Arc::clone(definition));
@@ -94,7 +103,8 @@ impl View {
 
     /// The same after further changes.
     pub fn with(mut self, changes: Changes) -> View {
-        self.layers.push(Layer::With(Arc::new(changes)));
+        let tail = changes.into_iter().map(|(key, it)| (key, it.into()));
+        self.layers.push(Layer::With(Arc::new(tail.collect())));
         self
     }
 
@@ -126,6 +136,7 @@ impl View {
         View {
             graphs: Arc::clone(&self.graphs),
             former: self.former.clone(),
+            reader: self.reader.clone(),
             parts: self.into_parts(definition, at_ms),
             layers: Vec::new(),
         }
@@ -149,22 +160,29 @@ impl View {
     }
 }
 
-/// Returns a function that tests whether queries would find a key with a value at a time.
+/// Returns a function that tests whether queries would find a key with a value at a time. It reads a cold
+/// one, and returns false if that fails.
 pub fn membership(definition: &Definition, at_ms: u64) -> impl Fn(&[u8], &dyn Document) -> bool {
     let extractor = Extractor::new(definition);
+    let is_indexed = move |key: &[u8], document: &dyn Document| {
+        Opened::of(key, document).is_ok_and(|it| extractor.extract(key, &*it).is_ok())
+    };
     move |key, document| match document.whole_until_ms() < at_ms {
-        true => document
-            .at(at_ms)
-            .is_some_and(|it| extractor.extract(key, &*it).is_ok()),
-        false => extractor.extract(key, document).is_ok(),
+        true => document.at(at_ms).is_some_and(|it| is_indexed(key, &*it)),
+        false => is_indexed(key, document),
     }
+}
+
+/// Whether a document that is left out, and whose build needs so many bytes, is tried again.
+fn fits_again(needed: usize, room: &Room) -> bool {
+    needed + needed / RETRY_MARGIN_DIVISOR <= room.left()
 }
 
 /// The index of one definition in one shard.
 pub struct Index {
     definition: Arc<Definition>,
     parts: Vec<Part>,
-    tail: Arc<Changes>,
+    tail: Arc<Tail>,
     load: Load,
     build: Option<Build>,
     /// With the bytes of the segments that it replaces.
@@ -222,7 +240,11 @@ impl Index {
     /// Some keys that probably have a document.
     pub fn witnesses(&self) -> impl Iterator<Item = &[u8]> {
         const SAMPLES: usize = 8;
-        let of_tail = self.tail.iter().take(SAMPLES).filter(|it| it.1.is_some());
+        let of_tail = self
+            .tail
+            .iter()
+            .take(SAMPLES)
+            .filter(|it| it.1.document.is_some());
         let of_parts = self.parts.iter().rev().take(SAMPLES).filter_map(|part| {
             let doc = part.segment.docs().find(|&it| !part.dead.contains(it))?;
             Some(part.segment.key(doc))
@@ -236,13 +258,26 @@ impl Index {
     }
 
     /// Gives a key a document, or none.
-    pub fn put(&mut self, key: &[u8], document: Option<Arc<dyn Document>>) {
-        self.load
-            .add(Load::of(&self.definition, key, document.as_ref()));
-        if let Some(old) = Arc::make_mut(&mut self.tail).insert(key.into(), document) {
-            self.load
-                .remove(Load::of(&self.definition, key, old.as_ref()));
+    pub fn put(&mut self, key: &[u8], change: impl Into<Change>) {
+        let mut change = change.into();
+        // The earlier change that this one replaces may still need its build.
+        change.is_relocation =
+            change.is_relocation && self.tail.get(key).is_none_or(|it| it.is_relocation);
+        self.load.add(Load::of(&self.definition, key, &change));
+        if let Some(old) = Arc::make_mut(&mut self.tail).insert(key.into(), change) {
+            self.load.remove(Load::of(&self.definition, key, &old));
         }
+    }
+
+    /// Whether queries find a key, if a segment has its last write. This reads no value.
+    pub fn finds(&self, key: &[u8]) -> Option<bool> {
+        let mut backlog = self.build.iter().map(|it| &it.frozen).chain([&self.tail]);
+        if backlog.any(|all| all.get(key).is_some_and(|it| !it.is_relocation)) {
+            return None;
+        }
+        let (part, doc) = self.parts.iter().find_map(|it| Some((it, it.find(key)?)))?;
+        let is_left_out = part.left_out().any(|it| it.0 == doc);
+        (!is_left_out).then(|| !part.segment.excluded.contains(doc))
     }
 
     /// Its memory, without that of running jobs.
@@ -286,6 +321,7 @@ impl Index {
     pub fn is_tidy(&self) -> bool {
         self.tail.is_empty()
             && self.left_out().next().is_none()
+            && self.parts.iter().all(|it| it.unreadable().next().is_none())
             && !self.may_merge
             && (self.linking.1.is_some()
                 || !self
@@ -315,19 +351,31 @@ impl Index {
         parts.flat_map(|part| part.left_out().map(|it| part.segment.key(it.0)))
     }
 
-    /// Puts the documents that are left out into the tail again, if `is_due` for their key and the bytes that they
+    /// The keys that need another build, and for it a new [`Reader`]: the unreadable ones, and the cold ones that are
+    /// left out and have room now. None are due while a build runs.
+    pub fn cold_retries(&self, room: &Room) -> impl Iterator<Item = &[u8]> {
+        let parts = self.parts.iter().filter(|_| self.build.is_none());
+        let all = parts.flat_map(|part| {
+            let left_out = part.left_out().filter(|&(doc, needed)| {
+                part.document(doc).cold().is_some() && fits_again(needed, room)
+            });
+            let docs = part.unreadable().chain(left_out.map(|it| it.0));
+            docs.map(|doc| part.segment.key(doc))
+        });
+        all.filter(|&key| self.tail.get(key).is_none_or(|it| it.is_relocation))
+    }
+
+    /// Puts the hot documents that are left out into the tail again, if `is_due` for their key and the bytes that they
     /// need. Returns whether there was one.
     fn put_left_out(&mut self, is_due: impl Fn(&[u8], usize) -> bool) -> bool {
         assert!(self.build.is_none(), "it might have a later document");
         let mut due = Vec::new();
         for part in &self.parts {
             for (doc, needed) in part.left_out() {
-                let key = part.segment.key(doc);
-                if is_due(key, needed) && !self.tail.contains_key(key) {
-                    due.push((
-                        key.to_vec(),
-                        Arc::clone(&part.segment.documents[doc as usize]),
-                    ));
+                let (key, document) = (part.segment.key(doc), part.document(doc));
+                if is_due(key, needed) && !self.tail.contains_key(key) && document.cold().is_none()
+                {
+                    due.push((key.to_vec(), Arc::clone(document)));
                 }
             }
         }
@@ -375,6 +423,7 @@ impl Index {
             graphs: Arc::clone(&self.graphs),
             layers: changes.cloned().map(Layer::With).collect(),
             former: None,
+            reader: None,
         }
     }
 
@@ -392,7 +441,7 @@ impl Index {
             return true;
         }
         if tail_min <= 1 {
-            self.put_left_out(|_, needed| needed + needed / RETRY_MARGIN_DIVISOR <= room.left());
+            self.put_left_out(|_, needed| fits_again(needed, room));
         }
         if self.may_merge {
             merges.extend(self.begin_merge(room));
@@ -533,7 +582,7 @@ impl Index {
     }
 
     /// Removes the changes from the tail for which a build has room. Deletions need none.
-    fn freeze(&mut self, room: &Room) -> (Arc<Changes>, Load) {
+    fn freeze(&mut self, room: &Room) -> (Arc<Tail>, Load) {
         let most = room.left().min(room.job_max);
         if self.tail_bytes() <= most {
             return (
@@ -542,8 +591,8 @@ impl Index {
             );
         }
         let mut load = Load::default();
-        let fitting = Arc::make_mut(&mut self.tail).extract_if(.., |key, document| {
-            let own = Load::of(&self.definition, key, document.as_ref());
+        let fitting = Arc::make_mut(&mut self.tail).extract_if(.., |key, change| {
+            let own = Load::of(&self.definition, key, change);
             let most = match load.build_bytes {
                 // The build of a single long document counts its memory itself.
                 0 if is_long(own.build_bytes) => usize::MAX,
@@ -599,7 +648,9 @@ impl Index {
         }
         let is_sparse = |it: &&Part| {
             let [living, dead] = it.value_bytes;
-            3 * dead > living
+            // Cold documents keep no values, but their postings are copied too.
+            let copied = usize::from(it.has_cold) * it.segment.bytes / 2;
+            3 * dead > living.max(copied)
                 || dead > it.segment.bytes.max(living / DEAD_DIVISOR)
                 || 4 * it.alive < 3 * it.segment.documents.len()
         };

@@ -1,8 +1,9 @@
 //! The values of a match for the columns of a reply.
 
 use super::cell::Cell;
+use super::cold::{LastRead, Opened};
 use super::definition::Definition;
-use super::document::{Document, Form, Source};
+use super::document::{Form, Source};
 use super::error::{Error, Result, at_most, shown};
 use super::limits::FIELDS_MAX;
 use super::options::Options;
@@ -25,12 +26,23 @@ impl<'v> Match<'v> {
         self.part.segment.key(self.doc)
     }
 
-    pub(super) fn document(self) -> &'v dyn Document {
-        &**self.part.document(self.doc)
+    /// Its document. A cold one is read, unless it was the `last` one.
+    #[inline]
+    pub(super) fn document(self, last: &LastRead) -> Result<Opened<'v>> {
+        last.open(|| self.key(), self.part.document(self.doc))
     }
 
-    pub(super) fn payload(self, definition: &Definition) -> Option<&'v [u8]> {
-        self.document().field(definition.payload_field.as_ref()?)
+    /// Calls `with` with its payload.
+    pub(super) fn with_payload<T>(
+        self,
+        definition: &Definition,
+        last: &LastRead,
+        with: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Result<T> {
+        Ok(match &definition.payload_field {
+            Some(name) => with(self.document(last)?.field(name)),
+            None => with(None),
+        })
     }
 }
 
@@ -159,17 +171,17 @@ impl<'a> Loader<'a> {
         }
     }
 
-    pub(super) fn load(&self, found: Match<'_>) -> Result<Option<Cell>> {
+    pub(super) fn load(&self, found: Match<'_>, last: &LastRead) -> Result<Option<Cell>> {
         Ok(match self {
             Loader::Key => Some(Cell::Text(found.key().to_vec())),
             Loader::Payload(definition) => {
-                found.payload(definition).map(|it| Cell::Text(it.to_vec()))
+                found.with_payload(definition, last, |it| Some(Cell::Text(it?.to_vec())))?
             }
-            Loader::Stored(source, form) => source.load(found.document(), *form)?,
-            Loader::Verbatim(source) => source.verbatim(found.document())?,
+            Loader::Stored(source, form) => source.load(&*found.document(last)?, *form)?,
+            Loader::Verbatim(source) => source.verbatim(&*found.document(last)?)?,
             Loader::Leading {
                 source, is_lower, ..
-            } => match source.leading(found.document())? {
+            } => match source.leading(&*found.document(last)?)? {
                 Some(Cell::Text(text)) if *is_lower => Some(Cell::Text(lower(&text))),
                 value => value,
             },

@@ -7,6 +7,7 @@
 use std::hash::{DefaultHasher, Hasher};
 
 use super::build_bound::{BUILD_COPIES, build_bytes};
+use super::cold::Opened;
 use super::definition::Definition;
 use super::document::Document;
 use super::extraction::{Extractor, Values};
@@ -165,7 +166,7 @@ pub(super) fn count(
 }
 
 /// What the build of a document takes if it is long; otherwise nothing. Its words are counted, in at most `room` bytes,
-/// only if a quick estimate exceeds `estimate_max`.
+/// only if a quick estimate exceeds `estimate_max`. A cold one is read for that; if that fails, so does its build.
 pub fn need(
     definition: &Definition,
     key: &[u8],
@@ -179,6 +180,10 @@ pub fn need(
             working: 0,
             reserved: BOUND_FACTOR * bound,
         },
-        _ => count(definition, key, document, &|bytes| bytes <= room),
+        _ => match Opened::of(key, document) {
+            Ok(Opened::Hot(hot)) => count(definition, key, hot, &|bytes| bytes <= room),
+            Ok(Opened::Read(read)) => need(definition, key, &*read, room, estimate_max),
+            Err(_) => Need::default(),
+        },
     }
 }

@@ -4,7 +4,7 @@ use super::cell::{self, Cell, answer_bytes};
 use super::clauses::bound;
 use super::definition::Definition;
 use super::document::{Form, Source};
-use super::error::{Error, Result, at_most, shown};
+use super::error::{Error, QUERY_TOO_LARGE, Result, at_most, shown};
 use super::grammar;
 use super::highlighting::{Marker, Style, Styles, marked};
 use super::limits::ROWS_MAX;
@@ -318,9 +318,12 @@ impl<'a> Lookup<'a> {
         found: &Origin<'_>,
     ) -> Result<Answer> {
         let (definition, projection) = (search.options.definition, &columns.projection);
-        let language = columns
-            .language
-            .and_then(|at| projection.load(at, found).ok()?);
+        let language = match columns.language.map(|at| projection.load(at, found)) {
+            Some(Err(error)) if error.is_unreadable() || error == QUERY_TOO_LARGE => {
+                return Err(error);
+            }
+            loaded => loaded.and_then(|it| it.ok()?),
+        };
         let language = language.and_then(|it| text::language(&it.to_text()).ok());
         let mut values = Vec::new();
         let mut add = |source: &[u8], name: &[u8], mut value: Cell| {
@@ -339,11 +342,12 @@ impl<'a> Lookup<'a> {
             let value = projection.load(at, found)?;
             value.map_or(Ok(()), |value| add(source, name, value))?;
         }
-        for (name, value) in projection.fields(found) {
+        projection.each_field(found, |name, value| {
             if !definition.hides(name) && columns.content.iter().all(|it| it.name != name) {
                 add(name, name, Cell::Text(value.to_vec()))?;
             }
-        }
+            Ok(())
+        })?;
         Ok(Answer::Map(values))
     }
 }

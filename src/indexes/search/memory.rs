@@ -1,11 +1,10 @@
 //! The memory of an index, and that which its jobs may take.
 
-use std::sync::Arc;
-
 use super::build_bound::{CHANGE_BYTES, build_bytes};
 use super::definition::Definition;
-use super::document::Document;
 use super::part::Part;
+use super::revisions::REVISION_BYTES;
+use super::tail::Change;
 
 /// A merge takes up to so many times the bytes of its segments.
 const MERGE_COPIES: usize = 4;
@@ -66,15 +65,15 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn of(
-        definition: &Definition,
-        key: &[u8],
-        document: Option<&Arc<dyn Document>>,
-    ) -> Load {
+    pub(super) fn of(definition: &Definition, key: &[u8], change: &Change) -> Load {
+        let document = change.document.as_ref();
         Load {
             deletions: document.is_none().into(),
             bytes: document.map_or(0, |it| it.own_bytes() + key.len() + CHANGE_BYTES),
-            build_bytes: document.map_or(0, |it| build_bytes(definition, key, &**it)),
+            build_bytes: match change.is_relocation {
+                true => REVISION_BYTES,
+                false => document.map_or(0, |it| build_bytes(definition, key, &**it)),
+            },
         }
     }
 

@@ -16,6 +16,7 @@ pub mod catalog;
 mod cell;
 mod clauses;
 mod codes;
+pub mod cold;
 mod columns;
 pub mod definition;
 pub mod dictionaries;
@@ -69,6 +70,7 @@ mod sort_ranks;
 mod spelling;
 mod steps;
 pub mod synonyms;
+pub mod tail;
 mod terms;
 #[cfg(test)]
 mod tests;

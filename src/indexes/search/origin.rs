@@ -1,6 +1,7 @@
 //! The document of a row: a match in an own segment, or the values of it that a [party](super::exchange) has sent.
 
 use super::cell::Cell;
+use super::cold::LastRead;
 use super::error::{Error, MALFORMED, Result};
 use super::limits::Allowance;
 use super::loading::{Loader, Match};
@@ -88,6 +89,7 @@ pub(super) struct Projection<'a> {
     loaders: Vec<Loader<'a>>,
     /// Whether the reply has all fields of the hashes.
     pub(super) has_fields: bool,
+    last_read: LastRead,
 }
 
 impl<'a> Projection<'a> {
@@ -104,7 +106,7 @@ impl<'a> Projection<'a> {
 
     pub(super) fn load(&self, at: usize, origin: &Origin<'_>) -> Result<Option<Cell>> {
         match (&self.loaders[at], origin) {
-            (loader, Origin::Own(found)) => loader.load(*found),
+            (loader, Origin::Own(found)) => loader.load(*found, &self.last_read),
             // The coordinator may have changed it.
             (Loader::Score, _) => Ok(Some(Cell::Number(origin.score()))),
             (_, Origin::Packed(record)) => match record.values.get(at).ok_or(MALFORMED)? {
@@ -115,12 +117,19 @@ impl<'a> Projection<'a> {
         }
     }
 
-    /// The fields of a hash, if the reply has all of them.
-    pub(super) fn fields<'o>(&self, origin: &'o Origin<'_>) -> Vec<(&'o [u8], &'o [u8])> {
+    /// Passes the names and values of the fields of a hash to `visit`, if the reply has all of them.
+    pub(super) fn each_field(
+        &self,
+        origin: &Origin<'_>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>,
+    ) -> Result<()> {
         match origin {
-            _ if !self.has_fields => Vec::new(),
-            Origin::Own(found) => found.document().fields(),
-            Origin::Packed(record) => record.fields.iter().map(|it| (&*it.0, &*it.1)).collect(),
+            _ if !self.has_fields => Ok(()),
+            Origin::Own(found) => {
+                let document = found.document(&self.last_read)?;
+                (document.fields().into_iter()).try_for_each(|it| visit(it.0, it.1))
+            }
+            Origin::Packed(record) => record.fields.iter().try_for_each(|it| visit(&it.0, &it.1)),
         }
     }
 
@@ -148,15 +157,17 @@ impl<'a> Projection<'a> {
                 it.map_or(Loaded::Missing, Loaded::Value)
             }))
         });
-        let fields = self.fields(origin).into_iter().map(|(name, value)| {
+        let (values, mut fields) = (values.collect::<Result<_>>()?, Vec::new());
+        self.each_field(origin, |name, value| {
             allowance.keep(2 * size_of::<Key>() + name.len() + value.len())?;
-            Ok((name.into(), value.into()))
-        });
+            fields.push((name.into(), value.into()));
+            Ok(())
+        })?;
         *origin = Origin::Packed(Box::new(Record {
             key: origin.key().into(),
             score: origin.score(),
-            values: values.collect::<Result<_>>()?,
-            fields: fields.collect::<Result<_>>()?,
+            values,
+            fields,
         }));
         allowance.keep(size_of::<Record>() + origin.key().len())
     }

@@ -7,15 +7,22 @@ use std::sync::atomic::Ordering;
 
 use super::columns::Bits;
 use super::definition::Definition;
-use super::document::{Changes, Document};
+use super::document::Document;
+use super::error::Error;
 use super::extraction::Extractor;
 use super::graph::{Attached, Graphs};
 use super::revisions::Revisions;
 use super::segment::Segment;
+use super::tail::{Change, Tail};
 use super::vectors::{Entry, PRIVATE_BUILD, Vectors};
 
-/// A key with its new document.
-type Change<'c> = (&'c [u8], Option<&'c Arc<dyn Document>>);
+/// A key with its new state.
+type Changed<'c> = (&'c [u8], &'c Change);
+
+/// The bytes of the value that a document keeps in memory.
+fn hot_bytes(document: &Arc<dyn Document>) -> usize {
+    document.cold().map_or_else(|| document.bytes(), |_| 0)
+}
 
 /// A segment at one moment. A clone takes constant time.
 #[derive(Clone)]
@@ -30,8 +37,10 @@ pub(super) struct Part {
     pub(super) indexed: (u64, u64),
     /// The number of those that have an invalid value.
     pub(super) failed: u64,
-    /// The bytes of the values of its living documents, and of the dead or revised ones in its segment.
+    /// The bytes of the hot values of its living documents, and of the dead or revised ones in its segment.
     pub(super) value_bytes: [usize; 2],
+    /// Whether it has had a cold document.
+    pub(super) has_cold: bool,
     /// The bytes that all its [documents](Part::document) do not share with the store.
     pub(super) own_bytes: usize,
     /// By field: the living vectors that need a code. The list ends with the last such field.
@@ -45,9 +54,12 @@ impl Part {
         let sizes = segment
             .documents
             .iter()
-            .map(|it| (it.bytes(), it.own_bytes()));
+            .map(|it| (hot_bytes(it), it.own_bytes()));
         let sizes = sizes.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-        Part::with_sizes(segment, sizes)
+        Part {
+            has_cold: segment.documents.iter().any(|it| it.cold().is_some()),
+            ..Part::with_sizes(segment, sizes)
+        }
     }
 
     fn with_sizes(segment: Segment, (value_bytes, own_bytes): (usize, usize)) -> Part {
@@ -64,6 +76,7 @@ impl Part {
                 length,
             ),
             value_bytes: [value_bytes, 0],
+            has_cold: false,
             failed: segment.failures.len() as u64,
             own_bytes,
             dead: Arc::default(),
@@ -83,8 +96,9 @@ impl Part {
         self.drop_revision(doc);
         let old = &self.segment.documents[doc as usize];
         self.own_bytes = self.own_bytes + new.own_bytes() - old.own_bytes();
-        self.value_bytes[0] = self.value_bytes[0] + new.bytes() - old.bytes();
-        self.value_bytes[1] += old.bytes();
+        self.value_bytes[0] = self.value_bytes[0] + hot_bytes(new) - hot_bytes(old);
+        self.value_bytes[1] += hot_bytes(old);
+        self.has_cold |= new.cold().is_some();
         self.revisions.insert(doc, Arc::clone(new));
     }
 
@@ -92,8 +106,8 @@ impl Part {
         if let Some(revised) = self.revisions.remove(doc) {
             let old = &self.segment.documents[doc as usize];
             self.own_bytes = self.own_bytes + old.own_bytes() - revised.own_bytes();
-            self.value_bytes[0] = self.value_bytes[0] + old.bytes() - revised.bytes();
-            self.value_bytes[1] -= old.bytes();
+            self.value_bytes[0] = self.value_bytes[0] + hot_bytes(old) - hot_bytes(&revised);
+            self.value_bytes[1] -= hot_bytes(old);
         }
     }
 
@@ -132,12 +146,12 @@ impl Part {
     fn change_all<'c>(
         &mut self,
         extractor: &Extractor<'_>,
-        changes: &mut Vec<Change<'c>>,
-        ended: &mut Vec<Change<'c>>,
+        changes: &mut Vec<Changed<'c>>,
+        ended: &mut Vec<Changed<'c>>,
     ) {
         let (mut at, count) = (0, self.segment.keys.count());
         let stride = 1 + count / changes.len().max(1);
-        changes.retain(|&(key, new)| {
+        changes.retain(|&(key, change)| {
             crate::pulse::tick(1);
             let own = &self.segment.keys;
             while at + stride <= count && own.get(at + stride - 1) < key {
@@ -149,14 +163,15 @@ impl Part {
                 return true;
             }
             let is_alike = |new: &&Arc<dyn Document>| {
-                !self.segment.excluded.contains(doc)
-                    && extractor.are_alike(key, [&**self.document(doc), &***new])
+                change.is_relocation
+                    || !self.segment.excluded.contains(doc)
+                        && extractor.are_alike(key, [&**self.document(doc), &***new])
             };
-            match new.filter(is_alike) {
+            match change.document.as_ref().filter(is_alike) {
                 Some(new) => self.revise(doc, new),
                 None => {
                     self.end(at);
-                    ended.push((key, new));
+                    ended.push((key, change));
                 }
             }
             false
@@ -189,7 +204,7 @@ impl Part {
             .failures
             .binary_search_by_key(&(at as u32), |it| it.0);
         self.failed -= u64::from(failure.is_ok());
-        let bytes = segment.documents[at].bytes();
+        let bytes = hot_bytes(&segment.documents[at]);
         self.value_bytes = [self.value_bytes[0] - bytes, self.value_bytes[1] + bytes];
     }
 
@@ -230,6 +245,19 @@ impl Part {
         all.filter(|it| !self.dead.contains(it.0))
     }
 
+    /// Its living documents that their build could not read.
+    pub(super) fn unreadable(&self) -> impl Iterator<Item = u32> {
+        let all = self.segment.unreadable.iter().copied();
+        all.filter(|&it| !self.dead.contains(it))
+    }
+
+    /// The error of the first of those.
+    pub(super) fn read_error(&self) -> Option<&Error> {
+        let (doc, failures) = (self.unreadable().next()?, &self.segment.failures);
+        let at = failures.binary_search_by_key(&doc, |it| it.0);
+        Some(&failures[at.expect("an unreadable document has failed")].2)
+    }
+
     pub(super) fn has_dead(&self) -> bool {
         self.alive < self.segment.documents.len()
     }
@@ -251,19 +279,15 @@ impl Part {
 }
 
 /// Gives keys their new documents.
-pub(super) fn change(
-    definition: &Definition,
-    parts: &mut Vec<Part>,
-    build: u64,
-    changes: &Changes,
-) {
-    let mut left = Vec::from_iter(changes.iter().map(|(key, it)| (&key[..], it.as_ref())));
+pub(super) fn change(definition: &Definition, parts: &mut Vec<Part>, build: u64, changes: &Tail) {
+    let mut left = Vec::from_iter(changes.iter().map(|(key, it)| (&key[..], it)));
     let (extractor, mut ended) = (Extractor::new(definition), Vec::new());
     for part in parts.iter_mut().rev() {
         part.change_all(&extractor, &mut left, &mut ended);
     }
     let all = left.into_iter().chain(ended);
-    let mut documents = Vec::from_iter(all.filter_map(|(key, it)| Some((key, it?))));
+    let mut documents =
+        Vec::from_iter(all.filter_map(|(key, it)| Some((key, it.document.as_ref()?))));
     documents.sort_by_key(|it| it.0);
     parts.extend(
         (!documents.is_empty()).then(|| Part::new(Segment::new(definition, build, &documents))),
@@ -273,7 +297,7 @@ pub(super) fn change(
 
 /// Removes the keys and the fields that have expired at a time. Replicas sweep them at different times.
 pub(super) fn expire(definition: &Definition, parts: &mut Vec<Part>, at_ms: u64) {
-    let mut changes = Changes::new();
+    let mut changes = Tail::new();
     for part in parts.iter() {
         let is_due = |it: &(u64, u32)| it.0 < at_ms;
         let original = part.segment.expiring.iter().copied().take_while(is_due);
@@ -281,7 +305,12 @@ pub(super) fn expire(definition: &Definition, parts: &mut Vec<Part>, at_ms: u64)
             .filter(|it| !part.dead.contains(it.1) && part.revisions.get(it.1).is_none())
             .filter(|it| part.segment.left_out.iter().all(|out| out.0 != it.1))
             .chain(part.revisions.expiring().take_while(is_due));
-        let change = |(_, doc)| (part.segment.key(doc).into(), part.document(doc).at(at_ms));
+        let change = |(_, doc)| {
+            (
+                part.segment.key(doc).into(),
+                part.document(doc).at(at_ms).into(),
+            )
+        };
         changes.extend(due.map(change));
     }
     if !changes.is_empty() {
@@ -313,7 +342,10 @@ impl Merged {
             )
         });
         Merged {
-            result: Part::with_sizes(Segment::merged(&segments), sizes),
+            result: Part {
+                has_cold: sources.iter().any(|it| it.has_cold),
+                ..Part::with_sizes(Segment::merged(&segments), sizes)
+            },
             sources,
         }
     }

@@ -291,15 +291,18 @@ impl<'a> Pipeline<'a> {
                 .iter()
                 .zip(row.cells)
                 .filter_map(|(name, value)| Some((&name[..], value?)));
-            let others = row.origin.iter().flat_map(|it| projection.fields(it));
-            let others = others.filter(|(name, _)| {
-                !options.definition.hides(name) && names.iter().all(|it| it != name)
-            });
-            let all = own.chain(others.map(|(name, value)| (name, Cell::Text(value.to_vec()))));
-            let answer = Answer::Map(
-                all.flat_map(|(name, value)| [bulk(name), value.into_answer(options.is_expanded)])
-                    .collect(),
-            );
+            let pair =
+                |name: &[u8], value: Cell| [bulk(name), value.into_answer(options.is_expanded)];
+            let mut all = Vec::from_iter(own.flat_map(|(name, value)| pair(name, value)));
+            if let Some(origin) = &row.origin {
+                projection.each_field(origin, |name, value| {
+                    if !options.definition.hides(name) && names.iter().all(|it| it != name) {
+                        all.extend(pair(name, Cell::Text(value.to_vec())));
+                    }
+                    Ok(())
+                })?;
+            }
+            let answer = Answer::Map(all);
             allowance.keep(cell::answer_bytes(&answer))?;
             answers.push(answer);
             at_most("The number of rows", answers.len(), ROWS_MAX).map(drop)

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use super::cell::{self, Cell};
+use super::cold::LastRead;
 use super::error::{MALFORMED, Result};
 use super::exchange::Exchange;
 use super::limits::Allowance;
@@ -180,7 +181,7 @@ impl<'a> Order<'a> {
         count: usize,
         allowance: &Allowance<'_>,
     ) -> Result<Vec<Hit>> {
-        let Some(ranks) = sort_ranks::of(part, &self.by, hits.len(), allowance)? else {
+        let Some(ranks) = sort_ranks::of(part, &self.by, &hits, allowance)? else {
             return Ok(hits);
         };
         // The ranks of other parts are not comparable.
@@ -346,6 +347,23 @@ impl<'v> Search<'v> {
         }
     }
 
+    /// Turns the sums of some hits into their scores.
+    fn finish_hits(self, part: &Part, hits: &mut [Hit]) -> Result<()> {
+        let (scoring, definition) = (&self.options.scoring, self.options.definition);
+        for hit in hits {
+            let measures = part.segment.measures[hit.doc as usize];
+            let finish = |payload: Option<&[u8]>| scoring.finish(hit.score, measures, payload);
+            hit.score = match scoring.scorer {
+                Scorer::Hamming => {
+                    self.allowance.check(0)?;
+                    found(part, *hit).with_payload(definition, &LastRead::default(), finish)?
+                }
+                _ => finish(None),
+            };
+        }
+        Ok(())
+    }
+
     /// The first matches of this party.
     pub(super) fn rank(
         self,
@@ -369,11 +387,8 @@ impl<'v> Search<'v> {
             let mut hits = Matcher::new(part, statistics.map(|it| (scoring, it)), allowance)
                 .run(demand.root, among.as_deref())?;
             total += hits.len();
-            for hit in hits.iter_mut().take_while(|_| finishes) {
-                let measures = part.segment.measures[hit.doc as usize];
-                hit.score = scoring.finish(hit.score, measures, || {
-                    found(part, *hit).payload(definition)
-                });
+            if finishes {
+                self.finish_hits(part, &mut hits)?;
             }
             if demand.needs_scores && scoring.scorer == Scorer::Normalized {
                 best = hits.iter().map(|it| it.score).fold(best, f64::max);
@@ -401,7 +416,7 @@ impl<'v> Search<'v> {
                 let key = if matches!(order.by, Loader::Key) {
                     None
                 } else {
-                    order.by.load(found)?
+                    order.by.load(found, &LastRead::default())?
                 };
                 selection.add(
                     key.as_ref().map_or(0, Cell::bytes),

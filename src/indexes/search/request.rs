@@ -11,6 +11,7 @@ use super::limits::{self, Allowance, REQUEST_BYTES_MAX, TIMEOUT_MS_MAX, TOKENS_M
 use super::lookup::Lookup;
 use super::manner::Manner;
 use super::options::Options;
+use super::part::Part;
 use super::profile::Profile;
 use super::ranking::Search;
 use super::results::{Outcome, bulk};
@@ -265,6 +266,7 @@ impl<'a> Request<'a> {
             return Err(QUERY_TOO_LARGE);
         }
         let (options, shards) = (&self.options, views.all.len());
+        let _readers = Vec::from_iter(views.all.iter().filter_map(|it| it.reader.clone()));
         let parts = Vec::from_iter(
             views
                 .all
@@ -273,6 +275,11 @@ impl<'a> Request<'a> {
         );
         if parts.iter().any(|it| it.segment.is_incomplete) {
             return Err(QUERY_TOO_LARGE);
+        }
+        if let Some(error) = parts.iter().find_map(Part::read_error)
+            && !matches!(self.work, Work::Info | Work::Explanation { .. })
+        {
+            return Err(error.clone());
         }
         let columns = parts.iter().map(|it| it.segment.columns.len());
         (options.indexed_fields).set(columns.min().unwrap_or(usize::MAX));

@@ -1,4 +1,5 @@
-//! The documents of a [part](super::part) that writes have replaced with ones that have the same indexed values.
+//! The documents of a [part](super::part) that writes have replaced with ones that have the same indexed values,
+//! and those that were spilled or loaded.
 //!
 //! They keep their postings, so such a write indexes no text. The next merge puts them into its segment.
 
@@ -9,7 +10,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use super::document::Document;
 
 /// About the bytes of a revision, besides its document.
-const REVISION_BYTES: usize = 128;
+pub(super) const REVISION_BYTES: usize = 128;
 
 /// The latest documents, by their numbers. A clone takes constant time.
 #[derive(Clone, Default)]

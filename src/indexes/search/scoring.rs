@@ -93,14 +93,9 @@ impl Scoring<'_> {
             && definition.score_field.is_none()
     }
 
-    /// The score of a document whose query has this sum.
+    /// The score of a document whose query has this sum. Only [`Hamming`] needs its payload.
     #[inline]
-    pub(super) fn finish<'p>(
-        &self,
-        sum: f64,
-        measures: Measures,
-        payload: impl FnOnce() -> Option<&'p [u8]>,
-    ) -> f64 {
+    pub(super) fn finish(&self, sum: f64, measures: Measures, payload: Option<&[u8]>) -> f64 {
         let weighted = f64::from(measures.score) * sum;
         let divided = |count: u32| {
             if count == 0 {
@@ -116,7 +111,7 @@ impl Scoring<'_> {
             TfIdfByLength => divided(measures.length),
             DisMax => sum,
             OfDocument => measures.score.into(),
-            Hamming => payload()
+            Hamming => payload
                 .filter(|it| it.len() == self.payload.len())
                 .map_or(0.0, |own| {
                     let bits = own

@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use super::build_bound::{BUILD_COPIES, PIECE_BYTES_MIN, PIECE_COPIES, build_bytes};
+use super::cold::Opened;
 use super::columns::{Bits, Lists};
 use super::definition::Definition;
 use super::document::Document;
@@ -21,6 +22,13 @@ use crate::command::geohash::Position;
 use crate::machine::account;
 use crate::machine::reservation::Reservation;
 
+/// The [order](super::sort_ranks) of the documents by a field.
+pub(super) struct Ranks {
+    pub(super) by_document: Box<[u32]>,
+    /// Whether some ranks are unknown.
+    pub(super) has_gaps: bool,
+}
+
 /// One field of all documents. Its type decides which parts are filled.
 #[derive(Default)]
 pub(super) struct Column {
@@ -32,7 +40,7 @@ pub(super) struct Column {
     pub(super) sorted: Vec<(f64, u32)>,
     pub(super) vectors: Vectors,
     /// See [`sort_ranks`](super::sort_ranks).
-    pub(super) sort_ranks: OnceLock<Box<[u32]>>,
+    pub(super) sort_ranks: OnceLock<Ranks>,
 }
 
 #[derive(Default)]
@@ -48,6 +56,8 @@ pub(super) struct Segment {
     pub(super) failures: Vec<(u32, usize, Error)>,
     /// Those of them that are left out for lack of memory, with the bytes that their build needs.
     pub(super) left_out: Vec<(u32, usize)>,
+    /// Those of them that are cold, and could not be read. A query cannot know whether they match.
+    pub(super) unreadable: Vec<u32>,
     /// Whether a query has built it for itself, and left one out. The index would not report that.
     pub(super) is_incomplete: bool,
     /// The documents of which something expires, by that time.
@@ -115,6 +125,13 @@ fn budget(
         .map(|it| build_bytes(definition, it.0, &**it.1))
         .sum();
     match documents {
+        // Only its indexed values decide whether it is long. If it cannot be read, the build finds that too.
+        [(key, document)]
+            if long_documents::is_long(bound)
+                && let Some(cold) = document.cold() =>
+        {
+            budget(definition, &[(key, &cold.read(key).or(Err(0_usize))?)])
+        }
         [(key, document)] if long_documents::is_long(bound) => {
             let need = long_documents::count(definition, key, &***document, &account::can_spare);
             let reservation =
@@ -167,7 +184,10 @@ impl Segment {
         all.measures.reserve_exact(documents.len());
         for (doc, &(key, document)) in (0..).zip(documents) {
             crate::pulse::tick(document.bytes() / 8);
-            let extract = all.add_key(definition, &extractor, key, &**document);
+            let opened = Opened::of(key, &**document);
+            (all.expiring)
+                .extend(Some((document.whole_until_ms(), doc)).filter(|it| it.0 < u64::MAX));
+            let extract = all.add_key(definition, &extractor, key, opened.as_deref());
             all.measures.push(texts.add(doc, &extract, &mut budget));
             let mut piece_bytes = texts.piece_bytes();
             for ((field, column, tags), values) in columns.iter_mut().zip(&extract.fields) {
@@ -201,15 +221,18 @@ impl Segment {
         definition: &Definition,
         extractor: &'d Extractor<'_>,
         key: &[u8],
-        document: &'d dyn Document,
+        document: Result<&'d dyn Document, &Error>,
     ) -> Extract<'d> {
         let doc = self.keys.count() as u32;
         self.keys.push(key);
-        self.expiring
-            .extend(Some((document.whole_until_ms(), doc)).filter(|it| it.0 < u64::MAX));
-        let extract = match self.left_out.is_empty() {
-            true => extractor.extract(key, document),
-            false => Err(Some((extractor.sizes(document).largest_field, LEFT_OUT))),
+        let extract = match document {
+            Ok(document) if self.left_out.is_empty() => extractor.extract(key, document),
+            Ok(document) => Err(Some((extractor.sizes(document).largest_field, LEFT_OUT))),
+            Err(error) => {
+                (self.left_out, self.is_incomplete) = (Vec::new(), false);
+                self.unreadable.push(doc);
+                Err(Some((0, error.clone())))
+            }
         };
         extract.unwrap_or_else(|failure| {
             self.excluded.insert(doc);
@@ -262,6 +285,7 @@ impl Segment {
             let left_out = segment.left_out.iter();
             all.left_out
                 .extend(left_out.filter_map(|it| Some((new(it.0)?, it.1))));
+            (all.unreadable).extend(segment.unreadable.iter().filter_map(|&it| new(it)));
             let original = (segment.expiring.iter()).filter(|it| revisions.get(it.1).is_none());
             let expiring = original.copied().chain(revisions.expiring());
             (all.expiring).extend(expiring.filter_map(|it| Some((it.0, new(it.1)?))));

@@ -1,6 +1,7 @@
 //! Documents and shards for the tests, without a store.
 
 mod boxes;
+mod cold;
 mod collection;
 mod graphs;
 mod limits;

@@ -294,6 +294,11 @@ impl Space {
         self.degree() > 0 || self.is_long() && self.bytes() > self.dimensions
     }
 
+    /// Whether a segment reads the vectors of hashes from these, instead of copying them.
+    pub(super) fn is_shared(&self) -> bool {
+        self.has_codes() && self.is_long()
+    }
+
     /// The `M` of its graph; 0 for `FLAT`.
     pub(super) fn degree(&self) -> usize {
         self.tuning.first().map_or(0, |&(name, value)| {

@@ -63,9 +63,7 @@ impl Vectors {
         let doc = self.copies.count() as u32;
         if doc == 0 {
             self.width = space.bytes();
-            self.source = source
-                .filter(|_| space.has_codes() && space.is_long())
-                .map(Box::from);
+            self.source = source.filter(|_| space.is_shared()).map(Box::from);
         }
         let kept = self.source.as_ref().and(vectors.get(..1));
         self.copies.push(kept.unwrap_or(vectors));

@@ -26,6 +26,7 @@ use crate::node::context::{self, Context};
 use crate::node::indexes::INTERRUPTED;
 use crate::node::peers::search::{LockedKeys, Part, Question};
 use crate::reactor::net::Net;
+use crate::store::cold::detached::blocking;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -50,7 +51,7 @@ pub(super) fn query(
     let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);
     let (definition, views) = ctx
         .net
-        .keep_alive_during(|| interpreter.latest_views(args.at(1), at_ms))?;
+        .keep_alive_during(|| blocking(|| interpreter.latest_views(args.at(1), at_ms)))?;
     let lent = interpreter.lent_documents(&definition, at_ms);
     let dictionaries = interpreter.catalog().dictionaries().clone();
     // The rows expire as for the unit's other commands. Statistics must not, or each run would ask new questions.

@@ -22,6 +22,7 @@ use crate::node::tasks::Pool;
 use crate::pulse;
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
+use crate::store::cold::detached::blocking;
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::encoded;
 use crate::wire::request::Args;
@@ -83,7 +84,7 @@ pub(super) fn at_once<T>(
         net.keep_alive_during(|| pulse::tick(pulse::INTERVAL));
         net.clock() >= deadline
     };
-    work(&Allowance::new(spare_bytes(ctx.node), &is_over))
+    blocking(|| work(&Allowance::new(spare_bytes(ctx.node), &is_over)))
 }
 
 /// Runs `work` on another thread. Its error is the reply; otherwise `then` continues the request.

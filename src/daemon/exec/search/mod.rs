@@ -32,7 +32,7 @@ mod views;
 pub mod waiting_units;
 
 use marline_documents::json::answer::Answer;
-use marline_indexes::search::error::Result;
+use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::manner::Manner;
 use marline_indexes::search::request::{Surroundings, with_dialect};
 use marline_indexes::search::results::Outcome;
@@ -41,6 +41,7 @@ use crate::command::data::SearchKind;
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
+use crate::exec::cold_values::UNREAD;
 use crate::exec::tasks;
 use crate::node::auth::permit::Permit;
 use crate::node::context::{Context, Flow};
@@ -83,7 +84,16 @@ pub fn execute(
             Err(error) => Err(error),
         },
     };
-    result.map_or_else(|error| ctx.error(&error.0), |()| Flow::Continue)
+    result.map_or_else(|error| fail(ctx, &error), |()| Flow::Continue)
+}
+
+/// Replies with an error. After that of an unreadable document, a transaction or script is undone.
+fn fail(ctx: &mut Context<'_, '_, '_>, error: &Error) -> Flow {
+    if ctx.in_transaction && error.is_unreadable() {
+        ctx.abort = Some(UNREAD);
+        ctx.node.waiting.cold.failure = Some(error.0.to_string());
+    }
+    ctx.error(&error.0)
 }
 
 fn list(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Result<()> {

@@ -29,6 +29,7 @@ use crate::node::tasks as state;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
+use crate::store::cold::detached::blocking;
 use crate::wire::decode::Value;
 use crate::wire::reply::{ReplyFormat, encoded};
 use crate::wire::request::OwnedArgs;
@@ -237,7 +238,7 @@ fn answer_locked(
     let view = ctx.net.keep_alive_during(|| {
         let removed = borrowed.into_iter().map(|key| (key, None));
         let view = store.view_of(ctx.db, definition);
-        view.map(|it| it.with(removed.collect()).indexed(definition, at_ms))
+        view.map(|it| blocking(|| it.with(removed.collect()).indexed(definition, at_ms)))
     })?;
     let views = Views {
         all: vec![view],

@@ -79,6 +79,8 @@ pub(super) fn open(
             if is_former {
                 view = view.of_former(index.definition());
             }
+            // No key is marked, so the store has the value of each living document.
+            view = view.read_by(store.document_reader());
             views
                 .all
                 .push(store.ledger().committed().without_hidden(view));

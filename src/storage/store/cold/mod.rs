@@ -8,6 +8,7 @@
 //! - [`stub`]: what stays in the entry. Undo, RENAME, COPY and snapshots treat it like a short string.
 //! - [`search`]: the choice of values. [`spill`]: their replacement by stubs.
 //! - [`cache`], `reader`, `fetch`: reads, which block on the disk after a miss. [`prefetch`] makes misses rare.
+//! - [`detached`]: the values of indexed documents, which other threads read.
 //! - [`blocks`]: stubs in the blocks of a snapshot.
 //!
 //! Invariants: no reply and no change of the log depends on which values are cold; a spill and a load give a snapshot
@@ -16,6 +17,7 @@
 
 pub mod blocks;
 pub mod cache;
+pub mod detached;
 mod fetch;
 pub mod prefetch;
 mod read_ids;

@@ -2,7 +2,7 @@
 
 use super::spill::Chosen;
 use super::stub::Stub;
-use crate::command::op::Encoding;
+use crate::command::op::{Encoding, ValueType};
 use crate::disk::values::file::VALUE_BYTES_MAX;
 use crate::shared::SHARED_BYTES_MIN;
 use crate::store::database::Store;
@@ -45,9 +45,10 @@ impl Dict {
             let has_groups = stored.encoding == Encoding::Stream && stored_len(&it.names) > 1;
             it.items.len() <= ELEMENTS_MAX && !has_groups
         });
-        // An index keeps its documents in memory.
         let indexing = self.indexing.as_ref();
-        is_small && indexing.is_none_or(|it| it.bytes_of(self.key(at)).is_none())
+        let is_needed = stored.value_type() == ValueType::Hash
+            && indexing.is_some_and(|it| it.needs_hot(self.key(at)));
+        is_small && !is_needed
     }
 }
 
@@ -74,11 +75,12 @@ impl Store {
         if !is_unchanged(entry, chosen.content.entry()) {
             return false;
         }
+        let encoding = entry.encoding;
         let item = Item {
             key: &chosen.key,
             value: &stub.encode(entry),
             expire_at_ms: entry.expire_at_ms,
-            encoding: entry.encoding,
+            encoding,
             access: self.dict.access(at),
             shared: None,
             large: None,
@@ -87,6 +89,7 @@ impl Store {
         self.dict.preserve(place.table, Some(at));
         self.dict
             .change(place, |table, heap| table.replace(hash, at, &item, heap));
+        self.dict.note_relocation(&chosen.key, encoding);
         true
     }
 }

@@ -8,6 +8,7 @@ use marline_indexes::search::limits::LONG_BYTES;
 use marline_indexes::search::long_documents;
 
 use super::captured::Captured;
+use crate::store::cold::detached::blocking;
 use crate::store::databases::Databases;
 use crate::store::structures::dict::Dict;
 use crate::store::undo::undo_log::Mark;
@@ -68,7 +69,9 @@ impl Databases {
                 for definition in catalog.definitions().filter(|it| it.covers(&key)) {
                     let estimate_max = room.saturating_sub(counted);
                     let need = captured.for_index(definition).map(|it| {
-                        long_documents::need(definition, &key, &*it, *room, estimate_max)
+                        blocking(|| {
+                            long_documents::need(definition, &key, &*it, *room, estimate_max)
+                        })
                     });
                     let need = need.unwrap_or_default();
                     if need.total() > *room {

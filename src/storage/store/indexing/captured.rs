@@ -1,14 +1,17 @@
-//! A value as a document of an index. A long one shares its memory with the store.
+//! A value as a document of an index. A long one shares its memory with the store, and a cold one is not read.
 
 use std::sync::Arc;
 
 use marline_documents::json::value::Value;
 use marline_indexes::search::definition::Definition;
-use marline_indexes::search::document::Document;
+use marline_indexes::search::document::{Cold, Document};
+use marline_indexes::search::error::{Error, Result};
 
 use crate::command::modules::json;
 use crate::command::op::{Encoding, ValueType};
 use crate::store::Entry;
+use crate::store::cold::detached::DetachedValue;
+use crate::store::cold::prefetch::unreadable_error;
 use crate::store::memory::long::Long;
 use crate::store::memory::usage::Usage;
 use crate::store::stored_key::StoredKey;
@@ -17,38 +20,55 @@ use crate::store::structures::dict::Dict;
 use crate::store::visit::{Content, Visit};
 
 pub(super) struct Captured {
+    document: Arc<dyn Document>,
+    is_json: bool,
+}
+
+struct HotDocument {
     content: Content,
     /// The fields that have expired at this time are absent.
     at_ms: u64,
 }
 
+#[derive(Clone)]
+struct ColdDocument {
+    value: DetachedValue,
+    /// The last millisecond of its key. Its fields do not expire.
+    until_ms: u64,
+}
+
 impl Captured {
     /// The present value of a key, even if it has expired; `None` unless it is a hash or a JSON document.
-    pub(super) fn of(dict: &mut Dict, key: &[u8]) -> Option<Arc<Captured>> {
+    pub(super) fn of(dict: &mut Dict, key: &[u8]) -> Option<Captured> {
         let hash = dict.seed().hash(key);
         let mut visit = Visit::new(dict, key, hash, 0, Usage::UNRECORDED);
-        visit.stored().filter(|it| {
+        let stored = visit.stored().filter(|it| {
             // A run that has read or copied the placeholder of a borrowed document is undone.
             let is_placeholder = it.encoding == Encoding::ModuleBytes && it.value_len() == 1;
             it.encoding.value_type() == ValueType::Hash
                 || it.module_head() == Some(&[json::TYPE.number]) && !is_placeholder
         })?;
-        // The index shares the memory of the value.
-        visit.load();
-        Some(Arc::new(Captured {
-            content: visit.content()?,
-            at_ms: 0,
-        }))
+        let is_json = stored.value_type() != ValueType::Hash;
+        let document: Arc<dyn Document> = match DetachedValue::of(stored) {
+            Some(value) => Arc::new(ColdDocument {
+                value,
+                until_ms: stored.expire_at_ms.unwrap_or(u64::MAX),
+            }),
+            None => Arc::new(HotDocument {
+                content: visit.content()?,
+                at_ms: 0,
+            }),
+        };
+        Some(Captured { document, is_json })
     }
 
     /// The document for an index, if that has its type.
-    pub(super) fn for_index(
-        self: &Arc<Self>,
-        definition: &Definition,
-    ) -> Option<Arc<dyn Document>> {
-        (self.hash().is_none() == definition.is_json).then(|| Arc::clone(self) as Arc<dyn Document>)
+    pub(super) fn for_index(&self, definition: &Definition) -> Option<Arc<dyn Document>> {
+        (self.is_json == definition.is_json).then(|| Arc::clone(&self.document))
     }
+}
 
+impl HotDocument {
     fn entry(&self) -> Entry<'_> {
         self.content.entry()
     }
@@ -59,7 +79,7 @@ impl Captured {
     }
 }
 
-impl Document for Captured {
+impl Document for HotDocument {
     fn bytes(&self) -> usize {
         StoredKey::from(self.entry()).image_bytes()
     }
@@ -71,7 +91,7 @@ impl Document for Captured {
             Long::Large(elements) => size_of_val(&**elements),
         };
         // An `Arc` has two counters.
-        size_of::<(Captured, [usize; 2])>() + value
+        size_of::<(HotDocument, [usize; 2])>() + value
     }
 
     fn whole_until_ms(&self) -> u64 {
@@ -88,7 +108,7 @@ impl Document for Captured {
             Long::Large(elements) => Long::Large(elements.clone()),
             flat => Long::Owned(flat.bytes().to_vec()),
         };
-        Some(Arc::new(Captured {
+        Some(Arc::new(HotDocument {
             content: Content {
                 value,
                 ..self.content
@@ -117,5 +137,56 @@ impl Document for Captured {
             }
             _ => None,
         }
+    }
+}
+
+impl Cold for ColdDocument {
+    fn id(&self) -> u64 {
+        self.value.id
+    }
+
+    fn read(&self, key: &[u8]) -> Result<Arc<dyn Document>> {
+        let value = self.value.read();
+        let content = Content {
+            value: value.ok_or_else(|| Error(unreadable_error(key).into()))?,
+            expire_at_ms: Some(self.until_ms).filter(|&it| it < u64::MAX),
+            encoding: self.value.encoding,
+            is_stub: false,
+        };
+        Ok(Arc::new(HotDocument { content, at_ms: 0 }))
+    }
+}
+
+impl Document for ColdDocument {
+    fn bytes(&self) -> usize {
+        self.value.image_bytes()
+    }
+
+    fn own_bytes(&self) -> usize {
+        size_of::<(ColdDocument, [usize; 2])>()
+    }
+
+    fn cold(&self) -> Option<&dyn Cold> {
+        Some(self)
+    }
+
+    fn whole_until_ms(&self) -> u64 {
+        self.until_ms
+    }
+
+    fn at(&self, at_ms: u64) -> Option<Arc<dyn Document>> {
+        (at_ms <= self.until_ms).then(|| Arc::new(self.clone()) as Arc<dyn Document>)
+    }
+
+    fn field(&self, _: &[u8]) -> Option<&[u8]> {
+        unreachable!("a cold document is read first")
+    }
+
+    fn fields(&self) -> Vec<(&[u8], &[u8])> {
+        unreachable!("a cold document is read first")
+    }
+
+    fn root(&self) -> Option<Value<'_>> {
+        unreachable!("a cold document is read first")
     }
 }

@@ -40,12 +40,13 @@ impl Indexing {
         self.prefixes.of(key).flat_map(|it| &it.names).any(|name| {
             let live = self.live.get_mut(name).expect("the index has begun");
             let definition = live.index.definition();
-            let is_document = |it: Arc<Captured>| it.for_index(definition).is_some();
+            let is_document = |it: Captured| it.for_index(definition).is_some();
             if live.occupied_in == Some(term) {
                 return false;
             }
             if is_local(definition)
-                && !(live.index.witnesses()).any(|it| capture(dict, it).is_some_and(is_document))
+                && !(live.index.witnesses())
+                    .any(|it| capture(dict, it, false).is_some_and(is_document))
             {
                 return Captured::of(dict, key).is_some_and(is_document);
             }

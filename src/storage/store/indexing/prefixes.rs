@@ -14,6 +14,8 @@ pub(super) struct Group {
     pub(super) names: BTreeSet<Name>,
     /// The bytes that they take together for one document.
     pub(super) bytes: usize,
+    /// The number of those whose documents cannot be cold.
+    pub(super) needing_hot: usize,
 }
 
 /// The prefixes of all indexes of a database.
@@ -72,11 +74,9 @@ impl Prefixes {
     pub(super) fn add(&mut self, name: &Name, definition: &Definition) {
         for prefix in shortest(definition) {
             self.count(prefix, 1);
-            self.groups
-                .entry(prefix.into())
-                .or_default()
-                .names
-                .insert(Arc::clone(name));
+            let group = self.groups.entry(prefix.into()).or_default();
+            group.names.insert(Arc::clone(name));
+            group.needing_hot += usize::from(definition.needs_hot_documents());
         }
     }
 
@@ -85,6 +85,7 @@ impl Prefixes {
             self.count(prefix, -1);
             let group = self.groups.get_mut(prefix).expect("the index was added");
             group.names.remove(&definition.name[..]);
+            group.needing_hot -= usize::from(definition.needs_hot_documents());
             if group.names.is_empty() {
                 self.groups.remove(prefix);
             }

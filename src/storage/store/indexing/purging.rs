@@ -4,7 +4,10 @@ use marline_indexes::search::definition::Definition;
 use marline_indexes::search::index;
 
 use super::captured::Captured;
+use super::state::Cause;
+use crate::store::cold::detached::blocking;
 use crate::store::databases::Databases;
+use crate::store::structures::dict::Dict;
 use crate::store::undo::undo_log::REWIND;
 use crate::testing::buggify::{self, Size};
 
@@ -12,6 +15,19 @@ use crate::testing::buggify::{self, Size};
 const SLICE_KEYS: usize = 500;
 /// The scans of one slice, if they find few keys with a prefix.
 const SCANS_MAX: usize = 8;
+
+impl Dict {
+    /// Whether queries find a key that has not expired, if its index has its latest write.
+    fn is_found(&self, definition: &Definition, key: &[u8]) -> Option<bool> {
+        let indexing = self.indexing.as_ref()?;
+        let is_written = indexing.marked.get(key) == Some(&Cause::Write)
+            || self.undo_log.contains(self.seed().hash(key), key);
+        indexing
+            .scanned(definition)
+            .filter(|_| !is_written)?
+            .finds(key)
+    }
+}
 
 impl Databases {
     /// An upper bound of the committed documents of an index, and whether its first scan is complete.
@@ -67,7 +83,11 @@ impl Databases {
         keys.retain(|key| {
             let document =
                 Captured::of(&mut store.dict, key).and_then(|it| it.for_index(definition));
-            document.is_some_and(|it| is_document(key, &*it))
+            document.is_some_and(|it| {
+                // The index saves the read of a cold value.
+                let known = it.cold().and_then(|_| store.dict.is_found(definition, key));
+                known.unwrap_or_else(|| blocking(|| is_document(key, &*it)))
+            })
         });
         (keys, cursor)
     }

@@ -91,6 +91,16 @@ pub(super) struct Agenda {
     pub(super) congested: BTreeSet<Name>,
 }
 
+/// Why a key is captured.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The first scan of some indexes has reached it.
+    Scan,
+    Write,
+    /// Its value was spilled or loaded, and has not changed.
+    Relocation,
+}
+
 #[derive(Default)]
 pub(in crate::store) struct Indexing {
     pub(super) latest: Catalog,
@@ -108,7 +118,7 @@ pub(in crate::store) struct Indexing {
     /// The cursor of the current scan, and the most indexes that it has found for one key.
     pub(super) scan: (u64, usize),
     /// The keys whose committed state has changed since their capture.
-    pub(super) marked: BTreeSet<Box<[u8]>>,
+    pub(super) marked: BTreeMap<Box<[u8]>, Cause>,
     /// Whether the last turn has left some of them.
     pub(super) is_lagging: bool,
     /// The bytes of the marked keys in the indexes.
@@ -138,7 +148,7 @@ impl Indexing {
     #[inline(never)]
     fn mark_if_covered(&mut self, key: &[u8]) {
         if let Some(bytes) = self.bytes_of(key)
-            && self.marked.insert(key.into())
+            && self.marked.insert(key.into(), Cause::Write) != Some(Cause::Write)
         {
             self.marked_bytes += bytes;
         }
@@ -175,7 +185,7 @@ impl Indexing {
             let mut later = self
                 .marked
                 .range::<[u8], _>((Bound::Included(&prefix[..]), Bound::Unbounded));
-            later.next().is_some_and(|it| it.starts_with(prefix))
+            later.next().is_some_and(|it| it.0.starts_with(prefix))
         })
     }
 

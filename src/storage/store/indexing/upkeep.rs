@@ -14,7 +14,7 @@ use marline_indexes::search::memory::{Footprint, Room};
 
 use super::captured::Captured;
 use super::prefixes::Name;
-use super::state::{Former, Indexing, Live};
+use super::state::{Cause, Former, Indexing, Live};
 use crate::command::layout::POSITIONS;
 use crate::pulse;
 use crate::store::databases::Databases;
@@ -38,6 +38,8 @@ const TAIL_MIN: usize = 1 << 10;
 const SCANNED_TAIL: usize = 1 << 15;
 /// The further changes in a tail at which writes wait.
 const TAIL_MAX: usize = 10_000;
+/// The cold documents of an index whose build is tried again at once.
+const RETRIES_MAX: usize = 1 << 10;
 /// An index is scanned again if it is behind by so many times that, and by a quarter of all keys.
 const LAG_TAILS_MAX: usize = 16;
 
@@ -146,10 +148,13 @@ fn include(names: &mut BTreeSet<Name>, name: &Name, is_member: bool) {
     };
 }
 
-/// The committed value of a key.
-pub(super) fn capture(dict: &mut Dict, key: &[u8]) -> Option<Arc<Captured>> {
+/// The committed value of a key. If an index `needs_hot` documents, a cold hash is loaded.
+pub(super) fn capture(dict: &mut Dict, key: &[u8], needs_hot: bool) -> Option<Captured> {
     pulse::tick(1);
     dict.rewind(dict.seed().hash(key), key, None);
+    if needs_hot {
+        dict.load_hash(key);
+    }
     let captured = Captured::of(dict, key);
     dict.undo(REWIND);
     captured
@@ -189,6 +194,9 @@ impl Indexing {
         };
         self.capture_marked(dict, upkeep, lag_max);
         self.continue_scan(dict, upkeep);
+        if upkeep.is_thorough {
+            self.retry_cold(dict, &upkeep.room);
+        }
         let agenda = &mut self.agenda;
         agenda.due.extend(
             agenda
@@ -231,25 +239,48 @@ impl Indexing {
     }
 
     /// Gives the committed value of a key to its indexes, or to those of the scan. Returns the number of its indexes.
-    fn put(&mut self, dict: &mut Dict, key: &[u8], is_scanned: bool) -> usize {
+    fn put(&mut self, dict: &mut Dict, key: &[u8], cause: Cause) -> usize {
+        let is_scanned = cause == Cause::Scan;
+        let needs_hot = dict.cold.is_some() && self.needs_hot(key);
+        // The capture loads the value, and the indexes that the scan does not serve have to follow.
+        if is_scanned && needs_hot && dict.is_cold(key) {
+            self.mark_relocated(key);
+        }
         let (agenda, mut captured, mut count) = (&mut self.agenda, None, 0);
         for name in self.prefixes.of(key).flat_map(|it| &it.names) {
             count += 1;
-            let is_due =
-                !agenda.unscanned.contains(name) && (!is_scanned || agenda.scanning.contains(name));
+            let is_scanning = agenda.scanning.contains(name);
+            let is_due = !agenda.unscanned.contains(name) && (!is_scanned || is_scanning);
             let live = self.live.get_mut(name).expect("the index has begun");
             let former = live.former.as_mut().filter(|_| !is_scanned);
             let own = is_due.then_some(&mut live.index);
             for index in own.into_iter().chain(former.map(|it| &mut it.index)) {
-                let captured = captured.get_or_insert_with(|| capture(dict, key)).as_ref();
-                let document = captured.and_then(|it| it.for_index(index.definition()));
-                if document.is_some() || !is_scanned {
-                    index.put(key, document);
+                let captured = captured.get_or_insert_with(|| capture(dict, key, needs_hot));
+                let document = captured
+                    .as_ref()
+                    .and_then(|it| it.for_index(index.definition()));
+                if document.is_some() || cause == Cause::Write {
+                    // A scan may not have reached the key yet.
+                    let is_relocation = cause == Cause::Relocation && !is_scanning;
+                    index.put(key, dict.change_to(document, is_relocation));
                     agenda.due.insert(Arc::clone(name));
                 }
             }
         }
         count
+    }
+
+    /// Captures the cold documents again whose builds have failed.
+    fn retry_cold(&mut self, dict: &mut Dict, room: &Room) {
+        for name in &self.agenda.untidy {
+            let index = &mut self.live.get_mut(name).expect("the index has begun").index;
+            let keys = index.cold_retries(room).take(RETRIES_MAX);
+            for key in Vec::from_iter(keys.map(Box::<[u8]>::from)) {
+                let captured = capture(dict, &key, index.definition().needs_hot_documents());
+                let document = captured.and_then(|it| it.for_index(index.definition()));
+                index.put(&key, dict.change_to(document, false));
+            }
+        }
     }
 
     fn capture_marked(&mut self, dict: &mut Dict, upkeep: &mut Upkeep, lag_max: usize) {
@@ -263,11 +294,11 @@ impl Indexing {
             upkeep.jobs[0].push(Box::new(move || drop(marked)));
         }
         while upkeep.changes_left > 0
-            && let Some(key) = self.marked.pop_first()
+            && let Some((key, cause)) = self.marked.pop_first()
         {
             upkeep.changes_left = upkeep
                 .changes_left
-                .saturating_sub(self.put(dict, &key, false).max(1));
+                .saturating_sub(self.put(dict, &key, cause).max(1));
         }
         self.marked_bytes = self.marked_bytes / count.max(1) * self.marked.len();
         self.is_lagging = !self.marked.is_empty();
@@ -305,7 +336,10 @@ impl Indexing {
                 (passed.contains(&KeyHash(hash).position()) && is_covered(key)).then(|| key.into()),
             );
         }
-        let widest = keys.iter().map(|key| self.put(dict, key, true)).max();
+        let widest = keys
+            .iter()
+            .map(|key| self.put(dict, key, Cause::Scan))
+            .max();
         self.scan = (next, widest.unwrap_or(0).max(width.div_ceil(2)));
         if next == 0 {
             self.agenda.due.append(&mut self.agenda.scanning);
@@ -489,12 +523,16 @@ impl Databases {
             (it.view(true), None, it.backlog_bytes())
         });
         let (mut keys, mut changes) = (pending(dict, definition), Changes::new());
-        let marked = indexing.iter().flat_map(|it| &it.marked);
+        let marked = indexing.iter().flat_map(|it| it.marked.keys());
         keys.extend(marked.filter(|it| definition.covers(it)).cloned());
+        let needs_hot = definition.needs_hot_documents();
         loop {
             for key in keys.drain(..) {
                 pulse::tick(1);
                 changes.entry(key).or_insert_with_key(|key| {
+                    if needs_hot {
+                        dict.load_hash(key);
+                    }
                     let document = Captured::of(dict, key)?.for_index(definition)?;
                     bytes += build_bytes(definition, key, &*document);
                     Some(document)
@@ -504,7 +542,8 @@ impl Databases {
                 return Err(NO_MEMORY);
             }
             let Some(start) = cursor else {
-                return Ok(self.ledger().latest().without_hidden(view.with(changes)));
+                let view = view.with(changes).read_by(self.document_reader());
+                return Ok(self.ledger().latest().without_hidden(view));
             };
             cursor = scan(dict, definition, start, &mut keys);
         }

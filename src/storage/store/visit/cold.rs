@@ -70,6 +70,7 @@ impl Visit<'_, '_> {
         self.dict.change(self.place, |table, heap| {
             table.replace(hash, at, &item, heap);
         });
+        self.dict.note_relocation(self.key, item.encoding);
         self.resume();
     }
 }
