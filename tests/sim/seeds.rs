@@ -53,6 +53,22 @@ fn short_seeds_with_search_pass() {
 }
 
 #[test]
+fn short_seeds_with_cold_documents_pass() {
+    for (seed, needs_loans, needs_moves) in [(1, false, false), (2, true, false), (3, false, true)]
+    {
+        let options = RunOptions {
+            has_search: true,
+            needs_spills: true,
+            needs_loans,
+            needs_moves,
+            seconds: 10,
+            ..RunOptions::new(0)
+        };
+        check(seed..=seed, &options);
+    }
+}
+
+#[test]
 fn the_largest_random_seed_passes_twice_with_the_same_trace() {
     let options = RunOptions::new((1 << 48) - 1);
     assert_eq!(campaign::run_one(&options, false), 0, "the seed failed");

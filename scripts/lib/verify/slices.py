@@ -114,6 +114,7 @@ SLICES = [
     Slice("spills", 3, seeds("--spills", 150), SIMULATOR, REPLICATION),
     Slice("search-plain", 1, seeds("--search", 100), SIMULATOR, SEARCH),
     Slice("search-loans", 3, seeds("--search --loans", 100), SIMULATOR, SEARCH),
+    Slice("search-spills", 4, seeds("--search --spills --moves", 100), SIMULATOR, SEARCH),
     Slice("search-moves", 4, seeds("--search --moves", 100), SIMULATOR, SEARCH),
     Slice("fresh-plain", 2, seeds("", 80, first="SEED"), SIMULATOR, REPLICATION, fresh_seed),
     Slice("fresh-moves", 2, seeds("--moves", 60, first="SEED"), SIMULATOR, MOVES, fresh_seed),

@@ -133,9 +133,11 @@ fn loaded_shards(world: &World, node: usize) -> Vec<u16> {
     numbers.filter(|it| *it < count).collect()
 }
 
-/// Checks that each index, with the marked and the uncommitted keys, has exactly the keys of its replica.
+/// Checks that each index, with the marked and the uncommitted keys, has exactly the keys of its replica. It
+/// reads all cold documents, so it leaves out the nodes on which that may fail.
 pub fn check_indexes(world: &mut World) {
-    for node in world.nodes() {
+    let is_readable = |&node: &usize| !world.may_fail_cold_reads(node);
+    for node in Vec::from_iter(world.nodes().filter(is_readable)) {
         for shard in loaded_shards(world, node) {
             let engine = &mut world.node_mut(node).unwrap().engine;
             let at_ms = engine.at_ms();

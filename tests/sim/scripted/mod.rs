@@ -16,6 +16,7 @@ mod catalog;
 mod catalog_lease;
 mod clients;
 mod clocks;
+mod cold_documents;
 mod commit_notices;
 mod confinement;
 mod damaged_values;

@@ -264,14 +264,18 @@ impl World {
     /// The digest of a replica, which reads its cold values from the disk. `None` if such a read may fail.
     pub fn digest(&self, node: usize, shard: u16) -> Option<u64> {
         let process = self.node(node)?;
-        let mut replicas = process.engine.keyspace.replicas();
-        let has_cold_values = replicas.any(|it| it.store().value_files().is_some());
-        let may_fail =
-            || self.machines[node - 1].disk.may_fail_reads() || self.has_damaged_values(node);
-        match has_cold_values && may_fail() {
+        match self.may_fail_cold_reads(node) {
             true => None,
             false => process.digest(shard),
         }
+    }
+
+    /// Whether a running node has cold values, and the read of one may fail.
+    pub fn may_fail_cold_reads(&self, node: usize) -> bool {
+        let process = self.node(node);
+        let mut replicas = process.iter().flat_map(|it| it.engine.keyspace.replicas());
+        replicas.any(|it| it.store().value_files().is_some())
+            && (self.machines[node - 1].disk.may_fail_reads() || self.has_damaged_values(node))
     }
 
     /// Whether a running node reads from a corrupted value file. The node does not learn of it by this call.
