@@ -257,9 +257,13 @@ impl Index {
         self.backlog() == 0 && self.parts.iter().all(|it| it.alive == 0)
     }
 
-    /// Gives a key a document, or none.
-    pub fn put(&mut self, key: &[u8], change: impl Into<Change>) {
-        let mut change = change.into();
+    /// Gives a key a hot document, or none.
+    pub fn put(&mut self, key: &[u8], document: Option<Arc<dyn Document>>) {
+        self.change(key, document.into());
+    }
+
+    /// Gives a key any new state.
+    pub fn change(&mut self, key: &[u8], mut change: Change) {
         // The earlier change that this one replaces may still need its build.
         change.is_relocation =
             change.is_relocation && self.tail.get(key).is_none_or(|it| it.is_relocation);

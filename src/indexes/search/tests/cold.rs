@@ -100,7 +100,7 @@ fn built(arguments: &str, texts: &[&str]) -> (Index, Vec<Arc<OnDisk>>) {
     let mut index = Index::new(define(arguments));
     let all = Vec::from_iter((0..).zip(texts).map(|(id, text)| on_disk(id, text)));
     for (key, document) in (b'a'..).zip(&all) {
-        index.put(&[key], write(document));
+        index.change(&[key], write(document));
     }
     settle(&mut index);
     assert_eq!(take_reads(&all), vec![1; all.len()]);
@@ -132,7 +132,7 @@ fn a_spill_reads_nothing_and_frees_the_hot_document() {
     index.put(b"a", Some(Arc::clone(&hot) as Arc<dyn Document>));
     settle(&mut index);
     let cold = [on_disk(0, "t=x")];
-    index.put(b"a", relocation(&cold[0]));
+    index.change(b"a", relocation(&cold[0]));
     settle(&mut index);
     assert_eq!((Arc::strong_count(&hot), take_reads(&cold)), (1, vec![0]));
     assert_eq!(ask(&index, "FT.SEARCH i @t:{x}"), "1 a (t x)");
@@ -141,8 +141,8 @@ fn a_spill_reads_nothing_and_frees_the_hot_document() {
 #[test]
 fn a_spill_does_not_hide_a_write_that_awaits_its_build() {
     let (mut index, _) = built("SCHEMA t TAG", &["t=x"]);
-    index.put(b"a", Some(Arc::new(Sample::of("t=y")) as Arc<dyn Document>));
-    index.put(b"a", relocation(&on_disk(1, "t=y")));
+    index.put(b"a", Some(Arc::new(Sample::of("t=y"))));
+    index.change(b"a", relocation(&on_disk(1, "t=y")));
     settle(&mut index);
     assert_eq!(ask(&index, "FT.SEARCH i @t:{y}"), "1 a (t y)");
 }
@@ -152,10 +152,7 @@ fn a_dead_document_is_not_read_and_keeps_its_place_in_an_older_view() {
     let texts = ["t=w", "t=v", "t=x", "t=y", "t=z", "t=zz"];
     let (mut index, all) = built("SCHEMA t TAG SORTABLE", &texts);
     let (older, query) = (index.view(true), "FT.SEARCH i * SORTBY t LIMIT 0 1");
-    index.put(
-        b"b",
-        Some(Arc::new(Sample::of("t=zzz")) as Arc<dyn Document>),
-    );
+    index.put(b"b", Some(Arc::new(Sample::of("t=zzz"))));
     assert_eq!(ask(&index, query), "6 a (t w)");
     assert_eq!(take_reads(&all)[1], 0);
     let allowance = Allowance::new(1 << 20, &|| false);
@@ -187,12 +184,12 @@ fn a_document_that_its_build_cannot_read_fails_all_queries_until_a_retry() {
     let (mut index, _) = built("SCHEMA t TAG", &["t=x"]);
     let damaged = on_disk(1, "t=x");
     damaged.is_damaged.store(true, Relaxed);
-    index.put(b"b", write(&damaged));
+    index.change(b"b", write(&damaged));
     settle(&mut index);
     assert_eq!(ask(&index, "FT.SEARCH i @t:{x} NOCONTENT"), "IOERR b");
     assert_eq!(Vec::from_iter(index.cold_retries(&Room::default())), [b"b"]);
     damaged.is_damaged.store(false, Relaxed);
-    index.put(b"b", write(&damaged));
+    index.change(b"b", write(&damaged));
     settle(&mut index);
     assert_eq!(ask(&index, "FT.SEARCH i @t:{x} NOCONTENT"), "2 a b");
     assert!(index.is_tidy());

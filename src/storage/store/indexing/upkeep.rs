@@ -262,7 +262,7 @@ impl Indexing {
                 if document.is_some() || cause == Cause::Write {
                     // A scan may not have reached the key yet.
                     let is_relocation = cause == Cause::Relocation && !is_scanning;
-                    index.put(key, dict.change_to(document, is_relocation));
+                    index.change(key, dict.change_to(document, is_relocation));
                     agenda.due.insert(Arc::clone(name));
                 }
             }
@@ -278,7 +278,7 @@ impl Indexing {
             for key in Vec::from_iter(keys.map(Box::<[u8]>::from)) {
                 let captured = capture(dict, &key, index.definition().needs_hot_documents());
                 let document = captured.and_then(|it| it.for_index(index.definition()));
-                index.put(&key, dict.change_to(document, false));
+                index.change(&key, dict.change_to(document, false));
             }
         }
     }
