@@ -9,19 +9,10 @@ import tempfile
 
 from support import moves
 from support.balancer import balanced_cluster
-from support.frameworks import installed
+from support.frameworks import APPS, installed, python
 from support.harness import check, contains, equal, run, scenario
 from support.programs import worker
 from support.server import ROOT, Server, eventually
-
-APPS = ROOT / "tests/scenarios/documents/apps"
-NO_TELEMETRY = ("DO_NOT_TRACK=1", "HF_HUB_OFFLINE=1", "LANGSMITH_TRACING=false", "MEM0_TELEMETRY=False")
-
-
-def python(program, environment="current"):
-    """The command of a program, which gets none of the user's variables, such as API keys and proxies."""
-    interpreter = installed(environment) / "bin/python"
-    return ["env", "-i", "HOME=.", f"PYTHONPATH={ROOT / 'tests'}", *NO_TELEMETRY, interpreter, APPS / program]
 
 
 def url(target):
