@@ -21,6 +21,7 @@ mod shard;
 #[expect(dead_code, reason = "the command line is for scripts/sim")]
 mod sim;
 mod store {
+    mod chunks;
     mod cold;
     mod filters;
     mod sketches;

@@ -80,7 +80,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<(Size, usize)> {
             Size::StorePages => return None,
             Size::StepKeys | Size::MovedKey | Size::LentKey | Size::FlatDocument => return None,
             Size::Backlog | Size::HotBytes | Size::ColdValue | Size::ValueFile => return None,
-            Size::ScrubPeriod => return None,
+            Size::ScrubPeriod | Size::Chunk => return None,
             Size::Inflight | Size::SnapshotSlice | Size::BlocksAhead | Size::PendingReplies => 6,
         };
         let chosen = rng.usize(1..=most);
@@ -267,6 +267,7 @@ impl Swarm {
             (Size::ColdValue, choose(&mut rng, &[1, 1, 8])),
             (Size::ValueFile, choose(&mut rng, &[400, 8_000, 64 << 20])),
             (Size::ScrubPeriod, choose(&mut rng, &[500, 5_000])),
+            (Size::Chunk, choose(&mut rng, &[1, 1, 100, 32 << 10])),
         ]);
     }
 

@@ -74,11 +74,13 @@ pub enum Size {
     ValueFile,
     /// Milliseconds in which the scrub verifies all value files.
     ScrubPeriod,
+    /// Bytes of a chunk of a list or a stream.
+    Chunk,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 25] = [
+    pub const ALL: [Size; 26] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -104,6 +106,7 @@ impl Size {
         Size::ColdValue,
         Size::ValueFile,
         Size::ScrubPeriod,
+        Size::Chunk,
     ];
 }
 

@@ -5,9 +5,12 @@
 
 use super::tiers::reads::AppliedValues;
 use super::{Engine, Thread};
+use crate::command::encode::{self, Change};
 use crate::reactor::backend::READ_THREADS;
 use crate::store::cold::cache::Presence;
-use crate::store::cold::prefetch::PinnedValues;
+use crate::store::cold::prefetch::{ColdValue, PinnedValues};
+use crate::store::cold::survey::{Need, Survey};
+use crate::store::databases::Databases;
 use crate::testing::buggify::{self, Size};
 
 /// Values of one job. A slow read delays the others.
@@ -16,6 +19,36 @@ const JOB_VALUES_MAX: usize = 16;
 const AHEAD_VALUES_MAX: usize = 1_024;
 /// The entries of a shard that may wait for values.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
+
+/// Passes the cold values that the changes of an entry with this time need to `found`, until it returns false. The next
+/// chunks of a consumer are among them: a later change of the same entry may need these.
+fn for_each_value(
+    store: &Databases,
+    changes: &[u8],
+    at_ms: u64,
+    found: &mut dyn FnMut(ColdValue) -> bool,
+) {
+    for change in encode::changes(changes) {
+        if let Change::One(op) = change {
+            let mut survey = Survey::default();
+            store.survey(
+                op.db,
+                op.key,
+                at_ms,
+                Need::Operation(&op.action),
+                &mut survey,
+            );
+            if !survey
+                .values
+                .into_iter()
+                .chain(survey.ahead)
+                .all(&mut *found)
+            {
+                return;
+            }
+        }
+    }
+}
 
 impl<T: Default + 'static> Engine<T> {
     /// Whether a unit may request values now. If not, a job ends later. Their size does not matter: a large request
@@ -75,12 +108,19 @@ impl<T: Default + 'static> Engine<T> {
         let (shard, reads) = (&self.keyspace.shards()[index], &mut self.cold_reads);
         let (store, number) = (shard.store(), shard.number());
         // A sole replica lets keys expire by its clock, so it must not lag behind its log.
-        let may_wait = store.cold().keys > 0 && !shard.is_alone();
+        let may_wait = !store.cold().is_empty() && !shard.is_alone();
         let Some(next) = shard.foreign_entries().next().filter(|_| may_wait) else {
             return false;
         };
-        let is_requested = |it: &AppliedValues| next.index <= it.last_index;
-        if !reads.of_followers.get(&number).is_some_and(is_requested) {
+        // The chunks of an entry depend on the entries before it, and on the chunks that it has read first.
+        let is_requested = |it: &mut AppliedValues| {
+            next.index <= it.last_index && (store.cold().chunks == 0 || !it.pinned.is_complete())
+        };
+        if !reads
+            .of_followers
+            .get_mut(&number)
+            .is_some_and(is_requested)
+        {
             let mut ahead = AppliedValues {
                 last_index: next.index,
                 pinned: PinnedValues::default(),
@@ -91,7 +131,7 @@ impl<T: Default + 'static> Engine<T> {
             for entry in shard.foreign_entries().filter(|it| !it.is_members) {
                 ahead.last_index = entry.index;
                 let mut is_missing = false;
-                store.cold_values_of(&entry.changes, entry.at_ms, &mut |value| {
+                for_each_value(store, &entry.changes, entry.at_ms, &mut |value| {
                     is_missing |= value.presence() != Presence::Cached;
                     values_left -= 1;
                     bytes_left = bytes_left.saturating_sub(value.bytes());

@@ -9,7 +9,7 @@
 //! - `lookups`: hits and misses. `remote`: borrowed keys that stay in their lenders. `modules`: module types.
 
 mod all_keys;
-mod collections;
+pub(crate) mod collections;
 mod conditional;
 mod generic;
 mod lookups;
@@ -17,7 +17,7 @@ mod modules;
 pub mod remote;
 mod search;
 mod stream_settings;
-mod streams;
+pub(crate) mod streams;
 
 use crate::command::data::{Command, Many, Time};
 use crate::command::encode::{Change, TransferKind};

@@ -50,7 +50,7 @@ use super::log_writer::segments::Segments;
 use super::snapshots::Snapshots;
 use super::snapshots::plan::SavedSize;
 use super::startup::{FirstRecord, LoadOptions, Loaded, Loading, Marked, Progress, Spilling};
-use super::tiers::{TIERING_VERSION, Tiering};
+use super::tiers::{CHUNKS_VERSION, TIERING_VERSION, Tiering};
 use super::{Engine, Event, Thread};
 
 /// The contents of a data directory.
@@ -389,6 +389,7 @@ impl<T: Default + 'static> Engine<T> {
         let bytes_max = loading.options.hot_bytes_max.filter(|_| may_spill);
         loading.spilling = bytes_max.map(|bytes_max| Spilling {
             bytes_max,
+            takes_chunks: map.as_ref().is_none_or(|it| it.version >= CHUNKS_VERSION),
             history_ms: has_history.then_some(self.clock.at_ms),
             shards: BTreeSet::new(),
         });

@@ -1,6 +1,7 @@
 //! Transactions and scripts on [cold values](super::cold_values): they wait for their declared keys, and are undone at
-//! another one.
+//! another one. A script does not declare its chunks.
 
+use super::cold_needs::{self, Parsed};
 use super::cold_values::{may_wait, missing_bytes, wait};
 use super::command::Step;
 use super::unit::{Unit, Work};
@@ -12,7 +13,9 @@ use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::store::cold::cache::Presence;
 use crate::store::cold::prefetch::ColdValue;
+use crate::store::cold::survey::{Need, Survey};
 use crate::store::working;
+use crate::wire::request::Args;
 
 /// How often a transaction or script is undone for values.
 const UNDONE_RUNS_MAX: u32 = 2;
@@ -22,32 +25,57 @@ pub(super) fn wait_for_declared(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) 
     if !ctx.node.engine.has_value_files() || !may_wait(ctx) {
         return None;
     }
-    let (at_ms, mut db, mut values) = (ctx.node.engine.at_ms(), ctx.db, Vec::new());
-    let keyspace = &mut ctx.node.engine.keyspace;
-    let mut add = |db: u8, key: &[u8]| {
-        values.extend(keyspace.cold_value((db, key), None, View::Latest, at_ms));
+    let (mut db, node) = (ctx.db, &mut *ctx.node);
+    let (time, mut survey) = (
+        node.engine.time(),
+        Survey::new(node.engine.keyspace.streams),
+    );
+    let has_chunks = node.engine.keyspace.cold().chunks > 0;
+    let mut add = |node: &mut Node, db: u8, key: &[u8], need: Need<'_>| {
+        (node.engine.keyspace).survey((db, key), need, View::Latest, time.at_ms, &mut survey);
+    };
+    let mut add_command = |node: &mut Node, db: u8, spec, args, keys: Option<Args<'_>>| {
+        if let Some(keys) = keys {
+            return keys.iter().for_each(|key| add(node, db, key, Need::Value));
+        }
+        match has_chunks
+            .then(|| parse::data(spec, args, time, db))
+            .flatten()
+        {
+            Some(Ok(ref command)) => {
+                let parsed = Parsed {
+                    spec,
+                    args,
+                    command,
+                };
+                cold_needs::for_each(node, parsed, &mut |node, key, need| {
+                    add(node, db, key, need)
+                });
+            }
+            _ => (Claim::of_values(spec, args).keys.iter())
+                .for_each(|key| add(node, db, key, Need::Value)),
+        }
     };
     match unit.work {
-        Work::Command(_, Step::Script(Ok(call))) => call.keys.iter().for_each(|key| add(db, key)),
-        Work::Command(args, Step::Data(Ok(_))) => {
-            (Claim::of_values(unit.spec, args).keys.iter()).for_each(|key| add(db, key));
+        Work::Command(args, Step::Script(Ok(call))) => {
+            add_command(node, db, unit.spec, args, Some(call.keys))
         }
+        Work::Command(args, Step::Data(Ok(_))) => add_command(node, db, unit.spec, args, None),
         Work::Transaction(exec) => {
             for part in &exec.parts {
                 match &part.call {
-                    Some(call) => {
-                        (call.iter().flat_map(|it| it.keys.iter())).for_each(|key| add(db, key));
-                    }
+                    Some(Ok(call)) => add_command(node, db, part.spec, part.args, Some(call.keys)),
+                    Some(Err(_)) => {}
                     None if part.spec.id == CommandId::Select => {
                         db = parse::selected(part.args).unwrap_or(db);
                     }
-                    None => (Claim::of_values(part.spec, part.args).keys.iter())
-                        .for_each(|key| add(db, key)),
+                    None => add_command(node, db, part.spec, part.args, None),
                 }
             }
         }
         Work::Command(..) | Work::Watch(..) => {}
     }
+    let values = survey.values;
     let is_missing =
         |it: &ColdValue| matches!(it.presence(), Presence::Absent | Presence::Requested);
     let fits = working::is_available(missing_bytes(values.iter()));

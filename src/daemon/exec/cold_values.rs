@@ -10,9 +10,9 @@
 //! nothing. A unit without cold values sees no difference.
 
 use super::account;
+use super::cold_needs::{self, Parsed};
 use super::tiering;
-use crate::command::data::{Command, Many};
-use crate::command::op::Action;
+use crate::command::data::Command;
 use crate::command::spec::{CommandSpec, Keys};
 use crate::command::{parse, resolve};
 use crate::engine::keyspace::View;
@@ -20,13 +20,13 @@ use crate::node::Node;
 use crate::node::clients::message::Message;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::TRANSFERS_VERSION;
 use crate::node::peers::messages::Attempt;
 use crate::node::waits::{Reason, Waits};
 use crate::order::outcome::Outcome;
 use crate::reactor::net::Net;
 use crate::store::cold::cache::Presence;
-use crate::store::cold::prefetch::{ColdValue, PinnedValues, needs_value, unreadable_error};
+use crate::store::cold::prefetch::{ColdValue, unreadable_error};
+use crate::store::cold::survey::Survey;
 use crate::store::working;
 use crate::wire::request::{Args, Limits, Parser, Progress};
 
@@ -40,51 +40,6 @@ const AHEAD_BYTES_MAX: usize = 256 << 10;
 /// [`failure`](crate::node::cold::ColdUnits::failure).
 pub const UNREAD: &str = "IOERR cannot read the value of '<key>' from the disk";
 
-/// A cold value with its key.
-struct Needed<'a> {
-    key: &'a [u8],
-    value: ColdValue,
-}
-
-/// The cold values that a command may read.
-#[inline]
-fn needed<'a>(
-    node: &mut Node,
-    (db, view): (u8, View),
-    spec: &CommandSpec,
-    args: Args<'a>,
-    command: &Command<'a>,
-) -> Vec<Needed<'a>> {
-    let (at_ms, keeps_stubs) = (
-        node.engine.at_ms(),
-        node.common_version() >= TRANSFERS_VERSION,
-    );
-    let (keyspace, mut all) = (&mut node.engine.keyspace, Vec::new());
-    let is_transfer = match *command {
-        Command::Many(Many::Rename { from, to, .. } | Many::Copy { from, to, .. }) => {
-            keeps_stubs && keyspace.shard_of(from) == keyspace.shard_of(to)
-        }
-        Command::Many(Many::Move { .. }) => keeps_stubs,
-        _ => false,
-    };
-    let mut add = |key: &'a [u8], read: Option<&Action<'_>>| {
-        if let Some(value) = keyspace.cold_value((db, key), read, view, at_ms) {
-            all.push(Needed { key, value });
-        }
-    };
-    match command {
-        Command::One(op) if needs_value(&op.action) => add(op.key, Some(&op.action)),
-        Command::One(_)
-        | Command::Many(
-            Many::Set { .. } | Many::SetEx { .. } | Many::Count { .. } | Many::Restore { .. },
-        ) => {}
-        Command::Many(_) if is_transfer => {}
-        Command::Many(Many::Rename { from, .. } | Many::Copy { from, .. }) => add(from, None),
-        Command::Many(_) => (spec.keys.positions(args)).for_each(|at| add(args.at(at), None)),
-    }
-    all
-}
-
 /// Precedes a command. Returns its flow if it waits for values or cannot read them: it is then not executed.
 #[inline(never)]
 pub(super) fn require<'a>(
@@ -93,40 +48,87 @@ pub(super) fn require<'a>(
     args: Args<'a>,
     command: &Command<'a>,
 ) -> Option<Flow> {
-    let needed = needed(ctx.node, (ctx.db, ctx.scope.view), spec, args, command);
-    if needed.is_empty() {
-        return None;
-    }
+    let (parsed, db, view) = (
+        Parsed {
+            spec,
+            args,
+            command,
+        },
+        ctx.db,
+        ctx.scope.view,
+    );
+    let (at_ms, mut survey) = (
+        ctx.node.engine.at_ms(),
+        Survey::new(ctx.node.engine.keyspace.streams),
+    );
+    cold_needs::for_each(ctx.node, parsed, &mut |node, key, need| {
+        (node.engine.keyspace).survey((db, key), need, view, at_ms, &mut survey);
+    });
+    (!survey.is_empty()).then(|| obtain(ctx, parsed, survey))?
+}
+
+/// Brings the values of a survey into their caches. Returns as [`require`].
+fn obtain(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>, survey: Survey) -> Option<Flow> {
     // A write loads its values, also one that only removes elements.
-    if command.is_write() && may_wait(ctx) && tiering::is_behind(ctx.node) {
+    if parsed.command.is_write() && may_wait(ctx) && tiering::is_behind(ctx.node) {
         return Some(Flow::Waits(Reason::Memory(ctx.scope.only.unwrap_or(0))));
     }
-    if needed
-        .iter()
-        .all(|it| it.value.presence() == Presence::Cached)
-    {
-        return None;
+    if let Err(text) = working::ask(missing_bytes(survey.values.iter()) + survey.loaded_bytes) {
+        return Some(lack_memory(ctx, parsed.spec, text));
     }
-    if let Err(text) = working::ask(missing_bytes(needed.iter().map(|it| &it.value))) {
-        ctx.reply.set_lack_of_memory();
-        return Some(fail(ctx, spec, text.to_owned()));
-    }
-    let values = || needed.iter().map(|it| it.value.clone());
-    if values().all(|it| it.presence() != Presence::Failed) {
-        if may_wait(ctx) {
-            return Some(wait(ctx, values().collect()));
-        }
-        if may_undo(ctx) {
-            ctx.node.waiting.cold.missed = values().collect();
+    let has = |presence| survey.values.iter().any(|it| it.presence() == presence);
+    let is_missing = has(Presence::Absent) || has(Presence::Requested);
+    let flow = match has(Presence::Failed) {
+        false if is_missing && may_wait(ctx) => Some(wait(ctx, survey.values)),
+        false if is_missing && may_undo(ctx) => {
+            ctx.node.waiting.cold.missed = survey.values;
             ctx.abort = Some(UNREAD);
-            return Some(ctx.error(UNREAD));
+            Some(ctx.error(UNREAD))
         }
+        false if !is_missing && !survey.is_partial => None,
+        _ => read_blocking(ctx, parsed),
+    };
+    request_ahead(ctx.node, &survey.ahead);
+    flow
+}
+
+/// Reads the values of a command while the reactor waits. Returns its flow if it fails.
+fn read_blocking(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>) -> Option<Flow> {
+    let (db, view, node) = (ctx.db, ctx.scope.view, &mut *ctx.node);
+    let (at_ms, mut survey) = (
+        node.engine.at_ms(),
+        Survey::blocking(node.engine.keyspace.streams),
+    );
+    let mut unreadable = None;
+    ctx.net.without_keepalives(&mut || {
+        cold_needs::for_each(node, parsed, &mut |node, key, need| {
+            (node.engine.keyspace).survey((db, key), need, view, at_ms, &mut survey);
+            unreadable = unreadable.or(survey.unreadable.as_ref().and(Some(key)));
+        });
+    });
+    let room = working::ask(survey.loaded_bytes);
+    node.waiting.cold.pinned = survey.into_pinned();
+    match unreadable {
+        Some(key) => Some(fail(ctx, parsed.spec, unreadable_error(key))),
+        None => room.err().map(|text| lack_memory(ctx, parsed.spec, text)),
     }
-    let mut pinned = PinnedValues::default();
-    let mut read = || needed.iter().find(|it| !pinned.add_blocking(&it.value));
-    let unreadable = ctx.net.without_keepalives(&mut read);
-    ctx.node.waiting.cold.pinned = pinned;
-    unreadable.map(|it| fail(ctx, spec, unreadable_error(it.key)))
+}
+
+/// Begins to read values that later commands may need. Returns false if enough are being read.
+pub(super) fn request_ahead(node: &mut Node, values: &[ColdValue]) -> bool {
+    values.iter().all(|value| {
+        // They stay in the cache only until it has been filled once.
+        let has_room = node.engine.may_prefetch(2 * value.bytes());
+        if has_room {
+            node.engine.cold_reads.request(value);
+        }
+        has_room
+    })
+}
+
+fn lack_memory(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) -> Flow {
+    ctx.reply.set_lack_of_memory();
+    fail(ctx, spec, text.to_owned())
 }
 
 /// Rejects a command. Its transaction or script is undone.
@@ -211,17 +213,26 @@ pub fn prefetch(node: &mut Node, db: u8, args: Args<'_>) -> bool {
     let Some((spec, Ok(command))) = parsed else {
         return true;
     };
-    for Needed { key, value } in needed(node, (db, View::Latest), spec, args, &command) {
-        let engine = &mut node.engine;
-        // They stay in the cache only until it has been filled once.
-        if !engine.may_prefetch(2 * value.bytes()) {
-            return false;
-        }
-        if engine.keyspace.is_leader(engine.keyspace.shard_of(key)) {
-            engine.cold_reads.request(&value);
-        }
-    }
-    true
+    let (at_ms, mut survey) = (
+        node.engine.at_ms(),
+        Survey::new(node.engine.keyspace.streams),
+    );
+    let command = &command;
+    cold_needs::for_each(
+        node,
+        Parsed {
+            spec,
+            args,
+            command,
+        },
+        &mut |node, key, need| {
+            let keyspace = &mut node.engine.keyspace;
+            if keyspace.is_leader(keyspace.shard_of(key)) {
+                keyspace.survey((db, key), need, View::Latest, at_ms, &mut survey);
+            }
+        },
+    );
+    request_ahead(node, &survey.values)
 }
 
 /// Follows a request of a session that waits: prefetches for the requests in the `input` after it.

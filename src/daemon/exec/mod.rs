@@ -30,6 +30,7 @@ pub mod account;
 pub mod admit;
 pub mod blocking;
 pub mod call;
+pub mod cold_needs;
 mod cold_units;
 pub mod cold_values;
 pub mod command;

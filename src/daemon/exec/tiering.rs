@@ -17,13 +17,13 @@ use crate::reactor::timer::Nanos;
 /// follow in the next turn.
 #[inline]
 pub fn advance(node: &mut Node, now: Nanos) -> bool {
-    (node.config.options.memory.cold_bytes_max > 0 || node.engine.has_value_files())
-        && advance_spills(node, now)
+    (node.has_tiering() || node.engine.has_value_files()) && advance_spills(node, now)
 }
 
 fn advance_spills(node: &mut Node, now: Nanos) -> bool {
     node.waiting.cold.end_turn(now);
     node.engine.hot_bytes_max = node.hot_bytes_max().filter(|_| node.has_tiering());
+    node.engine.allow_chunks(node.has_chunks());
     let limit = node.config.options.memory.bytes_max;
     if limit == 0 {
         (node.engine).set_caching(file_bytes_max() / 4, !node.memory.account.is_near_limit());

@@ -20,8 +20,10 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::store::Entry;
+use crate::store::cold::blocks::ChunkedLength;
 use crate::store::databases;
 use crate::store::gatherer::{Gatherer, key_of};
+use crate::store::long_dump::LongDump;
 use crate::wire::rdb::file::Encoder;
 use crate::wire::rdb::write::Dialect;
 
@@ -34,6 +36,10 @@ const STALL_NANOS_MAX: Nanos = 30_000_000_000;
 /// Converts the blocks of snapshots.
 struct Converter {
     gatherer: Gatherer,
+    /// The key with chunks that is being written. It is not gathered.
+    long: Option<LongDump>,
+    /// Those of the next such keys.
+    lengths: VecDeque<ChunkedLength>,
     encoder: Encoder,
     /// How far the times of the store are ahead of the clock.
     ahead_ms: u64,
@@ -41,22 +47,37 @@ struct Converter {
 
 impl Converter {
     fn convert(&mut self, blocks: &[Vec<u8>], is_last: bool) {
-        let mut encode = |db, key: &[u8], entry: Entry<'_>| {
-            let mut key = key_of(db, key, entry);
-            key.expire_earlier(self.ahead_ms);
-            self.encoder.key(&key);
-        };
         for block in blocks {
             let read = databases::read_block(block, &mut |db, key, entry| {
-                let added = self.gatherer.add((db, key), entry, &mut encode);
-                added.expect("a snapshot begins each collection");
+                self.add(db, key, entry);
                 true
             });
             read.expect("a snapshot gathers valid blocks");
         }
         if is_last {
-            self.gatherer.finish(&mut encode);
+            (self.gatherer).finish(&mut encoding(&mut self.encoder, self.ahead_ms));
         }
+    }
+
+    fn add(&mut self, db: u8, key: &[u8], entry: Entry<'_>) {
+        let next = || Some(LongDump::new(self.lengths.pop_front()?, self.ahead_ms));
+        if let Some(mut long) = self.long.take().or_else(next) {
+            let is_last = long.add(db, key, entry, &mut self.encoder);
+            self.long = (!is_last).then_some(long);
+        } else {
+            let encode = &mut encoding(&mut self.encoder, self.ahead_ms);
+            let added = self.gatherer.add((db, key), entry, encode);
+            added.expect("a snapshot begins each collection");
+        }
+    }
+}
+
+/// Gives whole keys to an encoder.
+fn encoding(encoder: &mut Encoder, ahead_ms: u64) -> impl FnMut(u8, &[u8], Entry<'_>) {
+    move |db, key, entry| {
+        let mut key = key_of(db, key, entry);
+        key.expire_earlier(ahead_ms);
+        encoder.key(&key);
     }
 }
 
@@ -122,6 +143,8 @@ pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, dialect: Dialect) {
         mark,
         converter: Some(Converter {
             gatherer: Gatherer::default(),
+            long: None,
+            lengths: VecDeque::new(),
             encoder,
             ahead_ms: node.engine.time().ahead_ms,
         }),
@@ -203,7 +226,12 @@ fn convert_slice(cx: &mut Cx<'_, Node>, mut transfer: Transfer) {
     }
     let convert = move || {
         match slice.map(Slice::expand) {
-            Some(Ok(Expanded { blocks, expansion })) => {
+            Some(Ok(Expanded {
+                blocks,
+                lengths,
+                expansion,
+            })) => {
+                converter.lengths.extend(lengths);
                 converter.convert(&blocks, false);
                 transfer.unsent = converter.encoder.take().into();
                 (transfer.converter, transfer.expansion) = (Some(converter), expansion);

@@ -1,7 +1,7 @@
 //! The limits of [tiering](crate::exec::tiering).
 
 use super::Node;
-use crate::engine::tiers::TIERING_VERSION;
+use crate::engine::tiers::{CHUNKS_VERSION, TIERING_VERSION};
 use crate::testing::buggify::{self, Size};
 use crate::topology::map::META;
 
@@ -23,8 +23,14 @@ impl Node {
     }
 
     /// Whether values are spilled when the memory is short.
+    #[inline]
     pub fn has_tiering(&self) -> bool {
         self.cold_bytes_max() > 0 || buggify::size(Size::HotBytes, 0) > 0
+    }
+
+    /// Whether spills take lists and streams in chunks.
+    pub fn has_chunks(&self) -> bool {
+        self.common_version() >= CHUNKS_VERSION
     }
 
     /// The memory of the keys that a load keeps to.

@@ -4,8 +4,9 @@
 //! had ended when the last snapshot began.** A dead id stays dead. `tests/rust/dead_values.rs` checks that rule with a
 //! model.
 //!
-//! Uncommitted writes have no further ids. They get a stub only by copying it, and the undo record of their source then
-//! keeps it for a snapshot, which has the committed state.
+//! A snapshot has the committed state. Uncommitted writes get a stub or a chunk by copying it, and the undo record of
+//! their source then keeps it for the snapshot. A spill that takes chunks of a key with uncommitted writes counts as
+//! running until these are committed.
 //!
 //! ```text
 //!   a snapshot begins: Cutoff ─▶ it is durable, older readers have ended ─▶ plan ─▶ Rewrite::run, one after the other
@@ -23,7 +24,7 @@ use crate::disk::values::file::{ValueFile, file_bytes_max};
 use crate::disk::values::name::{ValueFileName, ValueId};
 use crate::disk::{DIRECTORY, Damage, FileInfo, history};
 use crate::shard::meta::CONTINUES;
-use crate::store::cold::blocks::{read_end, take_stubs};
+use crate::store::cold::blocks::{Cold, read_end, take_cold};
 use crate::store::cold::stub::Stub;
 use crate::store::databases::Databases;
 
@@ -39,6 +40,8 @@ const PLANNED_IDS_MAX: usize = 1 << 20;
 pub struct Cutoff {
     /// The spills of all ids before this one had ended.
     pub end: ValueId,
+    /// No id from this one on is dead: uncommitted writes may have it.
+    dead_end: ValueId,
     /// Whether the snapshot begins with the block that has `end`. Otherwise it has no stubs.
     pub has_end_block: bool,
     /// Whether the disk was full. Files are then also rewritten for few dead values.
@@ -51,6 +54,7 @@ impl Cutoff {
     pub fn now(values: &ValueFiles, store: &Databases) -> Cutoff {
         Cutoff {
             end: values.end(),
+            dead_end: store.first_uncommitted_id().unwrap_or(values.end()),
             has_end_block: store.value_files().is_some(),
             is_urgent: false,
             readers_begun: values.readers_begun(),
@@ -134,7 +138,7 @@ pub fn plan(
     damages.retain(|it| it.is_corruption);
     let is_damaged = |name: &String| damages.iter().any(|it| it.file == *name);
     let ended = values.current().into_iter();
-    let ended = ended.take_while(|it| it.name.ids.end <= cutoff.end);
+    let ended = ended.take_while(|it| it.name.ids.end <= cutoff.dead_end);
     let mut usages = Vec::from_iter(ended.map(|file| FileUsage {
         is_damaged: is_damaged(&file.name.text()),
         file,
@@ -225,7 +229,10 @@ fn read_stubs(
     while let Some(tag) = reader.next(&mut block)? {
         entries.extend_from_slice(&block);
         if tag & CONTINUES == 0 {
-            let taken = take_stubs(&entries, &mut |entry| found(entry.stub));
+            let taken = take_cold(&entries, &mut |cold| match cold {
+                Cold::Entry(entry) => found(entry.stub),
+                Cold::Part(part) => part.stubs().for_each(&mut *found),
+            });
             taken.map_err(|reason| Damage::new(name, reader.position(), reason))?;
             entries.clear();
         }

@@ -17,7 +17,6 @@ use super::files::{self, DAMAGED, Files, Kind, MAP};
 use super::loading::{self, Loader};
 use super::{identity, restore};
 use crate::disk::encryption::KeyLookup;
-use crate::disk::header::TIERING_FORMAT;
 use crate::disk::snapshot_file::read::{self, SnapshotReader};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::values::ValueFiles;
@@ -102,7 +101,7 @@ pub struct Salvage {
     pub damaged_files: Vec<ValueFileName>,
     /// All shards with keys.
     shards: Vec<Recovery>,
-    /// The format of new snapshots.
+    /// The format of the log.
     format: u16,
 }
 
@@ -184,7 +183,7 @@ impl Salvage {
             keys,
             damaged_files,
             shards,
-            format: end.version.max(TIERING_FORMAT),
+            format: end.version,
         })
     }
 
@@ -201,7 +200,8 @@ impl Salvage {
             if let Some(values) = shard.store().value_files().map(Arc::clone)
                 && (!damaged.is_empty() || shard.value_damage().is_some())
             {
-                let own = write_snapshot(files, shard, &values, (count, self.format))?;
+                let format = self.format.max(shard.store().cold_format());
+                let own = write_snapshot(files, shard, &values, (count, format))?;
                 let listed = disk.list()?;
                 let mut older = snapshots_of(&listed, number).filter(|it| *it != own);
                 older.try_for_each(put_aside)?;

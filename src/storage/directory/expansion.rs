@@ -3,12 +3,15 @@
 //! ```text
 //!   blocks of the store ─▶ the same without stubs                      while the store gathers its snapshot
 //!                            └─ stubs, sorted by id ─▶ blocks with their values          afterwards
+//!                            └─ the parts of collections with chunks ─▶ their elements, in order     last
 //! ```
 //!
 //! So the value files are read from front to back, and the store is free for its next snapshot meanwhile. Compaction
 //! waits for the end of an expansion before it trusts such a later snapshot.
 
+mod parts;
 mod sorter;
+mod spool;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,8 +19,9 @@ use std::io;
 use super::files::Files;
 use crate::disk::values::ValueReader;
 use crate::disk::values::file::file_bytes_max;
-use crate::store::cold::blocks::take_stubs;
+use crate::store::cold::blocks::{ChunkedLength, Cold, take_cold};
 use crate::store::databases::Databases;
+use parts::Parts;
 use sorter::Sorter;
 
 /// Bytes of the values that one step reads, plus the rest of its last one.
@@ -27,6 +31,7 @@ const STEP_BYTES: usize = 256 << 10;
 pub struct Expansion {
     reader: ValueReader,
     stubs: Sorter,
+    parts: Parts,
     /// Whether it has all blocks of the store.
     is_gathered: bool,
 }
@@ -44,6 +49,8 @@ pub struct Slice {
 pub struct Expanded {
     /// The blocks. Some may be empty.
     pub blocks: Vec<Vec<u8>>,
+    /// Those of the collections with chunks that begin in the blocks. From the first one on, only their parts follow.
+    pub lengths: Vec<ChunkedLength>,
     /// The expansion, unless it has ended.
     pub expansion: Option<Box<Expansion>>,
 }
@@ -83,16 +90,31 @@ impl Slice {
         let Some(mut expansion) = self.expansion else {
             return Ok(Expanded {
                 blocks: self.blocks,
+                lengths: Vec::new(),
                 expansion: None,
             });
         };
+        let mut lengths = Vec::new();
         let blocks = match expansion.is_gathered {
             false => expansion.set_aside(&self.blocks, self.is_last)?,
+            true if expansion.stubs.is_empty() => {
+                let bytes = STEP_BYTES.min(file_bytes_max());
+                vec![
+                    expansion
+                        .parts
+                        .expand(&expansion.reader.files, bytes, &mut lengths)?,
+                ]
+            }
             true => expansion.read_values()?,
         };
-        let has_ended = expansion.is_gathered && expansion.stubs.is_empty();
+        let has_ended =
+            expansion.is_gathered && expansion.stubs.is_empty() && expansion.parts.is_empty();
         let expansion = (!has_ended).then_some(expansion);
-        Ok(Expanded { blocks, expansion })
+        Ok(Expanded {
+            blocks,
+            lengths,
+            expansion,
+        })
     }
 }
 
@@ -103,6 +125,7 @@ impl Expansion {
         Some(Box::new(Expansion {
             reader: store.value_files()?.begin_reader(),
             stubs: Sorter::new(files.clone()),
+            parts: Parts::new(files.clone()),
             is_gathered: false,
         }))
     }
@@ -115,12 +138,17 @@ impl Expansion {
     fn set_aside(&mut self, blocks: &[Vec<u8>], is_last: bool) -> io::Result<Vec<Vec<u8>>> {
         let mut others = Vec::new();
         for block in blocks {
-            let rest = take_stubs(block, &mut |entry| self.stubs.add(entry));
+            let rest = take_cold(block, &mut |cold| match cold {
+                Cold::Entry(entry) => self.stubs.add(entry),
+                Cold::Part(part) => self.parts.add(part),
+            });
             others.push(rest.expect("a snapshot gathers valid blocks"));
             self.stubs.save_if_full()?;
+            self.parts.save_if_full()?;
         }
         if is_last {
             self.stubs.begin_merge()?;
+            self.parts.end_input()?;
             self.is_gathered = true;
         }
         Ok(others)

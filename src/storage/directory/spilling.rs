@@ -14,6 +14,7 @@ use crate::disk::values::ValueFiles;
 use crate::disk::values::file::file_bytes_max;
 use crate::disk::wal::is_full;
 use crate::shard::recovery::Recovery;
+use crate::store::cold::search::SpillSearch;
 use crate::topology::map::META;
 
 /// The keys grow by this part of their limit, and of a value file, between two attempts to spill.
@@ -23,6 +24,8 @@ const STEP_DIVISOR: usize = 64;
 pub struct LoadSpills {
     files: Files,
     bytes_max: usize,
+    /// Whether lists and streams are spilled in chunks.
+    pub takes_chunks: bool,
     /// The time with which removed files enter the history, if there is one.
     history_ms: Option<u64>,
     /// The value files of a shard whose node is running. Otherwise they are opened.
@@ -43,6 +46,7 @@ impl LoadSpills {
         LoadSpills {
             files,
             bytes_max,
+            takes_chunks: false,
             history_ms,
             given: None,
             due_bytes: bytes_max,
@@ -96,7 +100,9 @@ impl LoadSpills {
     /// Spills up to so many bytes of a shard. Returns whether it has further values.
     fn spill(&mut self, shard: &mut Recovery, bytes: usize) -> io::Result<bool> {
         let (number, at_ms) = (shard.number(), shard.applied().at_ms);
-        let search = shard.store_mut().search_spill(bytes, at_ms);
+        let search = shard
+            .store_mut()
+            .search_spill(SpillSearch::new(bytes, self.takes_chunks), at_ms);
         let is_fruitful = search.is_fruitful();
         let Some(mut spill) = search.into_spill() else {
             return Ok(false);

@@ -55,8 +55,6 @@ struct State {
     damages: BTreeMap<String, Damage>,
     /// The directory that gets the [`marker`]. Only a running node has one.
     marker_disk: Option<Arc<dyn Disk>>,
-    /// Verified values that are about to be read again.
-    pinned: BTreeMap<ValueId, Vec<u8>>,
     /// Whether an id without a file counts as covered, so that only its read fails.
     allows_gaps: bool,
 }
@@ -336,21 +334,6 @@ impl ValueFiles {
     pub fn mark(&self, damage: &Damage) -> io::Result<()> {
         let disk = self.state().marker_disk.clone();
         disk.map_or(Ok(()), |disk| marker::write(disk, damage))
-    }
-
-    /// Keeps a verified value in memory, for a reader that cannot fail.
-    pub fn pin(&self, id: ValueId, value: Vec<u8>) {
-        self.state().pinned.insert(id, value);
-    }
-
-    /// A value that is [pinned](Self::pin).
-    pub fn pinned(&self, id: ValueId) -> Option<Vec<u8>> {
-        self.state().pinned.get(&id).cloned()
-    }
-
-    /// Frees the pinned values.
-    pub fn unpin_all(&self) {
-        self.state().pinned.clear();
     }
 
     /// Begins a reader, which may keep ids that the store no longer has.

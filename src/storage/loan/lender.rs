@@ -33,6 +33,13 @@ pub enum Admission {
 pub trait Keys: Replica {
     /// Decides on a request. `arrival` orders it among the units that wait for locks.
     fn admit(&mut self, request: &Request, arrival: u64) -> Admission;
+    /// Whether a request whose keys are locked can be answered without a read of the disk. If not, that has begun.
+    ///
+    /// # Errors
+    /// A read has failed.
+    fn prefetch(&mut self, _request: &Request) -> Result<bool, Refusal> {
+        Ok(true)
+    }
 
     /// The state of the keys, which are locked.
     ///
@@ -169,7 +176,12 @@ impl Lender {
 impl Waiting {
     /// Responds to a request whose lock is committed. Returns false if the request has ended.
     fn grant(&mut self, shard: u16, keys: &mut impl Keys, lock: LockName) -> bool {
-        let message = match keys.contents(&self.request) {
+        let contents = match keys.prefetch(&self.request) {
+            Ok(false) => return true,
+            Ok(true) => keys.contents(&self.request),
+            Err(refusal) => Err(refusal),
+        };
+        let message = match contents {
             Ok(contents) => {
                 self.quiet = transfer_ticks(contents.bytes()) - 1;
                 Message::Grant(Grant {

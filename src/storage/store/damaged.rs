@@ -1,25 +1,27 @@
 //! [Cold](super::cold) values that may be damaged, in a store that is restored from files.
 //!
-//! A failed read in the middle of an operation ends the process. So a replay reads and pins the values of each change
+//! A failed read in the middle of an operation ends the process. So a replay surveys the values of each change
 //! first, and can return an error instead.
 //!
 //! A tool may skip the operations on damaged values. Their stubs then stay, follow RENAME, COPY and SWAPDB, and show at
-//! the end which keys are lost.
+//! the end which keys are lost. The stub of a damaged chunk becomes that of its whole key, which no later trimming mends.
 
 use std::sync::Arc;
 
 use super::Stamp;
-use super::cold::prefetch::needs_value;
+use super::cold::prefetch::ColdValue;
 use super::cold::stub::Stub;
+use super::cold::survey::{Need, Survey};
 use super::databases::Databases;
 use super::moving::pieces::Item;
+use super::structures::table;
 use crate::command::codec::Encoded;
 use crate::command::encode::Change;
 use crate::command::loan::Record;
 use crate::command::op::{Action, Op};
 use crate::compact::CompactSort;
+use crate::config::streams::StreamSettings;
 use crate::disk::Damage;
-use crate::disk::values::ValueFiles;
 
 /// Values that are requested from their files at once.
 const READ_VALUES_MAX: usize = 4 << 10;
@@ -60,64 +62,86 @@ impl Databases {
             self.change(change, at, &mut |_, _, _| {});
             return Ok(());
         };
-        match (self.pin_values(&files, change, at), change) {
-            (Ok(()), _) => self.change(change, at, &mut |_, _, _| {}),
+        let survey = self.survey_change(change, at);
+        let Some(stub) = survey.unreadable.as_ref().map(ColdValue::stub) else {
+            self.change(change, at, &mut |_, _, _| {});
+            return Ok(());
+        };
+        drop(survey);
+        match (stub.read(&files), change) {
+            (Ok(_), _) => self.replay(change, at_ms, on_damage),
             (Err(damage), Change::One(op))
                 if damage.is_corruption && on_damage == OnDamage::Skip =>
             {
-                // The operation may have changed the expiry. If the stub expired, later ones would create a part of
-                // the value.
-                let action = Action::Persist;
-                self.change(&Change::One(Op { action, ..*op }), at, &mut |_, _, _| {});
+                self.lose_value(op, stub);
+                Ok(())
             }
-            (Err(damage), _) => return Err(damage),
+            (Err(damage), _) => Err(damage),
         }
-        files.unpin_all();
-        Ok(())
     }
 
-    /// Pins the cold values that a change may read.
-    fn pin_values(&self, files: &ValueFiles, change: &Change<'_>, at: Stamp) -> Result<(), Damage> {
-        let pin = |op: &Op<'_>, at_ms| match self.stub_of(op, at_ms) {
-            Some(stub) => stub.read(files).map(|value| files.pin(stub.id, value)),
-            None => Ok(()),
+    /// Reads the cold values that a change may read. They stay in memory until the survey is dropped.
+    fn survey_change(&self, change: &Change<'_>, at: Stamp) -> Survey {
+        let mut survey = Survey::blocking(StreamSettings::default());
+        // The key may be hidden.
+        let mut add = |op: &Op<'_>, at_ms, is_appended| {
+            let dict = self.get(op.db).map(|it| &it.dict);
+            let stored = dict.and_then(|it| Some(it.stored(it.find(it.place(op.key), op.key)?)));
+            if let Some(stored) = stored.filter(|it| !it.has_expired(at_ms)) {
+                survey.add(
+                    stored,
+                    if is_appended {
+                        Need::Value
+                    } else {
+                        Need::Operation(&op.action)
+                    },
+                );
+            }
         };
         match change {
-            Change::One(op) if needs_value(&op.action) => pin(op, self.ledger.stamp(op, at).at_ms),
-            Change::Loan(record) => {
-                let Ok(Record::Piece(last, true)) = Record::decode(record) else {
-                    return Ok(());
-                };
+            Change::One(op) => add(op, self.ledger.stamp(op, at).at_ms, false),
+            Change::Loan(record) if let Ok(Record::Piece(last, true)) = Record::decode(record) => {
                 let pieces = [self.ledger.latest().fragments(), &[last]]
                     .concat()
                     .concat();
                 let mut items = &pieces[..];
                 while let Ok(item) = Item::take(&mut items) {
-                    if item.continues || needs_value(&item.op.action) {
-                        pin(&item.op, item.at_ms)?;
-                    }
+                    add(&item.op, item.at_ms, item.continues);
                 }
-                Ok(())
             }
-            _ => Ok(()),
+            _ => {}
         }
+        survey
     }
 
-    /// The stub that an operation finds at this time, also of a hidden key.
-    fn stub_of(&self, op: &Op<'_>, at_ms: u64) -> Option<Stub> {
-        let dict = &self.get(op.db)?.dict;
-        let at = dict.find(dict.place_of_hash(self.hash(op.key).0), op.key)?;
-        Some(dict.stored(at))
-            .filter(|it| !it.has_expired(at_ms))?
-            .stub()
+    /// Skips an operation on a damaged value or chunk: its key has only that stub afterwards.
+    fn lose_value(&mut self, op: &Op<'_>, stub: Stub) {
+        let mut visit = self.get_mut(op.db).visit(op.key, Stamp::committed(0));
+        let stored = visit.stored().expect("the survey has found the key");
+        let (value, encoding) = (stub.encode_for(stored), stored.encoding);
+        visit.store(&table::Item {
+            key: op.key,
+            value: &value,
+            // The operation may have changed the expiry. If the stub expired, later ones would create a part of the
+            // value.
+            expire_at_ms: None,
+            encoding,
+            access: visit.last_access().unwrap_or(0),
+            shared: None,
+            large: None,
+            is_stub: true,
+        });
     }
 
-    /// Passes the database, the key and the stub of each cold value to `found`, also of hidden and expired keys.
+    /// Passes the database, the key and the stub of each cold value and chunk to `found`, also of hidden and expired keys.
     pub fn for_each_stub<'d>(&'d self, found: &mut dyn FnMut(u8, &'d [u8], Stub)) {
         for (db, store) in self.iter() {
             let dict = &store.dict;
             for at in (0..dict.tables()).flat_map(|number| dict.table(number).addresses()) {
-                if let Some(stub) = dict.stored(at).stub() {
+                let stored = dict.stored(at);
+                let items = stored.chunked().map(|it| &it.items).into_iter();
+                let chunks = items.flat_map(|it| it.chunks_in(0..it.len()));
+                for stub in chunks.map(|it| it.stub).chain(stored.stub()) {
                     found(db, dict.key(at), stub);
                 }
             }
@@ -131,6 +155,7 @@ impl Databases {
     pub fn remove_damaged(&mut self) -> Result<Vec<DamagedKey>, Damage> {
         let mut damaged = self.find_damaged()?;
         damaged.compact_sort_by(|one, other| (one.db, &one.key).cmp(&(other.db, &other.key)));
+        damaged.dedup_by(|one, other| (one.db, &one.key) == (other.db, &other.key));
         for &DamagedKey { db, ref key, .. } in &damaged {
             let action = Action::Del;
             let change = Change::One(Op { db, key, action });

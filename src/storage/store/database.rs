@@ -38,6 +38,8 @@ pub struct Store {
     pub(super) sweep_next: u32,
     /// The table that the search for a spill has examined last.
     pub(super) searched_table: u32,
+    /// The place of the long list or stream with which it continues.
+    pub(super) searched_place: usize,
     /// Whether reads are recorded.
     touching: bool,
     tracking: Tracking,
@@ -116,6 +118,7 @@ impl Store {
             dict: Dict::new(seed),
             sweep_next: 0,
             searched_table: 0,
+            searched_place: 0,
             touching: true,
             tracking: Tracking::default(),
             random: Rng::with_seed(0),
@@ -395,7 +398,7 @@ impl Store {
             coldness: self.coldness_at(at, at_ms),
             idle_seconds: self.tracking.idle_seconds(self.dict.access(at), at_ms),
             bytes: self.dict.bytes_of(at) + self.dict.indexed_bytes_of(at),
-            cold_bytes: self.dict.stored(at).stub().map_or(0, |it| it.len),
+            cold_bytes: self.dict.stored(at).cold_bytes(),
         }
     }
 
@@ -608,7 +611,7 @@ impl Store {
             hasher.write(&entry.expire_at_ms.unwrap_or(u64::MAX).to_le_bytes());
             hasher.write(&[entry.encoding.code()]);
             match entry.encoding.has_expiring_fields() {
-                false => hasher.write(&entry.flat()),
+                false => entry.write_flat(&mut |part| hasher.write(part)),
                 true => hasher.write(&types::field_expiry::unexpired(&entry.flat(), at_ms)),
             }
             sum = sum.wrapping_add(hasher.finish());

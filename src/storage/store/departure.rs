@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::cold::cache::Presence;
 use super::cold::prefetch::ColdValue;
+use super::cold::survey::{Need, Survey};
 use super::databases::Databases;
 use super::images;
 use super::moving::budget::{Budget, bundle_bytes_max};
@@ -154,6 +155,12 @@ impl Databases {
         {
             Some((copying, Stage::Sending(..))) if copying.source == shard => {
                 found.report.0 = self.send(request, copying);
+                let copier = self.sender.as_ref().and_then(|it| it.copier.as_ref());
+                cold.extend(
+                    copier
+                        .into_iter()
+                        .flat_map(|it| it.next_chunks(request.budget)),
+                );
                 may_pass &= matches!(&found.report.0, Some(Report::Pieces(it)) if it.are_complete);
             }
             Some((copying, Stage::Purging(of, start))) if of == shard => {
@@ -382,7 +389,7 @@ impl Databases {
     ) -> u64 {
         let (mut missing, mut bytes, mut last) = (POSITIONS, 0, POSITIONS);
         let bundles = candidates.chunk_by(|one, next| one.1 == next.1);
-        for same in bundles.filter(|_| self.cold().keys > 0) {
+        for same in bundles.filter(|_| !self.cold().is_empty()) {
             let position = same[0].0;
             if bytes > request.budget.bytes && position != last {
                 return missing.min(position);
@@ -391,7 +398,9 @@ impl Databases {
             if entries().map(|it| it.1.value_bytes()).sum::<usize>() > bundle_bytes_max() {
                 continue;
             }
-            for value in entries().filter_map(|it| ColdValue::of(it.1)) {
+            let mut survey = Survey::default();
+            entries().for_each(|it| survey.add(it.1, Need::Everything));
+            for value in survey.values {
                 if value.presence() != Presence::Cached {
                     missing = missing.min(position);
                 }

@@ -71,14 +71,16 @@ pub struct Lent<'a> {
 }
 
 impl Lent<'_> {
-    fn stored(&self) -> impl Iterator<Item = (u8, &[u8], StoredKey<'_>)> {
+    /// The named keys that exist, with their databases.
+    pub fn stored(&self) -> impl Iterator<Item = (u8, &[u8], StoredKey<'_>)> {
         self.store.iter().flat_map(move |(db, store)| {
             let keys = self.claim.keys.iter();
             keys.filter_map(move |key| Some((db, &key[..], store.lookup(key, self.at_ms)?)))
         })
     }
 
-    fn is_remote(&self, key: &[u8], stored: StoredKey<'_>) -> bool {
+    /// Whether a named key stays in its shard, where its operations are executed.
+    pub fn is_remote(&self, key: &[u8], stored: StoredKey<'_>) -> bool {
         self.queries.is_some_and(|it| !it.images.contains(key))
             && stored.remote_bytes() > buggify::size(Size::LentKey, COPIED_BYTES_MAX)
     }

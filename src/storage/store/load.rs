@@ -1,10 +1,14 @@
 //! Filling a store from the blocks of a snapshot.
 
+use std::sync::Arc;
+
+use super::cold::chunk::Chunk;
 use super::cold::stub::Stub;
 use super::database::Store;
-use super::snapshot::Record;
+use super::snapshot::{Form, Record};
 use super::structures::dict::Dict;
 use super::structures::large::Large;
+use super::structures::sequence::Sequence;
 use super::structures::table::Item;
 use super::visit::Visit;
 use super::{Entry, snapshot};
@@ -33,14 +37,32 @@ impl Store {
                 && more.is_none()
             {
                 match snapshot::read_record(&mut reader) {
-                    Ok(record) if record.entry.continues => more = Some((record.key, record.entry)),
+                    Ok(record) if record.entry.continues => more = Some(record),
+                    Ok(
+                        record @ Record {
+                            key,
+                            entry,
+                            form: Form::Chunks,
+                        },
+                    ) => {
+                        // Its chunks are added to an empty collection.
+                        let (entry, form) = (
+                            Entry {
+                                value: &[],
+                                ..entry
+                            },
+                            Form::Value,
+                        );
+                        batch.push((self.dict.seed().hash(key), Record { key, entry, form }));
+                        more = Some(record);
+                    }
                     Ok(record) => batch.push((self.dict.seed().hash(record.key), record)),
                     Err(why) => malformed = Some(why),
                 }
             }
             self.load_batch(&mut batch, at_ms, &mut count)?;
-            if let Some((key, entry)) = more {
-                self.extend(key, &entry, at_ms)?;
+            if let Some(record) = more {
+                self.extend(record, at_ms)?;
             }
             if let Some(why) = malformed {
                 return Err(format!("entry {count}: {why}"));
@@ -49,8 +71,17 @@ impl Store {
         Ok(count)
     }
 
-    /// Adds elements to a large collection.
-    fn extend(&mut self, key: &[u8], more: &Entry<'_>, at_ms: u64) -> Result<(), String> {
+    /// Adds elements or chunks to a large collection.
+    fn extend(&mut self, record: Record<'_>, at_ms: u64) -> Result<(), String> {
+        let (key, more) = (record.key, record.entry);
+        let chunks = || Chunk::all_in(more.value, more.encoding);
+        let mut cache = None;
+        if let Form::Chunks = record.form {
+            if let Some(missing) = chunks().find(|it| !self.covers(it.stub)) {
+                return Err(format!("no value file has the chunk {}", missing.stub.id));
+            }
+            cache = Some(Arc::clone(self.dict.cold_reader().cache()));
+        }
         let hash = self.hash(key).0;
         let usage = self.usage(false);
         let mut visit = Visit::new(&mut self.dict, key, hash, at_ms, usage);
@@ -61,9 +92,22 @@ impl Store {
         visit.edit_collection(more.encoding.value_type(), |all| {
             // Later changes in the log may concern fields that have expired by now.
             all.at_ms = 0;
-            all.extend(more.value);
+            match (&cache, &mut all.items) {
+                (Some(cache), Sequence::Tree(tree)) => {
+                    chunks().for_each(|it| {
+                        tree.put_chunk(tree.len()..tree.len(), it, cache, more.encoding)
+                    });
+                }
+                _ => all.extend(more.value),
+            }
         });
         Ok(())
+    }
+
+    /// Whether a value file has the value of a stub.
+    fn covers(&self, stub: Stub) -> bool {
+        let reader = self.dict.cold.as_ref();
+        reader.is_some_and(|it| it.files().covers(stub.id))
     }
 
     /// Adds some entries with their keys and the hashes of these.
@@ -80,7 +124,11 @@ impl Store {
             self.dict.find(place, record.key).is_some()
         };
         let first_existing = batch.iter().position(exists);
-        for (nth, (hash, Record { key, entry, stub })) in batch.drain(..).enumerate() {
+        for (nth, (hash, Record { key, entry, form })) in batch.drain(..).enumerate() {
+            let stub = match form {
+                Form::Stub(stub) => Some(stub),
+                Form::Value | Form::HotPart | Form::Chunks => None,
+            };
             let place = self.dict.place_of_hash(hash);
             // The second search finds a key that is in the batch twice.
             if Some(nth) == first_existing || self.dict.find(place, key).is_some() {
@@ -91,13 +139,7 @@ impl Store {
                     Since::of_value(entry.encoding, entry.value),
                     Large::from_flat(entry.encoding, entry.value),
                 ),
-                Some(stub)
-                    if self
-                        .dict
-                        .cold
-                        .as_ref()
-                        .is_some_and(|it| it.files().covers(stub.id)) =>
-                {
+                Some(stub) if self.covers(stub) => {
                     let head = Stub::module_head(entry.value, entry.encoding);
                     (
                         head.and_then(|it| Since::of_value(Encoding::ModuleBytes, it)),

@@ -38,6 +38,7 @@ pub mod images;
 pub mod indexing;
 pub mod ledger;
 mod load;
+pub mod long_dump;
 mod marking;
 pub mod memory;
 pub mod modules;
@@ -142,7 +143,7 @@ pub struct Sample<'a> {
     pub idle_seconds: u32,
     /// Bytes of memory that it takes.
     pub bytes: usize,
-    /// The length of its value if that is cold, else 0.
+    /// The length of its value if that is cold, or of its chunks.
     pub cold_bytes: usize,
 }
 

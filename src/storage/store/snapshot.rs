@@ -43,6 +43,7 @@
 //! ```
 //!
 //! An entry whose value is [cold](super::cold) follows the byte `38`, and has its stub in place of the value.
+//! The parts of a collection with [chunks](super::cold::chunk) follow `39` if they have elements, and `3a` if chunks.
 //!
 //! Number and fixed are those of [`binary`](crate::command::binary). Expired entries that are not yet removed are
 //! included, because later changes in the log may concern them. Access times are not included.
@@ -52,6 +53,7 @@
 use std::collections::VecDeque;
 
 use super::Entry;
+use super::cold::chunk::{Chunk, may_have_chunks};
 use super::cold::stub::Stub;
 use super::memory::entry::{self, Head};
 use super::memory::heap::Heap;
@@ -73,6 +75,10 @@ const EXPIRY: u8 = 0b100;
 const CONTINUES: u8 = 0b100_0000;
 /// The byte before an entry with a stub. As flags, it would have no valid encoding.
 const STUB: u8 = 0x38;
+/// The same before a part with the elements of a collection that also has chunks.
+const HOT_PART: u8 = 0x39;
+/// The same before a part with chunks.
+const CHUNKS: u8 = 0x3a;
 /// Elements that a part of a large collection is made of at a time.
 const PART_ELEMENTS: usize = 64;
 /// Bytes of one part of a large collection, plus the rest of its last element.
@@ -454,6 +460,21 @@ impl Snapshot {
 }
 
 impl Part {
+    /// The end of the next elements, of `len` in all, and their chunk if they are cold.
+    fn step(&self, len: usize) -> (usize, Option<&Chunk>) {
+        let items = &self.elements.items;
+        // The state of a stream precedes its entries.
+        let state = len - items.len();
+        match self.next.checked_sub(state) {
+            _ if !items.has_chunks() => (len.min(self.next + PART_ELEMENTS), None),
+            None => (state.min(self.next + PART_ELEMENTS), None),
+            Some(index) => {
+                let span = items.span_at(index);
+                (state + span.positions.end, span.chunk)
+            }
+        }
+    }
+
     /// Appends the next part. Returns true if it was the last one.
     fn emit(&mut self, out: &mut Vec<u8>) -> bool {
         let (mut value, begin) = (Vec::with_capacity(PART_BYTES), self.next);
@@ -465,10 +486,18 @@ impl Part {
             continues: begin > 0,
         };
         let (view, len) = (View::of(entry), self.elements.flat_len(self.encoding));
+        let has_chunks = self.step(len).1.is_some();
         while self.next < len && value.len() < PART_BYTES {
-            let end = len.min(self.next + PART_ELEMENTS);
-            view.flatten(self.next..end, &mut value);
+            let (end, chunk) = self.step(len);
+            match chunk {
+                Some(chunk) if has_chunks => chunk.encode(self.encoding, &mut value),
+                None if !has_chunks => view.flatten(self.next..end, &mut value),
+                _ => break,
+            }
             self.next = end;
+        }
+        if self.elements.items.has_chunks() {
+            out.push(if has_chunks { CHUNKS } else { HOT_PART });
         }
         let entry = Entry {
             value: &value,
@@ -502,31 +531,52 @@ fn put_head(key: &[u8], entry: Entry<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(key);
 }
 
-/// An entry of a block, which may have a stub.
+/// What an entry of a block has in place of its value.
+#[derive(Clone, Copy)]
+pub(super) enum Form {
+    /// The value, or a part of it.
+    Value,
+    Stub(Stub),
+    /// Elements of a collection that also has chunks.
+    HotPart,
+    /// Encoded chunks.
+    Chunks,
+}
+
+/// An entry of a block, which may be cold.
+#[derive(Clone, Copy)]
 pub(super) struct Record<'a> {
     pub(super) key: &'a [u8],
-    /// If the value is cold, it has the bytes of the stub instead.
     pub(super) entry: Entry<'a>,
-    pub(super) stub: Option<Stub>,
+    pub(super) form: Form,
 }
 
 /// The next entry of a block.
 #[inline]
 pub(super) fn read_record<'a>(reader: &mut Reader<'a>) -> Result<Record<'a>, Malformed> {
-    if reader.rest().first() != Some(&STUB) {
+    let Some(&code @ STUB..=CHUNKS) = reader.rest().first() else {
         let (key, entry) = read_entry(reader)?;
-        let stub = None;
-        return Ok(Record { key, entry, stub });
-    }
+        let form = Form::Value;
+        return Ok(Record { key, entry, form });
+    };
     reader.byte()?;
     let (key, entry) = read_unchecked(reader)?;
-    match Stub::decode(entry.value, entry.encoding) {
-        stub @ Some(_) if !entry.continues => Ok(Record { key, entry, stub }),
-        _ => Err(Malformed::Code {
-            field: "the mark of a stub",
-            code: STUB,
-        }),
-    }
+    let Entry {
+        value, encoding, ..
+    } = entry;
+    let form = match code {
+        STUB if !entry.continues => Stub::decode(value, encoding).map(Form::Stub),
+        HOT_PART if may_have_chunks(encoding) => {
+            encoding.check(value).ok().and(Some(Form::HotPart))
+        }
+        CHUNKS if may_have_chunks(encoding) => {
+            Chunk::are_valid(value, encoding).then_some(Form::Chunks)
+        }
+        _ => None,
+    };
+    let field = "the mark of a cold entry";
+    let form = form.ok_or(Malformed::Code { field, code })?;
+    Ok(Record { key, entry, form })
 }
 
 /// The next entry of a block and its key. A stub is malformed here.

@@ -20,7 +20,7 @@ pub struct StoredKey<'a> {
     /// The value, or its stub.
     bytes: &'a [u8],
     large: Option<&'a Large>,
-    /// Set if the value is cold.
+    /// Set if the value is cold, or has chunks.
     reader: Option<&'a ColdReader>,
 }
 
@@ -38,30 +38,50 @@ impl<'a> From<Entry<'a>> for StoredKey<'a> {
 }
 
 impl<'a> StoredKey<'a> {
-    /// The same key, whose bytes are a stub for this reader.
+    /// The same key, whose stub or chunks this reader reads.
     #[inline]
     pub(super) fn read_by(self, reader: &'a ColdReader) -> StoredKey<'a> {
         let reader = Some(reader);
         StoredKey { reader, ..self }
     }
 
-    /// The reader, if the value is cold.
+    /// The reader, if the value is cold or has chunks.
     #[inline]
     pub(super) fn reader(self) -> Option<&'a ColdReader> {
         self.reader
     }
 
-    /// Whether the value is cold.
+    /// Whether the whole value is cold.
     #[inline]
     pub fn is_cold(self) -> bool {
-        self.reader.is_some()
+        self.reader.is_some() && self.large.is_none()
+    }
+
+    /// The collection, if it has chunks. Their records must not be borrowed from it: they would stay in memory.
+    #[inline]
+    pub(super) fn chunked(self) -> Option<&'a Large> {
+        self.reader.and(self.large)
+    }
+
+    /// Whether it is a list or a stream of which some elements are cold.
+    #[inline]
+    pub fn has_chunks(self) -> bool {
+        self.chunked().is_some()
+    }
+
+    /// The length of the value if that is cold, or of its chunks.
+    pub fn cold_bytes(self) -> usize {
+        match self.chunked() {
+            Some(large) => large.items.cold().bytes,
+            None => self.stub().map_or(0, |it| it.len),
+        }
     }
 
     /// The stub, if the value is cold.
     #[inline]
     pub fn stub(self) -> Option<Stub> {
-        self.reader
-            .map(|_| Stub::in_entry(self.bytes, self.encoding))
+        self.is_cold()
+            .then(|| Stub::in_entry(self.bytes, self.encoding))
     }
 
     /// The key with its value.
@@ -69,7 +89,7 @@ impl<'a> StoredKey<'a> {
     pub fn read(self) -> Entry<'a> {
         let (value, large) = match self.reader {
             None => (self.bytes, self.large),
-            Some(reader) => read_cold(reader, self.bytes, self.encoding),
+            Some(reader) => read_cold(reader, self.bytes, self.large, self.encoding),
         };
         Entry {
             value,
@@ -163,8 +183,12 @@ impl<'a> StoredKey<'a> {
 fn read_cold<'a>(
     reader: &'a ColdReader,
     stub: &[u8],
+    chunked: Option<&Large>,
     encoding: Encoding,
 ) -> (&'a [u8], Option<&'a Large>) {
-    let value = reader.retain(Stub::in_entry(stub, encoding), encoding);
+    let value = match chunked {
+        Some(large) => reader.retain_clone(large),
+        None => reader.retain(Stub::in_entry(stub, encoding), encoding),
+    };
     (value.bytes(), value.large())
 }

@@ -321,7 +321,7 @@ impl<'d, 'k> Visit<'d, 'k> {
             None => Collection::empty(kind, flat),
             Some(at) => {
                 self.dict.preserve(self.place.table, Some(at));
-                let entry = self.dict.entry(at);
+                let entry = self.dict.heap().entry(at);
                 let encoding = entry.encoding;
                 expire_at_ms = entry.expire_at_ms;
                 if entry.large.is_none() {
@@ -344,8 +344,14 @@ impl<'d, 'k> Visit<'d, 'k> {
         if collection.encoding == Encoding::HashFlatExpiring {
             self.remove_expired(&mut collection);
         }
+        let was_long = collection.is_long();
         let result = change(&mut collection);
+        let has_become_long = !was_long && collection.is_long();
+        let encoding = collection.encoding;
         self.end_edit(collection, place, (expire_at_ms, access));
+        if let Some(place) = place.filter(|_| has_become_long) {
+            self.dict.heap_mut().list_if_long(place, encoding, self.key);
+        }
         result
     }
 
@@ -680,10 +686,10 @@ impl<'d, 'k> Visit<'d, 'k> {
     }
 
     /// Makes the key pending without changing it: an uncommitted write depends on it, so it must not be swept.
-    /// The undo record also keeps the stub that a COPY has copied, so that the next snapshot has its id.
+    /// The undo record also keeps the stub or the chunks that a COPY has copied, so that the next snapshot has their ids.
     pub(super) fn pin(&mut self) {
         if let (Some(at), Some(write)) = (self.at, self.write()) {
-            self.dict.save_expiry(write, at);
+            self.dict.save_source(write, at);
         }
     }
 

@@ -137,7 +137,7 @@ pub fn undo_bytes(stored: StoredKey<'_>, action: &Action<'_>) -> usize {
         let copied = Some(stored.value_len()).filter(|&len| len <= COPIED_BYTES_MAX);
         return 3 * (copied.unwrap_or(0) + RECORD_BYTES);
     }
-    if action.value_type() != Some(stored.value_type()) {
+    if action.value_type() != Some(stored.value_type()) || stored.chunked().is_some() {
         return 0;
     }
     let entry = stored.read();

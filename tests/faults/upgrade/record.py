@@ -5,6 +5,7 @@ python3 tests/faults/upgrade/record.py format-8 BINARY    only single/ and its b
 python3 tests/faults/upgrade/record.py format-9 BINARY    the same with filters and sketches
 python3 tests/faults/upgrade/record.py format-10 BINARY   the same with suggestions, synonyms and dictionaries
 python3 tests/faults/upgrade/record.py format-11 BINARY   the same with cold values, from a build for tests
+python3 tests/faults/upgrade/record.py format-12 BINARY   the same with chunks of lists and streams
 
 single/ encrypted/ node-1/ ...   data directories after kill -9: half of the keys in snapshots, half in the log
 *.backup, keyring                a backup of each; the keys of the encrypted one, which protect nothing else
@@ -96,12 +97,18 @@ SEARCH_BOXES = [
     (["FT.SYNUPDATE @i seasons summer ÉTÉ"], ["FT.SEARCH @i summer", "FT.SYNDUMP @i"]),
     (["FT.DICTADD @d one two three", "FT.DICTDEL @d two"], ["FT.DICTDUMP @d"]),
 ]
+CHUNKS = [
+    (["RPUSH @long-list " + repeat("{:0100}", 100)], ["LRANGE @long-list 0 -1"]),
+    ([f"XADD @long-stream {it}-1 f {it:0100}" for it in range(1, 100)], ["XREVRANGE @long-stream + -"]),
+]
 FORMATS = {
     "format-8": DOCUMENTS,
     "format-9": PROBABILISTIC,
     "format-10": SEARCH_BOXES,
     "format-11": STRINGS + COLLECTIONS,
+    "format-12": COLLECTIONS + CHUNKS,
 }
+SPILLS = {"format-11": "HotBytes=1,ColdValue=1", "format-12": "HotBytes=1,ColdValue=1,Chunk=1"}
 
 
 def checked(reply):
@@ -130,7 +137,7 @@ class Recording:
         self.has_only_strings = "--databases" not in self.help
         self.cases = STRINGS if self.has_only_strings else STRINGS + COLLECTIONS
         self.sizes, self.names, self.replies = [], set(), set()
-        self.environment = {"BUGGIFY": "HotBytes=1,ColdValue=1"} if folder.name == "format-11" else {}
+        self.environment = {"BUGGIFY": SPILLS[folder.name]} if folder.name in SPILLS else {}
 
     def keep(self, path, name):
         if path.is_dir():
@@ -252,7 +259,7 @@ class Recording:
 
 
 def main():
-    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-(8|9|10|11)", sys.argv[1]):
+    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-(8|9|10|11|12)", sys.argv[1]):
         sys.exit(__doc__)
     commit = sys.argv[1]
     binary = str(pathlib.Path(sys.argv[2]).resolve()) if sys.argv[2:] else release.build(commit)

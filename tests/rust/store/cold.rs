@@ -17,6 +17,7 @@ use marline::disk::values::file::{ValueFile, file_bytes_max};
 use marline::engine::keyspace::{Keyspace, View};
 use marline::shard::meta::{Meta, split_block};
 use marline::store::cold::blocks::end_block;
+use marline::store::cold::search::SpillSearch;
 use marline::store::cold::spill::Spill;
 use marline::store::databases::Databases;
 use marline::testing::buggify::{self, Size};
@@ -24,13 +25,13 @@ use simulation::disk::SimDisk;
 
 use super::undo::{READS, SEED, WRITES, commit, digest, play_beside, run};
 
-const AT_MS: u64 = 1_700_000_000_000;
+pub(super) const AT_MS: u64 = 1_700_000_000_000;
 
 /// The digest of the committed keys at some time.
 #[derive(Clone, Copy)]
-struct Moment {
-    at_ms: u64,
-    digest: u64,
+pub(super) struct Moment {
+    pub(super) at_ms: u64,
+    pub(super) digest: u64,
 }
 
 /// A snapshot for the file of the shard.
@@ -49,9 +50,9 @@ struct Sending {
 }
 
 /// The work of an engine beside its commands, one step at a time.
-struct Background {
-    rng: Rng,
-    disk: SimDisk,
+pub(super) struct Background {
+    pub(super) rng: Rng,
+    pub(super) disk: SimDisk,
     files: Files,
     values: Arc<ValueFiles>,
     spill: Option<(Spill, ValueFile)>,
@@ -66,7 +67,7 @@ struct Background {
 }
 
 impl Background {
-    fn new(seed: u64) -> Background {
+    pub(super) fn new(seed: u64) -> Background {
         let disk = SimDisk::new(seed);
         Background {
             rng: Rng::with_seed(seed),
@@ -91,7 +92,7 @@ impl Background {
         }
     }
 
-    fn step(&mut self, leader: &mut Keyspace, reference: &Keyspace, at_ms: u64) {
+    pub(super) fn step(&mut self, leader: &mut Keyspace, reference: &Keyspace, at_ms: u64) {
         let is_free = !leader.is_snapshotting(0);
         let moment = || Moment {
             at_ms,
@@ -109,14 +110,17 @@ impl Background {
     }
 
     /// Writes the next spill, or gives the last one its stubs.
-    fn spill(&mut self, leader: &mut Keyspace, at_ms: u64) {
-        let store = leader.shard_mut(0).store_mut();
+    pub(super) fn spill(&mut self, leader: &mut Keyspace, at_ms: u64) {
+        let (store, search) = (
+            leader.shard_mut(0).store_mut(),
+            SpillSearch::new(usize::MAX, true),
+        );
         if let Some((spill, file)) = self.spill.take() {
             self.values.add_spill(file);
             self.stubs += store.finish_spill(&spill, &self.values);
             let cache = store.value_cache().unwrap();
             cache.configure(file_bytes_max() / 4, true);
-        } else if let Some(mut spill) = store.search_spill(usize::MAX, at_ms).into_spill() {
+        } else if let Some(mut spill) = store.search_spill(search, at_ms).into_spill() {
             let name = self.values.name_for_spill(spill.count());
             let first = name.ids.start;
             let file = self.files.write_values(name, |it| spill.write(it, first));
@@ -124,7 +128,7 @@ impl Background {
         }
     }
 
-    fn begin_saving(&mut self, leader: &mut Keyspace, moment: Moment) {
+    pub(super) fn begin_saving(&mut self, leader: &mut Keyspace, moment: Moment) {
         let mut part = leader.begin_snapshot(0);
         let store = leader.shard_mut(0).store_mut();
         part.keys = store.with_committed(|it| it.len()) as u64;
@@ -149,7 +153,7 @@ impl Background {
         });
     }
 
-    fn save(&mut self, leader: &mut Keyspace) {
+    pub(super) fn save(&mut self, leader: &mut Keyspace) {
         let Some(mut saving) = self.saving.take() else {
             return;
         };
@@ -201,7 +205,7 @@ impl Background {
     }
 
     /// Compacts the value files, and loads the snapshot as a start would.
-    fn compact(&mut self) {
+    pub(super) fn compact(&mut self) {
         let saved = self.saved.as_ref();
         let Some((cutoff, moment)) = saved.filter(|it| !it.0.has_older_reader(&self.values)) else {
             return;
@@ -236,6 +240,7 @@ fn no_reply_no_log_and_no_snapshot_depends_on_which_values_are_cold() {
         let file_bytes = background.rng.choice([600, 50_000, 64 << 20]);
         buggify::set(Size::ValueFile, file_bytes);
         buggify::set(Size::ColdValue, Some(1));
+        buggify::set(Size::Chunk, (seed % 2 == 0).then_some(1));
         buggify::set(Size::SnapshotSlice, Some(3));
         play_beside(seed, WRITES, READS, &mut |leader, reference, at_ms| {
             (0..4).for_each(|_| background.step(leader, reference, at_ms));
@@ -250,7 +255,7 @@ fn no_reply_no_log_and_no_snapshot_depends_on_which_values_are_cold() {
 }
 
 /// A keyspace in which these commands have run, and whose values are cold.
-fn cold_keyspace(lines: &[String]) -> (Keyspace, Background) {
+pub(super) fn cold_keyspace(lines: &[String]) -> (Keyspace, Background) {
     let (mut keyspace, mut background) = (Keyspace::new(1, SEED), Background::new(1));
     for line in lines {
         run(&mut keyspace, &(0, line.clone()), AT_MS, View::Latest);
@@ -323,12 +328,16 @@ fn a_write_or_a_second_read_loads_a_value_and_a_pass_over_all_keys_does_not() {
 }
 
 #[test]
-fn short_values_large_collections_groups_and_expiring_fields_stay_in_memory() {
+fn short_values_large_collections_groups_and_expiring_fields_are_not_spilled_whole() {
     let value = "v".repeat(100);
     let (keyspace, _) = cold_keyspace(&[
         format!("SET short {}", "v".repeat(63)),
         format!("RPUSH large{}", " e".repeat(10_001)),
-        format!("XADD groups * f {value}"),
+        format!(
+            "SADD set{}",
+            String::from_iter((0..10_001).map(|it| format!(" {it}")))
+        ),
+        format!("XADD groups * f {}", value.repeat(10)),
         "XGROUP CREATE groups g 0".into(),
         format!("HSETEX expiring EX 100 FIELDS 1 f {value}"),
         format!("SET string {}", "v".repeat(64)),
@@ -336,10 +345,20 @@ fn short_values_large_collections_groups_and_expiring_fields_stay_in_memory() {
         format!("XADD stream * f {value}"),
     ]);
     let keys = [
-        "short", "large", "groups", "expiring", "string", "list", "stream",
+        "short", "large", "set", "groups", "expiring", "string", "list", "stream",
     ];
     let cold = keys.into_iter().filter(|key| is_cold(&keyspace, key));
     assert_eq!(Vec::from_iter(cold), ["string", "list", "stream"]);
+    let has_chunks = |key: &&str| {
+        keyspace
+            .lookup(0, key.as_bytes(), AT_MS)
+            .unwrap()
+            .has_chunks()
+    };
+    assert_eq!(
+        Vec::from_iter(keys.into_iter().filter(has_chunks)),
+        ["large", "groups"]
+    );
 }
 
 #[test]

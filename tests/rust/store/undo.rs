@@ -2,7 +2,7 @@
 //! nothing but the committed commands, and with a follower that has seen nothing but the log.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use marline::command::data::Time;
+use marline::command::data::{Command, Time};
 use marline::command::{parse, table};
 use marline::engine::interpreter::{Interpreter, Scope};
 use marline::engine::keyspace::{KeyChanges, Keyspace, View};
@@ -44,7 +44,7 @@ pub(super) const READS: &[&str] = &[
     "BITFIELD_RO T GET u8 n GET i33 n", "BITCOUNT T", "XPENDING X g", "XPENDING X g - + n c", "DIGEST T",
 ];
 
-fn fill(template: &str, rng: &mut fastrand::Rng) -> String {
+pub(super) fn fill(template: &str, rng: &mut fastrand::Rng) -> String {
     let (head, repeated) = template.split_once('*').unwrap_or((template, ""));
     let times = rng.choice([1, 1, 2, 5, 150, 700]).unwrap();
     let words = format!("{head}{}", repeated.repeat(times));
@@ -88,22 +88,7 @@ pub(super) fn run_words(
     at_ms: u64,
     view: View,
 ) -> Vec<u8> {
-    let request = encoded(ReplyFormat::Resp2, |out| {
-        out.array(words.len());
-        words.iter().for_each(|word| out.bulk(word));
-    });
-    let (mut parser, mut out) = (Parser::default(), Vec::new());
-    parser
-        .next(&request, &Limits::trusted(1 << 20), true)
-        .unwrap();
-    let (args, time) = (parser.args(&request), Time::exact(at_ms));
-    let spec = table::find(args.at(0)).unwrap();
-    let spec = if spec.is_container() {
-        table::find_sub(spec, args.at(1)).unwrap()
-    } else {
-        spec
-    };
-    let command = parse::data(spec, args, time, db).unwrap();
+    let (time, mut out) = (Time::exact(at_ms), Vec::new());
     let scope = Scope {
         view,
         logs_transfers: true,
@@ -116,10 +101,37 @@ pub(super) fn run_words(
         time,
         scope,
     };
-    if let Ok(command) = command {
-        interpreter.execute(&command, &mut Reply::new(&mut out, ReplyFormat::Resp2));
-    }
+    with_parsed(db, words, time, |command| {
+        interpreter.execute(command, &mut Reply::new(&mut out, ReplyFormat::Resp2));
+    });
     out
+}
+
+/// Passes the command in a line to `on_command`, unless its arguments are invalid.
+pub(super) fn with_command(line: &str, at_ms: u64, on_command: impl FnOnce(&Command<'_>)) {
+    let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+    with_parsed(0, &words, Time::exact(at_ms), on_command);
+}
+
+fn with_parsed(db: u8, words: &[&[u8]], time: Time, on_command: impl FnOnce(&Command<'_>)) {
+    let request = encoded(ReplyFormat::Resp2, |out| {
+        out.array(words.len());
+        words.iter().for_each(|word| out.bulk(word));
+    });
+    let mut parser = Parser::default();
+    parser
+        .next(&request, &Limits::trusted(1 << 20), true)
+        .unwrap();
+    let args = parser.args(&request);
+    let spec = table::find(args.at(0)).unwrap();
+    let spec = if spec.is_container() {
+        table::find_sub(spec, args.at(1)).unwrap()
+    } else {
+        spec
+    };
+    if let Ok(command) = parse::data(spec, args, time, db).unwrap() {
+        on_command(&command);
+    }
 }
 
 /// Commits what was executed, and returns the record of the log.

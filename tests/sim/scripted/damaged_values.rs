@@ -39,7 +39,12 @@ fn filled_singly() -> World {
 
 /// Flips a bit of the value of a key. Returns the name of its file.
 fn damage(world: &mut World, node: usize, number: usize) -> String {
-    let needle = &value(number).into_bytes()[200..220];
+    damage_text(world, node, &value(number))
+}
+
+/// The same for the value or the element with this text.
+pub(super) fn damage_text(world: &mut World, node: usize, text: &str) -> String {
+    let needle = &text.as_bytes()[200..220];
     let own = world.files(node).into_iter();
     let mut own = own.filter(|(name, _)| name.starts_with("values-"));
     let found = own.find_map(|(name, bytes)| {
@@ -104,7 +109,7 @@ fn checked(world: &World) -> (Verdict, Vec<String>) {
 }
 
 /// Drops the damaged keys of node 1, which `marline check` must name too, and starts it. Returns these keys.
-fn drop_damaged(world: &mut World) -> Vec<String> {
+pub(super) fn drop_damaged(world: &mut World) -> Vec<String> {
     let (verdict, named) = checked(world);
     let own = world.open_files(1);
     let salvage = Salvage::load(&own).unwrap();

@@ -14,6 +14,7 @@ mod bootstrap;
 mod bundles;
 mod catalog;
 mod catalog_lease;
+mod chunks;
 mod clients;
 mod clocks;
 mod cold_documents;

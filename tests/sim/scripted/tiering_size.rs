@@ -13,12 +13,12 @@ use super::world::plan::Plan;
 use crate::sim::moves;
 
 const SECOND: Duration = Duration::from_secs(1);
-const MAXMEMORY: usize = 300_000;
+pub(super) const MAXMEMORY: usize = 300_000;
 /// Their values take ten times the memory.
 const KEYS: usize = 3_000;
 const VALUE_BYTES: usize = 1_000;
 
-fn plan(nodes: usize) -> Plan {
+pub(super) fn plan(nodes: usize) -> Plan {
     Plan {
         nodes,
         is_standalone: nodes == 1,
@@ -30,7 +30,7 @@ fn plan(nodes: usize) -> Plan {
 }
 
 /// Nodes with `maxmemory` and this `tiering-size`. Node 1 leads.
-fn tiered(plan: Plan, size: usize) -> World {
+pub(super) fn tiered(plan: Plan, size: usize) -> World {
     buggify::set(Size::ValueFile, Some(256 << 10));
     buggify::set(Size::Uncommitted, Some(20_000));
     let mut world = World::bootstrapped(plan);
@@ -43,12 +43,16 @@ fn tiered(plan: Plan, size: usize) -> World {
     world
 }
 
-fn value(number: usize) -> String {
+pub(super) fn value(number: usize) -> String {
     let mut rng = fastrand::Rng::with_seed(number as u64);
     (0..VALUE_BYTES).map(|_| rng.alphanumeric()).collect()
 }
 
-fn pipeline(world: &mut World, node: usize, commands: impl Iterator<Item = String>) -> Vec<String> {
+pub(super) fn pipeline(
+    world: &mut World,
+    node: usize,
+    commands: impl Iterator<Item = String>,
+) -> Vec<String> {
     let (client, mut replies) = (world.connect(node), Vec::new());
     for chunk in Vec::from_iter(commands).chunks(100) {
         world.send(client, &chunk.join("\n"));
@@ -89,7 +93,7 @@ fn delete(world: &mut World, numbers: Range<usize>) {
     assert_eq!(replies, vec!["1"; numbers.len()]);
 }
 
-fn memory(world: &World, node: usize) -> usize {
+pub(super) fn memory(world: &World, node: usize) -> usize {
     world.node(node).unwrap().engine.keyspace.dataset_bytes()
 }
 
@@ -109,7 +113,7 @@ fn cold_keys<const COUNT: usize>(world: &World) -> [usize; COUNT] {
 }
 
 /// The values that the reactors of all running nodes have read themselves.
-fn blocking_reads(world: &mut World) -> u64 {
+pub(super) fn blocking_reads(world: &mut World) -> u64 {
     world.run_for(SECOND / 5);
     let nodes = world.nodes().filter_map(|it| world.node(it));
     nodes
@@ -117,7 +121,7 @@ fn blocking_reads(world: &mut World) -> u64 {
         .sum()
 }
 
-fn value_file_bytes(world: &World) -> usize {
+pub(super) fn value_file_bytes(world: &World) -> usize {
     let files = world.files(1).into_iter();
     files
         .filter(|it| it.0.starts_with("values-"))

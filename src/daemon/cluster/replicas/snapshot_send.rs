@@ -191,7 +191,9 @@ fn send_blocks(cx: &mut Cx<'_, Node>, id: u64, expanded: io::Result<Expanded>) {
     let Some(outgoing) = outgoing_mut(node, id) else {
         return;
     };
-    let Expanded { blocks, expansion } = match expanded {
+    let Expanded {
+        blocks, expansion, ..
+    } = match expanded {
         Ok(expanded) => expanded,
         Err(error) => return abandon(node, &error.to_string()),
     };

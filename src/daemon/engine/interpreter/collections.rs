@@ -243,7 +243,8 @@ impl Interpreter<'_> {
     }
 }
 
-fn pop_action(pop: Pop, count: Option<u64>) -> Action<'static> {
+/// The operation that removes elements from one key.
+pub(crate) fn pop_action(pop: Pop, count: Option<u64>) -> Action<'static> {
     let count = PopCount(count);
     match pop {
         Pop::List(End::Left) => Action::LPop { count },

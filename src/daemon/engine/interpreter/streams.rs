@@ -17,7 +17,11 @@ use super::{Interpreter, NEW_OPTION};
 type GroupReads<'a> = Vec<(&'a [u8], Option<StreamId>)>;
 
 /// What XREADGROUP does with one stream at a time.
-fn action_of<'a>(read: &GroupRead<'a>, after: Option<StreamId>, now_ms: u64) -> Action<'a> {
+pub(crate) fn action_of<'a>(
+    read: &GroupRead<'a>,
+    after: Option<StreamId>,
+    now_ms: u64,
+) -> Action<'a> {
     let action = Action::XReadGroup {
         group: read.group,
         consumer: read.consumer,

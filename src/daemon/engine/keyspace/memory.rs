@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::command::codec::Key;
-use crate::command::op::Action;
 use crate::command::ranges::MAIN;
 use crate::shard::Shard;
 use crate::shard::state::LogBudget;
-use crate::store::cold::prefetch::ColdValue;
 use crate::store::cold::stub::ColdSize;
+use crate::store::cold::survey::{Need, Survey};
 use crate::store::database::DeferredFree;
 use crate::store::memory::usage::Tracking;
 
@@ -47,35 +46,40 @@ impl Keyspace {
         store.memory_bytes() - store.free_bytes()
     }
 
-    /// The keys whose values are on disk only.
+    /// The values and chunks that are on disk only.
     pub fn cold(&self) -> ColdSize {
         let shards = self.shards[..self.data_shards].iter();
         shards.map(|shard| shard.store().cold()).sum()
     }
 
-    /// The value of a key in this view, if it is cold and on this node. `read`: the operation that needs it, if any.
+    /// Adds to a survey what is read of a key in this view, if that is on this node.
     #[inline]
-    pub fn cold_value(
+    pub fn survey(
         &mut self,
         (db, key): (u8, &[u8]),
-        read: Option<&Action<'_>>,
+        need: Need<'_>,
         view: View,
         at_ms: u64,
-    ) -> Option<ColdValue> {
+        survey: &mut Survey,
+    ) {
         if self.borrowed.is_some() && self.owners.of_key(key) != MAIN {
-            return None;
+            return;
         }
         let index = self.index_of_key(key);
         let shard = &mut self.shards[index];
         if view == View::Latest || !shard.has_uncommitted() {
-            return shard.store().cold_value(db, key, at_ms);
+            return shard.store().survey(db, key, at_ms, need, survey);
         }
         let store = shard.store_mut();
-        store.value_cache()?;
-        store.rewind(db, store.hash(key), key, read);
-        let value = store.cold_value(db, key, at_ms);
-        store.forward();
-        value
+        if store.value_cache().is_some() {
+            let read = match need {
+                Need::Operation(action) => Some(action),
+                Need::Value | Need::Everything => None,
+            };
+            store.rewind(db, store.hash(key), key, read);
+            store.survey(db, key, at_ms, need, survey);
+            store.forward();
+        }
     }
 
     /// Memory that is allocated, but not for keys and values.

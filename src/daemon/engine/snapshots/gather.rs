@@ -58,7 +58,9 @@ impl<T: Default + 'static> Engine<T> {
         };
         active.is_expanding = false;
         match expanded {
-            Ok(Expanded { blocks, expansion }) => {
+            Ok(Expanded {
+                blocks, expansion, ..
+            }) => {
                 for block in blocks {
                     active.bytes += block.len();
                     active.blocks.extend(split_block(shard, block));

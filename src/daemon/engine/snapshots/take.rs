@@ -10,7 +10,7 @@ use crate::compact::CollectMap;
 use crate::directory::backup;
 use crate::directory::files::{self, Files};
 use crate::directory::formats::{keys_format, layout_format};
-use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT, TIERING_FORMAT};
+use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::is_full;
 use crate::disk::{DIRECTORY, Disk, history};
@@ -340,11 +340,13 @@ impl<T: Default + 'static> Engine<T> {
         let is_tombstone = shards
             .iter()
             .all(|&it| self.keyspace.shard(it).needs_no_file());
-        let first_block = match target {
-            Target::Snapshot(shard, _) => self.note_cutoff(shard).map(|it| split_block(shard, it)),
-            Target::Backup(_) => None,
+        let (first_block, version) = match target {
+            Target::Snapshot(shard, _) if let Some(block) = self.note_cutoff(shard) => {
+                let format = self.keyspace.shard(shard).store().cold_format();
+                (Some(split_block(shard, block)), version.max(format))
+            }
+            _ => (None, version),
         };
-        let version = version.max(first_block.as_ref().map_or(0, |_| TIERING_FORMAT));
         self.snapshots.begun += 1;
         self.snapshots.active = Some(Active {
             target: target.clone(),

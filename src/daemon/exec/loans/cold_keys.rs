@@ -1,13 +1,20 @@
-//! A lender reads the [cold values](crate::exec::cold_values) of a loan before it locks their keys. A step of a move
-//! reads those of the next one.
+//! A lender reads the [cold values](crate::exec::cold_values) of a loan before it locks their keys, and the
+//! chunks for further calls before it answers these. A step of a move reads the values of the next one.
 
-use crate::loan::lender::Admission;
-use crate::loan::message::{Refusal, Request};
+use super::{remote, shared_grant, trial};
+use crate::command::data::{Command, Time};
+use crate::command::encode::{self, Change};
+use crate::command::op::Action;
+use crate::command::remote::{Call, Task};
+use crate::command::stream_id::StreamId;
+use crate::exec::{cold_needs, cold_values};
+use crate::loan::message::{Demand, Refusal, Request};
 use crate::node::Node;
 use crate::node::cold::LentValues;
 use crate::reactor::timer::Nanos;
 use crate::store::cold::cache::Presence;
 use crate::store::cold::prefetch::{ColdValue, PinnedValues};
+use crate::store::cold::survey::{Need, Survey};
 use crate::store::working;
 
 /// How long the values of a loan are kept for its grant.
@@ -15,38 +22,101 @@ const KEPT_NANOS: Nanos = 10_000_000_000;
 /// Stands for the attempt of the next step. Those of units begin at a random number below 2^63.
 const OF_STEP: u64 = u64::MAX;
 
-/// What happens to a request whose values are not all in memory.
-pub(super) fn admission(node: &mut Node, shard: u16, request: &Request) -> Option<Admission> {
-    let (store, demand) = (node.engine.keyspace.shard(shard).store(), &request.demand);
-    store.value_cache()?;
-    let lent = &mut node.waiting.cold.lent;
-    let earlier = lent.get_mut(&(shard, request.attempt));
-    if earlier.is_some_and(|it| !it.pinned.is_complete()) {
-        return Some(Admission::Wait);
+/// The cold values and chunks that the images and the calls of a loan need.
+fn survey(node: &Node, shard: u16, demand: &Demand) -> Survey {
+    let (lent, mut survey) = (
+        remote::lent(node, shard, demand),
+        Survey::new(node.engine.keyspace.streams),
+    );
+    for (db, key, stored) in lent.stored().filter(|it| !demand.unread.contains(it.1)) {
+        let is_copied = match demand.shared_guards() {
+            Some(_) => stored.remote_bytes() <= shared_grant::key_bytes_max(),
+            None => !lent.is_remote(key, stored) && stored.image_bytes() <= demand.bytes_max(),
+        };
+        survey.add(
+            stored,
+            if is_copied {
+                Need::Everything
+            } else {
+                Need::Value
+            },
+        );
+        let queries = lent.queries.filter(|_| stored.has_chunks() && !is_copied);
+        for call in queries
+            .and_then(|it| it.calls.get(&(db, key.into())))
+            .into_iter()
+            .flatten()
+        {
+            for_each_need(call, db, node.engine.time(), &mut |need| {
+                survey.add(stored, need)
+            });
+        }
     }
-    let (at_ms, keys) = (node.engine.at_ms(), &demand.claim.keys);
-    let read = keys.iter().filter(|key| !demand.unread.contains(*key));
-    let of_key = |key| (store.iter()).filter_map(move |(db, _)| store.cold_value(db, key, at_ms));
-    let values = Vec::from_iter(read.flat_map(|key| of_key(&key[..])));
+    survey
+}
+
+/// Passes what a call reads of its key to `add`, as far as that is known before the calls that precede it have run.
+fn for_each_need(call: &Call, db: u8, time: Time, add: &mut dyn FnMut(Need<'_>)) {
+    match (&call.task, trial::parsed(call, db, time)) {
+        (_, Some(Command::One(op))) => add(Need::Operation(&op.action)),
+        (_, Some(Command::Many(many))) => {
+            _ = cold_needs::of_operations(&many, &mut |_, need| add(need))
+        }
+        (Task::Operation(op), _) if let Ok((Change::One(op), _)) = encode::decode(op) => {
+            add(Need::Operation(&op.action));
+        }
+        (&Task::End(is_first), _) => add(Need::Operation(&Action::LIndex {
+            index: if is_first { 0 } else { -1 },
+        })),
+        (&Task::Entries(ms, number, count), _) => {
+            let action = cold_needs::entries_after(StreamId { ms, number }, count as usize);
+            add(Need::Operation(&action));
+        }
+        _ => {}
+    }
+}
+
+/// Whether the values of a request are in memory. If not, their reads have begun, or begin at a later call.
+///
+/// # Errors
+/// One cannot be read.
+pub(super) fn prefetch(node: &mut Node, shard: u16, request: &Request) -> Result<bool, Refusal> {
+    if node
+        .engine
+        .keyspace
+        .shard(shard)
+        .store()
+        .value_cache()
+        .is_none()
+    {
+        return Ok(true);
+    }
+    let earlier = node.waiting.cold.lent.get_mut(&(shard, request.attempt));
+    if earlier.is_some_and(|it| !it.pinned.is_complete()) {
+        return Ok(false);
+    }
+    let Survey { values, ahead, .. } = survey(node, shard, &request.demand);
+    cold_values::request_ahead(node, &ahead);
+    let lent = &mut node.waiting.cold.lent;
     if values.iter().any(|it| it.presence() == Presence::Failed) {
         lent.remove(&(shard, request.attempt));
-        return Some(Admission::Refuse(Refusal::Unavailable));
+        return Err(Refusal::Unavailable);
     }
     let absent = values.iter().filter(|it| it.presence() == Presence::Absent);
     let bytes = absent.map(ColdValue::bytes).sum();
     // A loan that is too large is refused, or has remote keys.
     if values.is_empty() || !working::is_available(bytes) {
-        return None;
+        return Ok(true);
     }
     if bytes > 0 && !node.engine.may_request() {
-        return Some(Admission::Wait);
+        return Ok(false);
     }
     let mut pinned = PinnedValues::default();
     (values.into_iter()).for_each(|it| node.engine.cold_reads.pin(it, &mut pinned));
     let is_complete = pinned.is_complete();
     let expires_at = node.metrics.clock() + KEPT_NANOS;
     lent.insert((shard, request.attempt), LentValues { pinned, expires_at });
-    (!is_complete).then_some(Admission::Wait)
+    Ok(is_complete)
 }
 
 /// The keys of a request were granted or refused.

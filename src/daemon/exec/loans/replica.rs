@@ -181,11 +181,20 @@ impl Keys for Leading<'_> {
         if let Some(refusal) = self.refusal(demand) {
             return Admission::Refuse(refusal);
         }
-        if let Some(admission) = cold_keys::admission(self.node, shard, request) {
-            return admission;
+        match cold_keys::prefetch(self.node, shard, request) {
+            Ok(true) => self.remove_expired(&demand.claim),
+            Ok(false) => return Admission::Wait,
+            Err(refusal) => return Admission::Refuse(refusal),
         }
-        self.remove_expired(&demand.claim);
         Admission::Lock(id)
+    }
+
+    fn prefetch(&mut self, request: &Request) -> Result<bool, Refusal> {
+        // The values of the first round were read before the lock.
+        match request.round {
+            0 => Ok(true),
+            _ => cold_keys::prefetch(self.node, self.shard, request),
+        }
     }
 
     fn contents(&mut self, request: &Request) -> Result<Contents, Refusal> {

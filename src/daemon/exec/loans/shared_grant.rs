@@ -11,6 +11,11 @@ use crate::node::Node;
 use crate::store::images::{self, Lent};
 use crate::testing::buggify::{self, Size};
 
+/// The bytes of the largest key that a shared loan copies.
+pub(super) fn key_bytes_max() -> usize {
+    buggify::size(Size::LentKey, KEY_BYTES_MAX)
+}
+
 /// The images for a shared loan, and the keys that its units cannot use freely.
 ///
 /// # Errors
@@ -28,7 +33,7 @@ pub(super) fn grant(
         queries: None,
         ..*lent
     };
-    let bytes_max = buggify::size(Size::LentKey, KEY_BYTES_MAX);
+    let bytes_max = key_bytes_max();
     let (mut out, mut large) = (Vec::new(), BTreeSet::<Key>::new());
     for (db, key, stored) in lent.named() {
         match stored.remote_bytes() <= bytes_max && out.len() < GRANT_BYTES_MAX {

@@ -8,8 +8,10 @@ use crc::{Digest, Table};
 
 use super::input::CRC64;
 use super::output::{length, string};
+use super::value::{Id, Stream, Value};
 use super::write::{Dialect, encoded};
-use super::{Key, LIBRARY};
+use super::{Key, LIBRARY, read, stream};
+use crate::wire::request::OwnedArgs;
 
 const END: u8 = 255;
 const DATABASE: u8 = 254;
@@ -23,6 +25,18 @@ pub struct Encoder {
     /// Of the bytes that were taken.
     digest: Digest<'static, u64, Table<16>>,
     db: Option<u64>,
+}
+
+/// A stream of which an [`Encoder`] has not got all entries.
+pub struct OpenStream {
+    kind: u8,
+    /// Its entries are those of the next node.
+    stream: Box<Stream>,
+    node_entries: usize,
+    first: Option<Id>,
+    len: usize,
+    /// The entries that have not been added.
+    left: usize,
 }
 
 impl Encoder {
@@ -46,6 +60,12 @@ impl Encoder {
         let Some((&kind, value)) = value.split_first() else {
             return;
         };
+        self.begin_key(key, kind);
+        self.out.extend_from_slice(value);
+    }
+
+    /// Adds all of a key but its value, which has the type `kind`.
+    fn begin_key(&mut self, key: &Key, kind: u8) {
         if self.db.replace(key.db) != Some(key.db) {
             self.out.push(DATABASE);
             length(key.db, &mut self.out);
@@ -56,7 +76,54 @@ impl Encoder {
         }
         self.out.push(kind);
         string(&key.name, &mut self.out);
-        self.out.extend_from_slice(value);
+    }
+
+    /// Begins a key that is a list. So many [elements](Self::element) follow.
+    pub fn begin_list(&mut self, key: &Key, len: usize) {
+        self.begin_key(key, read::LIST);
+        length(len as u64, &mut self.out);
+    }
+
+    /// Adds the next element of a list.
+    pub fn element(&mut self, element: &[u8]) {
+        string(element, &mut self.out);
+    }
+
+    /// Begins a key whose value is a stream without entries. `len` [entries](Self::entry) with about so many bytes
+    /// follow, at least one.
+    pub fn begin_stream(&mut self, mut key: Key, len: usize, bytes: usize) -> OpenStream {
+        let Value::Stream(stream) = std::mem::replace(&mut key.value, Value::String(Vec::new()))
+        else {
+            unreachable!("the key is a stream");
+        };
+        let (kind, node_entries) = (
+            stream::kind_of(&stream, self.dialect),
+            stream::entries_per_node(bytes / len),
+        );
+        self.begin_key(&key, kind);
+        length(len.div_ceil(node_entries) as u64, &mut self.out);
+        OpenStream {
+            kind,
+            stream,
+            node_entries,
+            first: None,
+            len,
+            left: len,
+        }
+    }
+
+    /// Adds the next entry of a stream. The last one ends its key.
+    pub fn entry(&mut self, open: &mut OpenStream, id: Id, fields: OwnedArgs) {
+        let (first, entries) = (*open.first.get_or_insert(id), &mut open.stream.entries);
+        entries.push((id, fields));
+        open.left -= 1;
+        if entries.len() == open.node_entries || open.left == 0 {
+            stream::write_node(entries, &mut self.out);
+            entries.clear();
+        }
+        if open.left == 0 {
+            stream::write_state(open.kind, &open.stream, open.len, first, &mut self.out);
+        }
     }
 
     /// Adds a function library.

@@ -25,6 +25,7 @@ use super::input::Input;
 use super::output::{length, string};
 use super::packed::{self, to_listpack};
 use super::value::{Group, Id, Message, Pending, Producers, Stream, Times};
+use super::write::Dialect;
 use crate::wire::number::parse_i64;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -281,6 +282,15 @@ fn node(entries: &[(Id, OwnedArgs)]) -> OwnedArgs {
     words
 }
 
+/// The format in which a stream is written for a dialect.
+pub(super) fn kind_of(stream: &Stream, dialect: Dialect) -> u8 {
+    match dialect {
+        Dialect::Marline | Dialect::Redis if stream.needs_redis_8_8() => WITH_RELEASED,
+        Dialect::Marline if stream.has_two_times() => WITH_TWO_TIMES,
+        _ => STREAM,
+    }
+}
+
 /// Appends a stream in the format `kind`, without the state that this cannot hold.
 pub(super) fn write(kind: u8, stream: &Stream, out: &mut Vec<u8>) {
     let (mut nodes, mut bytes, mut begin) = (Vec::new(), 0, 0);
@@ -293,15 +303,29 @@ pub(super) fn write(kind: u8, stream: &Stream, out: &mut Vec<u8>) {
     }
     nodes.extend(Some(&stream.entries[begin..]).filter(|last| !last.is_empty()));
     length(nodes.len() as u64, out);
-    for entries in nodes {
-        let mut first = Vec::new();
-        put_raw_id(entries[0].0, &mut first);
-        string(&first, out);
-        string(&to_listpack(node(entries).args()), out);
-    }
-    length(stream.entries.len() as u64, out);
+    nodes.into_iter().for_each(|it| write_node(it, out));
+    let first = stream.entries.first().map_or((0, 0), |(id, _)| *id);
+    write_state(kind, stream, stream.entries.len(), first, out);
+}
+
+/// The entries of each node, in a stream whose entries have so many bytes on average.
+pub(super) fn entries_per_node(entry_bytes: usize) -> usize {
+    (NODE_BYTES / entry_bytes.max(1)).clamp(1, NODE_ENTRIES)
+}
+
+/// Appends a node with at least one entry.
+pub(super) fn write_node(entries: &[(Id, OwnedArgs)], out: &mut Vec<u8>) {
+    let mut first = Vec::new();
+    put_raw_id(entries[0].0, &mut first);
+    string(&first, out);
+    string(&to_listpack(node(entries).args()), out);
+}
+
+/// Appends what follows the nodes, which have `len` entries from the id `first` on.
+pub(super) fn write_state(kind: u8, stream: &Stream, len: usize, first: Id, out: &mut Vec<u8>) {
+    length(len as u64, out);
     put_id(stream.last, out);
-    put_id(stream.entries.first().map_or((0, 0), |(id, _)| *id), out);
+    put_id(first, out);
     put_id(stream.max_deleted, out);
     length(stream.added, out);
     length(stream.groups.len() as u64, out);

@@ -204,13 +204,7 @@ pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
             }
         }
         Value::Stream(stream) => {
-            let kind = match dialect {
-                Dialect::Marline | Dialect::Redis if stream.needs_redis_8_8() => {
-                    stream::WITH_RELEASED
-                }
-                Dialect::Marline if stream.has_two_times() => stream::WITH_TWO_TIMES,
-                _ => stream::STREAM,
-            };
+            let kind = stream::kind_of(stream, dialect);
             out.push(kind);
             stream::write(kind, stream, &mut out);
         }

@@ -1,19 +1,15 @@
 //! Sorts the stubs of a snapshot by their ids, in bounded memory.
 //!
-//! Stubs gather in a *run*. A full one is sorted and appended to the temporary file `stubs-<random number>`. In the end
-//! all runs are merged, with one block of each in memory. A block is a list of `database u8 | entry string`.
+//! Stubs gather in a *run*. A full one is sorted and appended to a [`Spool`]. In the end
+//! all runs are merged, with one block of each in memory.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::io;
-use std::sync::Arc;
 
-use crate::command::binary::{Reader, put_string};
+use super::spool::{self, Place, Spool};
 use crate::compact::CompactSort;
-use crate::directory::files::{self, Files};
-use crate::disk::snapshot_file::BlockPlace;
-use crate::disk::snapshot_file::random::BlockReader;
-use crate::disk::snapshot_file::write::SnapshotWriter;
+use crate::directory::files::Files;
 use crate::disk::values::file::file_bytes_max;
 use crate::disk::values::name::ValueId;
 use crate::store::cold::blocks::ColdEntry;
@@ -52,21 +48,12 @@ impl Saved {
 struct Run {
     /// The first ones.
     loaded: VecDeque<Saved>,
-    /// The blocks with the others, and the offsets at which they end.
-    blocks: VecDeque<(BlockPlace, u64)>,
-}
-
-/// The temporary file.
-enum Spool {
-    Absent,
-    Writing(String, Box<SnapshotWriter>),
-    /// The name of a file to remove, and its reader unless that could not be opened.
-    Ended(String, Option<BlockReader>),
+    /// The blocks with the others.
+    blocks: VecDeque<Place>,
 }
 
 /// Takes stubs in any order, and returns them by their ids.
 pub(super) struct Sorter {
-    files: Files,
     gathered: Vec<Saved>,
     gathered_bytes: usize,
     spool: Spool,
@@ -82,10 +69,9 @@ fn run_bytes_max() -> usize {
 impl Sorter {
     pub(super) fn new(files: Files) -> Sorter {
         Sorter {
-            files,
             gathered: Vec::new(),
             gathered_bytes: 0,
-            spool: Spool::Absent,
+            spool: Spool::new(files),
             runs: Vec::new(),
             heads: BinaryHeap::new(),
         }
@@ -107,21 +93,12 @@ impl Sorter {
         if self.gathered_bytes < run_bytes_max() {
             return Ok(());
         }
-        if matches!(self.spool, Spool::Absent) {
-            self.spool = self.create_spool()?;
-        }
         let sorted = self.take_sorted();
-        let Spool::Writing(_, writer) = &mut self.spool else {
-            unreachable!("no stub is added during the merge");
-        };
         let (mut run, mut block) = (Run::default(), Vec::new());
         for (nth, saved) in (1..).zip(&sorted) {
-            block.push(saved.db);
-            put_string(&saved.bytes, &mut block);
+            spool::push(saved.db, &saved.bytes, &mut block);
             if block.len() >= run_bytes_max() / RUN_BLOCKS || nth == sorted.len() {
-                let place = writer.next_place();
-                writer.block(0, &block)?;
-                run.blocks.push_back((place, writer.next_place().offset));
+                run.blocks.push_back(self.spool.append(&block)?);
                 block.clear();
             }
         }
@@ -129,24 +106,9 @@ impl Sorter {
         Ok(())
     }
 
-    fn create_spool(&self) -> io::Result<Spool> {
-        let (mut entropy, mut number) = ((self.files.entropy)(), [0; 8]);
-        entropy(&mut number);
-        let name = files::stubs_name(u64::from_le_bytes(number));
-        let (disk, key) = (Arc::clone(&self.files.disk), self.files.active_key());
-        let writer = SnapshotWriter::create(disk, &name, key, &mut entropy, &[])?;
-        Ok(Spool::Writing(name, Box::new(writer)))
-    }
-
     /// No further stub is added.
     pub(super) fn begin_merge(&mut self) -> io::Result<()> {
-        if let Spool::Writing(name, writer) = std::mem::replace(&mut self.spool, Spool::Absent) {
-            self.spool = Spool::Ended(name.clone(), None);
-            writer.finish_as_cache()?;
-            let (disk, keys) = (Arc::clone(&self.files.disk), |id| self.files.secret(id));
-            let (reader, _) = BlockReader::open(disk, &name, &keys).map_err(io::Error::other)?;
-            self.spool = Spool::Ended(name, Some(reader));
-        }
+        self.spool.end_input()?;
         let loaded = self.take_sorted().into();
         self.runs.push(Run {
             loaded,
@@ -159,17 +121,10 @@ impl Sorter {
     fn advance(&mut self, position: usize) -> io::Result<()> {
         let run = &mut self.runs[position];
         if run.loaded.is_empty()
-            && let Some((place, end)) = run.blocks.pop_front()
+            && let Some(place) = run.blocks.pop_front()
         {
-            let Spool::Ended(_, Some(reader)) = &self.spool else {
-                unreachable!("a run with blocks is in the file");
-            };
-            let mut block = Vec::new();
-            let stored = reader.read_stored(place.offset..end);
-            let decoded = stored.and_then(|stored| reader.decode(place, &stored, &mut block));
-            decoded.map_err(io::Error::other)?;
-            let malformed = || io::Error::other(reader.damage(place.offset, "malformed stubs"));
-            run.loaded = read_stubs(&block).ok_or_else(malformed)?;
+            let decode = |db, bytes: &[u8]| ColdEntry::decode(db, bytes).map(Saved::of);
+            run.loaded = self.spool.read(place, decode)?;
         }
         let next = run.loaded.front().map(|it| Reverse((it.stub.id, position)));
         self.heads.extend(next);
@@ -189,24 +144,5 @@ impl Sorter {
         let saved = self.runs[position].loaded.pop_front();
         self.advance(position)?;
         Ok(saved)
-    }
-}
-
-/// The stubs in a block of the file; `None` if it is malformed.
-fn read_stubs(block: &[u8]) -> Option<VecDeque<Saved>> {
-    let (mut reader, mut stubs) = (Reader::new(block), VecDeque::new());
-    while reader.left() > 0 {
-        let entry = ColdEntry::decode(reader.byte().ok()?, reader.string().ok()?)?;
-        stubs.push_back(Saved::of(entry));
-    }
-    Some(stubs)
-}
-
-impl Drop for Sorter {
-    fn drop(&mut self) {
-        if let Spool::Ended(name, _) = &self.spool {
-            // If it cannot be removed now, the next start removes it.
-            let _ = self.files.disk.remove(name);
-        }
     }
 }

@@ -11,7 +11,10 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::fetch;
 use super::read_ids::ReadIds;
+use super::stub::Stub;
+use crate::command::op::Encoding;
 use crate::disk::values::ValueFiles;
 use crate::disk::values::name::ValueId;
 use crate::store::memory::long::Long;
@@ -67,6 +70,8 @@ struct State {
     /// Whether a second read leaves a value cold, because the memory is short.
     keeps_stubs: bool,
     read_ids: ReadIds,
+    /// Whether the shard has or has had a chunk.
+    has_chunks: bool,
     counts: Counts,
 }
 
@@ -221,6 +226,42 @@ impl ValueCache {
         };
         state.read_ids.add(id, value.allocated(), state.bytes_max);
         Some(value.duplicate())
+    }
+
+    /// A cached value, without a copy of its bytes or elements. This read does not count towards its load.
+    pub(super) fn peek(&self, id: ValueId) -> Option<Long> {
+        match &mut self.state().slots.get_mut(&id)?.content {
+            Content::Value(value) => Some(value.duplicate()),
+            Content::Requested | Content::Failed => None,
+        }
+    }
+
+    /// The elements of a chunk. Blocks on the disk unless they are cached.
+    pub(in crate::store) fn fetch_chunk(
+        &self,
+        stub: Stub,
+        encoding: Encoding,
+        bypasses_cache: bool,
+    ) -> Long {
+        if bypasses_cache {
+            return fetch::read_or_abort(&self.files, stub, encoding);
+        }
+        self.peek(stub.id).unwrap_or_else(|| {
+            self.count_blocking_read();
+            let mut value = fetch::read_or_abort(&self.files, stub, encoding);
+            self.insert(stub.id, Some(value.duplicate()));
+            value
+        })
+    }
+
+    /// Records that the snapshots of its shard may have chunks from now on.
+    pub(in crate::store) fn note_chunk(&self) {
+        self.state().has_chunks = true;
+    }
+
+    /// Whether its shard has or has had a chunk.
+    pub(super) fn has_chunks(&self) -> bool {
+        self.state().has_chunks
     }
 
     /// Whether a further read of a value loads it.

@@ -6,23 +6,29 @@
 //! ```
 //!
 //! - [`stub`]: what stays in the entry. Undo, RENAME, COPY and snapshots treat it like a short string.
-//! - [`search`]: the choice of values. [`spill`]: their replacement by stubs.
-//! - [`cache`], `reader`, `fetch`: reads, which block on the disk after a miss. [`prefetch`] makes misses rare.
+//! - `chunk`: the same for adjacent elements of a long list or stream.
+//! - [`search`]: the choice of values. [`spill`]: their file. `whole`, `chunked`: their replacement by stubs.
+//! - [`cache`], `reader`, `fetch`: reads, which block on the disk after a miss. [`prefetch`] makes misses rare,
+//!   and a [`survey`] finds what it has to read.
 //! - [`detached`]: the values of indexed documents, which other threads read.
 //! - [`blocks`]: stubs in the blocks of a snapshot.
 //!
 //! Invariants: no reply and no change of the log depends on which values are cold; a spill and a load give a snapshot
-//! in progress the former entry first, as a write does; a key with uncommitted writes is not spilled, because their
-//! patches need its value; hashes with expiring fields are never cold.
+//! in progress the former entry first, as a write does; of a key with uncommitted writes only chunks are spilled,
+//! because other patches need the value; hashes with expiring fields are never cold.
 
 pub mod blocks;
 pub mod cache;
+pub(super) mod chunk;
+mod chunked;
 pub mod detached;
 mod fetch;
 pub mod prefetch;
 mod read_ids;
 pub(super) mod reader;
+pub(super) mod retained;
 pub mod search;
 pub mod spill;
 pub mod stub;
+pub mod survey;
 mod whole;

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use super::cache::{Presence, ValueCache};
 use super::fetch;
 use super::stub::Stub;
-use crate::command::encode::{self, Change};
+use super::survey::{Need, Survey};
 use crate::command::op::{Action, Encoding, SetAnswer};
+use crate::disk::values::name::ValueId;
 use crate::store::databases::Databases;
 use crate::store::memory::long::Long;
 use crate::store::stored_key::StoredKey;
@@ -20,7 +21,7 @@ use crate::store::stored_key::StoredKey;
 /// Bytes of a key that an error shows.
 const SHOWN_BYTES_MAX: usize = 128;
 
-/// The value of a key that is cold.
+/// The value of a key that is cold, or that of a chunk.
 #[derive(Clone)]
 pub struct ColdValue {
     cache: Arc<ValueCache>,
@@ -32,14 +33,36 @@ pub struct ColdValue {
 pub struct Fetched(Option<Long>);
 
 impl ColdValue {
-    /// The value of a key, if it is cold.
+    pub(in crate::store) fn new(
+        cache: &Arc<ValueCache>,
+        stub: Stub,
+        encoding: Encoding,
+    ) -> ColdValue {
+        ColdValue {
+            cache: Arc::clone(cache),
+            stub,
+            encoding,
+        }
+    }
+
+    /// The value of a key, if it is cold as a whole.
     #[inline]
     pub fn of(stored: StoredKey<'_>) -> Option<ColdValue> {
-        Some(ColdValue {
-            cache: Arc::clone(stored.reader()?.cache()),
-            stub: stored.stub()?,
-            encoding: stored.encoding,
-        })
+        let (stub, reader) = (stored.stub()?, stored.reader()?);
+        Some(ColdValue::new(reader.cache(), stub, stored.encoding))
+    }
+
+    pub(in crate::store) fn stub(&self) -> Stub {
+        self.stub
+    }
+
+    pub(super) fn is_same(&self, other: &ColdValue) -> bool {
+        self.stub.id == other.stub.id && Arc::ptr_eq(&self.cache, &other.cache)
+    }
+
+    /// The value, if the cache has it.
+    pub(super) fn cached(&self) -> Option<Long> {
+        self.cache.peek(self.stub.id)
     }
 
     /// About the memory that it takes when it is read.
@@ -150,28 +173,23 @@ impl Databases {
         Some(self.stores[0].dict.cold.as_ref()?.cache())
     }
 
-    /// The value of a key, if that is cold and has not expired.
+    /// Adds to a survey what is read of a key, unless that has expired.
     #[inline]
-    pub fn cold_value(&self, db: u8, key: &[u8], at_ms: u64) -> Option<ColdValue> {
-        let store = self.get(db).filter(|it| it.dict.heap().cold().keys > 0)?;
-        ColdValue::of(store.lookup(key, at_ms)?)
+    pub fn survey(&self, db: u8, key: &[u8], at_ms: u64, need: Need<'_>, survey: &mut Survey) {
+        let store = self.get(db).filter(|it| !it.dict.heap().cold().is_empty());
+        if let Some(stored) = store.and_then(|it| it.lookup(key, at_ms)) {
+            survey.add(stored, need);
+        }
     }
 
-    /// Passes the cold values that the changes of an entry with this time need to `found`, until it returns false.
-    pub fn cold_values_of(
-        &self,
-        changes: &[u8],
-        at_ms: u64,
-        found: &mut dyn FnMut(ColdValue) -> bool,
-    ) {
-        for change in encode::changes(changes) {
-            if let Change::One(op) = change
-                && needs_value(&op.action)
-                && let Some(value) = self.cold_value(op.db, op.key, at_ms)
-                && !found(value)
-            {
-                return;
-            }
-        }
+    /// The least id that a key may have although the committed state lacks it.
+    pub fn first_uncommitted_id(&self) -> Option<ValueId> {
+        let dicts = self.stores.iter().flat_map(|store| {
+            let replaced = store.replaced.iter().map(|(_, dict)| dict);
+            replaced.chain([&store.dict])
+        });
+        dicts
+            .filter_map(|it| it.undo_log.first_uncommitted_id())
+            .min()
     }
 }

@@ -1,55 +1,31 @@
 //! Reads the values of stubs, through the cache of the shard.
 //!
 //! A lookup only borrows its store, and so do the values that it returns. The reader therefore *retains* a
-//! cold one until the store is next borrowed for a change.
+//! cold one until the store is next borrowed for a change. Of a collection with chunks it retains a clone, which in
+//! turn retains the chunks that are read.
 
-use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::sync::Arc;
 
 use super::cache::ValueCache;
 use super::fetch;
+use super::retained::Retained;
 use super::stub::Stub;
 use crate::command::op::Encoding;
 use crate::disk::values::ValueFiles;
 use crate::disk::values::name::ValueId;
 use crate::store::memory::long::Long;
-
-/// Slots in the first chunk of retained values.
-const FIRST_SLOTS: usize = 4;
+use crate::store::structures::large::Large;
 
 /// The access of one dictionary to the cold values of its shard.
 pub(in crate::store) struct ColdReader {
     cache: Arc<ValueCache>,
     /// Whether it visits each key once, and so does not displace cached values.
     bypasses_cache: bool,
-    retained: OnceCell<Box<Slots>>,
-    /// The position of each retained value. A command may name a key many times.
-    positions: RefCell<BTreeMap<ValueId, usize>>,
+    values: Retained,
+    clones: Retained,
     /// The last retained value, if this read loads it.
     reread: Cell<Option<ValueId>>,
-}
-
-/// A list to which values are added while others are borrowed. Each chunk has twice the slots of the one before.
-struct Slots {
-    chunk: Box<[OnceCell<Long>]>,
-    next: OnceCell<Box<Slots>>,
-}
-
-impl Slots {
-    fn new(count: usize) -> Box<Slots> {
-        Box::new(Slots {
-            chunk: (0..count).map(|_| OnceCell::new()).collect(),
-            next: OnceCell::new(),
-        })
-    }
-
-    fn at(&self, position: usize) -> &OnceCell<Long> {
-        self.chunk.get(position).unwrap_or_else(|| {
-            let next = self.next.get_or_init(|| Slots::new(2 * self.chunk.len()));
-            next.at(position - self.chunk.len())
-        })
-    }
 }
 
 impl ColdReader {
@@ -57,8 +33,8 @@ impl ColdReader {
         ColdReader {
             cache,
             bypasses_cache,
-            retained: OnceCell::new(),
-            positions: RefCell::default(),
+            values: Retained::default(),
+            clones: Retained::default(),
             reread: Cell::new(None),
         }
     }
@@ -88,11 +64,7 @@ impl ColdReader {
 
     /// The value of a stub, which stays in memory until [`release`](Self::release).
     pub(in crate::store) fn retain(&self, stub: Stub, encoding: Encoding) -> &Long {
-        let mut positions = self.positions.borrow_mut();
-        let next = positions.len();
-        let position = *positions.entry(stub.id).or_insert(next);
-        let slots = self.retained.get_or_init(|| Slots::new(FIRST_SLOTS));
-        slots.at(position).get_or_init(|| {
+        self.values.get(Some(stub.id), || {
             let loads = self.cache.loads_at_read(stub.id);
             self.reread.set(loads.then_some(stub.id));
             self.fetch(stub, encoding)
@@ -101,9 +73,25 @@ impl ColdReader {
 
     /// Frees the retained values. Returns the id of the last one, if that was read for the second time.
     pub(in crate::store) fn release(&mut self) -> Option<ValueId> {
-        self.retained.take()?;
-        self.positions.get_mut().clear();
-        self.reread.take()
+        self.release_clones();
+        self.values.clear().then(|| self.reread.take())?
+    }
+
+    /// A collection with chunks, from which records may be borrowed until [`release`](Self::release).
+    pub(in crate::store) fn retain_clone(&self, large: &Large) -> &Long {
+        self.clones.get(None, || {
+            let mut clone = Box::new(large.clone());
+            if self.bypasses_cache {
+                clone.items.bypass_cache();
+            }
+            Long::Large(clone)
+        })
+    }
+
+    /// Frees the clones of collections. While they share its nodes, a collection is copied to change, and is not freed.
+    #[inline]
+    pub(in crate::store) fn release_clones(&mut self) {
+        self.clones.clear();
     }
 
     /// The value of a stub. Blocks on the disk unless it is cached.

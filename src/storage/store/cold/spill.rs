@@ -7,8 +7,10 @@
 use std::io;
 use std::sync::Arc;
 
+use super::chunked::ChosenRuns;
 use super::reader::ColdReader;
 use super::stub::{ColdSize, Stub};
+use crate::disk::header::{CHUNKS_FORMAT, TIERING_FORMAT};
 use crate::disk::values::ValueFiles;
 use crate::disk::values::file::{VALUE_BYTES_MAX, ValueWriter};
 use crate::disk::values::name::ValueId;
@@ -38,14 +40,16 @@ impl Chosen {
 }
 
 /// The values for one value file.
+#[derive(Default)]
 pub struct Spill {
     pub(super) values: Vec<Chosen>,
+    pub(super) runs: Vec<ChosenRuns>,
 }
 
 impl Spill {
-    /// Number of its values: at least one.
+    /// Number of its values and chunks.
     pub fn count(&self) -> usize {
-        self.values.len()
+        self.values.len() + self.runs.iter().map(ChosenRuns::count).sum::<usize>()
     }
 
     /// Adds the values to a file, with ids from `first` on.
@@ -62,6 +66,11 @@ impl Spill {
                 chosen.stub = Some(Stub::of(id, entry, &flat));
             }
         }
+        let mut id = first + self.values.len() as u64;
+        for chosen in &mut self.runs {
+            chosen.write(writer, id)?;
+            id += chosen.count() as u64;
+        }
         Ok(())
     }
 }
@@ -70,6 +79,14 @@ impl Databases {
     /// The files of the cold values, from the first spill on.
     pub fn value_files(&self) -> Option<&Arc<ValueFiles>> {
         Some(self.stores[0].dict.cold.as_ref()?.files())
+    }
+
+    /// The format of a snapshot that keeps its stubs and chunks.
+    pub fn cold_format(&self) -> u16 {
+        match self.value_cache().is_some_and(|it| it.has_chunks()) {
+            true => CHUNKS_FORMAT,
+            false => TIERING_FORMAT,
+        }
     }
 
     /// Sets the files from which the values of stubs are read.
@@ -84,7 +101,7 @@ impl Databases {
         }
     }
 
-    /// The keys whose values are cold.
+    /// The values and chunks that are cold.
     #[inline]
     pub fn cold(&self) -> ColdSize {
         self.stores.iter().map(|it| it.dict.heap().cold()).sum()
@@ -95,7 +112,7 @@ impl Databases {
         self.memory_bytes() - self.free_bytes() + self.cold().bytes
     }
 
-    /// Replaces the values of a spill by stubs, after its file was added to `files`. Returns the number of stubs.
+    /// Replaces the values of a spill by stubs, after its file was added to `files`. Returns the number of stubs and chunks.
     pub fn finish_spill(&mut self, spill: &Spill, files: &Arc<ValueFiles>) -> usize {
         match self.value_files() {
             Some(own) => assert!(Arc::ptr_eq(own, files), "a store has one set of files"),
@@ -107,6 +124,10 @@ impl Databases {
             if let (Some(store), Some(stub)) = (store, chosen.stub) {
                 count += usize::from(store.replace_by_stub(chosen, stub));
             }
+        }
+        for chosen in &spill.runs {
+            let store = self.stores.get_mut(usize::from(chosen.db));
+            count += store.map_or(0, |it| it.replace_by_chunks(chosen));
         }
         count
     }

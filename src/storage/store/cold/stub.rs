@@ -12,6 +12,7 @@ use crate::disk::values::ValueFiles;
 use crate::disk::values::file::VALUE_BYTES_MAX;
 use crate::disk::values::name::ValueId;
 use crate::store::Entry;
+use crate::store::stored_key::StoredKey;
 use crate::store::structures::tree::Tree;
 
 /// The place and the properties of a cold value.
@@ -27,16 +28,24 @@ pub struct Stub {
     pub(in crate::store) tree_bytes: [usize; 2],
 }
 
-/// The keys whose values are cold.
+/// The values and chunks that are cold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ColdSize {
-    /// Their number.
+    /// Number of the keys whose whole values are cold.
     pub keys: usize,
+    /// Number of the chunks of lists and streams.
+    pub chunks: usize,
     /// The length of their values, before compression. A value that was copied counts for each key.
     pub bytes: usize,
 }
 
 impl ColdSize {
+    /// Whether nothing is cold.
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.keys + self.chunks == 0
+    }
+
     /// Counts a stub that a store has got.
     #[cold]
     pub(in crate::store) fn add(&mut self, stub: &[u8], encoding: Encoding) {
@@ -56,6 +65,7 @@ impl std::iter::Sum for ColdSize {
     fn sum<I: Iterator<Item = ColdSize>>(sizes: I) -> ColdSize {
         sizes.fold(ColdSize::default(), |sum, it| ColdSize {
             keys: sum.keys + it.keys,
+            chunks: sum.chunks + it.chunks,
             bytes: sum.bytes + it.bytes,
         })
     }
@@ -85,21 +95,24 @@ impl Stub {
         flat.len() == self.len && crc32c::crc32c(flat) == self.checksum
     }
 
-    /// The flat form of its value. Blocks on the disk, unless the value is pinned.
+    /// The flat form of its value. Blocks on the disk.
     ///
     /// # Errors
     /// Its file is corrupted or cannot be read, or has another value. `files` has noted that.
-    pub(in crate::store) fn read(self, files: &ValueFiles) -> Result<Vec<u8>, Damage> {
-        let mut value = files.pinned(self.id);
-        if value.is_none() {
-            files.read(&[self.id], &mut |_, flat| value = Some(flat.to_vec()))?;
-        }
+    pub fn read(self, files: &ValueFiles) -> Result<Vec<u8>, Damage> {
+        let mut value = None;
+        files.read(&[self.id], &mut |_, flat| value = Some(flat.to_vec()))?;
         let value = value.filter(|flat| self.matches(flat));
         value.ok_or_else(|| files.note_mismatch(self.id))
     }
 
     /// The bytes that replace the value of its entry.
     pub(in crate::store) fn encode(self, entry: Entry<'_>) -> Vec<u8> {
+        self.encode_for(entry.into())
+    }
+
+    /// The same for a key that may be cold.
+    pub(in crate::store) fn encode_for(self, entry: StoredKey<'_>) -> Vec<u8> {
         let mut bytes = Vec::new();
         put_number(self.id, &mut bytes);
         put_number(self.len as u64, &mut bytes);

@@ -27,7 +27,9 @@
 //! `available` of its class, at position `listed_at`, unless it is being emptied; a page without a live slot is freed,
 //! unless it is the only available one of its class.
 
-use std::collections::BTreeSet;
+mod outside;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use prefetch_index::prefetch_index;
 use slab::Slab;
@@ -36,10 +38,8 @@ use super::entry::{self, Body, Head, Label};
 use super::long::Long;
 use super::prefetch::Step;
 use crate::command::op::Encoding;
-use crate::shared::{DEFERRED_FREE_BYTES_MIN, Shared};
 use crate::store::Entry;
 use crate::store::cold::stub::ColdSize;
-use crate::store::structures::large::Large;
 use crate::testing::buggify::{self, Size};
 
 const PAGE_BYTES: usize = 32 * 1024;
@@ -102,6 +102,8 @@ pub(in crate::store) struct Heap {
     outside: Slab<Long>,
     /// Places in `outside` of the strings that have at least [`HUGE_BYTES`], and of some that had.
     huge: BTreeSet<usize>,
+    /// By their places in `outside`: the keys of the long lists and streams, and of some that were long.
+    long_keys: BTreeMap<usize, Box<[u8]>>,
     /// Removed values whose memory is freed on another thread.
     freed: Vec<Long>,
     bytes: usize,
@@ -109,7 +111,7 @@ pub(in crate::store) struct Heap {
     free_bytes: usize,
     /// The mark of all entries that are written.
     mark: bool,
-    /// The entries with stubs. The tables count them.
+    /// The entries with stubs, which the tables count, and the chunks of the outside values.
     cold: ColdSize,
 }
 
@@ -122,6 +124,7 @@ impl Heap {
             sparse: Vec::new(),
             outside: Slab::new(),
             huge: BTreeSet::new(),
+            long_keys: BTreeMap::new(),
             freed: Vec::new(),
             bytes: 0,
             free_bytes: 0,
@@ -454,101 +457,6 @@ impl Heap {
         if let Some(&moved) = list.get(at as usize) {
             self.pages[moved as usize].listed_at = at;
         }
-    }
-
-    /// The outside value in a slot of the slab.
-    #[inline]
-    pub(in crate::store) fn outside(&self, place: usize) -> &Long {
-        &self.outside[place]
-    }
-
-    /// All outside values, for changes that keep their bytes and the memory that they take.
-    pub(in crate::store) fn outside_values(&mut self) -> &mut Slab<Long> {
-        &mut self.outside
-    }
-
-    /// A reference to an outside value.
-    pub(in crate::store) fn share_outside(&mut self, place: usize) -> Shared {
-        self.outside[place].share()
-    }
-
-    /// Changes the vector of an outside value and returns its bytes.
-    pub(in crate::store) fn change_outside(
-        &mut self,
-        place: usize,
-        change: impl FnOnce(&mut Vec<u8>),
-    ) -> &mut [u8] {
-        let value = &mut self.outside[place];
-        self.bytes -= value.allocated();
-        change(value.to_mut());
-        self.bytes += value.allocated();
-        self.note_length(place);
-        self.outside[place].to_mut()
-    }
-
-    /// Takes the elements of a large collection, which [`give_large`](Self::give_large) returns.
-    pub(in crate::store) fn take_large(&mut self, place: usize) -> Large {
-        let value = &mut self.outside[place];
-        self.bytes -= value.allocated();
-        let elements = match value {
-            Long::Large(large) => std::mem::take(&mut **large),
-            _ => Large::default(),
-        };
-        self.bytes += value.allocated();
-        elements
-    }
-
-    pub(in crate::store) fn give_large(&mut self, place: usize, elements: Large) {
-        self.bytes -= self.outside[place].allocated();
-        if let Long::Large(large) = &mut self.outside[place] {
-            **large = elements;
-        }
-        self.bytes += self.outside[place].allocated();
-    }
-
-    pub(in crate::store) fn add_outside(&mut self, value: Long) -> usize {
-        self.bytes += value.allocated();
-        let place = self.outside.insert(value);
-        self.note_length(place);
-        place
-    }
-
-    pub(in crate::store) fn remove_outside(&mut self, place: usize) {
-        let value = self.outside.remove(place);
-        self.bytes -= value.allocated();
-        self.free_value(value);
-        if self.outside.is_empty() {
-            self.outside = Slab::new();
-        }
-    }
-
-    /// Moves an outside value out of its slot, and leaves an empty string.
-    pub(in crate::store) fn take_outside(&mut self, place: usize) -> Long {
-        let value = std::mem::replace(&mut self.outside[place], Long::Owned(Vec::new()));
-        self.bytes -= value.allocated();
-        value
-    }
-
-    /// An outside value without a copy of its bytes or elements.
-    pub(in crate::store) fn duplicate_outside(&mut self, place: usize) -> Long {
-        self.outside[place].duplicate()
-    }
-
-    /// Frees a value that was removed: later, if that takes long.
-    pub(in crate::store) fn free_value(&mut self, value: Long) {
-        if value.allocated() >= DEFERRED_FREE_BYTES_MIN && !value.is_shared() {
-            self.freed.push(value);
-        }
-    }
-
-    /// Frees the elements of a collection later, as those of removed values.
-    pub(in crate::store) fn free_later(&mut self, elements: Large) {
-        self.freed.push(Long::Large(Box::new(elements)));
-    }
-
-    /// Removed values whose memory the caller frees on another thread.
-    pub(in crate::store) fn take_freed(&mut self) -> Vec<Long> {
-        std::mem::take(&mut self.freed)
     }
 }
 

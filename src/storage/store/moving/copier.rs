@@ -24,6 +24,9 @@ use crate::command::layout::POSITIONS;
 use crate::command::layout::bundle::Bundle;
 use crate::command::loan::Record;
 use crate::command::op::{Action, Encoding, Event, Op};
+use crate::disk::values::ValueReader;
+use crate::store::cold::cache::Presence;
+use crate::store::cold::prefetch::ColdValue;
 use crate::store::database::Store;
 use crate::store::memory::long::Long;
 use crate::store::stored_key::StoredKey;
@@ -47,9 +50,34 @@ struct Value {
     encoding: Encoding,
     content: Long,
     next: usize,
+    /// If it has chunks: keeps them from compaction, which knows only those of the store.
+    _reader: Option<ValueReader>,
 }
 
 impl Value {
+    /// The chunks of the elements that are not sent yet, with the number of the first element of each.
+    fn chunks(&self, elements_max: usize) -> impl Iterator<Item = (usize, ColdValue)> {
+        let large = self.content.large().filter(|it| it.items.has_chunks());
+        large.into_iter().flat_map(move |large| {
+            let (items, len) = (&large.items, large.flat_len(self.encoding));
+            let (state, end) = (len - items.len(), len.min(self.next + elements_max));
+            let spans = items.spans(
+                self.next.saturating_sub(state)..end.saturating_sub(state),
+                false,
+            );
+            spans
+                .filter_map(move |it| Some((state + it.positions.start, items.value_of(it.chunk?))))
+        })
+    }
+
+    /// How many of the next elements are in memory, up to so many.
+    fn cached_elements(&self, most: usize) -> usize {
+        let missing = self
+            .chunks(most)
+            .find(|it| it.1.presence() != Presence::Cached);
+        missing.map_or(most, |(first, _)| first.saturating_sub(self.next))
+    }
+
     /// The item with the next part, which has about `bytes` and at most `elements`. Also returns if it is the last one.
     fn next_part(&mut self, bytes: usize, elements: &mut usize) -> (Vec<u8>, bool) {
         let (begin, mut flat) = (self.next, Vec::new());
@@ -62,7 +90,8 @@ impl Value {
                 continues: false,
             });
             let len = large.flat_len(self.encoding);
-            while self.next < len && flat.len() < bytes && *elements > 0 {
+            let end = len.min(begin + self.cached_elements(*elements));
+            while self.next < end && flat.len() < bytes {
                 view.flatten(self.next..self.next + 1, &mut flat);
                 (self.next, *elements) = (self.next + 1, *elements - 1);
             }
@@ -242,7 +271,9 @@ impl Copier {
             Some(large) => Long::Large(Box::new(large)),
             None => Long::Shared(store.share(key, 0).expect("the key exists")),
         };
-        let bytes = content.allocated();
+        let cold_bytes = content.large().map_or(0, |it| it.items.cold().bytes);
+        let reader = (cold_bytes > 0).then(|| store.dict.cold_reader().files().begin_reader());
+        let bytes = content.allocated() + cold_bytes;
         let value = Value {
             db,
             key: key.into(),
@@ -251,6 +282,7 @@ impl Copier {
             encoding,
             content,
             next: 0,
+            _reader: reader,
         };
         self.push(db, Content::Value(Box::new(value)), at.mark, bytes);
     }
@@ -300,6 +332,28 @@ impl Copier {
         &self.unconfirmed
     }
 
+    /// The chunks that the next piece needs. It ends before one that is not cached.
+    pub(in crate::store) fn next_chunks(&self, budget: Budget) -> Vec<ColdValue> {
+        let values = self
+            .queue
+            .iter()
+            .take(2)
+            .filter_map(|it| match &it.content {
+                Content::Value(value) => Some(value),
+                Content::Item(_) => None,
+            });
+        let mut bytes = 0;
+        let chunks = values
+            .flat_map(|it| it.chunks(budget.keys.max(1)))
+            .map(|it| it.1);
+        let fits = |it: &ColdValue| {
+            let has_room = bytes <= budget.bytes;
+            bytes += it.bytes();
+            has_room
+        };
+        Vec::from_iter(chunks.take_while(fits))
+    }
+
     /// Takes the items of one piece. Each key, element and operation counts as one of the keys of the budget.
     fn next_items(&mut self, stores: &mut [Store], budget: Budget, at_ms: u64) -> Vec<u8> {
         let (mut out, mut left, mut has_searched) = (Vec::new(), budget.keys, false);
@@ -334,6 +388,11 @@ impl Copier {
         out: &mut Vec<u8>,
     ) -> bool {
         match &mut first.content {
+            // The next step finds the chunk in memory.
+            Content::Value(value) if value.cached_elements(1) == 0 => {
+                self.queue.push_front(first);
+                false
+            }
             Content::Value(value) => {
                 let (part, is_last) = value.next_part(bytes - out.len(), left);
                 // The part is taken even if it has used up the elements.

@@ -23,7 +23,6 @@
 //! bytes have the order of the numbers. A flat sorted set omits the zeros at their end; a small integer takes two bytes
 //! then.
 
-use std::borrow::Cow;
 use std::ops::Range;
 
 use siphasher::sip::SipHasher13;
@@ -37,6 +36,7 @@ use crate::command::op::{Encoding, ValueType};
 use crate::command::operands::{
     FIELD_EXPIRY_MARK, SCORE_BYTES, score_bytes, score_of, score_order,
 };
+use crate::store::cold::chunk;
 use crate::store::memory::entry::{varint, write_varint};
 use crate::store::{Entry, is_expired};
 use crate::wire::number;
@@ -52,20 +52,6 @@ const CURSOR_BITS: u32 = 52;
 /// A flat list becomes a tree when it gets longer.
 pub(in crate::store) const LIST_BYTES_MAX: usize = 2048;
 pub(in crate::store) const HASH_BYTES: usize = 8;
-
-impl<'a> Entry<'a> {
-    /// The value as bytes; a large collection is copied.
-    pub fn flat(&self) -> Cow<'a, [u8]> {
-        match self.large {
-            None => Cow::Borrowed(self.value),
-            Some(large) => {
-                let mut flat = Vec::new();
-                View::of(*self).flatten(0..large.flat_len(self.encoding), &mut flat);
-                Cow::Owned(flat)
-            }
-        }
-    }
-}
 
 /// A collection in the store.
 #[derive(Clone, Copy)]
@@ -127,6 +113,15 @@ pub(in crate::store) fn push_scored(flat: &mut Vec<u8>, score: f64, member: &[u8
     let score = score_bytes(score);
     let score = without_zeros(&score);
     records::push(flat, &[&[score.len() as u8], score, member]);
+}
+
+/// Appends an element of a list or an entry of a stream to a flat collection.
+#[inline]
+pub(in crate::store) fn push_item(flat: &mut Vec<u8>, encoding: Encoding, record: &[u8]) {
+    match encoding {
+        Encoding::Stream => records::push(flat, &[&[0], record]),
+        _ => records::push(flat, &[record]),
+    }
 }
 
 /// The bytes of a score as a flat sorted set has them.
@@ -349,18 +344,16 @@ impl<'a> View<'a> {
             let of_state = Items::Tree(state).iter(range.start.min(len)..range.end.min(len));
             of_state.for_each(|record| records::push(out, &[&[1], record]));
             let entries = range.start.saturating_sub(len)..range.end.saturating_sub(len);
-            let entries = self.items.iter(entries);
-            return entries.for_each(|record| records::push(out, &[&[0], record]));
+            return (self.items).for_each(entries, false, |it| push_item(out, self.encoding, it));
         }
-        for record in self.items.iter(range) {
-            match (kind, self.items) {
+        self.items
+            .for_each(range, false, |record| match (kind, self.items) {
                 (ValueType::SortedSet, Items::Tree(_)) => {
-                    let (member, score) = self.element(record);
+                    let (member, score) = split(kind, record);
                     push_scored(out, score_of(score), member);
                 }
                 _ => records::push(out, &[self.without_hash(record)]),
-            }
-        }
+            });
     }
 }
 
@@ -458,6 +451,12 @@ impl Collection {
             Encoding::Stream => self.items.is_empty() && self.names.len() == 0,
             _ => self.items.is_empty(),
         }
+    }
+
+    /// Whether it is a list or a stream that is spilled in chunks before other values.
+    #[inline]
+    pub(in crate::store) fn is_long(&self) -> bool {
+        matches!(&self.items, Sequence::Tree(tree) if chunk::is_long(self.encoding, tree.bytes()))
     }
 
     fn make_large(&mut self) {

@@ -254,10 +254,10 @@ impl Dict {
     ) -> StoredKey<'d> {
         let bytes = self.heap.get(at);
         let head = Head::read(bytes);
-        let stored = StoredKey::from(self.heap.entry_of(head, bytes));
-        match head.is_stub() {
-            false => stored,
-            true => stored.read_by(reader.expect(HAS_READER)),
+        let entry = self.heap.entry_of(head, bytes);
+        match head.is_stub() || entry.large.is_some_and(|it| it.items.has_chunks()) {
+            false => StoredKey::from(entry),
+            true => StoredKey::from(entry).read_by(reader.expect(HAS_READER)),
         }
     }
 
@@ -375,9 +375,12 @@ impl Dict {
     }
 
     /// Must be called before the entry at `at` changes or is removed, and before one is added to the table (`None`), so
-    /// that a snapshot in progress gets the old entry.
+    /// that a snapshot in progress gets the old entry, and no earlier read shares its nodes.
     #[inline]
     pub(in crate::store) fn preserve(&mut self, table: u32, at: Option<u32>) {
+        if let Some(reader) = &mut self.cold {
+            reader.release_clones();
+        }
         if self.snapshot.is_some() {
             self.preserve_in_snapshot(table, at);
         }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::cursor::Cursor;
 use super::records::{self, Parts, Records};
 use super::tree::Tree;
+use super::tree::chunks::records_of;
 
 /// The records of a collection in the store.
 #[derive(Clone, Copy)]
@@ -59,6 +60,38 @@ impl<'a> Items<'a> {
         }
     }
 
+    /// Passes the records in this range to `visit`, from its start or from its end, until that returns false. Returns
+    /// whether it never did. Unlike an iterator, it keeps only one chunk in memory.
+    #[inline]
+    pub(in crate::store) fn visit(
+        self,
+        range: Range<usize>,
+        is_reversed: bool,
+        mut visit: impl FnMut(&[u8]) -> bool,
+    ) -> bool {
+        match self {
+            Items::Tree(tree) if tree.has_chunks() => {
+                visit_chunks(tree, range, is_reversed, &mut visit)
+            }
+            _ if is_reversed => self.iter_back(range).all(visit),
+            _ => self.iter(range).all(visit),
+        }
+    }
+
+    /// As [`visit`](Self::visit), for all records of the range.
+    #[inline]
+    pub(in crate::store) fn for_each(
+        self,
+        range: Range<usize>,
+        is_reversed: bool,
+        mut visit: impl FnMut(&[u8]),
+    ) {
+        self.visit(range, is_reversed, |record| {
+            visit(record);
+            true
+        });
+    }
+
     /// See [`Tree::seek`].
     pub(in crate::store) fn seek(
         self,
@@ -70,6 +103,38 @@ impl<'a> Items<'a> {
             Items::Flat(bytes) => records::find(bytes, (0, 0), |record| !before(record)),
         }
     }
+}
+
+/// The numbers that two ranges have in common, counted from `origin`.
+pub(in crate::store) fn overlap(
+    one: &Range<usize>,
+    other: &Range<usize>,
+    origin: usize,
+) -> Range<usize> {
+    one.start.max(other.start) - origin..one.end.min(other.end) - origin
+}
+
+/// [`Items::visit`] for a tree with chunks.
+fn visit_chunks(
+    tree: &Tree,
+    range: Range<usize>,
+    is_reversed: bool,
+    visit: &mut dyn FnMut(&[u8]) -> bool,
+) -> bool {
+    tree.spans(range.clone(), is_reversed).all(|span| {
+        let value = span.chunk.map(|it| tree.fetch(it));
+        let (items, own) = match &value {
+            Some(value) => (
+                records_of(value),
+                overlap(&range, &span.positions, span.positions.start),
+            ),
+            None => (tree, overlap(&range, &span.positions, 0)),
+        };
+        match is_reversed {
+            true => Items::Tree(items).iter_back(own).all(&mut *visit),
+            false => Items::Tree(items).iter(own).all(&mut *visit),
+        }
+    })
 }
 
 /// See [`Items::iter`].

@@ -81,6 +81,13 @@ impl<'a> Item<'a> {
         }
     }
 
+    /// Adds the value to the heap.
+    fn add_outside(&self, heap: &mut Heap) -> Body<'a> {
+        let place = heap.add_outside(self.to_long());
+        heap.list_if_long(place, self.encoding, self.key);
+        Body::Outside(place)
+    }
+
     /// When the next field of a hash expires.
     fn next_field_expiry(&self) -> Option<u64> {
         let entry = Entry {
@@ -195,7 +202,7 @@ impl Table {
         };
         let body = match item.is_outside() {
             false => item.inline(),
-            true => Body::Outside(heap.add_outside(item.to_long())),
+            true => item.add_outside(heap),
         };
         if item.is_stub {
             heap.count_stub(item.value, item.encoding);
@@ -233,7 +240,7 @@ impl Table {
         };
         let body = match (head.outside(), item.is_outside()) {
             (None, false) => item.inline(),
-            (None, true) => Body::Outside(heap.add_outside(item.to_long())),
+            (None, true) => item.add_outside(heap),
             (Some(place), false) => {
                 heap.remove_outside(place);
                 item.inline()
@@ -246,7 +253,7 @@ impl Table {
             }
             (Some(place), true) => {
                 heap.remove_outside(place);
-                Body::Outside(heap.add_outside(item.to_long()))
+                item.add_outside(heap)
             }
         };
         self.rewrite(hash, at, label, item.key, body, heap);

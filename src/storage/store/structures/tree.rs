@@ -12,6 +12,8 @@
 //! Nodes are shared: a clone takes constant time, and the next change of either tree copies the nodes on its path only.
 //! So a snapshot, COPY, or another thread can have all of a collection while it changes.
 //!
+//! In a list or a stream, [`chunks`] on disk may take the place of leaves.
+//!
 //! Invariants: no node is empty; a node that a removal has shrunk to a quarter is joined with a neighbour if they fill
 //! half a node together.
 
@@ -25,6 +27,8 @@ use super::leaf::Leaf;
 use super::records::{self, LEAF_BYTES_MAX, Parts, Records};
 use crate::machine::account;
 use crate::pulse;
+use crate::store::cold::chunk::Chunk;
+use chunks::{CHUNK_MEMORY_BYTES, Chunks};
 
 /// The work of reading a leaf, for [`pulse`].
 const LEAF_UNITS: usize = 4;
@@ -60,6 +64,8 @@ pub(in crate::store) struct Tree {
     bytes: usize,
     /// Where changes are noted, during an operation that may be undone.
     edits: Option<Box<Edits>>,
+    /// Set while some records are on disk only.
+    chunks: Option<Box<Chunks>>,
 }
 
 impl Clone for Tree {
@@ -68,6 +74,7 @@ impl Clone for Tree {
             root: self.root.clone(),
             bytes: self.bytes,
             edits: None,
+            chunks: self.chunks.clone(),
         }
     }
 }
@@ -140,7 +147,12 @@ struct Child {
 #[derive(Clone)]
 enum Node {
     Leaf(Leaf),
-    Inner(Vec<Child>),
+    Cold(Box<Chunk>),
+    Inner {
+        children: Vec<Child>,
+        /// Lets the search for leaves skip it. It may be false although there is none below.
+        is_cold: bool,
+    },
 }
 
 /// The first eight bytes of a record, big-endian; `None` if it is shorter.
@@ -172,7 +184,13 @@ impl Tree {
         }
     }
 
-    /// Bytes of memory, estimated.
+    /// Bytes of all records.
+    #[inline]
+    pub(in crate::store) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Bytes of memory if no record is cold, estimated.
     pub(in crate::store) fn allocated(&self) -> usize {
         self.bytes + self.bytes / OVERHEAD_DIVISOR
     }
@@ -182,7 +200,10 @@ impl Tree {
         match self.root.as_ref().map(|root| &*root.node) {
             None => 0,
             Some(Node::Leaf(leaf)) => NODE_BYTES + leaf.capacity(),
-            Some(Node::Inner(_)) => NODE_BYTES + self.allocated(),
+            Some(_) => {
+                let hot = self.hot_bytes();
+                NODE_BYTES + hot + hot / OVERHEAD_DIVISOR + self.cold().chunks * CHUNK_MEMORY_BYTES
+            }
         }
     }
 
@@ -199,7 +220,11 @@ impl Tree {
                     let (first, records) = leaf.near(index - begin);
                     return (begin + first, records);
                 }
-                Node::Inner(children) => {
+                Node::Cold(chunk) => {
+                    let (first, records) = self.retain(chunk).leaf(index - begin);
+                    return (begin + first, records);
+                }
+                Node::Inner { children, .. } => {
                     let (at, before) = child_with(children, child.len, index - begin);
                     (child, begin) = (&children[at], begin + before);
                 }
@@ -208,7 +233,7 @@ impl Tree {
     }
 
     /// The first of the sorted records that is not `before` the goal. `first`: the first eight bytes of the goal, if
-    /// they decide the order of records in which they differ.
+    /// they decide the order of records in which they differ. Of the first record of a chunk, only the id may be returned.
     pub(in crate::store) fn seek(
         &self,
         first: Option<u64>,
@@ -235,7 +260,12 @@ impl Tree {
                         record.or_else(|| next.map(Child::first_record)),
                     );
                 }
-                Node::Inner(children) => {
+                Node::Cold(chunk) => {
+                    let (at, record) = self.seek_in(chunk, before);
+                    let record = record.or_else(|| next.map(Child::first_record));
+                    return (Cursor::in_chunk(count + at), record);
+                }
+                Node::Inner { children, .. } => {
                     // Two children are shorter than a line of the cache.
                     (0..children.len().div_ceil(2)).for_each(|at| prefetch_index(children, 2 * at));
                     let at = children.partition_point(is_before).saturating_sub(1);
@@ -292,6 +322,9 @@ impl Tree {
     /// Removes records.
     pub(in crate::store) fn remove(&mut self, range: Range<usize>) {
         pulse::tick(1);
+        if self.has_chunks() && !range.is_empty() {
+            self.remove_chunks(&range);
+        }
         let (len, bytes) = (self.len(), self.bytes);
         let is_much = |noted: &mut Vec<u8>| {
             let copied = || noted.len() + range.len() * (bytes / len);
@@ -301,8 +334,7 @@ impl Tree {
                     && !account::can_spare(4 * copied())
         };
         if noted(&mut self.edits).is_some_and(is_much) {
-            let before = Some(self.clone());
-            self.edits.get_or_insert_default().before = before;
+            self.keep_for_undo();
         }
         let (start, mut noted) = (range.start, noted(&mut self.edits));
         let Some(root) = self.root.as_mut().filter(|_| !range.is_empty()) else {
@@ -317,11 +349,13 @@ impl Tree {
         let removed = root.remove(range, &mut noted);
         end_edit(noted, [removed, start, 0]);
         self.bytes -= removed;
-        while let Node::Inner(children) = &*root.node
-            && let [only] = &children[..]
-        {
-            *root = only.clone();
-        }
+        root.skip_only_children();
+    }
+
+    /// Lets an undo return to a clone of the present tree. Later changes are not noted.
+    fn keep_for_undo(&mut self) {
+        let before = Some(self.clone());
+        self.edits.get_or_insert_default().before = before;
     }
 }
 
@@ -361,13 +395,13 @@ impl TreeBuilder {
         self.end_leaf();
         let mut level = self.leaves;
         while level.len() > 1 {
-            let parent = |children: &[Child]| Child::new(Node::Inner(children.to_vec()));
+            let parent = |children: &[Child]| Child::inner(children.to_vec());
             level = level.chunks(CHILDREN_MAX).map(parent).collect();
         }
         Tree {
             root: level.pop(),
             bytes: self.bytes,
-            edits: None,
+            ..Tree::default()
         }
     }
 }
@@ -401,9 +435,24 @@ impl Child {
                 leaf.spread(len);
                 len
             }
-            Node::Inner(children) => children.iter().map(|child| child.len).sum(),
+            Node::Cold(chunk) => chunk.len,
+            Node::Inner { children, .. } => children.iter().map(|child| child.len).sum(),
         };
         Child::with_len(node, len)
+    }
+
+    fn inner(children: Vec<Child>) -> Child {
+        let is_cold = are_cold(&children);
+        Child::new(Node::Inner { children, is_cold })
+    }
+
+    /// Becomes its first descendant that is not an only child.
+    fn skip_only_children(&mut self) {
+        while let Node::Inner { children, .. } = &*self.node
+            && let [only] = &children[..]
+        {
+            *self = only.clone();
+        }
     }
 
     fn with_len(node: Node, len: usize) -> Child {
@@ -417,7 +466,8 @@ impl Child {
     fn first_record(&self) -> &[u8] {
         match &*self.node {
             Node::Leaf(leaf) => Records(leaf.bytes()).next().unwrap_or_default(),
-            Node::Inner(children) => children[0].first_record(),
+            Node::Cold(chunk) => &chunk.first,
+            Node::Inner { children, .. } => children[0].first_record(),
         }
     }
 
@@ -434,7 +484,8 @@ impl Child {
                 leaf.remove(range, bytes.clone());
                 bytes.len()
             }
-            Node::Inner(children) => remove_from(children, len, range, noted),
+            Node::Cold(_) => unreachable!("the chunks at the bounds of a removal are loaded"),
+            Node::Inner { children, .. } => remove_from(children, len, range, noted),
         };
         if is_first {
             self.first = node.first();
@@ -446,10 +497,12 @@ impl Child {
     fn note(&self, noted: &mut Noted<'_>) {
         match &*self.node {
             Node::Leaf(leaf) => note(noted, leaf.bytes()),
-            Node::Inner(children) if noted.is_some() => {
+            Node::Inner { children, .. } if noted.is_some() => {
                 children.iter().for_each(|child| child.note(noted));
             }
-            Node::Inner(_) => {}
+            Node::Cold(_) | Node::Inner { .. } => {
+                assert!(noted.is_none(), "a chunk has no records to note")
+            }
         }
     }
 
@@ -457,9 +510,17 @@ impl Child {
     fn bytes(&self) -> usize {
         match &*self.node {
             Node::Leaf(leaf) => leaf.bytes().len(),
-            Node::Inner(children) => children.iter().map(Child::bytes).sum(),
+            Node::Cold(chunk) => chunk.bytes(),
+            Node::Inner { children, .. } => children.iter().map(Child::bytes).sum(),
         }
     }
+}
+
+/// Whether there is no leaf among or below these nodes.
+fn are_cold(children: &[Child]) -> bool {
+    let is_cold =
+        |it: &Child| matches!(*it.node, Node::Cold(_) | Node::Inner { is_cold: true, .. });
+    children.iter().all(is_cold)
 }
 
 impl Node {
@@ -469,14 +530,16 @@ impl Node {
                 let first = Records(leaf.bytes()).next();
                 first.and_then(first_bytes).unwrap_or(0)
             }
-            Node::Inner(children) => children[0].first,
+            Node::Cold(chunk) => first_bytes(&chunk.first).unwrap_or(0),
+            Node::Inner { children, .. } => children[0].first,
         }
     }
 
     fn is_quarter(&self) -> bool {
         match self {
             Node::Leaf(leaf) => leaf.bytes().len() <= LEAF_BYTES_MAX / 4,
-            Node::Inner(children) => children.len() <= CHILDREN_MAX / 4,
+            Node::Cold(_) => false,
+            Node::Inner { children, .. } => children.len() <= CHILDREN_MAX / 4,
         }
     }
 
@@ -486,7 +549,12 @@ impl Node {
             (Node::Leaf(one), Node::Leaf(other)) => {
                 one.bytes().len() + other.bytes().len() <= LEAF_BYTES_MAX / 2
             }
-            (Node::Inner(one), Node::Inner(other)) => one.len() + other.len() <= CHILDREN_MAX / 2,
+            (
+                Node::Inner { children: one, .. },
+                Node::Inner {
+                    children: other, ..
+                },
+            ) => one.len() + other.len() <= CHILDREN_MAX / 2,
             _ => false,
         }
     }
@@ -535,13 +603,23 @@ impl Child {
         self.len += right.len;
         match (Arc::make_mut(&mut self.node), &*right.node) {
             (Node::Leaf(left), Node::Leaf(right)) => left.join(right, self.len),
-            (Node::Inner(left), Node::Inner(right)) => left.extend_from_slice(right),
+            (
+                Node::Inner { children, is_cold },
+                Node::Inner {
+                    children: right, ..
+                },
+            ) => {
+                children.extend_from_slice(right);
+                *is_cold = are_cold(children);
+            }
             _ => unreachable!("neighbours have the same height"),
         }
     }
 }
 
+pub(in crate::store) mod chunks;
 mod defragment;
+pub(in crate::store) mod runs;
 #[cfg(test)]
 mod tests;
 mod write;

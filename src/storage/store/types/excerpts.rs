@@ -3,17 +3,15 @@
 //! An *outline* has the type and the expiry of the key. That of a stream also has its last ids, which decide whether
 //! XREAD waits. An *excerpt* has the elements that one command reads, or the pieces of an image so far.
 
-use std::ops::Range;
-
 use super::multi_key;
 use super::stream::Stream;
 use crate::command::encode::{self, Change};
 use crate::command::op::{Action, Encoding, Op, ValueType};
 use crate::command::operands::{End, score_of};
-use crate::command::stream_id::{ID_BYTES, StreamId};
+use crate::command::stream_id::StreamId;
 use crate::store::databases::Databases;
 use crate::store::stored_key::StoredKey;
-use crate::store::structures::collection::{Collection, View, push_scored};
+use crate::store::structures::collection::{Collection, View, push_item, push_scored};
 use crate::store::structures::large::Large;
 use crate::store::structures::records;
 use crate::store::structures::sequence::Items;
@@ -122,24 +120,24 @@ pub fn outline(stored: Option<StoredKey<'_>>) -> Vec<u8> {
     if let Some(entry) = stream.map(StoredKey::read)
         && let Ok(stream) = Stream::of_entry(entry)
     {
-        let len = stream.entries.len();
-        return of_stream(entry, len.saturating_sub(1)..len, ID_BYTES);
+        let mut flat = header_of(entry);
+        if let Some(id) = stream.last_id() {
+            push_item(&mut flat, Encoding::Stream, &id.to_bytes());
+        }
+        return image(entry, Encoding::Stream, &flat);
     }
     let mut out = Vec::new();
     images::put(0, b"", stored.map(images::placeholder), &mut out);
     out
 }
 
-/// The image of a stream with its header, and the first `bytes_max` bytes of the entries at these positions.
-fn of_stream(entry: Entry<'_>, positions: Range<usize>, bytes_max: usize) -> Vec<u8> {
-    let (view, mut flat) = (View::of(entry), Vec::new());
-    if let Some(header) = view.names.and_then(|it| Items::Tree(it).get(0)) {
+/// A flat stream with the header of this one.
+fn header_of(entry: Entry<'_>) -> Vec<u8> {
+    let mut flat = Vec::new();
+    if let Some(header) = View::of(entry).names.and_then(|it| Items::Tree(it).get(0)) {
         records::push(&mut flat, &[&[1], header]);
     }
-    for record in view.items.iter(positions) {
-        records::push(&mut flat, &[&[0], &record[..record.len().min(bytes_max)]]);
-    }
-    image(entry, Encoding::Stream, &flat)
+    flat
 }
 
 /// The image of up to `count` entries of a stream after an id. Empty if the entry has another type.
@@ -147,7 +145,10 @@ pub fn entries(entry: Entry<'_>, after: StreamId, count: usize) -> Vec<u8> {
     Stream::of_entry(entry).map_or(Vec::new(), |stream| {
         let found = stream.positions_after(after);
         let end = found.start + found.len().min(count);
-        of_stream(entry, found.start..end, usize::MAX)
+        let mut flat = header_of(entry);
+        let push = |record: &[u8]| push_item(&mut flat, Encoding::Stream, record);
+        stream.entries.for_each(found.start..end, false, push);
+        image(entry, Encoding::Stream, &flat)
     })
 }
 

@@ -26,7 +26,7 @@ pub(in crate::store) fn range(len: usize, start: i64, stop: i64) -> Range<usize>
     }
 }
 
-fn position(len: usize, index: i64) -> Option<usize> {
+pub(super) fn position(len: usize, index: i64) -> Option<usize> {
     let range = range(len, index, index);
     (!range.is_empty() && (index >= 0 || index.unsigned_abs() <= len as u64)).then_some(range.start)
 }
@@ -94,11 +94,8 @@ pub(in crate::store) fn ends(len: usize, count: usize, end: End) -> Range<usize>
 }
 
 fn from_end(list: &Collection, range: Range<usize>, end: End, f: impl FnMut(&[u8])) {
-    let items = list.view().items;
-    match end {
-        End::Right if range.len() > 1 => items.iter_back(range).for_each(f),
-        _ => items.iter(range).for_each(f),
-    }
+    let is_reversed = end == End::Right && range.len() > 1;
+    list.view().items.for_each(range, is_reversed, f);
 }
 
 pub(in crate::store) fn index(visit: &mut Visit<'_, '_>, index: i64, reply: &mut Reply<'_>) {
@@ -119,9 +116,60 @@ pub(in crate::store) fn elements(
     };
     let range = range(list.len(), start, stop);
     reply.array(range.len());
-    list.items
-        .iter(range)
-        .for_each(|element| reply.bulk(element));
+    (list.items).for_each(range, false, |element| reply.bulk(element));
+}
+
+/// The positions that LPOS compares, of `len` elements.
+pub(super) fn compared(len: usize, search: ListSearch) -> Range<usize> {
+    let count = match search.compared_max {
+        0 => len,
+        count => count,
+    };
+    ends(
+        len,
+        count,
+        if search.rank < 0 {
+            End::Right
+        } else {
+            End::Left
+        },
+    )
+}
+
+/// How many matches LPOS skips, and how many it returns then.
+pub(super) fn wanted(search: ListSearch) -> (usize, usize) {
+    let skipped = usize::try_from(search.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
+    let count = match search.count {
+        None => 1,
+        Some(0) => usize::MAX,
+        Some(count) => count,
+    };
+    (skipped, count)
+}
+
+/// The positions of up to `count` elements in a range that equal this one, after the first `skipped` of them.
+fn find(
+    list: View<'_>,
+    element: &[u8],
+    range: Range<usize>,
+    from: End,
+    (mut skipped, count): (usize, usize),
+) -> Vec<usize> {
+    let (mut found, mut positions) = (Vec::new(), range.clone());
+    list.items.visit(range, from == End::Right, |other| {
+        let at = match from {
+            End::Left => positions.next(),
+            End::Right => positions.next_back(),
+        };
+        if other == element {
+            match skipped {
+                0 => found.extend(at),
+                _ => skipped -= 1,
+            }
+        }
+        found.len() < count
+    });
+    found
 }
 
 pub(in crate::store) fn search(
@@ -130,38 +178,20 @@ pub(in crate::store) fn search(
     search: ListSearch,
     reply: &mut Reply<'_>,
 ) {
-    let list = visit.collection();
-    let len = list.map_or(0, View::len);
-    let compared = if search.compared_max == 0 {
-        len
+    let from = if search.rank < 0 {
+        End::Right
     } else {
-        search.compared_max.min(len)
+        End::Left
     };
-    let skipped = usize::try_from(search.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
-    let count = match search.count {
-        None => 1,
-        Some(0) => usize::MAX,
-        Some(count) => count,
-    };
-    let is_equal = |(_, other): &(usize, &[u8])| *other == element;
-    let found: Vec<usize> = match list {
-        None => Vec::new(),
-        Some(list) if search.rank > 0 => {
-            let all = list.items.iter(0..compared).enumerate().filter(is_equal);
-            all.skip(skipped).take(count).map(|(at, _)| at).collect()
-        }
-        Some(list) => {
-            let all = list
-                .items
-                .iter_back(len - compared..len)
-                .enumerate()
-                .filter(is_equal);
-            all.skip(skipped)
-                .take(count)
-                .map(|(at, _)| len - 1 - at)
-                .collect()
-        }
-    };
+    let found = visit.collection().map_or(Vec::new(), |list| {
+        find(
+            list,
+            element,
+            compared(list.len(), search),
+            from,
+            wanted(search),
+        )
+    });
     match (search.count, found.first()) {
         (None, Some(&at)) => reply.count(at),
         (None, None) => reply.nil(),
@@ -205,7 +235,8 @@ pub(in crate::store) fn insert(
         return reply.int(0);
     }
     let len = visit.edit_collection(LIST, |list| {
-        let at = list.view().items.all().position(|other| other == pivot)?;
+        let all = 0..list.view().len();
+        let at = find(list.view(), pivot, all, End::Left, (0, 1)).pop()?;
         list.insert(at + usize::from(side == Side::After), element);
         Some(list.view().len())
     });
@@ -218,6 +249,14 @@ pub(in crate::store) fn insert(
     }
 }
 
+/// The number of elements that LREM removes at most.
+pub(super) fn most_removed(count: i64) -> usize {
+    match count.unsigned_abs() {
+        0 => usize::MAX,
+        count => usize::try_from(count).unwrap_or(usize::MAX),
+    }
+}
+
 pub(in crate::store) fn remove(
     visit: &mut Visit<'_, '_>,
     count: i64,
@@ -225,25 +264,15 @@ pub(in crate::store) fn remove(
     reply: &mut Reply<'_>,
 ) {
     let removed = visit.edit_collection(LIST, |list| {
-        let (items, len) = (list.view().items, list.view().len());
-        let is_equal = |(_, other): &(usize, &[u8])| *other == element;
-        let most = match count.unsigned_abs() {
-            0 => usize::MAX,
-            count => usize::try_from(count).unwrap_or(usize::MAX),
-        };
+        let (all, from) = (
+            0..list.view().len(),
+            if count < 0 { End::Right } else { End::Left },
+        );
+        let mut found = find(list.view(), element, all, from, (0, most_removed(count)));
         // From the last to the first, so that the positions of the others remain valid.
-        let found: Vec<usize> = match count < 0 {
-            true => {
-                let all = items.iter_back(0..len).enumerate().filter(is_equal);
-                all.take(most).map(|(at, _)| len - 1 - at).collect()
-            }
-            false => {
-                let all = items.all().enumerate().filter(is_equal);
-                let mut found: Vec<usize> = all.take(most).map(|(at, _)| at).collect();
-                found.reverse();
-                found
-            }
-        };
+        if from == End::Left {
+            found.reverse();
+        }
         found.iter().for_each(|&at| list.remove(at..at + 1));
         found.len()
     });

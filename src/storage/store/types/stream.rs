@@ -23,9 +23,10 @@ use std::ops::Range;
 
 use crate::command::op::ValueType;
 use crate::command::stream_id::{ID_BYTES, ReadFrom, StreamId};
+use crate::store::cold::chunk::Chunk;
 use crate::store::structures::collection::{Collection, View};
 use crate::store::structures::cursor::Cursor;
-use crate::store::structures::large::STREAM_INDEXES;
+use crate::store::structures::large::{Large, STREAM_INDEXES};
 use crate::store::structures::records::{self, Records};
 use crate::store::structures::sequence::Items;
 use crate::store::structures::tree::Tree;
@@ -142,6 +143,14 @@ impl<'a> Stream<'a> {
         })
     }
 
+    /// The stream with these trees.
+    pub(super) fn of_large(large: &'a Large) -> Stream<'a> {
+        Stream {
+            entries: Items::Tree(&large.items),
+            state: &large.names,
+        }
+    }
+
     /// The stream of an entry of the store.
     pub(super) fn of_entry(entry: Entry<'a>) -> Result<Stream<'a>, &'static str> {
         let is_stream = entry.encoding.value_type() == ValueType::Stream;
@@ -230,8 +239,13 @@ impl<'a> Stream<'a> {
 
     /// The fields and values of an entry.
     pub(super) fn entry(self, id: StreamId) -> Option<&'a [u8]> {
-        let record = self.seek_entry(id).1?;
-        (id_at(record, 0) == id).then(|| &record[ID_BYTES..])
+        let (at, found) = self.seek_entry(id);
+        let record = match found.filter(|it| id_at(it, 0) == id)? {
+            // Only the id of a chunk's first entry is in memory.
+            record if record.len() == ID_BYTES => self.entries.get(at.index)?,
+            record => record,
+        };
+        Some(&record[ID_BYTES..])
     }
 
     /// The entries at these positions, with their fields and values.
@@ -243,14 +257,27 @@ impl<'a> Stream<'a> {
         all.map(|record| (id_at(record, 0), Records(&record[ID_BYTES..])))
     }
 
-    pub(super) fn first_id(self) -> Option<StreamId> {
-        self.entries.get(0).map(|record| id_at(record, 0))
+    /// The chunk with the entry at this position, if that is cold.
+    #[inline]
+    fn chunk_at(self, index: usize) -> Option<&'a Chunk> {
+        match self.entries {
+            Items::Tree(tree) if tree.has_chunks() => tree.span_at(index).chunk,
+            _ => None,
+        }
     }
 
-    /// The id of the last entry that exists.
+    /// The id of the first entry. Reads no chunk.
+    pub(super) fn first_id(self) -> Option<StreamId> {
+        let cold = self.chunk_at(0).map(|it| &it.first[..]);
+        cold.or_else(|| self.entries.get(0)).map(|it| id_at(it, 0))
+    }
+
+    /// The id of the last entry that exists. Reads no chunk.
     pub(super) fn last_id(self) -> Option<StreamId> {
-        let last = self.entries.get(self.entries.len().checked_sub(1)?);
-        last.map(|record| id_at(record, 0))
+        let index = self.entries.len().checked_sub(1)?;
+        let cold = self.chunk_at(index).map(|it| &it.last[..]);
+        cold.or_else(|| self.entries.get(index))
+            .map(|it| id_at(it, 0))
     }
 
     /// The id after which XREAD reads.
@@ -319,11 +346,9 @@ pub(super) fn put_entries(
     reply: &mut Reply<'_>,
 ) {
     reply.array(positions.len());
-    let mut put = |record: &[u8]| put_entry(id_at(record, 0), Some(&record[ID_BYTES..]), reply);
-    match is_reversed {
-        true => entries.iter_back(positions).for_each(&mut put),
-        false => entries.iter(positions).for_each(&mut put),
-    }
+    entries.for_each(positions, is_reversed, |record| {
+        put_entry(id_at(record, 0), Some(&record[ID_BYTES..]), reply);
+    });
 }
 
 /// A stream that is being changed.
@@ -443,7 +468,7 @@ pub fn start(entry: Entry<'_>, from: ReadFrom) -> Option<StreamId> {
 
 /// Whether XREAD finds entries in a stream. True as well if the entry has another type: the command returns an error.
 pub fn has_news(entry: Entry<'_>, from: ReadFrom) -> bool {
-    Stream::of_entry(entry).map_or(true, |it| !it.positions_after(it.start(from)).is_empty())
+    Stream::of_entry(entry).map_or(true, |it| it.last_id() > Some(it.start(from)))
 }
 
 /// Replies to XREAD.

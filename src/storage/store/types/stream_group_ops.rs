@@ -3,7 +3,7 @@
 use super::stream::{self, Rules, Stream, StreamMut, edit, put_id, visited};
 use super::stream_groups::{Group, GroupMut, Pending};
 use crate::command::op::{Action, Event};
-use crate::command::stream_id::{GROUP_NEEDS_KEY, StreamId};
+use crate::command::stream_id::{Count, GROUP_NEEDS_KEY, StreamId};
 use crate::command::stream_options::{Release, StreamOptions};
 use crate::store::visit::Visit;
 use crate::wire::reply::Reply;
@@ -12,7 +12,7 @@ const GROUP_EXISTS: &str = "BUSYGROUP Consumer Group name already exists";
 /// Entries that XAUTOCLAIM returns without COUNT.
 const CLAIMED_DEFAULT: u64 = 100;
 /// Pending entries that XAUTOCLAIM examines for each one that it may return.
-const EXAMINED_FACTOR: usize = 10;
+pub(super) const EXAMINED_FACTOR: usize = 10;
 /// The number of deliveries that XNACK FATAL sets. Further deliveries do not increase it.
 const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
@@ -308,6 +308,11 @@ fn put_claimed(stream: Stream<'_>, ids: &[StreamId], only_ids: bool, reply: &mut
     }
 }
 
+/// The number of entries that XAUTOCLAIM returns at most.
+pub(super) fn most_claimed(count: Count) -> usize {
+    usize::try_from(count.0.unwrap_or(CLAIMED_DEFAULT)).unwrap_or(usize::MAX)
+}
+
 fn auto_claim(
     group: &mut GroupMut<'_, '_>,
     action: &Action<'_>,
@@ -326,7 +331,7 @@ fn auto_claim(
     else {
         return false;
     };
-    let count = usize::try_from(count.0.unwrap_or(CLAIMED_DEFAULT)).unwrap_or(usize::MAX);
+    let count = most_claimed(count);
     let stream = group.view();
     let mut all = stream.pending(name, start);
     let (mut claimed, mut deleted) = (Vec::new(), Vec::new());

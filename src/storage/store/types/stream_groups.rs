@@ -187,11 +187,22 @@ impl<'a> Stream<'a> {
     pub(super) fn claimable(
         self,
         group: &[u8],
-        (min_idle_ms, now_ms): (u64, u64),
+        times: (u64, u64),
         count: usize,
     ) -> Vec<Pending<'a>> {
+        self.claimable_if(group, times, count, &mut |id| self.entry(id).is_some())
+    }
+
+    /// The same, among those whose entry `exists`.
+    pub(super) fn claimable_if(
+        self,
+        group: &[u8],
+        (min_idle_ms, now_ms): (u64, u64),
+        count: usize,
+        exists: &mut dyn FnMut(StreamId) -> bool,
+    ) -> Vec<Pending<'a>> {
         let is_idle = |pending: &Pending<'_>| pending.is_idle(min_idle_ms, now_ms);
-        let exists = |pending: &Pending<'_>| self.entry(pending.id).is_some();
+        let exists = |pending: &Pending<'_>| exists(pending.id);
         let mut index = self.prefixed(&key(PENDING_BY_TIME, &[group]));
         // The first record only shows that the index exists.
         if index.next().is_some() {
@@ -469,7 +480,11 @@ pub fn has_result(entry: Entry<'_>, group: &[u8], claim_ms: Option<u64>, now_ms:
         !stream.claimable(group, (idle_ms, now_ms), 1).is_empty()
     };
     let stream = Stream::of_entry(entry).ok();
-    count_undelivered(entry, group) > 0 || stream.zip(claim_ms).is_some_and(can_claim)
+    let has_news = |it: Stream<'_>| {
+        it.group(group)
+            .is_none_or(|own| it.last_id() > Some(own.last))
+    };
+    stream.is_none_or(has_news) || stream.zip(claim_ms).is_some_and(can_claim)
 }
 
 /// Whether a command without a result must still create a consumer, or update its time.

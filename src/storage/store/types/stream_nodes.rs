@@ -7,10 +7,10 @@
 use std::cell::Cell;
 use std::ops::Range;
 
-use crate::command::stream_id::{StreamId, Trim};
+use crate::command::stream_id::{ID_BYTES, StreamId, Trim};
 use crate::config::streams::StreamSettings;
 use crate::store::Entry;
-use crate::store::structures::records::Records;
+use crate::store::structures::records::{self, Records};
 use crate::wire::number::parse_i64;
 
 use super::stream::{Stream, id_at};
@@ -19,6 +19,8 @@ use super::stream::{Stream, id_at};
 const NODE_BYTES: usize = 15;
 /// The flags of an entry, and its number of words.
 const ENTRY_BYTES: usize = 4;
+/// The usual bytes of the fields of an entry, at most.
+const FIELDS_BYTES: usize = 256;
 /// Entries that a walk examines beyond the excess. That many XADD commands then need no walk.
 const AHEAD_ENTRIES: usize = 32;
 /// A walk over fewer entries is not remembered.
@@ -64,17 +66,24 @@ fn word_bytes(word: &[u8]) -> usize {
 }
 
 /// A node that is being filled.
-struct Node<'a> {
-    first: (StreamId, Records<'a>),
+struct Node {
+    first: StreamId,
+    /// The fields of its first entry, as records. The chunk of that entry may be released.
+    fields: Vec<u8>,
     entries: usize,
     bytes: usize,
 }
 
-impl<'a> Node<'a> {
-    fn new(id: StreamId, words: Records<'a>) -> Node<'a> {
+impl Node {
+    fn new(id: StreamId, words: Records<'_>) -> Node {
+        let mut fields = Vec::with_capacity(words.0.len().min(FIELDS_BYTES));
+        words
+            .step_by(2)
+            .for_each(|it| records::push(&mut fields, &[it]));
         Node {
             bytes: NODE_BYTES + words.step_by(2).map(word_bytes).sum::<usize>(),
-            first: (id, words),
+            first: id,
+            fields,
             entries: 0,
         }
     }
@@ -86,7 +95,7 @@ impl<'a> Node<'a> {
     }
 
     fn add(&mut self, id: StreamId, words: Records<'_>) {
-        let (first, first_words) = self.first;
+        let first = self.first;
         let differences = [
             id.ms.wrapping_sub(first.ms),
             id.number.wrapping_sub(first.number),
@@ -95,7 +104,7 @@ impl<'a> Node<'a> {
             .map(|it| integer_bytes(it.cast_signed()))
             .iter()
             .sum();
-        let has_same_fields = words.step_by(2).eq(first_words.step_by(2));
+        let has_same_fields = words.step_by(2).eq(Records(&self.fields));
         let stored = match has_same_fields {
             true => words.skip(1).step_by(2).map(word_bytes).sum(),
             false => 2 + words.map(word_bytes).sum::<usize>(),
@@ -105,6 +114,26 @@ impl<'a> Node<'a> {
             self.bytes + ENTRY_BYTES + id_bytes + stored,
         );
     }
+}
+
+/// How many of `len` entries trimming removes at most, if there is this `excess`.
+pub(super) fn most_trimmed(
+    len: usize,
+    excess: usize,
+    limit: Option<u64>,
+    settings: StreamSettings,
+) -> usize {
+    match (limit, settings.node_entries) {
+        (Some(0), _) => excess,
+        (Some(limit), _) => excess.min(usize::try_from(limit).unwrap_or(len)),
+        (None, 0) => excess.min(10_000),
+        (None, entries) => excess.min(100 * entries.min(10_000)),
+    }
+}
+
+/// How many entries it examines to remove at most so many.
+pub(super) fn most_examined(most: usize) -> usize {
+    most + 1 + AHEAD_ENTRIES
 }
 
 /// The length of a stream, and how many entries trimming removes. `limit`: that of the command. `None`: no stream.
@@ -121,12 +150,7 @@ pub fn trimmed(
         Trim::MaxLen { len: kept, .. } => len.saturating_sub(usize::try_from(kept).unwrap_or(len)),
         Trim::MinId { id, .. } => stream.position(id),
     };
-    let most = match (limit, settings.node_entries) {
-        (Some(0), _) => excess,
-        (Some(limit), _) => excess.min(usize::try_from(limit).unwrap_or(len)),
-        (None, 0) => excess.min(10_000),
-        (None, entries) => excess.min(100 * entries.min(10_000)),
-    };
+    let most = most_trimmed(len, excess, limit, settings);
     if most == 0 || most == len {
         return Some((len, most));
     }
@@ -146,15 +170,17 @@ pub fn trimmed(
         }),
     };
     let last = &walks.0[key_hash as usize % REMEMBERED_STREAMS];
-    if last
-        .get()
-        .is_some_and(|it| most < it.entries && it == walk_of(it.entries))
-    {
+    let is_within = |it: &Walk| (most + 1..=most_examined(most)).contains(&it.entries);
+    if (last.get().filter(is_within)).is_some_and(|it| it == walk_of(it.entries)) {
         return Some((len, 0));
     }
     // Streams that share a slot of the cache overwrite each other, so looking ahead would be wasted.
     let is_alone = last.get().is_none_or(|it| it.key_hash == key_hash);
-    let end = most + 1 + AHEAD_ENTRIES * usize::from(is_alone);
+    let end = if is_alone {
+        most_examined(most)
+    } else {
+        most + 1
+    };
     let node = last_node(stream, most, len.min(end), settings);
     last.set((node.start == 0).then(|| walk_of(node.end)));
     Some((len, node.start))
@@ -167,16 +193,19 @@ fn last_node(
     end: usize,
     settings: StreamSettings,
 ) -> Range<usize> {
-    let (mut start, mut node) = (0, None::<Node<'_>>);
-    for (at, (id, words)) in stream.entries_at(0..end).enumerate() {
+    let (mut start, mut at, mut node) = (0, 0, None::<Node>);
+    stream.entries.visit(0..end, false, |record| {
+        let (id, words) = (id_at(record, 0), Records(&record[ID_BYTES..]));
         if node.take_if(|it| !it.has_room(words, settings)).is_some() {
             if at > position {
-                return start..at;
+                return false;
             }
             start = at;
         }
         node.get_or_insert_with(|| Node::new(id, words))
             .add(id, words);
-    }
-    start..end
+        at += 1;
+        true
+    });
+    start..at
 }

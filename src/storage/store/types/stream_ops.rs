@@ -1,8 +1,8 @@
 //! The operations on the entries of streams. Those on groups are in `stream_group_ops`, reports in `stream_info`.
 
 use super::stream::{
-    self, Header, NO_KEY, NODE_ENTRIES, Rules, Stream, StreamMut, edit, put_id, read_visited,
-    visited,
+    self, Header, NO_KEY, NODE_ENTRIES, Rules, Stream, StreamMut, edit, id_at, put_id,
+    read_visited, visited,
 };
 use super::stream_groups::Group;
 use super::{stream_group_ops, stream_info, stream_producers};
@@ -24,15 +24,23 @@ const NOT_FOUND: i64 = -1;
 const DELETED: i64 = 1;
 const REFERENCED: i64 = 2;
 
+/// An operation without its [`Action::XRevised`], with its options and its rules.
+#[inline]
+pub(super) fn unwrapped<'o, 'a>(
+    action: &'o Action<'a>,
+) -> (&'o Action<'a>, StreamOptions<'a>, Rules) {
+    match action {
+        Action::XRevised { options, action } => (&**action, *options, Rules::Revised),
+        action => (action, StreamOptions::default(), Rules::Original),
+    }
+}
+
 pub(in crate::store) fn apply(
     visit: &mut Visit<'_, '_>,
     action: &Action<'_>,
     reply: &mut Reply<'_>,
 ) {
-    let (action, options, rules) = match action {
-        Action::XRevised { options, action } => (&**action, *options, Rules::Revised),
-        action => (action, StreamOptions::default(), Rules::Original),
-    };
+    let (action, options, rules) = unwrapped(action);
     if let Action::XAck { .. }
     | Action::XAckDel { .. }
     | Action::XAutoClaim { .. }
@@ -175,6 +183,30 @@ fn trim(
         Trim::MaxLen { len: kept, .. } => len.saturating_sub(usize::try_from(kept).unwrap_or(len)),
         Trim::MinId { id, .. } => stream.view().position(id),
     };
+    let count = most_trimmed(len, excess, how, (options, rules));
+    match options.references {
+        References::Keep => {}
+        References::Delete => {
+            let mut ids = Vec::new();
+            (stream.view().entries).for_each(0..count, false, |it| ids.push(id_at(it, 0)));
+            forget(stream, &stream.groups(), &ids);
+        }
+        References::Acknowledged => {
+            let is_by_id = matches!(how, Trim::MinId { .. });
+            return trim_acknowledged(stream, if is_by_id { excess } else { len }, count);
+        }
+    }
+    stream.0.remove(0..count);
+    count
+}
+
+/// How many of `len` entries trimming removes, if there is this `excess`. With ACKED it may be fewer.
+pub(super) fn most_trimmed(
+    len: usize,
+    excess: usize,
+    how: Trim,
+    (options, rules): (StreamOptions<'_>, Rules),
+) -> usize {
     let whole_nodes = |count: usize| match count < len {
         true => count / NODE_ENTRIES * NODE_ENTRIES,
         false => len,
@@ -185,38 +217,30 @@ fn trim(
         }
         _ => len,
     };
-    let count = match options.references {
+    match options.references {
         References::Keep if how.is_approximate() => whole_nodes(excess).min(most),
-        References::Keep | References::Delete => excess.min(most),
-        References::Acknowledged => {
-            let is_by_id = matches!(how, Trim::MinId { .. });
-            return trim_acknowledged(
-                stream,
-                if is_by_id { excess } else { len },
-                excess.min(most),
-            );
-        }
-    };
-    if options.references == References::Delete {
-        let ids: Vec<StreamId> = stream.view().entries_at(0..count).map(|it| it.0).collect();
-        forget(stream, &stream.groups(), &ids);
+        _ => excess.min(most),
     }
-    stream.0.remove(0..count);
-    count
 }
 
 /// Removes up to `count` of the first `end` entries that all groups have acknowledged. Returns their number.
 fn trim_acknowledged(stream: &mut StreamMut<'_>, end: usize, count: usize) -> usize {
+    if count == 0 {
+        return 0;
+    }
     let view = stream.view();
     let groups = view.groups();
     let received = groups
         .iter()
         .map(|(_, it)| view.positions_after(it.last).start);
-    let entries = view
-        .entries_at(0..received.fold(end, usize::min))
-        .enumerate();
-    let free = entries.filter(|(_, (id, _))| !view.is_referenced(&groups, *id));
-    let positions: Vec<usize> = free.map(|(at, _)| at).take(count).collect();
+    let (mut positions, mut at) = (Vec::new(), 0);
+    (view.entries).visit(0..received.fold(end, usize::min), false, |record| {
+        if !view.is_referenced(&groups, id_at(record, 0)) {
+            positions.push(at);
+        }
+        at += 1;
+        positions.len() < count
+    });
     for run in positions.chunk_by(|a, b| a + 1 == *b).rev() {
         stream.0.remove(run[0]..run[0] + run.len());
     }

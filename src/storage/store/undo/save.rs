@@ -75,6 +75,19 @@ impl Dict {
         }
     }
 
+    /// Saves the entry at `at` before it is copied. Patches would not bring back the chunks that later writes load.
+    pub(in crate::store) fn save_source(&mut self, write: Write<'_>, at: u32) {
+        let Some(large) = self.stored(at).chunked().cloned() else {
+            return self.save_expiry(write, at);
+        };
+        if !self.has_image(write) {
+            let (entry, id) = (self.heap.get(at), (write.hash, write.mark));
+            let head = Head::read(entry);
+            (self.undo_log).push(Kind::Long, id, &entry[..head.end()], head.key_range());
+            self.undo_log.push_long(Long::Large(Box::new(large)));
+        }
+    }
+
     /// Saves the string at `at` before these ranges are overwritten, and it grows to at least `len` bytes.
     pub(in crate::store) fn save_bytes(
         &mut self,

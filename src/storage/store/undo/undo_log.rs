@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use super::history::History;
+use crate::disk::values::name::ValueId;
 use crate::store::memory::entry::Head;
 use crate::store::memory::long::Long;
 
@@ -82,6 +83,13 @@ impl Saved {
     }
 }
 
+/// A spill that has taken chunks of a key with uncommitted writes.
+struct EarlySpill {
+    /// The mark of the newest record at that time.
+    mark: Mark,
+    first_id: ValueId,
+}
+
 /// The undo records of one dictionary, numbered in the order of their writes.
 pub(in crate::store) struct UndoLog {
     records: VecDeque<Record>,
@@ -97,6 +105,8 @@ pub(in crate::store) struct UndoLog {
     long_bytes: usize,
     /// The merged records of keys that were read, until a commit or an undo.
     pub(super) histories: BTreeMap<Box<[u8]>, History>,
+    /// The oldest first.
+    early_spills: VecDeque<EarlySpill>,
 }
 
 impl Default for UndoLog {
@@ -110,6 +120,7 @@ impl Default for UndoLog {
             longs: VecDeque::new(),
             long_bytes: 0,
             histories: BTreeMap::new(),
+            early_spills: VecDeque::new(),
         }
     }
 }
@@ -323,6 +334,27 @@ impl UndoLog {
             self.bytes.drain(..unused);
             self.dropped += unused;
         }
+    }
+
+    /// Notes that a spill with ids from this one on has taken chunks of a key that may have records.
+    pub(in crate::store) fn note_spill(&mut self, first_id: ValueId) {
+        let settled = self.early_spills.len() - self.unsettled_spills().count();
+        self.early_spills.drain(..settled);
+        if let Some(&Record { mark, .. }) = self.records.back() {
+            self.early_spills.push_back(EarlySpill { mark, first_id });
+        }
+    }
+
+    fn unsettled_spills(&self) -> impl Iterator<Item = &EarlySpill> {
+        let oldest = self.records.front().map_or(Mark::MAX, |it| it.mark);
+        self.early_spills
+            .iter()
+            .skip_while(move |it| it.mark < oldest)
+    }
+
+    /// The least id that a key may have although its committed state lacks it.
+    pub(in crate::store) fn first_uncommitted_id(&self) -> Option<ValueId> {
+        self.unsettled_spills().next().map(|it| it.first_id)
     }
 
     /// Frees the memory of a burst of writes, if all are committed.

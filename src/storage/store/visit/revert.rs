@@ -35,10 +35,12 @@ impl Visit<'_, '_> {
     /// Reverts a change of a large collection, which had this encoding, for good.
     pub(in crate::store) fn revert_trees(&mut self, encoding: Encoding, patch: &[u8]) {
         let (at, place) = self.outside();
+        let key = self.key;
         self.dict.change(self.place, |table, heap| {
             let mut elements = heap.take_large(place);
             elements.revert(patch);
             heap.give_large(place, elements);
+            heap.list_if_long(place, encoding, key);
             table.update_hash(at, encoding, heap);
         });
     }

@@ -47,7 +47,9 @@ impl Converter {
         slice: Slice,
         is_gathered: bool,
     ) -> io::Result<Converted> {
-        let Expanded { blocks, expansion } = slice.expand()?;
+        let Expanded {
+            blocks, expansion, ..
+        } = slice.expand()?;
         let mut batches = Vec::new();
         for (nth, block) in (1..).zip(&blocks) {
             let is_last = is_gathered && expansion.is_none() && nth == blocks.len();

@@ -8,6 +8,7 @@ pub(super) fn tiering(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let (cold, report) = (engine.keyspace.cold(), engine.tiering_report());
     out.add("marline_tiering_size", node.cold_bytes_max());
     out.add("marline_cold_keys", cold.keys);
+    out.add("marline_cold_chunks", cold.chunks);
     out.add("marline_cold_bytes", cold.bytes);
     let (dataset, spillable) = (engine.keyspace.dataset_bytes(), node.spillable_bytes());
     out.add("marline_spillable_bytes", spillable);

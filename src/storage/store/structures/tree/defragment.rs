@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Child, NODE_BYTES, Node, Tree};
 use crate::machine::fragmentation::Mover;
+use crate::store::structures::leaf::Leaf;
 
 impl Tree {
     /// Moves the nodes from record number `from` on. Returns the record to continue with if the slice ends before.
@@ -20,7 +21,8 @@ impl Child {
         };
         match node {
             Node::Leaf(leaf) => leaf.defragment(mover),
-            Node::Inner(children) => {
+            Node::Cold(_) => {}
+            Node::Inner { children, .. } => {
                 let mut begin = 0;
                 for child in children.iter_mut() {
                     let end = begin + child.len;
@@ -39,7 +41,7 @@ impl Child {
             }
         }
         if mover.takes(NODE_BYTES) {
-            let taken = std::mem::replace(node, Node::Inner(Vec::new()));
+            let taken = std::mem::replace(node, Node::Leaf(Leaf::default()));
             self.node = Arc::new(taken);
         }
         None

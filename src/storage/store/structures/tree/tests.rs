@@ -85,7 +85,8 @@ fn sorted_records_are_found() {
 fn check(child: &Child) -> usize {
     let (len, height) = match &*child.node {
         Node::Leaf(leaf) => (records::count(leaf.bytes()), 0),
-        Node::Inner(all) => (
+        Node::Cold(chunk) => (chunk.len, 0),
+        Node::Inner { children: all, .. } => (
             all.iter().map(|it| it.len).sum(),
             all.iter().map(check).max().unwrap(),
         ),

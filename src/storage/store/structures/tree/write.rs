@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::{
-    CHILDREN_MAX, Child, END_LEAF_BYTES, Node, Tree, child_with, end_edit, first_bytes,
+    CHILDREN_MAX, Child, END_LEAF_BYTES, Node, Tree, are_cold, child_with, end_edit, first_bytes,
     is_one_leaf, note, noted,
 };
 use crate::pulse;
@@ -12,14 +12,21 @@ use crate::store::structures::cursor::{Cursor, LEVEL_BITS};
 use crate::store::structures::leaf::Leaf;
 use crate::store::structures::records::{self, LEAF_BYTES_MAX, Parts};
 
+const LOADED: &str = "a chunk is loaded before it changes";
+
 impl Tree {
     /// Inserts a record that will have this number.
     pub(in crate::store) fn insert(&mut self, index: usize, record: Parts<'_>) {
-        self.put(&self.cursor(index..index), record);
+        if !(self.has_chunks() && self.insert_beside_chunk(index, record)) {
+            self.put(&self.cursor(index..index), record);
+        }
     }
 
     /// Replaces a record.
     pub(in crate::store) fn replace(&mut self, index: usize, record: Parts<'_>) {
+        if self.has_chunks() {
+            self.load(index);
+        }
         self.put(&self.cursor(index..index + 1), record);
     }
 
@@ -69,7 +76,8 @@ impl Tree {
                     return Cursor::new(leaf.bytes(), old.start - before, bytes)
                         .below(path, before);
                 }
-                Node::Inner(children) => {
+                Node::Cold(_) => unreachable!("{LOADED}"),
+                Node::Inner { children, .. } => {
                     let (at, begin) =
                         child_with(children, child.len, old.end.saturating_sub(1) - before);
                     (child, before) = (&children[at], before + begin);
@@ -109,7 +117,7 @@ impl Tree {
         };
         end_edit(noted, [old.len(), at.index, 1]);
         if let Some(right) = right {
-            *root = Child::new(Node::Inner(vec![root.clone(), right]));
+            *root = Child::inner(vec![root.clone(), right]);
         }
     }
 }
@@ -142,7 +150,8 @@ impl Child {
                     leaf.spread_if_far(at.in_leaf, len);
                     return leaf;
                 }
-                Node::Inner(children) => child = &mut children[path as usize % CHILDREN_MAX],
+                Node::Cold(_) => unreachable!("{LOADED}"),
+                Node::Inner { children, .. } => child = &mut children[path as usize % CHILDREN_MAX],
             }
             path >>= LEVEL_BITS;
         }
@@ -159,7 +168,7 @@ impl Child {
         if matches!(*self.node, Node::Leaf(_)) {
             return Some(make(self));
         }
-        let Node::Inner(children) = Arc::make_mut(&mut self.node) else {
+        let Node::Inner { children, is_cold } = Arc::make_mut(&mut self.node) else {
             unreachable!("the node is an inner one");
         };
         let at = path as usize % CHILDREN_MAX;
@@ -168,18 +177,24 @@ impl Child {
         }
         (self.len, self.first) = (self.len + growth, children[0].first);
         (children.len() > CHILDREN_MAX).then(|| {
-            let right = Child::new(Node::Inner(children.split_off(children.len() / 2)));
+            let right = Child::inner(children.split_off(children.len() / 2));
             children.shrink_to_fit();
+            *is_cold = are_cold(children);
             self.len -= right.len;
             right
         })
     }
 
-    /// Begins a leaf with a record, before or after this one. Keeps the left leaf, and returns the right leaf.
-    fn begin_leaf(&mut self, is_before: bool, record: Parts<'_>) -> Child {
+    /// A leaf with one record, which further ones will follow.
+    pub(super) fn end_leaf(record: Parts<'_>) -> Child {
         let mut bytes = Vec::with_capacity(END_LEAF_BYTES.max(records::len(record)));
         records::push(&mut bytes, record);
-        let new = Child::with_len(Node::Leaf(Leaf::new(bytes)), 1);
+        Child::with_len(Node::Leaf(Leaf::new(bytes)), 1)
+    }
+
+    /// Begins a leaf with a record, before or after this one. Keeps the left leaf, and returns the right leaf.
+    fn begin_leaf(&mut self, is_before: bool, record: Parts<'_>) -> Child {
+        let new = Child::end_leaf(record);
         match is_before {
             true => std::mem::replace(self, new),
             false => new,
