@@ -10,12 +10,14 @@ use marline::store::{Entry, serialized};
 use marline::wire::rdb::value::{Part, Value};
 use marline_documents::json::answer::Answer;
 use marline_indexes::search::definition::Definition;
+use marline_indexes::search::error::Error;
 use marline_indexes::search::graph::Graph;
 use marline_indexes::search::limits::Allowance;
 use marline_indexes::search::request::{Request, Views};
 use marline_indexes::search::results::Outcome;
 
 use super::super::world::World;
+use super::super::world::troubles::Trouble;
 use super::commands::{self, TARGET};
 
 /// Time in which the last change of a definition reaches all replicas.
@@ -47,14 +49,14 @@ fn stored_fields(entry: Entry<'_>, at_ms: u64) -> Fields {
     }
 }
 
-/// The documents of an index that match a query, by key.
+/// The documents of an index that match a query, by key. `None` if its build could not read one.
 fn indexed(
     store: &mut Databases,
     db: u8,
     definition: &Definition,
     at_ms: u64,
     query: &str,
-) -> BTreeMap<String, Fields> {
+) -> Option<BTreeMap<String, Fields>> {
     let all = vec![store.latest_view(db, &definition.name).unwrap()];
     let words = [
         "FT.SEARCH",
@@ -80,6 +82,9 @@ fn indexed(
         },
         &Allowance::new(1 << 30, &|| false),
     );
+    if outcome.as_ref().is_err_and(Error::is_unreadable) {
+        return None;
+    }
     let Outcome::Complete(Answer::Array(reply)) = outcome.unwrap() else {
         panic!("FT.SEARCH returns an array");
     };
@@ -96,7 +101,7 @@ fn indexed(
         ),
         other => panic!("not fields: {other:?}"),
     };
-    reply[1..].chunks(2).map(row).collect()
+    Some(reply[1..].chunks(2).map(row).collect())
 }
 
 /// The distances of the nearest vectors among some documents.
@@ -136,6 +141,7 @@ fn loaded_shards(world: &World, node: usize) -> Vec<u16> {
 /// Checks that each index, with the marked and the uncommitted keys, has exactly the keys of its replica. It
 /// reads all cold documents, so it leaves out the nodes on which that may fail.
 pub fn check_indexes(world: &mut World) {
+    let has_failed_reads = world.troubles.any_since(0, |it| it == Trouble::Unreadable);
     let is_readable = |&node: &usize| !world.may_fail_cold_reads(node);
     for node in Vec::from_iter(world.nodes().filter(is_readable)) {
         for shard in loaded_shards(world, node) {
@@ -150,16 +156,13 @@ pub fn check_indexes(world: &mut World) {
             };
             for (db, definition) in Vec::from_iter((0..DATABASES).flat_map(of_db)) {
                 let has_vectors = !Graph::identities(&definition).is_empty();
-                let nearest = has_vectors.then(|| {
-                    indexed(
-                        store,
-                        db,
-                        &definition,
-                        at_ms,
-                        &commands::nearest(NEIGHBOURS),
-                    )
-                });
-                let mut indexed = indexed(store, db, &definition, at_ms, "@n:[-inf +inf]");
+                let mut find = |query: &str| indexed(store, db, &definition, at_ms, query);
+                let Some(mut indexed) = find("@n:[-inf +inf]") else {
+                    // The index reads that document again soon.
+                    assert!(has_failed_reads, "node {node} cannot read a document");
+                    continue;
+                };
+                let nearest = has_vectors.then(|| find(&commands::nearest(NEIGHBOURS)).unwrap());
                 let name = format!(
                     "index {} of node {node}, shard {shard}",
                     text(&definition.name)
