@@ -6,7 +6,7 @@
 //! | anything | its node or balancer has died |
 //! | `LOADING` | its node was loading |
 //! | `OOM`, `NOSPACE` | a node lacked memory or space |
-//! | `IOERR` | a disk has failed a read or corrupted a file, while values were spilled |
+//! | `IOERR` | a disk has failed a read, lost power in a call, or corrupted a file, while values were spilled |
 //! | `TRYAGAIN` | its node was deposed, or the balancer lost an error that no leader keeps |
 //! | `CLUSTERDOWN` | the command has waited for ten seconds, two nodes were lost, or its node is no member |
 //! | the same, for a locked key | the cluster has had trouble just before |

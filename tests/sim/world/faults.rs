@@ -120,6 +120,8 @@ impl World {
     /// Crashes a node in the middle of a disk call, `calls` calls from now.
     pub fn crash_in_disk_call(&mut self, node: usize, calls: u64) {
         self.log_node(node, &format!("crash in {calls} disk calls"));
+        // Until the process notices that its machine is down, its reads fail.
+        self.note_unreadable();
         let machine = self.machine(node);
         machine.let_fail();
         machine.disk.crash_at(machine.disk.calls() + calls);
