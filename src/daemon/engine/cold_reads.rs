@@ -1,20 +1,22 @@
 //! Prefetching: the reads of [cold values](crate::store::cold::prefetch) on other threads, for commands and for the
 //! entries that a follower applies.
 //!
-//! The values that are requested in one turn are divided among the threads at its end.
+//! The values that are requested in one turn are divided into jobs at its end.
 
 use super::tiers::reads::AppliedValues;
 use super::{Engine, Thread};
 use crate::command::encode::{self, Change};
-use crate::reactor::backend::READ_THREADS;
 use crate::store::cold::cache::Presence;
+use crate::store::cold::needs::Need;
 use crate::store::cold::prefetch::{ColdValue, PinnedValues};
-use crate::store::cold::survey::{Need, Survey};
+use crate::store::cold::survey::Survey;
 use crate::store::databases::Databases;
 use crate::testing::buggify::{self, Size};
 
 /// Values of one job. A slow read delays the others.
 const JOB_VALUES_MAX: usize = 16;
+/// A job takes values until it has so many bytes. Waking a thread takes more CPU time than reading a short value.
+const JOB_BYTES: usize = 32 << 10;
 /// Values that a follower requests at once.
 const AHEAD_VALUES_MAX: usize = 1_024;
 /// The entries of a shard that may wait for values.
@@ -75,14 +77,23 @@ impl<T: Default + 'static> Engine<T> {
 
     /// Gives the queued values to the threads.
     pub(super) fn start_reads(&mut self) {
-        let job_values = (self.cold_reads.queued.len().div_ceil(READ_THREADS)).min(JOB_VALUES_MAX);
         while self.cold_reads.has_job() {
-            let queued = &mut self.cold_reads.queued;
-            let values = Vec::from_iter(queued.drain(..job_values.min(queued.len())));
+            let (mut values, mut bytes) = (Vec::new(), 0);
+            while values.len() < JOB_VALUES_MAX
+                && bytes < JOB_BYTES
+                && let Some(value) = self.cold_reads.queued.pop_front()
+            {
+                bytes += value.bytes();
+                values.push(value);
+            }
             let number = self.cold_reads.jobs_begun;
             self.cold_reads.jobs_begun += 1;
             self.cold_reads.running.insert(number, self.clock.now);
-            let read = move || Vec::from_iter(values.into_iter().map(|it| (it.read(), it)));
+            let read = move || {
+                // The disk then reads all of them at the same time.
+                values[1..].iter().for_each(ColdValue::announce);
+                Vec::from_iter(values.into_iter().map(|it| (it.read(), it)))
+            };
             self.defer(Thread::Reads, read, move |engine, results| {
                 let reads = &mut engine.cold_reads;
                 for (fetched, value) in results {
@@ -112,24 +123,21 @@ impl<T: Default + 'static> Engine<T> {
         let Some(next) = shard.foreign_entries().next().filter(|_| may_wait) else {
             return false;
         };
+        // The values of applied entries stay pinned until those of the next ones are.
+        let mut earlier = reads.of_followers.remove(&number);
+        let requested = earlier.take_if(|it| next.index <= it.last_index);
+        let is_new = requested.is_none();
+        let mut ahead = requested.unwrap_or_else(|| AppliedValues {
+            last_index: next.index,
+            pinned: PinnedValues::default(),
+        });
         // The chunks of an entry depend on the entries before it, and on the chunks that it has read first.
-        let is_requested = |it: &mut AppliedValues| {
-            next.index <= it.last_index && (store.cold().chunks == 0 || !it.pinned.is_complete())
-        };
-        if !reads
-            .of_followers
-            .get_mut(&number)
-            .is_some_and(is_requested)
-        {
-            let mut ahead = AppliedValues {
-                last_index: next.index,
-                pinned: PinnedValues::default(),
-            };
+        if is_new || store.cold().chunks > 0 && ahead.pinned.is_complete() {
             let mut values_left = buggify::size(Size::Job, AHEAD_VALUES_MAX);
             let mut bytes_left =
                 (self.tiering.cache_bytes / usize::from(self.keyspace.count())).max(1);
             for entry in shard.foreign_entries().filter(|it| !it.is_members) {
-                ahead.last_index = entry.index;
+                ahead.last_index = ahead.last_index.max(entry.index);
                 let mut is_missing = false;
                 for_each_value(store, &entry.changes, entry.at_ms, &mut |value| {
                     is_missing |= value.presence() != Presence::Cached;
@@ -138,16 +146,17 @@ impl<T: Default + 'static> Engine<T> {
                     reads.pin(value, &mut ahead.pinned);
                     values_left > 0 && bytes_left > 0
                 });
-                // Later entries are examined only if there is time.
-                if entry.index == next.index && !is_missing || values_left == 0 || bytes_left == 0 {
+                // Later entries are examined only once, and only if there is time.
+                let is_only = entry.index == next.index && !(is_new && is_missing);
+                if is_only || values_left == 0 || bytes_left == 0 {
                     break;
                 }
             }
-            reads.of_followers.insert(number, ahead);
         }
-        let ahead = reads.of_followers.get_mut(&number).expect("it was added");
+        let is_complete = ahead.pinned.is_complete();
+        reads.of_followers.insert(number, ahead);
         // A replica must not campaign with former members.
-        !ahead.pinned.is_complete() && shard.foreign_entries().all(|it| !it.is_members)
+        !is_complete && shard.foreign_entries().all(|it| !it.is_members)
     }
 
     /// A shard has applied all entries that it can.

@@ -9,7 +9,7 @@ mod scrub;
 use std::io;
 use std::sync::Arc;
 
-use super::tiers::Counts;
+use super::tiers::{Counts, Tier};
 use super::{Engine, Thread};
 use crate::directory::compaction::{self, Cutoff, Plan};
 use crate::directory::expansion::{Expansion, Slice};
@@ -105,6 +105,7 @@ impl<T: Default + 'static> Engine<T> {
                 let counts = cache.take_counts();
                 tiering.counts.blocking_reads += counts.blocking_reads;
                 tiering.counts.loaded += counts.loads;
+                self.cold_reads.count += counts.document_reads;
                 tiering.replayed_bytes += counts.replayed_bytes;
             }
         }
@@ -121,6 +122,11 @@ impl<T: Default + 'static> Engine<T> {
             cached_bytes: caches.map(|it| it.bytes()).sum(),
             counts: self.tiering.counts,
         }
+    }
+
+    /// Whether the disk lacks space, and compaction waits for a reader to free some.
+    pub fn is_reader_in_the_way(&self) -> bool {
+        self.lacks_spill_space() && self.tiering.tiers.values().any(Tier::awaits_reader)
     }
 
     /// The free space that one job of compaction needs.
@@ -217,6 +223,7 @@ impl<T: Default + 'static> Engine<T> {
         if tier.snapshots == count {
             match plan {
                 Ok(plan) => {
+                    tier.planned = tier.cutoff;
                     tier.cutoff.take_if(|_| !plan.is_partial);
                     tier.rewrites = plan.rewrites.into();
                 }

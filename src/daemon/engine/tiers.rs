@@ -42,6 +42,8 @@ pub(super) struct Tier {
     pub(super) saved_index: Option<u64>,
     /// The planned rewrites. Later snapshots do not make them invalid.
     pub(super) rewrites: VecDeque<Rewrite>,
+    /// The cutoff of their plan. They wait for its older readers, so readers that overlap cannot delay them for ever.
+    pub(super) planned: Option<Cutoff>,
     /// Names of files that the last snapshot does not need.
     pub(super) leftovers: Vec<String>,
     /// Whether the start has found an older snapshot too, which may need the leftovers.
@@ -65,6 +67,7 @@ impl Tier {
             cutoff: None,
             saved_index: None,
             rewrites: VecDeque::new(),
+            planned: None,
             has_older_snapshot: false,
             expected_bytes: 0,
             deleted_since: None,
@@ -76,7 +79,15 @@ impl Tier {
     /// The index and the cutoff of the snapshot for which a plan is due.
     pub(super) fn due_plan(&self) -> Option<(u64, &Cutoff)> {
         let cutoff = self.cutoff.as_ref()?;
-        (!cutoff.has_older_reader(&self.values)).then_some((self.saved_index?, cutoff))
+        (self.rewrites.is_empty()).then_some((self.saved_index?, cutoff))
+    }
+
+    /// Whether the planned rewrites wait for a reader.
+    pub(super) fn awaits_reader(&self) -> bool {
+        !self.rewrites.is_empty()
+            && self
+                .planned
+                .is_some_and(|it| it.has_older_reader(&self.values))
     }
 
     pub(super) fn has_due_leftovers(&self) -> bool {
@@ -84,7 +95,8 @@ impl Tier {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        self.has_due_leftovers() || !self.rewrites.is_empty() || self.due_plan().is_some()
+        let has_rewrite = !self.rewrites.is_empty() && !self.awaits_reader();
+        self.has_due_leftovers() || has_rewrite || self.due_plan().is_some()
     }
 }
 

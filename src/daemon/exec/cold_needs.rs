@@ -8,7 +8,7 @@ use crate::engine::interpreter::collections::pop_action;
 use crate::engine::interpreter::streams::action_of;
 use crate::node::Node;
 use crate::node::peers::TRANSFERS_VERSION;
-use crate::store::cold::survey::Need;
+use crate::store::cold::needs::Need;
 use crate::wire::request::Args;
 
 /// A command with the words that it was parsed from.

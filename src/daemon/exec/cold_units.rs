@@ -12,8 +12,9 @@ use crate::engine::keyspace::View;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::store::cold::cache::Presence;
+use crate::store::cold::needs::Need;
 use crate::store::cold::prefetch::ColdValue;
-use crate::store::cold::survey::{Need, Survey};
+use crate::store::cold::survey::Survey;
 use crate::store::working;
 use crate::wire::request::Args;
 

@@ -73,7 +73,7 @@ fn obtain(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>, survey: Survey)
     if parsed.command.is_write() && may_wait(ctx) && tiering::is_behind(ctx.node) {
         return Some(Flow::Waits(Reason::Memory(ctx.scope.only.unwrap_or(0))));
     }
-    if let Err(text) = working::ask(missing_bytes(survey.values.iter()) + survey.loaded_bytes) {
+    if let Err(text) = working::ask(missing_bytes(survey.values.iter()) + survey.further_bytes) {
         return Some(lack_memory(ctx, parsed.spec, text));
     }
     let has = |presence| survey.values.iter().any(|it| it.presence() == presence);
@@ -106,7 +106,7 @@ fn read_blocking(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>) -> Optio
             unreadable = unreadable.or(survey.unreadable.as_ref().and(Some(key)));
         });
     });
-    let room = working::ask(survey.loaded_bytes);
+    let room = working::ask(survey.further_bytes);
     node.waiting.cold.pinned = survey.into_pinned();
     match unreadable {
         Some(key) => Some(fail(ctx, parsed.spec, unreadable_error(key))),

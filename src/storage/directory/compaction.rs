@@ -9,7 +9,7 @@
 //! running until these are committed.
 //!
 //! ```text
-//!   a snapshot begins: Cutoff ─▶ it is durable, older readers have ended ─▶ plan ─▶ Rewrite::run, one after the other
+//!   a snapshot begins: Cutoff ─▶ it is durable ─▶ plan ─▶ older readers have ended ─▶ each Rewrite runs
 //! ```
 
 use std::io;

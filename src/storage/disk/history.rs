@@ -199,6 +199,10 @@ impl Disk for Reclaiming {
         self.disk.read(name, offset, into)
     }
 
+    fn announce_read(&self, name: &str, part: std::ops::Range<u64>) {
+        self.disk.announce_read(name, part);
+    }
+
     fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.with_space(name, || self.disk.write(name, offset, bytes))
     }

@@ -60,6 +60,9 @@ pub trait Disk: Send + Sync + 'static {
     /// the file.
     fn read(&self, name: &str, offset: u64, into: &mut [u8]) -> io::Result<usize>;
 
+    /// A part of a file will be read soon. The disk may begin to read it; errors are left to that read.
+    fn announce_read(&self, _name: &str, _part: Range<u64>) {}
+
     /// Writes all of `bytes` at `offset`. Creates the file if it does not exist, and fills a gap with zeros.
     fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
 

@@ -331,6 +331,14 @@ impl Disk for RealDisk {
         read_at(&open.file, offset, into).map_err(named(name))
     }
 
+    #[cfg(target_os = "linux")]
+    fn announce_read(&self, name: &str, part: std::ops::Range<u64>) {
+        let len = std::num::NonZeroU64::new(part.end - part.start);
+        if let Ok(open) = self.file(name, false) {
+            let _ = rustix::fs::fadvise(&open.file, part.start, len, rustix::fs::Advice::WillNeed);
+        }
+    }
+
     fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let open = self.file(name, true).map_err(named(name))?;
         open.file.write_all_at(bytes, offset).map_err(named(name))?;

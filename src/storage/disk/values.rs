@@ -261,6 +261,12 @@ impl ValueFiles {
         Ok(())
     }
 
+    /// [Announces](Disk::announce_read) the read of a value.
+    pub fn announce(&self, id: ValueId) {
+        let file = self.state().current_of(id).cloned();
+        file.inspect(|it| it.announce(id));
+    }
+
     /// Passes the values of some first ids, and returns their number. It is 0 if their file was just replaced.
     fn read_first(
         &self,

@@ -4,14 +4,16 @@
 //! first, and can return an error instead.
 //!
 //! A tool may skip the operations on damaged values. Their stubs then stay, follow RENAME, COPY and SWAPDB, and show at
-//! the end which keys are lost. The stub of a damaged chunk becomes that of its whole key, which no later trimming mends.
+//! the end which keys are lost. The stub of a damaged chunk becomes that of its whole key, which no later trimming
+//! mends.
 
 use std::sync::Arc;
 
 use super::Stamp;
+use super::cold::needs::Need;
 use super::cold::prefetch::ColdValue;
 use super::cold::stub::Stub;
-use super::cold::survey::{Need, Survey};
+use super::cold::survey::Survey;
 use super::databases::Databases;
 use super::moving::pieces::Item;
 use super::structures::table;
@@ -133,7 +135,8 @@ impl Databases {
         });
     }
 
-    /// Passes the database, the key and the stub of each cold value and chunk to `found`, also of hidden and expired keys.
+    /// Passes the database, the key and the stub of each cold value and chunk to `found`, also of hidden and expired
+    /// keys.
     pub fn for_each_stub<'d>(&'d self, found: &mut dyn FnMut(u8, &'d [u8], Stub)) {
         for (db, store) in self.iter() {
             let dict = &store.dict;

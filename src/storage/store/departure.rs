@@ -11,8 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::cold::cache::Presence;
+use super::cold::needs::Need;
 use super::cold::prefetch::ColdValue;
-use super::cold::survey::{Need, Survey};
+use super::cold::survey::Survey;
 use super::databases::Databases;
 use super::images;
 use super::moving::budget::{Budget, bundle_bytes_max};

@@ -1,7 +1,5 @@
 //! Filling a store from the blocks of a snapshot.
 
-use std::sync::Arc;
-
 use super::cold::chunk::Chunk;
 use super::cold::stub::Stub;
 use super::database::Store;
@@ -80,7 +78,7 @@ impl Store {
             if let Some(missing) = chunks().find(|it| !self.covers(it.stub)) {
                 return Err(format!("no value file has the chunk {}", missing.stub.id));
             }
-            cache = Some(Arc::clone(self.dict.cold_reader().cache()));
+            cache = Some(self.dict.cold_reader().cache().for_chunks());
         }
         let hash = self.hash(key).0;
         let usage = self.usage(false);

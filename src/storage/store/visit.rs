@@ -344,9 +344,9 @@ impl<'d, 'k> Visit<'d, 'k> {
         if collection.encoding == Encoding::HashFlatExpiring {
             self.remove_expired(&mut collection);
         }
-        let was_long = collection.is_long();
+        let was_long = collection.has_hot_middle();
         let result = change(&mut collection);
-        let has_become_long = !was_long && collection.is_long();
+        let has_become_long = !was_long && collection.has_hot_middle();
         let encoding = collection.encoding;
         self.end_edit(collection, place, (expire_at_ms, access));
         if let Some(place) = place.filter(|_| has_become_long) {
@@ -686,7 +686,8 @@ impl<'d, 'k> Visit<'d, 'k> {
     }
 
     /// Makes the key pending without changing it: an uncommitted write depends on it, so it must not be swept.
-    /// The undo record also keeps the stub or the chunks that a COPY has copied, so that the next snapshot has their ids.
+    /// The undo record also keeps the stub or the chunks that a COPY has copied, so that the next snapshot has their
+    /// ids.
     pub(super) fn pin(&mut self) {
         if let (Some(at), Some(write)) = (self.at, self.write()) {
             self.dict.save_source(write, at);

@@ -5,12 +5,13 @@ use fastrand::Rng;
 use marline::command::data::Command;
 use marline::engine::keyspace::{Keyspace, View};
 use marline::exec::cold_needs;
+use marline::store::cold::needs::Need;
 use marline::store::cold::prefetch::PinnedValues;
-use marline::store::cold::survey::{Need, Survey};
+use marline::store::cold::survey::Survey;
 use marline::testing::buggify::{self, Size};
 
 use super::cold::{AT_MS, Background, Moment, cold_keyspace};
-use super::undo::{SEED, commit, digest, fill, play_beside, run, with_command};
+use super::undo::{SEED, commit, digest, fill, play_beside, run, run_words, with_command};
 
 /// As in `undo`. `w` is an element that is often found, `t` a number below the length of a list.
 #[rustfmt::skip]
@@ -252,4 +253,93 @@ fn compaction_keeps_the_chunks_of_an_uncommitted_copy_whose_source_has_loaded_th
         run(&mut keyspace, &(0, line), AT_MS, View::Latest);
     }
     assert_compaction_keeps_all(keyspace, background, committed);
+}
+
+#[test]
+fn removing_all_elements_of_many_chunks_loads_none_and_keeps_no_copy() {
+    let elements = (0..4_000).map(|_| format!("RPUSH list {:01000}", 7));
+    let ends = ["LPUSH list first", "RPUSH list last"].map(String::from);
+    let entries = (1..=4_000).map(|it| format!("XADD stream {it} f {it:01000}"));
+    let group = ["XGROUP CREATE stream g $".to_owned()];
+    let (mut keyspace, _) = cold_keyspace(&Vec::from_iter(
+        elements.chain(ends).chain(entries).chain(group),
+    ));
+    for line in [
+        format!("LREM list 0 {:01000}", 7),
+        "XTRIM stream MAXLEN 0 ACKED".to_owned(),
+    ] {
+        assert_eq!(
+            run(&mut keyspace, &(0, line), AT_MS, View::Latest),
+            b":4000\r\n"
+        );
+    }
+    let store = keyspace.shard(0).store();
+    assert!(
+        store.undo_bytes() + store.key_bytes() < 300_000,
+        "{}",
+        store.undo_bytes()
+    );
+}
+
+#[test]
+fn elements_that_are_too_long_for_a_file_keep_no_other_value_from_a_spill() {
+    let (mut keyspace, mut background) = (Keyspace::new(1, SEED), Background::new(1));
+    let huge = vec![b'v'; 17 << 20];
+    for list in ["a", "b", "c"] {
+        run(
+            &mut keyspace,
+            &(0, format!("RPUSH {list} short")),
+            AT_MS,
+            View::Latest,
+        );
+        run_words(
+            &mut keyspace,
+            (0, &[b"RPUSH", list.as_bytes(), &huge]),
+            AT_MS,
+            View::Latest,
+        );
+    }
+    run(
+        &mut keyspace,
+        &(0, format!("SET warm {:01000}", 1)),
+        AT_MS + 60_000,
+        View::Latest,
+    );
+    commit(&mut keyspace);
+    (0..4).for_each(|_| background.spill(&mut keyspace, AT_MS + 60_000));
+    assert_eq!((keyspace.cold().keys, keyspace.cold().chunks), (1, 3));
+}
+
+#[test]
+fn a_key_that_grows_by_one_element_between_spills_keeps_few_chunks() {
+    for command in ["XADD key * f", "RPUSH key", "LPUSH key"] {
+        let first = (0..70).map(|it| format!("{command} {it:01000}"));
+        let (mut cold, mut background) = cold_keyspace(&Vec::from_iter(first.clone()));
+        let mut hot = Keyspace::new(1, SEED);
+        first.for_each(|line| drop(run(&mut hot, &(0, line), AT_MS, View::Latest)));
+        for number in 0..500 {
+            for keyspace in [&mut cold, &mut hot] {
+                run(
+                    keyspace,
+                    &(0, format!("{command} {number:01000}")),
+                    AT_MS,
+                    View::Latest,
+                );
+                commit(keyspace);
+            }
+            (0..2).for_each(|_| background.spill(&mut cold, AT_MS));
+        }
+        assert_eq!(digest(&cold, AT_MS), digest(&hot, AT_MS));
+        let written: u64 = background
+            .values
+            .current()
+            .iter()
+            .map(|it| it.value_bytes)
+            .sum();
+        let size = cold.cold();
+        assert!(
+            size.chunks < 30 && size.bytes > 570_000 && written < 6 * 570_000,
+            "{command}: {size:?}, {written}"
+        );
+    }
 }

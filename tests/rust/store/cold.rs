@@ -54,7 +54,7 @@ pub(super) struct Background {
     pub(super) rng: Rng,
     pub(super) disk: SimDisk,
     files: Files,
-    values: Arc<ValueFiles>,
+    pub(super) values: Arc<ValueFiles>,
     spill: Option<(Spill, ValueFile)>,
     saving: Option<Saving>,
     /// The last snapshot in a file. Its index is `saves`.

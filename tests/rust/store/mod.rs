@@ -1,5 +1,5 @@
-//! The store: replies, changes and snapshots. `measure` is a program of its own. `chunks`, `cold`, `filters`, `sketches`,
-//! `streams` and `undo` need the interpreter of the daemon, and are modules of `main.rs`.
+//! The store: replies, changes and snapshots. `measure` is a program of its own. `chunks`, `cold`, `filters`,
+//! `sketches`, `streams` and `undo` need the interpreter of the daemon, and are modules of `main.rs`.
 
 mod cases;
 mod encode;

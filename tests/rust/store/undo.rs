@@ -120,7 +120,7 @@ fn with_parsed(db: u8, words: &[&[u8]], time: Time, on_command: impl FnOnce(&Com
     });
     let mut parser = Parser::default();
     parser
-        .next(&request, &Limits::trusted(1 << 20), true)
+        .next(&request, &Limits::trusted(32 << 20), true)
         .unwrap();
     let args = parser.args(&request);
     let spec = table::find(args.at(0)).unwrap();

@@ -8,7 +8,7 @@ use marline_indexes::search::memory::Room;
 
 use super::script::play_in;
 use super::seed;
-use super::tiering::{cluster, files, hot_keys, save, standalone, value};
+use super::tiering::{bytes, cluster, files, hot_keys, save, standalone, value};
 use super::world::World;
 use super::world::plan::Plan;
 
@@ -241,13 +241,7 @@ fn an_index_follows_a_load_before_compaction_drops_the_value() {
 #[test]
 fn compaction_waits_for_the_view_of_a_cursor() {
     let mut world = filled(Some(CREATE));
-    // The rows exceed this limit, so the cursor keeps a view and reads each page from it.
-    let options = &mut world.node_mut(1).unwrap().config.options;
-    options.client_memory_max = 100_000;
-    let columns = "body AS a body AS b body AS c body AS d";
-    let query = format!("FT.AGGREGATE i * LOAD 12 {columns} SORTBY 1 @n MAX 99 WITHCURSOR COUNT 1");
-    let first = world.request(1, &query);
-    let id = first.rsplit(' ').next().unwrap();
+    let id = open_large_cursor(&mut world);
     delete_all(&mut world);
     save(&mut world);
     for number in 1..KEYS {
@@ -259,6 +253,52 @@ fn compaction_waits_for_the_view_of_a_cursor() {
     }
     world.run_for(SECOND);
     assert_eq!(files(&world, 1, "values-"), []);
+}
+
+/// Opens a cursor that keeps a view, and returns its id.
+fn open_large_cursor(world: &mut World) -> String {
+    // The rows exceed this limit, so the cursor reads each page from its view.
+    world.node_mut(1).unwrap().config.options.client_memory_max = 100_000;
+    let columns = "body AS a body AS b body AS c body AS d";
+    let query = format!("FT.AGGREGATE i * LOAD 12 {columns} SORTBY 1 @n MAX 99 WITHCURSOR COUNT 1");
+    let first = world.request(1, &query);
+    first.rsplit(' ').next().unwrap().to_owned()
+}
+
+#[test]
+fn cursors_that_overlap_do_not_delay_compaction_for_ever() {
+    let mut world = filled(Some(CREATE));
+    let (before, earlier) = (bytes(&world, "values-"), open_large_cursor(&mut world));
+    (0..KEYS / 2).for_each(|it| expect(&mut world, &format!("DEL doc{it}"), "1"));
+    save(&mut world);
+    open_large_cursor(&mut world);
+    expect(&mut world, "SET other 1", "OK");
+    save(&mut world);
+    assert_eq!(bytes(&world, "values-"), before);
+    expect(&mut world, &format!("FT.CURSOR DEL i {earlier}"), "OK");
+    world.run_for(SECOND);
+    assert!(bytes(&world, "values-") < before);
+}
+
+#[test]
+fn a_full_disk_ends_the_cursor_that_keeps_deleted_values() {
+    let mut world = filled(Some(CREATE));
+    let id = open_large_cursor(&mut world);
+    delete_all(&mut world);
+    save(&mut world);
+    world.limit_disk_visibly(1, 0);
+    world.run_until("the disk is full", |world| {
+        world
+            .request(1, &format!("APPEND filler {}", value(0).repeat(50)))
+            .starts_with("-NOSPACE")
+    });
+    world.run_for(5 * SECOND);
+    assert_eq!(files(&world, 1, "values-"), []);
+    assert!(
+        world
+            .request(1, &format!("FT.CURSOR READ i {id}"))
+            .starts_with('-')
+    );
 }
 
 #[test]

@@ -80,7 +80,7 @@ pub(super) fn files(world: &World, node: usize, prefix: &str) -> Vec<(String, us
     own.map(|(name, bytes)| (name, bytes.len())).collect()
 }
 
-fn bytes(world: &World, prefix: &str) -> usize {
+pub(super) fn bytes(world: &World, prefix: &str) -> usize {
     files(world, 1, prefix).iter().map(|it| it.1).sum()
 }
 

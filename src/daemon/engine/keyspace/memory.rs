@@ -6,8 +6,9 @@ use crate::command::codec::Key;
 use crate::command::ranges::MAIN;
 use crate::shard::Shard;
 use crate::shard::state::LogBudget;
+use crate::store::cold::needs::Need;
 use crate::store::cold::stub::ColdSize;
-use crate::store::cold::survey::{Need, Survey};
+use crate::store::cold::survey::Survey;
 use crate::store::database::DeferredFree;
 use crate::store::memory::usage::Tracking;
 

@@ -13,8 +13,9 @@ use crate::node::Node;
 use crate::node::cold::LentValues;
 use crate::reactor::timer::Nanos;
 use crate::store::cold::cache::Presence;
+use crate::store::cold::needs::Need;
 use crate::store::cold::prefetch::{ColdValue, PinnedValues};
-use crate::store::cold::survey::{Need, Survey};
+use crate::store::cold::survey::Survey;
 use crate::store::working;
 
 /// How long the values of a loan are kept for its grant.

@@ -11,15 +11,15 @@ use crate::node::Node;
 use crate::reactor::net::Net;
 
 /// The holders whose views do not fit into so many bytes after those that were used later. `all`: each with the time
-/// of its last use.
-fn beyond<T>(left: &mut usize, mut all: Vec<(u64, T, &Views)>) -> Vec<T> {
+/// of its last use. Without a number, none fits.
+fn beyond<T>(left: &mut Option<usize>, mut all: Vec<(u64, T, &Views)>) -> Vec<T> {
     let (mut counted, mut excess) = (BTreeSet::new(), Vec::new());
     all.sort_by_key(|it| std::cmp::Reverse(it.0));
     for (_, holder, views) in all {
         let mut with_own = counted.clone();
         let bytes = views.all.iter().map(|it| it.retired_bytes(&mut with_own));
-        match left.checked_sub(bytes.sum()) {
-            Some(rest) => (*left, counted) = (rest, with_own),
+        match left.and_then(|it| it.checked_sub(bytes.sum())) {
+            Some(rest) => (*left, counted) = (Some(rest), with_own),
             None => excess.push(holder),
         }
     }
@@ -27,8 +27,10 @@ fn beyond<T>(left: &mut usize, mut all: Vec<(u64, T, &Views)>) -> Vec<T> {
 }
 
 /// Drops the views that exceed the memory for cursors: those of this node, and those that it keeps for another one.
+/// On a full disk it drops all, if compaction waits for a reader.
 pub(super) fn limit(node: &mut Node, net: &mut Net<'_, Node>) {
-    let (mut left, waiting) = (room::left_for_cursors(node), &node.waiting);
+    let (is_disk_full, waiting) = (node.engine.is_reader_in_the_way(), &node.waiting);
+    let mut left = (!is_disk_full).then(|| room::left_for_cursors(node));
     let own = waiting
         .indexes
         .cursors
@@ -49,9 +51,11 @@ pub(super) fn limit(node: &mut Node, net: &mut Net<'_, Node>) {
     });
     let kept = beyond(&mut left, kept.collect());
     if !own.is_empty() || !kept.is_empty() {
-        log::warn!(
-            "ending cursors: the documents that were changed since their start take too much memory"
-        );
+        let reason = match is_disk_full {
+            true => "the disk is full, and they keep deleted values on it",
+            false => "the documents that were changed since their start take too much memory",
+        };
+        log::warn!("ending cursors: {reason}");
     }
     for key in own {
         cursors::end(node, net, key);

@@ -31,7 +31,7 @@ use MetricType::{Counter, Gauge};
 type Field = (&'static str, &'static str, MetricType, f64, &'static str);
 
 #[rustfmt::skip]
-const FIELDS: [Field; 78] = [
+const FIELDS: [Field; 79] = [
     ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0, "Seconds since the start."),
     ("connected_clients", "redis_connected_clients", Gauge, 1.0, "Open connections."),
     ("maxclients", "redis_config_maxclients", Gauge, 1.0, "Limit of open connections."),
@@ -86,7 +86,8 @@ const FIELDS: [Field; 78] = [
     ("marline_memory_left", "marline_memory_left_bytes", Gauge, 1.0, "Memory of the process that data can still take."),
     ("marline_tiering_size", "marline_tiering_size_bytes", Gauge, 1.0, "Limit of the values that are on disk only; 0: no further value leaves the memory."),
     ("marline_cold_keys", "marline_cold_keys", Gauge, 1.0, "Keys whose values are on disk only."),
-    ("marline_cold_bytes", "marline_cold_bytes", Gauge, 1.0, "Length of those values."),
+    ("marline_cold_chunks", "marline_cold_chunks", Gauge, 1.0, "Chunks of lists and streams that are on disk only."),
+    ("marline_cold_bytes", "marline_cold_bytes", Gauge, 1.0, "Length of the values and chunks that are on disk only."),
     ("marline_resident_bytes", "marline_resident_bytes", Gauge, 1.0, "Memory of the keys that tiering cannot free, estimated."),
     ("marline_value_file_bytes", "marline_value_file_bytes", Gauge, 1.0, "Length of all values in value files, also of deleted ones."),
     ("marline_cold_cache_bytes", "marline_cold_cache_bytes", Gauge, 1.0, "Memory of the cold values that were read last."),

@@ -9,7 +9,7 @@ use crc::{Digest, Table};
 use super::input::CRC64;
 use super::output::{length, string};
 use super::value::{Id, Stream, Value};
-use super::write::{Dialect, encoded};
+use super::write::{Dialect, encoded, stream_kind};
 use super::{Key, LIBRARY, read, stream};
 use crate::wire::request::OwnedArgs;
 
@@ -97,7 +97,7 @@ impl Encoder {
             unreachable!("the key is a stream");
         };
         let (kind, node_entries) = (
-            stream::kind_of(&stream, self.dialect),
+            stream_kind(&stream, self.dialect),
             stream::entries_per_node(bytes / len),
         );
         self.begin_key(&key, kind);

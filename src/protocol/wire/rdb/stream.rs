@@ -25,7 +25,6 @@ use super::input::Input;
 use super::output::{length, string};
 use super::packed::{self, to_listpack};
 use super::value::{Group, Id, Message, Pending, Producers, Stream, Times};
-use super::write::Dialect;
 use crate::wire::number::parse_i64;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -280,15 +279,6 @@ fn node(entries: &[(Id, OwnedArgs)]) -> OwnedArgs {
         number(&mut words, fields.len() as u64 + 4);
     }
     words
-}
-
-/// The format in which a stream is written for a dialect.
-pub(super) fn kind_of(stream: &Stream, dialect: Dialect) -> u8 {
-    match dialect {
-        Dialect::Marline | Dialect::Redis if stream.needs_redis_8_8() => WITH_RELEASED,
-        Dialect::Marline if stream.has_two_times() => WITH_TWO_TIMES,
-        _ => STREAM,
-    }
 }
 
 /// Appends a stream in the format `kind`, without the state that this cannot hold.

@@ -4,7 +4,7 @@
 use super::error::RdbError;
 use super::input::{Input, crc64};
 use super::output::{length, string};
-use super::value::Value;
+use super::value::{Stream, Value};
 use super::{LIBRARY, VALKEY_VERSIONS, VERSION_MAX, module, read, stream};
 use crate::wire::request::Args;
 
@@ -21,7 +21,7 @@ const VALKEY_VERSION: u16 = 80;
 const FOOTER_BYTES: usize = 10;
 
 /// The servers that a value is written for. Only hashes with fields that expire, and streams that
-/// [need Redis 8.8](super::value::Stream::needs_redis_8_8), differ.
+/// [need Redis 8.8](Stream::needs_redis_8_8), differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// The same as Redis, and consumers always keep both of their times.
@@ -161,6 +161,15 @@ pub fn payload_in(value: &Value, dialect: Dialect) -> Vec<u8> {
     out
 }
 
+/// The format in which a stream is written for a dialect.
+pub(super) fn stream_kind(stream: &Stream, dialect: Dialect) -> u8 {
+    match dialect {
+        Dialect::Marline | Dialect::Redis if stream.needs_redis_8_8() => stream::WITH_RELEASED,
+        Dialect::Marline if stream.has_two_times() => stream::WITH_TWO_TIMES,
+        _ => stream::STREAM,
+    }
+}
+
 /// The type of a value and its bytes; nothing for one that was skipped.
 pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
@@ -204,7 +213,7 @@ pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
             }
         }
         Value::Stream(stream) => {
-            let kind = stream::kind_of(stream, dialect);
+            let kind = stream_kind(stream, dialect);
             out.push(kind);
             stream::write(kind, stream, &mut out);
         }

@@ -43,6 +43,11 @@ impl BlockReader {
         self.key_id
     }
 
+    /// [Announces](Disk::announce_read) the read of a range.
+    pub fn announce(&self, range: Range<u64>) {
+        self.disk.announce_read(&self.name, range);
+    }
+
     /// The bytes of the file in this range, as they are stored.
     ///
     /// # Errors

@@ -188,6 +188,13 @@ impl ValueFile {
         after.checked_sub(1).filter(|_| id < self.name.ids.end)
     }
 
+    /// [Announces](Disk::announce_read) the read of the block with an id.
+    pub(super) fn announce(&self, id: ValueId) {
+        if let Some(block) = self.block_of(id) {
+            (self.blocks).announce(self.offsets[block].into()..self.offsets[block + 1].into());
+        }
+    }
+
     /// Passes the values of the first of these ascending ids to `found`: those that one read of the disk returns, up to
     /// one that the file lacks. Returns their number.
     ///

@@ -11,13 +11,14 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::chunk::Chunk;
 use super::fetch;
 use super::read_ids::ReadIds;
-use super::stub::Stub;
 use crate::command::op::Encoding;
 use crate::disk::values::ValueFiles;
 use crate::disk::values::name::ValueId;
 use crate::store::memory::long::Long;
+use crate::store::structures::tree::{ChunkSource, Tree};
 
 /// Bytes of a cached value besides its own.
 const OVERHEAD_BYTES: usize = 160;
@@ -55,6 +56,8 @@ struct Slot {
 pub struct Counts {
     /// Values that were read from files while the owner of the store waited.
     pub blocking_reads: u64,
+    /// Documents that queries and indexes have read on other threads.
+    pub document_reads: u64,
     /// Values that have replaced their stubs.
     pub loads: u64,
     /// The bytes that a replay of the log would read for the loads of writes.
@@ -168,6 +171,10 @@ impl ValueCache {
         self.state().counts.blocking_reads += 1;
     }
 
+    pub(super) fn count_document_read(&self) {
+        self.state().counts.document_reads += 1;
+    }
+
     /// Counts the load of a value with this length.
     pub(in crate::store) fn count_load(&self, len: usize, is_for_write: bool) {
         let counts = &mut self.state().counts;
@@ -228,35 +235,18 @@ impl ValueCache {
         Some(value.duplicate())
     }
 
-    /// A cached value, without a copy of its bytes or elements. This read does not count towards its load.
-    pub(super) fn peek(&self, id: ValueId) -> Option<Long> {
-        match &mut self.state().slots.get_mut(&id)?.content {
-            Content::Value(value) => Some(value.duplicate()),
+    /// The records of a cached chunk, without a copy. No read loads a chunk, so this one is not noted.
+    pub(super) fn records(&self, id: ValueId) -> Option<Tree> {
+        match &self.state().slots.get(&id)?.content {
+            Content::Value(value) => Some(records_of(value)),
             Content::Requested | Content::Failed => None,
         }
     }
 
-    /// The elements of a chunk. Blocks on the disk unless they are cached.
-    pub(in crate::store) fn fetch_chunk(
-        &self,
-        stub: Stub,
-        encoding: Encoding,
-        bypasses_cache: bool,
-    ) -> Long {
-        if bypasses_cache {
-            return fetch::read_or_abort(&self.files, stub, encoding);
-        }
-        self.peek(stub.id).unwrap_or_else(|| {
-            self.count_blocking_read();
-            let mut value = fetch::read_or_abort(&self.files, stub, encoding);
-            self.insert(stub.id, Some(value.duplicate()));
-            value
-        })
-    }
-
-    /// Records that the snapshots of its shard may have chunks from now on.
-    pub(in crate::store) fn note_chunk(&self) {
+    /// The cache as the source of a new chunk. The snapshots of its shard may have chunks from now on.
+    pub(in crate::store) fn for_chunks(self: &Arc<Self>) -> Arc<dyn ChunkSource> {
         self.state().has_chunks = true;
+        Arc::clone(self) as Arc<dyn ChunkSource>
     }
 
     /// Whether its shard has or has had a chunk.
@@ -268,5 +258,33 @@ impl ValueCache {
     pub(in crate::store) fn loads_at_read(&self, id: ValueId) -> bool {
         let state = self.state();
         !state.keeps_stubs && state.read_ids.contains(id)
+    }
+}
+
+fn records_of(value: &Long) -> Tree {
+    value
+        .large()
+        .expect("a chunk is read as a tree")
+        .items
+        .clone()
+}
+
+impl ChunkSource for ValueCache {
+    fn fetch(&self, chunk: &Chunk, encoding: Encoding, bypasses_cache: bool) -> Tree {
+        let read = || fetch::read_or_abort(&self.files, chunk.stub, encoding);
+        if bypasses_cache {
+            return records_of(&read());
+        }
+        self.records(chunk.stub.id).unwrap_or_else(|| {
+            self.count_blocking_read();
+            let value = read();
+            let records = records_of(&value);
+            self.insert(chunk.stub.id, Some(value));
+            records
+        })
+    }
+
+    fn on_loaded(&self, chunk: &Chunk) {
+        self.count_load(chunk.stub.len, true);
     }
 }

@@ -13,7 +13,9 @@ use crate::command::stream_id::ID_BYTES;
 use crate::disk::values::file::VALUE_BYTES_MAX;
 use crate::testing::buggify::{self, Size};
 
-/// Bytes of the elements in a chunk, plus the rest of its last leaf.
+/// The memory of a chunk, with its node and its share of the inner nodes.
+pub(in crate::store) const CHUNK_MEMORY_BYTES: usize = 320;
+/// The default of [`chunk_bytes`].
 const CHUNK_BYTES: usize = 32 << 10;
 
 /// Bytes of the elements in a chunk, plus the rest of its last leaf.
@@ -27,10 +29,16 @@ pub(in crate::store) fn may_have_chunks(encoding: Encoding) -> bool {
     matches!(encoding, Encoding::ListTree | Encoding::Stream)
 }
 
-/// Whether a collection whose elements have so many bytes has any between the chunks at its ends.
+/// Whether a collection whose elements have so many bytes is always spilled in chunks.
 #[inline]
 pub(in crate::store) fn is_long(encoding: Encoding, bytes: usize) -> bool {
     bytes > 2 * chunk_bytes() && may_have_chunks(encoding)
+}
+
+/// Whether a collection with so many bytes in memory has the leaves of a whole chunk, besides a chunk at each end.
+#[inline]
+pub(in crate::store) fn has_hot_middle(encoding: Encoding, hot_bytes: usize) -> bool {
+    may_have_chunks(encoding) && hot_bytes > 3 * chunk_bytes()
 }
 
 /// The place and the properties of cold elements.
@@ -42,7 +50,7 @@ pub(in crate::store) struct Chunk {
     pub(in crate::store) len: usize,
     /// Of a stream: the id of the first entry. Otherwise zeros.
     pub(in crate::store) first: [u8; ID_BYTES],
-    /// The same for the last entry.
+    /// Of a stream: the id of the last entry. Otherwise zeros.
     pub(in crate::store) last: [u8; ID_BYTES],
 }
 

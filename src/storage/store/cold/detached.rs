@@ -61,8 +61,9 @@ impl DetachedValue {
 
     /// Blocks on the disk. `None`: the read has failed, which the value files have noted.
     pub(in crate::store) fn read(&self) -> Option<Long> {
-        if IS_BLOCKING.get() {
-            self.cache.count_blocking_read();
+        match IS_BLOCKING.get() {
+            true => self.cache.count_blocking_read(),
+            false => self.cache.count_document_read(),
         }
         let stub = Stub {
             id: self.id,

@@ -23,6 +23,7 @@ pub(super) mod chunk;
 mod chunked;
 pub mod detached;
 mod fetch;
+pub mod needs;
 pub mod prefetch;
 mod read_ids;
 pub(super) mod reader;

@@ -6,17 +6,17 @@
 //!
 //! It only fills the [cache](super::cache). Without it, the store reads the same values itself.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use super::cache::{Presence, ValueCache};
+use super::chunk::Chunk;
 use super::fetch;
 use super::stub::Stub;
-use super::survey::{Need, Survey};
 use crate::command::op::{Action, Encoding, SetAnswer};
-use crate::disk::values::name::ValueId;
-use crate::store::databases::Databases;
 use crate::store::memory::long::Long;
 use crate::store::stored_key::StoredKey;
+use crate::store::structures::tree::Tree;
 
 /// Bytes of a key that an error shows.
 const SHOWN_BYTES_MAX: usize = 128;
@@ -33,14 +33,13 @@ pub struct ColdValue {
 pub struct Fetched(Option<Long>);
 
 impl ColdValue {
-    pub(in crate::store) fn new(
-        cache: &Arc<ValueCache>,
-        stub: Stub,
-        encoding: Encoding,
-    ) -> ColdValue {
+    /// The value of a chunk of this tree.
+    pub(in crate::store) fn of_chunk(tree: &Tree, chunk: &Chunk) -> ColdValue {
+        let (source, encoding) = tree.source();
+        let cache = (source as Arc<dyn Any + Send + Sync>).downcast();
         ColdValue {
-            cache: Arc::clone(cache),
-            stub,
+            cache: cache.expect("chunks are read through a cache"),
+            stub: chunk.stub,
             encoding,
         }
     }
@@ -48,8 +47,11 @@ impl ColdValue {
     /// The value of a key, if it is cold as a whole.
     #[inline]
     pub fn of(stored: StoredKey<'_>) -> Option<ColdValue> {
-        let (stub, reader) = (stored.stub()?, stored.reader()?);
-        Some(ColdValue::new(reader.cache(), stub, stored.encoding))
+        Some(ColdValue {
+            stub: stored.stub()?,
+            cache: Arc::clone(stored.reader()?.cache()),
+            encoding: stored.encoding,
+        })
     }
 
     pub(in crate::store) fn stub(&self) -> Stub {
@@ -60,9 +62,9 @@ impl ColdValue {
         self.stub.id == other.stub.id && Arc::ptr_eq(&self.cache, &other.cache)
     }
 
-    /// The value, if the cache has it.
-    pub(super) fn cached(&self) -> Option<Long> {
-        self.cache.peek(self.stub.id)
+    /// The records of a chunk, if the cache has them.
+    pub(super) fn records(&self) -> Option<Tree> {
+        self.cache.records(self.stub.id)
     }
 
     /// About the memory that it takes when it is read.
@@ -82,6 +84,11 @@ impl ColdValue {
             self.cache.request(self.stub.id);
         }
         is_absent
+    }
+
+    /// Lets the operating system begin to read it, without waiting for that.
+    pub fn announce(&self) {
+        self.cache.files().announce(self.stub.id);
     }
 
     /// Reads its file. Blocks on the disk.
@@ -164,32 +171,5 @@ pub fn needs_value(action: &Action<'_>) -> bool {
         | Action::RefCount
         | Action::MemoryUsage => false,
         _ => true,
-    }
-}
-
-impl Databases {
-    /// The cache of the cold values, from the first spill on.
-    pub fn value_cache(&self) -> Option<&Arc<ValueCache>> {
-        Some(self.stores[0].dict.cold.as_ref()?.cache())
-    }
-
-    /// Adds to a survey what is read of a key, unless that has expired.
-    #[inline]
-    pub fn survey(&self, db: u8, key: &[u8], at_ms: u64, need: Need<'_>, survey: &mut Survey) {
-        let store = self.get(db).filter(|it| !it.dict.heap().cold().is_empty());
-        if let Some(stored) = store.and_then(|it| it.lookup(key, at_ms)) {
-            survey.add(stored, need);
-        }
-    }
-
-    /// The least id that a key may have although the committed state lacks it.
-    pub fn first_uncommitted_id(&self) -> Option<ValueId> {
-        let dicts = self.stores.iter().flat_map(|store| {
-            let replaced = store.replaced.iter().map(|(_, dict)| dict);
-            replaced.chain([&store.dict])
-        });
-        dicts
-            .filter_map(|it| it.undo_log.first_uncommitted_id())
-            .min()
     }
 }

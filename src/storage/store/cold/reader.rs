@@ -22,8 +22,8 @@ pub(in crate::store) struct ColdReader {
     cache: Arc<ValueCache>,
     /// Whether it visits each key once, and so does not displace cached values.
     bypasses_cache: bool,
-    values: Retained,
-    clones: Retained,
+    values: Retained<Long>,
+    clones: Retained<Long>,
     /// The last retained value, if this read loads it.
     reread: Cell<Option<ValueId>>,
 }

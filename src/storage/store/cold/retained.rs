@@ -4,16 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use crate::disk::values::name::ValueId;
-use crate::store::memory::long::Long;
 
 /// Slots in the first group.
 const FIRST_SLOTS: usize = 4;
 
 /// A list to which values are added while others are borrowed.
-#[derive(Default)]
-pub(in crate::store) struct Retained {
-    slots: OnceLock<Box<Slots>>,
+pub(in crate::store) struct Retained<T> {
+    slots: OnceLock<Box<Slots<T>>>,
     positions: Mutex<Positions>,
+}
+
+impl<T> Default for Retained<T> {
+    fn default() -> Self {
+        Retained {
+            slots: OnceLock::new(),
+            positions: Mutex::default(),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -24,20 +31,20 @@ struct Positions {
 }
 
 /// Each group has twice the slots of the one before.
-struct Slots {
-    group: Box<[OnceLock<Long>]>,
-    next: OnceLock<Box<Slots>>,
+struct Slots<T> {
+    group: Box<[OnceLock<T>]>,
+    next: OnceLock<Box<Slots<T>>>,
 }
 
-impl Slots {
-    fn new(count: usize) -> Box<Slots> {
+impl<T> Slots<T> {
+    fn new(count: usize) -> Box<Slots<T>> {
         Box::new(Slots {
             group: (0..count).map(|_| OnceLock::new()).collect(),
             next: OnceLock::new(),
         })
     }
 
-    fn at(&self, position: usize) -> &OnceLock<Long> {
+    fn at(&self, position: usize) -> &OnceLock<T> {
         self.group.get(position).unwrap_or_else(|| {
             let next = self.next.get_or_init(|| Slots::new(2 * self.group.len()));
             next.at(position - self.group.len())
@@ -45,9 +52,9 @@ impl Slots {
     }
 }
 
-impl Retained {
+impl<T> Retained<T> {
     /// The value with this id. `read` returns it unless it is retained; without an id, it is always called.
-    pub(in crate::store) fn get(&self, id: Option<ValueId>, read: impl FnOnce() -> Long) -> &Long {
+    pub(in crate::store) fn get(&self, id: Option<ValueId>, read: impl FnOnce() -> T) -> &T {
         let position = {
             let mut all = self
                 .positions

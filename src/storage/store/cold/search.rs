@@ -1,13 +1,13 @@
 //! The search for the values of a [spill](super::spill).
 //!
-//! It first takes the [middle](Extent::Middle) of the long lists and streams, which each dictionary lists: a sample would
-//! miss one among millions of keys. Then it visits the tables of a shard in turn, a slice at a time, and takes the less used third of the values in each
-//! slice. Most keys may be cold already, so one file may need many slices.
+//! It first takes the [middle](Extent::Middle) of the long lists and streams, which each dictionary lists: a sample
+//! would miss one among millions of keys. Then it visits the tables of a shard in turn, a slice at a time, and takes
+//! the less used third of the values in each slice. Most keys may be cold already, so one file may need many slices.
 
 use std::collections::BTreeSet;
 
-use super::chunk::{chunk_bytes, may_have_chunks};
-use super::chunked::{ChosenRuns, Extent};
+use super::chunk::{CHUNK_MEMORY_BYTES, chunk_bytes, has_hot_middle, may_have_chunks};
+use super::chunked::{ChosenRuns, Extent, spillable_bytes};
 use super::spill::{Chosen, Spill};
 use super::whole::VALUE_BYTES_MIN;
 use crate::command::op::Encoding;
@@ -17,7 +17,6 @@ use crate::store::Entry;
 use crate::store::databases::{self, Databases};
 use crate::store::structures::dict::Dict;
 use crate::store::structures::records::Records;
-use crate::store::structures::tree::chunks::CHUNK_MEMORY_BYTES;
 
 /// Keys that one slice examines, in about a millisecond.
 const SLICE_KEYS: usize = 16 << 10;
@@ -199,13 +198,16 @@ impl Databases {
             }
         }
         candidates.compact_sort_by(|one, other| other.coldness.cmp(&one.coldness));
-        candidates.truncate(candidates.len().div_ceil(TAKEN_DIVISOR));
+        let mut left = candidates.len().div_ceil(TAKEN_DIVISOR);
         for Candidate { db, at, .. } in candidates {
             let store = self.get_mut(db);
-            if search.is_full() {
+            if search.is_full() || left == 0 {
                 break;
             } else if search.takes_chunks && store.dict.chunkable(at).is_some() {
-                search.take_runs(db, &store.dict, at, Extent::All);
+                // Its elements may be too long, or it has given runs already.
+                if search.take_runs(db, &store.dict, at, Extent::All) == 0 {
+                    continue;
+                }
             } else {
                 search.bytes += store.dict.stored(at).value_bytes();
                 if search.bytes > search.bytes_max && search.count > 0 {
@@ -218,6 +220,7 @@ impl Databases {
                 search.count += 1;
             }
             search.idle_seconds = store.sample_at(at, at_ms).idle_seconds;
+            left -= 1;
         }
         search.is_full() || search.databases >= count
     }
@@ -244,11 +247,17 @@ impl Databases {
             let at = dict
                 .find(dict.place(key), key)
                 .expect("a listed key exists");
-            // Besides the ends, it has the leaves of a whole chunk.
-            if dict.chunkable_bytes(at) > Some(3 * chunk_bytes()) {
+            store.searched_place = place + 1;
+            let encoding = dict.stored(at).encoding;
+            if dict
+                .chunkable(at)
+                .is_some_and(|it| has_hot_middle(encoding, it.hot_bytes()))
+            {
                 search.middle_bytes += search.take_runs(db, dict, at, Extent::Middle);
+                search.listed_keys += 1;
+            } else {
+                store.dict.heap_mut().unlist_long(place);
             }
-            (store.searched_place, search.listed_keys) = (place + 1, search.listed_keys + 1);
         }
         true
     }
@@ -266,7 +275,7 @@ impl Databases {
             let (dict, mut keys, mut hot_keys, mut bytes) = (&store.dict, 0, 0, 0);
             dict.sample(0, false, &mut |at| {
                 bytes += match dict.chunkable_bytes(at) {
-                    Some(own) if own <= 2 * chunk_bytes() => own,
+                    Some(own) if own <= 3 * chunk_bytes() => own,
                     Some(_) => 0,
                     None => whole_bytes(dict, at).saturating_sub(STUB_BYTES),
                 };
@@ -293,7 +302,7 @@ fn long_bytes(dict: &Dict) -> usize {
         .take(ESTIMATE_KEYS)
         .filter_map(|it| heap.outside(it.0).large())
     {
-        if large.items.hot_bytes() > 2 * chunk_bytes() {
+        if spillable_bytes(&large.items) > 3 * chunk_bytes() {
             bytes += large
                 .items
                 .memory_bytes()

@@ -7,6 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
+use super::cache::ValueCache;
 use super::chunked::ChosenRuns;
 use super::reader::ColdReader;
 use super::stub::{ColdSize, Stub};
@@ -81,6 +82,22 @@ impl Databases {
         Some(self.stores[0].dict.cold.as_ref()?.files())
     }
 
+    /// The cache of the cold values, from the first spill on.
+    pub fn value_cache(&self) -> Option<&Arc<ValueCache>> {
+        Some(self.stores[0].dict.cold.as_ref()?.cache())
+    }
+
+    /// The least id that a key may have although the committed state lacks it.
+    pub fn first_uncommitted_id(&self) -> Option<ValueId> {
+        let dicts = self.stores.iter().flat_map(|store| {
+            let replaced = store.replaced.iter().map(|(_, dict)| dict);
+            replaced.chain([&store.dict])
+        });
+        dicts
+            .filter_map(|it| it.undo_log.first_uncommitted_id())
+            .min()
+    }
+
     /// The format of a snapshot that keeps its stubs and chunks.
     pub fn cold_format(&self) -> u16 {
         match self.value_cache().is_some_and(|it| it.has_chunks()) {
@@ -112,7 +129,8 @@ impl Databases {
         self.memory_bytes() - self.free_bytes() + self.cold().bytes
     }
 
-    /// Replaces the values of a spill by stubs, after its file was added to `files`. Returns the number of stubs and chunks.
+    /// Replaces the values of a spill by stubs, after its file was added to `files`. Returns the number of stubs and
+    /// chunks.
     pub fn finish_spill(&mut self, spill: &Spill, files: &Arc<ValueFiles>) -> usize {
         match self.value_files() {
             Some(own) => assert!(Arc::ptr_eq(own, files), "a store has one set of files"),

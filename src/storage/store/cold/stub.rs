@@ -5,15 +5,12 @@
 //!           | bytes of both trees, two numbers, if it is a large collection | number of the module type u8, if any
 //! ```
 
-use crate::command::binary::{Reader, put_number};
+use crate::command::binary::Reader;
 use crate::command::op::{Encoding, ValueType};
 use crate::disk::Damage;
 use crate::disk::values::ValueFiles;
 use crate::disk::values::file::VALUE_BYTES_MAX;
 use crate::disk::values::name::ValueId;
-use crate::store::Entry;
-use crate::store::stored_key::StoredKey;
-use crate::store::structures::tree::Tree;
 
 /// The place and the properties of a cold value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,19 +69,6 @@ impl std::iter::Sum for ColdSize {
 }
 
 impl Stub {
-    /// The stub of an entry, whose value has this flat form.
-    pub(in crate::store) fn of(id: ValueId, entry: Entry<'_>, flat: &[u8]) -> Stub {
-        let trees = entry
-            .large
-            .map(|it| [&it.items, &it.names].map(Tree::allocated));
-        Stub {
-            id,
-            len: flat.len(),
-            checksum: crc32c::crc32c(flat),
-            tree_bytes: trees.unwrap_or_default(),
-        }
-    }
-
     /// About the memory that its value takes when it is loaded.
     pub(in crate::store) fn value_bytes(self) -> usize {
         self.len.max(self.tree_bytes[0] + self.tree_bytes[1])
@@ -104,26 +88,6 @@ impl Stub {
         files.read(&[self.id], &mut |_, flat| value = Some(flat.to_vec()))?;
         let value = value.filter(|flat| self.matches(flat));
         value.ok_or_else(|| files.note_mismatch(self.id))
-    }
-
-    /// The bytes that replace the value of its entry.
-    pub(in crate::store) fn encode(self, entry: Entry<'_>) -> Vec<u8> {
-        self.encode_for(entry.into())
-    }
-
-    /// The same for a key that may be cold.
-    pub(in crate::store) fn encode_for(self, entry: StoredKey<'_>) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        put_number(self.id, &mut bytes);
-        put_number(self.len as u64, &mut bytes);
-        bytes.extend_from_slice(&self.checksum.to_le_bytes());
-        if entry.encoding.is_tree() {
-            for tree_bytes in self.tree_bytes {
-                put_number(tree_bytes as u64, &mut bytes);
-            }
-        }
-        bytes.extend_from_slice(entry.module_head().unwrap_or_default());
-        bytes
     }
 
     /// `None` unless these are the bytes of a stub for a value with this encoding.

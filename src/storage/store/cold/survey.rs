@@ -9,15 +9,12 @@
 use std::ops::Range;
 
 use super::chunk::Chunk;
-use super::prefetch::{ColdValue, PinnedValues, needs_value};
-use crate::command::op::{Action, Encoding};
+use super::prefetch::{ColdValue, PinnedValues};
 use crate::config::streams::StreamSettings;
-use crate::store::memory::long::Long;
-use crate::store::stored_key::StoredKey;
 use crate::store::structures::sequence::{Items, overlap};
 use crate::store::structures::tree::Tree;
-use crate::store::structures::tree::chunks::{Span, records_of};
-use crate::store::types::{list_survey, stream_survey};
+use crate::store::structures::tree::chunks::Span;
+use crate::store::working;
 use crate::testing::buggify::{self, Size};
 
 /// Chunks of a pass that are kept in memory together.
@@ -26,19 +23,13 @@ const PASS_CHUNKS_MAX: usize = 256;
 const PASS_GROWTH: usize = 8;
 /// Chunks that are read ahead at most.
 const AHEAD_CHUNKS_MAX: usize = 64;
-/// The same at least.
+/// Chunks that are read ahead at least.
 const AHEAD_CHUNKS_MIN: usize = 2;
 
-/// What a command reads of a key.
-#[derive(Clone, Copy)]
-pub enum Need<'a> {
-    /// Its value if that is cold as a whole, but no chunk.
-    Value,
-    /// What this operation reads.
-    Operation(&'a Action<'a>),
-    /// Its value with all chunks.
-    Everything,
-}
+/// The memory that a removal takes besides the element: its position, and its note in an undo record.
+const REMOVAL_BYTES: usize = 64;
+/// After so many chunks of one range, a survey checks whether the process has the memory for them.
+const UNCHECKED_CHUNKS: usize = 1 << 10;
 
 /// What a pass does with a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,8 +49,9 @@ pub struct Survey {
     pub ahead: Vec<ColdValue>,
     /// Whether they may need further chunks.
     pub is_partial: bool,
-    /// Bytes of the chunks from which passes remove some records. These are loaded.
-    pub loaded_bytes: usize,
+    /// The memory that they take besides these values: for the chunks that passes load, and for a range that is too
+    /// long to be listed.
+    pub further_bytes: usize,
     /// The first value that a blocking survey could not read.
     pub unreadable: Option<ColdValue>,
     pub(in crate::store) streams: StreamSettings,
@@ -97,36 +89,7 @@ impl Survey {
         self.values.is_empty() && !self.is_partial
     }
 
-    /// Adds what is read of a key.
-    #[inline]
-    pub fn add(&mut self, stored: StoredKey<'_>, need: Need<'_>) {
-        if stored.reader().is_some() {
-            self.add_cold(stored, need);
-        }
-    }
-
-    fn add_cold(&mut self, stored: StoredKey<'_>, need: Need<'_>) {
-        if matches!(need, Need::Operation(action) if !needs_value(action)) {
-            return;
-        }
-        let Some(large) = stored.chunked() else {
-            return ColdValue::of(stored)
-                .into_iter()
-                .for_each(|it| self.need(it));
-        };
-        match need {
-            Need::Value => {}
-            Need::Everything | Need::Operation(Action::Dump { .. }) => {
-                self.read(&large.items, 0..large.items.len());
-            }
-            Need::Operation(action) if stored.encoding == Encoding::Stream => {
-                stream_survey::survey(large, action, self);
-            }
-            Need::Operation(action) => list_survey::survey(&large.items, action, self),
-        }
-    }
-
-    fn need(&mut self, value: ColdValue) {
+    pub(super) fn need(&mut self, value: ColdValue) {
         match &mut self.pinned {
             Some(_) if self.unreadable.is_some() => {}
             Some(pinned) => self.unreadable = (!pinned.add_blocking(&value)).then_some(value),
@@ -137,8 +100,17 @@ impl Survey {
 
     /// Adds the chunks with the records in this range. Returns their number.
     pub(in crate::store) fn read(&mut self, tree: &Tree, range: Range<usize>) -> usize {
-        let chunks = tree.chunks_in(range);
-        chunks.map(|it| self.need(tree.value_of(it))).count()
+        let mut count = 0;
+        let bytes = (tree.cold().bytes as u128 * range.len() as u128 / tree.len() as u128) as usize;
+        for chunk in tree.chunks_in(range) {
+            if count == UNCHECKED_CHUNKS && !working::is_available(bytes) {
+                self.further_bytes += bytes;
+                break;
+            }
+            self.need(ColdValue::of_chunk(tree, chunk));
+            count += 1;
+        }
+        count
     }
 
     /// As [`read`](Self::read), for a consumer that will continue after the range, or before it.
@@ -158,7 +130,8 @@ impl Survey {
         };
         let next = tree.spans(rest, is_reversed).map_while(|it| it.chunk);
         let next = next.take(count.clamp(AHEAD_CHUNKS_MIN, AHEAD_CHUNKS_MAX));
-        self.ahead.extend(next.map(|it| tree.value_of(it)));
+        self.ahead
+            .extend(next.map(|it| ColdValue::of_chunk(tree, it)));
     }
 
     /// Adds the chunk that is loaded if a removal ends before record number `index`, or begins with it.
@@ -168,17 +141,17 @@ impl Survey {
         }
     }
 
-    /// Adds a chunk, and returns its value if that is in memory.
-    pub(in crate::store) fn look(&mut self, tree: &Tree, chunk: &Chunk) -> Option<Long> {
-        let value = tree.value_of(chunk);
+    /// Adds a chunk, and returns its records if they are in memory.
+    pub(in crate::store) fn look(&mut self, tree: &Tree, chunk: &Chunk) -> Option<Tree> {
+        let value = ColdValue::of_chunk(tree, chunk);
         self.need(value.clone());
-        let cached = value.cached();
+        let cached = value.records();
         self.is_partial |= cached.is_none();
         cached
     }
 
     /// As [`look`](Self::look), in a pass.
-    fn look_in_pass(&mut self, tree: &Tree, chunk: &Chunk) -> Option<Long> {
+    fn look_in_pass(&mut self, tree: &Tree, chunk: &Chunk) -> Option<Tree> {
         self.pass_chunks += 1;
         if self.pass_chunks <= buggify::size(Size::Job, PASS_CHUNKS_MAX) {
             return self.look(tree, chunk);
@@ -220,7 +193,7 @@ impl Survey {
             let value = chunk.map(|it| self.look_in_pass(tree, it));
             let (items, own) = match &value {
                 None => (tree, overlap(&range, &positions, 0)),
-                Some(Some(it)) => (records_of(it), overlap(&range, &positions, positions.start)),
+                Some(Some(it)) => (it, overlap(&range, &positions, positions.start)),
                 Some(None) => break,
             };
             let mut removed = 0;
@@ -230,7 +203,7 @@ impl Survey {
                 verdict != Verdict::Stop
             });
             if let Some(chunk) = chunk.filter(|it| (1..it.len).contains(&removed)) {
-                self.loaded_bytes += chunk.bytes();
+                self.further_bytes += 2 * chunk.bytes() + removed * REMOVAL_BYTES;
             }
             if !continues {
                 return;

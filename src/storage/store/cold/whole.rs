@@ -2,13 +2,17 @@
 
 use super::spill::Chosen;
 use super::stub::Stub;
+use crate::command::binary::put_number;
 use crate::command::op::{Encoding, ValueType};
 use crate::disk::values::file::VALUE_BYTES_MAX;
+use crate::disk::values::name::ValueId;
 use crate::shared::SHARED_BYTES_MIN;
 use crate::store::database::Store;
+use crate::store::stored_key::StoredKey;
 use crate::store::structures::dict::Dict;
 use crate::store::structures::large::stored_len;
 use crate::store::structures::table::Item;
+use crate::store::structures::tree::Tree;
 use crate::store::{Entry, KeyHash};
 use crate::testing::buggify::{self, Size};
 
@@ -16,6 +20,41 @@ use crate::testing::buggify::{self, Size};
 pub(super) const VALUE_BYTES_MIN: usize = 64;
 /// A collection with more elements takes too long to load.
 const ELEMENTS_MAX: usize = 10_000;
+
+impl Stub {
+    /// The stub of an entry, whose value has this flat form.
+    pub(in crate::store) fn of(id: ValueId, entry: Entry<'_>, flat: &[u8]) -> Stub {
+        let trees = entry
+            .large
+            .map(|it| [&it.items, &it.names].map(Tree::allocated));
+        Stub {
+            id,
+            len: flat.len(),
+            checksum: crc32c::crc32c(flat),
+            tree_bytes: trees.unwrap_or_default(),
+        }
+    }
+
+    /// The bytes that replace the value of its entry.
+    pub(in crate::store) fn encode(self, entry: Entry<'_>) -> Vec<u8> {
+        self.encode_for(entry.into())
+    }
+
+    /// The same for a key that may be cold.
+    pub(in crate::store) fn encode_for(self, entry: StoredKey<'_>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        put_number(self.id, &mut bytes);
+        put_number(self.len as u64, &mut bytes);
+        bytes.extend_from_slice(&self.checksum.to_le_bytes());
+        if entry.encoding.is_tree() {
+            for tree_bytes in self.tree_bytes {
+                put_number(tree_bytes as u64, &mut bytes);
+            }
+        }
+        bytes.extend_from_slice(entry.module_head().unwrap_or_default());
+        bytes
+    }
+}
 
 /// Whether an entry still has the value that was chosen. Shared memory is copied before it changes.
 fn is_unchanged(entry: Entry<'_>, chosen: Entry<'_>) -> bool {

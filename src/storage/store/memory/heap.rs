@@ -102,7 +102,7 @@ pub(in crate::store) struct Heap {
     outside: Slab<Long>,
     /// Places in `outside` of the strings that have at least [`HUGE_BYTES`], and of some that had.
     huge: BTreeSet<usize>,
-    /// By their places in `outside`: the keys of the long lists and streams, and of some that were long.
+    /// By their places in `outside`: the keys of the lists and streams with a hot middle, and of some that had one.
     long_keys: BTreeMap<usize, Box<[u8]>>,
     /// Removed values whose memory is freed on another thread.
     freed: Vec<Long>,

@@ -65,8 +65,12 @@ impl Value {
                 self.next.saturating_sub(state)..end.saturating_sub(state),
                 false,
             );
-            spans
-                .filter_map(move |it| Some((state + it.positions.start, items.value_of(it.chunk?))))
+            spans.filter_map(move |it| {
+                Some((
+                    state + it.positions.start,
+                    ColdValue::of_chunk(items, it.chunk?),
+                ))
+            })
         })
     }
 

@@ -453,10 +453,10 @@ impl Collection {
         }
     }
 
-    /// Whether it is a list or a stream that is spilled in chunks before other values.
+    /// Whether it is a list or a stream with elements that are spilled before other values.
     #[inline]
-    pub(in crate::store) fn is_long(&self) -> bool {
-        matches!(&self.items, Sequence::Tree(tree) if chunk::is_long(self.encoding, tree.bytes()))
+    pub(in crate::store) fn has_hot_middle(&self) -> bool {
+        matches!(&self.items, Sequence::Tree(tree) if chunk::has_hot_middle(self.encoding, tree.hot_bytes()))
     }
 
     fn make_large(&mut self) {

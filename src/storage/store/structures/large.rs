@@ -1,14 +1,10 @@
 //! The elements of a large collection: one or two trees, whose records [`collection`](super::collection) describes.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use crate::command::op::Encoding;
 
-use super::collection::{View, push_item};
-use super::sequence::Items;
 use super::tree::Tree;
-use crate::store::Entry;
 
 /// Records in the second tree of a stream that begin with this byte or a larger one are indexes, which are not stored.
 pub(in crate::store) const STREAM_INDEXES: u8 = 0xf0;
@@ -49,33 +45,5 @@ impl Large {
     /// See [`Tree::memory_bytes`].
     pub(in crate::store) fn memory_bytes(&self) -> usize {
         size_of::<Large>() + self.items.memory_bytes() + self.names.memory_bytes()
-    }
-}
-
-impl<'a> Entry<'a> {
-    /// The value as bytes; a large collection is copied.
-    pub fn flat(&self) -> Cow<'a, [u8]> {
-        match self.large {
-            None => Cow::Borrowed(self.value),
-            Some(large) => {
-                let mut flat = Vec::new();
-                View::of(*self).flatten(0..large.flat_len(self.encoding), &mut flat);
-                Cow::Owned(flat)
-            }
-        }
-    }
-
-    /// Passes the same bytes to `write` in parts. A collection with chunks may not fit the memory.
-    pub fn write_flat(&self, write: &mut dyn FnMut(&[u8])) {
-        let Some(large) = self.large.filter(|it| it.items.has_chunks()) else {
-            return write(&self.flat());
-        };
-        let (mut part, len) = (Vec::new(), large.items.len());
-        View::of(*self).flatten(0..large.flat_len(self.encoding) - len, &mut part);
-        Items::Tree(&large.items).for_each(0..len, false, |record| {
-            push_item(&mut part, self.encoding, record);
-            write(&part);
-            part.clear();
-        });
     }
 }

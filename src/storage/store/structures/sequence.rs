@@ -5,7 +5,6 @@ use std::ops::Range;
 use super::cursor::Cursor;
 use super::records::{self, Parts, Records};
 use super::tree::Tree;
-use super::tree::chunks::records_of;
 
 /// The records of a collection in the store.
 #[derive(Clone, Copy)]
@@ -125,7 +124,7 @@ fn visit_chunks(
         let value = span.chunk.map(|it| tree.fetch(it));
         let (items, own) = match &value {
             Some(value) => (
-                records_of(value),
+                value,
                 overlap(&range, &span.positions, span.positions.start),
             ),
             None => (tree, overlap(&range, &span.positions, 0)),

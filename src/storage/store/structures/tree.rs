@@ -17,6 +17,7 @@
 //! Invariants: no node is empty; a node that a removal has shrunk to a quarter is joined with a neighbour if they fill
 //! half a node together.
 
+use std::any::Any;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -25,10 +26,12 @@ use prefetch_index::prefetch_index;
 use super::cursor::{Cursor, LEVEL_BITS};
 use super::leaf::Leaf;
 use super::records::{self, LEAF_BYTES_MAX, Parts, Records};
+use crate::command::op::Encoding;
 use crate::machine::account;
 use crate::pulse;
-use crate::store::cold::chunk::Chunk;
-use chunks::{CHUNK_MEMORY_BYTES, Chunks};
+use crate::store::cold::chunk::{CHUNK_MEMORY_BYTES, Chunk};
+use crate::store::cold::retained::Retained;
+use crate::store::cold::stub::ColdSize;
 
 /// The work of reading a leaf, for [`pulse`].
 const LEAF_UNITS: usize = 4;
@@ -77,6 +80,28 @@ impl Clone for Tree {
             chunks: self.chunks.clone(),
         }
     }
+}
+
+/// Reads the chunks of trees.
+pub(in crate::store) trait ChunkSource: Any + Send + Sync {
+    /// The records of a chunk of a collection with this encoding. Blocks on the disk unless they are cached.
+    fn fetch(&self, chunk: &Chunk, encoding: Encoding, bypasses_cache: bool) -> Tree;
+
+    /// A write has replaced a chunk by leaves.
+    fn on_loaded(&self, chunk: &Chunk);
+}
+
+/// What a tree with chunks has besides its nodes.
+struct Chunks {
+    source: Arc<dyn ChunkSource>,
+    encoding: Encoding,
+    size: ColdSize,
+    /// Bytes of their records.
+    bytes: usize,
+    /// Whether the tree belongs to a pass over all keys, which displaces no cached values.
+    bypasses_cache: bool,
+    /// The chunks from which records are borrowed.
+    retained: Retained<Tree>,
 }
 
 /// What the changes of one operation have replaced in a tree.
@@ -233,7 +258,8 @@ impl Tree {
     }
 
     /// The first of the sorted records that is not `before` the goal. `first`: the first eight bytes of the goal, if
-    /// they decide the order of records in which they differ. Of the first record of a chunk, only the id may be returned.
+    /// they decide the order of records in which they differ. Of the first record of a chunk, only the id may be
+    /// returned.
     pub(in crate::store) fn seek(
         &self,
         first: Option<u64>,

@@ -7,6 +7,7 @@ use crate::command::operands::PopCount;
 use crate::command::operands::{End, ListSearch, Side};
 use crate::command::strings::Strings;
 use crate::store::structures::collection::{Collection, View};
+use crate::store::structures::removals::Removals;
 use crate::store::visit::Visit;
 use crate::wire::reply::Reply;
 
@@ -147,29 +148,29 @@ pub(super) fn wanted(search: ListSearch) -> (usize, usize) {
     (skipped, count)
 }
 
-/// The positions of up to `count` elements in a range that equal this one, after the first `skipped` of them.
+/// Passes the positions of up to `count` elements in a range that equal this one to `found`, after the first `skipped`.
 fn find(
     list: View<'_>,
     element: &[u8],
-    range: Range<usize>,
-    from: End,
-    (mut skipped, count): (usize, usize),
-) -> Vec<usize> {
-    let (mut found, mut positions) = (Vec::new(), range.clone());
-    list.items.visit(range, from == End::Right, |other| {
+    (mut positions, from): (Range<usize>, End),
+    (mut skipped, mut count): (usize, usize),
+    mut found: impl FnMut(usize),
+) {
+    (list.items).visit(positions.clone(), from == End::Right, |other| {
         let at = match from {
             End::Left => positions.next(),
             End::Right => positions.next_back(),
         };
-        if other == element {
-            match skipped {
-                0 => found.extend(at),
-                _ => skipped -= 1,
+        match at.filter(|_| other == element) {
+            None => {}
+            Some(_) if skipped > 0 => skipped -= 1,
+            Some(at) => {
+                found(at);
+                count -= 1;
             }
         }
-        found.len() < count
+        count > 0
     });
-    found
 }
 
 pub(in crate::store) fn search(
@@ -183,15 +184,13 @@ pub(in crate::store) fn search(
     } else {
         End::Left
     };
-    let found = visit.collection().map_or(Vec::new(), |list| {
-        find(
-            list,
-            element,
-            compared(list.len(), search),
-            from,
-            wanted(search),
-        )
-    });
+    let mut found = Vec::new();
+    if let Some(list) = visit.collection() {
+        let range = compared(list.len(), search);
+        find(list, element, (range, from), wanted(search), |at| {
+            found.push(at)
+        });
+    }
     match (search.count, found.first()) {
         (None, Some(&at)) => reply.count(at),
         (None, None) => reply.nil(),
@@ -235,9 +234,11 @@ pub(in crate::store) fn insert(
         return reply.int(0);
     }
     let len = visit.edit_collection(LIST, |list| {
-        let all = 0..list.view().len();
-        let at = find(list.view(), pivot, all, End::Left, (0, 1)).pop()?;
-        list.insert(at + usize::from(side == Side::After), element);
+        let (all, mut found) = (0..list.view().len(), None);
+        find(list.view(), pivot, (all, End::Left), (0, 1), |at| {
+            found = Some(at)
+        });
+        list.insert(found? + usize::from(side == Side::After), element);
         Some(list.view().len())
     });
     match len {
@@ -264,17 +265,19 @@ pub(in crate::store) fn remove(
     reply: &mut Reply<'_>,
 ) {
     let removed = visit.edit_collection(LIST, |list| {
-        let (all, from) = (
-            0..list.view().len(),
+        let (len, from) = (
+            list.view().len(),
             if count < 0 { End::Right } else { End::Left },
         );
-        let mut found = find(list.view(), element, all, from, (0, most_removed(count)));
-        // From the last to the first, so that the positions of the others remain valid.
-        if from == End::Left {
-            found.reverse();
-        }
-        found.iter().for_each(|&at| list.remove(at..at + 1));
-        found.len()
+        let mut found = Removals::default();
+        find(
+            list.view(),
+            element,
+            (0..len, from),
+            (0, most_removed(count)),
+            |at| found.add(at),
+        );
+        found.remove_from(list)
     });
     reply.count(removed);
     if removed > 0 {

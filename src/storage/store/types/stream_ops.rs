@@ -9,6 +9,7 @@ use super::{stream_group_ops, stream_info, stream_producers};
 use crate::command::op::{Action, Event};
 use crate::command::stream_id::{NewId, StreamId, Trim};
 use crate::command::stream_options::{References, StreamOptions};
+use crate::store::structures::removals::Removals;
 use crate::store::visit::Visit;
 use crate::wire::reply::Reply;
 
@@ -187,9 +188,18 @@ fn trim(
     match options.references {
         References::Keep => {}
         References::Delete => {
-            let mut ids = Vec::new();
-            (stream.view().entries).for_each(0..count, false, |it| ids.push(id_at(it, 0)));
-            forget(stream, &stream.groups(), &ids);
+            let (view, groups, mut ids) = (stream.view(), stream.groups(), Vec::new());
+            let examined = if groups.is_empty() { 0 } else { count };
+            view.entries.for_each(0..examined, false, |record| {
+                let id = id_at(record, 0);
+                if groups
+                    .iter()
+                    .any(|(name, _)| view.pending_one(name, id).is_some())
+                {
+                    ids.push(id);
+                }
+            });
+            forget(stream, &groups, &ids);
         }
         References::Acknowledged => {
             let is_by_id = matches!(how, Trim::MinId { .. });
@@ -224,7 +234,7 @@ pub(super) fn most_trimmed(
 }
 
 /// Removes up to `count` of the first `end` entries that all groups have acknowledged. Returns their number.
-fn trim_acknowledged(stream: &mut StreamMut<'_>, end: usize, count: usize) -> usize {
+fn trim_acknowledged(stream: &mut StreamMut<'_>, end: usize, mut count: usize) -> usize {
     if count == 0 {
         return 0;
     }
@@ -233,18 +243,16 @@ fn trim_acknowledged(stream: &mut StreamMut<'_>, end: usize, count: usize) -> us
     let received = groups
         .iter()
         .map(|(_, it)| view.positions_after(it.last).start);
-    let (mut positions, mut at) = (Vec::new(), 0);
+    let (mut free, mut at) = (Removals::default(), 0);
     (view.entries).visit(0..received.fold(end, usize::min), false, |record| {
         if !view.is_referenced(&groups, id_at(record, 0)) {
-            positions.push(at);
+            free.add(at);
+            count -= 1;
         }
         at += 1;
-        positions.len() < count
+        count > 0
     });
-    for run in positions.chunk_by(|a, b| a + 1 == *b).rev() {
-        stream.0.remove(run[0]..run[0] + run.len());
-    }
-    positions.len()
+    free.remove_from(stream.0)
 }
 
 /// Removes ids from the pending entries of all groups.

@@ -11,7 +11,6 @@ use crate::command::stream_options::{References, StreamOptions};
 use crate::store::cold::survey::{Survey, Verdict};
 use crate::store::structures::large::Large;
 use crate::store::structures::tree::Tree;
-use crate::store::structures::tree::chunks::records_of;
 
 struct Surveyor<'a> {
     stream: Stream<'a>,
@@ -79,9 +78,7 @@ impl Surveyor<'_> {
         let at = match self.entries.seek_hot(&before) {
             Ok(at) => at,
             Err(span) => match span.chunk.and_then(|it| self.survey.look(self.entries, it)) {
-                Some(value) => {
-                    span.positions.start + records_of(&value).seek(None, &before).0.index
-                }
+                Some(value) => span.positions.start + value.seek(None, &before).0.index,
                 None => return span.positions,
             },
         };
@@ -105,7 +102,7 @@ impl Surveyor<'_> {
             None => self.stream.entry(id).is_some(),
             Some(chunk) if id < id_at(&chunk.first, 0) => false,
             Some(chunk) => self.survey.look(self.entries, chunk).is_none_or(|value| {
-                let found = records_of(&value).seek(None, &|it| id_at(it, 0) < id).1;
+                let found = value.seek(None, &|it| id_at(it, 0) < id).1;
                 found.is_some_and(|it| id_at(it, 0) == id)
             }),
         }
@@ -187,6 +184,9 @@ impl Surveyor<'_> {
                 self.survey.cut(entries, count, false);
             }
             References::Keep => self.survey.cut(entries, count, false),
+            References::Delete if self.stream.groups().is_empty() => {
+                self.survey.cut(entries, count, false)
+            }
             References::Delete => self.survey.pass_over(entries, 0..count.min(entries.len())),
             References::Acknowledged => {
                 let is_by_id = matches!(how, Trim::MinId { .. });

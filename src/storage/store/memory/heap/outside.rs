@@ -3,7 +3,7 @@
 use super::Heap;
 use crate::command::op::Encoding;
 use crate::shared::{DEFERRED_FREE_BYTES_MIN, Shared};
-use crate::store::cold::chunk::is_long;
+use crate::store::cold::chunk::has_hot_middle;
 use crate::store::memory::long::Long;
 use crate::store::structures::large::Large;
 
@@ -30,13 +30,18 @@ impl Heap {
         }
     }
 
-    /// Lists the key of an outside value, if that is a long list or stream.
+    /// Lists the key of an outside value, if that is a list or a stream with a [hot middle](has_hot_middle).
     #[inline]
     pub(in crate::store) fn list_if_long(&mut self, place: usize, encoding: Encoding, key: &[u8]) {
         let large = self.outside[place].large();
-        if large.is_some_and(|it| is_long(encoding, it.items.bytes())) {
+        if large.is_some_and(|it| has_hot_middle(encoding, it.items.hot_bytes())) {
             self.long_keys.entry(place).or_insert_with(|| key.into());
         }
+    }
+
+    /// Removes the key of an outside value from the list, until that has a hot middle again.
+    pub(in crate::store) fn unlist_long(&mut self, place: usize) {
+        self.long_keys.remove(&place);
     }
 
     /// Number of the listed keys.

@@ -14,37 +14,18 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{CHILDREN_MAX, Child, Node, Tree, child_with, end_edit, noted};
+use super::{CHILDREN_MAX, Child, ChunkSource, Chunks, Node, Tree, child_with, end_edit, noted};
 use crate::command::op::Encoding;
-use crate::store::cold::cache::ValueCache;
 use crate::store::cold::chunk::Chunk;
-use crate::store::cold::prefetch::ColdValue;
 use crate::store::cold::retained::Retained;
 use crate::store::cold::stub::ColdSize;
-use crate::store::memory::long::Long;
 use crate::store::structures::cursor::Cursor;
 use crate::store::structures::records::Parts;
-
-/// The memory of a chunk, with its node and its share of the inner nodes.
-pub(in crate::store) const CHUNK_MEMORY_BYTES: usize = 320;
-
-/// What a tree with chunks has besides its nodes.
-pub(super) struct Chunks {
-    cache: Arc<ValueCache>,
-    encoding: Encoding,
-    size: ColdSize,
-    /// Bytes of their records.
-    bytes: usize,
-    /// Whether the tree belongs to a pass over all keys, which displaces no cached values.
-    bypasses_cache: bool,
-    /// The chunks from which records are borrowed.
-    retained: Retained,
-}
 
 impl Clone for Chunks {
     fn clone(&self) -> Chunks {
         Chunks {
-            cache: Arc::clone(&self.cache),
+            source: Arc::clone(&self.source),
             bypasses_cache: false,
             retained: Retained::default(),
             ..*self
@@ -53,8 +34,8 @@ impl Clone for Chunks {
 }
 
 impl Chunks {
-    fn fetch(&self, chunk: &Chunk) -> Long {
-        (self.cache).fetch_chunk(chunk.stub, self.encoding, self.bypasses_cache)
+    fn fetch(&self, chunk: &Chunk) -> Tree {
+        (self.source).fetch(chunk, self.encoding, self.bypasses_cache)
     }
 
     fn subtract(&mut self, chunk: &Chunk) {
@@ -70,11 +51,6 @@ pub(in crate::store) struct Span<'t> {
     pub(in crate::store) positions: Range<usize>,
     /// `None` for a leaf.
     pub(in crate::store) chunk: Option<&'t Chunk>,
-}
-
-/// The records in the value of a chunk.
-pub(in crate::store) fn records_of(value: &Long) -> &Tree {
-    &value.large().expect("a chunk is read as a tree").items
 }
 
 impl Tree {
@@ -93,6 +69,7 @@ impl Tree {
     }
 
     /// Bytes of the records in its leaves.
+    #[inline]
     pub(in crate::store) fn hot_bytes(&self) -> usize {
         self.bytes - self.chunks.as_ref().map_or(0, |it| it.bytes)
     }
@@ -116,14 +93,14 @@ impl Tree {
         }
     }
 
-    /// The value of one of its chunks, for prefetching.
-    pub(in crate::store) fn value_of(&self, chunk: &Chunk) -> ColdValue {
+    /// The source of its chunks, and the encoding of their values.
+    pub(in crate::store) fn source(&self) -> (Arc<dyn ChunkSource>, Encoding) {
         let chunks = self.cold_part();
-        ColdValue::new(&chunks.cache, chunk.stub, chunks.encoding)
+        (Arc::clone(&chunks.source), chunks.encoding)
     }
 
-    /// The value of one of its chunks. Blocks on the disk unless it is cached.
-    pub(in crate::store) fn fetch(&self, chunk: &Chunk) -> Long {
+    /// The records of one of its chunks. Blocks on the disk unless they are cached.
+    pub(in crate::store) fn fetch(&self, chunk: &Chunk) -> Tree {
         self.cold_part().fetch(chunk)
     }
 
@@ -131,7 +108,7 @@ impl Tree {
     #[cold]
     pub(super) fn retain(&self, chunk: &Chunk) -> &Tree {
         let chunks = self.cold_part();
-        records_of((chunks.retained).get(Some(chunk.stub.id), || chunks.fetch(chunk)))
+        (chunks.retained).get(Some(chunk.stub.id), || chunks.fetch(chunk))
     }
 
     /// The end of [`seek`](Self::seek) in a chunk. The position counts from its start.
@@ -216,20 +193,20 @@ impl Tree {
         self.spans(range, false).filter_map(|it| it.chunk)
     }
 
-    /// Replaces the records in this range, which are whole leaves or none, by a chunk of a collection with this
-    /// encoding. Without any, the chunk has further records.
+    /// Replaces the records in this range, which are whole leaves and chunks or none, by a chunk of a collection with
+    /// this encoding. Without any, the chunk has further records.
     pub(in crate::store) fn put_chunk(
         &mut self,
         range: Range<usize>,
         chunk: Chunk,
-        cache: &Arc<ValueCache>,
+        source: &Arc<dyn ChunkSource>,
         encoding: Encoding,
     ) {
         assert!(range.is_empty() || range.len() == chunk.len);
-        cache.note_chunk();
+        let replaced = Vec::from_iter(self.chunks_in(range.clone()).cloned());
         let chunks = self.chunks.get_or_insert_with(|| {
             Box::new(Chunks {
-                cache: Arc::clone(cache),
+                source: Arc::clone(source),
                 encoding,
                 size: ColdSize::default(),
                 bytes: 0,
@@ -237,6 +214,7 @@ impl Tree {
                 retained: Retained::default(),
             })
         });
+        replaced.iter().for_each(|it| chunks.subtract(it));
         chunks.size.chunks += 1;
         chunks.size.bytes += chunk.stub.len;
         chunks.bytes += chunk.bytes();
@@ -260,10 +238,9 @@ impl Tree {
         let (positions, Some(chunk)) = (span.positions, span.chunk.cloned()) else {
             return;
         };
-        let value = self.fetch(&chunk);
-        let records = records_of(&value);
+        let records = self.fetch(&chunk);
         assert_eq!((records.len(), records.bytes), (chunk.len, chunk.bytes()));
-        self.cold_part().cache.count_load(chunk.stub.len, true);
+        self.cold_part().source.on_loaded(&chunk);
         let mut leaves = Vec::new();
         records
             .root

@@ -2,12 +2,16 @@
 //!
 //! A run shares its leaves with the tree, which copies a shared leaf before it changes it. So the records of a run are
 //! unchanged if the tree still has the same leaves, wherever they have moved.
+//!
+//! A slowly growing key has short runs. Each *absorbs* the chunks beside it that are at most twice as long as it is so
+//! far. So a key has few short chunks, and a record is written again only a few times.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Child, Node, Tree};
+use crate::store::cold::chunk::Chunk;
 use crate::store::structures::records::Records;
 
 /// Leaves that the search for runs examines besides their own. New ones may have been added before them.
@@ -17,12 +21,63 @@ const OTHER_LEAVES_MAX: usize = 32 << 10;
 #[derive(Default)]
 pub(in crate::store) struct Run {
     leaves: Vec<Child>,
+    /// Their positions when they were chosen.
+    positions: Range<usize>,
     /// Bytes of their records.
     pub(in crate::store) bytes: usize,
+    /// The absorbed chunks before the leaves, the nearest first.
+    pub(in crate::store) before: Vec<Chunk>,
+    /// The absorbed chunks after them.
+    pub(in crate::store) after: Vec<Chunk>,
 }
 
 impl Run {
-    /// Its records.
+    /// Bytes of its leaves and chunks.
+    pub(in crate::store) fn all_bytes(&self) -> usize {
+        self.bytes
+            + self
+                .before
+                .iter()
+                .chain(&self.after)
+                .map(Chunk::bytes)
+                .sum::<usize>()
+    }
+
+    /// Absorbs chunks that have only records from number `start` on, until it has `bytes_max`. Returns its new end.
+    fn absorb(&mut self, tree: &Tree, start: usize, bytes_max: usize) -> usize {
+        let mut bytes = self.bytes;
+        let mut fits = |chunk: &&Chunk| {
+            let fits = chunk.bytes() <= 2 * bytes && bytes + chunk.bytes() <= bytes_max;
+            bytes += if fits { chunk.bytes() } else { 0 };
+            fits
+        };
+        let mut absorbed = |range, is_reversed| {
+            let chunks = tree.spans(range, is_reversed).map_while(|it| it.chunk);
+            Vec::from_iter(chunks.take_while(&mut fits).cloned())
+        };
+        self.before = absorbed(start..self.positions.start, true);
+        self.after = absorbed(self.positions.end..tree.len(), false);
+        self.positions.end + self.after.iter().map(|it| it.len).sum::<usize>()
+    }
+
+    /// The positions of all its records, if its leaves have these, and its chunks are still beside them.
+    fn with_chunks(&self, tree: &Tree, leaves: Range<usize>) -> Option<Range<usize>> {
+        let len_of = |own: &[Chunk], range, is_reversed| {
+            let found = tree
+                .spans(range, is_reversed)
+                .take(own.len())
+                .map(|it| it.chunk);
+            found
+                .eq(own.iter().map(Some))
+                .then(|| own.iter().map(|it| it.len).sum::<usize>())
+        };
+        let before = len_of(&self.before, 0..leaves.start, true)?;
+        Some(
+            leaves.start - before..leaves.end + len_of(&self.after, leaves.end..tree.len(), false)?,
+        )
+    }
+
+    /// The records of its leaves.
     pub(in crate::store) fn records(&self) -> impl Iterator<Item = &[u8]> {
         self.leaves.iter().flat_map(|it| match &*it.node {
             Node::Leaf(leaf) => Records(leaf.bytes()),
@@ -57,18 +112,25 @@ impl Tree {
                 if total >= limits.total {
                     return false;
                 }
-                runs.push(Run::default());
+                runs.push(Run {
+                    positions: begin..begin,
+                    ..Run::default()
+                });
             }
             let run = runs.last_mut().expect("a run has begun");
             run.leaves.push(leaf.clone());
             run.bytes += bytes;
             (total, end) = (total + bytes, begin + leaf.len);
+            run.positions.end = end;
             true
+        });
+        (runs.iter_mut()).fold(0, |start, run| {
+            run.absorb(self, start, limits.run + limits.run / 2)
         });
         runs
     }
 
-    /// The present positions of the records of each run; `None` for one whose leaves have changed.
+    /// The present positions of the records of each run; `None` for one that has changed.
     pub(in crate::store) fn find_runs(&self, runs: &[Run]) -> Vec<Option<Range<usize>>> {
         let leaves = runs.iter().flat_map(|it| &it.leaves);
         let mut begins = BTreeMap::from_iter(leaves.map(|it| (Arc::as_ptr(&it.node), None)));
@@ -84,7 +146,7 @@ impl Tree {
             let begin_of = |leaf: &Child| begins[&Arc::as_ptr(&leaf.node)];
             let start = begin_of(&run.leaves[0])?;
             let follows = |end, leaf: &Child| (begin_of(leaf)? == end).then_some(end + leaf.len);
-            Some(start..run.leaves.iter().try_fold(start, follows)?)
+            run.with_chunks(self, start..run.leaves.iter().try_fold(start, follows)?)
         };
         runs.iter().map(positions).collect()
     }
