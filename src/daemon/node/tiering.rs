@@ -48,6 +48,16 @@ impl Node {
         }
     }
 
+    /// The same for a start or a received snapshot, which spills by itself while it loads; otherwise 0.
+    pub(super) fn spill_room_of_load(&self) -> usize {
+        let (keyspace, limit) = (&self.engine.keyspace, &self.config.options.memory);
+        match self.engine.is_loading() || keyspace.replicas().any(|it| it.is_loading()) {
+            // A node that starts does not know the versions of the members yet.
+            true => limit.cold_bytes_max.saturating_sub(keyspace.cold().bytes),
+            false => 0,
+        }
+    }
+
     /// Whether the node exceeds `maxmemory` by values that it is going to spill.
     #[inline]
     pub fn needs_spills(&self) -> bool {

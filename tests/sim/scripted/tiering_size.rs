@@ -141,7 +141,20 @@ fn ten_times_the_memory_stays_within_it_also_in_a_start_and_a_transfer() {
     }
     // Node 2 has all values in its log, and node 3 gets them in a snapshot.
     let mut world = play_in(world, "restart 2\nstart 3");
+    let mut has_seen_load = false;
     world.run_until("all nodes have the keys", |world| {
+        // The health report takes a node that loads for one that spills, not for a full one.
+        for node in world.nodes().filter_map(|it| world.node(it)) {
+            if node.engine.is_loading() || node.engine.keyspace.replicas().any(|it| it.is_loading())
+            {
+                let state = node.state();
+                assert!(
+                    state.contains("spill_room") && !state.contains("out_of_memory"),
+                    "{state}"
+                );
+                has_seen_load = true;
+            }
+        }
         assert!(
             world
                 .nodes()
@@ -149,6 +162,7 @@ fn ten_times_the_memory_stays_within_it_also_in_a_start_and_a_transfer() {
         );
         (world.nodes()).all(|it| world.node(it).unwrap().engine.keyspace.len() == KEYS)
     });
+    assert!(has_seen_load);
     let mut world = play_in(
         world,
         "sleep 3 s\nreplicas are equal\nrestart 3\nall have leaders within 10 s",

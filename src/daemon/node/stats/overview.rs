@@ -57,9 +57,10 @@ impl Node {
         let is_stuck = self.memory.is_exhausted
             && (self.led_shards().any(|(shard, _)| shard != META)
                 || !self.memory.evictions.warned.is_empty());
+        let is_excessive = self.excess_bytes() > 0 && self.spill_room_of_load() == 0;
         let is_full = self.is_at_hard_limit()
             || engine.keyspace.is_full()
-            || self.excess_bytes() > 0 && (!is_cache || is_stuck);
+            || is_excessive && (!is_cache || is_stuck);
         let limit = limit.unwrap_or(hard_limit);
         let (keys, log_size) = (self.key_fields(), options.snapshot_log_bytes);
         let mut state = format!(
@@ -124,7 +125,10 @@ impl Node {
         let tiering = [
             ("tiering_size", self.cold_bytes_max()),
             ("cold_bytes", self.engine.keyspace.cold().bytes),
-            ("spill_room", self.spill_room()),
+            (
+                "spill_room",
+                self.spill_room().max(self.spill_room_of_load()),
+            ),
         ];
         let tiering = tiering.map(|(name, bytes)| (name, Some(bytes as i64).filter(|&it| it > 0)));
         (tiering.into_iter().chain(damage.into_iter().flatten())).chain(self.index_fields())
