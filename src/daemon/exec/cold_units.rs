@@ -50,7 +50,7 @@ pub(super) fn wait_for_declared(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) 
                     command,
                 };
                 cold_needs::for_each(node, parsed, &mut |node, key, need| {
-                    add(node, db, key, need)
+                    add(node, db, key, need);
                 });
             }
             _ => (Claim::of_values(spec, args).keys.iter())
@@ -59,7 +59,7 @@ pub(super) fn wait_for_declared(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) 
     };
     match unit.work {
         Work::Command(args, Step::Script(Ok(call))) => {
-            add_command(node, db, unit.spec, args, Some(call.keys))
+            add_command(node, db, unit.spec, args, Some(call.keys));
         }
         Work::Command(args, Step::Data(Ok(_))) => add_command(node, db, unit.spec, args, None),
         Work::Transaction(exec) => {

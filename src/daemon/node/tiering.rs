@@ -2,6 +2,7 @@
 
 use super::Node;
 use crate::engine::tiers::{CHUNKS_VERSION, TIERING_VERSION};
+use crate::shard::Shard;
 use crate::testing::buggify::{self, Size};
 use crate::topology::map::META;
 
@@ -51,7 +52,7 @@ impl Node {
     /// The same for a start or a received snapshot, which spills by itself while it loads; otherwise 0.
     pub(super) fn spill_room_of_load(&self) -> usize {
         let (keyspace, limit) = (&self.engine.keyspace, &self.config.options.memory);
-        match self.engine.is_loading() || keyspace.replicas().any(|it| it.is_loading()) {
+        match self.engine.is_loading() || keyspace.replicas().any(Shard::is_loading) {
             // A node that starts does not know the versions of the members yet.
             true => limit.cold_bytes_max.saturating_sub(keyspace.cold().bytes),
             false => 0,

@@ -93,7 +93,7 @@ impl Store {
             match (&cache, &mut all.items) {
                 (Some(cache), Sequence::Tree(tree)) => {
                     chunks().for_each(|it| {
-                        tree.put_chunk(tree.len()..tree.len(), it, cache, more.encoding)
+                        tree.put_chunk(tree.len()..tree.len(), it, cache, more.encoding);
                     });
                 }
                 _ => all.extend(more.value),

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use marline::engine::tiers::TIERING_VERSION;
+use marline::shard::Shard;
 use marline::testing::buggify::{self, Size};
 
 use super::script::play_in;
@@ -145,8 +146,7 @@ fn ten_times_the_memory_stays_within_it_also_in_a_start_and_a_transfer() {
     world.run_until("all nodes have the keys", |world| {
         // The health report takes a node that loads for one that spills, not for a full one.
         for node in world.nodes().filter_map(|it| world.node(it)) {
-            if node.engine.is_loading() || node.engine.keyspace.replicas().any(|it| it.is_loading())
-            {
+            if node.engine.is_loading() || node.engine.keyspace.replicas().any(Shard::is_loading) {
                 let state = node.state();
                 assert!(
                     state.contains("spill_room") && !state.contains("out_of_memory"),

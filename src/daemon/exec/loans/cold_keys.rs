@@ -49,7 +49,7 @@ fn survey(node: &Node, shard: u16, demand: &Demand) -> Survey {
             .flatten()
         {
             for_each_need(call, db, node.engine.time(), &mut |need| {
-                survey.add(stored, need)
+                survey.add(stored, need);
             });
         }
     }
@@ -61,7 +61,7 @@ fn for_each_need(call: &Call, db: u8, time: Time, add: &mut dyn FnMut(Need<'_>))
     match (&call.task, trial::parsed(call, db, time)) {
         (_, Some(Command::One(op))) => add(Need::Operation(&op.action)),
         (_, Some(Command::Many(many))) => {
-            _ = cold_needs::of_operations(&many, &mut |_, need| add(need))
+            _ = cold_needs::of_operations(&many, &mut |_, need| add(need));
         }
         (Task::Operation(op), _) if let Ok((Change::One(op), _)) = encode::decode(op) => {
             add(Need::Operation(&op.action));

@@ -189,7 +189,7 @@ impl Survey {
         examine: &mut dyn FnMut(&[u8]) -> Verdict,
     ) {
         let mut spans = tree.spans(range.clone(), is_reversed);
-        while let Some(Span { positions, chunk }) = spans.next() {
+        for Span { positions, chunk } in spans.by_ref() {
             let value = chunk.map(|it| self.look_in_pass(tree, it));
             let (items, own) = match &value {
                 None => (tree, overlap(&range, &positions, 0)),

@@ -527,7 +527,7 @@ impl Child {
                 children.iter().for_each(|child| child.note(noted));
             }
             Node::Cold(_) | Node::Inner { .. } => {
-                assert!(noted.is_none(), "a chunk has no records to note")
+                assert!(noted.is_none(), "a chunk has no records to note");
             }
         }
     }

@@ -188,7 +188,7 @@ pub(in crate::store) fn search(
     if let Some(list) = visit.collection() {
         let range = compared(list.len(), search);
         find(list, element, (range, from), wanted(search), |at| {
-            found.push(at)
+            found.push(at);
         });
     }
     match (search.count, found.first()) {
@@ -236,7 +236,7 @@ pub(in crate::store) fn insert(
     let len = visit.edit_collection(LIST, |list| {
         let (all, mut found) = (0..list.view().len(), None);
         find(list.view(), pivot, (all, End::Left), (0, 1), |at| {
-            found = Some(at)
+            found = Some(at);
         });
         list.insert(found? + usize::from(side == Side::After), element);
         Some(list.view().len())

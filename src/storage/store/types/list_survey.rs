@@ -38,7 +38,7 @@ pub(in crate::store) fn survey(items: &Tree, action: &Action<'_>, survey: &mut S
             survey.read(items, position(len, index).map_or(0..0, |at| at..at + 1));
         }
         Action::LRange { start, stop } => {
-            survey.consume(items, list::range(len, start, stop), false)
+            survey.consume(items, list::range(len, start, stop), false);
         }
         Action::LPop { count } => survey.consume(items, ends(len, count.most(), End::Left), false),
         Action::RPop { count } => survey.consume(items, ends(len, count.most(), End::Right), true),

@@ -185,7 +185,7 @@ impl Surveyor<'_> {
             }
             References::Keep => self.survey.cut(entries, count, false),
             References::Delete if self.stream.groups().is_empty() => {
-                self.survey.cut(entries, count, false)
+                self.survey.cut(entries, count, false);
             }
             References::Delete => self.survey.pass_over(entries, 0..count.min(entries.len())),
             References::Acknowledged => {

@@ -164,8 +164,8 @@ fn a_built_tree_can_be_changed_like_any_other() {
 fn records_in_falling_order_after_a_full_leaf_share_leaves() {
     fn leaves(child: &Child) -> usize {
         match &*child.node {
-            Node::Leaf(_) => 1,
-            Node::Inner(children) => children.iter().map(leaves).sum(),
+            Node::Leaf(_) | Node::Cold(_) => 1,
+            Node::Inner { children, .. } => children.iter().map(leaves).sum(),
         }
     }
     let (mut tree, record) = (Tree::default(), [7; 31]);
