@@ -5,6 +5,8 @@
     slow     p99 of a hot GET beside cold reads that take 10 ms
     start    bytes that a restart reads
     writes   bytes written for each byte while all keys are replaced three times, and the space afterwards
+    stream   old entries of a stream with all the data, read in order while the page cache is emptied
+    replica  the rate at which a new node gets the data; Kvrocks has no such measure
     flush    space two minutes after FLUSHALL; must be the last case
 
 The values are 1,000 random bytes. Neither server syncs each write. Figures of Kvrocks are in parentheses.
@@ -18,6 +20,8 @@ import mmap
 import os
 import pathlib
 import random
+import shutil
+import socket
 import subprocess
 import tempfile
 import threading
@@ -28,12 +32,14 @@ from bench_limits import BATCH, MARLINE, MEBIBYTE, send
 from benchmark import CONNECTIONS, Benchmark, goal_row, key, load_command, load_result, main, run_load, running
 
 # isort: split
+from support.cluster import Cluster
 from support.harness import compile_c
-from support.server import PEERS, Server
+from support.server import PEERS, Server, eventually
 
 KVROCKS = PEERS / "kvrocks-2.14/bin/kvrocks"
 VALUE_BYTES, DATA_FACTOR, TURNOVERS = 1000, 10, 3
 BLOCK_BYTES, DISK_THREADS = 4096, 16
+SEQUENTIAL_RATE_MAX = 200e6
 # Preloaded: each read at an offset takes 10 ms more while the file `slow` is in the working directory.
 SLOW_READS = """
 #define _GNU_SOURCE
@@ -93,16 +99,19 @@ def settle(server: Server) -> None:
         time.sleep(3)
 
 
+def limits(benchmark: Benchmark) -> list[object]:
+    return ["--sync", "1s", "--maxmemory", memory_bytes(benchmark), "--tiering-size", 2 * data_bytes(benchmark)]
+
+
+def both(benchmark: Benchmark) -> dict[str, Server]:
+    """Marline, and then Kvrocks."""
+    cache = ["--rocksdb.block_cache_size", memory_bytes(benchmark) // MEBIBYTE, "--workers", os.cpu_count()]
+    return {MARLINE: Server(options=limits(benchmark), data="data"), "Kvrocks": Kvrocks(KVROCKS, cache, "data")}
+
+
 @functools.cache
 def filled(benchmark: Benchmark) -> dict[str, Server]:
-    """Marline, and then Kvrocks."""
-    memory = memory_bytes(benchmark)
-    limits = ["--sync", "1s", "--maxmemory", memory, "--tiering-size", 2 * data_bytes(benchmark)]
-    cache = ["--rocksdb.block_cache_size", memory // MEBIBYTE, "--workers", os.cpu_count()]
-    servers: dict[str, Server] = {
-        MARLINE: Server(options=limits, data="data"),
-        "Kvrocks": Kvrocks(KVROCKS, cache, "data"),
-    }
+    servers = both(benchmark)
     benchmark.shared.enter_context(running(servers))
     for server in servers.values():
         server.start_seconds = 300
@@ -118,9 +127,9 @@ def row(benchmark: Benchmark, what: str, figures: Iterable[float], form: str, mo
     goal_row(benchmark, what, f"{own:{form}} ({of_peer:{form}})", goal, most is None or own <= most)
 
 
-def check_memory(benchmark: Benchmark, when: str) -> None:
+def check_memory(benchmark: Benchmark, when: str, servers: dict[str, Server] | None = None) -> None:
     limit = memory_bytes(benchmark)
-    peaks = (it.memory("VmHWM") / MEBIBYTE for it in filled(benchmark).values())
+    peaks = (it.memory("VmHWM") / MEBIBYTE for it in (servers or filled(benchmark)).values())
     row(benchmark, f"peak memory {when}, MiB", peaks, ",.0f", (limit + max(limit / 3, 128 * MEBIBYTE)) / MEBIBYTE)
 
 
@@ -278,6 +287,66 @@ def writes(benchmark: Benchmark) -> None:
     check_memory(benchmark, "after the turnovers")
 
 
+def sequential_goal(server: Server) -> tuple[float, float]:
+    """The bytes per second that one thread reads of the value files past the page cache, and the goal for that."""
+    block, count, begun = mmap.mmap(-1, MEBIBYTE), 0, time.monotonic()
+    for path in (it for it in files(server) if it.name.startswith("values-")):
+        with open(os.open(path, os.O_RDONLY | os.O_DIRECT), "rb", buffering=0) as file:
+            while (read := file.readinto(block)) == MEBIBYTE:
+                count += read
+    rate = count / (time.monotonic() - begun)
+    return rate, min(rate / 2, SEQUENTIAL_RATE_MAX)
+
+
+def read_stream(server: Server, entries: int) -> list[float]:
+    """Bytes of values per second. The replies are not parsed: that would take longer than the server does."""
+    end, buffer, begun = b"+PONG\r\n", bytearray(4 * MEBIBYTE), time.monotonic()
+    with socket.create_connection(("127.0.0.1", server.port)) as connection:
+        for first in range(1, entries + 1, BATCH):
+            connection.sendall(b"XRANGE stream %d + COUNT %d\r\nPING\r\n" % (first, BATCH))
+            tail, received = b"", 0
+            while not tail.endswith(end):
+                count = connection.recv_into(buffer)
+                assert count, "the server has closed the connection"
+                tail, received = tail[-len(end) :] + buffer[max(count - len(end), 0) : count], received + count
+            assert received > min(BATCH, entries + 1 - first) * VALUE_BYTES, "entries are missing"
+    return [entries * VALUE_BYTES / (time.monotonic() - begun)]
+
+
+def stream(benchmark: Benchmark) -> None:
+    servers, entries, rng = both(benchmark), benchmark.options.keys, random.Random(1)
+    with running(servers):
+        for server in servers.values():
+            with server.connect(120) as client:
+                for first in range(1, entries + 1, BATCH):
+                    numbers = range(first, min(first + BATCH, entries + 1))
+                    send(client, [("XADD", "stream", f"{it}-1", "f", rng.randbytes(VALUE_BYTES)) for it in numbers])
+            settle(server)
+        of_disk, goal = sequential_goal(servers[MARLINE])
+        with uncached(servers.values()):
+            rate, peer_rate = in_turn(benchmark, servers.values(), functools.partial(read_stream, entries=entries))[0]
+        what = f"old stream entries, MB/s; the disk has {of_disk / 1e6:,.0f}"
+        goal_row(benchmark, what, f"{rate / 1e6:,.0f} ({peer_rate / 1e6:,.0f})", f"{goal / 1e6:,.0f}", rate >= goal)
+        check_memory(benchmark, "with that stream", servers)
+
+
+def replica(benchmark: Benchmark) -> None:
+    with Cluster(limits(benchmark)) as cluster:
+        leader = cluster.leader_of("0")
+        new = next(it for it in cluster.nodes if it is not leader)
+        new.kill()
+        shutil.rmtree(new.data)
+        write(leader, range(benchmark.options.keys))
+        settle(leader)
+        _, goal = sequential_goal(leader)
+        with uncached([leader]):
+            begun = time.monotonic()
+            new.start()
+            eventually(lambda: new.key_count() == benchmark.options.keys, "the new node lacks keys", 3600)
+            rate = data_bytes(benchmark) / (time.monotonic() - begun)
+    goal_row(benchmark, "a new replica, MB/s", f"{rate / 1e6:,.0f}", f"{goal / 1e6:,.0f}", rate >= goal)
+
+
 def flush(benchmark: Benchmark) -> None:
     for server in filled(benchmark).values():
         with server.connect(120) as client:
@@ -287,5 +356,5 @@ def flush(benchmark: Benchmark) -> None:
 
 
 if __name__ == "__main__":
-    cases = {"hot": hot, "cold": cold, "slow": slow, "start": start, "writes": writes, "flush": flush}
+    cases = {it.__name__: it for it in (hot, cold, slow, start, writes, stream, replica, flush)}
     main("scripts/bench tiering", __doc__, cases, keys=1_000_000, programs=[str(KVROCKS)], add_options=add_options)
