@@ -8,7 +8,7 @@ from support.cluster import Cluster
 from support.copying import tool
 from support.deployment import info, pipeline, transaction
 from support.harness import check, contains, equal, run, scenario
-from support.server import PEERS, Server, eventually, marline_binary
+from support.server import PEERS, REDIS, REDIS_8, Server, eventually, marline_binary
 
 MEBIBYTE = 1 << 20
 BATCH = 500
@@ -163,4 +163,33 @@ def an_rdb_file_of_ten_times_the_memory_is_exported_and_imported(tmp_path):
     with Server(data="data", options=options(maxmemory)) as target:
         tool("import", target.address, tmp_path / "dump.rdb")
         check_all(target, count)
+        check_peak(target, maxmemory)
+
+
+@scenario(only_marline=True, seconds=300)
+def a_stream_and_a_list_of_ten_times_the_memory_reach_redis_and_return_in_an_rdb_file(tmp_path):
+    maxmemory, count = 24, 125_000
+
+    def check_both(node):
+        with node.connect() as client:
+            for numbers in batches(count):
+                equal(client.call("LRANGE", "list", numbers[0], numbers[-1]), [value(it) for it in numbers])
+                entries = [[b"%d-1" % (it + 1), [b"f", value(it)]] for it in numbers]
+                equal(client.call("XRANGE", "stream", numbers[0] + 1, "+", "COUNT", BATCH), entries)
+            equal(client.call("XPENDING", "stream", "g"), [3, b"1-1", b"3-1", [[b"c", b"3"]]])
+
+    with Server(data="data", options=options(maxmemory)) as source, source.connect() as client:
+        for numbers in batches(count):
+            equal(client.call("RPUSH", "list", *map(value, numbers)), numbers[-1] + 1)
+            pipeline(client, *(("XADD", "stream", f"{it + 1}-1", "f", value(it)) for it in numbers))
+        equal(client.call("XGROUP", "CREATE", "stream", "g", 0), "OK")
+        client.call("XREADGROUP", "GROUP", "g", "c", "COUNT", 3, "STREAMS", "stream", ">")
+        run(PEERS / "redis-server-8.8/bin/redis-cli", "-p", source.port, "--rdb", tmp_path / "dump.rdb")
+        check_peak(source, maxmemory)
+    with Server(REDIS, ["--dir", tmp_path], environment=REDIS_8) as redis:
+        eventually(lambda: redis.call("LLEN", "list") == count, "Redis does not load the file", 60)
+        check_both(redis)
+    with Server(data="data", options=options(maxmemory)) as target:
+        tool("import", target.address, tmp_path / "dump.rdb")
+        check_both(target)
         check_peak(target, maxmemory)

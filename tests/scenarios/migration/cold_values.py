@@ -12,7 +12,7 @@ from support.harness import Skip, check, contains, equal, run, scenario
 from support.server import PEERS, REDIS, REDIS_8, Server, eventually, marline_binary
 from support.sql import ask, engine, rows
 
-SPILLS = {"BUGGIFY": "HotBytes=1,ColdValue=1,ValueFile=2000000"}
+SPILLS = {"BUGGIFY": "HotBytes=1,ColdValue=1,ValueFile=2000000,Chunk=4000"}
 KEYS = 500
 
 
@@ -30,7 +30,8 @@ def spilling(*options):
 
 def are_cold(node):
     with node.connect() as client:
-        return max(pipeline(client, *(("MEMORY", "USAGE", f"cold:{it}") for it in range(KEYS)))) < 100
+        whole = max(pipeline(client, *(("MEMORY", "USAGE", f"cold:{it}") for it in range(KEYS))))
+        return whole < 100 and client.call("MEMORY", "USAGE", "stream") < 100 * KEYS
 
 
 def fill(node):
@@ -40,6 +41,11 @@ def fill(node):
         client.call("SELECT", 0)
         pipeline(client, *(("SET", f"cold:{it}", value(it)) for it in range(KEYS)))
         pipeline(client, ("RPUSH", "list", *range(5_000)), ("HSET", "hash", *range(2_000)))
+        for db in (1, 0):
+            client.call("SELECT", db)
+            pipeline(client, *(("XADD", "stream", f"{it + 1}-1", "f", value(it)) for it in range(KEYS)))
+            pipeline(client, ("XGROUP", "CREATE", "stream", "g", 0), ("PEXPIREAT", "stream", 1 << 42))
+            client.call("XREADGROUP", "GROUP", "g", "c", "COUNT", 100, "STREAMS", "stream", ">")
     wait_for_short_expiries()
     eventually(lambda: are_cold(node), "values stay in memory", 20)
     equal(node.call("SAVE"), "OK")
@@ -76,6 +82,9 @@ def sql_reads_cold_values():
         found = rows(ask(node, "SELECT key, value FROM keys WHERE key LIKE 'cold:%'"))
         equal(dict(found), {f"cold:{it}": value(it).decode() for it in range(KEYS)})
         equal(rows(ask(node, "SELECT type FROM keys WHERE key = 'list'")), [["list"]])
+        found = rows(ask(node, "SELECT * FROM lists WHERE key = 'list' ORDER BY 2"))
+        equal(found, [["list", it, str(it)] for it in range(5_000)])
+        equal(rows(ask(node, "SELECT count(*) FROM streams WHERE key = 'stream'")), [[KEYS]])
         check(are_cold(node), "a query has loaded values")
 
 
