@@ -103,6 +103,7 @@ FAILOVERS = "src/storage/ src/daemon/ src/programs/balance/"
 NEXT_MUTATIONS = (
     f"basename -s .patch tests/sim/mutations/*.patch | tail -n +$((SEED + 1)) | head -n {MUTATIONS_IN_TURN}"
 )
+TEN_TIMES = "tests/scenarios/documents/ten_times_the_memory.py"
 WITH_THREADS = "tests/scenarios/{access,applications,cluster,commands,http}"
 
 SLICES = [
@@ -156,6 +157,15 @@ SLICES = [
         11,
         "engine frameworks old-redis",
         f"{COMMANDS} src/documents/ src/indexes/ src/programs/tools/load/",
+        f"--ignore {TEN_TIMES}",
+    ),
+    *shares(
+        "tiering",
+        1,
+        6,
+        'MARLINE_BIN="$TARGET/release/marline" ' + scenarios(TEN_TIMES),
+        "frameworks release-binary",
+        f"{TEN_TIMES} src/storage/ src/daemon/engine/",
     ),
     *folder("http", 1, 3, "engine", "src/daemon/server/http/ src/daemon/node/stats/"),
     *folder("jobs", 1, 2, "engine", "src/programs/jobs/"),
