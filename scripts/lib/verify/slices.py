@@ -109,17 +109,17 @@ WITH_THREADS = "tests/scenarios/{access,applications,cluster,commands,http}"
 SLICES = [
     Slice("mutations", 0.2, "python3 scripts/lib/mutations.py --check", (), ("src/", "tests/sim/")),
     # scripts/test has the seeds before 13.
-    Slice("seeds-1", 6, seeds("", 244, first="13"), SIMULATOR, REPLICATION),
-    Slice("seeds-2", 6, seeds("", 244, first="257"), SIMULATOR, REPLICATION),
-    Slice("moves", 7, seeds("--moves", 200), SIMULATOR, MOVES),
+    Slice("seeds-1", 3, seeds("", 244, first="13"), SIMULATOR, REPLICATION),
+    Slice("seeds-2", 3, seeds("", 244, first="257"), SIMULATOR, REPLICATION),
+    Slice("moves", 4, seeds("--moves", 200), SIMULATOR, MOVES),
     Slice("spills", 3, seeds("--spills", 150), SIMULATOR, REPLICATION),
     Slice("search-plain", 1, seeds("--search", 100), SIMULATOR, SEARCH),
-    Slice("search-loans", 3, seeds("--search --loans", 100), SIMULATOR, SEARCH),
+    Slice("search-loans", 2, seeds("--search --loans", 100), SIMULATOR, SEARCH),
     Slice("search-spills", 4, seeds("--search --spills --moves", 100), SIMULATOR, SEARCH),
-    Slice("search-moves", 4, seeds("--search --moves", 100), SIMULATOR, SEARCH),
-    Slice("fresh-plain", 2, seeds("", 80, first="SEED"), SIMULATOR, REPLICATION, fresh_seed),
-    Slice("fresh-moves", 2, seeds("--moves", 60, first="SEED"), SIMULATOR, MOVES, fresh_seed),
-    Slice("fresh-search", 2, seeds("--search --moves", 50, first="SEED"), SIMULATOR, SEARCH, fresh_seed),
+    Slice("search-moves", 2, seeds("--search --moves", 100), SIMULATOR, SEARCH),
+    Slice("fresh-plain", 1, seeds("", 80, first="SEED"), SIMULATOR, REPLICATION, fresh_seed),
+    Slice("fresh-moves", 1, seeds("--moves", 60, first="SEED"), SIMULATOR, MOVES, fresh_seed),
+    Slice("fresh-search", 1, seeds("--search --moves", 50, first="SEED"), SIMULATOR, SEARCH, fresh_seed),
     Slice("mutants", 5, f"scripts/soak mutations $({NEXT_MUTATIONS})", ("mutants",), ("tests/sim/",), next_mutations),
     # 100 nodes and 1,000 shards, which take too long for `rust_tests`.
     Slice(
@@ -149,12 +149,12 @@ SLICES = [
     *folder(
         "applications", 1, 3, "engine", f"{COMMANDS} src/programs/tools/cli/ README.md docs/netcat.md scripts/lib/"
     ),
-    *folder("cluster", 3, 21, "engine deployment s3", f"{FAILOVERS} src/base/ src/process/ src/programs/tools/ docs/"),
+    *folder("cluster", 3, 24, "engine deployment s3", f"{FAILOVERS} src/base/ src/process/ src/programs/tools/ docs/"),
     *folder("commands", 1, 5, "old-redis", COMMANDS),
     *folder(
         "documents",
         2,
-        11,
+        7,
         "engine frameworks old-redis",
         f"{COMMANDS} src/documents/ src/indexes/ src/programs/tools/load/",
         f"--ignore {TEN_TIMES}",
@@ -174,10 +174,10 @@ SLICES = [
     *folder(
         "migration", 1, 5, "engine old-redis s3", "src/programs/tools/ src/storage/directory/ src/protocol/catalog/"
     ),
-    *folder("shards", 1, 4, "engine", "src/storage/loan/ src/daemon/cluster/ src/daemon/exec/ src/programs/balance/"),
+    *folder("shards", 1, 7, "engine", "src/storage/loan/ src/daemon/cluster/ src/daemon/exec/ src/programs/balance/"),
     # Queries compute rather than wait, and with the lowest priority.
     *folder(
-        "sql", 2, 14, "engine frameworks", "sql/ src/daemon/node/sql/ src/process/sql_engine.rs", "--numprocesses=2"
+        "sql", 2, 20, "engine frameworks", "sql/ src/daemon/node/sql/ src/process/sql_engine.rs", "--numprocesses=2"
     ),
     *shares(
         "threads",
@@ -202,7 +202,7 @@ SLICES = [
     *shares(
         "kills",
         1,
-        6,
+        3,
         scenarios("tests/scenarios/cluster/balancer_parity.py -k bullmq_flows --cycles 1000 -rfEP"),
         "",
         FAILOVERS,
