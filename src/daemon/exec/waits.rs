@@ -64,8 +64,8 @@ fn resume_queues(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
 #[cold]
 pub fn end(node: &mut Node, net: &mut Net<'_, Node>, requester: Requester) {
     let carried = node.waiting.requests.end(requester, net.now());
-    if let Some(job) = carried.and_then(|it| it.document) {
-        // Its result may take long to free.
-        net.defer_to_thread(move || drop(job), |_, ()| {});
+    // The task stops here. Only a result may take long to free.
+    if let Some(result) = carried.and_then(|it| it.document?.result) {
+        net.defer_to_thread(move || drop(result), |_, ()| {});
     }
 }

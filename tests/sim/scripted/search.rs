@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use marline::testing::buggify::{self, Size};
+
 use super::seed;
 use super::world::World;
 use super::world::plan::Plan;
@@ -233,4 +235,31 @@ fn a_sole_replica_of_main_serves_no_query_until_its_node_has_loaded_the_layout()
     });
     let reply = world.request(main, query);
     assert!(reply.contains(" total_results 1 "), "{reply}");
+}
+
+#[test]
+fn a_job_stops_as_soon_as_its_request_has_ended() {
+    let (mut world, leader) = cluster(1);
+    let follower = leader % 3 + 1;
+    let document = format!("JSON.SET a $ {:?}", Vec::from_iter(0..500)).replace(", ", ",");
+    assert_eq!(world.request(leader, &document), "OK");
+    world.set_round_trips(Duration::from_millis(1));
+    buggify::set(Size::Job, Some(1));
+    let stop_flag = |world: &World| {
+        let mut all = world.node(leader)?.waiting.requests.carried.values();
+        all.find_map(|it| Some(it.document.as_ref()?.task.stop.clone()))
+    };
+    world.slow_disk(leader, Some(2 * SECOND));
+    let client = world.connect(follower);
+    world.send(client, "JSON.GET a $[?(@>498)]");
+    world.run_until("the job has begun", |world| stop_flag(world).is_some());
+    let stop = stop_flag(&world).unwrap();
+    assert_eq!(world.request(follower, "CLUSTER FAILOVER"), "OK");
+    world.run_until("the request has left", |world| stop_flag(world).is_none());
+    assert!(stop.is_set());
+    world.slow_disk(leader, None);
+    let reply = world.wait_for_line(client, 5 * SECOND).unwrap();
+    assert!(reply.contains("[499]"), "{reply}");
+    world.run_for(3 * SECOND);
+    assert_eq!(world.incarnation(leader), 1);
 }
