@@ -18,10 +18,6 @@ use super::recovery::load_snapshot;
 use super::startup::Progress;
 use super::{Engine, Event, Thread};
 
-/// A load leaves this part of the limit for the buffers of the running node, and for the gaps that its spills leave:
-/// nothing defragments a store while it loads.
-const SPARE_DIVISOR: usize = 8;
-
 impl<T: Default + 'static> Engine<T> {
     /// The writes that wait for a replaced shard may be part of the snapshot or not.
     pub(super) fn on_snapshot_installed(&mut self, shard: u16, index: u64) {
@@ -83,7 +79,6 @@ impl<T: Default + 'static> Engine<T> {
         shard: u16,
     ) -> Option<(LoadSpills, ValueReader)> {
         let (keyspace, hot_bytes_max) = (&self.keyspace, self.hot_bytes_max?);
-        let hot_bytes_max = hot_bytes_max - hot_bytes_max / SPARE_DIVISOR;
         let replicas = (0..keyspace.count()).filter(|&it| !keyspace.is_absent(it));
         let share = hot_bytes_max / replicas.clone().count().max(1);
         // A shard may exceed its share by the memory that the others leave.

@@ -12,7 +12,8 @@ use crate::wire::reply::{Reply, ReplyFormat};
 
 use super::Node;
 
-/// Keys are evicted for memory that is not theirs up to this part of `maxmemory`: evicting more would not free it.
+/// Keys are evicted, and values spilled, for memory that is not theirs up to this part of `maxmemory`: more would not
+/// free it.
 const OVERHEAD_DIVISOR: usize = 4;
 
 /// Turns for which a peak of that memory is remembered, roughly.
@@ -197,9 +198,9 @@ impl Node {
     #[inline]
     fn counted_overhead(&self) -> usize {
         let limit = &self.config.options.memory;
-        match limit.eviction {
-            Some(_) => self.memory.overhead.min(limit.bytes_max / OVERHEAD_DIVISOR),
-            None => self.memory.overhead,
+        match limit.eviction.is_some() || limit.cold_bytes_max > 0 {
+            true => self.memory.overhead.min(limit.bytes_max / OVERHEAD_DIVISOR),
+            false => self.memory.overhead,
         }
     }
 

@@ -19,6 +19,9 @@ use crate::topology::map::META;
 
 /// The keys grow by this part of their limit, and of a value file, between two attempts to spill.
 const STEP_DIVISOR: usize = 64;
+/// A load that exceeds its limit then leaves this part of it free, for the buffers of the node and the gaps that its
+/// spills leave: nothing defragments a store while it loads. Keys that fit are not spilled for that.
+const SPARE_DIVISOR: usize = 8;
 
 /// Keeps the keys of loaded shards within a limit.
 pub struct LoadSpills {
@@ -74,7 +77,8 @@ impl LoadSpills {
         let step = self.bytes_max.max(file_bytes_max()) / STEP_DIVISOR;
         let mut fruitful =
             Vec::from_iter((0..shards.len()).filter(|&it| shards[it].number() != META));
-        while let excess @ 1.. = total(shards).saturating_sub(self.bytes_max)
+        let kept = self.bytes_max - self.bytes_max / SPARE_DIVISOR;
+        while let excess @ 1.. = total(shards).saturating_sub(kept)
             && let Some(&largest) = fruitful
                 .iter()
                 .max_by_key(|&&it| shards[it].store().key_bytes())
@@ -93,7 +97,7 @@ impl LoadSpills {
                 }
             }
         }
-        self.due_bytes = self.bytes_max.max(total(shards) + step);
+        self.due_bytes = kept.max(total(shards) + step);
         Ok(())
     }
 

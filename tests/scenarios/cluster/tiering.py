@@ -108,6 +108,17 @@ def a_command_may_read_more_cold_bytes_than_maxmemory():
 
 
 @scenario(only_marline=True, quick=True)
+def requests_that_wait_cause_no_oom_and_leave_the_hot_values_in_memory():
+    with Server(data="data", options=options(16)) as node, node.connect() as client:
+        fill(node, 20_000)
+        queued = [("MULTI",), *(("SET", "queued", b"x" * 100_000) for _ in range(160))]
+        equal(set(pipeline(client, *queued)), {"OK", "QUEUED"})
+        fill(node, 30_000, 20_000)
+        check(number(node, "used_memory_dataset") > 8 * MEBIBYTE, "the request has displaced the hot values")
+        equal(client.call("EXEC"), ["OK"] * 160)
+
+
+@scenario(only_marline=True, quick=True)
 def doctor_estimates_what_tiering_would_save():
     with Server(data="data", options=["--maxmemory", "32mb"]) as node:
         fill(node, 20_000)
