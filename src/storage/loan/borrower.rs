@@ -172,7 +172,7 @@ pub enum Status<'b> {
     /// It has these loans, by lender, and has run so often without all of its keys.
     Ready(&'b BTreeMap<u16, Loan>, u32),
     /// It has returned its keys, and is not executed.
-    Failed(Refusal),
+    Failed(&'b Refusal),
 }
 
 /// The state of the leader of `main` in one term.
@@ -321,7 +321,7 @@ impl Borrower {
     /// The progress of a unit; `None` if it has ended, or was added in another term.
     pub fn status(&self, number: u64) -> Option<Status<'_>> {
         let unit = self.units.get(&number)?;
-        Some(match (unit.refusal, unit.attempt) {
+        Some(match (&unit.refusal, unit.attempt) {
             (Some(refusal), _) => Status::Failed(refusal),
             (None, _) if unit.loans.values().all(Loan::is_granted) => {
                 Status::Ready(&unit.loans, unit.runs)

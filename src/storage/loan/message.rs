@@ -176,7 +176,7 @@ pub struct Grant {
 }
 
 /// Why a unit does not get its keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Refusal {
     /// A lender has not granted them in time, or no longer waits for the unit that it has referred.
     Unavailable,
@@ -188,7 +188,12 @@ pub enum Refusal {
     Overtaken,
     /// Each run of the unit has needed further keys, until its time was over.
     TooManyRuns,
+    /// A lender cannot read the cold value of this key. Since [`UNREADABLE_VERSION`].
+    Unreadable(Key),
 }
+
+/// The first version of the protocol between nodes that has [`Refusal::Unreadable`].
+pub const UNREADABLE_VERSION: u32 = 29;
 
 /// A blocked command that waits for keys of a lender: its database and its encoded arguments.
 pub type RemoteWaiter = (u8, Bytes);
@@ -254,7 +259,16 @@ encoded! { enum Terms, "the terms of a loan" { 0 => Shared(guards), 1 => Detour 
 encoded! { struct Exclusions { large, awaited } }
 encoded! { struct Request { attempt, round, demand } }
 encoded! { struct Grant { lock, round, contents } }
-encoded! { enum Refusal, "a refusal" { 0 => Unavailable, 1 => TooLarge, 2 => NoMemory, 3 => Overtaken, 4 => TooManyRuns } }
+encoded! {
+    enum Refusal, "a refusal" {
+        0 => Unavailable,
+        1 => TooLarge,
+        2 => NoMemory,
+        3 => Overtaken,
+        4 => TooManyRuns,
+        5 => Unreadable(key),
+    }
+}
 encoded! {
     enum Message, "the message of a loan" {
         0 => Lend(request),

@@ -185,6 +185,42 @@ fn a_read_of_a_damaged_value_is_an_error_and_makes_the_health_critical() {
 }
 
 #[test]
+fn a_unit_across_shards_names_the_damaged_key_of_any_of_them() {
+    buggify::set(Size::HotBytes, Some(1));
+    buggify::set(Size::ValueFile, Some(8 << 10));
+    let mut world = filled(World::bootstrapped(Plan {
+        nodes: 1,
+        replicas: 1,
+        shards: 3,
+        ..Plan::new(seed())
+    }));
+    let shard_of = |world: &World, number: usize| {
+        let keyspace = &world.node(1).unwrap().engine.keyspace;
+        keyspace.shard_of(format!("key{number}").as_bytes())
+    };
+    let [own, lent, sound] =
+        [0, 1, 2].map(|shard| (0..KEYS).find(|&it| shard_of(&world, it) == shard).unwrap());
+    for number in [own, lent] {
+        damage(&mut world, 1, number);
+        let error = format!("-IOERR cannot read the value of 'key{number}'");
+        let keys = format!("key{sound} key{number}");
+        let script = "redis.call('DEL', KEYS[1]) return redis.call('GET', KEYS[2])";
+        for line in [
+            format!("EVAL \"{script}\" 2 {keys}"),
+            format!("BITOP OR key{sound} {keys}"),
+            format!("COPY key{number} key{sound} REPLACE"),
+            format!("LCS {keys}"),
+        ] {
+            let reply = world.request(1, &line);
+            assert!(reply.starts_with(&error), "{line}: {reply:.100}");
+        }
+        check(&mut world, [sound]);
+    }
+    assert_eq!(world.request(1, &format!("DEL key{own} key{lent}")), "2");
+    assert_eq!(world.incarnation(1), 1);
+}
+
+#[test]
 fn a_passing_read_error_moves_the_leadership_and_needs_no_repair() {
     buggify::set(Size::ScrubPeriod, Some(1_000));
     let mut world = filled(cluster(Plan::new(seed())));

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::outbox::TOO_LARGE;
 use super::sharing::{self, Next};
 use super::{pieces, rehearsal, replica, searching};
+use crate::command::codec::Key;
 use crate::command::codec::Trailing;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
@@ -42,7 +43,6 @@ const CHANGES_BEFORE_PAUSE: u32 = 2;
 const OUTDATED_MAX: u32 = 2;
 
 /// What becomes of a unit.
-#[derive(Clone, Copy)]
 pub(super) enum Verdict {
     /// It has run, or was not admitted.
     Ran(Flow),
@@ -50,6 +50,8 @@ pub(super) enum Verdict {
     Waits(Reason),
     /// It is not executed, and gets this error.
     Fails(&'static str),
+    /// The same, because a lender cannot read the value of this key.
+    CannotRead(Key),
 }
 
 /// Takes the next step of an admitted unit.
@@ -102,6 +104,7 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
                 Refusal::TooLarge => TOO_LARGE,
                 Refusal::NoMemory => NO_MEMORY_LEFT,
                 Refusal::Overtaken => once::OVERTAKEN,
+                Refusal::Unreadable(key) => return Verdict::CannotRead(key.clone()),
             });
         }
         Some((_, Status::Waiting)) => {}

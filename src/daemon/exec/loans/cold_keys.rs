@@ -8,7 +8,7 @@ use crate::command::op::Action;
 use crate::command::remote::{Call, Task};
 use crate::command::stream_id::StreamId;
 use crate::exec::{cold_needs, cold_values};
-use crate::loan::message::{Demand, Refusal, Request};
+use crate::loan::message::{Demand, Refusal, Request, UNREADABLE_VERSION};
 use crate::node::Node;
 use crate::node::cold::LentValues;
 use crate::reactor::timer::Nanos;
@@ -24,12 +24,16 @@ const KEPT_NANOS: Nanos = 10_000_000_000;
 const OF_STEP: u64 = u64::MAX;
 
 /// The cold values and chunks that the images and the calls of a loan need.
-fn survey(node: &Node, shard: u16, demand: &Demand) -> Survey {
+///
+/// # Errors
+/// The read of one has failed.
+fn survey(node: &Node, shard: u16, demand: &Demand) -> Result<Survey, Refusal> {
     let (lent, mut survey) = (
         remote::lent(node, shard, demand),
         Survey::new(node.engine.keyspace.streams),
     );
     for (db, key, stored) in lent.stored().filter(|it| !demand.unread.contains(it.1)) {
+        let earlier = survey.values.len();
         let is_copied = match demand.shared_guards() {
             Some(_) => stored.remote_bytes() <= shared_grant::key_bytes_max(),
             None => !lent.is_remote(key, stored) && stored.image_bytes() <= demand.bytes_max(),
@@ -52,8 +56,14 @@ fn survey(node: &Node, shard: u16, demand: &Demand) -> Survey {
                 survey.add(stored, need);
             });
         }
+        if (survey.values[earlier..].iter()).any(|it| it.presence() == Presence::Failed) {
+            return Err(match node.common_version() >= UNREADABLE_VERSION {
+                true => Refusal::Unreadable(key.into()),
+                false => Refusal::Unavailable,
+            });
+        }
     }
-    survey
+    Ok(survey)
 }
 
 /// Passes what a call reads of its key to `add`, as far as that is known before the calls that precede it have run.
@@ -96,13 +106,9 @@ pub(super) fn prefetch(node: &mut Node, shard: u16, request: &Request) -> Result
     if earlier.is_some_and(|it| !it.pinned.is_complete()) {
         return Ok(false);
     }
-    let Survey { values, ahead, .. } = survey(node, shard, &request.demand);
+    let surveyed = survey(node, shard, &request.demand);
+    let Survey { values, ahead, .. } = surveyed.inspect_err(|_| release(node, shard, request))?;
     cold_values::request_ahead(node, &ahead);
-    let lent = &mut node.waiting.cold.lent;
-    if values.iter().any(|it| it.presence() == Presence::Failed) {
-        lent.remove(&(shard, request.attempt));
-        return Err(Refusal::Unavailable);
-    }
     let absent = values.iter().filter(|it| it.presence() == Presence::Absent);
     let bytes = absent.map(ColdValue::bytes).sum();
     // A loan that is too large is refused, or has remote keys.
@@ -116,6 +122,7 @@ pub(super) fn prefetch(node: &mut Node, shard: u16, request: &Request) -> Result
     (values.into_iter()).for_each(|it| node.engine.cold_reads.pin(it, &mut pinned));
     let is_complete = pinned.is_complete();
     let expires_at = node.metrics.clock() + KEPT_NANOS;
+    let lent = &mut node.waiting.cold.lent;
     lent.insert((shard, request.attempt), LentValues { pinned, expires_at });
     Ok(is_complete)
 }

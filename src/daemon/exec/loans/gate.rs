@@ -32,6 +32,7 @@ use crate::node::peers::messages::Message;
 use crate::node::waits::Reason;
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::timer::Nanos;
+use crate::store::cold::prefetch::unreadable_error;
 use crate::wire::reply::encoded;
 use crate::wire::request::Args;
 use crate::wire::request::OwnedArgs;
@@ -87,7 +88,8 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
     let mut verdict = decide(ctx, &unit, shard, handle);
     // An element that is put back has no client that could try again. A shard that has referred it does so itself.
     let referral = || ctx.progress.as_ref()?.crossing.as_ref()?.referral;
-    if unit.needs.is_due && matches!(verdict, Verdict::Fails(_)) && referral().is_none() {
+    let has_failed = matches!(verdict, Verdict::Fails(_) | Verdict::CannotRead(_));
+    if unit.needs.is_due && has_failed && referral().is_none() {
         if let Some(progress) = &mut ctx.progress {
             ctx.node.end_unit(progress);
         }
@@ -98,6 +100,10 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
 
 fn conclude(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, verdict: Verdict) -> Flow {
     let lines = ctx.monitored.take();
+    let fail = |ctx: &mut Context<'_, '_, '_>, text: &str| {
+        let error = encoded(ctx.reply.format(), |it| it.error(text));
+        answer(ctx, unit, shard, (Outcome::Failed, &error))
+    };
     match verdict {
         Verdict::Ran(flow) => {
             lines
@@ -107,10 +113,8 @@ fn conclude(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, verdict:
             flow
         }
         Verdict::Waits(reason) => Flow::Waits(reason),
-        Verdict::Fails(text) => {
-            let error = encoded(ctx.reply.format(), |it| it.error(text));
-            answer(ctx, unit, shard, (Outcome::Failed, &error))
-        }
+        Verdict::Fails(text) => fail(ctx, text),
+        Verdict::CannotRead(key) => fail(ctx, &unreadable_error(&key)),
     }
 }
 
