@@ -65,6 +65,11 @@ impl Cutoff {
     pub fn has_older_reader(&self, values: &ValueFiles) -> bool {
         values.has_reader_among_first(self.readers_begun)
     }
+
+    /// Cancels these readers.
+    pub fn cancel_older_readers(&self, values: &ValueFiles) {
+        values.cancel_readers(self.readers_begun);
+    }
 }
 
 /// The replacement of neighbouring files by one with their live values.

@@ -26,6 +26,9 @@ use sorter::Sorter;
 
 /// Bytes of the values that one step reads, plus the rest of its last one.
 const STEP_BYTES: usize = 256 << 10;
+/// The error of an expansion whose reader is cancelled.
+const CANCELLED: &str =
+    "the disk is full, and needs the space of the values that were deleted meanwhile";
 
 /// The expansion of one snapshot of one shard. It may move between threads.
 pub struct Expansion {
@@ -85,7 +88,7 @@ impl Slice {
     /// Sets its stubs aside, or reads the next values.
     ///
     /// # Errors
-    /// A value is damaged or cannot be read, or the stubs cannot be written.
+    /// A value is damaged or cannot be read, the stubs cannot be written, or the reader is cancelled.
     pub fn expand(self) -> io::Result<Expanded> {
         let Some(mut expansion) = self.expansion else {
             return Ok(Expanded {
@@ -94,6 +97,9 @@ impl Slice {
                 expansion: None,
             });
         };
+        if expansion.reader.is_cancelled() {
+            return Err(io::Error::other(CANCELLED));
+        }
         let mut lengths = Vec::new();
         let blocks = match expansion.is_gathered {
             false => expansion.set_aside(&self.blocks, self.is_last)?,

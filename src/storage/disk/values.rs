@@ -51,6 +51,8 @@ struct State {
     /// The numbers of the readers that have not ended.
     readers: BTreeSet<u64>,
     readers_begun: u64,
+    /// So many first readers should end, because a full disk waits for them.
+    readers_cancelled: u64,
     /// By the name of the file: its first corruption, or else its first failed read.
     damages: BTreeMap<String, Damage>,
     /// The directory that gets the [`marker`]. Only a running node has one.
@@ -361,6 +363,12 @@ impl ValueFiles {
     pub fn has_reader_among_first(&self, count: u64) -> bool {
         self.state().readers.first().is_some_and(|&it| it < count)
     }
+
+    /// [Cancels](ValueReader::is_cancelled) the first `count` readers.
+    pub fn cancel_readers(&self, count: u64) {
+        let mut state = self.state();
+        state.readers_cancelled = state.readers_cancelled.max(count);
+    }
 }
 
 /// A reader of the values of a snapshot. Until it is dropped, no later snapshot makes an id dead.
@@ -368,6 +376,13 @@ pub struct ValueReader {
     /// The files.
     pub files: Arc<ValueFiles>,
     number: u64,
+}
+
+impl ValueReader {
+    /// Whether its owner should give up. Its ids stay readable until it is dropped.
+    pub fn is_cancelled(&self) -> bool {
+        self.number < self.files.state().readers_cancelled
+    }
 }
 
 impl Drop for ValueReader {

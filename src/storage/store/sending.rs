@@ -64,6 +64,9 @@ impl Databases {
             Some(sender) if is_moving && term == Some(sender.term) => {
                 if let Some(copier) = &mut sender.copier {
                     copier.tick();
+                    if copier.is_cancelled() {
+                        self.drop_copier();
+                    }
                 }
                 self.update_pause();
             }

@@ -216,8 +216,8 @@ fn long_keys_move_and_lend_their_chunks() {
     check_both(&mut world, 2);
 }
 
-#[test]
-fn a_copy_of_a_move_keeps_the_chunks_that_its_key_has_lost() {
+/// Nodes that slowly copy `list` to another shard, although it has only ten elements by now.
+fn copying_trimmed_list() -> World {
     let world = filled(plan(3));
     buggify::set(Size::MovedKey, Some(20_000));
     let mut world = play_in(
@@ -239,6 +239,27 @@ fn a_copy_of_a_move_keeps_the_chunks_that_its_key_has_lost() {
     world.run_until("the copy has begun", is_hidden);
     assert_eq!(world.request(1, "LTRIM list 0 9"), "OK");
     assert_eq!(world.request(1, "SAVE"), "OK");
+    world
+}
+
+#[test]
+fn a_copy_of_a_move_begins_again_if_a_full_disk_needs_the_space_of_its_chunks() {
+    let mut world = copying_trimmed_list();
+    world.run_for(SECOND);
+    assert!(value_file_bytes(&world) > LEN * 1_000);
+    let free = world.node(1).unwrap().engine.spill_space_bytes() - 1;
+    world.limit_disk_visibly(1, free);
+    buggify::set(Size::HotBytes, Some(1));
+    world.run_for(3 * SECOND);
+    assert!(value_file_bytes(&world) < LEN * 100);
+    moves::finish(&mut world);
+    check(&mut world, 1, 0..10, |it| format!("LINDEX list {it}"));
+    assert_eq!(world.request(1, "LLEN list"), "10");
+}
+
+#[test]
+fn a_copy_of_a_move_keeps_the_chunks_that_its_key_has_lost() {
+    let mut world = copying_trimmed_list();
     moves::finish(&mut world);
     check(&mut world, 1, 0..10, |it| format!("LINDEX list {it}"));
     assert_eq!(

@@ -174,6 +174,11 @@ fn a_replaced_replica_frees_its_former_values() {
     );
 }
 
+fn is_expanding(world: &mut World) -> bool {
+    let transfers = &world.node(1).unwrap().peers.as_ref().unwrap().snapshots;
+    (transfers.outgoing.as_ref()).is_some_and(|it| it.stage == Stage::Expanding)
+}
+
 #[test]
 fn compaction_waits_for_the_transfer_of_an_earlier_snapshot() {
     let mut world = play_in(cluster(Plan::new(seed())), "crash 3");
@@ -181,16 +186,30 @@ fn compaction_waits_for_the_transfer_of_an_earlier_snapshot() {
     buggify::set(Size::BlocksAhead, Some(1));
     buggify::set(Size::ValueFile, Some(2 << 10));
     let mut world = play_in(world, "start 3\nslow 1 from 3 by 100 ms");
-    let is_expanding = |world: &mut World| {
-        let transfers = &world.node(1).unwrap().peers.as_ref().unwrap().snapshots;
-        (transfers.outgoing.as_ref()).is_some_and(|it| it.stage == Stage::Expanding)
-    };
     world.run_until("the store is free again", is_expanding);
     assert_eq!(world.request(1, "FLUSHALL"), "OK");
     save(&mut world);
     assert!(is_expanding(&mut world));
     let world = play_in(world, "heal\nreplicas are equal\nsleep 1 s");
     assert_eq!((snapshots_sent(&world), bytes(&world, "values-")), (1, 0));
+}
+
+#[test]
+fn a_full_disk_ends_a_transfer_that_keeps_deleted_values() {
+    let mut world = play_in(cluster(Plan::new(seed())), "crash 3");
+    fill(&mut world, KEYS);
+    buggify::set(Size::BlocksAhead, Some(1));
+    buggify::set(Size::ValueFile, Some(2 << 10));
+    let mut world = play_in(world, "start 3\nslow 1 from 3 by 200 ms");
+    world.run_until("the store is free again", is_expanding);
+    assert_eq!(world.request(1, "FLUSHALL"), "OK");
+    save(&mut world);
+    let free = world.node(1).unwrap().engine.spill_space_bytes() - 1;
+    world.limit_disk_visibly(1, free);
+    set(&mut world, 0);
+    world.run_for(2 * SECOND);
+    assert!(bytes(&world, "values-") < 2 * value(0).len());
+    check(&mut play_in(world, "heal\nreplicas are equal"), [0]);
 }
 
 #[test]

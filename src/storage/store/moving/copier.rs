@@ -51,7 +51,7 @@ struct Value {
     content: Long,
     next: usize,
     /// If it has chunks: keeps them from compaction, which knows only those of the store.
-    _reader: Option<ValueReader>,
+    reader: Option<ValueReader>,
 }
 
 impl Value {
@@ -190,6 +190,14 @@ impl Copier {
         self.is_overrun && self.is_forced && self.idle_ticks < IDLE_TICKS
     }
 
+    /// Whether a full disk needs the space of chunks that it has not sent.
+    pub(in crate::store) fn is_cancelled(&self) -> bool {
+        self.queue.iter().any(|it| match &it.content {
+            Content::Value(value) => value.reader.as_ref().is_some_and(ValueReader::is_cancelled),
+            Content::Item(_) => false,
+        })
+    }
+
     /// Ten times a second.
     pub(in crate::store) fn tick(&mut self) {
         self.idle_ticks = self.idle_ticks.saturating_add(1);
@@ -286,7 +294,7 @@ impl Copier {
             encoding,
             content,
             next: 0,
-            _reader: reader,
+            reader,
         };
         self.push(db, Content::Value(Box::new(value)), at.mark, bytes);
     }
