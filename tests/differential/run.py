@@ -26,7 +26,7 @@ from support.deployment import Deployment, has_reply, info  # noqa: E402
 from support.harness import clip  # noqa: E402
 from support.moves import move  # noqa: E402
 from support.resp import Incomplete, Push, encode, encode_inline, split  # noqa: E402
-from support.server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually  # noqa: E402
+from support.server import ALL_COLD, REDIS, REDIS_8, VALKEY, Connection, Server, eventually  # noqa: E402
 
 REPLY_SECONDS = 20
 MINIMIZE_SECONDS = 120
@@ -471,7 +471,7 @@ def main():
     parser.add_argument("--shards", type=int, default=1, help="with --through: the number of shards")
     parser.add_argument("--spread", action="store_true", help="with --through: spread all keys of one shard over four")
     parser.add_argument("--remote", action="store_true", help="with several shards: copy no borrowed key; needs a debug build")
-    parser.add_argument("--cold", action="store_true", help="with --through: spill all values at each tick; needs a debug build")
+    parser.add_argument("--cold", action="store_true", help="with --through: spill all values in each turn; needs a debug build")
     parser.add_argument("--balanced", action="store_true", help="send all commands through a balancer to the one node")
     parser.add_argument("--self-test", action="store_true", help="test that simulated bugs are found")
     options = parser.parse_args()
@@ -488,7 +488,7 @@ def main():
                 Commands.redirects = 0
             return run(Pair(redis, node), options)
         cluster = Deployment(True, shards=options.shards)
-        sizes = ["LentKey=1"] * options.remote + ["HotBytes=1", "ColdValue=1"] * options.cold
+        sizes = ["LentKey=1"] * options.remote + [ALL_COLD] * options.cold
         for node in cluster.nodes if sizes else ():
             node.environment["BUGGIFY"] = ",".join(sizes)
         stack.enter_context(cluster)
@@ -504,7 +504,7 @@ def main():
         if options.cold:
             reads = sum(int(info(node, "tiering")["marline_cold_reads"]) for node in cluster.nodes)
             print(f"{reads} reads of cold values")
-            code = code or int(reads == 0)
+            code = code or int(reads < options.commands / 10)
         cluster.check_health()
         return code
 

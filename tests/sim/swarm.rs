@@ -80,7 +80,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<(Size, usize)> {
             Size::StorePages => return None,
             Size::StepKeys | Size::MovedKey | Size::LentKey | Size::FlatDocument => return None,
             Size::Backlog | Size::HotBytes | Size::ColdValue | Size::ValueFile => return None,
-            Size::ScrubPeriod | Size::Chunk => return None,
+            Size::ScrubPeriod | Size::Chunk | Size::ColdTurns => return None,
             Size::Inflight | Size::SnapshotSlice | Size::BlocksAhead | Size::PendingReplies => 6,
         };
         let chosen = rng.usize(1..=most);

@@ -22,6 +22,8 @@ from support.resp import encode, parse
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 REDIS = str(ROOT / "tests/support/redis-wrapper")
+# With this value of BUGGIFY, a debug build ends each turn with all values on disk. MARLINE_COLD gives it to all nodes.
+ALL_COLD = "HotBytes=1,ColdValue=1,ColdTurns=1"
 # The servers of conda-forge that scripts/install installs, as values of `environment` for a Server(REDIS).
 PEERS = pathlib.Path(os.environ.get("MARLINE_PEERS") or pathlib.Path.home() / ".cache/marline/peers")
 REDIS_8 = {"REDIS_SERVER": str(PEERS / "redis-server-8.8/bin/redis-server")}
@@ -119,6 +121,8 @@ class Server:
     def __init__(self, binary=None, options=(), data=None, prefix=(), environment=None, port=None, host="127.0.0.1"):
         """`data`: data directory, relative to the server's own; without one the data is in memory only.
         `prefix`: command that starts the binary, such as taskset."""
+        if not binary and "MARLINE_COLD" in os.environ:
+            data, environment = data or "data", {"BUGGIFY": ALL_COLD, **(environment or {})}
         self.binary = str(binary or marline_binary())
         self.options = [str(option) for option in options]
         self.prefix, self.environment = list(prefix), environment or {}

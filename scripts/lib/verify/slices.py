@@ -104,6 +104,7 @@ NEXT_MUTATIONS = (
     f"basename -s .patch tests/sim/mutations/*.patch | tail -n +$((SEED + 1)) | head -n {MUTATIONS_IN_TURN}"
 )
 TEN_TIMES = "tests/scenarios/documents/ten_times_the_memory.py"
+APPLICATIONS = "tests/scenarios/{applications/{libraries,programs},documents/{frameworks,search_boxes}}.py"
 WITH_THREADS = "tests/scenarios/{access,applications,cluster,commands,http}"
 
 SLICES = [
@@ -145,9 +146,9 @@ SLICES = [
         RUST_TESTS,
         ("src/", "tests/rust/"),
     ),
-    *folder("access", 1, 2, "engine", "src/protocol/access/ src/net/tls/ src/daemon/node/auth/ src/daemon/server/"),
+    *folder("access", 1, 1, "engine", "src/protocol/access/ src/net/tls/ src/daemon/node/auth/ src/daemon/server/"),
     *folder(
-        "applications", 1, 3, "engine", f"{COMMANDS} src/programs/tools/cli/ README.md docs/netcat.md scripts/lib/"
+        "applications", 1, 1, "engine", f"{COMMANDS} src/programs/tools/cli/ README.md docs/netcat.md scripts/lib/"
     ),
     *folder("cluster", 3, 24, "engine deployment s3", f"{FAILOVERS} src/base/ src/process/ src/programs/tools/ docs/"),
     *folder("commands", 1, 5, "old-redis", COMMANDS),
@@ -167,7 +168,15 @@ SLICES = [
         "frameworks release-binary",
         f"{TEN_TIMES} src/storage/ src/daemon/engine/",
     ),
-    *folder("http", 1, 3, "engine", "src/daemon/server/http/ src/daemon/node/stats/"),
+    *shares(
+        "cold",
+        1,
+        4,
+        f"MARLINE_COLD=1 suite tests scripts/scenarios {APPLICATIONS}",
+        "frameworks",
+        "src/storage/store/ src/daemon/engine/ src/daemon/exec/",
+    ),
+    *folder("http", 1, 2, "engine", "src/daemon/server/http/ src/daemon/node/stats/"),
     *folder("jobs", 1, 2, "engine", "src/programs/jobs/"),
     # Most of these scenarios start a control plane, which takes 500 MB.
     *folder("kubernetes", 2, 14, "deployment", "scripts/packaging/ docs/reference/kubernetes.md", "--numprocesses=3"),

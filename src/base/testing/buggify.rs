@@ -76,11 +76,13 @@ pub enum Size {
     ScrubPeriod,
     /// Bytes of a chunk of a list or a stream.
     Chunk,
+    /// If set beside `HotBytes`, each turn ends with all values cold, so that each command meets them so.
+    ColdTurns,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 26] = [
+    pub const ALL: [Size; 27] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -107,6 +109,7 @@ impl Size {
         Size::ValueFile,
         Size::ScrubPeriod,
         Size::Chunk,
+        Size::ColdTurns,
     ];
 }
 

@@ -19,6 +19,7 @@ use crate::disk::wal::is_full;
 use crate::reactor::timer::Nanos;
 use crate::store::cold::search::{SpillSearch, spill_bytes_max};
 use crate::store::cold::spill::Spill;
+use crate::testing::buggify::{self, Size};
 
 /// A search that has found too little is repeated after this time for each key, so that it takes little CPU time.
 const PAUSE_NANOS_PER_KEY: Nanos = 1_000;
@@ -27,6 +28,10 @@ const PAUSE_NANOS_MIN: Nanos = 100_000_000;
 const BUSY_NANOS: Nanos = 10_000_000;
 /// After so many searches without a stub, a shard counts as exhausted.
 const FUTILE_SEARCHES_MAX: u32 = 50;
+
+fn has_cold_turns() -> bool {
+    buggify::size(Size::ColdTurns, 0) > 0
+}
 
 impl<T: Default + 'static> Engine<T> {
     /// Whether spills may find values in a shard.
@@ -102,6 +107,14 @@ impl<T: Default + 'static> Engine<T> {
         }
         self.end_search(shard, search);
         self.spills.writing.is_none()
+    }
+
+    /// In tests with [`Size::ColdTurns`]: spills all that can be, while the reactor waits.
+    pub fn spill_all_for_tests(&mut self) {
+        if has_cold_turns() {
+            self.spills.searched.clear();
+            while self.spill(usize::MAX) {}
+        }
     }
 
     /// At every tick: lets spills continue if they have space again.
@@ -180,11 +193,15 @@ impl<T: Default + 'static> Engine<T> {
             let file = files.write_values(name, |writer| spill.write(writer, first))?;
             Ok((spill, file))
         };
-        self.defer(Thread::Pool, write, move |engine, written| {
+        let end = move |engine: &mut Engine<T>, written| {
             engine.spills.writing = None;
             engine.on_spill_written(shard, written);
             engine.load_awaited(shard);
-        });
+        };
+        match has_cold_turns() {
+            true => end(self, write()),
+            false => self.defer(Thread::Pool, write, end),
+        }
     }
 
     fn on_spill_written(&mut self, shard: u16, written: io::Result<(Spill, ValueFile)>) {

@@ -24,6 +24,7 @@ fn advance_spills(node: &mut Node, now: Nanos) -> bool {
     node.waiting.cold.end_turn(now);
     node.engine.hot_bytes_max = node.hot_bytes_max().filter(|_| node.has_tiering());
     node.engine.allow_chunks(node.has_chunks());
+    node.engine.spill_all_for_tests();
     let limit = node.config.options.memory.bytes_max;
     if limit == 0 {
         (node.engine).set_caching(file_bytes_max() / 4, !node.memory.account.is_near_limit());

@@ -7,9 +7,9 @@ import subprocess
 import time
 
 from support.copying import compare, content, tool, wait_for_short_expiries, write
-from support.deployment import pipeline
+from support.deployment import info, pipeline
 from support.harness import Skip, check, contains, equal, run, scenario
-from support.server import PEERS, REDIS, REDIS_8, Server, eventually, marline_binary
+from support.server import ALL_COLD, PEERS, REDIS, REDIS_8, Server, eventually, marline_binary
 from support.sql import ask, engine, rows
 
 SPILLS = {"BUGGIFY": "HotBytes=1,ColdValue=1,ValueFile=2000000,Chunk=4000"}
@@ -20,12 +20,12 @@ def value(number):
     return random.Random(number).randbytes(500).hex().encode()
 
 
-def spilling(*options):
+def spilling(*options, environment=SPILLS):
     """A standalone node that spills all values."""
     invalid = {**os.environ, "BUGGIFY": "none"}
     if subprocess.run([marline_binary(), "--version"], env=invalid, capture_output=True, check=False).returncode == 0:
         raise Skip("a release build spills no values")
-    return Server(data="data", options=["--shards", 2, *options], environment=SPILLS)
+    return Server(data="data", options=["--shards", 2, *options], environment=environment)
 
 
 def are_cold(node):
@@ -111,7 +111,7 @@ def the_history_has_the_values_that_compaction_has_removed(tmp_path):
 
 
 @scenario(only_marline=True)
-def a_new_key_replaces_all_value_files_and_check_names_a_damaged_one(tmp_path):
+def a_new_key_replaces_all_value_files_and_the_tools_handle_a_damaged_one(tmp_path):
     keys = ["--encryption-keys", tmp_path / "keys"]
     with spilling(*keys) as node:
         fill(node)
@@ -127,3 +127,16 @@ def a_new_key_replaces_all_value_files_and_check_names_a_damaged_one(tmp_path):
         damaged[len(damaged) // 2] ^= 1
         path.write_bytes(damaged)
         contains(tool("check", *keys, node.data, code=1), path.name)
+        report = tool("recover", "--drop-damaged", *keys, node.data)
+        tool("check", *keys, node.data)
+        node.start()
+        for number in range(KEYS):
+            equal(node.call("GET", f"cold:{number}"), None if f"cold:{number} " in report else value(number))
+
+
+@scenario(only_marline=True)
+def with_cold_turns_each_command_reads_its_value_from_the_disk():
+    with spilling(environment={"BUGGIFY": ALL_COLD}) as node, node.connect() as client:
+        for number in range(20):
+            equal([client.call("HSET", "hash", number, number), client.call("HLEN", "hash")], [1, number + 1])
+        eventually(lambda: int(info(node)["marline_cold_reads"]) >= 20, "values stay in memory")
