@@ -153,7 +153,8 @@ def hot(benchmark: Benchmark) -> None:
     plain, keys = Server(options=["--sync", "1s"], data="data"), hot_keys(benchmark)
     with running({"without tiering": plain}):
         servers = [*filled(benchmark).values(), plain]
-        write(plain, range(benchmark.options.keys))
+        # The hot values lie between others, as they do after spills. Side by side, they would need fewer pages.
+        write(plain, random.Random(1).sample(range(benchmark.options.keys), benchmark.options.keys))
         for server in servers:
             write(server, range(keys))
             settle(server)
@@ -330,6 +331,11 @@ def stream(benchmark: Benchmark) -> None:
         check_memory(benchmark, "with that stream", servers)
 
 
+def moment(has_happened: Callable[[], bool]) -> float:
+    eventually(has_happened, "the new node does not get its replica", 3600)
+    return time.monotonic()
+
+
 def replica(benchmark: Benchmark) -> None:
     with Cluster(limits(benchmark)) as cluster:
         leader = cluster.leader_of("0")
@@ -340,11 +346,13 @@ def replica(benchmark: Benchmark) -> None:
         settle(leader)
         _, goal = sequential_goal(leader)
         with uncached([leader]):
-            begun = time.monotonic()
             new.start()
-            eventually(lambda: new.key_count() == benchmark.options.keys, "the new node lacks keys", 3600)
-            rate = data_bytes(benchmark) / (time.monotonic() - begun)
-    goal_row(benchmark, "a new replica, MB/s", f"{rate / 1e6:,.0f}", f"{goal / 1e6:,.0f}", rate >= goal)
+            begun = moment(lambda: "shard 0: receiving a snapshot" in new.process_log())
+            installed = moment(lambda: "shard 0: installed a snapshot" in new.process_log())
+            loaded = moment(lambda: new.key_count() == benchmark.options.keys)
+    for what, end in (("acknowledges writes", installed), ("has loaded its keys", loaded)):
+        rate = data_bytes(benchmark) / (end - begun)
+        goal_row(benchmark, f"a new replica {what}, MB/s", f"{rate / 1e6:,.0f}", f"{goal / 1e6:,.0f}", rate >= goal)
 
 
 def flush(benchmark: Benchmark) -> None:

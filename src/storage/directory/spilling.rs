@@ -104,9 +104,9 @@ impl LoadSpills {
     /// Spills up to so many bytes of a shard. Returns whether it has further values.
     fn spill(&mut self, shard: &mut Recovery, bytes: usize) -> io::Result<bool> {
         let (number, at_ms) = (shard.number(), shard.applied().at_ms);
-        let search = shard
-            .store_mut()
-            .search_spill(SpillSearch::new(bytes, self.takes_chunks), at_ms);
+        let mut search = SpillSearch::new(bytes, self.takes_chunks);
+        search.takes_ties = true;
+        let search = shard.store_mut().search_spill(search, at_ms);
         let is_fruitful = search.is_fruitful();
         let Some(mut spill) = search.into_spill() else {
             return Ok(false);

@@ -64,6 +64,9 @@ pub struct SpillSearch {
     count: usize,
     /// Whether lists and streams are spilled in chunks. Earlier releases cannot read them.
     takes_chunks: bool,
+    /// Whether a slice also takes the values that are used as little as the last of its part. In a load most are, and
+    /// the search would examine five times as many keys.
+    pub takes_ties: bool,
     /// The databases whose long keys it has examined.
     listed_databases: usize,
     /// The long keys of the current one that it has examined.
@@ -92,6 +95,7 @@ impl SpillSearch {
             spill: Spill::default(),
             count: 0,
             takes_chunks,
+            takes_ties: false,
             listed_databases: 0,
             listed_keys: 0,
             chunked: BTreeSet::new(),
@@ -199,6 +203,9 @@ impl Databases {
         }
         candidates.compact_sort_by(|one, other| other.coldness.cmp(&one.coldness));
         let mut left = candidates.len().div_ceil(TAKEN_DIVISOR);
+        if search.takes_ties && left > 0 {
+            left = candidates.partition_point(|it| it.coldness >= candidates[left - 1].coldness);
+        }
         for Candidate { db, at, .. } in candidates {
             let store = self.get_mut(db);
             if search.is_full() || left == 0 {
