@@ -74,7 +74,7 @@ fn main() {
     };
     if command != "node" {
         warn_of_misspellings();
-        marline::testing::failpoint::set_exit(|reason| process::fail(EXIT_FAILURE, reason));
+        marline::testing::failpoint::set_exit(|reason, _| process::fail(EXIT_FAILURE, reason));
     }
     exit(match command {
         "node" => process::run(rest),

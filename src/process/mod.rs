@@ -16,7 +16,9 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Command, exit};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -43,7 +45,7 @@ use crate::reactor::backend::Backend;
 use crate::reactor::limits::raise_descriptor_limit;
 use crate::reactor::mio_backend::MioBackend;
 use crate::release;
-use crate::testing::failpoint;
+use crate::testing::failpoint::{self, Sequel};
 use crate::tls::Loaded;
 use crate::tls::watch::Watch;
 
@@ -61,6 +63,10 @@ pub const EXIT_FAILURE: i32 = 1;
 pub const EXIT_USAGE: i32 = 2;
 const EXIT_IO: i32 = 74;
 const EXIT_CONFIG: i32 = 78;
+
+/// The path of the program. It is read at the start: an upgrade that replaces the file would change it.
+static EXECUTABLE: LazyLock<PathBuf> =
+    LazyLock::new(|| std::env::current_exe().unwrap_or_default());
 
 /// The forms of the command line.
 pub const USAGE: &str = "\
@@ -140,10 +146,14 @@ pub fn run(args: &[String]) -> ! {
         fail(EXIT_USAGE, error);
     }
     let (values, options) = configuration(&matches);
-    failpoint::set_exit(|reason| {
+    LazyLock::force(&EXECUTABLE);
+    failpoint::set_exit(|reason, sequel| {
         log::error!("{reason}");
         log_output::flush();
-        exit(EXIT_IO)
+        match sequel {
+            Sequel::Exit => exit(EXIT_IO),
+            Sequel::Restart => restart(),
+        }
     });
     serve(values, options, args.to_vec())
 }
@@ -285,19 +295,24 @@ fn end(ended: &io::Result<()>, node: &Node, unix_socket: Option<UnixSocket>) -> 
     }
     log_output::flush();
     if code == 0 && node.lifecycle.restarts {
-        let mut args = std::env::args_os();
-        let mut command = Command::new(&node.lifecycle.executable);
-        let error = command
-            .arg0(args.next().unwrap_or_default())
-            .args(args)
-            .exec();
-        fail(
-            EXIT_FAILURE,
-            format!("cannot restart for the repair: {error}; start this node again"),
-        );
+        restart();
     }
     // Without drops: returning millions of keys to the allocator one by one would take seconds.
     exit(code);
+}
+
+/// Replaces the process by a new one with the same arguments.
+fn restart() -> ! {
+    let mut args = std::env::args_os();
+    let mut command = Command::new(&*EXECUTABLE);
+    let error = command
+        .arg0(args.next().unwrap_or_default())
+        .args(args)
+        .exec();
+    fail(
+        EXIT_FAILURE,
+        format!("cannot restart for the repair: {error}; start this node again"),
+    );
 }
 
 /// A command that connects to the node. With TLS, it names a host for which the certificate is valid.

@@ -373,20 +373,29 @@ fn reach_armed(point: Point) {
     }
 }
 
+/// What follows an [`abort`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sequel {
+    /// Nothing.
+    Exit,
+    /// A new start, which finds the cause on the disk, and mends it or exits.
+    Restart,
+}
+
 /// Reports the reason of an [`abort`], and ends the process.
-static EXIT: OnceLock<fn(&str) -> !> = OnceLock::new();
+static EXIT: OnceLock<fn(&str, Sequel) -> !> = OnceLock::new();
 
 /// Sets how [`abort`] ends the process. Without it, that panics.
-pub fn set_exit(exit: fn(&str) -> !) {
+pub fn set_exit(exit: fn(&str, Sequel) -> !) {
     assert!(EXIT.set(exit).is_ok(), "a process has one way to end");
 }
 
 /// Ends the process after an error from which no caller can continue. A simulated node unwinds to [`catch`] instead.
 #[cold]
-pub fn abort(reason: &str) -> ! {
+pub fn abort(reason: &str, sequel: Sequel) -> ! {
     let Some(node) = COUNTS.with(|counts| counts.running.get()) else {
         match EXIT.get() {
-            Some(exit) => exit(reason),
+            Some(exit) => exit(reason, sequel),
             None => panic!("{reason}"),
         }
     };

@@ -335,13 +335,13 @@ impl ValueFiles {
         (self.state().marker_disk).get_or_insert_with(|| Arc::clone(disk));
     }
 
-    /// Writes the [`marker`] of a corruption, if that is [allowed](Self::allow_marker).
+    /// Writes the [`marker`] of a corruption, if that is [allowed](Self::allow_marker). Returns whether it is.
     ///
     /// # Errors
     /// The disk's.
-    pub fn mark(&self, damage: &Damage) -> io::Result<()> {
+    pub fn mark(&self, damage: &Damage) -> io::Result<bool> {
         let disk = self.state().marker_disk.clone();
-        disk.map_or(Ok(()), |disk| marker::write(disk, damage))
+        disk.map_or(Ok(false), |disk| marker::write(disk, damage).map(|()| true))
     }
 
     /// Begins a reader, which may keep ids that the store no longer has.
@@ -362,6 +362,12 @@ impl ValueFiles {
     /// Whether one of the first `count` readers has not ended.
     pub fn has_reader_among_first(&self, count: u64) -> bool {
         self.state().readers.first().is_some_and(|&it| it < count)
+    }
+
+    /// Whether a cancelled reader has not ended.
+    pub fn has_cancelled_reader(&self) -> bool {
+        let count = self.state().readers_cancelled;
+        self.has_reader_among_first(count)
     }
 
     /// [Cancels](ValueReader::is_cancelled) the first `count` readers.

@@ -1,15 +1,14 @@
 """Values that are on disk only reach every reader. A build for tests spills all of them at once."""
 
-import os
 import random
 import shutil
-import subprocess
 import time
 
+from support.cold import require_spills
 from support.copying import compare, content, tool, wait_for_short_expiries, write
 from support.deployment import info, pipeline
-from support.harness import Skip, check, contains, equal, run, scenario
-from support.server import ALL_COLD, PEERS, REDIS, REDIS_8, Server, eventually, marline_binary
+from support.harness import check, contains, equal, run, scenario
+from support.server import ALL_COLD, PEERS, REDIS, REDIS_8, Server, eventually
 from support.sql import ask, engine, rows
 
 SPILLS = {"BUGGIFY": "HotBytes=1,ColdValue=1,ValueFile=2000000,Chunk=4000"}
@@ -22,9 +21,7 @@ def value(number):
 
 def spilling(*options, environment=SPILLS):
     """A standalone node that spills all values."""
-    invalid = {**os.environ, "BUGGIFY": "none"}
-    if subprocess.run([marline_binary(), "--version"], env=invalid, capture_output=True, check=False).returncode == 0:
-        raise Skip("a release build spills no values")
+    require_spills()
     return Server(data="data", options=["--shards", 2, *options], environment=environment)
 
 

@@ -1,24 +1,17 @@
 """Real processes whose value files are damaged: exit codes, the tools, and the restart for a repair."""
 
 import contextlib
-import os
 import random
-import subprocess
 
 from support.cluster import Cluster
+from support.cold import require_spills
 from support.copying import tool
 from support.deployment import pipeline
-from support.harness import Skip, check, contains, equal, scenario
-from support.server import Server, eventually, marline_binary
+from support.harness import check, contains, equal, scenario
+from support.server import Server, eventually
 
 SPILLS = {"BUGGIFY": "HotBytes=1"}
 KEYS = 40
-
-
-def require_spills():
-    invalid = {**os.environ, "BUGGIFY": "none"}
-    if subprocess.run([marline_binary(), "--version"], env=invalid, capture_output=True, check=False).returncode == 0:
-        raise Skip("a release build spills no values")
 
 
 def value(number):
@@ -41,11 +34,11 @@ def fill(*nodes):
 
 
 def damage(node, number):
-    """Flips a bit of the value of a key, in a stopped node."""
+    """Flips a bit of the value of a key."""
     for path in files_with(node, number):
-        data = bytearray(path.read_bytes())
-        data[data.index(value(number)[400:420])] ^= 1
-        path.write_bytes(data)
+        with path.open("r+b") as file:
+            file.seek(file.read().index(value(number)[400:420]))
+            file.write(bytes([value(number)[400] ^ 1]))
 
 
 def exit_log(node):
@@ -93,5 +86,23 @@ def a_member_restarts_by_itself_and_is_repaired_when_its_scrub_finds_damage():
         contains(node.process_log(), "restarting, to replace the damaged value files")
         check(node.is_running, "the process has ended")
         equal(list(node.data.glob("damaged.values-*")), [])
+        cluster.wait_until_fully_replicated()
+        cluster.wait_until_equal()
+
+
+@scenario(only_marline=True, seconds=40, loopback="the node is given its own environment")
+def a_follower_restarts_by_itself_and_is_repaired_when_a_write_needs_a_damaged_value():
+    require_spills()
+    cluster = Cluster()
+    leader, _, node = cluster.nodes
+    node.environment.update(SPILLS)
+    with cluster:
+        equal(leader.call("CLUSTER", "FAILOVER"), "OK")
+        fill(leader, node)
+        damage(node, 7)
+        equal(leader.call("APPEND", "key7", "!"), 5001)
+        eventually(lambda: "the repair is complete" in node.process_log(), "no repair", 60, 0.2)
+        contains(node.process_log(), "cannot read a value")
+        check(node.is_running, "the process has ended")
         cluster.wait_until_fully_replicated()
         cluster.wait_until_equal()
