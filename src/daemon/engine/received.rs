@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::directory::files::{self, Files};
-use crate::directory::spilling::LoadSpills;
+use crate::directory::spilling::{LoadSpills, without_spare};
 use crate::disk::Damage;
 use crate::disk::values::ValueReader;
 use crate::machine::allocator;
@@ -78,7 +78,7 @@ impl<T: Default + 'static> Engine<T> {
         files: &Files,
         shard: u16,
     ) -> Option<(LoadSpills, ValueReader)> {
-        let (keyspace, hot_bytes_max) = (&self.keyspace, self.hot_bytes_max?);
+        let (keyspace, hot_bytes_max) = (&self.keyspace, without_spare(self.hot_bytes_max?));
         let replicas = (0..keyspace.count()).filter(|&it| !keyspace.is_absent(it));
         let share = hot_bytes_max / replicas.clone().count().max(1);
         // A shard may exceed its share by the memory that the others leave.

@@ -220,7 +220,7 @@ fn replay_log(
 ) -> Result<Replayed, Damage> {
     let disk = &*files.disk;
     let (mut segments, keys) = (Segments::default(), |id| files.secret(id));
-    let mut spills = spilling.map(|it| it.of_part(files, 1, 1));
+    let mut spills = spilling.map(|it| it.of_replay(files));
     let note: OnRecord<'_> = &mut |record, indices| {
         segments.note(record.segment, indices);
         let bytes = record.payload.len() as u64;

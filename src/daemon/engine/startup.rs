@@ -135,6 +135,15 @@ impl Spilling {
         spills.takes_chunks = self.takes_chunks;
         spills
     }
+
+    /// The spills for the replay of the log.
+    pub(super) fn of_replay(&self, files: &Files) -> LoadSpills {
+        let mut spills = self.of_part(files, 1, 1);
+        if !self.shards.is_empty() {
+            spills.keep_spare();
+        }
+        spills
+    }
 }
 
 /// The first record of the new segment.

@@ -129,10 +129,9 @@ impl<T: Default + 'static> Engine<T> {
         self.lacks_spill_space() && self.tiering.tiers.values().any(Tier::awaits_reader)
     }
 
-    /// Writes are rejected until compaction has freed space. A reader may be slow, or wait for those writes itself.
-    fn cancel_readers_in_the_way(&self) {
-        let tiers = self.tiering.tiers.values();
-        for tier in tiers.filter(|it| self.lacks_spill_space() && it.awaits_reader()) {
+    /// Cancels the readers that compaction waits for.
+    pub fn cancel_readers_in_the_way(&self) {
+        for tier in self.tiering.tiers.values().filter(|it| it.awaits_reader()) {
             (tier.planned).inspect(|it| it.cancel_older_readers(&tier.values));
         }
     }
@@ -154,7 +153,6 @@ impl<T: Default + 'static> Engine<T> {
         if let Some(files) = files.filter(|_| !self.is_loading()).cloned() {
             self.configure_caches();
             self.queue_for_deleted();
-            self.cancel_readers_in_the_way();
             self.continue_compaction(files);
         }
     }

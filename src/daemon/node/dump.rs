@@ -166,6 +166,8 @@ fn failure(cx: &Cx<'_, Node>, transfer: &Transfer) -> Option<String> {
         Some("a replica was replaced")
     } else if shards.into_iter().flatten().any(has_failed) {
         Some("no memory for the old values of changed keys")
+    } else if (transfer.expansion.as_ref()).is_some_and(|it| it.is_cancelled()) {
+        Some("the full disk needs the space of deleted values")
     } else {
         let is_stalled = cx.net.now().saturating_sub(transfer.written_at) > STALL_NANOS_MAX;
         is_stalled.then_some("it has read nothing for 30 s")

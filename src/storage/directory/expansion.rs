@@ -26,9 +26,6 @@ use sorter::Sorter;
 
 /// Bytes of the values that one step reads, plus the rest of its last one.
 const STEP_BYTES: usize = 256 << 10;
-/// The error of an expansion whose reader is cancelled.
-const CANCELLED: &str =
-    "the disk is full, and needs the space of the values that were deleted meanwhile";
 
 /// The expansion of one snapshot of one shard. It may move between threads.
 pub struct Expansion {
@@ -88,7 +85,7 @@ impl Slice {
     /// Sets its stubs aside, or reads the next values.
     ///
     /// # Errors
-    /// A value is damaged or cannot be read, the stubs cannot be written, or the reader is cancelled.
+    /// A value is damaged or cannot be read, or the stubs cannot be written.
     pub fn expand(self) -> io::Result<Expanded> {
         let Some(mut expansion) = self.expansion else {
             return Ok(Expanded {
@@ -97,9 +94,6 @@ impl Slice {
                 expansion: None,
             });
         };
-        if expansion.reader.is_cancelled() {
-            return Err(io::Error::other(CANCELLED));
-        }
         let mut lengths = Vec::new();
         let blocks = match expansion.is_gathered {
             false => expansion.set_aside(&self.blocks, self.is_last)?,
@@ -139,6 +133,12 @@ impl Expansion {
     /// The number of its shard.
     pub fn shard(&self) -> u16 {
         self.reader.files.shard()
+    }
+
+    /// Whether a full disk waits for its end. One for a client then gives up. One for a backup or a replica continues:
+    /// each later attempt could be cancelled as well.
+    pub fn is_cancelled(&self) -> bool {
+        self.reader.is_cancelled()
     }
 
     fn set_aside(&mut self, blocks: &[Vec<u8>], is_last: bool) -> io::Result<Vec<Vec<u8>>> {

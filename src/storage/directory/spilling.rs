@@ -26,7 +26,8 @@ const SPARE_DIVISOR: usize = 8;
 /// Keeps the keys of loaded shards within a limit.
 pub struct LoadSpills {
     files: Files,
-    bytes_max: usize,
+    /// The bytes of the keys that an attempt leaves.
+    kept_bytes: usize,
     /// Whether lists and streams are spilled in chunks.
     pub takes_chunks: bool,
     /// The time with which removed files enter the history, if there is one.
@@ -43,12 +44,17 @@ fn bytes_of(shard: &Recovery) -> usize {
     shard.store().memory_bytes() - shard.store().free_bytes()
 }
 
+/// The part of a limit that a load keeps to once it spills.
+pub fn without_spare(bytes_max: usize) -> usize {
+    bytes_max - bytes_max / SPARE_DIVISOR
+}
+
 impl LoadSpills {
     /// Spills for a start, when the keys take more than so many bytes.
     pub fn new(files: Files, bytes_max: usize, history_ms: Option<u64>) -> LoadSpills {
         LoadSpills {
             files,
-            bytes_max,
+            kept_bytes: without_spare(bytes_max),
             takes_chunks: false,
             history_ms,
             given: None,
@@ -58,11 +64,17 @@ impl LoadSpills {
     }
 
     /// Spills for one shard of a running node, which begins no other spill of that shard meanwhile.
-    pub fn beside(files: Files, bytes_max: usize, values: Arc<ValueFiles>) -> LoadSpills {
+    pub fn beside(files: Files, kept_bytes: usize, values: Arc<ValueFiles>) -> LoadSpills {
         LoadSpills {
             given: Some(values),
-            ..LoadSpills::new(files, bytes_max, None)
+            kept_bytes,
+            ..LoadSpills::new(files, kept_bytes, None)
         }
+    }
+
+    /// Leaves the spare memory free from the beginning, because an earlier part of the load has spilled.
+    pub fn keep_spare(&mut self) {
+        self.due_bytes = self.kept_bytes;
     }
 
     /// Spills values of these shards, if their keys exceed the limit. On a full disk the values stay in memory.
@@ -74,11 +86,10 @@ impl LoadSpills {
         if self.due_bytes == usize::MAX || total(shards) <= self.due_bytes {
             return Ok(());
         }
-        let step = self.bytes_max.max(file_bytes_max()) / STEP_DIVISOR;
+        let step = self.kept_bytes.max(file_bytes_max()) / STEP_DIVISOR;
         let mut fruitful =
             Vec::from_iter((0..shards.len()).filter(|&it| shards[it].number() != META));
-        let kept = self.bytes_max - self.bytes_max / SPARE_DIVISOR;
-        while let excess @ 1.. = total(shards).saturating_sub(kept)
+        while let excess @ 1.. = total(shards).saturating_sub(self.kept_bytes)
             && let Some(&largest) = fruitful
                 .iter()
                 .max_by_key(|&&it| shards[it].store().key_bytes())
@@ -97,7 +108,7 @@ impl LoadSpills {
                 }
             }
         }
-        self.due_bytes = kept.max(total(shards) + step);
+        self.due_bytes = self.kept_bytes.max(total(shards) + step);
         Ok(())
     }
 

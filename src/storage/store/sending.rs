@@ -60,11 +60,15 @@ impl Databases {
     pub fn tick_sender(&mut self, term: Option<u64>) {
         let layout = self.ledger.latest().layout();
         let is_moving = layout.is_some_and(|it| !it.moves.is_empty());
+        // The queue of a copier may be long.
+        let may_be_cancelled = self
+            .value_files()
+            .is_some_and(|it| it.has_cancelled_reader());
         match &mut self.sender {
             Some(sender) if is_moving && term == Some(sender.term) => {
                 if let Some(copier) = &mut sender.copier {
                     copier.tick();
-                    if copier.is_cancelled() {
+                    if may_be_cancelled && copier.is_cancelled() {
                         self.drop_copier();
                     }
                 }

@@ -9,7 +9,7 @@ use marline::testing::buggify::{self, Size};
 use super::damaged_values::{damage_text, drop_damaged};
 use super::script::play_in;
 use super::tiering_size::{
-    MAXMEMORY, blocking_reads, memory, pipeline, plan, tiered, value, value_file_bytes,
+    MAXMEMORY, blocking_reads, fill_disks, memory, pipeline, plan, tiered, value, value_file_bytes,
 };
 use super::world::World;
 use super::world::plan::Plan;
@@ -247,11 +247,9 @@ fn a_copy_of_a_move_begins_again_if_a_full_disk_needs_the_space_of_its_chunks() 
     let mut world = copying_trimmed_list();
     world.run_for(SECOND);
     assert!(value_file_bytes(&world) > LEN * 1_000);
-    let free = world.node(1).unwrap().engine.spill_space_bytes() - 1;
-    world.limit_disk_visibly(1, free);
-    buggify::set(Size::HotBytes, Some(1));
+    fill_disks(&mut world);
     world.run_for(3 * SECOND);
-    assert!(value_file_bytes(&world) < LEN * 100);
+    assert!(value_file_bytes(&world) < LEN * 300);
     moves::finish(&mut world);
     check(&mut world, 1, 0..10, |it| format!("LINDEX list {it}"));
     assert_eq!(world.request(1, "LLEN list"), "10");

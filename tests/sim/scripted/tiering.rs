@@ -195,24 +195,6 @@ fn compaction_waits_for_the_transfer_of_an_earlier_snapshot() {
 }
 
 #[test]
-fn a_full_disk_ends_a_transfer_that_keeps_deleted_values() {
-    let mut world = play_in(cluster(Plan::new(seed())), "crash 3");
-    fill(&mut world, KEYS);
-    buggify::set(Size::BlocksAhead, Some(1));
-    buggify::set(Size::ValueFile, Some(2 << 10));
-    let mut world = play_in(world, "start 3\nslow 1 from 3 by 200 ms");
-    world.run_until("the store is free again", is_expanding);
-    assert_eq!(world.request(1, "FLUSHALL"), "OK");
-    save(&mut world);
-    let free = world.node(1).unwrap().engine.spill_space_bytes() - 1;
-    world.limit_disk_visibly(1, free);
-    set(&mut world, 0);
-    world.run_for(2 * SECOND);
-    assert!(bytes(&world, "values-") < 2 * value(0).len());
-    check(&mut play_in(world, "heal\nreplicas are equal"), [0]);
-}
-
-#[test]
 fn spills_and_loads_during_snapshots_lose_no_value() {
     let mut world = standalone(seed());
     buggify::set(Size::SnapshotSlice, Some(1));

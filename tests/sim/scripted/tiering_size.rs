@@ -455,6 +455,48 @@ fn a_full_disk_gives_nospace_and_deleting_keys_cures_it() {
     fill(&mut world, count + 20..count + 60);
 }
 
+/// Leaves the disks space for their logs, but not for spills, and lets the nodes exceed their memory.
+pub(super) fn fill_disks(world: &mut World) {
+    fill(world, KEYS..KEYS + 100);
+    for node in world.members() {
+        let free = world.node(node).unwrap().engine.spill_space_bytes() / 2;
+        world.limit_disk_visibly(node, free);
+    }
+    let limit = memory(world, 1) - 50 * VALUE_BYTES;
+    assert_eq!(
+        world.request(1, &format!("CONFIG SET maxmemory {limit}")),
+        "OK"
+    );
+    world.run_until("writes need space", |world| {
+        world.node(1).unwrap().is_disk_full()
+    });
+}
+
+#[test]
+fn a_full_disk_ends_a_sync_that_keeps_deleted_values() {
+    let mut world = tiered(plan(1), 100 << 20);
+    fill(&mut world, 0..KEYS);
+    world.run_for(SECOND);
+    let client = world.connect(1);
+    // It reads a few values in each of its slow steps.
+    buggify::set(Size::ValueFile, Some(2 << 10));
+    world.slow_disk(1, Some(SECOND / 20));
+    world.send(client, "REPLCONF rdb-only 1\nSYNC");
+    world.run_for(SECOND);
+    assert_eq!(world.request(1, "FLUSHALL"), "OK");
+    assert_eq!(world.request(1, "SAVE"), "OK");
+    world.run_for(SECOND);
+    assert!(value_file_bytes(&world) > 2_000 * VALUE_BYTES);
+    assert!(world.node(1).unwrap().waiting.dump.is_some());
+    fill_disks(&mut world);
+    world.run_for(SECOND);
+    assert!(world.is_closed(client));
+    world.slow_disk(1, None);
+    world.run_for(2 * SECOND);
+    assert!(value_file_bytes(&world) < 500 * VALUE_BYTES);
+    fill(&mut world, 0..100);
+}
+
 #[test]
 fn nodes_without_space_for_spills_hand_over_and_a_majority_of_them_stops_the_writes() {
     let mut world = tiered(plan(3), 100 << 20);

@@ -33,6 +33,9 @@ pub const MOVED: &str = "TRYAGAIN another node leads the shard";
 /// The error of a scan that cannot keep the old values of changed keys.
 const NO_MEMORY: &str =
     "OOM the node has no memory for the old values of keys that change during the query";
+/// The error of a scan whose expansion is cancelled.
+const NO_SPACE: &str =
+    "NOSPACE the full disk needs the space of values that were deleted during the query";
 /// The error of a scan whose expansion has failed.
 const UNREADABLE: &str = "ERR the node cannot read the values on its disk; its log has the cause";
 
@@ -74,15 +77,12 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
     };
     scan.is_scheduled = false;
     let keyspace = &mut cx.app.engine.keyspace;
-    if scan
-        .shards
-        .iter()
-        .any(|&it| keyspace.has_snapshot_failed(it))
-    {
+    let is_cancelled = scan.expansion.take_if(|it| it.is_cancelled()).is_some();
+    if is_cancelled || (scan.shards.iter()).any(|&it| keyspace.has_snapshot_failed(it)) {
         scan.shards
             .drain(..)
             .for_each(|it| keyspace.abandon_snapshot(it));
-        scan.loss = Some(NO_MEMORY);
+        scan.loss = Some(if is_cancelled { NO_SPACE } else { NO_MEMORY });
     }
     let Some(mut converter) = scan.converter.take_if(|_| scan.loss.is_none()) else {
         return advance(cx.app, &mut cx.net, conn);
