@@ -8,6 +8,7 @@ from support.cluster import Cluster
 from support.copying import tool
 from support.deployment import info, pipeline, transaction
 from support.harness import check, contains, equal, run, scenario
+from support.monitoring import scrape
 from support.server import PEERS, REDIS, REDIS_8, Server, eventually, marline_binary
 
 MEBIBYTE = 1 << 20
@@ -73,7 +74,8 @@ def tiering_needs_maxmemory_and_a_data_directory(tmp_path):
         contains(result.stdout + result.stderr, reason)
     with Server(data="data") as node:
         contains(str(node.call("CONFIG", "SET", "tiering-size", "1gb")), "requires maxmemory")
-        equal(node.call("CONFIG", "SET", "tiering-size", "1gb", "maxmemory", "64mb"), "OK")
+        equal(node.call("CONFIG", "SET", "tiering-size", "1tb", "maxmemory", "64mb"), "OK")
+        equal(number(node, "marline_tiering_size"), 1 << 40)
         contains(str(node.call("CONFIG", "SET", "maxmemory", 0)), "requires maxmemory")
 
 
@@ -91,6 +93,9 @@ def a_node_holds_more_than_maxmemory_and_reports_it():
         with node.connect() as client:
             equal(transaction(client, read(1), ("APPEND", "key:3", "!"), read(2)), [value(1), 1001, value(2)])
         check(number(node, "marline_cold_reads") > count / 2, "reads are not counted")
+        metrics = scrape(node, None)
+        equal(metrics["marline_tiering_size_bytes"], 1 << 30)
+        check(18 * MEBIBYTE < metrics["marline_cold_bytes"] < 32 * MEBIBYTE, "the metrics lack the cold values")
         contains(info(node)["marline_wait_disk"], "waiting=0")
         check("memory" not in info(node)["marline_verdict"], "the health warns of memory that spills free")
         equal(node.call("CONFIG", "SET", "tiering-size", "18mb", "maxmemory", "8mb"), "OK")
