@@ -138,7 +138,7 @@ SLICES = [
         RUST_TESTS,
         ("src/storage/loan/", "tests/rust/loan_model/", "tests/rust/dead_values.rs"),
     ),
-    Slice("scripted", 6, "MARLINE_SEED=3 " + rust("--test main scripted::"), RUST_TESTS, REPLICATION),
+    Slice("scripted", 4, "MARLINE_SEED=3 " + rust("--test main scripted::"), RUST_TESTS, REPLICATION),
     Slice(
         "rust",
         5,
@@ -251,6 +251,15 @@ SLICES = [
         'MARLINE_BIN="$TARGET/release/marline" scripts/soak endurance --minutes 10 --seed "$SEED"',
         ("clients", "engine", "release-binary"),
         ("src/", "sql/", "Cargo.", "tests/endurance/", "docs/operations.md"),
+        fresh_seed,
+    ),
+    Slice(
+        "endurance-cold",
+        4,
+        'MARLINE_BIN="$TARGET/release/marline" scripts/soak endurance --minutes 3 --nodes 3 --maxmemory 64 '
+        '--tiering 576 --seed "$SEED"',
+        ("clients", "engine", "release-binary"),
+        ("src/storage/", "src/daemon/", "tests/endurance/"),
         fresh_seed,
     ),
 ]

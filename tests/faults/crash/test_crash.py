@@ -4,6 +4,7 @@ import pytest
 
 from faults.crash import canary, faults, selftest
 from faults.crash.cycles import Statistics, kill_cycles, power_cycles
+from support.cold import require_spills
 from support.node import Node
 
 pytestmark = pytest.mark.counts_writes
@@ -31,6 +32,30 @@ def test_power_failure_loses_no_acknowledged_write(options, encrypted):
     with Node(encrypted=encrypted, faulty=True) as node:
         power_cycles(max(5, options.cycles // 5), options.seed, total, node)
     print(total)
+
+
+@pytest.fixture
+def _spills(monkeypatch):
+    faults.require_marline()
+    require_spills()
+    monkeypatch.setenv("BUGGIFY", "HotBytes=1,ColdValue=1,ValueFile=200000")
+
+
+@pytest.mark.usefixtures("_spills")
+@pytest.mark.parametrize("cycles", [kill_cycles, power_cycles])
+@pytest.mark.parametrize("encrypted", [False, True], ids=["plain", "encrypted"])
+def test_crash_loses_no_cold_value(options, cycles, encrypted):
+    total = Statistics()
+    with Node(encrypted=encrypted, faulty=cycles is power_cycles) as node:
+        cycles(options.cycles, options.seed, total, node)
+        assert any(node.data.glob("values-*"))
+    print(total)
+
+
+@pytest.mark.usefixtures("_spills")
+@pytest.mark.parametrize("call", ["fail_sync", "fail_write"])
+def test_failing_disk_loses_no_cold_value(options, call):
+    print(faults.fail_under_load(options, call))
 
 
 @pytest.mark.parametrize(

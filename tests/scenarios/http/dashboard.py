@@ -86,6 +86,14 @@ def page_finds_keys_formats_json_and_names_the_next_step(server):
 
 
 @scenario(only_marline=True, seconds=180)
+def page_shows_the_values_on_disk():
+    with Server(data="data", options=["--maxmemory", "12mb", "--tiering-size", "1gb"]) as node:
+        for number in range(200):
+            equal(node.call("SET", number, "x" * 100_000), "OK")
+        run(*browser(node, "cold"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=180)
 def page_shows_a_cluster_and_its_jobs():
     """Also on a phone and without JavaScript; then a node is killed."""
     # The task with the line `slow` runs until its worker is stopped.

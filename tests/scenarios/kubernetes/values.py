@@ -64,12 +64,13 @@ def the_standby_replaces_only_a_named_cluster():
 @scenario(only_marline=True)
 def values_of_a_file_become_options_of_the_node(tmp_path):
     (tmp_path / "values").write_text(
-        "nodes: {count: 5, memory: 3Gi, options: {maxclients: 1000000, sentinel-roles: yes, replicas: 5}}\n"
+        "nodes: {count: 5, memory: 3Gi, tiering: 20Gi,\n"
+        "  options: {maxclients: 1000000, sentinel-roles: yes, replicas: 5}}\n"
         "backup: {every: 2d}"
     )
     (node,) = rendered("-f", tmp_path / "values")["StatefulSet", "marline"]["spec"]["template"]["spec"]["containers"]
     options = "--backup-max-age=2940m --maxclients=1000000 --maxmemory=2304mb --replicas=5 --sentinel-roles=yes"
-    equal(node["args"][-5:], options.split(), "options")
+    equal(node["args"][-6:], [*options.split(), "--tiering-size=20480mb"], "options")
 
 
 @scenario(only_marline=True)

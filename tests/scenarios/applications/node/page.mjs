@@ -506,8 +506,13 @@ async function failover() {
   await shoot(page, "failover");
 }
 
+async function cold() {
+  const page = await open(DESKTOP);
+  await eventually(async () => assert.match((await column(page, "memory"))[0] ?? "", /iB of .*, and [\d.]+ MiB on disk$/));
+}
+
 try {
-  await { keys, search, cluster, move, sql, login, counts, spread, fifty, documents, sketches, failover }[part]();
+  await { cold, keys, search, cluster, move, sql, login, counts, spread, fifty, documents, sketches, failover }[part]();
 } finally {
   await browser.close();
 }
