@@ -11,9 +11,9 @@
 
 use super::account;
 use super::cold_needs::{self, Parsed};
-use super::tiering;
+use super::{tiering, wake as waking};
 use crate::command::data::Command;
-use crate::command::spec::{CommandSpec, Keys};
+use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::command::{parse, resolve};
 use crate::engine::keyspace::View;
 use crate::node::Node;
@@ -25,6 +25,7 @@ use crate::node::waits::{Reason, Waits};
 use crate::order::outcome::Outcome;
 use crate::reactor::net::Net;
 use crate::store::cold::cache::Presence;
+use crate::store::cold::needs::Need;
 use crate::store::cold::prefetch::{ColdValue, unreadable_error};
 use crate::store::cold::survey::Survey;
 use crate::store::working;
@@ -61,8 +62,17 @@ pub(super) fn require<'a>(
         ctx.node.engine.at_ms(),
         Survey::new(ctx.node.engine.keyspace.streams),
     );
+    // A client of BLMOVE is served directly after the command that adds its element, and cannot wait then.
+    let may_wake = !ctx.node.waiting.blocked.queues.is_empty()
+        && spec.is(flag::DENYOOM)
+        && ctx.node.engine.keyspace.borrowed().is_none();
     cold_needs::for_each(ctx.node, parsed, &mut |node, key, need| {
         (node.engine.keyspace).survey((db, key), need, view, at_ms, &mut survey);
+        if may_wake {
+            for to in waking::destinations(node, &(db, key.into()), args.len()) {
+                (node.engine.keyspace).survey((db, &to), Need::Value, view, at_ms, &mut survey);
+            }
+        }
     });
     (!survey.is_empty()).then(|| obtain(ctx, parsed, survey))?
 }

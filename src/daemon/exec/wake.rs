@@ -121,6 +121,20 @@ fn parsed<'w>(node: &Node, waiter: &'w Waiter) -> Option<Command<'w>> {
     .ok()
 }
 
+/// The lists of the same shard to which the first `count` clients that wait for a list will move its elements.
+pub(super) fn destinations(node: &Node, key: &DbKey, count: usize) -> Vec<Box<[u8]>> {
+    let (queues, keyspace) = (&node.waiting.blocked.queues, &node.engine.keyspace);
+    let next = |after: u64| queues.next(key, &Interest::List, after);
+    let waiters = std::iter::successors(next(0), |&(number, _)| next(number));
+    let destination = |(_, waiter)| match parsed(node, waiter)? {
+        Command::Many(Many::MoveElement { to, .. }) => {
+            (keyspace.shard_of(to) == keyspace.shard_of(&key.1)).then(|| to.into())
+        }
+        _ => None,
+    };
+    waiters.take(count).filter_map(destination).collect()
+}
+
 /// Whether a stream has entries that a client of XREAD does not know.
 fn has_entries(node: &Node, command: &Command<'_>, key: &DbKey) -> bool {
     let (Command::Many(Many::ReadStreams { keys, after, .. }), Some(stored)) =

@@ -201,6 +201,26 @@ fn commands_on_declared_keys_do_not_block_a_reactor() {
 }
 
 #[test]
+fn a_push_reads_the_destinations_of_the_clients_that_it_wakes() {
+    let mut world = tiered(plan(3), 10 << 20);
+    let clients = [1, 2].map(|node| {
+        let push = format!("RPUSH taken{node} {}", value(node));
+        assert_eq!(world.request(node, &push), "1");
+        let client = world.connect(node);
+        world.send(client, &format!("BLMOVE jobs taken{node} LEFT RIGHT 0"));
+        world.run_for(SECOND);
+        client
+    });
+    fill(&mut world, 0..KEYS);
+    assert!(is_cold(&world, 1, "taken1") && is_cold(&world, 1, "taken2"));
+    assert_eq!(world.request(3, "RPUSH jobs a b"), "2");
+    let replies = clients.map(|it| world.wait_for_line(it, SECOND).unwrap());
+    assert_eq!(replies, ["a", "b"]);
+    assert_eq!(world.request(1, "LLEN taken2"), "2");
+    assert_eq!(blocking_reads(&mut world), 0);
+}
+
+#[test]
 fn a_lender_reads_its_values_before_it_locks_them() {
     let mut world = tiered(
         Plan {
