@@ -239,14 +239,14 @@ fn copying_trimmed_list() -> World {
     world.run_until("the copy has begun", is_hidden);
     assert_eq!(world.request(1, "LTRIM list 0 9"), "OK");
     assert_eq!(world.request(1, "SAVE"), "OK");
+    world.run_for(SECOND);
+    assert!(value_file_bytes(&world) > LEN * 1_000);
     world
 }
 
 #[test]
 fn a_copy_of_a_move_begins_again_if_a_full_disk_needs_the_space_of_its_chunks() {
     let mut world = copying_trimmed_list();
-    world.run_for(SECOND);
-    assert!(value_file_bytes(&world) > LEN * 1_000);
     fill_disks(&mut world);
     world.run_for(3 * SECOND);
     assert!(value_file_bytes(&world) < LEN * 300);
@@ -259,6 +259,7 @@ fn a_copy_of_a_move_begins_again_if_a_full_disk_needs_the_space_of_its_chunks() 
 fn a_copy_of_a_move_keeps_the_chunks_that_its_key_has_lost() {
     let mut world = copying_trimmed_list();
     moves::finish(&mut world);
+    assert!(world.node(1).unwrap().engine.value_damage().is_none());
     check(&mut world, 1, 0..10, |it| format!("LINDEX list {it}"));
     assert_eq!(
         (world.request(1, "LLEN list"), world.incarnation(1)),
