@@ -342,8 +342,7 @@ pub fn parse_bytes(text: &str) -> Option<u64> {
         "mb" | "mi" | "mib" => 1 << 20,
         "g" => 1_000_000_000,
         "gb" | "gi" | "gib" => 1 << 30,
-        "t" => 1_000_000_000_000,
-        "tb" | "ti" | "tib" => 1 << 40,
+        "ti" | "tib" => 1 << 40,
         _ => return None,
     };
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));

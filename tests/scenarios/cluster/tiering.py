@@ -74,7 +74,7 @@ def tiering_needs_maxmemory_and_a_data_directory(tmp_path):
         contains(result.stdout + result.stderr, reason)
     with Server(data="data") as node:
         contains(str(node.call("CONFIG", "SET", "tiering-size", "1gb")), "requires maxmemory")
-        equal(node.call("CONFIG", "SET", "tiering-size", "1tb", "maxmemory", "64mb"), "OK")
+        equal(node.call("CONFIG", "SET", "tiering-size", "1tib", "maxmemory", "64mb"), "OK")
         equal(number(node, "marline_tiering_size"), 1 << 40)
         contains(str(node.call("CONFIG", "SET", "maxmemory", 0)), "requires maxmemory")
 
