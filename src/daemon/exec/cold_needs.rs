@@ -6,7 +6,9 @@ use crate::command::spec::CommandSpec;
 use crate::command::stream_id::{ReadFrom, StreamId};
 use crate::engine::interpreter::collections::pop_action;
 use crate::engine::interpreter::streams::action_of;
+use crate::engine::keyspace::DbKey;
 use crate::node::Node;
+use crate::node::clients::blocked::{Interest, Waiter};
 use crate::node::peers::TRANSFERS_VERSION;
 use crate::store::cold::needs::Need;
 use crate::wire::request::Args;
@@ -117,4 +119,18 @@ pub fn of_operations<'a>(many: &Many<'a>, add: &mut dyn FnMut(&'a [u8], Need<'_>
         _ => return false,
     }
     true
+}
+
+/// The lists of the same shard to which the first `count` clients that wait for a list will move its elements.
+pub(super) fn destinations(node: &Node, key: &DbKey, count: usize) -> Vec<Box<[u8]>> {
+    let (queues, keyspace) = (&node.waiting.blocked.queues, &node.engine.keyspace);
+    let next = |after: u64| queues.next(key, &Interest::List, after);
+    let waiters = std::iter::successors(next(0), |&(number, _)| next(number));
+    let destination = |(_, waiter): (u64, &Waiter)| match waiter.command(node.engine.time())? {
+        Command::Many(Many::MoveElement { to, .. }) => {
+            (keyspace.shard_of(to) == keyspace.shard_of(&key.1)).then(|| to.into())
+        }
+        _ => None,
+    };
+    waiters.take(count).filter_map(destination).collect()
 }

@@ -11,7 +11,7 @@
 
 use super::account;
 use super::cold_needs::{self, Parsed};
-use super::{tiering, wake as waking};
+use super::tiering;
 use crate::command::data::Command;
 use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::command::{parse, resolve};
@@ -69,7 +69,7 @@ pub(super) fn require<'a>(
     cold_needs::for_each(ctx.node, parsed, &mut |node, key, need| {
         (node.engine.keyspace).survey((db, key), need, view, at_ms, &mut survey);
         if may_wake {
-            for to in waking::destinations(node, &(db, key.into()), args.len()) {
+            for to in cold_needs::destinations(node, &(db, key.into()), args.len()) {
                 (node.engine.keyspace).survey((db, &to), Need::Value, view, at_ms, &mut survey);
             }
         }

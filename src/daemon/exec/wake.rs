@@ -55,7 +55,9 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
                 if access::is_locked(node, shard, table::spec(command), waiter.args.args()) {
                     node.loans.has_unserved = true;
                 } else if interest != Interest::Entries
-                    || parsed(node, waiter).is_some_and(|it| has_entries(node, &it, &key))
+                    || waiter
+                        .command(node.engine.time())
+                        .is_some_and(|it| has_entries(node, &it, &key))
                 {
                     serve_waiter(node, net, number, handle);
                 }
@@ -108,31 +110,6 @@ fn is_ready(node: &Node, key: &DbKey, interest: &Interest) -> bool {
             stream_groups::has_result(it.read(), group, *claim_ms, node.engine.at_ms())
         }),
     }
-}
-
-fn parsed<'w>(node: &Node, waiter: &'w Waiter) -> Option<Command<'w>> {
-    let spec = table::spec(waiter.ticket.command);
-    parse::data(
-        spec,
-        waiter.args.args(),
-        node.engine.time(),
-        waiter.ticket.db,
-    )?
-    .ok()
-}
-
-/// The lists of the same shard to which the first `count` clients that wait for a list will move its elements.
-pub(super) fn destinations(node: &Node, key: &DbKey, count: usize) -> Vec<Box<[u8]>> {
-    let (queues, keyspace) = (&node.waiting.blocked.queues, &node.engine.keyspace);
-    let next = |after: u64| queues.next(key, &Interest::List, after);
-    let waiters = std::iter::successors(next(0), |&(number, _)| next(number));
-    let destination = |(_, waiter)| match parsed(node, waiter)? {
-        Command::Many(Many::MoveElement { to, .. }) => {
-            (keyspace.shard_of(to) == keyspace.shard_of(&key.1)).then(|| to.into())
-        }
-        _ => None,
-    };
-    waiters.take(count).filter_map(destination).collect()
 }
 
 /// Whether a stream has entries that a client of XREAD does not know.
@@ -218,7 +195,7 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, handle: H
     if net.is_disconnecting_of(ticket.conn) && blocking::end(node, net, ticket.conn, Ending::Left) {
         return;
     }
-    let Some(mut command) = parsed(node, &waiter) else {
+    let Some(mut command) = waiter.command(node.engine.time()) else {
         return;
     };
     // One unit may have filled several of its keys, and others may have another type meanwhile.

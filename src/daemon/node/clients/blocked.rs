@@ -18,6 +18,8 @@ use crate::wire::request::OwnedArgs;
 
 use super::ticket::Ticket;
 use super::transaction::Watcher;
+use crate::command::data::{Command, Time};
+use crate::command::{parse, table};
 use crate::node::peers::messages::Attempt;
 
 /// Where a blocked command is.
@@ -208,6 +210,12 @@ pub struct Waiter {
 }
 
 impl Waiter {
+    /// Its command, parsed at this time.
+    pub fn command(&self, time: Time) -> Option<Command<'_>> {
+        let spec = table::spec(self.ticket.command);
+        parse::data(spec, self.args.args(), time, self.ticket.db)?.ok()
+    }
+
     /// Its command for each shard other than `main` that has one of its keys.
     pub fn by_lender(&self, owners: &Owners) -> impl Iterator<Item = (u16, RemoteWaiter)> + use<> {
         let shards = owners.shards_of(&self.keys);
