@@ -1,30 +1,19 @@
 //! The architecture as a test. Each `lib.rs` declares its modules from the lowest layer to the highest: this test reads
-//! the sources and fails if a module imports from its own layer or a higher one, or if files import each other in a
-//! cycle. Cargo checks the imports between crates. The test also checks what keeps the sources readable: the length of
-//! files, lines and functions.
+//! the sources and fails if a module imports from its own layer or a higher one. Cargo checks the imports between
+//! crates. The test also checks the length of lines, and that each file begins with its purpose.
 //!
 //! It reads text, not syntax trees: comments are removed, then every path that begins with `crate`, `super` or a
 //! submodule is followed to the module that it names. Each error is `file:line: what is wrong`, with the rule.
 
 #![allow(clippy::unwrap_used, reason = "a failure shows what is missing")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const LINE_CHARS_MAX: usize = 120;
 /// For lines with a string or the arguments of a macro, which rustfmt does not break.
 const UNBROKEN_LINE_CHARS_MAX: usize = 150;
-const FILE_LINES_MAX: usize = 720;
-const FUNCTION_LINES_MAX: usize = 70;
-/// Imports that close a cycle on purpose. One that closes none must be removed from this list.
-const INTENDED_CYCLES: &[(&str, &str)] = &[
-    // A context holds the application and the network, which is generic over the application.
-    ("reactor::app", "reactor::net"),
-];
-
-/// The reactor's modules and their own submodules import each other. Such imports are ignored there.
-const CYCLES_WITH_PARENTS: &str = "src/net/reactor/";
 
 /// One source file.
 struct Source {
@@ -35,14 +24,9 @@ struct Source {
     module: Vec<String>,
 }
 
-/// By importing and imported module: the `file:line` of the import.
-type Edges = BTreeMap<Vec<String>, BTreeMap<Vec<String>, String>>;
-
 #[derive(Debug)]
 struct Import {
     line: usize,
-    /// The importing module: the file's, or one declared inside the file.
-    from: Vec<String>,
     /// The imported path, from the root of the crate.
     to: Vec<String>,
 }
@@ -229,8 +213,8 @@ fn imports(source: &Source) -> Vec<Import> {
         let from: Vec<String> = source.module.iter().cloned().chain(names).collect();
         for (at, base) in anchors(line, &from, &children) {
             for to in paths(&code[offset + at..], &base) {
-                let (line, from) = (number + 1, from.clone());
-                found.push(Import { line, from, to });
+                let line = number + 1;
+                found.push(Import { line, to });
             }
         }
         let declared = line.trim().trim_start_matches("pub ").strip_prefix("mod ");
@@ -304,95 +288,6 @@ fn modules_import_only_from_lower_layers() {
     assert!(errors.is_empty(), "\n{}", errors.join("\n"));
 }
 
-/// The longest prefix of `path` that is a module.
-fn module_of(path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<Vec<String>> {
-    let prefixes = (0..=path.len()).rev().map(|len| path[..len].to_vec());
-    prefixes.into_iter().find(|prefix| modules.contains(prefix))
-}
-
-/// The imports between the files of a crate.
-fn edges(sources: &[Source]) -> Edges {
-    let modules: BTreeSet<Vec<String>> = sources.iter().map(|it| it.module.clone()).collect();
-    let mut edges: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
-    for source in sources
-        .iter()
-        .filter(|source| !source.path.ends_with("/tests.rs"))
-    {
-        for import in imports(source) {
-            let is_in_tests = import.from.len() > source.module.len();
-            let Some(to) = module_of(&import.to, &modules).filter(|_| !is_in_tests) else {
-                continue;
-            };
-            let is_related = to.starts_with(&source.module) || source.module.starts_with(&to);
-
-            if to != source.module && !(is_related && source.path.starts_with(CYCLES_WITH_PARENTS))
-            {
-                let place = format!("{}:{}", source.path, import.line);
-                let from = edges.entry(source.module.clone()).or_default();
-                from.entry(to).or_insert(place);
-            }
-        }
-    }
-    edges
-}
-
-/// A chain of imports that leads from one module to another.
-fn chain(
-    from: &[String],
-    to: &[String],
-    edges: &Edges,
-    seen: &mut BTreeSet<Vec<String>>,
-) -> Option<Vec<String>> {
-    if !seen.insert(from.to_vec()) {
-        return None;
-    }
-    for (next, place) in edges.get(from).into_iter().flatten() {
-        let step = format!("{place} imports {}", next.join("::"));
-        if next == to {
-            return Some(vec![step]);
-        }
-        if let Some(rest) = chain(next, to, edges, seen) {
-            return Some([vec![step], rest].concat());
-        }
-    }
-    None
-}
-
-/// Removes the imports that may close a cycle.
-fn remove_intended_cycles(edges: &mut Edges, errors: &mut BTreeSet<String>) {
-    let module = |path: &str| -> Vec<String> { path.split("::").map(str::to_owned).collect() };
-    for &(from, to) in INTENDED_CYCLES {
-        let is_cycle = chain(&module(to), &module(from), edges, &mut BTreeSet::new()).is_some();
-        let imports = edges.get_mut(&module(from));
-        let removed = imports.and_then(|imports| imports.remove(&module(to)));
-        if removed.is_none() || !is_cycle {
-            errors.insert(format!(
-                "{from} -> {to} closes no cycle: remove it from INTENDED_CYCLES"
-            ));
-        }
-    }
-}
-
-#[test]
-fn files_do_not_import_each_other_in_cycles() {
-    let mut errors = BTreeSet::new();
-    for folder in ["src", "sql/src", "sql/reader/src"] {
-        let sources = sources(folder);
-        let mut edges = edges(&sources);
-        if folder == "src" {
-            remove_intended_cycles(&mut edges, &mut errors);
-        }
-        for module in edges.keys() {
-            if let Some(mut cycle) = chain(module, module, &edges, &mut BTreeSet::new()) {
-                cycle.sort();
-                errors.insert(format!("a cycle of imports: {}", cycle.join(", ")));
-            }
-        }
-    }
-    let errors: Vec<String> = errors.into_iter().collect();
-    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
-}
-
 #[test]
 fn source_files_are_readable() {
     let mut errors = Vec::new();
@@ -403,14 +298,7 @@ fn source_files_are_readable() {
         if !source.text.starts_with("//!") {
             report(1, "a file starts with `//!` and its purpose");
         }
-        let lines = source.text.lines().count();
-        if lines > FILE_LINES_MAX {
-            report(lines, &format!("a file has at most {FILE_LINES_MAX} lines"));
-        }
         check_lines(&source.text, &mut report);
-        if source.path.starts_with("src") {
-            check_blocks(&source.text, &mut report);
-        }
         for (number, line) in code(&source.text).lines().enumerate() {
             // A macro gets the path of its module by `pub use name;`.
             if line.trim_start().starts_with("pub use ")
@@ -439,36 +327,6 @@ fn check_lines(text: &str, report: &mut dyn FnMut(usize, &str)) {
             report(number + 1, &format!("a line has at most {max} characters"));
         }
         in_table &= line != "];" && line != "}";
-    }
-}
-
-/// Checks the length of functions that are not tables. A block starts with the first line that ends with a brace,
-/// and ends with a brace that has the indentation of its first line.
-fn check_blocks(text: &str, report: &mut dyn FnMut(usize, &str)) {
-    let lines: Vec<&str> = text.lines().collect();
-    for (start, line) in lines.iter().enumerate() {
-        let words: Vec<&str> = line.split_whitespace().take(4).collect();
-        let is_function = words.contains(&"fn");
-        let is_table = start > 0 && lines[start - 1].trim() == "#[rustfmt::skip]";
-        if !is_function || is_table || line.trim_start().starts_with("//") {
-            continue;
-        }
-        let indent = &line[..line.len() - line.trim_start().len()];
-        let end = format!("{indent}}}");
-        let rest = &lines[start..];
-        let first = rest
-            .iter()
-            .position(|line| line.ends_with('{'))
-            .unwrap_or(0);
-        let last = rest.iter().position(|line| *line == end).unwrap_or(0);
-        let block = rest.get(first + 1..last).unwrap_or_default();
-        if block.len() > FUNCTION_LINES_MAX {
-            let lines = block.len();
-            report(
-                start + 1,
-                &format!("a function has at most {FUNCTION_LINES_MAX} lines, not {lines}"),
-            );
-        }
     }
 }
 

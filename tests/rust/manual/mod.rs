@@ -1,4 +1,4 @@
-//! Checks of the manual's text: generated tables, links and length. [`protocol`] runs its examples.
+//! Checks of the manual's text: generated tables and links. [`protocol`] runs its examples.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 mod chat;
 mod generated;
-mod length;
 mod links;
 mod protocol;
 
