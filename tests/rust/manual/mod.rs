@@ -38,6 +38,12 @@ pub(crate) fn files(directory: &str) -> Vec<String> {
 pub(crate) fn pages() -> Vec<String> {
     let mut pages = files("docs");
     pages.retain(|name| Path::new(name).extension().is_some_and(|it| it == "md"));
-    pages.extend(["README.md", "CONTRIBUTING.md", "protocol.md"].map(String::from));
+    let top_level = [
+        "README.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "protocol.md",
+    ];
+    pages.extend(top_level.map(String::from));
     pages
 }
