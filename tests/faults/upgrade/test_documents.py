@@ -109,7 +109,7 @@ def test_a_cluster_refuses_them_until_its_last_node_is_upgraded(shards, payload)
             for node in (old, joining):
                 node.binary = OLD_BINARY
                 node.launch()
-                eventually(lambda it=node: "upgraded to version 29" in it.process_log(), "it is not refused", 60)
+                eventually(lambda it=node: "upgraded to version 30" in it.process_log(), "it is not refused", 60)
         finally:
             joining.close()
         assert log_format(old) < 8

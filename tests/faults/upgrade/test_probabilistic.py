@@ -86,7 +86,7 @@ def test_a_cluster_refuses_them_until_its_last_node_is_upgraded(shards, restores
         assert list(map(log_format, cluster.nodes[:2])) == [9, 9]
         old.binary = OLD_BINARY
         old.launch()
-        eventually(lambda: "upgraded to version 29" in old.process_log(), "it is not refused", 60)
+        eventually(lambda: "upgraded to version 30" in old.process_log(), "it is not refused", 60)
         restart(old, marline_binary())
         cluster.wait_until_equal()
         assert log_format(old) == 9

@@ -28,7 +28,7 @@ def hello(node, nonce="0" * 64):
     """REPL HELLO as another member would send it: names and the id of the cluster are no secrets."""
     cluster = re.search(r"cluster (\w+)", node.call("CLUSTER", "MAP").decode())[1]
     name, address = next(member for member in members(node) if member[1] != node.address)
-    return ["REPL", "HELLO", VERSION, cluster, name, "0" * 40 + "/29", address, node.address, "1000", nonce]
+    return ["REPL", "HELLO", VERSION, cluster, name, "0" * 40 + "/30", address, node.address, "1000", nonce]
 
 
 def prove(secret, role, transcript):

@@ -118,7 +118,7 @@ def a_step_of_a_script_that_takes_seconds_causes_no_election():
         if is_encrypted:
             encrypt(*cluster.nodes)
         with cluster:
-            eventually(lambda cluster=cluster: b"version 29" in cluster.nodes[0].call("CLUSTER", "MAP"), "no map")
+            eventually(lambda cluster=cluster: b"version 30" in cluster.nodes[0].call("CLUSTER", "MAP"), "no map")
             leader = cluster.busiest_leader()
             follower = next(node for node in cluster.nodes if node is not leader)
             term = follower.shards(timeout=60)["0"]["term"]

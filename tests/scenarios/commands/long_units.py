@@ -29,7 +29,7 @@ def roles(cluster):
     """The leader of the data shard and a follower, once all nodes are known to send keep-alives."""
     cluster.wait_until_fully_replicated()
     eventually(
-        lambda: all(b"version 29" in node.call("CLUSTER", "MAP") for node in cluster.nodes),
+        lambda: all(b"version 30" in node.call("CLUSTER", "MAP") for node in cluster.nodes),
         "the map has an old version",
     )
     leader = cluster.leader_of("0")

@@ -207,7 +207,7 @@ fn a_cluster_works_without_disks() {
 fn a_node_accepts_the_version_of_its_cluster_and_later_ones() {
     let name = "0".repeat(40);
     let mut world = World::bootstrapped(Plan::new(seed()));
-    let too_old = "-ERR all nodes of this cluster have been upgraded to version 29";
+    let too_old = "-ERR all nodes of this cluster have been upgraded to version 30";
     for (version, run, expected) in [
         ("10", "1", too_old),
         ("11", "1", too_old),
@@ -225,7 +225,8 @@ fn a_node_accepts_the_version_of_its_cluster_and_later_ones() {
         ("11", "1/26", too_old),
         ("11", "1/27", too_old),
         ("11", "1/28", too_old),
-        ("11", "1/29", "11 "),
+        ("11", "1/29", too_old),
+        ("11", "1/30", "11 "),
         (
             "one",
             "1",

@@ -47,7 +47,7 @@ fn a_stranger_with_the_name_of_a_member_can_run_no_command_between_nodes() {
     let map = world.map().unwrap().clone();
     let (cluster, member) = (map.cluster, &map.nodes[&2].name);
     let hello =
-        format!("REPL HELLO 11 {cluster:016x} {member} {NAME}/29 127.0.0.1:8002 127.0.0.1:8001 1");
+        format!("REPL HELLO 11 {cluster:016x} {member} {NAME}/30 127.0.0.1:8002 127.0.0.1:8001 1");
     let nonce = "0".repeat(64);
     for command in peer_commands() {
         let client = world.connect(1);
@@ -219,7 +219,7 @@ fn a_secret_lets_nodes_of_other_hosts_in_but_no_clients() {
         is_insecure: false,
         ..Plan::new(seed())
     });
-    let member = format!("REPL HELLO 11 - {NAME} 1/29 node:9 node:8 0 1");
+    let member = format!("REPL HELLO 11 - {NAME} 1/30 node:9 node:8 0 1");
     for command in ["GET a", "REPL STATUS"] {
         let client = world.connect_silently(1);
         let reply = request(&mut world, client, command);

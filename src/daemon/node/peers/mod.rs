@@ -75,7 +75,7 @@ use unlogged::Unlogged;
 use waits::Waits;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 29;
+pub const VERSION: u32 = 30;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
