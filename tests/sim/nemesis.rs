@@ -20,7 +20,7 @@ use marline::testing::failpoint::Point;
 use super::swarm::Swarm;
 use super::world::{Backup, Client, World};
 use kinds::FaultKind;
-use targeted::{Restart, Triggers};
+use targeted::{Restart, Stall, Triggers};
 
 /// Longest downtime of a node that has stopped at the failpoint of the seed, in milliseconds.
 const STOPPED_MS_MAX: u64 = 3_000;
@@ -60,6 +60,7 @@ enum Step {
     /// Links of a node are blocked or restored this many more times.
     Flap(usize, u32),
     Restart(Restart),
+    Stall(Stall),
     /// A node will be isolated for this many milliseconds.
     IsolateLater(usize, u64),
     /// A member other than this lagging one loses files, as drawn from this seed.
@@ -370,7 +371,12 @@ impl Nemesis {
                     let at = world.net.now() + 20_000_000 * (1 + u64::from(left));
                     self.steps.push((at, Step::Flap(node, left - 1)));
                 }
-                Step::Restart(_) | Step::IsolateLater(..) | Step::LoseFiles(..) if is_last => {}
+                Step::Restart(_)
+                | Step::Stall(_)
+                | Step::IsolateLater(..)
+                | Step::LoseFiles(..)
+                    if is_last => {}
+                Step::Stall(stall) => self.stall_follower(world, stall),
                 Step::LoseFiles(lagging, seed) => self.lose_files(world, lagging, seed),
                 Step::IsolateLater(node, ms) => self.isolate_node(world, node, ms),
                 Step::Restart(restart) => self.restart(world, restart),

@@ -177,6 +177,18 @@ fn draw_timeout_weight(seed: u64) -> Option<(FaultKind, u32)> {
     (rng.u8(..3) == 0).then(|| (FaultKind::ElectionTimeout, rng.u32(2..=8)))
 }
 
+/// Draws the frequencies of stalls within turns, which a third of all seeds have.
+fn draw_stall_weights(seed: u64) -> Vec<(FaultKind, u32)> {
+    let mut rng = Rng::with_seed(seed.rotate_left(60));
+    if rng.u8(..3) > 0 {
+        return Vec::new();
+    }
+    vec![
+        (FaultKind::StalledTurn, rng.u32(2..=8)),
+        (FaultKind::StalledFollower, rng.u32(4..=16)),
+    ]
+}
+
 /// Draws the kind of data loss that is allowed, if any.
 fn draw_disk_loss(rng: &mut Rng) -> Option<FaultKind> {
     let loses_disks = rng.u8(..3) == 0;
@@ -395,6 +407,7 @@ impl Swarm {
         weights.extend(varies().then_some((FaultKind::Replicas, 3)));
         weights.extend(draw_memory_weight(seed));
         weights.extend(draw_timeout_weight(seed));
+        weights.extend(draw_stall_weights(seed));
         if eviction != "noeviction" {
             weights.push((FaultKind::Eviction, rng.u32(4..=12)));
         }

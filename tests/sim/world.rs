@@ -25,6 +25,7 @@ mod waiting;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,6 +104,8 @@ struct Machine {
     is_paused: bool,
     /// Until then it may serve stale reads: its wall clock was set during its pause, which neither clock may show.
     hidden_until: Nanos,
+    /// When its next stalled turn begins and ends.
+    stall: Option<Range<Nanos>>,
     /// The version of the protocol between nodes that its program speaks.
     version: u32,
     /// Whether the node joins a cluster when it starts without data.
@@ -286,6 +289,7 @@ impl World {
             address: first_address(number + 1, plan.has_containers),
             is_paused: false,
             hidden_until: 0,
+            stall: None,
             version: plan.version,
             joins: number >= plan.nodes,
             incarnation: 0,
@@ -583,6 +587,7 @@ impl World {
         }
         let machine = self.machine(node);
         machine.process = None;
+        machine.stall = None;
         machine.is_ready = false;
         machine.leaderships.clear();
         (machine.is_paused, machine.hidden_until, machine.may_fail) = (false, 0, false);
@@ -631,6 +636,10 @@ impl World {
             let Some(process) = machine.process.as_mut().filter(|_| !machine.is_paused) else {
                 continue;
             };
+            if let Some(stall) = machine.stall.take_if(|it| it.start <= now) {
+                let time = Duration::from_nanos(stall.end.saturating_sub(now));
+                self.net.stall_turn(machine.at, time);
+            }
             // The node sets its wake-up time by its own clock, which may drift.
             let due = |at: Option<Nanos>| at.map(|at| self.net.network_time_of(machine.at, at));
             let mut next = due(process.next_wake());

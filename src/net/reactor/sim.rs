@@ -33,7 +33,7 @@
 //!
 //! **CPU time.** Code takes no time, unless [`SimNet::set_step_time_max`] is set. Then a node's clocks run ahead of
 //! the network during its turn; what it sends leaves at its own time, and it has no events until the network has caught
-//! up.
+//! up. A turn can also [stall](SimNet::stall_turn) after it has read its clocks, while the network goes on.
 //!
 //! **Failpoints.** A job runs as code of its node ([`failpoint::enter`]), under the same number. For turns, the driver
 //! has to do this.
@@ -301,6 +301,9 @@ impl SimNet {
         let mut world = self.world.borrow_mut();
         world.pause(node, true);
         world.stop_clock(node, true);
+        // Within a turn, it would be hidden from both clocks: the wall clock is only read when a turn begins.
+        world.nodes[node].stalled_wall_ms = None;
+        world.nodes[node].stalled_clock = None;
     }
 
     /// Resumes a paused or suspended node.
@@ -353,6 +356,21 @@ impl SimNet {
     /// times as many. The driver must call [`end_turn`](Self::end_turn) and heed [`busy_until`](Self::busy_until).
     pub fn set_step_time_max(&self, node: usize, time_max_ns: u64) {
         self.world.borrow_mut().nodes[node].step_time_max_ns = time_max_ns;
+    }
+
+    /// Begins a turn of a node now, and stalls it for `time` just after it has read its clocks, as if the process were
+    /// preempted there. The turn then has the input that has arrived meanwhile, but the former time. The driver must
+    /// run it at [`busy_until`](Self::busy_until).
+    pub fn stall_turn(&self, node: usize, time: Duration) {
+        let wall_ms = self.wall_ms(node);
+        let clock = self.clock(node);
+        let mut world = self.world.borrow_mut();
+        world.count("stalled turn");
+        let end = world.now_of(node) + nanos(time);
+        let state = &mut world.nodes[node];
+        state.stalled_wall_ms.get_or_insert(wall_ms);
+        state.stalled_clock.get_or_insert(clock);
+        state.busy_until = end;
     }
 
     /// Ends the turn that a poll of the node has begun.
@@ -492,7 +510,14 @@ impl Backend for SimBackend {
     }
 
     fn wall_ms(&mut self) -> u64 {
-        self.net.wall_ms(self.node)
+        let present = self.net.wall_ms(self.node);
+        let state = &mut self.net.world.borrow_mut().nodes[self.node];
+        if !state.is_in_turn {
+            // `Reactor::with` reads the clocks. The stalled turn must not set them back afterwards.
+            state.stalled_wall_ms = None;
+            state.stalled_clock = None;
+        }
+        state.stalled_wall_ms.take().unwrap_or(present)
     }
 
     fn random(&mut self) -> u64 {

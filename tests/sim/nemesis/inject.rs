@@ -45,6 +45,12 @@ impl Nemesis {
                 world.pause(node);
                 return Some(vec![Step::Paused(node)]);
             }
+            FaultKind::StalledTurn => {
+                let time = Duration::from_millis(rng.u64(1..self.duration_ms));
+                let left = world.stall_turn(node, time);
+                self.note_self_ending(world, left);
+                return Some(Vec::new());
+            }
             FaultKind::Suspend => {
                 world.isolate(node);
                 world.suspend(node);
@@ -223,6 +229,7 @@ impl Nemesis {
             FaultKind::Leave => self.forget_member(world, rng),
             FaultKind::IsolateLeader => self.isolate_leader(world, rng),
             FaultKind::UnstableFollowers => self.unstable_followers(world, rng),
+            FaultKind::StalledFollower => self.stalled_follower(world, rng),
             FaultKind::LeaderClockJump => self.leader_clock_jump(world, rng),
             _ => panic!("{kind:?} is triggered, not drawn"),
         }

@@ -15,6 +15,8 @@ pub enum FaultKind {
     CrashAll,
     /// A process is paused (SIGSTOP).
     Pause,
+    /// A process stalls within a turn, after it has read its clocks.
+    StalledTurn,
     /// A machine is suspended: its monotonic clock stands still, and it is disconnected for a moment longer.
     Suspend,
     /// Disk calls are slow.
@@ -91,6 +93,8 @@ pub enum FaultKind {
     IsolateLeader,
     /// A leader is partitioned from a follower, and another follower restarts repeatedly.
     UnstableFollowers,
+    /// A leader is partitioned from a follower, and is isolated just after a stalled turn of another one.
+    StalledFollower,
     /// All wall clocks are set, and a leader is replaced.
     LeaderClockJump,
     /// A partition during a leadership transfer.
@@ -157,6 +161,7 @@ impl FaultKind {
                 | FaultKind::Split
                 | FaultKind::IsolateLeader
                 | FaultKind::UnstableFollowers
+                | FaultKind::StalledFollower
                 | FaultKind::LeaderClockJump
                 | FaultKind::OneWayLink
                 | FaultKind::LongRoundTrips
@@ -182,6 +187,7 @@ impl FaultKind {
                 | FaultKind::Vanish
                 | FaultKind::Kill
                 | FaultKind::Pause
+                | FaultKind::StalledTurn
                 | FaultKind::Suspend
                 | FaultKind::CrashInDiskCall
                 | FaultKind::DiskError

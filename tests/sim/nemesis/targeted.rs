@@ -3,6 +3,8 @@
 //! ```text
 //!   isolate leader        a leader is partitioned from all others for seconds, while clients still reach it
 //!   unstable followers    a leader is partitioned from one follower, and another one restarts again and again
+//!   stalled follower      a leader is partitioned from one follower, another one stalls within a turn, and the
+//!                         leader is isolated when that one has renewed its lease
 //!   leader clock jump     all clocks are set, and a leader's next entries are not committed: either it receives
 //!                         nothing more and one of its peers restarts soon, or it loses power
 //!   triggers              after a leadership transfer, an election or a membership change, links are blocked between
@@ -29,6 +31,12 @@ const CHECK_NS: u64 = 8_000_000;
 
 /// Minimum time between two triggered faults, in nanoseconds.
 const PAUSE_NS: u64 = 4_000_000_000;
+
+/// The time that the answers of a stalled follower get to reach the leader, in nanoseconds.
+const ANSWER_NS: u64 = 10_000_000;
+
+/// How long that leader is then isolated, in milliseconds: longer than its lease and an election.
+const ISOLATION_MS: u64 = 1_500;
 
 /// Detects transitions, each only once.
 #[derive(Default)]
@@ -63,6 +71,14 @@ pub(super) struct Restart {
     /// A node from which it is partitioned after the restart.
     partition_from: Option<usize>,
     loses_power: bool,
+}
+
+/// A scheduled stall of a follower.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stall {
+    follower: usize,
+    leader: usize,
+    ms: u64,
 }
 
 /// A random shard with its leader.
@@ -109,6 +125,44 @@ impl Nemesis {
         }
         self.restore_links_after(world, at + rng.u64(500..1_500));
         Some(())
+    }
+
+    /// Partitions a leader from one of its followers, and later [stalls](Self::stall_follower) another one.
+    pub(super) fn stalled_follower(&mut self, world: &mut World, rng: &mut Rng) -> Option<()> {
+        if self.is_partitioned() {
+            return None;
+        }
+        let (shard, leader) = random_leader(world, rng)?;
+        let mut followers = world.nodes_with_replica(shard);
+        followers.retain(|&node| node != leader);
+        rng.shuffle(&mut followers);
+        let &[lost, follower, ..] = &followers[..] else {
+            return None;
+        };
+        world.partition(leader, lost);
+        let stall = Stall {
+            follower,
+            leader,
+            ms: rng.u64(100..600),
+        };
+        // By then, the lost follower votes for any candidate.
+        let after_ms = rng.u64(400..1_200);
+        let at = world.net.now() + after_ms * 1_000_000;
+        self.steps.push((at, Step::Stall(stall)));
+        self.restore_links_after(world, after_ms + stall.ms + ISOLATION_MS);
+        Some(())
+    }
+
+    /// Stalls a turn of a follower, and isolates the leader just after the answers of that turn have arrived.
+    pub(super) fn stall_follower(&mut self, world: &mut World, stall: Stall) {
+        if !world.is_up(stall.follower) || world.is_paused(stall.follower) {
+            return;
+        }
+        let left = world.stall_turn(stall.follower, Duration::from_millis(stall.ms));
+        self.note_self_ending(world, left);
+        let at = world.net.now() + left.as_nanos() as u64 + ANSWER_NS;
+        let isolation = Step::IsolateLater(stall.leader, ISOLATION_MS);
+        self.steps.push((at, isolation));
     }
 
     /// Sets all clocks, and prevents the next entries of a leader from being committed: it receives nothing from other

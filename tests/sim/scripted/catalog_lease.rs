@@ -232,6 +232,41 @@ fn a_node_that_is_cut_off_answers_stale_reads_but_passes_nothing_on_when_it_retu
     }
 }
 
+/// The turn begins while the node knows that it is cut off, but still has its lease.
+#[test]
+fn nothing_that_a_stalled_turn_admits_after_the_end_of_the_lease_outlasts_the_partition() {
+    for stall_after_ms in (1_300..2_000).step_by(100) {
+        let mut world = cluster(Plan::new(seed()));
+        let [leader, cut, _] = roles(&world);
+        let transaction = log_in(&mut world, cut);
+        let late = world.connect(cut);
+        assert_eq!(call(&mut world, late, "PING"), "PONG");
+        world.isolate(cut);
+        world.run_for(Duration::from_millis(stall_after_ms));
+        let left = world.stall_turn(cut, 5 * SECOND);
+        let resumes_at = world.net.now() + left.as_nanos() as u64;
+        let change = "ACL SETUSER app resetpass >new -config";
+        assert_eq!(world.request(leader, change), "OK");
+        assert!(world.net.now() < resumes_at);
+        world.send(late, "AUTH app old");
+        for command in ["MULTI", "CONFIG SET timeout 600", "EXEC"] {
+            world.send(transaction, command);
+        }
+        world.run_until("the turn goes on", |it| it.net.now() > resumes_at);
+        world.heal();
+        world.run_for(10 * SECOND);
+        let is_refused = reply(&mut world, late).starts_with("-WRONGPASS");
+        assert!(
+            is_refused || world.is_closed(late),
+            "the former password holds after a stall at {stall_after_ms} ms"
+        );
+        for node in [leader, cut] {
+            let timeout = world.node(node).unwrap().config.values.get("timeout");
+            assert_eq!(timeout, "0", "a stall at {stall_after_ms} ms");
+        }
+    }
+}
+
 #[test]
 fn the_commands_of_a_pipeline_wait_for_the_lease_together() {
     let mut world = cluster(Plan::new(seed()));

@@ -139,6 +139,44 @@ fn no_leader_is_elected_during_a_lease_while_the_timeout_gets_shorter() {
     }
 }
 
+/// One follower is cut off and votes for any candidate. The other one stalls within the turn of a tick, renews the
+/// lease in that turn, and then receives nothing more.
+#[test]
+fn no_leader_is_elected_during_a_lease_that_a_stalled_follower_has_renewed() {
+    let read_for = |world: &mut World, leader: usize, time: Duration| {
+        let client = world.connect(leader);
+        let end = world.net.now() + time.as_nanos() as u64;
+        while let Some(left @ 1..) = end.checked_sub(world.net.now()) {
+            world.send(client, "GET a");
+            world.run_for(Duration::from_nanos(left.min(10_000_000)));
+        }
+    };
+    for stall_ms in (200..400).step_by(20) {
+        let mut world = cluster(seed() + stall_ms, 1_000);
+        let old = world.leader(0).unwrap();
+        let mut followers: Vec<usize> = world.nodes().filter(|&it| it != old).collect();
+        // The first rank has the shortest timeout.
+        followers.sort_by_key(|&it| world.node(it).unwrap().place().unwrap().1);
+        let [stalled, lost] = followers[..] else {
+            panic!("{followers:?}");
+        };
+        world.partition(old, lost);
+        read_for(&mut world, old, Duration::from_millis(500));
+        let left = world.stall_turn(stalled, Duration::from_millis(stall_ms));
+        read_for(&mut world, old, left + Duration::from_millis(2));
+        world.isolate(old);
+        assert!(world.readers().any(|reader| reader == (old, 0)));
+        world.run_until("another node leads", |world| {
+            world.leader(0).is_some_and(|it| it != old)
+        });
+        assert!(
+            !world.readers().any(|reader| reader == (old, 0)),
+            "the former leader still answers reads after a stall of {stall_ms} ms"
+        );
+        assert_eq!(world.net.fired()["stalled turn"], 1);
+    }
+}
+
 /// Member 2 of five dies as the leader. Member 4 has a longer log and votes for no other. Members 1 and 3 campaign
 /// together, and a round trip is about the difference of their timeouts.
 #[test]

@@ -105,6 +105,20 @@ impl World {
             .set_step_time_max(self.machines[node - 1].at, most.as_nanos() as Nanos);
     }
 
+    /// Stalls the turn of the next timer of a running node for this long, after the turn has read its clocks. Returns
+    /// the time from now until the turn goes on.
+    pub fn stall_turn(&mut self, node: usize, time: Duration) -> Duration {
+        self.log_node(node, &format!("its next turn stalls for {time:?}"));
+        let machine = &mut self.machines[node - 1];
+        let timer = machine.process.as_mut().unwrap().next_wake().unwrap();
+        let start = self.net.network_time_of(machine.at, timer);
+        let end = start + time.as_nanos() as Nanos;
+        machine.stall = Some(start..end);
+        let left = Duration::from_nanos(end - self.net.now());
+        self.note_for(Trouble::Paused(node), left);
+        left
+    }
+
     /// Makes a disk call fail, `calls` calls from now, and all later ones if `is_sticky`. This may stop the node.
     pub fn fail_disk(&mut self, node: usize, calls: u64, fault: Fault, is_sticky: bool) {
         let text = format!("disk: {fault:?} in {calls} calls, sticky: {is_sticky}");

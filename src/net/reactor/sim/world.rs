@@ -161,6 +161,9 @@ pub(super) struct Node {
     pub(super) is_in_turn: bool,
     /// The network time at which its last turn ends, if turns take time.
     pub(super) busy_until: Nanos,
+    /// What its next turn has read from the wall clock and the monotonic clock, if that turn has stalled afterwards.
+    pub(super) stalled_wall_ms: Option<u64>,
+    pub(super) stalled_clock: Option<Nanos>,
     pub(super) is_paused: bool,
     /// End of the current stall.
     stalled_until: Option<Nanos>,
@@ -255,6 +258,8 @@ impl World {
             step_time_max_ns: 0,
             is_in_turn: false,
             busy_until: 0,
+            stalled_wall_ms: None,
+            stalled_clock: None,
             is_paused: false,
             stalled_until: None,
             is_off: false,

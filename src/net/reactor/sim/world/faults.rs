@@ -220,6 +220,8 @@ impl World {
         node.incarnation += 1;
         node.disk_free_at = node.stalled_until.map_or(0, |until| until + 1);
         node.is_paused = false;
+        node.stalled_wall_ms = None;
+        node.stalled_clock = None;
         node.clock.set_stopped(now, false);
         // The process is gone, so its held deliveries are never retransmitted.
         let held = std::mem::take(&mut self.held).into_iter();

@@ -20,6 +20,9 @@ impl World {
     /// Reads the monotonic clock for the code of a node, which may have taken time.
     pub(crate) fn read_clock(&mut self, node: usize) -> Nanos {
         let (mut now, state) = (self.now_of(node), &mut self.nodes[node]);
+        if let Some(before_stall) = state.stalled_clock.take_if(|_| state.is_in_turn) {
+            return before_stall;
+        }
         if state.step_time_max_ns > 0 && state.is_in_turn {
             let factor = match self.rng.u32(..LONG_STEP_RARITY) {
                 0 => LONG_STEP_FACTOR,
