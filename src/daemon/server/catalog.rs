@@ -184,7 +184,8 @@ pub(super) fn change_settings(ctx: &mut Context<'_, '_, '_>, mut changes: Entrie
 
 /// Begins to store the deferred settings, if there are any and that is possible.
 pub(super) fn store_deferred(node: &mut Node, net: &mut Net<'_, Node>) {
-    if net.now() >= node.catalog.validity.until {
+    // The turn may have begun with a lease that has ended before the latest change was admitted.
+    if net.clock() >= node.catalog.validity.until {
         return;
     }
     node.catalog.unverified.clear();

@@ -156,7 +156,6 @@ fn resolve_bind(backend: &mut impl Backend, options: &Options) -> io::Result<Soc
 
 /// Ten times a second: log, snapshots, expired keys, samples for INFO, and the cluster.
 fn tick(cx: &mut Cx<'_, Node>) {
-    cx.net.call_later(TICK, tick);
     crate::exec::search::graph_files::tick(cx);
     crate::exec::usage_file::tick(cx);
     crate::node::sql::queries::tick(cx);
@@ -190,6 +189,8 @@ fn tick(cx: &mut Cx<'_, Node>) {
     catalog::store_deferred(cx.app, &mut cx.net);
     cluster::tick(cx);
     cluster::redirect::notices::tick(cx);
+    // Timeouts count ticks, so two ticks must never be closer than their length, also after a stall within this turn.
+    cx.net.call_later_from_now(TICK, tick);
 }
 
 /// Sweeps so many shards for expired keys. If many keys expire at once, that takes several turns.

@@ -263,6 +263,17 @@ impl<'a, A: App> Net<'a, A> {
             .call(self.core.now.saturating_add(nanos(delay)), Box::new(call))
     }
 
+    /// As [`call_later`](Self::call_later), whose delay begins with the turn. This one begins now, so it is never
+    /// shortened by a long or stalled turn.
+    pub fn call_later_from_now(
+        &mut self,
+        delay: Duration,
+        call: impl FnOnce(&mut Cx<'_, A>) + 'static,
+    ) -> TimerId {
+        let at = self.clock().saturating_add(nanos(delay));
+        self.core.timers.call(at, Box::new(call))
+    }
+
     /// Lets another turn follow at once, so that [`App::commit`] runs again.
     pub fn request_turn(&mut self) {
         self.call_later(Duration::ZERO, |_| {});

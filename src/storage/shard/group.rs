@@ -31,7 +31,7 @@ use super::losses::Losses;
 use super::members::Members;
 use super::peer::check::{Rejection, View, check, term_of};
 use super::section::{self, Base, Committed, HardState, RecordBuffer, STAMP_BYTES};
-use super::state::{AppliedState, Clocks, ELECTION_TICKS, Ready, Tick};
+use super::state::{AppliedState, Clocks, ELECTION_TICKS, Ready, TICK_NANOS};
 use crate::compact::CollectMap;
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
@@ -92,8 +92,8 @@ pub(super) struct Group {
     promise: Promise,
     /// Ticks in which it repeats its pre-vote: other voters may not have noticed the end of the leader's process.
     early_ticks: usize,
-    /// The last tick.
-    tick: Tick,
+    /// The length of its ticks.
+    tick_nanos: u64,
     /// The leader term in which a leadership transfer was started.
     transfer_term: Option<u64>,
     /// Whether the file of an installed snapshot is being loaded. The replica votes meanwhile, but does not campaign.
@@ -160,7 +160,7 @@ impl Group {
             } else {
                 Promise::after_start()
             },
-            tick: Tick::default(),
+            tick_nanos: TICK_NANOS,
         }
     }
 
@@ -323,10 +323,14 @@ impl Group {
         }
     }
 
-    /// Advances raft's clock by one tick.
-    pub(super) fn tick(&mut self, tick: Tick) {
-        self.tick = tick;
-        self.promise.tick(tick.elapsed_nanos);
+    /// Passes on a reading of the monotonic clock, before each message and tick.
+    pub(super) fn set_time(&mut self, now: u64) {
+        self.promise.advance(now);
+    }
+
+    /// Advances raft's clock by one tick of this length.
+    pub(super) fn tick(&mut self, tick_nanos: u64) {
+        self.tick_nanos = tick_nanos;
         self.measure_silence();
         self.trim_log();
         self.step_down_after_failed_transfer();
@@ -393,7 +397,7 @@ impl Group {
         if !self.raft.raft.commit_to_current_term() {
             return false;
         }
-        match self.lease.begin(clocks, self.tick.length_nanos) {
+        match self.lease.begin(clocks, self.tick_nanos) {
             Some(context) => {
                 self.raft.read_index(context);
                 true
@@ -625,7 +629,7 @@ impl Group {
             let before = self
                 .silent_nanos
                 .get(&replica)
-                .map_or(0, |nanos| nanos + self.tick.elapsed_nanos);
+                .map_or(0, |nanos| nanos + self.tick_nanos);
             (replica, if it.recent_active { 0 } else { before })
         });
         self.silent_nanos = silent_nanos.collect_map();

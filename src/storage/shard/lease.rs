@@ -8,6 +8,9 @@
 //! campaigns for that long. So no other leader can be elected before the first voter of the answering majority is free
 //! to vote, and it was bound at least from the *start* of the round on. Clocks drift: the lease is shorter by 5 %.
 //!
+//! *A process can stall at any instruction*, so each time is read on its safe side. A round starts before its heartbeats
+//! are sent, a promise after its heartbeat has arrived, and a read is checked with a time after its own arrival.
+//!
 //! *Promises are short while rounds are answered soon*, because the followers of a leader that has died wait for their
 //! end. A leader that finds a round late asks for long ones, so that its reads do not wait.
 //!
@@ -78,43 +81,50 @@ pub(super) struct Lease {
     long_rounds: u8,
 }
 
-/// A voter's promise neither to vote nor to campaign. It is measured in ticks, which never take less than their length.
+/// A voter's promise neither to vote nor to campaign, by its monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Promise {
-    left_nanos: u64,
-    /// Whether it was given during the current tick, which therefore does not count.
-    is_new: bool,
+    /// The latest reading of the clock. An old one only prolongs the promise.
+    now: u64,
+    /// When it ends.
+    until: u64,
+    /// Whether the replica has started, and not read the clock since.
+    is_starting: bool,
 }
 
 impl Promise {
-    /// The promise of a replica that has just started: any that it may have given before.
+    /// The promise of a replica that has just started: any that it may have given before. It begins with the first
+    /// reading of the clock.
     pub(super) fn after_start() -> Promise {
         Promise {
-            left_nanos: PROMISE_NANOS_MAX,
-            is_new: true,
+            is_starting: true,
+            ..Promise::default()
         }
     }
 
-    /// Gives the promise that a heartbeat with this context asks for, if it belongs to a round.
+    /// The clock has shown `now`.
+    pub(super) fn advance(&mut self, now: u64) {
+        self.now = self.now.max(now);
+        if std::mem::take(&mut self.is_starting) {
+            self.until = self.now + PROMISE_NANOS_MAX;
+        }
+    }
+
+    /// Gives the promise that a heartbeat with this context asks for, if it belongs to a round. The latest reading of
+    /// the clock must have followed the arrival of the heartbeat.
     pub(super) fn give(&mut self, context: &[u8]) {
+        assert!(!self.is_starting, "a message comes with the time");
         let nanos = match context.as_chunks().0 {
             [] => return,
             [_, nanos] => u64::from_le_bytes(*nanos).min(PROMISE_NANOS_MAX),
             _ => PROMISE_NANOS_MAX,
         };
-        (self.left_nanos, self.is_new) = (self.left_nanos.max(nanos), true);
-    }
-
-    /// A tick of at least this length has ended.
-    pub(super) fn tick(&mut self, nanos: u64) {
-        if !std::mem::take(&mut self.is_new) {
-            self.left_nanos = self.left_nanos.saturating_sub(nanos);
-        }
+        self.until = self.until.max(self.now + nanos);
     }
 
     /// Whether it still holds.
     pub(super) fn is_binding(&self) -> bool {
-        self.left_nanos > 0
+        self.is_starting || self.now < self.until
     }
 }
 
@@ -217,7 +227,7 @@ mod tests {
             lease.confirm(&context);
             let mut promise = Promise::default();
             promise.give(&context);
-            promise.left_nanos / 1_000_000
+            promise.until / 1_000_000
         };
         assert_eq!([LATE_NANOS, TICK_NANOS].map(&mut promise_ms), [200; 2]);
         assert_eq!([0; 8].map(&mut promise_ms), [900; LONG_ROUNDS as usize]);
@@ -307,12 +317,12 @@ mod tests {
             let mut given = Promise::default();
             given.give(&context);
             for mut promise in [given, Promise::after_start()] {
-                // The first tick ends at once.
-                promise.tick(of_voter);
+                // After a stall, several ticks end at once.
                 let mut now = 0;
+                (0..3).for_each(|_| promise.advance(now));
                 while promise.is_binding() {
-                    promise.tick(of_voter);
                     now += of_voter;
+                    promise.advance(now);
                 }
                 assert!(!lease.is_valid(at(now)), "{of_leader} and {of_voter}");
             }
@@ -325,6 +335,6 @@ mod tests {
         promise.give(&[]);
         assert!(!promise.is_binding());
         promise.give(&7_u64.to_le_bytes());
-        assert_eq!(promise.left_nanos, PROMISE_NANOS_MAX);
+        assert_eq!(promise.until, PROMISE_NANOS_MAX);
     }
 }

@@ -21,7 +21,7 @@ use super::log::Staged;
 use super::members::{Change, Members};
 use super::peer::check::Rejection;
 use super::recovery::{Received, Recovery};
-use super::state::{AppliedState, Clocks, LogBudget, Tick};
+use super::state::{AppliedState, Clocks, LogBudget};
 use super::{section, uncommitted};
 use crate::store::database::DeferredFree;
 use crate::store::databases::Databases;
@@ -150,11 +150,13 @@ impl Shard {
         self.undo_if_deposed();
     }
 
-    /// Advances raft's clock by one tick.
-    pub fn tick(&mut self, tick: Tick) {
+    /// Advances raft's clock by one tick. `now`: the monotonic clock. `tick_nanos`: the length of ticks, a tenth of the
+    /// election timeout.
+    pub fn tick(&mut self, now: u64, tick_nanos: u64) {
+        self.group.set_time(now);
         if !self.group.leads_alone() {
             self.limit_backlog();
-            self.group.tick(tick);
+            self.group.tick(tick_nanos);
             if self.is_leader() && self.has_earlier_terms() {
                 self.catch_up.on_leading();
             }
@@ -173,11 +175,12 @@ impl Shard {
         self.group.on_process_ended(node);
     }
 
-    /// Processes a raft message from the node `from`.
+    /// Processes a raft message from the node `from`. `now`: the monotonic clock, read after the message has arrived.
     ///
     /// # Errors
     /// The message is invalid or not meant for this replica, and was dropped.
-    pub fn step(&mut self, message: Message, from: u32) -> Result<(), Rejection> {
+    pub fn step(&mut self, now: u64, message: Message, from: u32) -> Result<(), Rejection> {
+        self.group.set_time(now);
         match self.group.check(&message, from) {
             Err(Rejection::MissingEntry) if message.get_msg_type() == MessageType::MsgHeartbeat => {
                 self.group.reject_missing_entry(message);

@@ -45,24 +45,6 @@ pub struct AppliedState {
     pub at_ms: u64,
 }
 
-/// A tick of raft.
-#[derive(Debug, Clone, Copy)]
-pub struct Tick {
-    /// The time that has passed since the previous one, at least.
-    pub elapsed_nanos: u64,
-    /// The length of ticks from now on: the election timeout, divided by [`ELECTION_TICKS`].
-    pub length_nanos: u64,
-}
-
-impl Default for Tick {
-    fn default() -> Tick {
-        Tick {
-            elapsed_nanos: TICK_NANOS,
-            length_nanos: TICK_NANOS,
-        }
-    }
-}
-
 /// The last entry of a log. Of two logs, that with the greater one is more up to date: the term counts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LastEntry {

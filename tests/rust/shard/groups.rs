@@ -12,7 +12,7 @@ use marline::shard::meta::Part;
 use marline::shard::peer;
 use marline::shard::recovery::{Received, Recovery};
 use marline::shard::section;
-use marline::shard::state::Tick;
+use marline::shard::state::TICK_NANOS;
 use marline::store::{HashSeed, Stamp};
 use marline::wire::reply::Reply;
 
@@ -174,7 +174,7 @@ impl World {
                 continue;
             };
             let (_, message, _) = peer::decode(&bytes).unwrap();
-            let _ = there.shard.step(message, from as u32);
+            let _ = there.shard.step(self.now * 1_000_000, message, from as u32);
         }
         for node in 1..=NODES {
             self.turn(node);
@@ -188,7 +188,7 @@ impl World {
         };
         if one.tick_at <= now {
             one.tick_at += TICK_MS;
-            one.shard.tick(Tick::default());
+            one.shard.tick(now * 1_000_000, TICK_NANOS);
         }
         if let Some((_, record, number)) = one.writing.take_if(|writing| writing.0 <= now) {
             one.log.push(record);

@@ -95,6 +95,8 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         peers.busy.remove(&from);
     }
     condition::announce_if_full(ctx.node);
+    // Not the time of the turn: the process may have stalled since, and these messages may have arrived meanwhile.
+    let now = ctx.net.clock();
     let mut rest = args.at(2);
     while !rest.is_empty() {
         let (shard, message, used) = match peer::decode(rest) {
@@ -112,7 +114,7 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             continue;
         }
         failpoint::reach(Point::MessageReceived);
-        let step = || ctx.node.engine.keyspace.step(shard, message, from);
+        let step = || ctx.node.engine.keyspace.step(now, shard, message, from);
         if let Err(reason) = ctx.net.keep_alive_during(step) {
             let shard = map::shard_name(shard);
             log::debug!("shard {shard}: dropped a message of node {from}: {reason}");

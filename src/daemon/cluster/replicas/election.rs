@@ -7,7 +7,7 @@ use crate::config::address::Address;
 use crate::node::Node;
 use crate::reactor::app::Cx;
 use crate::shard::Shard;
-use crate::shard::state::{ELECTION_TICKS, TICK_NANOS, Tick};
+use crate::shard::state::{ELECTION_TICKS, TICK_NANOS};
 use crate::topology::map::{NodeId, ReplicaId};
 
 /// The election timeout in ticks of the node, rounded up.
@@ -19,8 +19,8 @@ pub fn timeout_ticks(node: &Node) -> u64 {
 /// At every tick of the node.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let peers = cx.app.peers.as_ref();
-    if let Some(elapsed_nanos) = peers.and_then(|peers| peers.next_raft_tick) {
-        tick_raft(cx, elapsed_nanos, true);
+    if peers.is_some_and(|peers| !peers.has_raft_timer) {
+        tick_raft(cx);
     }
 }
 
@@ -53,8 +53,7 @@ fn ended_leaders(node: &Node) -> Vec<NodeId> {
     ended.map(|(&id, _)| id).collect()
 }
 
-/// `is_shared`: whether this is also a tick of the node.
-fn tick_raft(cx: &mut Cx<'_, Node>, elapsed_nanos: u64, is_shared: bool) {
+fn tick_raft(cx: &mut Cx<'_, Node>) {
     let length = cx.app.config.options.busy.election_timeout / ELECTION_TICKS as u32;
     let length_nanos = length.as_nanos() as u64;
     let clocks = cx.app.engine.clocks(cx.net.clock());
@@ -73,18 +72,10 @@ fn tick_raft(cx: &mut Cx<'_, Node>, elapsed_nanos: u64, is_shared: bool) {
         }
     }
     if !peers.own.is_removed {
-        let tick = Tick {
-            elapsed_nanos,
-            length_nanos,
-        };
-        keyspace.tick(clocks, tick);
+        keyspace.tick(clocks, length_nanos);
     }
-    if length_nanos == TICK_NANOS {
-        // After a tick of the other timer, the next one of the node may follow at once.
-        peers.next_raft_tick = Some(if is_shared { TICK_NANOS } else { 0 });
-    } else {
-        peers.next_raft_tick = None;
-        cx.net
-            .call_later(length, move |cx| tick_raft(cx, length_nanos, false));
+    peers.has_raft_timer = length_nanos != TICK_NANOS;
+    if peers.has_raft_timer {
+        cx.net.call_later_from_now(length, tick_raft);
     }
 }

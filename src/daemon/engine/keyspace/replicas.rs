@@ -3,13 +3,14 @@
 use raft::eraftpb::Message;
 
 use crate::command::session::RequestId;
+use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
 use crate::shard::feeding::ReadEntries;
 use crate::shard::members::Change;
 use crate::shard::meta::Part;
 use crate::shard::peer::check::Rejection;
 use crate::shard::recovery::Recovery;
-use crate::shard::state::{Clocks, Tick};
+use crate::shard::state::Clocks;
 use crate::store::HashSeed;
 use crate::store::database::DeferredFree;
 use crate::testing::buggify::{self, Size};
@@ -105,16 +106,23 @@ impl Keyspace {
         replica.is_some_and(|shard| shard.replica() == id)
     }
 
-    /// Processes a Raft message from node `from` to this node's replica of a shard.
+    /// Processes a Raft message from node `from` to this node's replica of a shard. `now` must have been read after its
+    /// arrival.
     ///
     /// # Errors
     /// The message is not valid in the present state of the replica, or there is no such shard.
-    pub fn step(&mut self, number: u16, message: Message, from: u32) -> Result<(), Rejection> {
+    pub fn step(
+        &mut self,
+        now: Nanos,
+        number: u16,
+        message: Message,
+        from: u32,
+    ) -> Result<(), Rejection> {
         let index = self.index_of(number);
         if index >= self.shards().len() {
             return Err(Rejection::Receiver);
         }
-        self.shard_mut(number).step(message, from)?;
+        self.shard_mut(number).step(now, message, from)?;
         self.mark_dirty(index);
         Ok(())
     }
@@ -138,15 +146,15 @@ impl Keyspace {
         }
     }
 
-    /// Advances Raft's clock by one tick in all shards.
-    pub fn tick(&mut self, clocks: Clocks, tick: Tick) {
+    /// Advances Raft's clock by one tick of this length in all shards.
+    pub fn tick(&mut self, clocks: Clocks, tick_nanos: Nanos) {
         for index in 0..self.shards.len() {
             let was_read = std::mem::take(&mut self.was_read[index]);
             let shard = &mut self.shards[index];
             if was_read {
                 shard.renew_lease(clocks);
             }
-            shard.tick(tick);
+            shard.tick(clocks.now, tick_nanos);
             if shard.has_ready() {
                 self.mark_dirty(index);
             }

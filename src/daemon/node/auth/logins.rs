@@ -70,7 +70,7 @@ impl Node {
                 } else if client.connection.last_command.is_none() {
                     client.connection.login = Login::of_new_client(user);
                     continue;
-                } else if client.connection.active >= lease_end {
+                } else if client.connection.unleased_at >= Some(lease_end) {
                     let address = &client.connection.peer;
                     log::info!(
                         "closing client {address}: it may have logged in with outdated credentials"

@@ -68,7 +68,12 @@ pub fn refusal(
         }
         _ => is_overdue || !is_login,
     };
-    (!may_run).then(|| wait(ctx))
+    if !may_run {
+        return Some(wait(ctx));
+    }
+    let admitted_at = ctx.node.metrics.clock();
+    ctx.client().connection.unleased_at = Some(admitted_at);
+    None
 }
 
 /// Whether a command of this client is answered without a leader. Changes of the catalog [`wait`] in their handlers.

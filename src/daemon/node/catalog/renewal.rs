@@ -41,7 +41,9 @@ pub fn on_map(cx: &mut Cx<'_, Node>) {
     }
     // After a loss of data, the meta shard may return to an earlier map. The node then begins as after a start.
     if (state.member.as_ref()).is_none_or(|member| member.lease.epoch() >= map.epoch) {
-        let (mut lease, computed) = (Lease::new(cx.net.now(), cx.net.random()), clocks(&cx.net));
+        // The former state may have given grants since this turn has begun.
+        let mut lease = Lease::new(cx.net.clock(), cx.net.random());
+        let computed = clocks(&cx.net);
         lease.begin_round(computed);
         state.validity.until = state.validity.until.min(computed.now);
         state.validity.expired_ticks = 0;

@@ -91,6 +91,8 @@ pub struct Connection {
     pub since: Nanos,
     /// When the last request arrived.
     pub active: Nanos,
+    /// When a request was last admitted without a lease on the catalog.
+    pub unleased_at: Option<Nanos>,
     /// Names; allocated when the first one is set.
     pub labels: Option<Box<Labels>>,
     /// Length of the requests that it has sent and that were not executed.
@@ -519,6 +521,7 @@ impl Clients {
             local,
             since: now,
             active: now,
+            unleased_at: None,
             labels: None,
             input_bytes: 0,
             last_command: None,

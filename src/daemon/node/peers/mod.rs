@@ -432,8 +432,8 @@ pub struct Peers {
     pub busy: BTreeMap<NodeId, BusyNode>,
     /// Ticks since the start.
     pub ticks: u64,
-    /// What the next tick of the node counts for in Raft; `None`: Raft has a timer of its own.
-    pub next_raft_tick: Option<Nanos>,
+    /// Whether Raft ticks by a timer of its own, and not with the node.
+    pub has_raft_timer: bool,
     /// When commits are sent to followers.
     pub commits: CommitNotices,
     /// The copies that are being counted for WAIT.
@@ -465,7 +465,7 @@ impl Peers {
             clocks: MemberClocks::default(),
             busy: BTreeMap::new(),
             ticks: 0,
-            next_raft_tick: Some(0),
+            has_raft_timer: false,
             commits: CommitNotices::default(),
             waits: Waits::default(),
             unlogged: Unlogged::default(),

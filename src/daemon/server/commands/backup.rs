@@ -157,6 +157,8 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
         io::Result::Ok((find(&*disk, &wanted)?, keyring.map_err(io::Error::other)?))
     };
     ctx.net.defer_to_thread(prepare, move |cx, found| {
+        // The backup needs a lease at a time after its request, and this turn may have begun before that.
+        cx.app.engine.advance_time(cx.net.clock());
         let text = match found {
             Ok((None, keyring)) if queue(cx.app, &name, shards, keyring.clone()) => {
                 cx.app.waiting.backups.push((name.clone(), conn));
