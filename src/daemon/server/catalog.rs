@@ -16,6 +16,7 @@ use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow, LateReply};
 use crate::node::peers::frames;
+use crate::node::peers::missed::Caller;
 use crate::node::{Node, catalog};
 use crate::order::outcome::Failure;
 use crate::reactor::app::Cx;
@@ -64,6 +65,9 @@ pub(super) fn reject_change(ctx: &mut Context<'_, '_, '_>, what: &str) -> Option
             "LOADING Marline is loading the dataset in memory",
         )),
         () if ctx.node.peers.is_some() && route::has_no_map(ctx.node) => bootstrap::refuse(ctx),
+        () if let Some(text) = ctx.node.missed_by().map(Caller::error) => {
+            ctx.fail(Failure::unavailable(&text))
+        }
         () => return None,
     })
 }

@@ -9,6 +9,7 @@ use crate::cluster::members::repair;
 use crate::cluster::route::Destination;
 use crate::cluster::submit;
 use crate::cluster::transaction as cluster_transaction;
+use crate::command::effect::Effect;
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, Group, flag};
@@ -145,7 +146,8 @@ fn run_for_balancer(
     }
 }
 
-/// Ends a request that the state of the node does not permit: it loads its data, is a standby, or runs a long script.
+/// Ends a request that the state of the node does not permit: it loads its data, has lost those of a member, is a
+/// standby, or runs a long script.
 #[inline]
 fn check_node(
     ctx: &mut Context<'_, '_, '_>,
@@ -155,6 +157,11 @@ fn check_node(
 ) -> Option<Flow> {
     if ctx.node.is_loading()
         && let Some(flow) = reject_while_loading(ctx, spec)
+    {
+        return Some(flow);
+    }
+    if ctx.node.missed_by().is_some()
+        && let Some(flow) = reject_in_place_of_member(ctx, spec)
     {
         return Some(flow);
     }
@@ -235,6 +242,26 @@ fn reject_while_loading(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Op
     let flow = refuse(ctx, spec, Failure::unavailable(&text));
     // After a refused AUTH or SELECT, later commands would run as another user or in another database.
     Some(if is_setting { Flow::Close } else { flow })
+}
+
+/// Rejects a command whose client may take this node for the [member](crate::node::peers::missed) that had its address.
+#[cold]
+fn reject_in_place_of_member(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+) -> Option<Flow> {
+    let may_write = spec.is(flag::WRITE)
+        || spec.id == CommandId::Exec
+        || matches!(spec.effect, Effect::Write | Effect::Message);
+    let reads =
+        spec.is(flag::READONLY) || spec.is_script() || matches!(spec.effect, Effect::Subscription);
+    // Keys that clients have written before the first call of a member exist nowhere else, so they stay readable.
+    let is_refused = may_write || reads && ctx.node.engine.keyspace.is_empty();
+    if !is_refused || ctx.client().peer.is_some() {
+        return None;
+    }
+    let text = ctx.node.missed_by()?.error();
+    Some(reject_in_turn(ctx, spec, Failure::unavailable(&text)))
 }
 
 /// Whether a command may run before the pending replies of its client are sent: it is on keys, part of a

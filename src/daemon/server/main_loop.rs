@@ -300,6 +300,7 @@ fn on_loaded(cx: &mut Cx<'_, Node>, loaded: Loaded) {
     } = loaded;
     take_shard_count(cx.app, identity.shards, map.is_some());
     cx.app.lifecycle.name = identity.node;
+    cx.app.access.admission.has_started_empty = cx.app.engine.keyspace.is_empty();
     for shard in (0..cx.app.engine.keyspace.count()).filter(|_| map.is_some()) {
         cx.app.memory.evictions.on_loaded(shard, usage.is_some());
     }

@@ -150,6 +150,7 @@ pub(super) fn serve(
 fn is_undisturbed(node: &Node) -> bool {
     node.has_current_catalog()
         && !node.is_loading()
+        && node.missed_by().is_none()
         && !node.catalog.is_standby
         && node.waiting.script.is_none()
         && node.waiting.pause.is_none()

@@ -54,8 +54,12 @@ def write(balancer, count):
 
 @contextlib.contextmanager
 def stranger(port, kind):
-    """Other data at this port: a `standalone` node, or a `cluster` of two."""
-    with Server(data="data", port=port) as first, contextlib.ExitStack() as stack:
+    """One other key at this port, in a `standalone` node or a `cluster` of two. An empty node would refuse commands."""
+    with Server(data="data") as first, contextlib.ExitStack() as stack:
+        equal(first.call("SET", "own", 1), "OK")
+        first.terminate()
+        first.port = port
+        first.start()
         if kind == "cluster":
             stack.enter_context(Node(2, ["--join", first.address]))
             eventually(lambda: str(first.call("CLUSTER", "NODES")).count("connected") == 2, "it does not grow", 30)
@@ -105,7 +109,7 @@ def reuse_address(end, kind):
             before = other.call("INFO", "COMMANDSTATS")
             write(balancer, 50)
             equal([client.call("INCR", "n") for client in idle], [1, 2, 3, 4, 5, 6])
-            equal([other.call("DBSIZE"), second.call("DBSIZE")], [0, 101], "keys of the stranger and the cluster")
+            equal([other.call("DBSIZE"), second.call("DBSIZE")], [1, 101], "keys of the stranger and the cluster")
             check(b"repl|fence" not in before + other.call("INFO", "COMMANDSTATS"), "it has got the session")
             reason = f"leads to {'standalone node' if kind == 'standalone' else kind} {id_of(other)}, "
             reason += f"not to cluster {id_of(second)}"
@@ -285,7 +289,7 @@ def workers_and_copying_tools_do_not_follow_a_reused_address(_server):
             third.kill()
             eventually(lambda: f"refusing {first.address}" in worker.text(), "the worker reports no refusal", 60)
             contains(worker.text(), f"leads to standalone node {id_of(other)}, not to cluster")
-            equal(other.call("DBSIZE"), 0)
+            equal(other.call("KEYS", "*"), [b"own"])
             check(b"cmdstat_auth" not in other.call("INFO", "COMMANDSTATS"), "it has got the password")
 
 

@@ -193,9 +193,16 @@ def another_cluster_at_the_address_of_a_member_contributes_no_shard(tmp_path):
     with Cluster(shards=3) as cluster:
         first, second, _ = cluster.nodes
         equal({second.call("SET", number, 1) for number in range(30)}, {"OK"})
+        # At the address of a member, a cluster that starts without keys would refuse the write.
+        port, first.port = first.port, free_port()
         first.options = ["--cluster", first.address, "--shards", "3", "--replicas", "1"]
         lose_disk(first)
         eventually(lambda: first.call("SET", "foreign", 1) == "OK", "the other cluster does not start")
+        equal(first.call("SAVE"), "OK")
+        first.terminate()
+        first.port = port
+        first.start()
+        eventually(lambda: first.call("SET", "foreign", 2) == "OK", "the other cluster does not move")
         contains(backup(second.address, tmp_path / "file"), "3 shards, 30 keys")
         check("backup fetched" not in first.process_log(), "the other cluster has made a backup")
 

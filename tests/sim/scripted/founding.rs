@@ -95,6 +95,116 @@ fn a_power_failure_at_any_moment_of_the_change_loses_nothing() {
     }
 }
 
+/// The reply of a node that has started without the data of the member at its address.
+const NO_MEMBER: &str = "-CLUSTERDOWN this node is not the member*";
+
+fn grown(plan: Plan) -> World {
+    play_in(
+        started(plan),
+        "node 1: SET a 1 -> OK\njoin 2 3\nrebalanced within 20 s",
+    )
+}
+
+fn verdict(world: &World, node: usize) -> String {
+    world.node(node).unwrap().health(0).verdict
+}
+
+#[test]
+fn the_first_node_refuses_commands_after_losing_its_disk_until_it_joins() {
+    for (seed, has_secret) in (seed()..).zip([false, true]) {
+        let plan = Plan {
+            has_secret,
+            has_containers: has_secret,
+            has_tls: has_secret,
+            ..plan(seed)
+        };
+        let text = format!(
+            "wipe 1
+             start 1
+             sleep 2 s
+             node 1: SET a 2 -> {NO_MEMBER}
+             node 1: GET a -> {NO_MEMBER}
+             node 1: PUBLISH news 1 -> {NO_MEMBER}
+             node 1: ACL SETUSER app on nopass -> {NO_MEMBER}
+             node 1: MULTI -> OK
+             node 1: INCR a -> {NO_MEMBER}
+             node 1: DISCARD -> OK
+             restart 1
+             sleep 2 s
+             partition 1 from 2 3
+             sleep 30 s
+             node 1: SET a 2 -> {NO_MEMBER}
+             heal
+             node 2: INCR a -> 2"
+        );
+        let world = play_in(grown(plan), &text);
+        assert!(verdict(&world, 1).starts_with("Failing: this node is not the member"));
+        play_in(
+            world,
+            "wipe 1\njoin 1\nsleep 5 s\nrebalanced within 60 s\nnode 1: INCR a -> 3",
+        );
+    }
+}
+
+#[test]
+fn keys_that_were_written_before_the_members_call_are_kept() {
+    let text = format!(
+        "power off
+         wipe 1
+         start 1
+         sleep 90 s
+         node 1: SET b 1 -> OK
+         node 1: MULTI -> OK
+         node 1: INCR b -> QUEUED
+         start 2 3
+         sleep 5 s
+         node 1: EXEC -> -EXECABORT*
+         node 1: INCR b -> {NO_MEMBER}
+         node 1: FLUSHALL -> {NO_MEMBER}
+         node 1: GET b -> 1
+         node 2: GET a -> 1
+         restart 1
+         sleep 5 s
+         node 1: INCR b -> 2"
+    );
+    play_in(grown(plan(seed())), &text);
+}
+
+#[test]
+fn a_cluster_that_the_first_node_creates_again_refuses_commands() {
+    for (seed, has_secret) in (seed()..).zip([false, true]) {
+        let plan = Plan {
+            is_standalone: false,
+            has_secret,
+            ..plan(seed)
+        };
+        let text = format!(
+            "wipe 1
+             start 1
+             sleep 7 s
+             node 1: SET a 2 -> {NO_MEMBER}
+             restart 1
+             sleep 2 s
+             node 1: GET a -> {NO_MEMBER}
+             node 2: INCR a -> 2"
+        );
+        let world = play_in(grown(plan), &text);
+        assert!(verdict(&world, 1).starts_with("Failing: "));
+    }
+}
+
+#[test]
+fn a_caller_without_the_right_secret_stops_no_node() {
+    let plan = Plan {
+        has_secret: true,
+        ..plan(seed())
+    };
+    play_in(
+        grown(plan),
+        "wipe 1\nsecrets of 1 are other\nstart 1\nsleep 3 s\nnode 1: INCR b -> 1",
+    );
+}
+
 #[test]
 fn a_standalone_node_stays_one_without_the_right_secret_or_with_several_shards() {
     for (plan, step) in [

@@ -8,6 +8,9 @@
 //! Until then nothing that the node has sent has an effect, and its connection is that of a client: it can run no
 //! command of the protocol between nodes. Refused nodes get the reason, which the log has too, once for each change.
 //!
+//! A node without keys also lets a member of another cluster prove itself before it refuses it. That member may
+//! [miss this node](crate::node::peers::missed), and only a proven one may make it refuse commands.
+//!
 //! A member that was removed is refused from then on. Its present connections stay for [`REMOVAL_GRACE`], so that
 //! commands of its clients can finish. Once it knows, its replicas neither vote nor campaign: together with a node that
 //! has an old copy of its data, they could be a majority of former members.
@@ -22,16 +25,18 @@ use crate::node::Node;
 use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::handshake::{
-    Candidate, JOIN_WORD, REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD, SECRET_REQUIRED,
-    WRONG_SECRET, cluster_text, is_removed, is_same_machine, parse_version_and_run,
-    version_and_run_text,
+    Candidate, JOIN_WORD, PROBE_SUFFIX, REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD,
+    SECRET_REQUIRED, WRONG_SECRET, cluster_text, is_removed, is_same_machine,
+    parse_version_and_run, version_and_run_text,
 };
 use crate::node::peers::identity::PeerIdentity;
 use crate::node::peers::identity::Proven;
+use crate::node::peers::missed::Caller;
 use crate::node::peers::secrets::{ClusterSecrets, Role, Transcript};
 use crate::node::peers::{OLDEST_VERSION, Peers};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{self, Map};
 use crate::wire::request::Args;
@@ -50,6 +55,9 @@ const REFUSALS_MAX: usize = 100;
 const NO_SECRET: &str =
     "this node has no cluster secret: start all nodes with the same --cluster-secret-file";
 
+/// The reason if a member connects to a standalone node.
+const NO_CLUSTER: &str = "the node there belongs to no cluster; it needs --cluster or --join";
+
 /// Whether a request belongs to a handshake.
 pub fn is_handshake(args: Args<'_>) -> bool {
     args.len() > 2
@@ -67,6 +75,11 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             return refuse(ctx, address, &reason);
         }
     };
+    if ctx.node.access.admission.secrets.is_none()
+        && let Some(reason) = note_caller(ctx.node, &candidate)
+    {
+        return refuse(ctx, candidate.address, &reason);
+    }
     let peers = ctx.node.peers.as_deref();
     let own_address = identity::reported_address(ctx.node, &candidate.name, &candidate.target);
     let lifecycle = &ctx.node.lifecycle;
@@ -96,9 +109,11 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         return Err(format!("REPL HELLO has at most {HELLO_BYTES_MAX} bytes"));
     }
     let ip = check_connection(ctx)?;
+    let now = ctx.net.now();
     let node = &*ctx.node;
     let map = node.place().map(|(map, _)| map);
-    if node.peers.is_none() {
+    let missing_in = missing_in(now, node, &word(3), &word(8));
+    if node.peers.is_none() && missing_in.is_none() {
         check_standalone(node, word(8) == JOIN_WORD)?;
         identity::certificate_error(node).map_or(Ok(()), Err)?;
     }
@@ -123,11 +138,9 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         u64::from_str_radix(&cluster, 16),
     ) && id != other
         && !is_replaced
+        && missing_in.is_none()
     {
-        return Err(format!(
-            "a node of another cluster ({id:016x}) answers there; start the member at a free address, or remove it \
-             with CLUSTER FORGET"
-        ));
+        return Err(other_cluster(id));
     }
     if !map::is_name(&name) {
         return Err("a node's name has 40 hexadecimal digits".to_owned());
@@ -135,7 +148,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     let (Ok(address), Ok(target)) = (word(6).parse::<Address>(), word(7).parse()) else {
         return Err("a node's address has the form host:port".to_owned());
     };
-    let epoch = word(8).parse().ok();
+    let epoch = word(8).trim_end_matches(PROBE_SUFFIX).parse().ok();
     let is_removed = is_replaced || map.is_some_and(|map| is_removed(map, &cluster, &name, epoch));
     if is_removed && !has_secret {
         return Err(REMOVED.to_owned());
@@ -153,7 +166,44 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         target,
         transcript,
         is_removed,
+        missing_in,
     })
+}
+
+/// The reason if a member connects to a node of the cluster `own`, which is not its cluster.
+fn other_cluster(own: u64) -> String {
+    format!(
+        "a node of another cluster ({own:016x}) answers there; start the member at a free address, or remove it with \
+         CLUSTER FORGET"
+    )
+}
+
+/// The cluster of a node that connects, if that expects a member here whose data this node may have lost. `cluster`
+/// and `epoch` are words of its REPL HELLO.
+fn missing_in(now: Nanos, node: &Node, cluster: &str, epoch: &str) -> Option<u64> {
+    let id = u64::from_str_radix(cluster, 16).ok()?;
+    let expects_member = !epoch.ends_with(PROBE_SUFFIX);
+    // Without a secret, a local process that lacks the password could stop the node.
+    let can_prove = node.access.admission.secrets.is_some() || !has_users(node);
+    let is_missed = expects_member && can_prove && node.may_be_missed_by(now, id);
+    (is_missed && !has_replaced(node, cluster)).then_some(id)
+}
+
+/// Records a proven node that expects a member here. Returns the reason to refuse it, unless this node is waiting for a
+/// cluster or has entered that of the caller.
+fn note_caller(node: &mut Node, candidate: &Candidate) -> Option<String> {
+    let cluster = candidate.missing_in?;
+    let address = candidate.address.clone();
+    node.access.admission.caller = Some(Caller { cluster, address });
+    node.missed_by()?;
+    Some(match node.place() {
+        Some((map, _)) => other_cluster(map.cluster),
+        None => NO_CLUSTER.to_owned(),
+    })
+}
+
+fn has_users(node: &Node) -> bool {
+    node.config.options.has_users() || !node.catalog.latest().users.is_empty()
 }
 
 /// Whether a recovery in place has replaced the cluster with this id by that of this node. The lost members count as
@@ -171,11 +221,11 @@ fn has_replaced(node: &Node, cluster: &str) -> bool {
 /// Checks that this node, which is standalone, may [become a cluster](crate::cluster::members::founding).
 fn check_standalone(node: &Node, is_joining: bool) -> Result<(), &'static str> {
     let options = &node.config.options;
-    let has_users = options.has_users() || !node.catalog.latest().users.is_empty();
-    let is_open = !has_users && is_same_machine(node.lifecycle.listening.ip());
+    let is_open = !has_users(node) && is_same_machine(node.lifecycle.listening.ip());
     Err(match () {
-        () if !is_joining || node.is_loading() => {
-            "the node there belongs to no cluster; it needs --cluster or --join"
+        () if !is_joining || node.is_loading() => NO_CLUSTER,
+        () if node.missed_by().is_some() => {
+            "the node there has lost the data of a member: name another member in --join"
         }
         () if !is_open && node.access.admission.secrets.is_none() => NO_SECRET,
         () if options.shards > 1 => {
@@ -286,16 +336,18 @@ pub fn prove(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         ctx.reply.simple(&format!("{answer} {REMOVED_WORD}"));
         return Flow::Close;
     }
-    ctx.reply.simple(&answer);
-    match (candidate, peer) {
-        (Some(candidate), _) => accept(ctx, candidate, Some(proven)),
-        (None, peer) => {
-            if let Some(peer) = peer {
-                peer.proven = Some(proven);
-            }
-            Flow::Continue
+    let Some(candidate) = candidate else {
+        if let Some(peer) = peer {
+            peer.proven = Some(proven);
         }
+        ctx.reply.simple(&answer);
+        return Flow::Continue;
+    };
+    if let Some(reason) = note_caller(ctx.node, &candidate) {
+        return refuse(ctx, candidate.address, &reason);
     }
+    ctx.reply.simple(&answer);
+    accept(ctx, candidate, Some(proven))
 }
 
 /// The connection is a link of this node from now on.

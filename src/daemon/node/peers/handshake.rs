@@ -11,7 +11,9 @@ use crate::topology::map::Map;
 
 use super::secrets::{ClusterSecrets, Role, Transcript};
 
+use super::PROBE_VERSION;
 use super::identity::SelfIdentity;
+use super::missed::Caller;
 
 /// The highest version that stands in the first word of a handshake.
 pub const PLAIN_VERSION_MAX: u32 = 11;
@@ -38,6 +40,8 @@ pub const REMOVED_WORD: &str = "removed";
 
 /// The word in place of the epoch with which a node asks a standalone one to become a cluster.
 pub const JOIN_WORD: &str = "join";
+/// Follows the epoch if the initiator expects no other member at the address, as at a former one of `--join`.
+pub const PROBE_SUFFIX: &str = "/probe";
 
 /// The node at the other end of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,7 +138,11 @@ impl Initiator {
         let cluster = cluster_text(map.map(|map| map.cluster));
         let epoch = match map {
             None if own.is_joining => JOIN_WORD.to_owned(),
-            _ => map.map_or(0, |map| map.epoch).to_string(),
+            None => 0.to_string(),
+            Some(map) if map.version >= PROBE_VERSION && !expects_member(own, map, target) => {
+                format!("{}{PROBE_SUFFIX}", map.epoch)
+            }
+            Some(map) => map.epoch.to_string(),
         };
         let (version, run) = version_and_run_text(version, run);
         let mut line = format!("{version} {cluster} {name} {run} {address} {target} {epoch}");
@@ -219,6 +227,12 @@ impl Initiator {
     }
 }
 
+/// Whether this node is a member, and another one that has been neither replaced nor removed has this address.
+fn expects_member(own: &SelfIdentity, map: &Map, address: &Address) -> bool {
+    let mut others = map.nodes.values().filter(|it| it.name != own.name);
+    !own.is_removed && others.any(|it| it.is_active() && it.address == *address)
+}
+
 /// A node that has connected, before its proof.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
@@ -236,6 +250,8 @@ pub struct Candidate {
     pub transcript: Transcript,
     /// Whether it was a member and was removed. It gets to know that after its proof, with the one of this node.
     pub is_removed: bool,
+    /// Its cluster, if that expects a member here whose data this node [may have lost](super::missed).
+    pub missing_in: Option<u64>,
 }
 
 /// Which nodes this one accepts.
@@ -247,6 +263,10 @@ pub struct Admission {
     pub candidates: BTreeMap<ConnId, Candidate>,
     /// Why nodes were refused, by their address, as it was last logged.
     pub refusals: BTreeMap<Address, String>,
+    /// Whether this node has loaded its data, and found no keys.
+    pub has_started_empty: bool,
+    /// The member that has [expected another one](super::missed) at the address of this node since then.
+    pub caller: Option<Caller>,
 }
 
 /// Whether a node that connects was removed from the cluster: it names the cluster of `map`, but is not a member, and

@@ -2,6 +2,7 @@
 //!
 //! - [`handshake`]: how two nodes recognize each other; [`secrets`]: how they prove that they belong together.
 //! - [`link`]: a link to another node; [`links`]: which of them leads to which member.
+//! - [`missed`]: a node without keys at the address of a member.
 //! - [`frames`]: the encoding of requests and responses.
 //! - [`clocks`]: the wall clocks of all members.
 //! - [`condition`]: their disks and memory.
@@ -30,6 +31,7 @@ pub mod link;
 pub mod links;
 pub mod merge;
 pub mod messages;
+pub mod missed;
 pub mod notices;
 pub mod reach;
 pub mod readiness;
@@ -127,6 +129,8 @@ pub const OUTCOMES_VERSION: u32 = 18;
 pub const APPLIED_VERSION: u32 = 23;
 /// The first version whose nodes answer queries in several manners.
 pub const MANNERS_VERSION: u32 = 24;
+/// The first version whose nodes mark a handshake at an address where they expect no member.
+pub const PROBE_VERSION: u32 = 30;
 
 /// The error of commands on libraries of functions, while members of the cluster do not know any.
 pub const NO_FUNCTIONS: &str =

@@ -48,7 +48,7 @@ impl Node {
     /// The health of the cluster, as this node sees it.
     pub fn health(&self, now: Nanos) -> Health {
         let mut health = Health::default();
-        let (is_failing, outlook) = match self.peers.as_deref().zip(self.place()) {
+        let (mut is_failing, mut outlook) = match self.peers.as_deref().zip(self.place()) {
             Some((peers, (map, _))) => {
                 health.examine_members(self, peers, map, now);
                 health.examine_replicas(self, map);
@@ -73,6 +73,16 @@ impl Node {
                 )
             }
         };
+        if let Some(caller) = self.missed_by() {
+            let fix = format!(
+                "{}; if it is another server, remove that member with CLUSTER FORGET or stop its cluster, and restart this node",
+                caller.remedy()
+            );
+            let own = self.place().map_or(0, |(_, own)| own);
+            health.add((Danger, "replicas", own), caller.problem(), &fix);
+            is_failing = true;
+            "it refuses commands".clone_into(&mut outlook);
+        }
         health.examine_backup(self);
         health.findings.extend(self.standby_findings(now));
         health

@@ -187,6 +187,7 @@ impl Node {
             () if self.lifecycle.stopping != Stopping::No => {
                 Some("the node is stopping".to_owned())
             }
+            () if let Some(caller) = self.missed_by() => Some(caller.problem()),
             () if !has_map => {
                 let reason = health
                     .map(|health| health.waiting.as_str())
