@@ -11,7 +11,7 @@ const DESCRIPTION_COLUMN: usize = 36;
 #[rustfmt::skip]
 const GROUPS: [(&str, &str); 11] = [
     ("Common options", "port bind data cluster join cluster-secret-file password-file maxmemory maxmemory-policy sync config help version"),
-    ("Configuration", "print-config check-config default-data ignore-settings"),
+    ("Configuration", "print-config check-config default-data ignore-settings skip-redis-files"),
     ("Network", "announce peer-port http- unix-socket unix-socket- trusted-proxies tcp- io-threads"),
     ("Users and encryption", "users insecure token- auth- acl- acllog- tls- encryption-keys enable-debug-command"),
     ("Snapshots and backups", "snapshot- keep-history backup-"),

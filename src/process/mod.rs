@@ -8,6 +8,7 @@ mod help;
 pub mod log_output;
 mod log_targets;
 pub mod manual;
+mod redis_data;
 pub mod reload;
 pub mod sql_engine;
 pub mod unix_socket;
@@ -145,7 +146,7 @@ pub fn run(args: &[String]) -> ! {
         let error = format!("unexpected argument '{word}'\nTry: marline --help");
         fail(EXIT_USAGE, error);
     }
-    let (values, options) = configuration(&matches);
+    let (values, options) = configuration(args, &matches);
     LazyLock::force(&EXECUTABLE);
     failpoint::set_exit(|reason, sequel| {
         log::error!("{reason}");
@@ -182,7 +183,7 @@ fn spare_address_space() {
 
 /// Reads the configuration and starts the log. Ends the process if it is invalid, or was only to be printed or
 /// checked.
-fn configuration(matches: &getopts::Matches) -> (Values, Options) {
+fn configuration(args: &[String], matches: &getopts::Matches) -> (Values, Options) {
     let mut values = reload::gather(matches).unwrap_or_else(|invalid| fail(EXIT_CONFIG, invalid));
     log_output::start(values.get("log-format") == log_output::JSON);
     values.notes.log();
@@ -191,6 +192,11 @@ fn configuration(matches: &getopts::Matches) -> (Values, Options) {
     if matches.opt_present("print-config") {
         let printed = check::printed(&values, &options);
         print_and_exit(&printed.unwrap_or_else(|error| fail(EXIT_CONFIG, error)));
+    }
+    if !matches.opt_present(values::SKIP_REDIS_FILES)
+        && let Err(error) = redis_data::check(args, &values, &options)
+    {
+        fail(EXIT_CONFIG, error);
     }
     if matches.opt_present("check-config") {
         let problems = check::problems(&options);

@@ -5,9 +5,11 @@ use super::table::{self, Mutability, SETTINGS};
 
 const PREFIX: &str = "MARLINE_";
 /// Without the prefix and like the names of options: the variables of the tools, those that workers set for their
-/// programs, and those of the scripts that start nodes.
+/// programs, and those of the scripts and tests that start nodes.
 const OTHERS: &str = "config log host user tls-client-cert tls-client-key job task attempt file window stream bin \
-    old-bin cluster-dir cluster-port peers redis sql timed commit";
+    old-bin cluster-dir cluster-port peers redis sql timed commit cold copy-faults mutation";
+/// The prefix of further variables of tests.
+const TEST_PREFIX: &str = "MARLINE_TEST_";
 
 /// The name of a variable in the spelling of options; `None` if it has another prefix.
 pub(super) fn option_name(variable: &str) -> Option<String> {
@@ -19,13 +21,41 @@ pub(super) fn option_name(variable: &str) -> Option<String> {
     )
 }
 
-/// Whether a variable has the prefix, but no program of Marline reads it.
-pub(super) fn is_unknown(variable: &str, value: &str) -> bool {
-    let is_known = |name: &str| {
-        let option = name.strip_suffix("-file").and_then(table::find);
-        option.or(table::find(name)).is_some() || OTHERS.split_whitespace().any(|it| it == name)
-    };
-    option_name(variable).is_some_and(|name| !is_known(&name)) && !is_service_link(variable, value)
+/// The variable of an option.
+fn variable_name(option: &str) -> String {
+    format!("{PREFIX}{}", option.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// Whether a variable has the prefix and names an option, or a file with its value.
+fn is_option(variable: &str) -> bool {
+    option_name(variable).is_some_and(|name| {
+        let of_file = name.strip_suffix("-file").and_then(table::find);
+        of_file.or(table::find(&name)).is_some()
+    })
+}
+
+/// Whether a variable is meant for Marline, but none of its programs reads it. `all`: the whole environment.
+pub(super) fn is_unknown(variable: &str, value: &str, all: &[(String, String)]) -> bool {
+    if !variable.starts_with(PREFIX) {
+        let in_capitals = variable.to_ascii_uppercase();
+        return is_option(&in_capitals) || in_capitals == variable_name("config");
+    }
+    let is_of_other_program = variable.starts_with(TEST_PREFIX)
+        || OTHERS
+            .split_whitespace()
+            .any(|it| variable_name(it) == variable);
+    let is_of_platform = is_service_link(variable, value) || is_of_linked_container(variable, all);
+    !is_option(variable) && !is_of_other_program && !is_of_platform
+}
+
+/// Whether a variable is the `ALIAS_NAME` or an `ALIAS_ENV_…` that Docker sets beside the `ALIAS_PORT` of a link.
+fn is_of_linked_container(variable: &str, all: &[(String, String)]) -> bool {
+    let links = all
+        .iter()
+        .filter(|(name, value)| is_service_link(name, value));
+    let aliases = links.filter_map(|(name, _)| name.strip_suffix("_PORT"));
+    let mut endings = aliases.filter_map(|alias| variable.strip_prefix(alias));
+    endings.any(|ending| ending == "_NAME" || ending.starts_with("_ENV_"))
 }
 
 /// The variable that was probably meant.
@@ -34,32 +64,36 @@ pub(super) fn suggestion(variable: &str) -> Option<String> {
         .iter()
         .filter(|it| it.mutability != Mutability::Fixed);
     let names = options.map(|it| it.name).chain(OTHERS.split_whitespace());
-    let name = spelling::nearest(option_name(variable)?.as_bytes(), names)?;
-    Some(format!(
-        "{PREFIX}{}",
-        name.to_ascii_uppercase().replace('-', "_")
-    ))
+    let typed = option_name(&variable.to_ascii_uppercase())?;
+    spelling::nearest(typed.as_bytes(), names).map(variable_name)
 }
 
-/// All variables of this process that are valid Unicode.
+/// The variables of this process. In those with the prefix, invalid Unicode becomes U+FFFD, which a node refuses. Other
+/// variables with invalid Unicode are left out.
 pub fn variables() -> Vec<(String, String)> {
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect()
+    let mut variables = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let is_unicode = name.to_str().is_some() && value.to_str().is_some();
+        let name = name.to_string_lossy().into_owned();
+        if is_unicode || name.starts_with(PREFIX) {
+            variables.push((name, value.to_string_lossy().into_owned()));
+        }
+    }
+    variables
 }
 
 /// A warning for each unknown variable of this process that resembles a known one. Tools ignore the others, because
 /// applications have variables of their own, such as `MARLINE_URL`.
-pub fn misspellings() -> impl Iterator<Item = String> {
-    let unknown = variables()
-        .into_iter()
-        .filter(|(name, value)| is_unknown(name, value));
-    unknown.filter_map(|(name, _)| {
-        Some(format!(
-            "{name} is ignored; did you mean {}?",
-            suggestion(&name)?
-        ))
-    })
+pub fn misspellings() -> Vec<String> {
+    let all = variables();
+    let unknown = all
+        .iter()
+        .filter(|(name, value)| is_unknown(name, value, &all));
+    let warnings = unknown.filter_map(|(name, _)| {
+        let meant = suggestion(name)?;
+        Some(format!("{name} is ignored; did you mean {meant}?"))
+    });
+    warnings.collect()
 }
 
 /// The value of a variable of this process; `None` if it is not set, or is a [service link](is_service_link).

@@ -4,7 +4,7 @@
 //! - [`environment`]: variables that are not options; [`generic`]: those of tutorials, which stand for options.
 //! - [`mod@file`]: the syntax of the configuration file.
 //! - [`memory`]: `maxmemory`, and what happens when it is reached.
-//! - [`redis`], `redis_file`: the settings of Redis. [`notes`]: messages about those without effect.
+//! - [`redis`], [`redis_file`]: the settings of Redis. [`notes`]: messages about those without effect.
 //! - [`printed`]: the lines of `--print-config`.
 //! - [`proxies`]: the proxies that may name the address of a client.
 //! - [`spelling`]: suggestions for misspelt names.
@@ -24,7 +24,7 @@ pub mod notes;
 pub mod printed;
 pub mod proxies;
 pub mod redis;
-mod redis_file;
+pub mod redis_file;
 pub mod renamed;
 pub mod shell;
 pub mod spelling;
@@ -108,6 +108,8 @@ pub struct Options {
     pub http_hosts: Vec<String>,
     /// Whether the port for commands answers HTTP too; `None`: if it has a loopback address.
     pub http_on_main_port: Option<bool>,
+    /// Whether HTTP serves the paths below `/v1`.
+    pub has_http_api: bool,
     /// Proxies on other hosts that may name the addresses of their clients.
     pub trusted_proxies: TrustedProxies,
     /// A Unix socket to listen on, too.
@@ -180,6 +182,8 @@ pub struct Options {
     pub request_bytes_max: usize,
     /// Unread reply bytes at which a client is disconnected.
     pub output_bytes_max: usize,
+    /// Unread bytes of pushed messages at which a client is disconnected.
+    pub pushed_bytes_max: usize,
     /// Memory of all clients at which the largest one is disconnected; 0: unlimited.
     pub client_memory_max: usize,
     /// The limit of the memory.
@@ -298,6 +302,7 @@ impl Options {
             http_port: http_port(values, &bind),
             http_hosts: parse_list(values.get("http-hosts")),
             http_on_main_port: http_on_main_port(values),
+            has_http_api: values.get("http-api") == "yes",
             trusted_proxies: proxies.map_err(|reason| ("trusted-proxies", reason))?,
             bind,
             unix_socket: unix_socket::read(values)?,
@@ -335,6 +340,7 @@ impl Options {
             argument_bytes_max: size("proto-max-bulk-len"),
             request_bytes_max: size("client-query-buffer-limit"),
             output_bytes_max: size("client-output-limit"),
+            pushed_bytes_max: size("client-push-limit"),
             client_memory_max: size("maxmemory-clients"),
             memory: MemoryLimit::read(values),
             tracking_keys_max: tracking_keys.map_or(usize::MAX, |keys| keys as usize),
@@ -354,6 +360,7 @@ impl Options {
     fn checked(self, values: &Values) -> Result<Options, (&'static str, String)> {
         let replicas = (!self.is_standalone()).then_some(self.replicas);
         redis::check_replicas(|name| values.get(name), replicas)?;
+        redis::check_tls(values)?;
         memory::tiering_error(values).map_or(Ok(()), |it| Err(("tiering-size", it.to_owned())))?;
         ignored_settings(values).map_err(|reason| ("ignore-settings", reason))?;
         self.check_hosts().map(|()| self.with_peer_ports())

@@ -4,21 +4,26 @@
 //! names are those of Redis 7.0 to 8.8 and Valkey 9.1. They are listed one by one, so that a misspelt option is still
 //! an error. `redis_file` handles the settings that depend on other lines.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 
 use log::Level::{self, Info, Warn};
 
 use super::table::{self, Mutability, parse_bytes};
+use super::values::Values;
 use super::{renamed, unused};
 
 /// The setting with the limits of all classes of clients.
 pub(super) const OUTPUT_LIMIT: &str = "client-output-buffer-limit";
 /// What `CONFIG GET` returns for it unless it was set.
 pub(super) const OUTPUT_LIMIT_DEFAULT: &str = "normal 0 0 0 slave 0 0 0 pubsub 33554432 0 0";
-/// The lowest `client-output-limit`.
+/// The bounds of `client-output-limit` and `client-push-limit`.
 const OUTPUT_BYTES_MIN: u64 = 1 << 20;
+const OUTPUT_BYTES_MAX: u64 = 1 << 40;
+
+/// The settings that name the files of Redis.
+const FILE_NAMES: [&str; 3] = ["dbfilename", "appendfilename", "appenddirname"];
 
 /// Settings without effect that have a row in the table of options, by which their values are checked.
 const REPORTED: &str = "appendonly save min-replicas-to-write cluster-enabled hash-max-listpack-entries \
@@ -38,17 +43,30 @@ const TEXTS: &str = "appendfsync save dbfilename appendfilename appenddirname rd
     tls-ca-cert-dir tls-auth-clients-user enable-module-command enable-protected-configs \
     bind-source-addr rdma-bind locale-collate";
 
-/// Settings that are refused, and what to do instead. Those with a harmless value may have it, or be empty.
+/// Settings that are refused, their harmless values, and what to do instead. Those with a harmless value may have it,
+/// or be empty.
 #[rustfmt::skip]
-const REFUSED: [(&str, Option<&str>, &str); 7] = [
-    ("replicaof", Some("no one"), "a node cannot be a replica of Redis: use join for a cluster, or marline import --follow"),
-    ("rename-command", None, "commands cannot be renamed or removed: deny them with ACL rules, such as -flushall"),
-    ("loadmodule", None, "no modules can be loaded; JSON, search and the probabilistic types are built in"),
-    ("sentinel", None, "this is the configuration of a Sentinel: the nodes of a cluster elect their leader themselves"),
-    ("tls-key-file-pass", Some(""), "encrypted keys are not supported: decrypt the key with openssl pkey"),
-    ("tls-ca-cert-dir", Some(""), "put the certificates of the authorities into one file, and name it in tls-ca"),
-    ("tls-auth-clients-user", Some("off"), "a certificate names no user: clients authenticate with a password or a token"),
+const REFUSED: [(&str, &[&str], &str); 15] = [
+    ("replicaof", &["no one"], "a node cannot be a replica of Redis: use join for a cluster, or marline import --follow"),
+    ("rename-command", &[], "commands cannot be renamed or removed: deny them with ACL rules, such as -flushall"),
+    ("loadmodule", &[], "no modules can be loaded; JSON, search and the probabilistic types are built in"),
+    ("sentinel", &[], "this is the configuration of a Sentinel: the nodes of a cluster elect their leader themselves"),
+    ("tls-key-file-pass", &[""], "encrypted keys are not supported: decrypt the key with openssl pkey"),
+    ("tls-ca-cert-dir", &[""], "put the certificates of the authorities into one file, and name it in tls-ca"),
+    ("tls-auth-clients-user", &["off"], "a certificate names no user: clients authenticate with a password or a token"),
+    ("tls-ciphers", &[""], FIXED_CIPHERS),
+    ("tls-ciphersuites", &[""], FIXED_CIPHERS),
+    ("bind-source-addr", &[""], FIXED_ROUTES),
+    ("socket-mark-id", &["0"], FIXED_ROUTES),
+    ("hide-user-data-from-log", &["no"], "the log names keys, channels and users: restrict who reads it, or lower its level with MARLINE_LOG"),
+    ("import-mode", &["no"], "keys always expire and are evicted: marline import --follow postpones their expiry itself"),
+    ("locale-collate", &["C", "POSIX", "C.UTF-8", "C.utf8"], "SORT with ALPHA and scripts compare the bytes of strings, as in the locale C"),
+    ("replica-serve-stale-data", &["yes"], "a follower that is cut off answers reads after READONLY: deny that command with the ACL rule -readonly"),
 ];
+const FIXED_CIPHERS: &str =
+    "the ciphers are fixed: those with forward secrecy and authenticated encryption";
+const FIXED_ROUTES: &str =
+    "outgoing connections get the address and the route that the system chooses: set them there";
 
 /// Settings that are options under another name.
 pub const SYNONYMS: [(&str, &str); 4] = [
@@ -64,8 +82,8 @@ pub const SYNONYMS: [(&str, &str); 4] = [
 /// What becomes of a setting.
 #[derive(Debug, Default)]
 pub(super) struct Effect {
-    /// The option that changes, and its value.
-    pub(super) option: Option<(&'static str, String)>,
+    /// The options that change, and their values.
+    pub(super) options: Vec<(&'static str, String)>,
     /// The message for the log.
     pub(super) note: Option<(Level, String)>,
 }
@@ -122,11 +140,14 @@ pub fn is_setting(name: &str) -> bool {
     translate(&current_name(name), "").is_some()
 }
 
-/// The option that a name stands for: its own, or the one that this value of a setting of Redis changes.
-pub fn option_of(name: &str, value: &str) -> Option<&'static str> {
-    let effect = translate(&current_name(name), value).and_then(Result::ok);
-    let translated = effect.and_then(|effect| Some(effect.option?.0));
-    translated.or_else(|| table::find(name).map(|(_, setting)| setting.name))
+/// The options that a name stands for: its own, or those that this value of a setting of Redis changes.
+pub fn options_of(name: &str, value: &str) -> Vec<&'static str> {
+    match translate(&current_name(name), value) {
+        Some(Ok(effect)) if !effect.options.is_empty() => {
+            effect.options.iter().map(|(option, _)| *option).collect()
+        }
+        _ => Vec::from_iter(table::find(name).map(|(_, setting)| setting.name)),
+    }
 }
 
 /// Whether a setting without effect has its value in the table of options.
@@ -139,11 +160,11 @@ pub(super) fn translate(name: &str, value: &str) -> Option<Result<Effect, String
     if table::find(name).is_some_and(|(_, setting)| setting.mutability != Mutability::Fixed) {
         return None;
     }
-    if let Some((_, harmless, reason)) = REFUSED.iter().find(|it| it.0 == name)
-        && !harmless
-            .is_some_and(|harmless| value.is_empty() || harmless.eq_ignore_ascii_case(value))
-    {
-        return Some(Err((*reason).to_owned()));
+    if let Some((_, harmless, reason)) = REFUSED.iter().find(|it| it.0 == name) {
+        let is_harmless = |it: &&str| value.is_empty() || it.eq_ignore_ascii_case(value);
+        if !harmless.iter().any(is_harmless) {
+            return Some(Err((*reason).to_owned()));
+        }
     }
     if let Some(fixed) =
         unused::of_filters().find(|it| it.name == name && !it.is_default_number(value))
@@ -151,7 +172,7 @@ pub(super) fn translate(name: &str, value: &str) -> Option<Result<Effect, String
         return Some(Err(fixed.reason.to_owned()));
     }
     let set = |option, value: &str| Effect {
-        option: Some((option, value.to_owned())),
+        options: vec![(option, value.to_owned())],
         note: None,
     };
     if let Some((_, option)) = SYNONYMS.iter().find(|it| it.0 == name) {
@@ -189,12 +210,20 @@ pub(super) fn translate(name: &str, value: &str) -> Option<Result<Effect, String
 
 fn without_effect(name: &str, value: &str) -> Option<Effect> {
     let setting = unused::find(name)?;
-    let is_default = normal_form(name, value) == setting.default;
-    let level = if is_default { Info } else { setting.level };
+    let level = if is_default(name, value) {
+        Info
+    } else {
+        setting.level
+    };
     Some(Effect {
-        option: None,
+        options: Vec::new(),
         note: Some((level, format!("no effect: {}", setting.reason))),
     })
+}
+
+/// Whether a setting without effect has its default in Redis.
+pub(super) fn is_default(name: &str, value: &str) -> bool {
+    unused::find(name).is_some_and(|it| it.default == normal_form(name, value))
 }
 
 /// A value as `CONFIG GET` returns it.
@@ -226,6 +255,13 @@ fn is_text(name: &str) -> bool {
 
 /// Checks the value of a setting without effect, so that `CONFIG SET` reports a mistake as Redis does.
 pub(super) fn check_unused(name: &str, value: &str) -> Result<(), String> {
+    // A script would take the file for its backup after the next SAVE.
+    if FILE_NAMES.contains(&name) && !value.is_empty() && !is_default(name, value) {
+        return Err(
+            "a node writes no such file: use marline backup, or marline export for a dump"
+                .to_owned(),
+        );
+    }
     let is_checked = unused::find(name).is_some() && !is_reported(name) && !is_text(name);
     let is_valid = value.parse::<i64>().is_ok()
         || parse_bytes(value).is_some()
@@ -256,35 +292,42 @@ fn is_save_points(text: &str) -> bool {
 /// The effect of groups `CLASS HARD SOFT SECONDS`.
 fn output_limits(text: &str) -> Result<Effect, String> {
     const INVALID: &str = "argument must be groups of: normal|replica|pubsub HARD SOFT SECONDS";
-    const PARTLY: &str = "only a hard limit of the class normal has an effect, as client-output-limit; subscribers \
-        are disconnected at 32 MiB";
+    const PARTLY: &str = "only the hard limits of the classes normal and pubsub have an effect, as \
+        client-output-limit and client-push-limit";
     let words: Vec<&str> = text.split_whitespace().collect();
     let (groups @ [_, ..], []) = words.as_chunks::<4>() else {
         return Err(INVALID.to_owned());
     };
-    let mut effect = Effect::default();
+    let mut note = None;
+    let mut limits = BTreeMap::new();
     for [class, hard, soft, seconds] in groups {
         let (Some(hard), Some(soft), Ok(_)) =
             (parse_bytes(hard), parse_bytes(soft), seconds.parse::<u64>())
         else {
             return Err(INVALID.to_owned());
         };
+        let bytes = match hard {
+            0 => OUTPUT_BYTES_MAX,
+            _ => hard.clamp(OUTPUT_BYTES_MIN, OUTPUT_BYTES_MAX),
+        };
         match *class {
-            "normal" if hard > 0 => {
-                effect.option = Some((
-                    "client-output-limit",
-                    hard.max(OUTPUT_BYTES_MIN).to_string(),
-                ));
-            }
-            "normal" => effect.option = None,
-            "replica" | "slave" | "pubsub" => {}
+            "normal" if hard > 0 => _ = limits.insert("client-output-limit", bytes),
+            "normal" => _ = limits.remove("client-output-limit"),
+            "pubsub" => _ = limits.insert("client-push-limit", bytes),
+            "replica" | "slave" => {}
             _ => return Err(INVALID.to_owned()),
         }
-        if *class != "normal" || hard == 0 || soft > 0 {
-            effect.note = Some((Info, PARTLY.to_owned()));
+        if matches!(*class, "replica" | "slave") || hard == 0 || soft > 0 {
+            note = Some((Info, PARTLY.to_owned()));
         }
     }
-    Ok(effect)
+    let options = limits
+        .into_iter()
+        .map(|(option, bytes)| (option, bytes.to_string()));
+    Ok(Effect {
+        options: options.collect(),
+        note,
+    })
 }
 
 /// Why a node with these values of `data` and `sync` is less durable than a setting demands; `None` if it is not.
@@ -294,10 +337,32 @@ pub(super) fn shortfall(name: &str, value: &str, data: &str, sync: &str) -> Opti
     match (name, value.to_ascii_lowercase().as_str()) {
         ("appendonly", "yes") if data == "none" => Some(IN_MEMORY),
         ("save", points) if data == "none" && !points.trim().is_empty() => Some(IN_MEMORY),
+        ("shutdown-on-sigint" | "shutdown-on-sigterm", flags)
+            if data == "none" && flags.split(' ').any(|flag| flag == "save") =>
+        {
+            Some(IN_MEMORY)
+        }
         ("appendfsync", "always") if sync != "always" => Some(LATER),
         ("appendfsync", "everysec") if sync == "never" => Some(LATER),
         _ => None,
     }
+}
+
+/// Checks the settings that demand encrypted connections to other servers.
+pub(super) fn check_tls(values: &Values) -> Result<(), (&'static str, String)> {
+    const NO_CERTIFICATE: &str =
+        "connections are encrypted only with a certificate: set tls-cert and tls-key";
+    if !values.get("tls-cert").is_empty() {
+        return Ok(());
+    }
+    if values.other("tls-replication") == Some("yes") {
+        return Err(("tls-replication", NO_CERTIFICATE.to_owned()));
+    }
+    // As a shared setting it may be meant for other nodes. This one then refuses MIGRATE.
+    if values.get("tls-cluster") == "yes" && !values.is_set_by_command("tls-cluster") {
+        return Err(("tls-cluster", NO_CERTIFICATE.to_owned()));
+    }
+    Ok(())
 }
 
 /// Checks the settings that demand a cluster. `get` returns the value of an option. `replicas` is `None` on a

@@ -2,14 +2,14 @@
 //! the working directory, the addresses, TLS and users. They are rewritten as options of a node.
 
 use std::net::{IpAddr, UdpSocket};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use log::Level::{Info, Warn};
 
 use super::file::{BadLine, Line};
 use super::notes::Notes;
 use super::redis::{self, ConfigUsers};
-use super::table;
+use super::{table, unused};
 
 /// The highest `tcp-backlog`. As in Redis, a higher one is reduced to what is possible.
 const BACKLOG_MAX: u64 = 65_535;
@@ -22,6 +22,62 @@ const PATHS: [(&str, &str); 5] = [
     ("tls-key-file", "tls-key"),
     ("tls-ca-cert-file", "tls-ca"),
 ];
+
+/// The settings of Redis that are rewritten here, besides [`PATHS`].
+const REWRITTEN: [&str; 4] = ["dir", "requirepass", "user", "tls-port"];
+
+/// Where the Redis of a configuration file keeps its data.
+#[derive(Debug, Clone)]
+pub struct RedisFiles {
+    /// The configuration file.
+    pub config: String,
+    /// `dir`, from the working directory and from that of the file: Redis may have been started in either.
+    pub directories: [PathBuf; 2],
+    /// `dbfilename`.
+    pub dump: String,
+    /// `appenddirname` and `appendfilename`; the second one is the whole append-only file before Redis 7.0.
+    pub append_only: [String; 2],
+    /// `appendonly`: whether Redis loads the append-only files instead of the dump.
+    pub is_append_only: bool,
+    /// The port of Redis.
+    pub port: u16,
+}
+
+impl RedisFiles {
+    /// The files that the lines of the file `path` name.
+    pub(super) fn of(path: &str, lines: &[Line]) -> RedisFiles {
+        const DEFAULT_PORT: u16 = 6379;
+        let value = |name: &str| match given(lines, name) {
+            Some(line) => line.value,
+            None => unused::find(name).map_or("", |it| it.default).to_owned(),
+        };
+        let dir = Path::new(".").join(value("dir"));
+        let beside = Path::new(path).with_file_name("").join(&dir);
+        RedisFiles {
+            config: path.to_owned(),
+            directories: [dir, beside],
+            dump: value("dbfilename"),
+            append_only: [value("appenddirname"), value("appendfilename")],
+            is_append_only: value("appendonly").eq_ignore_ascii_case("yes"),
+            port: value("port").parse().unwrap_or(DEFAULT_PORT),
+        }
+    }
+}
+
+/// Whether the file `path` was written for Redis or Valkey, by its name or by a setting that is no option of a node.
+pub(super) fn is_of_redis(path: &str, lines: &[Line]) -> bool {
+    let is_own_setting = |name: &str| {
+        redis::is_setting(name) || REWRITTEN.contains(&name) || PATHS.iter().any(|it| it.0 == name)
+    };
+    let file_name = Path::new(path).file_name().unwrap_or_default();
+    let has_their_name = file_name == "redis.conf" || file_name == "valkey.conf";
+    has_their_name || lines.iter().any(|line| is_own_setting(&line.name))
+}
+
+/// Whether a value of `bind` is a loopback address.
+pub(super) fn is_local(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
 
 /// Returns the lines without those that define users, and these users.
 pub(super) fn rewrite(
@@ -125,7 +181,14 @@ fn choose_port(lines: &mut Vec<Line>, notes: &mut Notes) -> Result<(), BadLine> 
     let is_encrypted = tls_port.as_ref().is_none_or(|it| it.value != "0");
     match (tls_port, &certificate) {
         (Some(_), _) if !is_encrypted && !has_own_certificate => {
-            for line in lines.extract_if(.., |line| line.name.starts_with("tls-")) {
+            // These concern connections to other servers, and are refused later if they demand TLS.
+            let demands_tls = |line: &Line| {
+                ["tls-replication", "tls-cluster"].contains(&&*line.name)
+                    && line.value.eq_ignore_ascii_case("yes")
+            };
+            let has_no_effect =
+                |line: &mut Line| line.name.starts_with("tls-") && !demands_tls(line);
+            for line in lines.extract_if(.., has_no_effect) {
                 notes.add(&line.path, &line.name, Info, "no effect: tls-port is 0");
             }
         }
@@ -183,29 +246,6 @@ fn apply_directory(lines: &mut Vec<Line>, notes: &mut Notes) {
         );
     }
     let data = base.join(table::DEFAULT_DATA);
-    let files = [
-        ("appenddirname", "appendonlydir"),
-        ("appendfilename", "appendonly.aof"),
-        ("dbfilename", "dump.rdb"),
-    ];
-    for (name, default) in files {
-        let path = base.join(
-            given(lines, name)
-                .as_ref()
-                .map_or(default, |line| &line.value),
-        );
-        if path.exists() && !data.exists() {
-            let from = match name {
-                "dbfilename" => "it, or a running Redis",
-                _ => "a running Redis, or the file that its SAVE writes",
-            };
-            let text = format!(
-                "{} is not loaded; marline import copies {from}",
-                path.display()
-            );
-            notes.add(&dir.path, "dir", Warn, &text);
-        }
-    }
     lines.push(dir.with("data", &data.to_string_lossy()));
 }
 
@@ -227,8 +267,6 @@ fn choose_address(line: &mut Line, notes: &mut Notes) {
         (address, word.starts_with('-') && is_missing())
     });
     let addresses: Vec<(&str, bool)> = addresses.collect();
-    let is_local =
-        |it: &str| it == "localhost" || it.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     let chosen = addresses
         .iter()
         .min_by_key(|(it, is_missing)| (*is_missing, is_local(it)));
@@ -242,9 +280,13 @@ fn choose_address(line: &mut Line, notes: &mut Notes) {
     line.value = chosen;
 }
 
-/// Removes the lines of `client-output-buffer-limit` before one that disables the limit of the class `normal`.
-fn undo_output_limits(lines: &mut Vec<Line>) {
+/// Removes the limits of the class `normal` from the lines of `client-output-buffer-limit` before one that disables it.
+fn undo_output_limits(lines: &mut [Line]) {
     let disables = |line: &Line| redis::disables_output_limit(&line.name, &line.value);
-    let mut earlier = 0..lines.iter().rposition(disables).unwrap_or(0);
-    lines.retain(|line| earlier.next().is_none() || line.name != redis::OUTPUT_LIMIT);
+    let end = lines.iter().rposition(disables).unwrap_or(0);
+    for line in &mut lines[..end] {
+        if line.name == redis::OUTPUT_LIMIT {
+            line.value += " normal 0 0 0";
+        }
+    }
 }

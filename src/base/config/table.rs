@@ -103,13 +103,14 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 127] = [
+pub static SETTINGS: [Setting; 129] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
     row("http-port", "", OptionalInteger(0, 65_535), Startup, "port for HTTP; 0 disables it; empty: port + 100 if the node listens on a loopback address, else none"),
     row("http-hosts", "", Text, Startup, "names under which HTTP clients may call the node, besides its addresses, localhost and the announced name; * allows all"),
     row("http-on-main-port", "auto", Choice(&["auto", "yes", "no"]), Startup, "whether the port for commands answers HTTP too; auto: if the node listens on a loopback address and http-port is not 0"),
+    row("http-api", "yes", YesNo, Startup, "whether HTTP serves keys and commands (/v1) besides probes and metrics; with a configuration file of Redis the default is no"),
     row("trusted-proxies", "", Text, Startup, "IP addresses and networks (10.0.0.0/8) of proxies on other hosts that may name the addresses of their clients (PROXY protocol), separated by commas"),
     row("unix-socket", "", Text, Startup, "path of a Unix socket to listen on as well"),
     row("unix-socket-perm", "", Text, Startup, "file mode of the Unix socket, for example 770: connecting needs write permission; empty: set by the umask"),
@@ -137,7 +138,7 @@ pub static SETTINGS: [Setting; 127] = [
     row("tls-ca", "", Text, Runtime, "certificate authorities (PEM) that have issued the certificates of all nodes, and those of clients"),
     row("tls-auth-clients", "no", Choice(&tls::CLIENT_AUTH), Startup, "whether clients need a certificate of an authority in tls-ca; optional: one that they present must be valid"),
     row("tls-min-version", "1.2", Choice(&tls::VERSIONS), Startup, "oldest version of TLS that clients may use"),
-    row("tls-cluster", "auto", Choice(&["auto", "yes", "no"]), Shared, "whether MIGRATE uses TLS if the node has a certificate; auto: unless the target is on this machine and answers without"),
+    row("tls-cluster", "auto", Choice(&["auto", "yes", "no"]), Shared, "whether MIGRATE uses TLS; auto: if the node has a certificate, unless the target is on this machine and answers without"),
     row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Shared, "number of replicas of each shard of a new cluster; CONFIG SET changes that of a running one"),
     row("replace-after", "600", Seconds, Shared, "time for which a member may be unreachable before other nodes take over its replicas; 0: never"),
     row("move-rate", "0", Bytes(0, 1 << 40), Shared, "bytes of keys that CLUSTER SPREAD, GATHER and RESHARD move per second; 0: full speed, and a sixth of that while clients write"),
@@ -165,6 +166,7 @@ pub static SETTINGS: [Setting; 127] = [
     row("proto-max-bulk-len", "512mb", Bytes(1 << 20, 512 << 20), Shared, "maximum size of one argument"),
     row("client-query-buffer-limit", "1gb", Bytes(1 << 20, 1 << 40), Shared, "maximum size of requests that a client sends before they are executed; by default at most 1/8 of the available memory"),
     row("client-output-limit", "1gb", Bytes(1 << 20, 1 << 40), Shared, "size of unread replies at which a client is disconnected; by default at most 1/8 of the available memory"),
+    row("client-push-limit", "32mb", Bytes(1 << 20, 1 << 40), Shared, "size of unread messages at which a subscriber or monitor is disconnected; client-output-limit applies as well"),
     row("maxmemory-clients", "2gb", Bytes(0, 1 << 40), Shared, "memory of all clients at which the largest is disconnected, or a percentage of maxmemory; by default at most 1/4 of the available memory; 0 disables it"),
     row("maxmemory", "0", Bytes(0, 1 << 50), Shared, "memory of the node at which maxmemory-policy takes effect; 0: no limit"),
     row("maxmemory-policy", "noeviction", Choice(&EVICTION_POLICIES), Shared, "keys to evict at maxmemory: of all (allkeys) or with an expiry (volatile), those unused for longest (lru), unmodified for longest (lrm), used least (lfu), expiring first (ttl), or any (random); noeviction rejects writes instead"),

@@ -1,4 +1,6 @@
 //! The settings of Redis and Valkey that are accepted without effect: what happens instead, and their defaults there.
+//!
+//! Values that could lose, expose or change data if they were ignored are refused in [`redis`](super::redis).
 
 use log::Level::{self, Info, Warn};
 
@@ -77,7 +79,7 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 24] = [
     ("followers forward writes, answer stale reads only after READONLY, obey maxmemory, and may all become the leader", Warn,
      "replica-serve-stale-data=yes, replica-read-only=yes, replica-priority=100, replica-ignore-maxmemory=yes, \
       replica-announced=yes, cluster-replica-no-failover=no"),
-    ("keys expire and are evicted as always", Warn,
+    ("keys expire and are evicted as always", Info,
      "import-mode=no"),
     ("a shard answers as long as it has a majority, whatever the others have; election-timeout decides when it fails over", Warn,
      "cluster-allow-reads-when-down=no, cluster-allow-pubsubshard-when-down=yes, cluster-require-full-coverage=yes, \
@@ -86,13 +88,13 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 24] = [
      "cluster-preferred-endpoint-type=ip, cluster-databases=1"),
     ("writes continue after a failed snapshot as long as the log has space, and every payload is checked", Warn,
      "stop-writes-on-bgsave-error=yes, sanitize-dump-payload=no"),
-    ("the log may contain the names of keys, channels and users", Warn,
+    ("the log may contain the names of keys, channels and users", Info,
      "hide-user-data-from-log=no"),
-    ("SORT with ALPHA and scripts compare the bytes of strings", Warn,
+    ("SORT with ALPHA and scripts compare the bytes of strings", Info,
      "locale-collate="),
-    ("outgoing connections get the address and the route that the system chooses", Warn,
+    ("outgoing connections get the address and the route that the system chooses", Info,
      "bind-source-addr=, socket-mark-id=0"),
-    ("clients may use every cipher with forward secrecy and authenticated encryption, and no other", Warn,
+    ("clients may use every cipher with forward secrecy and authenticated encryption, and no other", Info,
      "tls-ciphers=, tls-ciphersuites=, tls-prefer-server-ciphers=no"),
 ];
 

@@ -16,6 +16,7 @@ use super::environment::{self, is_service_link};
 use super::file::{self, BadLine, Line, ReadFile};
 use super::notes::Notes;
 use super::redis::{self, ConfigUsers};
+use super::redis_file::RedisFiles;
 use super::table::{self, Mutability, SETTINGS, Setting, ValueType};
 use super::{generic, redis_file, renamed, spelling, unused};
 
@@ -24,6 +25,8 @@ const CLIENT_MEMORY: &str = "maxmemory-clients";
 
 /// The flag with which a service names its state directory.
 pub const DEFAULT_DATA: &str = "default-data";
+/// The flag with which a new node starts although the files of Redis have keys.
+pub const SKIP_REDIS_FILES: &str = "skip-redis-files";
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +93,9 @@ pub struct Values {
     others: BTreeMap<String, String>,
     /// The users of the configuration file.
     pub users: ConfigUsers,
-    /// Messages about settings and variables without effect.
+    /// Where Redis keeps its data, if the configuration file is one of Redis.
+    pub redis_files: Option<RedisFiles>,
+    /// Messages about settings without effect.
     pub notes: Notes,
 }
 
@@ -106,6 +111,7 @@ impl Default for Values {
             client_percent: None,
             others: BTreeMap::new(),
             users: ConfigUsers::default(),
+            redis_files: None,
             notes: Notes::default(),
         }
     }
@@ -294,7 +300,7 @@ impl Values {
             if *origin == Origin::Command {
                 redis::check_unused(name, text)?;
             }
-            if let Some((option, value)) = effect.option {
+            for (option, value) in effect.options {
                 self.set_option(option, &value, origin)?;
             }
             if let Some((index, setting)) = table::find(name).filter(|_| redis::is_reported(name)) {
@@ -322,6 +328,58 @@ impl Values {
         redis::shortfall(name, text, self.get("data"), self.get("sync"))
     }
 
+    /// Checks that the node is as durable as these lines of its file demand.
+    fn check_durability(&mut self, lines: &[Line]) -> Result<(), BadLine> {
+        for (at, line) in lines.iter().enumerate() {
+            let Some(reason) = self.shortfall(&line.name, &line.value) else {
+                continue;
+            };
+            let is_replaced = lines[at + 1..].iter().any(|it| it.name == line.name);
+            if is_replaced {
+                continue;
+            }
+            // Redis's defaults are in files whose author has never chosen them, unlike `data` and `sync`.
+            let is_chosen = !redis::is_default(&line.name, &line.value)
+                || line.name == "appendfsync" && self.get("appendonly") == "yes";
+            if is_chosen {
+                return Err(line.error(&format!("{reason}; remove one of the two")));
+            }
+            self.notes.add(&line.path, &line.name, Level::Warn, reason);
+        }
+        Ok(())
+    }
+
+    /// Checks that a file which accepts clients without a password on a loopback address does not come to accept those
+    /// of other hosts. The container image sets `bind` by a variable.
+    fn check_open_address(&self, lines: &[Line]) -> Result<(), BadLine> {
+        let origin = |name| table::find(name).map(|(index, _)| &self.values[index].1);
+        let is_open_by_file =
+            self.get("insecure") == "yes" && matches!(origin("insecure"), Some(Origin::File(..)));
+        let line = lines.iter().rfind(|line| line.name == "bind");
+        let (Some(line), Some(Origin::Environment(variable))) = (line, origin("bind")) else {
+            return Ok(());
+        };
+        let bind = self.get("bind");
+        if is_open_by_file && redis_file::is_local(&line.value) && !redis_file::is_local(bind) {
+            return Err(line.error(&format!(
+                "{variable} replaces this address by {bind}, where other hosts would need no password; use --bind"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The value of a setting of Redis that has none among the options, if it was given.
+    pub(super) fn other(&self, name: &str) -> Option<&str> {
+        self.others.get(name).map(String::as_str)
+    }
+
+    /// Takes from `changed` what the catalog does not store: the settings of Redis as `CONFIG GET` reports them, and
+    /// the notes.
+    pub fn take_unstored(&mut self, changed: Values) {
+        self.others = changed.others;
+        self.notes = changed.notes;
+    }
+
     /// Sets the options of a configuration file without `include` lines: `path` is its name, `text` its content.
     ///
     /// # Errors
@@ -339,6 +397,11 @@ impl Values {
         read: ReadFile<'_>,
     ) -> Result<Vec<Line>, Invalid> {
         let lines = file::parse(path, text, read, &mut self.notes)?;
+        if redis_file::is_of_redis(path, &lines) {
+            self.redis_files = Some(RedisFiles::of(path, &lines));
+            // Redis refuses HTTP, so its users rely on that if a web application can be made to request any URL.
+            self.set("http-api", "no", Origin::Default)?;
+        }
         let (lines, users) = redis_file::rewrite(lines, &mut self.notes)?;
         self.users = users;
         for line in &lines {
@@ -349,10 +412,9 @@ impl Values {
     }
 
     /// Sets the options of the environment; `read` reads the file that a `MARLINE_*_FILE` variable names.
-    /// An unknown variable gets a [note](Values::notes).
     ///
     /// # Errors
-    /// The first invalid variable.
+    /// The first invalid or unknown variable. A misspelt one may have been meant to set a password or a keyring.
     pub fn set_from_environment(
         &mut self,
         variables: &[(String, String)],
@@ -360,32 +422,37 @@ impl Values {
     ) -> Result<(), Invalid> {
         let mut with_old_names = Vec::new();
         for (variable, text) in variables {
-            let name = environment::option_name(variable);
-            let Some(name) = name.filter(|_| !is_service_link(variable, text)) else {
-                continue;
+            let origin = Origin::Environment(variable.clone());
+            let invalid = |name: &str, reason: String| Invalid {
+                origin: origin.clone(),
+                name: name.to_owned(),
+                reason,
             };
+            let name = environment::option_name(variable).unwrap_or_default();
             let is_option = |name: &str| table::find(name).is_some();
             // The names of some options end in "-file" themselves.
             let (name, is_file) = match name.strip_suffix("-file") {
                 Some(option) if !is_option(&name) => (option.to_owned(), true),
                 _ => (name, false),
             };
-            if !is_option(&name) && table::secret_file(&name).is_none() {
-                if environment::is_unknown(variable, text) {
-                    let meant = environment::suggestion(variable);
-                    let hint = meant.map_or(String::new(), |it| format!("; did you mean {it}?"));
-                    let note = format!("ignored, because there is no such option{hint}");
-                    self.notes.add("environment", variable, Level::Warn, &note);
-                }
+            // A secret gets an error that names the option to use instead.
+            let is_for_node = is_option(&name) || table::secret_file(&name).is_some();
+            if !is_for_node && environment::is_unknown(variable, text, variables) {
+                let hint = match environment::suggestion(variable) {
+                    Some(meant) => format!("did you mean {meant}?"),
+                    None => "remove it from the environment; marline --help lists all options"
+                        .to_owned(),
+                };
+                return Err(invalid("unknown variable", hint));
+            }
+            if !is_for_node || is_service_link(variable, text) {
                 continue;
             }
-            let origin = Origin::Environment(variable.clone());
+            if text.contains(char::REPLACEMENT_CHARACTER) {
+                return Err(invalid(&name, "the value is not UTF-8".to_owned()));
+            }
             let content = match is_file {
-                true => read(text).map_err(|reason| Invalid {
-                    origin: origin.clone(),
-                    name: name.clone(),
-                    reason,
-                })?,
+                true => read(text).map_err(|reason| invalid(&name, reason))?,
                 false => text.clone(),
             };
             let value = content.split(['\r', '\n']).next().unwrap_or("");
@@ -454,6 +521,11 @@ pub fn flags() -> getopts::Options {
         )
         .optflag(
             "",
+            SKIP_REDIS_FILES,
+            "start a new node although the dump or the append-only files of its redis.conf have keys",
+        )
+        .optflag(
+            "",
             "print-config",
             "print all options with their values and sources, and exit",
         )
@@ -505,13 +577,8 @@ pub fn gather(
     }
     set_from_generic(&mut values, variables)?;
     values.note_overridden(&of_file);
-    for line in lines {
-        if let Some(reason) = values.shortfall(&line.name, &line.value) {
-            values
-                .notes
-                .add(&line.path, &line.name, Level::Warn, reason);
-        }
-    }
+    values.check_durability(&lines)?;
+    values.check_open_address(&lines)?;
     values.note_percentage();
     Ok(values)
 }

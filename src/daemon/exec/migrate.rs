@@ -57,6 +57,8 @@ const NOT_COMPARED: &str =
     "OOM the node lacks the memory to end MIGRATE: a key remains here, and the target has it";
 const REPEATED: &str =
     "UNKNOWN a node was lost during MIGRATE: the keys remain here, and the target may have them";
+const NO_CERTIFICATE: &str =
+    "ERR tls-cluster demands TLS for MIGRATE, but this node has no certificate";
 
 struct Migration {
     ticket: Ticket,
@@ -80,6 +82,10 @@ struct Migration {
 pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, migrate: &Migrate<'_>) -> Flow {
     if ctx.request.is_repeated {
         return ctx.error(REPEATED);
+    }
+    let config = &ctx.node.config;
+    if config.options.tls.is_none() && config.values.get("tls-cluster") == "yes" {
+        return ctx.error(NO_CERTIFICATE);
     }
     let (mut interpreter, _) = ctx.interpreter();
     interpreter.scope.view = View::Committed;

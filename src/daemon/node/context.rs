@@ -409,13 +409,13 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
     }
 
     /// Pushes bytes to any client: after the reply of the present command if it is the same client. A client with more
-    /// than 32 MiB of unread messages is closed.
+    /// unread messages than `client-push-limit` is closed.
     pub fn push(&mut self, conn: ConnId, bytes: &[u8]) {
         if conn != self.conn {
             return output::push(self.node, self.net, conn, bytes);
         }
         let unsent = self.reply.len() + self.pushed.len();
-        if !output::accepts_push(&self.node.clients, self.net, conn, unsent) {
+        if !output::accepts_push(self.node, self.net, conn, unsent) {
             return;
         }
         if self.in_transaction {

@@ -2,8 +2,11 @@
 
 import contextlib
 import hashlib
+import http.client
 import os
 import pathlib
+import re
+import shlex
 import signal
 import ssl
 import subprocess
@@ -11,13 +14,34 @@ import subprocess
 from support.cluster import Cluster
 from support.deployment import Error, expect, transaction
 from support.harness import Skip, check, contains, equal, run, scenario
-from support.server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually, marline_binary, patience
+from support.server import (
+    REDIS,
+    REDIS_8,
+    ROOT,
+    VALKEY,
+    Connection,
+    Server,
+    eventually,
+    free_port,
+    marline_binary,
+    patience,
+)
 
 DEBIAN = pathlib.Path("/etc/redis/redis.conf")
 SECRET = "a-cluster-secret-of-32-characters"
 # Only the line that a node logs at its start has this text.
 STARTED = " (seed "
 NOAUTH = Error("NOAUTH")
+UNSAFE_TO_IGNORE = {
+    "hide-user-data-from-log": "yes",
+    "import-mode": "yes",
+    "slave-serve-stale-data": "no",
+    "locale-collate": "de_DE.UTF-8",
+    "tls-ciphers": "ECDHE-RSA-AES256-GCM-SHA384",
+    "tls-ciphersuites": "TLS_AES_256_GCM_SHA384",
+    "bind-source-addr": "127.0.0.2",
+    "socket-mark-id": "7",
+}
 
 
 def write(home, text, name="node.conf"):
@@ -46,8 +70,8 @@ def printed(home, text, *args):
 class Configured(Server):
     """A node whose options are all in its file."""
 
-    def __init__(self, text):
-        super().__init__()
+    def __init__(self, text, port=None):
+        super().__init__(port=port)
         self.text = text.replace("PORT", str(self.port))
 
     def command(self):
@@ -152,20 +176,142 @@ def check_config_names_every_missing_file_and_creates_none(_server):
 @scenario(only_marline=True, quick=True)
 def misspelt_names_are_reported_and_kubernetes_variables_are_not(server):
     home, valid = server.home, "the configuration is valid\n"
-    code, output, messages = marline(home, "--check-config", MARLINE_MAX_MEMORY="canary", MARLINE_DATA_DIR="x")
-    equal((code, output), (0, valid))
-    contains(messages, "MARLINE_MAX_MEMORY: ignored, because there is no such option; did you mean MARLINE_MAXMEMORY?")
-    contains(messages, "MARLINE_DATA_DIR: ignored")
-    check("canary" not in messages, "the value is logged")
+    for name, value, reason in (
+        ("MARLINE_MAX_MEMORY", "canary", "MARLINE_MAX_MEMORY: unknown variable: did you mean MARLINE_MAXMEMORY?"),
+        ("MARLINE_PASWORD_FILE", "canary", "did you mean MARLINE_PASSWORD_FILE?"),
+        ("MARLINE_ENCRYPTON_KEYS", "", "did you mean MARLINE_ENCRYPTION_KEYS?"),
+        ("marline_password_file", "canary", "did you mean MARLINE_PASSWORD_FILE?"),
+        ("MARLINE_config", "canary", "did you mean MARLINE_CONFIG?"),
+        ("MARLINE_CONFIG_FILE", "canary", "unknown variable"),
+        ("MARLINE_DATA_DIR", "canary", "unknown variable"),
+        ("MARLINE_NAME", "canary", "unknown variable"),
+        ("MARLINE_ENCRYPTION_KEYS", os.fsdecode(b"canary\xff"), "not UTF-8"),
+    ):
+        for args in (["--check-config"], ["--port", 0]):
+            code, output, messages = marline(home, *args, **{name: value})
+            equal((code, output), (78, ""), name)
+            contains(messages, reason)
+            check("canary" not in messages, "the value is logged")
+    check(not (home / "marline-data").exists(), "a refused start has created a data directory")
     contains(marline(home, "--config", write(home, "cluster-secret-fiel x"))[2], "did you mean cluster-secret-file?")
     ping = ("cli", "-p", server.port, "ping")
     warning = "marline: MARLINE_PROT is ignored; did you mean MARLINE_PORT?\n"
     equal(marline(home, *ping, MARLINE_PROT="1", MARLINE_URL="x"), (0, "PONG\n", warning))
     link = "tcp://127.0.0.1:8001"
     service = {"MARLINE_PORT": link, "MARLINE_PORT_8001_TCP": link, "MARLINE_SERVICE_HOST": "127.0.0.1"}
+    service |= {"MARLINE_FOO_PORT": link, "MARLINE_FOO_PORT_8001_TCP_PROTO": "tcp", "MARLINE_SERVICE_PORT_HTTP": "8101"}
+    # Docker sets these for a link.
+    service |= {"MARLINE_NAME": "/web/marline", "MARLINE_FOO_ENV_MARLINE_BIND": "0.0.0.0"}
     equal(marline(home, "--check-config", "--maxmemory", "512Mi", **service), (0, valid, ""))
     equal(marline(home, "cli", "-h", server.address, "ping", **service), (0, "PONG\n", ""))
     equal(marline(home, "cli", "ping", MARLINE_PORT=f"{server.port}\r"), (0, "PONG\n", ""))
+
+
+@scenario(only_marline=True, quick=True)
+def a_node_accepts_every_variable_of_the_tools_scripts_and_tests(tmp_path):
+    paths = [path for folder in ("src/programs", "scripts", "tests") for path in (ROOT / folder).rglob("*")]
+    sources = [it for it in paths if it.is_file() and not {"__pycache__", "target", "corpus"} & set(it.parts)]
+    # This file has misspelt ones, and the sandbox a placeholder.
+    sources = [it for it in sources if it.name not in ("configuration.py", "sandbox.rs")]
+    names = {it.decode() for path in sources for it in re.findall(rb"\bMARLINE_\w*[A-Z]\b", path.read_bytes())}
+    options = {f"MARLINE_{name.upper().replace('-', '_')}" for name in printed(tmp_path, "")[0]}
+    # A node reads these too. The last one is refused, because it is a secret.
+    options |= {"MARLINE_CONFIG", "MARLINE_SEAL_KEYS", "MARLINE_PASSWORD"}
+    others = {name for name in names if name not in options and name.removesuffix("_FILE") not in options}
+    check({"MARLINE_HOST", "MARLINE_COLD", "MARLINE_TEST_HUB"} <= others, f"the search has found only {others}")
+    equal(marline(tmp_path, "--check-config", **dict.fromkeys(others, "1")), (0, "the configuration is valid\n", ""))
+
+
+def leave_files(node, environment, *commands):
+    """Runs a Redis with the file of a node until it has executed the commands."""
+    write(node.home, node.text)
+    command = [environment["REDIS_SERVER"], "node.conf"]
+    with subprocess.Popen(command, cwd=node.home, stdout=subprocess.DEVNULL) as redis:
+        try:
+            eventually(lambda: Server.answers(node), "Redis does not start")
+            for words in commands:
+                equal(node.call(*words.split()), "OK")
+        finally:
+            redis.kill()
+
+
+def follow_instructions(home, messages, environment):
+    """Runs the commands of a refusal, and stops the servers that they have started."""
+    programs = {"marline": marline_binary(), "redis-server": environment["REDIS_SERVER"]}
+    with contextlib.ExitStack() as running:
+        for program, *args in (shlex.split(line) for line in messages.splitlines() if line.startswith("    ")):
+            if args[-1] == "&":
+                server = subprocess.Popen([programs[program], *args[:-1]], cwd=home, stdout=subprocess.DEVNULL)
+                running.enter_context(server)
+                running.callback(server.terminate)
+            else:
+                run(programs[program], *args, cwd=home)
+
+
+@scenario(only_marline=True)
+def the_first_start_beside_the_data_of_redis_names_an_import_that_works(_server):
+    for environment, text, commands, name in (
+        (REDIS_8, "dbfilename 'my keys.rdb'\ndir old", ["SET k v", "SAVE"], "old/my keys.rdb"),
+        (VALKEY, "rdbcompression no", ["SET k v", "SAVE"], "dump.rdb"),
+        (REDIS_8, "appendonly yes\nappendfsync always", ["SET k old", "SAVE", "SET k v"], "appendonlydir"),
+    ):
+        # The import uses the port + 1000.
+        node = Configured(f"port PORT\n{text}\n", free_port((0, 100, 1000, 1100)))
+        (node.home / "old").mkdir()
+        leave_files(node, environment, *commands)
+        (node.home / "empty").mkdir()
+        before = sorted(node.home.rglob("*"))
+        # Without a data directory, appendonly yes is refused for another reason.
+        in_memory = [] if "appendonly" in text else ["--data", "none"]
+        for args in (["--check-config"], in_memory, ["--data", "empty"], ["--port", node.port], []):
+            code, _, messages = marline(node.home, "--config", "node.conf", *args)
+            equal(code, 78, messages)
+            contains(messages, f"{node.home / name} has data of Redis")
+        equal(marline(node.home / "empty", "--config", "../node.conf")[0], 78, "exit code in another directory")
+        equal(sorted(node.home.rglob("*")), before)
+        follow_instructions(node.home, messages, environment)
+        with node:
+            equal(node.call("GET", "k"), b"v")
+
+
+@scenario(only_marline=True)
+def files_of_redis_without_data_do_not_prevent_a_start(_server):
+    for environment in (REDIS_8, VALKEY):
+        node = Configured("port PORT\nappendonly yes\n")
+        leave_files(node, environment, "SAVE")
+        with node:
+            equal(node.call("DBSIZE"), 0)
+
+
+@scenario(only_marline=True, quick=True)
+def a_file_of_redis_leaves_only_probes_and_metrics_on_http(_server):
+    def statuses(node, *requests):
+        found = set()
+        for port in (node.port, node.port + 100):
+            for method, path, body in requests:
+                with contextlib.closing(http.client.HTTPConnection(node.host, port, timeout=patience(30))) as client:
+                    client.request(method, path, body)
+                    found.add(client.getresponse().status)
+        return found
+
+    api = [("GET", path, None) for path in ("/v1/kv/k", "/v1/k", "/v1/keys")]
+    api += [("POST", "/v1/commands", '[["SET", "new", "1"]]')]
+    for text, status in (("save ''", 403), ("dir .", 403), ("save ''\nhttp-api yes", 200), ("maxclients 99", 200)):
+        with Configured(f"port PORT\ndata none\n{text}\n") as node:
+            equal(node.call("SET", "k", "v"), "OK")
+            equal(statuses(node, *api), {status}, text)
+            equal(node.call("EXISTS", "new"), int(status == 200))
+            equal(statuses(node, *(("GET", path, None) for path in ("/healthz", "/readyz", "/metrics"))), {200})
+
+
+@scenario(only_marline=True, quick=True)
+def the_default_of_http_api_depends_on_the_file(tmp_path):
+    for text in ("requirepass x", "user app on", "unixsocket s", "hz 20", "hz 20\nhttp-port 8101"):
+        equal(printed(tmp_path, text)[0]["http-api"], "no", text)
+    equal(printed(tmp_path, "hz 20", "--http-api")[0]["http-api"], "yes")
+    output = marline(tmp_path, "--config", write(tmp_path, "port 6379", "redis.conf"), "--print-config")[1]
+    equal(printed(tmp_path, output)[0]["http-api"], "no")
+    equal(printed(tmp_path, marline(tmp_path, "--print-config")[1])[0]["http-api"], "yes")
 
 
 @scenario(only_marline=True, quick=True)
@@ -257,7 +403,6 @@ def a_percentage_of_maxmemory_uses_the_value_in_effect(server):
 @scenario(only_marline=True, quick=True)
 def settings_of_redis_become_options(server):
     home, certificate = server.home, "tls-cert-file c\ntls-key-file k\ntls-ca-cert-file /a\n"
-    (home / "dump.rdb").touch()
     os.chmod(write(home, "requirepass x", "public"), 0o644)
     write(home, "maxmemory 1gb\n", "a.inc")
     write(home, "maxmemory 100MB\nmaxmemory-clients 50%\n", "b.inc")
@@ -277,7 +422,7 @@ def settings_of_redis_become_options(server):
             {"data": "/srv/marline-data", "users": "/srv/u", "unix-socket": "/s"},
             "",
         ),
-        ("dir .", {"data": "./marline-data"}, "dump.rdb is not loaded"),
+        ("dir .", {"data": "./marline-data"}, ""),
         ("unixsocketperm 770\ntcp-backlog 65536", {"unix-socket-perm": "770", "tcp-backlog": "65535"}, "in Redis 6379"),
         ("bind 127.0.0.1 -::1", {"bind": "127.0.0.1"}, "one address"),
         ("bind ::1 10.0.0.5\nrequirepass x", {"bind": "10.0.0.5", "insecure": "no"}, "one address: 10.0.0.5"),
@@ -285,10 +430,13 @@ def settings_of_redis_become_options(server):
         ("protected-mode no\nprotected-mode yes", {"insecure": "no"}, ""),
         ("include public", {}, "public has mode 0644"),
         ("client-output-buffer-limit normal 64mb 0 0", {"client-output-limit": "67108864"}, ""),
-        ("client-output-buffer-limit pubsub 1gb 0 0", {}, "32 MiB"),
+        (f"client-output-buffer-limit pubsub 1gb 0 0\n{limits}", {"client-push-limit": "1073741824"}, ""),
+        ("client-output-buffer-limit pubsub 0 0 0", {"client-push-limit": str(1 << 40)}, ""),
         ("appendonly no\nsave ''\nappendfsync no", {"sync": "always", "data": "marline-data"}, "no effect"),
-        ("appendonly yes\ndata none", {}, "appendonly: nothing is stored"),
-        ("appendfsync always\nsync 1s", {}, "appendfsync: writes are synced later"),
+        ("appendonly yes\nappendonly no\nsave 9 1\nsave ''\ndata none", {"data": "none"}, "no effect"),
+        ("save 3600 1 300 100 60 10000\ndata none", {}, "save: nothing is stored"),
+        ("appendfsync everysec\nsync never", {}, "appendfsync: writes are synced later"),
+        ("import-mode no\nlocale-collate C\nreplica-serve-stale-data yes\ntls-ciphers ''", {}, "no effect"),
         (f"{certificate}tls-port 7\nport 6", {"port": "7", "tls-ca": "/a", "tls-auth-clients": "yes"}, "need TLS"),
         (f"{certificate}tls-protocols TLSv1.3\ntls-auth-clients no", {"tls-min-version": "1.3"}, "need TLS"),
         (f"{certificate}tls-port 0", {"tls-cert": '""', "tls-auth-clients": "no"}, "tls-port is 0"),
@@ -323,11 +471,52 @@ def settings_that_cannot_be_ignored_are_refused(server):
         ("include node.conf", "include each other"),
         ("include missing.conf", "missing.conf"),
         ("save 900", "Invalid save"),
+        ("appendonly yes\ndata none", "node.conf:1: appendonly: nothing is stored"),
+        ("save 900 1\ndata none", "save: nothing is stored"),
+        ("shutdown-on-sigterm save\ndata none", "nothing is stored"),
+        ("appendfsync always\nsync 1s", "appendfsync: writes are synced later"),
+        ("appendonly yes\nappendfsync everysec\nsync never", "appendfsync: writes are synced later"),
+        ("tls-replication yes", "only with a certificate"),
+        ("tls-cluster yes", "only with a certificate"),
+        ("tls-port 0\ntls-cert-file c\ntls-key-file k\ntls-cluster yes", "only with a certificate"),
+        *((f"{name} {value}", f"node.conf:1: {name}: ") for name, value in UNSAFE_TO_IGNORE.items()),
     ):
         code, _, messages = marline(server.home, "--config", write(server.home, text), "--check-config")
         equal(code, 78, text)
         contains(messages, reason)
         check("canary" not in messages, messages)
+
+
+@scenario(only_marline=True, quick=True)
+def config_set_refuses_settings_that_cannot_be_ignored(server):
+    with server.connect() as client:
+        for name, value in (UNSAFE_TO_IGNORE | {"dbfilename": "backup.rdb", "tls-replication": "yes"}).items():
+            before = client.call("CONFIG", "GET", name)
+            expect(client, (f"CONFIG SET {name} {value}", Error(name)), (f"CONFIG GET {name}", before))
+        with Server() as target:
+            expect(client, ("CONFIG SET tls-cluster yes", "OK"), ("SET k v", "OK"))
+            expect(client, (f"MIGRATE 127.0.0.1 {target.port} k 0 3000", Error("no certificate")), ("GET k", b"v"))
+
+
+@scenario(only_marline=True, quick=True)
+def a_variable_does_not_open_the_loopback_address_of_a_file_to_other_hosts(tmp_path):
+    arguments = ("--config", write(tmp_path, "bind 127.0.0.1\nprotected-mode no\n"), "--check-config")
+    code, _, messages = marline(tmp_path, *arguments, MARLINE_BIND="0.0.0.0")
+    equal(code, 78)
+    contains(messages, "node.conf:1: bind: MARLINE_BIND replaces this address")
+    equal(marline(tmp_path, *arguments, "--bind", "0.0.0.0", MARLINE_BIND="0.0.0.0")[0], 0)
+
+
+@scenario(only_marline=True)
+def a_subscriber_may_leave_as_much_unread_as_the_limit_of_its_class(deployment):
+    client, subscriber, message = deployment.connect(), deployment.connect(), b"m" * (1 << 20)
+    expect(client, (("CONFIG", "SET", "client-output-buffer-limit", "normal 200mb 0 0 pubsub 100mb 0 0"), "OK"))
+    for name, mebibytes in (("client-output-limit", 200), ("client-push-limit", 100)):
+        equal({int(node.call("CONFIG", "GET", name)[1]) for node in deployment.nodes}, {mebibytes << 20}, name)
+    expect(subscriber, ("SUBSCRIBE c", [b"subscribe", b"c", 1]))
+    for _ in range(60):
+        equal(client.call("PUBLISH", "c", message), 1)
+    check(all(subscriber.read_reply()[2] == message for _ in range(60)), "a message differs")
 
 
 @scenario(only_marline=True, quick=True)

@@ -12,23 +12,21 @@ use super::client::Clients;
 use super::message::Message;
 use crate::node::Node;
 
-/// Unread pushed messages at which a client is closed, in bytes. Publishers do not slow down for slow subscribers.
-const PUSHED_BYTES_MAX: usize = 32 << 20;
 /// How long a message waits for the reply to a write, unless the client uses RESP2.
 const PUSH_DELAY_MAX: Duration = Duration::from_millis(250);
 
-/// Whether a client can be sent another message that it has not requested. It is closed if it has read too few.
+/// Whether a client can be sent another message that it has not requested. It is closed if it has read too few,
+/// because publishers do not slow down for slow subscribers.
 /// `unsent`: bytes of replies that precede the message and were not handed to the connection.
-pub fn accepts_push(
-    clients: &Clients,
-    net: &mut Net<'_, Node>,
-    conn: ConnId,
-    unsent: usize,
-) -> bool {
-    let is_accepted = net.out_len_of(conn) + unsent <= PUSHED_BYTES_MAX;
+pub fn accepts_push(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, unsent: usize) -> bool {
+    let bytes_max = node.config.options.pushed_bytes_max;
+    let is_accepted = net.out_len_of(conn) + unsent <= bytes_max;
     if !is_accepted {
-        let address = clients.address_of(conn);
-        log::warn!("closing client {address}: 32 MiB of unread pushed messages");
+        let address = node.clients.address_of(conn);
+        let mebibytes = bytes_max >> 20;
+        log::warn!(
+            "closing client {address}: {mebibytes} MiB of unread pushed messages; see client-push-limit"
+        );
         net.abort(conn);
     }
     is_accepted
@@ -41,7 +39,7 @@ pub fn push(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, message: &[u
         .clients
         .get(conn)
         .map_or(0, |it| it.pending.queue.published_bytes());
-    if !accepts_push(&node.clients, net, conn, kept) {
+    if !accepts_push(node, net, conn, kept) {
         return;
     }
     let Some(client) = node.clients.get_mut(conn) else {

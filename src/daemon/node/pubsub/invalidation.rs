@@ -378,7 +378,7 @@ fn send_message(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, message:
             }
         }
     }
-    if !out.is_empty() && output::accepts_push(&node.clients, net, to, 0) {
+    if !out.is_empty() && output::accepts_push(node, net, to, 0) {
         net.write_to(to, &out);
     }
 }

@@ -128,14 +128,20 @@ fn changed(
             let set = values.set(&name, &value, Origin::Command);
             set.map_err(|invalid| failed(&name, &invalid.reason))
         };
-        match redis::option_of(&name, &value).filter(|option| settings::is_shared(option)) {
-            None if name.eq_ignore_ascii_case(requirepass::NAME) => {}
-            None => set(&mut own).and_then(|()| set(&mut all))?,
-            Some(option) if value.eq_ignore_ascii_case(settings::DEFAULT) => {
+        let mut options = redis::options_of(&name, &value);
+        options.retain(|option| settings::is_shared(option));
+        if name.eq_ignore_ascii_case(requirepass::NAME) {
+            // The caller changes the default user.
+        } else if options.is_empty() {
+            set(&mut own)?;
+            set(&mut all)?;
+        } else if value.eq_ignore_ascii_case(settings::DEFAULT) {
+            for option in options {
                 shared.insert(option.to_owned(), settings::DEFAULT.to_owned());
             }
-            Some(option) => {
-                set(&mut all)?;
+        } else {
+            set(&mut all)?;
+            for option in options {
                 shared.insert(option.to_owned(), all.get(option).to_owned());
             }
         }
@@ -154,7 +160,7 @@ fn changed(
     all.note_percentage();
     let read = |values| Options::read(values).map_err(|(name, reason)| failed(name, &reason));
     let options = read(&all).and_then(|_| read(&own))?;
-    own.notes = all.notes;
+    own.take_unstored(all);
     Ok((own, options, shared))
 }
 

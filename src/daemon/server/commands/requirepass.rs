@@ -23,7 +23,7 @@ pub fn find(pairs: Args<'_>) -> Result<Option<&[u8]>, &'static str> {
     let text = |at: usize| String::from_utf8_lossy(pairs.get(at).unwrap_or_default());
     let options = (0..pairs.len())
         .step_by(2)
-        .filter_map(|at| redis::option_of(&text(at), &text(at + 1)));
+        .flat_map(|at| redis::options_of(&text(at), &text(at + 1)));
     let mut settings = options.filter_map(table::find);
     match settings.all(|(_, setting)| setting.mutability == Mutability::Fixed) {
         true => Ok(Some(pairs.at(2 * at + 1))),

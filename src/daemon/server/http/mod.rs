@@ -65,6 +65,10 @@ const STREAM_HEADERS: &str = "Content-Type: application/x-ndjson\r\nCache-Contro
 /// Input that is kept while a request is answered, before reading is paused.
 const WAITING_BYTES_MAX: usize = 64 << 10;
 
+/// Why a node without `http-api` refuses the paths below `/v1`.
+const NO_API: &str =
+    "this node serves only probes and metrics over HTTP: start it with --http-api to serve /v1";
+
 /// The response to a connection for which there is no place.
 pub(super) const UNAVAILABLE: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
@@ -190,10 +194,13 @@ impl HttpSession {
         }
     }
 
-    /// Whether this node answers a request, whatever its path and its credentials are.
+    /// Whether this node answers a request, whatever its credentials are.
     fn admit(&self, node: &Node, request: &Request) -> Result<(), Response> {
+        let is_for_disabled_api =
+            request.path.starts_with("/v1/") && !node.config.options.has_http_api;
         match self.refusal {
             Some(reason) => Err(json::error(reason.as_bytes())),
+            None if is_for_disabled_api => Err(problem(403, NO_API)),
             None => routes::check_site(request, node),
         }
     }
