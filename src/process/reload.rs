@@ -115,23 +115,25 @@ fn apply(node: &mut Node, new: &Values) {
     let is_file = |origin: &Origin| matches!(origin, Origin::File(path, _) if path != IDENTITY);
     let mut values = node.config.own.clone();
     let mut changed = Vec::new();
+    let mut shared = Vec::new();
     if values.users != new.users {
         values.users.clone_from(&new.users);
         changed.push("users".to_owned());
     }
     for ((setting, value, origin), (_, old, old_origin)) in new.iter().zip(node.config.own.iter()) {
         let name = setting.name;
-        if value == old || !(is_file(origin) || is_file(old_origin)) {
+        // A line that gives a shared setting its default may still be safer than the stored value.
+        let is_shared = setting.mutability == Mutability::Shared;
+        let is_same = value == old && (!is_shared || is_file(origin) == is_file(old_origin));
+        if is_same || !(is_file(origin) || is_file(old_origin)) {
             continue;
         }
         if setting.mutability == Mutability::Startup {
             log::warn!("{name} changes to '{value}' when the node is restarted");
         } else if values.set(name, value, origin.clone()).is_ok() {
             changed.push(format!("{name} {value}"));
-            if node.catalog.current.settings.contains_key(name) {
-                log::warn!(
-                    "{name} was changed by CONFIG SET, which takes precedence until CONFIG SET {name} default"
-                );
+            if is_shared {
+                shared.push(name);
             }
         }
     }
@@ -146,7 +148,19 @@ fn apply(node: &mut Node, new: &Values) {
             log::error!("the configuration is unchanged: TLS begins and ends only with a restart");
         }
         Ok(options) => {
+            // These lines are later than the last CONFIG SET, like the options of a start.
+            node.catalog
+                .set_since_start
+                .retain(|name| !shared.contains(name));
             node.apply_config(values, options);
+            for name in shared {
+                let is_overridden = node.config.values.get(name) != node.config.own.get(name);
+                if is_overridden && node.catalog.current.settings.contains_key(name) {
+                    log::warn!(
+                        "{name} was changed by CONFIG SET, which takes precedence until CONFIG SET {name} default"
+                    );
+                }
+            }
             log::info!("changed the configuration: {}", changed.join(", "));
         }
         Err((name, reason)) => log::error!("the configuration is unchanged: {name}: {reason}"),

@@ -65,7 +65,7 @@ pub fn changed(
         catalog.users.retain(|user, _| !is_named(user));
     } else if command == CommandId::ConfigSet {
         for [name, value] in words.as_chunks().0 {
-            settings::set(&mut catalog.settings, name, value);
+            settings::store(&mut catalog.settings, name, value);
         }
     } else if command == CommandId::ReplStandby {
         match words.as_slice() {
@@ -135,6 +135,10 @@ impl Node {
             self.fence_standby_services(net);
             self.expect_standby_reports(net.now());
         }
+        if self.catalog.has_been_current {
+            let names = settings::newly_set(&before.settings, &catalog.settings);
+            self.catalog.set_since_start.extend(names);
+        }
         if before.libraries != catalog.libraries {
             self.scripts.functions.replace(catalog.libraries);
         }
@@ -147,13 +151,25 @@ impl Node {
         for (setting, own, origin) in self.config.own.iter() {
             let (name, value) = (setting.name, values.get(setting.name));
             let is_new = before.settings.get(name) != catalog.settings.get(name);
-            let stored = catalog.settings.get(name).filter(|_| is_new);
-            if let Some(stored) = stored.filter(|_| ignored.contains(&name)) {
+            if !is_new {
+                continue;
+            }
+            let stored = catalog.settings.get(name);
+            if let Some(stored) = stored
+                && ignored.contains(&name)
+            {
                 log::warn!(
                     "{name} is '{own}' by ignore-settings instead of '{stored}'; CONFIG SET {name} default removes \
                      the stored value"
                 );
-            } else if is_new && value != own && self.config.own.is_given(name) {
+            } else if let Some(stored) = stored
+                && self.keeps_own(&self.config.own, name)
+            {
+                log::info!(
+                    "{name} is '{own}' ({origin}) instead of the stored '{stored}', until the next \
+                     CONFIG SET {name}"
+                );
+            } else if value != own && self.config.own.is_given(name) {
                 log::info!(
                     "{name} is '{value}' by CONFIG SET instead of '{own}' ({origin}); CONFIG SET {name} default \
                      reverts that"
@@ -171,9 +187,45 @@ impl Node {
         }
     }
 
+    /// Whether the node's own value of a setting holds instead of the stored one, until the next `CONFIG SET`.
+    fn keeps_own(&self, own: &Values, name: &str) -> bool {
+        !self.catalog.set_since_start.contains(name)
+            && settings::has_safer_option(&self.catalog.current.settings, own, name)
+    }
+
+    /// Queues the change that lets the other members obey a safer eviction policy of this node, or that withdraws it.
+    /// The catalog must be current.
+    pub fn publish_policy(&mut self) {
+        let stored = &self.catalog.current.settings;
+        if self.place().is_none() || !stored.contains_key(settings::POLICY) {
+            return;
+        }
+        let own = &self.config.own;
+        let is_only_for_itself =
+            ignored_settings(own).is_ok_and(|it| it.contains(&settings::POLICY));
+        let wanted = match self.keeps_own(own, settings::POLICY) && !is_only_for_itself {
+            true => own.get(settings::POLICY),
+            false => settings::DEFAULT,
+        };
+        let entry = settings::of_node(settings::POLICY, self.name_in_catalog());
+        if stored.get(&entry).map_or(settings::DEFAULT, String::as_str) != wanted {
+            self.catalog.deferred.insert(entry, wanted.to_owned());
+        }
+    }
+
     /// The node's own values and options with the shared settings; `None` if there are none.
     pub(super) fn with_settings(&self, own: &Values) -> Option<(Values, Options)> {
         let mut shared = self.catalog.current.settings.clone();
+        for (name, value) in &mut shared {
+            if self.keeps_own(own, name) {
+                own.get(name).clone_into(value);
+            }
+        }
+        let is_member = |name: &str| {
+            self.place()
+                .is_none_or(|(map, _)| map.node_by_name(name).is_some())
+        };
+        settings::obey_published_policies(&mut shared, is_member);
         for (name, value) in &self.catalog.deferred {
             settings::set(&mut shared, name, value);
         }

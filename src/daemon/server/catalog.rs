@@ -132,6 +132,7 @@ fn store(
         .cloned();
     node.catalog.proposed = next.clone();
     node.catalog.writing += 1;
+    node.catalog.has_been_current = true;
     let write = move || {
         if let Some(files) = files {
             catalog_file::write(&files.disk, &mut (files.entropy)(), &next)?;
@@ -193,6 +194,7 @@ pub(super) fn store_deferred(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     }
     node.catalog.unverified.clear();
+    node.publish_policy();
     let state = &node.catalog;
     if state.deferred.is_empty() || state.is_storing_deferred || !stores_settings(node) {
         return;

@@ -3,6 +3,11 @@
 //! A node's own `maxmemory` describes its machine, so it remains a ceiling. `CONFIG SET` raises the ceiling of the node
 //! that receives it, with a second entry `maxmemory@NODE` whose value is `OWN RAISED`, in bytes. That entry has no
 //! effect after the node's own value has changed. The same holds for `tiering-size`.
+//!
+//! A node that is started with a [safer](is_safer) value than the stored one keeps it until the next `CONFIG SET` of
+//! that setting. This command may repeat the stored value, so the entry `SETTING@repeats` counts such repetitions.
+//! The keys of a member are evicted by their leaders. So it publishes a safer policy as `maxmemory-policy@NODE`, which
+//! all members obey.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +19,8 @@ use crate::config::values::{Origin, Values};
 /// The value that removes a setting from the catalog.
 pub const DEFAULT: &str = "default";
 
+/// The name of the setting that chooses the keys to evict.
+pub const POLICY: &str = "maxmemory-policy";
 /// The names of the settings that have a ceiling.
 pub const MAXMEMORY: &str = "maxmemory";
 const TIERING_SIZE: &str = "tiering-size";
@@ -25,6 +32,42 @@ pub const ZONE: &str = "availability-zone";
 /// The name of the entry with the Unix time of the latest backup. Like [those of a node](is_of_node), it is no option,
 /// and is not copied to another cluster.
 pub const LAST_BACKUP: &str = "backup@last";
+
+/// What follows the `@` in the entry that counts repetitions. No node has this name.
+const REPEATS: &str = "repeats";
+
+/// Whether the first value of a setting protects data that the second one would lose or expose.
+type IsSafer = fn(&str, &str) -> bool;
+
+/// The settings whose stored value yields to a safer one with which a node is started.
+#[rustfmt::skip]
+const GUARDED: [(&str, IsSafer); 8] = [
+    (POLICY, |own, stored| evictable(own) < evictable(stored)),
+    // Any other own value is a ceiling, below which the stored value is meant to hold.
+    (MAXMEMORY, |own, stored| own == "0" && stored != "0"),
+    ("keep-history", |own, stored| own.parse::<u64>().ok() > stored.parse().ok()),
+    ("unknown-outcome", |own, stored| stored == "disconnect" && own != stored),
+    ("acl-pubsub-default", |own, stored| own == "resetchannels" && stored != own),
+    ("auth-max-failures", |own, stored| limit(own) < limit(stored)),
+    ("sentinel-auth", |own, stored| own == "yes" && stored != own),
+    ("tls-cluster", |own, stored| matches!((own, stored), ("yes", "auto" | "no") | ("auto", "no"))),
+];
+
+/// The keys that a policy may evict, from the fewest to the most.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Evictable {
+    None,
+    Expiring,
+    All,
+}
+
+fn evictable(policy: &str) -> Evictable {
+    match policy.split_once('-') {
+        None => Evictable::None,
+        Some(("volatile", _)) => Evictable::Expiring,
+        Some(_) => Evictable::All,
+    }
+}
 
 /// Values by the names of their settings.
 type Settings = BTreeMap<String, String>;
@@ -40,6 +83,81 @@ pub fn set(settings: &mut Settings, name: &str, value: &str) {
         DEFAULT => settings.remove(name),
         _ => settings.insert(name.to_owned(), value.to_owned()),
     };
+}
+
+/// Makes one change of `CONFIG SET` so that [`newly_set`] finds it, also if it repeats the stored value.
+pub fn store(settings: &mut Settings, name: &str, value: &str) {
+    let is_guarded = GUARDED.iter().any(|(guarded, _)| *guarded == name);
+    let is_repeated = settings.get(name).is_some_and(|stored| stored == value);
+    let count = settings.remove(&repeats(name));
+    if name == POLICY {
+        // A member that is down cannot withdraw its policy.
+        settings.retain(|entry, _| publisher(entry).is_none());
+    }
+    if is_guarded && is_repeated {
+        let count: u64 = count.and_then(|it| it.parse().ok()).unwrap_or(0);
+        settings.insert(repeats(name), count.wrapping_add(1).to_string());
+    }
+    set(settings, name, value);
+}
+
+/// The node that has published its policy in this entry; `None` for other entries.
+fn publisher(entry: &str) -> Option<&str> {
+    let node = entry.strip_prefix(POLICY)?.strip_prefix('@')?;
+    (node != REPEATS).then_some(node)
+}
+
+/// Replaces the stored policy by the safest one that a member has published.
+pub fn obey_published_policies(settings: &mut Settings, is_member: impl Fn(&str) -> bool) {
+    let published = settings
+        .iter()
+        .filter(|(entry, _)| publisher(entry).is_some_and(&is_member));
+    let policies = published.map(|(_, policy)| policy);
+    let safest = policies.min_by_key(|policy| evictable(policy)).cloned();
+    if let (Some(safest), Some(stored)) = (safest, settings.get_mut(POLICY))
+        && is_safer(POLICY, &safest, stored)
+    {
+        *stored = safest;
+    }
+}
+
+/// The name of the entry that counts how often `CONFIG SET` has repeated the value of a setting.
+fn repeats(setting: &str) -> String {
+    of_node(setting, REPEATS)
+}
+
+/// Of the settings that may have a [safer](is_safer) value, those that `CONFIG SET` has named between two catalogs.
+pub fn newly_set(before: &Settings, after: &Settings) -> Vec<&'static str> {
+    let differs = |entry: &str| before.get(entry) != after.get(entry);
+    let names = GUARDED.iter().map(|(name, _)| *name);
+    names
+        .filter(|name| differs(name) || differs(&repeats(name)))
+        .collect()
+}
+
+/// Whether a value of a setting protects data that another one would lose or expose.
+pub fn is_safer(name: &str, value: &str, other: &str) -> bool {
+    let guarded = GUARDED.iter().find(|(guarded, _)| *guarded == name);
+    guarded.is_some_and(|(_, is_safer)| is_safer(value, other))
+}
+
+/// Of the settings that may have a [safer](is_safer) value, those that a node was given.
+pub fn guarded_options(own: &Values) -> Vec<&'static str> {
+    let names = GUARDED.iter().map(|(name, _)| *name);
+    names.filter(|name| own.is_given(name)).collect()
+}
+
+/// Whether a node was given a [safer](is_safer) value of a setting than the stored one.
+pub fn has_safer_option(settings: &Settings, own: &Values, name: &str) -> bool {
+    let Some(stored) = settings.get(name) else {
+        return false;
+    };
+    // Without eviction a limit loses no key, and tiering needs one.
+    let policy = settings.get(POLICY).map_or(own.get(POLICY), String::as_str);
+    let has_own_noeviction = own.is_given(POLICY) && evictable(own.get(POLICY)) == Evictable::None;
+    let is_harmless =
+        name == MAXMEMORY && (has_own_noeviction || evictable(policy) == Evictable::None);
+    own.is_given(name) && is_safer(name, own.get(name), stored) && !is_harmless
 }
 
 /// Whether an entry describes one node, and has no meaning for another one.

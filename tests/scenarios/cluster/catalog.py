@@ -2,7 +2,7 @@
 
 import signal
 
-from support.cluster import Cluster, Node
+from support.cluster import Cluster, Node, placed
 from support.deployment import OOM, Deployment, Error, expect, has_reply, info, pipeline, transaction
 from support.harness import contains, equal, run, scenario
 from support.server import Connection, Server, eventually, marline_binary
@@ -273,6 +273,106 @@ def a_node_starts_without_the_stored_settings_that_it_ignores(deployment):
     equal(setting(node, "busy-reply-threshold"), "7000")
     marline("--check-config", "--data", "none", "--ignore-settings", "timeout")
     marline("--check-config", "--data", "none", "--ignore-settings", "port", fails=True)
+
+
+@scenario(only_marline=True)
+def a_start_with_noeviction_evicts_nothing_until_the_next_config_set(deployment):
+    """That command may repeat the stored value, and may be sent to any node."""
+    count, keys = len(deployment.nodes), 200
+    client = deployment.connect()
+    expect(client, ("CONFIG SET maxmemory-policy allkeys-lru", "OK"))
+    pipeline(client, *(("SET", number, "v" * 50_000) for number in range(keys)))
+    for node in deployment.nodes:
+        node.options += ["--maxmemory", "5mb", "--maxmemory-policy", "noeviction"]
+    deployment.restart()
+    client = deployment.connect()
+    expect(client, ("CONFIG SET timeout 600", "OK"), ("SET k v", OOM), ("DBSIZE", keys))
+    equal(settings(deployment.nodes, "maxmemory-policy"), ["noeviction"] * count)
+    contains(deployment.front.process_log(), "instead of the stored 'allkeys-lru', until the next CONFIG SET")
+    expect(client, ("CONFIG SET maxmemory-policy allkeys-lru", "OK"))
+    wait_for_policy(deployment.nodes, "allkeys-lru")
+    eventually(lambda: client.call("DBSIZE") < keys, "no key is evicted", 30)
+
+
+def wait_for_policy(nodes, policy):
+    eventually(lambda: set(settings(nodes, "maxmemory-policy")) == {policy}, f"not all nodes have {policy}", 30)
+
+
+@scenario(only_marline=True)
+def no_leader_evicts_the_keys_of_a_follower_that_is_started_with_noeviction(_server):
+    """Also if it was down at the CONFIG SET, and until it is started without the option."""
+    with Cluster() as cluster:
+        leader = cluster.busiest_leader()
+        follower = next(node for node in cluster.nodes if node is not leader)
+        follower.terminate()
+        change = ("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", "8mb")
+        eventually(lambda: leader.call(*change) == "OK", "the settings are not stored", 30)
+        follower.options += ["--maxmemory-policy", "noeviction"]
+        follower.start()
+        eventually(lambda: follower.call("SET", "k", "v") == "OK", "the follower accepts no write", 30)
+        wait_for_policy(cluster.nodes, "noeviction")
+        with follower.connect() as client:
+            replies = [client.call("SET", number, "v" * 200_000) for number in range(60)]
+            equal((replies[-1], client.call("DBSIZE")), (OOM, 1 + replies.count("OK")))
+        follower.terminate()
+        del follower.options[-2:]
+        follower.start()
+        wait_for_policy(cluster.nodes, "allkeys-lru")
+
+
+@scenario(only_marline=True)
+def config_set_ends_the_noeviction_of_a_new_member_also_while_that_is_down(_server):
+    with Cluster() as cluster:
+        first, change = cluster.nodes[0], "CONFIG SET maxmemory-policy allkeys-lru"
+        expect(first, (change, "OK"))
+        with placed(Node(4, ("--join", first.address, "--maxmemory-policy", "noeviction")), 4) as new:
+            wait_for_policy([*cluster.nodes, new], "noeviction")
+            with first.connect() as client:
+                equal(transaction(client, change), ["OK"])
+            wait_for_policy([*cluster.nodes, new], "allkeys-lru")
+            new.terminate()
+            new.start()
+            wait_for_policy([*cluster.nodes, new], "noeviction")
+            new.kill()
+            eventually(lambda: first.call(*change.split()) == "OK", "the setting is not stored", 30)
+            wait_for_policy(cluster.nodes, "allkeys-lru")
+
+
+@scenario(only_marline=True, quick=True)
+def only_safer_options_of_a_start_hold_against_stored_settings(_server):
+    safer = {
+        "maxmemory-policy": ("allkeys-lru", "volatile-ttl"),
+        "maxmemory": (str(500 * MB), "0"),
+        "keep-history": ("60", "3600"),
+        "unknown-outcome": ("disconnect", "error"),
+        "acl-pubsub-default": ("allchannels", "resetchannels"),
+        "auth-max-failures": ("0", "5"),
+        "sentinel-auth": ("no", "yes"),
+        "tls-cluster": ("no", "auto"),
+    }
+    unsafe_values, safe_values = zip(*safer.values(), strict=True)
+    with Server(data="data") as node:
+        for stored, given in ((unsafe_values, safe_values), (safe_values, unsafe_values)):
+            for name, value in zip(safer, stored, strict=True):
+                equal(node.call("CONFIG", "SET", name, value), "OK")
+            node.kill()
+            # A node's own maxmemory is a ceiling.
+            options = zip(safer, given, strict=True)
+            node.options = [f"--{name}={value}" for name, value in options if name != "maxmemory" or value == "0"]
+            node.start()
+            equal(tuple(setting(node, name) for name in safer), safe_values)
+
+
+@scenario(only_marline=True, quick=True)
+def import_keeps_the_noeviction_with_which_its_target_was_started(_server):
+    with Server(data="data") as source:
+        equal(source.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"), "OK")
+        backup = source.home / "cache.backup"
+        marline("backup", source.address, backup)
+        for options, expected in ((("--maxmemory-policy", "noeviction"), "noeviction"), ((), "allkeys-lru")):
+            with Server(options=options) as target:
+                marline("import", target.address, backup)
+                equal(setting(target, "maxmemory-policy"), expected)
 
 
 @scenario(only_marline=True, core=True)

@@ -520,6 +520,15 @@ def a_subscriber_may_leave_as_much_unread_as_the_limit_of_its_class(deployment):
 
 
 @scenario(only_marline=True, quick=True)
+def sighup_stops_the_evictions_of_an_earlier_config_set(_server):
+    with Configured("port PORT\ndata none\n") as node:
+        equal(node.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"), "OK")
+        write(node.home, node.text + "maxmemory-policy noeviction\n")
+        node.process.send_signal(signal.SIGHUP)
+        eventually(lambda: node.call("CONFIG", "GET", "maxmemory-policy")[1] == b"noeviction", "the policy remains")
+
+
+@scenario(only_marline=True, quick=True)
 def a_redis_conf_with_tls_demands_certificate_and_password(_server):
     node = Configured(
         "port 0\ntls-port PORT\ntls-cert-file tls/127.0.0.1.pem\ntls-key-file tls/127.0.0.1-key.pem\n"

@@ -147,6 +147,7 @@ pub fn update_validity(cx: &mut Cx<'_, Node>) {
         remaining => clocks.now.saturating_add(remaining),
     };
     if had_expired && clocks.now < validity.until {
+        cx.app.catalog.has_been_current = true;
         admission::resume(cx.app, &mut cx.net);
         // Forwarded commands are retried at the end of a turn.
         cx.net.request_turn();

@@ -77,6 +77,10 @@ pub struct CatalogState {
     pub current: Catalog,
     /// Until when it is known to be current.
     pub validity: Validity,
+    /// Whether it has been current since the node's start. Until then, a change that arrives may precede the start.
+    pub has_been_current: bool,
+    /// The settings that `CONFIG SET` has named since then. A safer value of the node no longer holds for them.
+    pub set_since_start: BTreeSet<&'static str>,
     /// The lease, if the node has a cluster map.
     pub member: Option<Box<MemberState>>,
     /// The catalog of a standalone node after all changes that are being written.

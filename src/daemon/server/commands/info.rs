@@ -8,6 +8,7 @@ mod writer;
 
 use std::fmt::Write;
 
+use crate::catalog::settings;
 use crate::catalog::standby::Record;
 use crate::cluster::redirect::masters;
 use crate::cluster::replicas::sentinel;
@@ -167,6 +168,11 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_sql_starting", u8::from(is_sql_starting));
     out.add("marline_http_port", node.lifecycle.http_port);
     out.add("marline_proxy_protocol", 1);
+    // An import does not replace these by the less safe settings of a backup.
+    let guarded = settings::guarded_options(&node.config.own);
+    if !guarded.is_empty() {
+        out.add("marline_guarded_options", guarded.join(","));
+    }
     out.add(
         "server_time_usec",
         node.engine.unix_us(node.metrics.clock()),

@@ -10,7 +10,7 @@ use crate::config::DATABASES;
 use crate::script::library::table_code;
 use crate::tools::failure::Failure;
 use crate::tools::output::print;
-use crate::tools::transfer::link::Link;
+use crate::tools::transfer::link::{Link, info_field};
 use crate::wire::decode::Value;
 
 /// Removes all permissions and passwords of a user. `reset` would also add a flag.
@@ -61,6 +61,13 @@ impl CatalogImport {
             if name == settings::MAXMEMORY && may_raise_limit(link, value)? {
                 let text = format!(
                     "kept the target's setting {name}: CONFIG SET {name} {value} raises it to that of the source\n"
+                );
+                print(text.as_bytes())?;
+                continue;
+            }
+            if has_safer_option(link, name, value)? {
+                let text = format!(
+                    "kept the target's option {name}: CONFIG SET {name} {value} replaces it by the setting of the source\n"
                 );
                 print(text.as_bytes())?;
                 continue;
@@ -122,6 +129,17 @@ fn may_raise_limit(link: &mut Link<'_>, bytes: &str) -> Result<bool, Failure> {
         return Ok(true);
     };
     Ok(settings::limit(bytes) > settings::limit(&String::from_utf8_lossy(current)))
+}
+
+/// Whether the target was started with a [safer](settings::is_safer) value of a setting, which `CONFIG SET` would end.
+fn has_safer_option(link: &mut Link<'_>, name: &str, value: &str) -> Result<bool, Failure> {
+    let info = link.info()?;
+    let options = info_field(&info, "marline_guarded_options").unwrap_or_default();
+    if !options.split(',').any(|option| option == name) {
+        return Ok(false);
+    }
+    let current = link.setting(name)?;
+    Ok(current.is_none_or(|current| settings::is_safer(name, &current, value)))
 }
 
 /// Whether the target has keys, or does not let the tool count them.
