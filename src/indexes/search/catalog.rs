@@ -8,11 +8,13 @@ use rpds::RedBlackTreeMapSync;
 
 use super::definition::Definition;
 use super::dictionaries::{Dictionaries, WORD_BYTES};
-use super::error::{Error, NO_INDEX, Result, at_most};
+use super::error::{Error, KEEPS_DOCUMENTS, NO_INDEX, NO_SKIPPING, Result, at_most};
 use super::limits::{DEFINITION_BYTES_MAX, INDEXES_MAX};
 use super::synonyms::MEMBER_BYTES;
 use super::words::{Words, keyword};
-use crate::wire::rdb::index::VACANCY;
+use crate::wire::rdb::index::{
+    KEEP_DOCUMENTS, SKIP_SCAN, VACANCY, skips_scan, with_option_renamed,
+};
 use crate::wire::request::{Args, OwnedArgs};
 
 type ByName<T> = RedBlackTreeMapSync<Arc<[u8]>, T>;
@@ -93,6 +95,14 @@ impl Growth {
     }
 }
 
+/// The form in which the log has the command of a client.
+pub fn logged(command: Args<'_>) -> OwnedArgs {
+    match keyword(command.at(0)) == "FT.CREATE" {
+        true => with_option_renamed(command, KEEP_DOCUMENTS, SKIP_SCAN),
+        false => OwnedArgs::copy(command),
+    }
+}
+
 impl Catalog {
     /// The definition of an index or of an alias.
     ///
@@ -166,10 +176,24 @@ impl Catalog {
         }
     }
 
-    /// Checks a command.
+    /// Checks the command of a client.
     ///
     /// # Errors
     /// Its reply, if it fails.
+    pub fn admit(&self, command: Args<'_>) -> Result<Revision> {
+        match self.check(command)? {
+            _ if skips_scan(command) => Err(NO_SKIPPING),
+            Revision::Drop(definition, true) if definition.has(KEEP_DOCUMENTS) => {
+                Err(KEEPS_DOCUMENTS)
+            }
+            revision => Ok(revision),
+        }
+    }
+
+    /// Checks a command. It accepts all that any release has logged, which is more than [`admit`](Self::admit) does.
+    ///
+    /// # Errors
+    /// The reason for which it is invalid.
     pub fn check(&self, command: Args<'_>) -> Result<Revision> {
         let bytes = command.iter().map(|it| it.len() + 1).sum();
         at_most("The length of a definition", bytes, DEFINITION_BYTES_MAX)?;
@@ -191,7 +215,8 @@ impl Catalog {
             }
             "FT.ALTER" => {
                 let mut definition = Definition::clone(self.find(name)?);
-                words.has("SKIPINITIALSCAN");
+                // The logs of earlier releases may have it.
+                words.has(SKIP_SCAN);
                 if !words.has("SCHEMA") || !words.has("ADD") {
                     return Err(Error::arguments("ALTER must be followed by SCHEMA ADD"));
                 }

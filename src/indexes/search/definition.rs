@@ -16,10 +16,21 @@ use super::tokenizer::Tokenizer;
 use super::words::{Words, keyword};
 use crate::command::binary::{put_number, put_string};
 use crate::json::path::Path;
+use crate::wire::rdb::index::{KEEP_DOCUMENTS, SKIP_SCAN};
 use crate::wire::request::OwnedArgs;
 
 /// The options without an argument that FT.INFO reports, in its order.
-pub(super) const OPTIONS: [&str; 5] = ["NOFREQS", "NOFIELDS", "NOOFFSETS", "NOHL", "MAXTEXTFIELDS"];
+///
+/// Postings keep their fields and positions despite NOFIELDS and NOOFFSETS. Otherwise a query would match the words of
+/// other fields, and a phrase any order of its words.
+pub(super) const OPTIONS: [&str; 6] = [
+    "NOFREQS",
+    "NOFIELDS",
+    "NOOFFSETS",
+    "NOHL",
+    "MAXTEXTFIELDS",
+    KEEP_DOCUMENTS,
+];
 
 /// Each shard has each definition, so these are shared.
 static DEFAULT_STOP_WORDS: LazyLock<Arc<BTreeSet<Vec<u8>>>> =
@@ -156,8 +167,8 @@ impl Definition {
                     .insert(words.one_of(option, &["ENABLE", "DISABLE"])?.to_owned());
             }
             "NOOFFSETS" => _ = self.options.insert("NOHL".to_owned()),
-            // A replica that starts cannot tell the earlier keys from the later ones.
-            "SKIPINITIALSCAN" => {}
+            // That is its name in the log.
+            SKIP_SCAN => _ = self.options.insert(KEEP_DOCUMENTS.to_owned()),
             "TEMPORARY" => return Err(Error::unsupported(option)),
             _ if OPTIONS.contains(&option) => {}
             _ => return Err(Error::unknown(word)),
@@ -202,8 +213,8 @@ impl Definition {
     /// Parses the words of FT.SYNUPDATE after the name.
     pub(super) fn with_synonyms(mut self, mut words: Words<'_>) -> Result<Definition> {
         let id = words.word("FT.SYNUPDATE")?;
-        // They apply to all documents at once, without a scan.
-        words.has("SKIPINITIALSCAN");
+        // The logs of earlier releases may have it.
+        words.has(SKIP_SCAN);
         let terms = words.0.iter().map(|it| self.tokenizer.fold(it));
         self.synonyms.add(id, terms).and(Ok(self))
     }

@@ -32,6 +32,14 @@ pub const NO_MEMORY: Error = Error(Cow::Borrowed(
 pub const QUERY_TOO_LARGE: Error = Error(Cow::Borrowed(
     "OOM the query needs more memory than the node can spare",
 ));
+/// The error of a definition with SKIPINITIALSCAN.
+pub(super) const NO_SKIPPING: Error = Error(Cow::Borrowed(
+    "ERR SKIPINITIALSCAN is not supported: an index has all keys with its prefixes, so use a new prefix or a FILTER",
+));
+/// The error of a command that would delete the documents of an index with KEEPDOCS.
+pub(super) const KEEPS_DOCUMENTS: Error = Error(Cow::Borrowed(
+    "ERR the index was created with KEEPDOCS or SKIPINITIALSCAN, and deletes no keys: use FT.DROPINDEX without DD",
+));
 /// Ends a run that needs a field which FT.ALTER has added, on views from before that. It is never a reply.
 pub const LACKS_FIELD: Error = Error(Cow::Borrowed("ERR a new field is not indexed yet"));
 /// Why a long document is left out of its index.

@@ -300,11 +300,7 @@ impl Parser<'_, '_> {
             _ => {}
         }
         let definition = self.options.definition;
-        let mut fields = if definition.has("NOFIELDS") {
-            Mask::MAX
-        } else {
-            0
-        };
+        let mut fields = 0;
         for name in names {
             fields |= self
                 .indexed(name, "TEXT")?

@@ -48,7 +48,6 @@ struct Current {
 pub(super) struct Texts<'a> {
     definition: &'a Definition,
     has_frequencies: bool,
-    has_positions: bool,
     terms: Builder,
     /// The terms below this number are the stop words.
     stop_words: u32,
@@ -66,7 +65,6 @@ impl<'a> Texts<'a> {
         let mut texts = Texts {
             definition,
             has_frequencies: !definition.has("NOFREQS"),
-            has_positions: !definition.has("NOOFFSETS"),
             terms: Builder::default(),
             stop_words: 0,
             stop_bytes: 0,
@@ -182,10 +180,7 @@ impl<'a> Texts<'a> {
                 .iter()
                 .fold(0u32, |sum, it| sum.saturating_add(it.weight));
             let fields = all.iter().fold(0, |mask, it| mask | 1 << it.bit);
-            let positions = all
-                .iter()
-                .filter(|_| self.has_positions)
-                .map(|it| it.position);
+            let positions = all.iter().map(|it| it.position);
             // The join needs the frequencies of a divided document for its peak.
             let is_kept = self.has_frequencies || current.is_divided;
             self.terms.add(

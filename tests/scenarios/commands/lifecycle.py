@@ -5,7 +5,7 @@ import signal
 import time
 
 from support.harness import check, check_time, contains, equal, run, scenario
-from support.server import eventually, free_port, is_redis, patience
+from support.server import Server, eventually, free_port, is_redis, marline_binary, patience
 from support.tools import run_binary
 
 
@@ -68,6 +68,14 @@ def shutdown_command_exits_with_0_and_without_a_reply(server):
         client.send(b"SHUTDOWN NOSAVE\r\n")
         equal(client.read_to_end(), b"", "reply to SHUTDOWN")
         equal(exit_code(server), 0, "exit code")
+
+
+@scenario(only_marline=True, quick=True)
+def shutdown_save_is_refused_without_a_data_directory():
+    with Server(marline_binary()) as node:
+        equal(node.call("SET", "k", "v"), "OK")
+        contains(str(node.call("SHUTDOWN", "SAVE")), "--data none")
+        equal(node.call("GET", "k"), b"v")
 
 
 @scenario(only_marline=True, core=True)

@@ -5,7 +5,7 @@ import subprocess
 from support import moves
 from support.cluster import Cluster
 from support.copying import Tool, Tunnel, peer, tool, url
-from support.deployment import expect, pipeline
+from support.deployment import Error, expect, pipeline
 from support.dumps import document, dump, master, state
 from support.harness import check, contains, equal, scenario
 from support.server import REDIS_8, Server, eventually, marline_binary
@@ -15,7 +15,7 @@ PLAIN, NUMBER, SCHEMA = 0x73, ["n", 1, "$.n", 2, 0, -1], "SCHEMA $.n AS n NUMERI
 RULE = "ON JSON PREFIX 1 k: SCORE 1 LANGUAGE english"
 DEFINED = {
     0: [f"FT.CREATE j ON JSON {SCHEMA}", 'FT.ALTER j SCHEMA ADD $["é"] AS sortable TAG', "FT.ALIASADD a j"],
-    3: ["FT.CREATE j PREFIX 1 SKIPINITIALSCAN TOKENIZER UNICODE SCHEMA t TEXT", "FT.SYNUPDATE j g boy child"],
+    3: ["FT.CREATE j PREFIX 1 SKIPINITIALSCAN KEEPDOCS TOKENIZER UNICODE SCHEMA t TEXT", "FT.SYNUPDATE j g boy child"],
 }
 
 
@@ -126,6 +126,23 @@ def an_import_follows_definitions_also_if_their_replies_are_lost(server):
         expect(server, ("JSON.GET k:1 n", b"1"), ("FLUSHALL", "OK"))
 
 
+@scenario()
+def an_imported_index_that_has_skipped_its_scan_deletes_no_keys(server):
+    snapshot = dump(state("ft_index0", 24, 1, *index("old", flags=PLAIN | 0x1000)), document("k:1", 3, b'{"n":0}'))
+    commands = [f"_FT._CREATEIFNX new ON JSON skipinitialscan {SCHEMA}"]
+    commands += ["_FT._ALTERIFNX new SKIPINITIALSCAN SCHEMA ADD $.t TEXT", "FT.SYNUPDATE new g SKIPINITIALSCAN a b"]
+    with master(snapshot, commands) as source, Tool("import", "--follow", server.address, source) as running:
+        running.wait_for()
+        running.interrupt()
+    followed = [
+        f"FT.CREATE new ON JSON KEEPDOCS {SCHEMA}",
+        "FT.ALTER new SCHEMA ADD $.t TEXT",
+        "FT.SYNUPDATE new g a b",
+    ]
+    equal(definitions(server), {0: [*followed, f"FT.CREATE old {RULE} KEEPDOCS {SCHEMA}"]})
+    expect(server, *((f"FT.DROPINDEX {it} DD", Error("deletes no keys")) for it in ("old", "new")), ("EXISTS k:1", 1))
+
+
 def copy_in_every_way(source, target, folder):
     tool("backup", source.address, folder / "backup")
     tool("restore", folder / "backup", "--data", folder / "restored")
@@ -140,6 +157,7 @@ def copy_in_every_way(source, target, folder):
     output = tool("export", source.address, folder / "dump.rdb")
     contains(output, "dump.rdb.indexes")
     contains(output, "Redis has no TOKENIZER")
+    contains(output, "Redis has no KEEPDOCS")
     tool("import", target.address, folder / "dump.rdb")
     commands = (folder / "dump.rdb.indexes").read_bytes()
     subprocess.run([marline_binary(), "cli", "-p", str(target.port)], input=commands, check=True)
@@ -185,9 +203,9 @@ def an_export_follows_definitions_and_restores_them_after_a_flush_of_the_target(
             for change in (*changes, "FT.ALIASDEL a", "SWAPDB 0 3", "FT.DROPINDEX j", "FLUSHALL"):
                 expect(source, (change, "OK"))
                 eventually(lambda: definitions(server) == definitions(source), f"{change} does not arrive", 30)
-            expect(source, ("FT.CREATE last SKIPINITIALSCAN SCHEMA t TAG", "OK"))
+            expect(source, ("FT.CREATE last KEEPDOCS SCHEMA t TAG", "OK"))
             running.interrupt()
-        equal(definitions(server), {0: ["FT.CREATE last SCHEMA t TAG"]})
+        equal(definitions(server), {0: ["FT.CREATE last KEEPDOCS SCHEMA t TAG"]})
 
 
 @scenario()

@@ -14,6 +14,7 @@ use crate::command::encode::{self, Change};
 use crate::command::op::Action;
 use crate::command::ranges::MAIN;
 use crate::engine::borrowed::IMAGES;
+use crate::wire::rdb::index::with_scan;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -62,7 +63,7 @@ impl Interpreter<'_> {
     pub fn list_definitions(&mut self, reply: &mut Reply<'_>) {
         self.keyspace.see_all();
         let catalog = self.keyspace.shard(MAIN).store().catalog(self.db);
-        let commands = Vec::from_iter(catalog.commands());
+        let commands = Vec::from_iter(catalog.commands().map(|it| with_scan(it.args())));
         reply.array(commands.len());
         for command in commands {
             reply.array(command.args().len());

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use marline_documents::json::answer::Answer;
-use marline_indexes::search::catalog::{Growth, Revision};
+use marline_indexes::search::catalog::{Growth, Revision, logged};
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::limits::ROWS_MAX;
@@ -188,7 +188,7 @@ pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()
     if let Some(text) = Limits::of(ctx.node).catalog_error(Growth::of(args)) {
         return Err(Error(text.into()));
     }
-    let revision = ctx.interpreter().0.catalog().check(args)?;
+    let revision = ctx.interpreter().0.catalog().admit(args)?;
     let mut deleted = Vec::new();
     if let Revision::Dictionaries(checked, changed) = revision {
         drop(checked);
@@ -236,9 +236,14 @@ pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()
             }
         }
     }
+    let command = logged(args);
+    // Replicas must accept the logged form too, which may be longer.
+    if command.args().iter().ne(args.iter()) {
+        ctx.interpreter().0.catalog().check(command.args())?;
+    }
     let mut interpreter = context::interpreter(ctx.node, ctx.db, ctx.scope);
     ctx.net
-        .keep_alive_during(|| interpreter.define_index(args, &deleted));
+        .keep_alive_during(|| interpreter.define_index(command.args(), &deleted));
     ctx.reply.ok();
     Ok(())
 }

@@ -112,7 +112,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
 /// The index whose documents a request would delete, if it ran now.
 fn subject(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, args: Args<'_>) -> Option<Arc<Definition>> {
     let catalog = ctx.node.engine.keyspace.shard(MAIN).store().catalog(ctx.db);
-    let Ok(Revision::Drop(definition, true)) = catalog.check(args) else {
+    let Ok(Revision::Drop(definition, true)) = catalog.admit(args) else {
         return None;
     };
     let runs = access::permit(ctx, unit.spec, args).allows(&definition.prefixes, true)

@@ -311,6 +311,10 @@ pub fn shutdown(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if is_abort {
         return ctx.error("ERR No shutdown in progress.");
     }
+    // The client expects its keys after the next start. Redis also stays up if it cannot save.
+    if has("SAVE") && !has("FORCE") && ctx.node.engine.snapshots.files().is_none() {
+        return ctx.error(MEMORY_ONLY);
+    }
     if has("SAFE")
         && !has("FORCE")
         && let Some(shard) = shard_that_needs(ctx.node)

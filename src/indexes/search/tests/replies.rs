@@ -1,6 +1,7 @@
 //! The replies to chosen commands.
 
 use super::*;
+use crate::search::error::{KEEPS_DOCUMENTS, NO_SKIPPING};
 
 const SHOP: &str = "SCHEMA title TEXT SORTABLE body TEXT kind TAG price NUMERIC v VECTOR HNSW 6 TYPE INT8 DIM 2 DISTANCE_METRIC L2";
 const GOODS: [&str; 4] = [
@@ -145,4 +146,39 @@ fn a_catalog_is_rebuilt_from_its_commands() {
         ),
         (3, 3)
     );
+}
+
+#[test]
+fn a_log_with_skipinitialscan_replays_but_its_index_refuses_to_delete_keys() {
+    let mut catalog = Catalog::default();
+    let refusal = |catalog: &Catalog, line| {
+        let command = OwnedArgs::from_iter(words(line));
+        catalog.admit(command.args()).err()
+    };
+    for line in [
+        "FT.CREATE i SKIPINITIALSCAN SCHEMA t TEXT",
+        "FT.ALTER i SKIPINITIALSCAN SCHEMA ADD n NUMERIC",
+        "FT.SYNUPDATE i g SKIPINITIALSCAN boy child",
+    ] {
+        assert_eq!(refusal(&catalog, line), Some(NO_SKIPPING), "{line}");
+        assert_eq!(revise(&mut catalog, line), "OK", "{line}");
+    }
+    assert_eq!(refusal(&catalog, "FT.DROPINDEX i"), None);
+    assert_eq!(
+        refusal(&catalog, "FT.DROPINDEX i DD"),
+        Some(KEEPS_DOCUMENTS)
+    );
+    assert_eq!(revise(&mut catalog, "FT.DROPINDEX i DD"), "OK");
+}
+
+#[test]
+fn fields_and_phrases_hold_with_nofields_and_nooffsets() {
+    let index = index(
+        "NOFIELDS NOOFFSETS SCHEMA t TEXT u TEXT",
+        &["t=green tea;u=cup", "t=tea green cup"],
+    );
+    for query in ["@u:cup", "`\"green tea\"`", "`green tea` SLOP 0 INORDER"] {
+        let found = ask(&index, &format!("FT.SEARCH i {query} NOCONTENT"));
+        assert_eq!(found, "1 a", "{query}");
+    }
 }

@@ -25,7 +25,7 @@ use crate::tools::transfer::writer::{REDUCED_STREAMS, Tally};
 use crate::tools::{Tool, interrupt_flag, unix_ms};
 use crate::wire::rdb::Event;
 use crate::wire::rdb::file::Encoder;
-use crate::wire::rdb::index::{Index, without_option};
+use crate::wire::rdb::index::Index;
 use crate::wire::rdb::value::Value;
 use crate::wire::rdb::write::Dialect;
 
@@ -38,8 +38,6 @@ const DOCUMENTS: &str = "JSON documents need Redis 8, or the JSON module of Redi
 const SUGGESTIONS: &str = "suggestions need Redis 8 or Redis Stack: Valkey does not load this file";
 const FOREIGN_SUGGESTIONS: &str =
     "Redis drops or alters suggestions with the score 0, 256 characters or more, or emoji";
-const TOKENIZERS: &str =
-    "Redis has no TOKENIZER: for it, remove that option from the commands of the indexes";
 const FILTERS: &str =
     "filters and sketches need Redis 8 or Redis Stack: Valkey does not load this file";
 
@@ -132,12 +130,18 @@ fn write_indexes(path: &Path, all: &[Index]) -> Result<(), Failure> {
         }
         text.extend(indexes::script(index));
     }
-    let mut commands = all
-        .iter()
-        .filter(|it| !it.is_dictionary())
-        .flat_map(|it| &it.commands);
-    if commands.any(|it| without_option(it.args(), "TOKENIZER", 1) != *it) {
-        print_error(Tool::Export, TOKENIZERS);
+    for option in &indexes::OWN_OPTIONS {
+        let mut commands = all
+            .iter()
+            .filter(|it| !it.is_dictionary())
+            .flat_map(|it| &it.commands);
+        if commands.any(|it| option.removed_from(it).is_some()) {
+            let advice = "for it, remove that option from the commands of the indexes";
+            print_error(
+                Tool::Export,
+                &format!("Redis has no {}: {advice}", option.name),
+            );
+        }
     }
     let note = "the dump has no search indexes; create them with";
     if is_standard(path) {

@@ -4,6 +4,7 @@ use super::expiries::Expiries;
 use crate::store::types::stream_producers::name_of_content;
 use crate::tools::unix_ms;
 use crate::wire::number::parse_i64;
+use crate::wire::rdb::index::with_scan;
 use crate::wire::rdb::write::{has_field_expiry, payload, read_payload};
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -133,7 +134,7 @@ pub(super) fn definition(args: Args<'_>) -> Option<OwnedArgs> {
         b"ALIASDEL" | b"_ALIASDELIFX" => "FT.ALIASDEL",
         _ => return None,
     };
-    Some(with_word(args, 0, name.as_bytes()))
+    Some(with_scan(with_word(args, 0, name.as_bytes()).args()))
 }
 
 /// Whether a result of [`definition`] also deletes the documents of its index.

@@ -3,7 +3,7 @@
 use super::request::Request;
 use super::schema::{self, Schema};
 use crate::tools::failure::Failure;
-use crate::tools::transfer::indexes::lacks_tokenizers;
+use crate::tools::transfer::indexes::TOKENIZER;
 use crate::tools::transfer::link::Link;
 use crate::wire::decode::Value;
 
@@ -58,7 +58,9 @@ pub(super) fn exists(link: &mut Link<'_>, request: &Request, name: &str) -> Resu
 pub(super) fn create(link: &mut Link<'_>, db: u8, schema: &mut Schema) -> Result<(), Failure> {
     let words: Vec<&[u8]> = schema.command.iter().map(String::as_bytes).collect();
     match link.call(db, &words)? {
-        reply if lacks_tokenizers(&reply) && schema.remove_tokenizer() => create(link, db, schema),
+        reply if TOKENIZER.is_refused_by(&reply) && schema.remove_tokenizer() => {
+            create(link, db, schema)
+        }
         // The command was repeated after a failover.
         Value::Error(text) if text.ends_with(b"Index already exists") => Ok(()),
         reply => link.checked("FT.CREATE", reply).map(drop),

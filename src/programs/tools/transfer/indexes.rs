@@ -11,7 +11,7 @@ use crate::config::DATABASES;
 use crate::tools::failure::Failure;
 use crate::wire::decode::Value;
 use crate::wire::quote::quoted;
-use crate::wire::rdb::index::{Index, dictionary_commands};
+use crate::wire::rdb::index::{Index, KEEP_DOCUMENTS, dictionary_commands, without_option};
 use crate::wire::request::{Args, OwnedArgs};
 
 /// Parts of the errors of Marline, Redis and Valkey about an index, a field or an alias that exists, or is missing.
@@ -41,12 +41,55 @@ pub(in crate::tools) fn is_missing(reply: &Value) -> bool {
     is_error_with(reply, &MISSING)
 }
 
-/// Whether `FT.CREATE` has failed for its `TOKENIZER`, which Redis and earlier releases lack.
-pub(in crate::tools) fn lacks_tokenizers(reply: &Value) -> bool {
-    is_error_with(
-        reply,
-        &["`tokenizer`", "upgrade all nodes", "upgrade the balancer"],
-    )
+/// An option of `FT.CREATE` that Redis and earlier releases lack.
+pub(in crate::tools) struct OwnOption {
+    pub(in crate::tools) name: &'static str,
+    operands: usize,
+    /// Parts of the errors with which a server refuses it.
+    errors: &'static [&'static str],
+    /// What an index does without it.
+    pub(in crate::tools) consequence: &'static str,
+}
+
+/// `TOKENIZER name`.
+pub(in crate::tools) const TOKENIZER: OwnOption = OwnOption {
+    name: "TOKENIZER",
+    operands: 1,
+    errors: &["`tokenizer`", "upgrade all nodes", "upgrade the balancer"],
+    consequence: "gets its rules for words",
+};
+
+/// All such options.
+pub(in crate::tools) static OWN_OPTIONS: [OwnOption; 2] = [
+    TOKENIZER,
+    OwnOption {
+        name: KEEP_DOCUMENTS,
+        operands: 0,
+        errors: &["`keepdocs`"],
+        consequence: "deletes all its keys at FT.DROPINDEX with DD",
+    },
+];
+
+impl OwnOption {
+    /// Whether `FT.CREATE` has failed for this option.
+    pub(in crate::tools) fn is_refused_by(&self, reply: &Value) -> bool {
+        is_error_with(reply, self.errors)
+    }
+
+    /// A command without this option, if it has that.
+    pub(in crate::tools) fn removed_from(&self, command: &OwnedArgs) -> Option<OwnedArgs> {
+        let plain = without_option(command.args(), self.name, self.operands);
+        (plain != *command).then_some(plain)
+    }
+
+    /// The option for which a server has refused a command with this reply, and the command without it.
+    pub(in crate::tools) fn refused(
+        command: &OwnedArgs,
+        reply: &Value,
+    ) -> Option<(&'static OwnOption, OwnedArgs)> {
+        let mut named = OWN_OPTIONS.iter().filter(|it| it.is_refused_by(reply));
+        named.find_map(|it| Some((it, it.removed_from(command)?)))
+    }
 }
 
 /// Executes a command that adds an index, fields or an alias, and returns its reply.

@@ -25,7 +25,7 @@ use crate::tools::output::{ErrorReplies, print, print_error_line, print_report, 
 use crate::tools::{EXIT_ERROR, unix_ms};
 use crate::wire::decode::Value as Reply;
 use crate::wire::quote::double_quoted;
-use crate::wire::rdb::index::{Index, one_by_one, without_option};
+use crate::wire::rdb::index::{Index, one_by_one};
 use crate::wire::rdb::value::Value;
 use crate::wire::rdb::write::{Dialect, payload_in};
 use crate::wire::rdb::{Event, Key};
@@ -157,12 +157,15 @@ impl<'o> Writer<'o> {
                 false => indexes::add(link, index.db, command.args()),
             };
             let mut reply = send(&mut self.link, command)?;
-            let plain = without_option(command.args(), "TOKENIZER", 1);
-            if plain != *command && indexes::lacks_tokenizers(&reply) {
-                let warning =
-                    format!("the target has no TOKENIZER: {label} gets its rules for words");
+            let mut sent = command.clone();
+            while let Some((option, plain)) = indexes::OwnOption::refused(&sent, &reply) {
+                let warning = format!(
+                    "the target has no {}: {label} {}",
+                    option.name, option.consequence
+                );
                 self.bar.suspend(|| print_warning(&warning));
                 reply = send(&mut self.link, &plain)?;
+                sent = plain;
             }
             if !is_created && indexes::exists(&reply) {
                 self.bar

@@ -73,7 +73,7 @@ macro_rules! search {
             "Suggests corrections for the words of a query that no document has.",
         FtSynupdate(super::modules::search::define) "ft.synupdate" -4 [WRITE DENYOOM] NONE Module "8.0.0"
             {Write AllShards Movable Module [] []} "O(N) where N is the number of words"
-            "index group [SKIPINITIALSCAN] word [word ...]"
+            "index group word [word ...]"
             "Adds words to a group of synonyms.",
         FtSyndump(super::modules::search::list) "ft.syndump" 2 [READONLY] NONE Module "8.0.0"
             {Read AllShards Movable Module [] []} "O(N) where N is the number of synonyms"

@@ -29,6 +29,14 @@ pub(super) const REDISEARCH: &str = "ft_index0";
 pub(super) const DICTIONARIES: &str = "scdtype00";
 /// The command with which a cluster records the shards without documents. It means nothing in another one.
 pub const VACANCY: &str = "FT._VACANT";
+/// The option of Redis with which a definition does not apply to the existing keys. Nodes refuse it: each start
+/// derives an index from the keys, and cannot distinguish the earlier ones from the later ones.
+pub const SKIP_SCAN: &str = "SKIPINITIALSCAN";
+/// The option of FT.CREATE with which an index refuses to delete its documents.
+///
+/// The log has it as [`SKIP_SCAN`]. Releases up to 0.14.0 have ignored and stored that, so their indexes with it have
+/// keys that were meant to stay outside, and need the same protection.
+pub const KEEP_DOCUMENTS: &str = "KEEPDOCS";
 /// The words that one command adds to a dictionary or a group of synonyms.
 const WORDS_PER_COMMAND: usize = 1_000;
 const VERSIONS: RangeInclusive<u16> = 23..=27;
@@ -38,6 +46,7 @@ const HAS_STOP_WORDS: u64 = 0x8;
 const MANY_TEXT_FIELDS: u64 = 0x80;
 const HAS_SYNONYMS: u64 = 0x100;
 const TEMPORARY: u64 = 0x200;
+const HAS_SKIPPED_SCAN: u64 = 0x1000;
 /// Options of an index that clear a flag.
 const OMISSIONS: [(u64, &str); 4] = [
     (0x1, "NOOFFSETS"),
@@ -97,8 +106,7 @@ impl Index {
                 b"FT.ALIASADD" => index.aliases.push(word(1)),
                 b"FT.SYNUPDATE" => index.synonyms.push(command),
                 b"FT.DICTADD" => index.commands.push(command),
-                // A node ignores it, but Redis would leave out the copied keys.
-                _ => (index.commands).push(without_option(command.args(), "SKIPINITIALSCAN", 0)),
+                _ => index.commands.push(with_scan(command.args())),
             }
         }
         all.into_values().collect()
@@ -145,13 +153,57 @@ pub fn options<'a>(
 
 /// Such a command without an option, which has so many operands.
 pub fn without_option(command: Args<'_>, name: &str, operands: usize) -> OwnedArgs {
-    let own = options(command.iter()).filter(|it| it.1.eq_ignore_ascii_case(name.as_bytes()));
+    let own = options(command.iter()).filter(|it| is(it.1, name));
     let dropped = BTreeSet::from_iter(own.flat_map(|(at, _)| at..=at + operands));
     let kept = command
         .iter()
         .enumerate()
         .filter(|it| !dropped.contains(&it.0));
     kept.map(|it| it.1).collect()
+}
+
+/// Such a command with another name for an option.
+pub fn with_option_renamed(command: Args<'_>, old: &str, new: &str) -> OwnedArgs {
+    let own = options(command.iter()).filter(|it| is(it.1, old));
+    let renamed = BTreeSet::from_iter(own.map(|it| it.0));
+    let words = command.iter().enumerate();
+    words
+        .map(|(at, word)| match renamed.contains(&at) {
+            true => new.as_bytes(),
+            false => word,
+        })
+        .collect()
+}
+
+/// Whether a command on an index has the option [`SKIP_SCAN`].
+pub fn skips_scan(command: Args<'_>) -> bool {
+    let is_option = |at| command.get(at).is_some_and(|it| is(it, SKIP_SCAN));
+    match command.at(0) {
+        verb if is(verb, "FT.CREATE") => options(command.iter()).any(|it| is(it.1, SKIP_SCAN)),
+        verb if is(verb, "FT.ALTER") => is_option(2),
+        // Twice is how `synonym_commands` adds that word itself.
+        verb if is(verb, "FT.SYNUPDATE") => is_option(3) && !is_option(4),
+        _ => false,
+    }
+}
+
+/// The command that a node accepts in place of a stored or replicated one. If that [skips the scan](skips_scan), the
+/// new one applies to all keys, and an index gets [`KEEP_DOCUMENTS`].
+pub fn with_scan(command: Args<'_>) -> OwnedArgs {
+    if !skips_scan(command) {
+        return OwnedArgs::copy(command);
+    }
+    let at = match command.at(0) {
+        verb if is(verb, "FT.ALTER") => 2,
+        verb if is(verb, "FT.SYNUPDATE") => 3,
+        _ => return with_option_renamed(command, SKIP_SCAN, KEEP_DOCUMENTS),
+    };
+    let before = command.take(at).iter();
+    before.chain(command.skip(at + 1).iter()).collect()
+}
+
+fn is(word: &[u8], keyword: &str) -> bool {
+    word.eq_ignore_ascii_case(keyword.as_bytes())
 }
 
 /// The commands that add words to a dictionary.
@@ -164,9 +216,7 @@ pub fn dictionary_commands(name: &[u8], words: &[&[u8]]) -> Vec<OwnedArgs> {
 pub fn synonym_commands(index: &[u8], group: &[u8], words: &[&[u8]]) -> Vec<OwnedArgs> {
     let command = |words: &[&[u8]]| {
         // The first word would be taken for that option.
-        let option = words[..1]
-            .iter()
-            .filter(|it| it.eq_ignore_ascii_case(b"SKIPINITIALSCAN"));
+        let option = words[..1].iter().filter(|it| is(it, SKIP_SCAN));
         let head = [b"FT.SYNUPDATE", index, group];
         head.iter().chain(option).chain(words).copied().collect()
     };
@@ -294,6 +344,9 @@ impl<'p> State<'p> {
         }
         if flags & MANY_TEXT_FIELDS != 0 {
             put("MAXTEXTFIELDS", &mut command);
+        }
+        if flags & HAS_SKIPPED_SCAN != 0 {
+            put(KEEP_DOCUMENTS, &mut command);
         }
         if flags & HAS_STOP_WORDS != 0 {
             put_list("STOPWORDS", &self.list(State::bytes)?, &mut command);
