@@ -19,6 +19,7 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::section::ENTRY_BYTES_MAX;
 use crate::slot;
+use crate::store::indexing::admission::Misfit;
 use crate::store::working;
 use crate::wire::reply::{NO_MEMORY_LEFT, encoded};
 
@@ -26,7 +27,7 @@ use super::demands;
 use super::eviction::{self, evict};
 use super::once;
 use super::overload::{UNCOMMITTED_BYTES_MAX, is_overloaded};
-use super::search::long_documents::{self, WORDS_DO_NOT_FIT};
+use super::search::long_documents::{self, OVERSIZED, WORDS_DO_NOT_FIT};
 use super::shortage;
 use super::sizes::{LONG_BYTES, Limits, REPLICAS_LACK_MEMORY};
 use super::tiering;
@@ -256,7 +257,7 @@ pub fn limit_error(ctx: &Context<'_, '_, '_>, space: Space) -> Option<&'static s
     }
 }
 
-/// The error of a unit that has ended, if it has written a long document for which an index lacks the memory.
+/// The error of a unit that has ended, if it has written a long document that an index cannot take.
 #[inline]
 pub fn index_error(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> Option<&'static str> {
     // The commands of a script are not known in advance.
@@ -268,7 +269,10 @@ pub fn index_error(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> Option<&'stat
     let room = long_documents::room(Limits::of(ctx.node));
     let keyspace = &mut ctx.node.engine.keyspace;
     let promised = ctx.net.keep_alive_during(|| keyspace.promise_room(room));
-    working::refuse(promised.err()? + ctx.node.memory.account.spare_bytes());
+    let Misfit::Memory(lacking) = promised.err()? else {
+        return Some(OVERSIZED);
+    };
+    working::refuse(lacking + ctx.node.memory.account.spare_bytes());
     ctx.reply.set_lack_of_memory();
     Some(WORDS_DO_NOT_FIT)
 }

@@ -53,6 +53,27 @@ impl Error {
         self.0.starts_with("IOERR ")
     }
 
+    /// Whether the values of a document have exceeded a limit, although they may be valid.
+    pub(super) fn is_beyond_limit(&self) -> bool {
+        self.0.starts_with("SEARCH_LIMIT_OVER ")
+            || *self == QUERY_TOO_LARGE
+            || *self == json::error::Error::Budget.into()
+    }
+
+    /// The error of a query whose index lacks the document of a key, because of this failure.
+    pub(super) fn omission(&self, key: &[u8]) -> Error {
+        let key = key[..key.len().min(SHOWN_BYTES_MAX)].escape_ascii();
+        let text = match *self == LEFT_OUT {
+            true => format!(
+                "OOM the index lacks the memory for '{key}': shorten or delete it, add memory, or query with ALLOWPARTIAL"
+            ),
+            false => format!(
+                "SEARCH_LIMIT_OVER The values of '{key}' exceed a limit of the index: shorten or delete it, or query with ALLOWPARTIAL"
+            ),
+        };
+        Error(text.into())
+    }
+
     pub(super) fn new(code: &str, text: impl Display) -> Error {
         Error(format!("SEARCH_{code} {text}").into())
     }

@@ -6,7 +6,7 @@ use super::cell::{Cell, position};
 use super::definition::{Definition, Filter};
 use super::document::{Cold, Document, Source};
 use super::error::{Error, Result, at_most, shown};
-use super::limits::{Allowance, LONG_BYTES};
+use super::limits::{Allowance, LONG_BYTES, VALUE_BYTES_MAX};
 use super::schema::{Field, Flag, Type};
 use super::text;
 use super::vector::Space;
@@ -14,9 +14,6 @@ use super::words::number;
 use crate::json::flat::Kind;
 use crate::json::value::Value;
 use crate::machine::account;
-
-/// The bytes of the values that an index takes from one document.
-const VALUE_BYTES_MAX: usize = 64 << 20;
 
 /// The values of one field. Its type decides which list has them.
 #[derive(Default)]
@@ -270,12 +267,13 @@ impl<'a> Extractor<'a> {
     ) -> std::result::Result<Extract<'d>, Exclusion> {
         let (definition, mut fields, mut bytes) =
             (self.definition, Vec::with_capacity(self.sources.len()), 0);
-        if definition
-            .filter
-            .as_ref()
-            .is_some_and(|it| self.passes(it, key, document) != Ok(true))
-        {
-            return Err(None);
+        if let Some(filter) = &definition.filter {
+            match self.passes(filter, key, document) {
+                Ok(true) => {}
+                // The document might pass the filter.
+                Err(error) if error.is_beyond_limit() => return Err(Some((0, error))),
+                Ok(false) | Err(_) => return Err(None),
+            }
         }
         for (at, (field, source)) in definition.fields.iter().zip(&self.sources).enumerate() {
             let values = Values::of(field, source, document).map_err(|error| Some((at, error)))?;

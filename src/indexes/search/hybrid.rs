@@ -107,7 +107,7 @@ impl<'a> Hybrid<'a> {
                 "COMBINE" => own.parse_fusion(&mut words)?,
                 "NOSORT" => is_limited = false,
                 option if own.paging.parse(option, &mut words)? => {}
-                "PARAMS" | "TIMEOUT" | "FORMAT" | "EXPLAINSCORE" => {
+                "PARAMS" | "TIMEOUT" | "ALLOWPARTIAL" | "FORMAT" | "EXPLAINSCORE" => {
                     options.parse(word, &mut words)?;
                 }
                 option if own.steps.parse(option, &mut words)? => {}

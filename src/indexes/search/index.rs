@@ -355,6 +355,12 @@ impl Index {
         parts.flat_map(|part| part.left_out().map(|it| part.segment.key(it.0)))
     }
 
+    /// The keys for which queries fail: those that are left out, and those whose values exceed a limit.
+    pub fn omitted(&self) -> impl Iterator<Item = &[u8]> {
+        let parts = self.parts.iter();
+        parts.flat_map(|part| part.omitted().map(|doc| part.segment.key(doc)))
+    }
+
     /// The keys that need another build, and for it a new [`Reader`]: the unreadable ones, and the cold ones that are
     /// left out and have room now. None are due while a build runs.
     pub fn cold_retries(&self, room: &Room) -> impl Iterator<Item = &[u8]> {

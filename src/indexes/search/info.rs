@@ -188,8 +188,9 @@ impl Summary {
             .entry(field)
             .or_insert_with(|| (0, (key.into(), error.clone())));
         *count = count.saturating_add(more);
-        // The health refers to this key for a document that is left out.
-        if (*error == LEFT_OUT, key) > (last.1 == LEFT_OUT, &last.0) {
+        // The health refers to this key for a document that lets queries fail.
+        let is_omission = |it: &Error| *it == LEFT_OUT || it.is_beyond_limit();
+        if (is_omission(error), key) > (is_omission(&last.1), &last.0) {
             *last = (key.into(), error.clone());
         }
     }

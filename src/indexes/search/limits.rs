@@ -8,6 +8,8 @@ use super::error::{QUERY_TOO_LARGE, Result, TIMEOUT};
 pub const INDEXES_MAX: usize = 10_000;
 /// A document is long if it has more bytes, and so have its indexed values.
 pub const LONG_BYTES: usize = 256 << 10;
+/// The bytes of the values that an index takes from one document.
+pub const VALUE_BYTES_MAX: usize = 64 << 20;
 /// The fields of an index, its prefixes, and the columns of a reply.
 pub const FIELDS_MAX: usize = 1_024;
 /// Its fields with text.

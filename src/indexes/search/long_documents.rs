@@ -2,7 +2,7 @@
 //!
 //! A long document is built alone, and [cut](super::postings::building) after each [`PIECE_WORDS`] words. The leader
 //! refuses a write whose count does not fit. Each replica counts again, and reserves that memory for the build. If it
-//! cannot, the document is *left out* until it can: the queries of other documents go on.
+//! cannot, the document is *left out* until it can. Meanwhile the queries of its index fail, and name its key.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -11,7 +11,7 @@ use super::cold::Opened;
 use super::definition::Definition;
 use super::document::Document;
 use super::extraction::{Extractor, Values};
-use super::limits::LONG_BYTES;
+use super::limits::{LONG_BYTES, VALUE_BYTES_MAX};
 use super::postings::building::PIECE_TERM_BYTES;
 use super::schema::{Field, Flag, Type};
 use super::text::{self, STEMMED_BYTES};
@@ -39,6 +39,8 @@ pub struct Need {
     pub(super) working: usize,
     /// For the runs and their join.
     pub(super) reserved: usize,
+    /// Whether its values exceed a limit, so that no memory suffices.
+    pub is_oversized: bool,
 }
 
 impl Need {
@@ -139,7 +141,7 @@ pub(super) fn count(
     let sizes = extractor.sizes(document);
     let mut need = Need {
         working: sizes.memory,
-        reserved: 0,
+        ..Need::default()
     };
     // A text is read word by word, and may be a single word.
     let counting = sizes.memory + WORD_COPIES * sizes.longest_text;
@@ -147,8 +149,12 @@ pub(super) fn count(
         need.working = counting;
         return need;
     }
-    let Ok(extract) = extractor.extract(key, document) else {
-        return need;
+    let extract = match extractor.extract(key, document) {
+        Ok(extract) => extract,
+        Err(exclusion) => {
+            need.is_oversized = exclusion.is_some_and(|(_, error)| error.is_beyond_limit());
+            return need;
+        }
     };
     let mut of_texts = Counter::new(true);
     let fields = definition.fields.iter().zip(&extract.fields);
@@ -174,11 +180,13 @@ pub fn need(
     room: usize,
     estimate_max: usize,
 ) -> Need {
+    // Only the count finds an oversized document. The values of a FLOAT64 vector have twice the bytes of their bound.
+    let estimate_max = estimate_max.min(BOUND_FACTOR * BUILD_COPIES * (VALUE_BYTES_MAX / 2));
     match build_bytes(definition, key, document) {
         bound if !is_long(bound) => Need::default(),
         bound if BOUND_FACTOR * bound <= estimate_max => Need {
-            working: 0,
             reserved: BOUND_FACTOR * bound,
+            ..Need::default()
         },
         _ => match Opened::of(key, document) {
             Ok(Opened::Hot(hot)) => count(definition, key, hot, &|bytes| bytes <= room),

@@ -36,6 +36,8 @@ pub(super) struct Options<'a> {
     pub(super) scoring: Scoring<'a>,
     pub(super) is_expanded: bool,
     pub(super) timeout_ms: Option<u64>,
+    /// Whether the reply may lack the documents that the index has [omitted](super::part::Part::omitted).
+    pub(super) allows_partial: bool,
     /// No options: the caller chooses these.
     pub(super) manner: &'a Manner,
     pub(super) dictionaries: Dictionaries,
@@ -60,6 +62,7 @@ impl<'a> Options<'a> {
             scoring: Scoring::default(),
             is_expanded: false,
             timeout_ms: None,
+            allows_partial: false,
             manner: &Manner::Eager,
             dictionaries: Dictionaries::default(),
             returned: None,
@@ -74,6 +77,7 @@ impl<'a> Options<'a> {
             "DIALECT" => self.dialect = words.within(option, 1..=4)?,
             "PARAMS" => self.add_parameters(words.counted(option)?)?,
             "TIMEOUT" => self.timeout_ms = Some(words.number(option)?),
+            "ALLOWPARTIAL" => self.allows_partial = true,
             "VERBATIM" => self.language = None,
             "LANGUAGE" => {
                 self.language = self

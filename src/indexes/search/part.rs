@@ -253,9 +253,28 @@ impl Part {
 
     /// The error of the first of those.
     pub(super) fn read_error(&self) -> Option<&Error> {
-        let (doc, failures) = (self.unreadable().next()?, &self.segment.failures);
+        Some(self.failure(self.unreadable().next()?))
+    }
+
+    /// Its living documents that queries might match, but that are not indexed: for lack of memory, or because their
+    /// values exceed a limit.
+    pub(super) fn omitted(&self) -> impl Iterator<Item = u32> {
+        let oversized = self.segment.oversized.iter().copied();
+        let living = oversized.filter(|&it| !self.dead.contains(it));
+        self.left_out().map(|it| it.0).chain(living)
+    }
+
+    /// The error that names the first of those.
+    pub(super) fn omission_error(&self) -> Option<Error> {
+        let doc = self.omitted().next()?;
+        Some(self.failure(doc).omission(self.segment.key(doc)))
+    }
+
+    /// Why the build of a document has failed.
+    fn failure(&self, doc: u32) -> &Error {
+        let failures = &self.segment.failures;
         let at = failures.binary_search_by_key(&doc, |it| it.0);
-        Some(&failures[at.expect("an unreadable document has failed")].2)
+        &failures[at.expect("the document has failed")].2
     }
 
     pub(super) fn has_dead(&self) -> bool {
@@ -303,7 +322,6 @@ pub(super) fn expire(definition: &Definition, parts: &mut Vec<Part>, at_ms: u64)
         let original = part.segment.expiring.iter().copied().take_while(is_due);
         let due = original
             .filter(|it| !part.dead.contains(it.1) && part.revisions.get(it.1).is_none())
-            .filter(|it| part.segment.left_out.iter().all(|out| out.0 != it.1))
             .chain(part.revisions.expiring().take_while(is_due));
         let change = |(_, doc)| {
             (

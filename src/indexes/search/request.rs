@@ -257,8 +257,9 @@ impl<'a> Request<'a> {
         exchange: &Exchange<'_>,
         allowance: &Allowance<'_>,
     ) -> Result<Outcome> {
+        let needs_all_documents = !matches!(self.work, Work::Info | Work::Explanation { .. });
         assert!(
-            views.progress == 1.0 || matches!(self.work, Work::Info | Work::Explanation { .. }),
+            views.progress == 1.0 || !needs_all_documents,
             "a reply is complete"
         );
         let syntax_bytes = limits::wide_syntax_bytes(self.words.iter().copied());
@@ -273,13 +274,15 @@ impl<'a> Request<'a> {
                 .into_iter()
                 .flat_map(|it| it.into_parts(options.definition, views.at_ms)),
         );
-        if parts.iter().any(|it| it.segment.is_incomplete) {
-            return Err(QUERY_TOO_LARGE);
-        }
-        if let Some(error) = parts.iter().find_map(Part::read_error)
-            && !matches!(self.work, Work::Info | Work::Explanation { .. })
-        {
-            return Err(error.clone());
+        if needs_all_documents {
+            if let Some(error) = parts.iter().find_map(Part::read_error) {
+                return Err(error.clone());
+            }
+            if !options.allows_partial
+                && let Some(error) = parts.iter().find_map(Part::omission_error)
+            {
+                return Err(error);
+            }
         }
         let columns = parts.iter().map(|it| it.segment.columns.len());
         (options.indexed_fields).set(columns.min().unwrap_or(usize::MAX));

@@ -17,7 +17,7 @@ use super::revisions::Revisions;
 use super::schema::{Field, Flag, Type};
 use super::text;
 use super::texts::{Measures, Texts};
-use super::vectors::{PRIVATE_BUILD, Vectors};
+use super::vectors::Vectors;
 use crate::command::geohash::Position;
 use crate::machine::account;
 use crate::machine::reservation::Reservation;
@@ -58,8 +58,8 @@ pub(super) struct Segment {
     pub(super) left_out: Vec<(u32, usize)>,
     /// Those of them that are cold, and could not be read. A query cannot know whether they match.
     pub(super) unreadable: Vec<u32>,
-    /// Whether a query has built it for itself, and left one out. The index would not report that.
-    pub(super) is_incomplete: bool,
+    /// Those of them whose values exceed a limit.
+    pub(super) oversized: Vec<u32>,
     /// The documents of which something expires, by that time.
     pub(super) expiring: Vec<(u64, u32)>,
     pub(super) text: Dictionary,
@@ -173,7 +173,6 @@ impl Segment {
         let mut budget = budget.unwrap_or_else(|needed| {
             assert_eq!(documents.len(), 1, "a long document is built alone");
             all.left_out.push((0, needed));
-            all.is_incomplete = build == PRIVATE_BUILD;
             Budget::default()
         });
         let mut texts = Texts::new(definition);
@@ -229,15 +228,19 @@ impl Segment {
             Ok(document) if self.left_out.is_empty() => extractor.extract(key, document),
             Ok(document) => Err(Some((extractor.sizes(document).largest_field, LEFT_OUT))),
             Err(error) => {
-                (self.left_out, self.is_incomplete) = (Vec::new(), false);
+                self.left_out.clear();
                 self.unreadable.push(doc);
                 Err(Some((0, error.clone())))
             }
         };
         extract.unwrap_or_else(|failure| {
             self.excluded.insert(doc);
-            self.failures
-                .extend(failure.map(|(field, error)| (doc, field, error)));
+            if let Some((field, error)) = failure {
+                if error.is_beyond_limit() {
+                    self.oversized.push(doc);
+                }
+                self.failures.push((doc, field, error));
+            }
             Extract {
                 fields: definition
                     .fields
@@ -286,6 +289,7 @@ impl Segment {
             all.left_out
                 .extend(left_out.filter_map(|it| Some((new(it.0)?, it.1))));
             (all.unreadable).extend(segment.unreadable.iter().filter_map(|&it| new(it)));
+            (all.oversized).extend(segment.oversized.iter().filter_map(|&it| new(it)));
             let original = (segment.expiring.iter()).filter(|it| revisions.get(it.1).is_none());
             let expiring = original.copied().chain(revisions.expiring());
             (all.expiring).extend(expiring.filter_map(|it| Some((it.0, new(it.1)?))));

@@ -117,7 +117,9 @@ impl<'a> Spelling<'a> {
                     "INCLUDE" => own.included.push(words.word(option)?),
                     _ => own.excluded.push(words.word(option)?),
                 },
-                "DIALECT" | "PARAMS" | "TIMEOUT" => options.parse(word, &mut words)?,
+                "DIALECT" | "PARAMS" | "TIMEOUT" | "ALLOWPARTIAL" => {
+                    options.parse(word, &mut words)?
+                }
                 _ => return Err(Error::unknown(word)),
             }
         }

@@ -1,11 +1,11 @@
-"""Long documents on a node with little memory: each is indexed, refused, or left out, and other keys are found."""
+"""Long documents on a node with little memory: each is indexed, refused, or named by the error of every query."""
 
 import json
 import random
 import re
 import resource
 
-from support import caps
+from support import caps, moves
 from support.cluster import Cluster
 from support.deployment import Error, expect, script, transaction
 from support.harness import check, contains, equal, scenario
@@ -13,6 +13,7 @@ from support.server import Server, eventually
 
 CREATE = "FT.CREATE texts PREFIX 1 d: SCHEMA t TEXT g TAG"
 REFUSED = Error("OOM an index lacks the memory for the words")
+LEFT_OUT = Error("OOM the index lacks the memory for 'd:long'")
 SMALL = ("HSET d:small t needle", 1)
 
 
@@ -30,8 +31,8 @@ def prose(megabytes):
     return " ".join(rng.choices(words, [1 / (rank + 1) for rank in range(len(words))], k=int(megabytes * 1e6) // 9))
 
 
-def found(node, query, index="texts"):
-    reply = node.call("FT.SEARCH", index, query, "NOCONTENT", "TIMEOUT", 200_000, "DIALECT", 2, timeout=240)
+def found(node, query, *options):
+    reply = node.call("FT.SEARCH", "texts", query, "NOCONTENT", "TIMEOUT", 200_000, "DIALECT", 2, *options, timeout=240)
     return sorted(reply[1:]) if isinstance(reply, list) else reply
 
 
@@ -100,7 +101,8 @@ def a_stored_document_that_does_not_fit_is_named_and_indexed_when_there_is_memor
         equal(node.call("HSET", "d:long", "t", f"{distinct_words(10)} needle"), 1)
         expect(node, SMALL, (CREATE, "OK"))
         for is_restarted in (False, True):
-            equal(found(node, "needle"), [b"d:small"])
+            equal(found(node, "needle"), LEFT_OUT)
+            equal(found(node, "needle", "ALLOWPARTIAL"), [b"d:small"])
             count, error, key = index_errors(node)
             equal([count, error[:3], key], [1, b"OOM", b"d:long"])
             eventually(lambda: 'such as "d:long" in "texts"' in node.process_log(), "the health names no key")
@@ -115,6 +117,57 @@ def a_stored_document_that_does_not_fit_is_named_and_indexed_when_there_is_memor
         eventually(lambda: found(node, "needle") == [b"d:long", b"d:small"], "the document is left out", 200, 0.5)
         equal(index_errors(node)[0], 0)
         eventually(lambda: re.search("no longer the case: .* long documents", node.process_log()), "the finding stays")
+
+
+@scenario(only_marline=True, seconds=400)
+def all_queries_fail_until_a_document_that_does_not_fit_is_changed_or_gone():
+    # Each of these fields has all numbers of the document, and the build takes 128 bytes for each.
+    numbers = " ".join(f"$.n AS n{it} NUMERIC" for it in range(20))
+    create = f"FT.CREATE texts ON JSON PREFIX 1 d: SCHEMA $.t AS t TEXT $.g AS g TAG {numbers}"
+    queries = ("FT.SEARCH texts * LIMIT 0 0", "FT.AGGREGATE texts *", "FT.TAGVALS texts g", "FT.SPELLCHECK texts x")
+    with Server(prefix=limited(256)) as node, node.connect() as client:
+        equal(
+            node.call("JSON.SET", "outside", "$", json.dumps({"n": list(range(100_000, 220_000))}), timeout=240), "OK"
+        )
+        expect(client, ('JSON.SET d:small $ {"t":"needle"}', "OK"))
+        for remedy in ("JSON.SET d:long $ {}", "DEL d:long", "PEXPIRE d:long 1", "FT.DROPINDEX texts DD"):
+            expect(client, ("COPY outside d:long REPLACE", 1), (create, "OK"))
+            equal(found(node, "needle"), LEFT_OUT)
+            expect(client, *((it, LEFT_OUT) for it in queries))
+            equal(transaction(client, queries[0], f"{queries[0]} ALLOWPARTIAL"), [LEFT_OUT, [1]])
+            expect(client, (script("return redis.call('FT.SEARCH', 'texts', '*')"), LEFT_OUT))
+            check(node.call(*remedy.split(), timeout=240) in ("OK", 1), remedy)
+            if not remedy.endswith("DD"):
+                eventually(lambda: client.call("PTTL", "d:long") < 0, "the key does not expire")
+                equal(found(node, "needle"), [b"d:small"], remedy)
+                expect(client, ("FT.DROPINDEX texts", "OK"))
+        expect(client, ("KEYS *", [b"outside"]))
+
+
+def check_oversized(node):
+    """An index takes at most 64 MiB from one document. This one has nine fields with the same 8 MiB."""
+    text, named = "x" * (8 << 20), Error("SEARCH_LIMIT_OVER The values of 'd:long'")
+    schema = " ".join(f"t AS t{it} TEXT" for it in range(9))
+    equal(node.call("HSET", "d:long", "t", text, timeout=120), 1)
+    expect(node, SMALL, (f"FT.CREATE texts PREFIX 1 d: SCHEMA {schema}", "OK"))
+    equal(found(node, "needle"), named)
+    equal(found(node, "needle", "ALLOWPARTIAL"), [b"d:small"])
+    equal(index_errors(node)[2], b"d:long")
+    equal(node.call("HSET", "d:other", "t", text, timeout=120), Error("exceed a limit of an index"))
+    expect(node, ("EXISTS d:other", 0), ("DEL d:long", 1))
+    equal(found(node, "needle"), [b"d:small"])
+
+
+@scenario(only_marline=True, seconds=300)
+def a_document_beyond_the_limit_of_values_is_refused_or_named(server):
+    check_oversized(server)
+
+
+@scenario(only_marline=True, seconds=400)
+def a_document_beyond_the_limit_of_values_is_refused_or_named_in_any_shard():
+    with Cluster() as cluster:
+        moves.move(cluster.nodes[0], "SPREAD", "d:", "FORCE")
+        check_oversized(cluster.nodes[1])
 
 
 @scenario(only_marline=True, seconds=400)

@@ -10,6 +10,7 @@ use crate::store::cold::needs::Need;
 use crate::store::cold::stub::ColdSize;
 use crate::store::cold::survey::Survey;
 use crate::store::database::DeferredFree;
+use crate::store::indexing::admission::Misfit;
 use crate::store::memory::usage::Tracking;
 
 use super::{Keyspace, View};
@@ -141,8 +142,8 @@ impl Keyspace {
     /// writes, in `room` bytes. Later units then count them.
     ///
     /// # Errors
-    /// The least number of bytes that they lack.
-    pub fn promise_room(&mut self, room: usize) -> Result<(), usize> {
+    /// The reason for the first document that does not fit.
+    pub fn promise_room(&mut self, room: usize) -> Result<(), Misfit> {
         let promised: usize = self
             .shards
             .iter()

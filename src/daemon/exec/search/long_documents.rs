@@ -1,11 +1,14 @@
-//! Refuses a write before its commit if an index would lack the memory for one of its long documents.
+//! Refuses a write before its commit if an index could not take one of its long documents.
 
 use crate::command::data::Command;
 use crate::command::op::{Action, ValueType};
 use crate::engine::keyspace::Keyspace;
 use crate::exec::sizes::Limits;
 
-/// The error of such a write.
+/// The error of such a write if the document exceeds a limit.
+pub const OVERSIZED: &str =
+    "ERR the values of a long document exceed a limit of an index: nothing was changed";
+/// The error of such a write if memory is lacking.
 pub const WORDS_DO_NOT_FIT: &str =
     "OOM an index lacks the memory for the words of a long document: nothing was changed";
 

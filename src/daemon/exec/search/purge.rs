@@ -232,7 +232,9 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
         .remove(&place)
         .filter(|it| Arc::ptr_eq(&it.definition, definition));
     let (count, is_scanned) = store.documents_max(ctx.db, definition);
-    if count <= LEFT_MAX && !is_starved && known.as_ref().is_none_or(|it| it.cursor == 0) {
+    // The query of the last unit would fail for a document that is left out.
+    let lacks_memory = is_starved || store.has_left_out(ctx.db, definition);
+    if count <= LEFT_MAX && !lacks_memory && known.as_ref().is_none_or(|it| it.cursor == 0) {
         return 0;
     }
     let mut purge = known.unwrap_or_else(|| Purge {
@@ -256,7 +258,7 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
     // Without the index, the last unit would scan all keys at once.
     let awaits_scan = !is_scanned && may_scan;
     // It would also lack the memory for documents whose deletion the index has not seen yet.
-    let awaits_commit = is_starved && store.has_unseen_writes(ctx.db, definition);
+    let awaits_commit = lacks_memory && store.has_unseen_writes(ctx.db, definition);
     if has_passes || awaits_scan || awaits_commit {
         token
     } else {

@@ -313,7 +313,7 @@ impl Health {
         }
         for (count, id) in all("left_out") {
             let text = format!(
-                "{} lacks the memory to index long documents, which its queries do not find: {count}{}",
+                "{} cannot index long documents, so the queries of their indexes fail: {count}{}",
                 node.describe(id),
                 node.describe_left_out(id),
             );

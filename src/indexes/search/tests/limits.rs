@@ -69,6 +69,18 @@ fn a_reply_is_complete_or_an_error() {
 }
 
 #[test]
+fn a_query_fails_if_a_path_of_the_index_is_too_costly_for_a_document() {
+    let nested = format!("{}1{}", "[".repeat(100), "]".repeat(100));
+    let index = index("ON JSON SCHEMA $..*..*..*..* AS n NUMERIC", &["1", &nested]);
+    let error = ask(&index, "FT.SEARCH i * NOCONTENT");
+    assert!(
+        error.starts_with("SEARCH_LIMIT_OVER The values of 'b'"),
+        "{error}"
+    );
+    assert_eq!(ask(&index, "FT.SEARCH i * NOCONTENT ALLOWPARTIAL"), "1 a");
+}
+
+#[test]
 fn the_copies_within_one_row_count() {
     let index = index(
         "SCHEMA t TEXT NOINDEX",

@@ -13,6 +13,15 @@ use crate::store::databases::Databases;
 use crate::store::structures::dict::Dict;
 use crate::store::undo::undo_log::Mark;
 
+/// Why an index cannot take a long document.
+#[derive(Debug, Clone, Copy)]
+pub enum Misfit {
+    /// It lacks at least so many bytes.
+    Memory(usize),
+    /// The values of the document exceed a limit.
+    Oversized,
+}
+
 impl Dict {
     /// The keys with a long value that writes with this mark have changed.
     fn long_keys(&self, mark: Mark) -> BTreeSet<Box<[u8]>> {
@@ -52,13 +61,13 @@ impl Databases {
     /// changed. The last `counted` bytes are not spent on estimates, which are high.
     ///
     /// # Errors
-    /// The bytes that the first document lacks which does not fit.
+    /// The reason for the first document that does not fit.
     pub fn promise_room(
         &mut self,
         mark: Mark,
         room: &mut usize,
         counted: usize,
-    ) -> Result<(), usize> {
+    ) -> Result<(), Misfit> {
         for db in 0..self.stores.len() as u8 {
             let catalog = self.catalog(db).clone();
             let dict = &mut self.get_mut(db).dict;
@@ -74,8 +83,11 @@ impl Databases {
                         })
                     });
                     let need = need.unwrap_or_default();
+                    if need.is_oversized {
+                        return Err(Misfit::Oversized);
+                    }
                     if need.total() > *room {
-                        return Err(need.total() - *room);
+                        return Err(Misfit::Memory(need.total() - *room));
                     }
                     // Builds follow each other.
                     *room -= need.kept();

@@ -10,7 +10,7 @@
 //! Invariant: each key that the first scan of an index has passed is marked, or the index has its committed value,
 //! hot or [cold](super::cold) as in the store. So a spill or a load marks its key too.
 
-mod admission;
+pub mod admission;
 mod captured;
 mod cold;
 mod definitions;

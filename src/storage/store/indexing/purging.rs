@@ -46,6 +46,13 @@ impl Databases {
         (count.unwrap_or(dict.keys()), count.is_some())
     }
 
+    /// Whether an index lacks the memory for one of its documents.
+    pub fn has_left_out(&self, db: u8, definition: &Definition) -> bool {
+        let indexing = self.get(db).and_then(|it| it.dict.indexing.as_ref());
+        let index = indexing.and_then(|it| it.scanned(definition));
+        index.is_some_and(|it| it.left_out().next().is_some())
+    }
+
     /// Whether a key of an index has a write that is not committed, or not captured.
     pub fn has_unseen_writes(&self, db: u8, definition: &Definition) -> bool {
         self.get(db).is_some_and(|store| {

@@ -15,7 +15,7 @@ pub struct IndexReport {
     pub documents: u64,
     /// The keys that an invalid value keeps out.
     pub failures: u64,
-    /// The long documents that are left out for lack of memory.
+    /// The documents that a lack of memory or a limit keeps out, so that queries fail.
     pub left_out: u64,
     /// The changes that are not in a segment yet.
     pub backlog: u64,
@@ -71,11 +71,11 @@ impl Databases {
         left.sum()
     }
 
-    /// The name of an index and a key that it leaves out for lack of memory, if there is one.
+    /// The name of an index and a key for which its queries fail, if there is one.
     pub fn first_left_out(&self) -> Option<(&[u8], &[u8])> {
         let all = self.iter().filter_map(|(_, it)| it.dict.indexing.as_ref());
         let mut indexes = all.flat_map(|it| &it.live);
-        indexes.find_map(|(name, live)| Some((&name[..], live.index.left_out().next()?)))
+        indexes.find_map(|(name, live)| Some((&name[..], live.index.omitted().next()?)))
     }
 
     /// The totals of these indexes.
@@ -85,7 +85,7 @@ impl Databases {
             .flat_map(|it| it.live.iter().map(move |live| (it, live)))
             .map(|(indexing, (name, live))| {
                 let (documents, failures) = live.index.counts();
-                let left_out = live.index.left_out().count() as u64;
+                let left_out = live.index.omitted().count() as u64;
                 let graphs = live.index.graph_progress();
                 IndexReport {
                     documents,
