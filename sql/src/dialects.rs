@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Whose meanings operators, literals and casts have: the setting `sql-dialect`.
+/// Whose meanings operators, literals and casts have: the setting `sql-dialect` for the command `SQL`, and
+/// `sql_dialect` for a session of PostgreSQL's protocol.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Dialect {
     #[default]
@@ -19,7 +20,7 @@ impl Dialect {
     }
 
     /// The value of the setting.
-    pub fn name(self) -> &'static str {
+    fn name(self) -> &'static str {
         match self {
             Dialect::DataFusion => "datafusion",
             Dialect::Postgres => "postgresql",

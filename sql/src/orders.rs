@@ -30,7 +30,7 @@ const ORDERED: [&str; 9] = [
     "string_agg",
 ];
 
-/// Whether a statement has a subquery with an order that the default dialect ignores.
+/// Whether a statement has a subquery with an order that DataFusion's dialect ignores.
 pub fn has_ignored(statement: &mut Statement) -> bool {
     let mut ignored = Ignored(false);
     if let Statement::Statement(tree) = statement {

@@ -34,17 +34,13 @@ impl Request {
         let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
         let tables = json["tables"].as_object().into_iter().flatten();
         let mut query = text(&json["text"]);
-        let mut postgres = (json["format"] == "resp2")
+        let postgres = (json["format"] == "resp2")
             .then(|| Wanted::take(&mut query))
             .flatten();
         let shared = json["dialect"].as_str().and_then(Dialect::named);
-        let dialect = (postgres.as_ref().and_then(|it| it.dialect).or(shared)).unwrap_or_default();
-        if let Some(wanted) = &mut postgres {
-            (wanted.settings).insert("sql_dialect".to_owned(), dialect.name().to_owned());
-        }
         let own = postgres.as_ref();
         Request {
-            dialect,
+            dialect: own.map(|it| it.dialect).or(shared).unwrap_or_default(),
             zone: own
                 .and_then(|it| it.zone.clone())
                 .unwrap_or(zone::UTC.to_owned()),

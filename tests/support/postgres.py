@@ -73,9 +73,8 @@ def real_postgresql(*settings):
 
 
 @contextlib.contextmanager
-def beside_postgresql(home, dialect, nodes=1):
+def beside_postgresql(home, nodes=1):
     """A node of Marline and a PostgreSQL server, both with the analysts' tables."""
-    options = ["--sql-dialect", dialect]
-    with sql_cluster(home, nodes, nodes, options, has_postgres=True) as cluster, real_postgresql() as peer:
+    with sql_cluster(home, nodes, nodes, has_postgres=True) as cluster, real_postgresql() as peer:
         add_tables(cluster.nodes[-1])
         yield cluster.nodes[-1], peer

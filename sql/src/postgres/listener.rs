@@ -27,6 +27,9 @@ use crate::engine::Engine;
 /// Time in which a client without a session on the node can still learn the reason, or cancel a query.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// The names of database 0, beside that of the user. Tools connect to `postgres` to list the databases.
+const DEFAULT_DATABASES: [&str; 2] = ["postgres", "marline"];
+
 /// What cancels the query of each session, by its secret key.
 type Cancellers = BTreeMap<[i32; 2], Weak<Notify>>;
 
@@ -172,14 +175,30 @@ async fn log_in(link: &mut Link, relay: &mut Relay, startup: &Startup) -> Result
             ])
             .await?;
     }
-    // Clients always send a name: by default that of the user.
-    if let Some(number) = startup
-        .parameters
-        .get("database")
-        .filter(|it| it.parse::<i64>().is_ok_and(|it| it != 0))
-    {
-        relay.set_up(vec!["SELECT".into(), number.clone()]).await?;
+    let name = startup.parameters.get("database");
+    let database = database_number(name.map_or("", String::as_str), user)?;
+    // Database 0 needs no permission for `SELECT`.
+    if database != 0 {
+        let command = vec!["SELECT".into(), database.to_string()];
+        relay.set_up(command).await?;
     }
     link.bytes_max = MESSAGE_BYTES_MAX;
     link.put(Authentication::Ok)
+}
+
+/// The database that a client has named.
+///
+/// # Errors
+/// The name is neither a number nor a default of clients. It may be meant for other keys than those of database 0.
+fn database_number(name: &str, user: &str) -> Result<i64> {
+    if let Ok(number) = name.parse() {
+        return Ok(number);
+    }
+    if name.is_empty() || name == user || DEFAULT_DATABASES.contains(&name) {
+        return Ok(0);
+    }
+    let message = format!(
+        "database \"{name}\" does not exist: databases have numbers, as for SELECT, and the first one is 0"
+    );
+    Err(Failure::new("3D000", message))
 }

@@ -34,7 +34,7 @@ fn put(message: &impl Message, out: &mut Vec<u8>) -> Result<()> {
 }
 
 /// The type with which an inferred parameter is described. asyncpg takes strings only for `text` and `numeric`, and its
-/// programs for the default dialect pass strings for all parameters. For `numeric` it takes any number too.
+/// programs for DataFusion's dialect pass strings for all parameters. For `numeric` it takes any number too.
 fn described(kind: u32, dialect: Dialect) -> u32 {
     match types::find(kind).filter(|_| dialect == Dialect::DataFusion) {
         Some(it) if it.category == 'N' => types::NUMERIC,

@@ -94,24 +94,20 @@ impl Settings {
             reported: Values::new(),
             warnings: Vec::new(),
         };
+        let options = options(parameters.get("options").map_or("", String::as_str));
+        let has_zone_option = options.iter().any(|it| it.0.eq_ignore_ascii_case(ZONE));
         for (name, value) in parameters {
             match &**name {
                 "user" | "database" | "options" => {}
                 _ if name.starts_with("_pq_.") || value.is_empty() => {}
                 // JDBC always sends the zone of its machine, which may have a name that only Java knows.
-                ZONE => {
-                    if settings.set(name, value).is_err() {
-                        settings.warnings.push(format!(
-                            "there is no time zone {value}: the session uses UTC"
-                        ));
-                    }
-                }
+                ZONE | "timezone" if has_zone_option => {}
+                ZONE | "timezone" => settings.set(name, value).map_err(|_| unknown_zone(value))?,
                 // asyncpg puts its encoding in quotes.
                 _ => settings.set(name, value.trim_matches('\''))?,
             }
         }
-        // The options come last, so that the URL of JDBC can choose another zone.
-        for (name, value) in options(parameters.get("options").map_or("", String::as_str)) {
+        for (name, value) in options {
             settings.set(&name, &value)?;
         }
         settings.defaults = settings.state.current.clone();
@@ -156,9 +152,8 @@ impl Settings {
         self.get(USER)
     }
 
-    /// The dialect, if the session has set one.
-    pub fn dialect(&self) -> Option<Dialect> {
-        Dialect::named(self.get(DIALECT))
+    pub fn dialect(&self) -> Dialect {
+        Dialect::named(self.get(DIALECT)).expect("the setting accepts only the names of dialects")
     }
 
     /// The time zone, as Arrow names it.
@@ -322,6 +317,12 @@ impl Settings {
         }
         Ok(())
     }
+}
+
+fn unknown_zone(name: &str) -> Failure {
+    let message =
+        format!("there is no time zone {name}: name another one, as in options='-c TimeZone=UTC'");
+    Failure::new("22023", message)
 }
 
 fn unknown_form(first: &str) -> Failure {

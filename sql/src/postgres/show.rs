@@ -1,4 +1,4 @@
-//! `SHOW name` and `SHOW ALL`. They run as queries, because a session does not know the dialect of the cluster.
+//! `SHOW name` and `SHOW ALL`. They run as queries, so that their results have all formats.
 
 use datafusion::common::{Result, plan_err};
 

@@ -97,8 +97,8 @@ pub const ALL: &[Variable] = &[
     reported("server_version", VERSION, FIXED),
     silent("server_version_num", "150000", FIXED),
     reported(USER, "", FIXED),
-    // Empty: that of the cluster.
-    silent(DIALECT, "", Values::Choice(&["datafusion", "postgresql"])),
+    // These clients expect PostgreSQL's results, whatever `sql-dialect` gives the command `SQL`.
+    silent(DIALECT, "postgresql", Values::Choice(&["datafusion", "postgresql"])),
     reported("standard_conforming_strings", "on", Values::Fixed(&["true"])),
     silent(TIMEOUT, "0", Values::Duration),
     reported(ZONE, "UTC", Values::Zone),

@@ -20,8 +20,7 @@ pub struct Wanted {
     pub parameters: Vec<Parameter>,
     /// The result of `current_user`. It grants no permissions.
     pub user: String,
-    /// The dialect, if the session has set one.
-    pub dialect: Option<Dialect>,
+    pub dialect: Dialect,
     /// The time zone, as Arrow names it.
     pub zone: Option<String>,
     /// The values of the session's settings, by their names in lower case.

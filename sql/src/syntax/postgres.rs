@@ -258,7 +258,7 @@ impl VisitorMut for Rewriter {
         ControlFlow::Continue(())
     }
 
-    /// In the default dialect, a macro is named as it is written.
+    /// In DataFusion's dialect, a macro is named as it is written.
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         resolve_positions(select);
         if self.dialect == Dialect::Postgres {

@@ -39,7 +39,7 @@ fn columns(name: &str, count: usize, dialect: Dialect) -> Option<Vec<Column>> {
                 list(Some("value"), "\"jsonb values\"", each),
             ]
         }
-        // In the default dialect, `json_object_keys` and `generate_series` return lists.
+        // In DataFusion's dialect, `json_object_keys` and `generate_series` return lists.
         "json_object_keys" | "generate_series" if !is_postgres => return None,
         "jsonb_object_keys" | "json_object_keys" => vec![list(None, "\"jsonb keys\"", "")],
         "generate_series" => vec![list(None, name, "")],

@@ -190,7 +190,7 @@ impl Aliases {
         }
     }
 
-    /// DataFusion needs the names in a row or a path themselves. In the default dialect, an aggregate reads the column.
+    /// DataFusion needs the names in a row or a path themselves. In DataFusion's dialect, an aggregate reads the column.
     fn skips(&self, expr: &Expr) -> bool {
         match expr {
             Expr::Function(_) => self.dialect == Dialect::DataFusion,

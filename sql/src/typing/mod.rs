@@ -3,7 +3,7 @@
 //! They are rewritten while DataFusion resolves the names, so that later operations see the final types. Its only hook
 //! with types is that for binary operators, so [`marks`] makes each other operation the operand of such an operator.
 //!
-//! In the default dialect, a rewritten operation keeps its name. Where PostgreSQL has another meaning, a notice is kept.
+//! In DataFusion's dialect, a rewritten operation keeps its name. Where PostgreSQL has another meaning, a notice is kept.
 //!
 //! - [`operators`], [`casts`], [`calls`], [`aggregates`], [`chains`]: the rewrites.
 //! - [`json`], [`times`], [`numbers`], [`texts`]: their parts for these types.

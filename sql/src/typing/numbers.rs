@@ -76,7 +76,7 @@ pub fn unify(place: &Place, values: &mut [&mut Expr], types: &[DataType]) -> Res
     Ok(())
 }
 
-/// Keeps the notices for an arithmetic operation in the default dialect.
+/// Keeps the notices for an arithmetic operation in DataFusion's dialect.
 fn notice(place: &Place, operands: [&Expr; 2], types: &[DataType; 2], is_division: bool) {
     let is_exact = |at: usize| {
         types[at].is_numeric() && (!types[at].is_floating() || operands[at].as_literal().is_some())

@@ -8,7 +8,7 @@ use super::place::{Place, change};
 use crate::functions::postgres::{ELEMENTS, FIRST_MATCH, MATCHED};
 use crate::rules::text_literal;
 
-/// `SUBSTRING(text FROM x)`. In the default dialect, a column of texts has positions.
+/// `SUBSTRING(text FROM x)`. In DataFusion's dialect, a column of texts has positions.
 pub fn substring(place: &Place, call: ScalarFunction) -> Expr {
     let is_pattern = |it: &Expr| {
         text_literal(it).is_some()

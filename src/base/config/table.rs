@@ -209,7 +209,7 @@ pub static SETTINGS: [Setting; 129] = [
     row("sql-output", "", Text, Startup, "directory in which SQL may create files; empty: none"),
     row("sql-memory", "1gb", Bytes(SQL_BYTES_MIN, 1 << 50), Startup, "memory of the SQL engine of this node; what exceeds it is kept on disk, or ends the query; by default at most 1/4 of the available memory"),
     row("sql-timeout", "0", Integer(0, 31_536_000), Startup, "seconds after which a query is cancelled; 0: never"),
-    row("sql-dialect", "datafusion", Choice(&["datafusion", "postgresql"]), Shared, "whose meanings operators, literals and casts have in SQL; a session of PostgreSQL's protocol can set its own"),
+    row("sql-dialect", "datafusion", Choice(&["datafusion", "postgresql"]), Shared, "whose meanings operators, literals and casts have in the command SQL; a session on postgres-port has its own, by default postgresql"),
     row("log-format", "text", Choice(&["text", "json"]), Startup, "format of the log: text, or a line of JSON for each message"),
     row("shutdown-timeout", "10", Integer(0, 3_600), Runtime, "seconds that a shutdown waits for clients to read their replies"),
     row("databases", "16", Integer(1, 16), Startup, "number of databases that clients can select; the same on all nodes"),

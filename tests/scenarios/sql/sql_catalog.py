@@ -49,7 +49,7 @@ def firsts(client, query):
 
 @scenario(only_marline=True, seconds=180)
 def psql_describes_tables_and_views_as_postgresql_does(tmp_path):
-    with beside_postgresql(tmp_path, "postgresql") as (node, peer):
+    with beside_postgresql(tmp_path) as (node, peer):
         declaration = "id INTEGER NOT NULL, price NUMERIC(6, 1), tags JSONB, small SMALLINT, share REAL"
         psql(node, f"CREATE TABLE offers ({declaration}) LOCATION 'hash:offer:*'")
         psql(peer, f"CREATE TABLE offers (key TEXT, {declaration})")
@@ -84,12 +84,12 @@ def psql_describes_tables_and_views_as_postgresql_does(tmp_path):
 def queries_of_bi_tools_have_the_results_of_postgresql(tmp_path):
     queries = [*catalog_queries.GRAFANA, *catalog_queries.METABASE, *catalog_queries.DBEAVER, *catalog_queries.OTHERS]
     with (
-        beside_postgresql(tmp_path, "postgresql", nodes=2) as (node, peer),
+        beside_postgresql(tmp_path, nodes=2) as (node, peer),
         connect(node) as ours,
         connect(peer, dbname="0") as theirs,
     ):
         for dialect in ("postgresql", "datafusion"):
-            equal(node.call("CONFIG", "SET", "sql-dialect", dialect), "OK")
+            ours.execute(f"SET sql_dialect = {dialect}")
             for query in queries:
                 equal(result(ours, query), result(theirs, query), query)
         ours.execute("SET sql_dialect = postgresql")
@@ -100,8 +100,7 @@ def queries_of_bi_tools_have_the_results_of_postgresql(tmp_path):
 @scenario(only_marline=True, seconds=120)
 def the_steps_in_the_guide_give_a_reader_the_data_of_a_chart(tmp_path):
     guide = (ROOT / "docs/reference/bi-tools.md").read_text()
-    options = ["--sql-dialect", "postgresql"]
-    with sql_cluster(tmp_path, nodes=1, shards=1, options=options, has_postgres=True) as cluster:
+    with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster:
         node = cluster.nodes[0]
         for command in re.findall(r"redis-cli (.*)", guide):
             check(node.call(*shlex.split(command)) in (3, "OK"), command)
@@ -122,7 +121,7 @@ def system_functions_neither_hide_columns_nor_show_ids(tmp_path):
         for query, expected in {
             "SELECT current_schema FROM 'hash:step:*'": ("shop",),
             "SELECT (ARRAY['a', current_user, 'b'])[2] FROM 'hash:step:*'": ("default",),
-            "SELECT current_setting('TimeZone'), current_setting('sql_dialect')": ("UTC", "datafusion"),
+            "SELECT current_setting('TimeZone'), current_setting('sql_dialect')": ("UTC", "postgresql"),
             "SELECT concat(oid::regclass, '!') FROM pg_class WHERE relname = 'keys'": ("keys!",),
         }.items():
             equal(client.execute(query).fetchall(), [expected], query)
@@ -131,21 +130,21 @@ def system_functions_neither_hide_columns_nor_show_ids(tmp_path):
 @scenario(only_marline=True, seconds=180)
 def jdbc_metadata_is_that_of_postgresql(tmp_path):
     java = ["java", "-Duser.timezone=Europe/Berlin", "-cp", "/usr/share/java/postgresql.jar", APPS / "Metadata.java"]
-    with beside_postgresql(tmp_path, "postgresql") as servers:
+    with beside_postgresql(tmp_path) as servers:
         same(*(run(*java, it.postgres_port, timeout=120) for it in servers))
 
 
 @scenario(only_marline=True, seconds=240)
 def python_drivers_read_types_and_columns_as_from_postgresql(tmp_path):
     program = [installed("analysts") / "bin/python", APPS / "catalogs.py"]
-    with beside_postgresql(tmp_path, "postgresql") as servers:
+    with beside_postgresql(tmp_path) as servers:
         same(*(run(*program, it.postgres_port, timeout=120) for it in servers))
 
 
 @scenario(only_marline=True, seconds=600)
 def superset_lists_tables_and_computes_a_chart_with_a_time_filter(tmp_path):
     program = ["env", "-i", "HOME=.", installed("superset") / "bin/python", APPS / "with_superset.py"]
-    with beside_postgresql(tmp_path, "postgresql") as servers:
+    with beside_postgresql(tmp_path) as servers:
         (home := tmp_path / "superset").mkdir()
         printed = run(*program, *(it.postgres_port for it in servers), cwd=home, timeout=500)
         same(*re.findall(r"^BEGIN$(.*?)^END$", printed, re.MULTILINE | re.DOTALL))
@@ -155,7 +154,7 @@ def superset_lists_tables_and_computes_a_chart_with_a_time_filter(tmp_path):
 def postgres_fdw_imports_the_columns_of_tables(tmp_path):
     columns = """SELECT table_name, column_name, data_type, numeric_precision, numeric_scale, is_nullable
         FROM information_schema.columns WHERE table_schema = %s ORDER BY table_name, ordinal_position"""
-    with beside_postgresql(tmp_path, "postgresql") as (node, peer), connect(peer, dbname="0") as client:
+    with beside_postgresql(tmp_path) as (node, peer), connect(peer, dbname="0") as client:
         client.execute(f"""
             CREATE EXTENSION postgres_fdw; CREATE SCHEMA live;
             CREATE SERVER node FOREIGN DATA WRAPPER postgres_fdw

@@ -36,9 +36,9 @@ def same_lines(actual, expected, what):
     equal(actual, expected, what)
 
 
-def compare(home, *programs, dialect="postgresql"):
+def compare(home, *programs):
     """Runs each program with the port of Marline and with that of PostgreSQL."""
-    with beside_postgresql(home, dialect) as servers:
+    with beside_postgresql(home) as servers:
         for program in programs:
             same_lines(*(run(*program, it.postgres_port, timeout=150) for it in servers), " ".join(map(str, program)))
 
@@ -82,13 +82,13 @@ def node_postgres_sends_parameters_without_types(tmp_path):
 def jdbc_finds_the_rows_whose_times_it_has_read_in_berlin_and_new_york(tmp_path):
     java = ["-cp", "/usr/share/java/postgresql.jar", APPS / "Times.java"]
     programs = [["java", f"-Duser.timezone={it}", *java] for it in ("Europe/Berlin", "America/New_York")]
-    for dialect in ("datafusion", "postgresql"):
-        compare(tmp_path, *programs, dialect=dialect)
+    in_datafusion = [["java", "-Ddialect=datafusion", *it[1:]] for it in programs]
+    compare(tmp_path, *programs, *in_datafusion)
 
 
 @scenario(only_marline=True, seconds=200)
 def psql_copies_results_in_each_format(tmp_path):
-    with beside_postgresql(tmp_path, "postgresql") as servers:
+    with beside_postgresql(tmp_path) as servers:
         for command in COPIES:
             same_lines(*(run(*psql(it, command)) for it in servers), command)
         for command in (r"\copy public.items to stdout", r"\copy items (product, id) to stdout csv"):
@@ -113,7 +113,7 @@ def psql_copies_results_in_each_format(tmp_path):
 def cursors_scroll_and_end_with_their_transaction(tmp_path):
     query = "SELECT a.id, b.id AS other FROM orders a, items b WHERE b.id < 8 ORDER BY 1, 2"
     commands = ["BEGIN", f"DECLARE c SCROLL CURSOR FOR {query}", *(f"{it} FROM c" for it in MOTIONS.split("; "))]
-    with beside_postgresql(tmp_path, "postgresql") as servers:
+    with beside_postgresql(tmp_path) as servers:
         same_lines(*(run(*psql(it, *commands, "CLOSE c", "COMMIT")) for it in servers), "motions")
         for server in servers:
             with connect(server, dbname="0") as client:
@@ -136,7 +136,7 @@ def the_time_zone_of_a_session_follows_its_transactions(tmp_path):
 
     options = {"dbname": "0", "options": "-c TimeZone=Asia/Kolkata"}
     with (
-        beside_postgresql(tmp_path, "postgresql") as (node, peer),
+        beside_postgresql(tmp_path) as (node, peer),
         connect(node, **options) as client,
         connect(peer, **options) as reference,
     ):
@@ -163,7 +163,7 @@ def postgres_fdw_reads_foreign_tables(tmp_path):
         "SELECT o.id, i.id FROM @.orders o, @.items i ORDER BY 1, 2",
         "SELECT id, (SELECT max(total) FROM @.orders o WHERE o.customer_id = c.id) FROM public.customers c ORDER BY 1",
     ]
-    with beside_postgresql(tmp_path, "postgresql") as (node, peer), connect(peer, dbname="0") as client:
+    with beside_postgresql(tmp_path) as (node, peer), connect(peer, dbname="0") as client:
         client.execute(f"""
             CREATE EXTENSION postgres_fdw;
             CREATE SERVER marline FOREIGN DATA WRAPPER postgres_fdw
@@ -183,15 +183,16 @@ def postgres_fdw_reads_foreign_tables(tmp_path):
 
 
 @scenario(only_marline=True, seconds=200)
-def in_the_default_dialect_asyncpg_passes_numbers_and_still_strings(tmp_path):
-    with beside_postgresql(tmp_path, "datafusion") as (node, _):
+def in_the_dialect_of_datafusion_asyncpg_passes_numbers_and_still_strings(tmp_path):
+    with beside_postgresql(tmp_path) as (node, _):
         found = run(*python("asyncpg_strings"), node.postgres_port)
         equal(found.splitlines(), ["6 6", "[2, 4] [2, 4]", "70 70", "[22] [3, 6, 10]", "[1, 2]"])
 
 
 @scenario(only_marline=True, seconds=200)
 def detected_times_with_an_offset_are_shown_in_the_zone_of_the_session(tmp_path):
-    with beside_postgresql(tmp_path, "datafusion") as (node, _):
+    with beside_postgresql(tmp_path) as (node, _):
         query = "SELECT placed, extract(hour FROM placed) FROM 'hash:orders:*' WHERE id = 1"
-        equal(run(*psql(node, query)), "2026-01-01 00:00:13|0\n")
+        equal(run(*psql(node, query)), "2026-01-01 00:00:13+00|0\n")
+        equal(run(*psql(node, "SET sql_dialect = datafusion", query)), "SET\n2026-01-01 00:00:13|0\n")
         equal(run(*psql(node, "SET TIME ZONE 'Europe/Berlin'", query)), "SET\n2026-01-01 01:00:13+01|1\n")

@@ -84,7 +84,7 @@ def right_in_duckdb(reference):
 
 @scenario(only_marline=True, seconds=400)
 def the_dialect_of_postgresql_has_its_results_more_often_than_duckdb(tmp_path):
-    with beside_postgresql(tmp_path, "postgresql") as (node, peer), connect(node) as client:
+    with beside_postgresql(tmp_path) as (node, peer), connect(node) as client:
         with connect(peer, dbname="0") as reference:
             compare(client, reference, QUERIES + FURTHER)
             right, in_duckdb = (
@@ -97,9 +97,9 @@ def the_dialect_of_postgresql_has_its_results_more_often_than_duckdb(tmp_path):
 
 @scenario(only_marline=True, seconds=600)
 def three_nodes_have_the_results_of_postgresql_in_the_time_zone_of_the_session(tmp_path):
-    options = {"options": "-c TimeZone=America/New_York -c sql_dialect=postgresql"}
+    options = {"options": "-c TimeZone=America/New_York"}
     with (
-        beside_postgresql(tmp_path, "datafusion", nodes=3) as (node, peer),
+        beside_postgresql(tmp_path, nodes=3) as (node, peer),
         connect(node, **options) as client,
         connect(peer, dbname="0", options="-c TimeZone=America/New_York") as reference,
     ):
@@ -107,18 +107,19 @@ def three_nodes_have_the_results_of_postgresql_in_the_time_zone_of_the_session(t
 
 
 @scenario(only_marline=True, seconds=400)
-def the_default_dialect_gives_a_notice_where_it_differs_from_postgresql(tmp_path):
+def the_dialect_of_datafusion_gives_a_notice_where_it_differs_from_postgresql(tmp_path):
     check_notices(tmp_path, "UTC")
 
 
 @scenario(only_marline=True, seconds=400)
-def the_default_dialect_gives_a_notice_where_it_differs_in_another_time_zone(tmp_path):
+def the_dialect_of_datafusion_gives_a_notice_where_it_differs_in_another_time_zone(tmp_path):
     check_notices(tmp_path, "America/New_York")
 
 
 def check_notices(home, zone):
     options = f"-c TimeZone={zone}"
-    with beside_postgresql(home, "datafusion") as (node, peer), connect(node, options=options) as client:
+    with beside_postgresql(home) as (node, peer), connect(node, options=options) as client:
+        client.execute("SET sql_dialect = datafusion")
         notices, silent = [], []
         client.add_notice_handler(lambda it: notices.append(it.message_primary))
         equal(client.execute("SELECT (19.99 * 100)::int, 3 ^ 2").fetchall(), [(1998, 1)])

@@ -285,11 +285,13 @@ def an_offset_counts_in_any_row_form_and_field(tmp_path):
             equal(ask(cluster.nodes[0], f"SELECT {query} INTO {tables[-1]}"), 2)
             equal(ask(cluster.nodes[0], f"SELECT max(t) FROM {tables[-1]}")[1], [b"2026-01-01T10:00:00"])
         client.execute(f"SET TIME ZONE '{BERLIN}'")
-        query = "SELECT to_char(t, 'HH24'), t::TIME FROM {} WHERE t = TIMESTAMPTZ '{}'"
-        found = {it: result(client, query.format(it, utc), BERLIN) for it in tables}
-        equal(found, {it: [("11", "11:00:00")] for it in tables})
-        query = "SELECT t, left(t, 13), TRY_CAST(t AS TIME) AS c FROM 'second.json' WHERE t LIKE '%Z'"
-        equal(result(client, query, BERLIN), [(utc, utc[:13], "11:00:00")])
+        for dialect in ("postgresql", "datafusion"):
+            client.execute(f"SET sql_dialect = {dialect}")
+            query = "SELECT to_char(t, 'HH24'), t::TIME FROM {} WHERE t = TIMESTAMPTZ '{}'"
+            found = {it: result(client, query.format(it, utc), BERLIN) for it in tables}
+            equal(found, {it: [("11", "11:00:00")] for it in tables}, dialect)
+            query = "SELECT t, left(t, 13), TRY_CAST(t AS TIME) AS c FROM 'second.json' WHERE t LIKE '%Z'"
+            equal(result(client, query, BERLIN), [(utc, utc[:13], "11:00:00")], dialect)
 
 
 @scenario(only_marline=True, seconds=120)

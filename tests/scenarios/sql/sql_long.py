@@ -46,7 +46,7 @@ EXPRESSIONS = [
 @scenario(only_marline=True, seconds=300)
 def long_chains_have_the_values_and_types_of_postgresql(tmp_path):
     with (
-        beside_postgresql(tmp_path, "postgresql") as (node, peer),
+        beside_postgresql(tmp_path) as (node, peer),
         connect(node) as own,
         connect(peer, dbname="0") as other,
     ):

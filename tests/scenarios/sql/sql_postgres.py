@@ -117,7 +117,7 @@ def parameters_without_a_type_get_that_of_their_place_or_stay_text(tmp_path):
             equal(next(tmp_path.rglob(name)).read_text(), "n\n70\n", name)
         client.pgconn.prepare(b"into", b"SELECT 2 * $1 AS n INTO $2")
         described = client.pgconn.describe_prepared(b"into")
-        equal([described.param_type(it) for it in range(described.nparams)], [1700, 25])
+        equal([described.param_type(it) for it in range(described.nparams)], [23, 25])
         is_refused("cannot have a parameter", client.execute, "SELECT 1 AS id, 2 AS n INTO key:%s", ["a:"])
 
 
@@ -130,25 +130,57 @@ def the_type_of_a_parameter_changes_with_that_of_its_column(tmp_path):
             equal(found.fetchone(), (expected,), stored)
 
 
+@scenario(only_marline=True, seconds=120, quick=True)
+def the_port_computes_like_postgresql_and_the_command_like_datafusion(tmp_path):
+    query = "SELECT (0.29 * 100)::int AS cents, 3 ^ 2 AS square, 0.1 + 0.2 = 0.3 AS is_exact"
+    with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster, connect(cluster.nodes[0]) as client:
+        equal(client.execute(query).fetchone(), (29, 9, True))
+        equal(client.execute(query, prepare=True, binary=True).fetchone(), (29, 9, True))
+        equal(ask(cluster.nodes[0], f"AS CSV {query}"), b"cents,square,is_exact\n28,1,false\n")
+
+
+@scenario(only_marline=True, seconds=120, quick=True)
+def a_login_fails_if_its_database_or_its_time_zone_is_unknown(tmp_path, monkeypatch):
+    with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster:
+        node = cluster.nodes[0]
+        with node.connect() as admin:
+            for number in (0, 1):
+                admin.call("SELECT", number)
+                admin.call("SET", "place", number)
+            equal(admin.call("ACL", "SETUSER", "analyst", "on", ">password", "~*", "+sql", "+select"), "OK")
+        login = {"user": "analyst", "password": "password"}
+        for name, expected in {"0": "0", "1": "1", "analyst": "0", "postgres": "0", "marline": "0"}.items():
+            with connect(node, dbname=name, **login) as client:
+                equal(client.execute("SELECT value FROM keys").fetchall(), [(expected,)], name)
+        for name in ("db1", "default", "1.0", "1 ", "9" * 30):
+            is_refused(f'database "{name}" does not exist', connect, node, dbname=name, **login)
+        is_refused("WRONGPASS", connect, node, dbname="db1", user="analyst", password="wrong")
+        monkeypatch.setenv("PGTZ", "Mars/Olympus")
+        is_refused("Mars/Olympus", connect, node)
+        with connect(node, options="-c TimeZone=Asia/Tokyo") as client:
+            equal(client.execute("SHOW TIME ZONE").fetchone(), ("Asia/Tokyo",))
+
+
 @scenario(only_marline=True, seconds=120)
 def a_session_chooses_its_dialect_and_its_notices(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster:
         node, notices = cluster.nodes[0], []
-        with connect(node, options="-c sql-dialect=postgresql") as client:
-            equal(client.execute("SELECT 3 ^ 2").fetchone(), (9,))
+        with connect(node, options="-c sql-dialect=datafusion") as client:
+            equal(client.execute("SELECT 3 ^ 2").fetchone(), (1,))
         with connect(node) as client:
             client.add_notice_handler(lambda it: notices.append(it.severity))
             for command, dialect, result, expected in [
-                ("RESET ALL", "datafusion", 1, ["NOTICE"]),
+                ("RESET ALL", "postgresql", 9, []),
+                ("SET sql_dialect = datafusion", "datafusion", 1, ["NOTICE"]),
                 ("SET client_min_messages = warning", "datafusion", 1, []),
-                ('RESET ALL; SET "sql-dialect" = postgresql', "postgresql", 9, []),
-                ("SET sql_dialect TO DEFAULT", "datafusion", 1, ["NOTICE"]),
+                ('RESET ALL; SET "sql-dialect" = datafusion', "datafusion", 1, ["NOTICE"]),
+                ("SET sql_dialect TO DEFAULT", "postgresql", 9, []),
             ]:
                 notices.clear()
                 client.execute(command)
                 equal((client.execute("SELECT 3 ^ 2").fetchone(), notices), ((result,), expected), command)
                 equal(client.execute("SHOW sql_dialect").fetchone(), (dialect,), command)
-            equal(node.call("CONFIG", "SET", "sql-dialect", "postgresql"), "OK")
+            equal(node.call("CONFIG", "SET", "sql-dialect", "datafusion"), "OK")
             contains([it[:2] for it in client.execute("SHOW ALL")], ("sql_dialect", "postgresql"))
             is_refused("22023", client.execute, "SET sql_dialect = mysql")
             client.execute("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY")

@@ -11,6 +11,12 @@ public class Times {
     public static void main(String[] arguments) throws SQLException {
         String url = "jdbc:postgresql://127.0.0.1:" + arguments[0] + "/0?user=default";
         try (Connection connection = DriverManager.getConnection(url)) {
+            // PostgreSQL has no such setting.
+            String dialect = System.getProperty("dialect");
+            ResultSet version = connection.createStatement().executeQuery("SELECT version()");
+            if (dialect != null && version.next() && version.getString(1).contains("Marline")) {
+                connection.createStatement().execute("SET sql_dialect = " + dialect);
+            }
             for (String column : new String[] {"placed", "shipped", "day"}) {
                 // Some of these orders are in the hours in which the clocks change.
                 ResultSet rows = connection.createStatement().executeQuery(

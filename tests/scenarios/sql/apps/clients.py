@@ -47,7 +47,7 @@ def with_asyncpg():
 async def use_strings():
     import asyncpg
 
-    async with asyncpg.create_pool(URL, min_size=1, max_size=1) as pool:
+    async with asyncpg.create_pool(f"{URL}?sql_dialect=datafusion", min_size=1, max_size=1) as pool:
 
         async def ids(query, *values):
             return [it[0] for it in await pool.fetch(f"SELECT id FROM {query}", *values)]
