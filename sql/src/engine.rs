@@ -4,6 +4,7 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
 use datafusion::common::{Result, plan_err};
+use datafusion::execution::DiskManager;
 use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion_distributed::Worker;
@@ -12,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::channels::Channels;
 use crate::config::Config;
 use crate::postgres::tls::Certificates;
+use crate::spills::Spills;
 
 /// The memory of a statement that runs without a reservation.
 const SHORT_BYTES_MAX: usize = 2 << 20;
@@ -45,10 +47,10 @@ impl Engine {
     /// A file for TLS cannot be read.
     pub fn new(config: Config) -> Result<Engine, Box<dyn Error>> {
         let pool = FairSpillPool::new(config.memory / 3 * 2);
+        let spills = Arc::new(Spills::new(&config));
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(pool))
-            .with_temp_file_path(&config.directory)
-            .with_max_temp_directory_size(config.disk_bytes());
+            .with_disk_manager_builder(DiskManager::builder().with_temp_file_factory(spills));
         Ok(Engine {
             runtime: runtime.build_arc()?,
             channels: Channels::new(&config)?,

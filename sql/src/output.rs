@@ -10,7 +10,7 @@
 //! Text is sent while the query runs. The other formats begin with a length: the result is kept until it is complete, in
 //! memory or in a file.
 
-use std::io::{Read, Seek, Write};
+use std::io::{Read, Write};
 use std::path::Path;
 
 use datafusion::arrow::array::{Array, RecordBatch};
@@ -23,13 +23,13 @@ use datafusion::common::{Result, exec_datafusion_err, exec_err};
 use datafusion::parquet::arrow::ArrowWriter;
 use datafusion::parquet::basic::Compression;
 use datafusion::parquet::file::properties::WriterProperties;
-use tempfile::SpooledTempFile;
 use tokio::sync::mpsc::Sender;
 use unicode_width::UnicodeWidthStr;
 
 use crate::config::Config;
 use crate::postgres::rows::Encoder;
 use crate::spreadsheet::{self, Workbook};
+use crate::temporary::TemporaryFile;
 
 /// Results up to this size are kept in memory, in bytes.
 const MEMORY_BYTES: usize = 1 << 20;
@@ -88,7 +88,7 @@ pub struct Writer {
     /// Replaces `rows` by the messages of PostgreSQL's protocol, in one string.
     pub postgres: Option<Encoder>,
     /// What is kept until the result is complete.
-    kept: Option<SpooledTempFile>,
+    kept: Option<TemporaryFile>,
     kept_bytes_max: u64,
     steps: Sender<Step>,
 }
@@ -115,8 +115,7 @@ impl Writer {
             widths: Vec::new(),
             postgres: None,
             count: 0,
-            kept: (!is_text)
-                .then(|| tempfile::spooled_tempfile_in(MEMORY_BYTES, &config.directory)),
+            kept: (!is_text).then(|| TemporaryFile::new(&config.directory, MEMORY_BYTES)),
             kept_bytes_max: config.disk_bytes(),
             steps,
         }
@@ -191,7 +190,7 @@ impl Writer {
             }
             return Ok(());
         };
-        let len = kept.stream_position()?;
+        let len = kept.size();
         if len > self.kept_bytes_max {
             let mebibytes = self.kept_bytes_max >> 20;
             return exec_err!(
@@ -228,8 +227,8 @@ impl Writer {
         Ok(self.count)
     }
 
-    async fn send_kept(&self, mut kept: SpooledTempFile) -> Result<()> {
-        let len = kept.stream_position()?;
+    async fn send_kept(&self, mut kept: TemporaryFile) -> Result<()> {
+        let len = kept.size();
         let (head, tail) = match (self.connection, self.rows) {
             (_, Rows::Resp) if self.postgres.is_none() => (format!("*{}\r\n", self.count + 1), ""),
             (Connection::Resp2, _) => (format!("${len}\r\n"), "\r\n"),
@@ -237,15 +236,13 @@ impl Writer {
             (_, Rows::Json) => ("[".to_owned(), "]\n"),
             _ => ("\"".to_owned(), "\"\n"),
         };
-        kept.rewind()?;
         send(&self.steps, head.into_bytes()).await?;
         loop {
-            let mut chunk = vec![0; CHUNK_BYTES];
-            let len = kept.read(&mut chunk)?;
-            if len == 0 {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            let mut part = (&mut kept).take(CHUNK_BYTES as u64);
+            if part.read_to_end(&mut chunk)? == 0 {
                 break;
             }
-            chunk.truncate(len);
             send(&self.steps, chunk).await?;
         }
         send(&self.steps, tail.as_bytes().to_vec()).await

@@ -8,10 +8,8 @@
 //! query has several scans, the first that runs requests the columns of all, which are kept until the query ends.
 
 use std::collections::HashMap;
-use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, Seek, Write};
-use std::os::unix::fs::FileExt;
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, Weak};
@@ -23,6 +21,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
 use crate::node::Connection;
+use crate::temporary::{BLOCK_BYTES, TemporaryFile};
 
 /// Bytes of chunks that all queries keep in memory; more are written to disk.
 const MEMORY_BYTES: usize = 32 << 20;
@@ -44,7 +43,7 @@ pub struct Local(pub PathBuf, pub PathBuf);
 pub enum Chunk {
     Memory(Vec<u8>),
     /// With offset and length.
-    Disk(Arc<File>, u64, usize),
+    Disk(TemporaryFile, u64, usize),
 }
 
 impl Chunk {
@@ -57,26 +56,23 @@ impl Chunk {
             Chunk::Memory(bytes) => decode(bytes),
             Chunk::Disk(file, at, len) => {
                 let mut bytes = vec![0; *len];
-                file.read_exact_at(&mut bytes, *at)?;
+                let mut reader = file.clone();
+                reader.seek(SeekFrom::Start(*at))?;
+                reader.read_exact(&mut bytes)?;
                 decode(&bytes)
             }
         }
     }
 
     /// `file`: where the previous chunks are that have exceeded the memory.
-    fn new(bytes: Vec<u8>, file: &mut Option<Arc<File>>, local: &Local) -> io::Result<Chunk> {
+    fn new(bytes: Vec<u8>, file: &mut TemporaryFile) -> io::Result<Chunk> {
         if IN_MEMORY.load(Ordering::Relaxed) < MEMORY_BYTES {
             IN_MEMORY.fetch_add(bytes.len(), Ordering::Relaxed);
             return Ok(Chunk::Memory(bytes));
         }
-        let file = match file {
-            Some(file) => file,
-            None => file.insert(Arc::new(tempfile::tempfile_in(&local.1)?)),
-        };
-        let mut writer = &**file;
-        let at = writer.stream_position()?;
-        writer.write_all(&bytes)?;
-        Ok(Chunk::Disk(Arc::clone(file), at, bytes.len()))
+        let at = file.size();
+        file.write_all(&bytes)?;
+        Ok(Chunk::Disk(file.clone(), at, bytes.len()))
     }
 }
 
@@ -294,7 +290,8 @@ async fn fetch(
     request: &Json,
     mut add: impl FnMut(usize, Arc<Chunk>) -> bool,
 ) -> Result<()> {
-    let (mut file, shard) = (None, &request["shard"]);
+    let mut file = TemporaryFile::new(&local.1, BLOCK_BYTES);
+    let shard = &request["shard"];
     loop {
         let columns = node.call(&[b"REPL", b"SQL", b"FETCH"]).await?;
         let columns = columns.map_err(|text| exec_datafusion_err!("shard {shard}: {text}"))?;
@@ -305,10 +302,7 @@ async fn fetch(
             }
             Some(_) => (0, columns),
         };
-        if !add(
-            part as usize,
-            Arc::new(Chunk::new(columns, &mut file, local)?),
-        ) {
+        if !add(part as usize, Arc::new(Chunk::new(columns, &mut file)?)) {
             return Ok(());
         }
     }

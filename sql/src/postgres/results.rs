@@ -8,9 +8,9 @@ use pgwire::messages::data::{
     ParameterDescription, RowDescription,
 };
 use pgwire::messages::{DecodeContext, Message};
-use tempfile::SpooledTempFile;
 
 use super::link::Result;
+use crate::temporary::{BLOCK_BYTES, TemporaryFile};
 
 /// Rows between two whose offsets are kept.
 const STRIDE: i64 = 128;
@@ -24,7 +24,7 @@ pub struct Rows {
     /// The message `RowDescription`, and its fields.
     pub description: Vec<u8>,
     pub columns: Vec<FieldDescription>,
-    file: BufReader<SpooledTempFile>,
+    file: BufReader<TemporaryFile>,
     /// The offset of the first row in the file.
     start: u64,
     /// The number of the row that was read last: 0 before the first, and one more than their count after the last.
@@ -45,8 +45,8 @@ fn read_message(input: &mut impl Read) -> Result<Vec<u8>> {
 
 impl Rows {
     /// Reads the messages that precede the rows in a reply of the node.
-    pub fn new(mut file: SpooledTempFile, context: &DecodeContext) -> Result<Rows> {
-        file.rewind()?;
+    pub fn new(file: TemporaryFile, context: &DecodeContext) -> Result<Rows> {
+        let mut file = BufReader::with_capacity(BLOCK_BYTES, file);
         let (mut notices, mut parameters) = (Vec::new(), None);
         let description = loop {
             let message = read_message(&mut file)?;
@@ -65,7 +65,7 @@ impl Rows {
             description,
             columns: columns.map(|it| it.fields).unwrap_or_default(),
             start: file.stream_position()?,
-            file: BufReader::new(file),
+            file,
             position: 0,
             index: None,
         })

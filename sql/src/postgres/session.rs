@@ -26,6 +26,7 @@ use super::results::Rows;
 use super::settings::Settings;
 use super::wanted::Wanted;
 use super::{arguments, types};
+use crate::temporary::TemporaryFile;
 use crate::{definitions, errors};
 
 /// Bytes of a result that are kept in memory, and bytes of output that are sent at once.
@@ -387,7 +388,7 @@ impl<'a> Session<'a> {
 
     /// Runs the query of a portal, and sends its notices.
     async fn query(&mut self, portal: &Portal, needs_rows: bool) -> Result<Rows> {
-        let mut file = tempfile::spooled_tempfile_in(BUFFER_BYTES, self.directory);
+        let mut file = TemporaryFile::new(self.directory, BUFFER_BYTES);
         self.ask(portal, needs_rows, &mut file).await?;
         let rows = Rows::new(file, &self.link.context)?;
         if needs_rows && self.settings.shows("notice") {
