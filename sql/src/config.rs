@@ -1,9 +1,10 @@
 //! The configuration from the node: JSON in the environment variable `MARLINE_SQL`, and a line of the standard input
-//! whenever the node has loaded certificates.
+//! whenever the node has loaded certificates or other configuration files.
 
 use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use serde_json::Value as Json;
@@ -37,6 +38,8 @@ pub struct Config {
     pub input: Vec<PathBuf>,
     /// The directory in which queries may create files.
     pub output: Option<PathBuf>,
+    /// Patterns of the node's own files and directories, which queries must not use.
+    protected: RwLock<Vec<String>>,
 }
 
 /// Paths of PEM files, and what the node demands of clients.
@@ -58,6 +61,18 @@ impl Config {
     /// The limit of temporary files in bytes: of all operators together, and of each result.
     pub fn disk_bytes(&self) -> u64 {
         DISK_FACTOR * self.memory as u64
+    }
+
+    /// The patterns of the node's own files and directories.
+    pub fn protected(&self) -> Vec<String> {
+        let patterns = self.protected.read();
+        patterns.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Takes those patterns from a later configuration.
+    pub fn protect_as(&self, later: &Config) {
+        let patterns = self.protected.write();
+        *patterns.unwrap_or_else(PoisonError::into_inner) = later.protected();
     }
 
     /// Reads the configuration.
@@ -84,6 +99,12 @@ impl Config {
         };
         let required = |name: &str| path(&json[name]).ok_or(format!("{name} is missing"));
         let input = json["input"].as_array().into_iter().flatten();
+        let texts = |name: &str| {
+            let values = json[name].as_array().into_iter().flatten();
+            values.filter_map(Json::as_str)
+        };
+        let own_paths = texts("own_paths").map(glob::Pattern::escape);
+        let configuration_files = texts("configuration_files").map(str::to_owned);
         Ok(Config {
             socket: required("socket")?,
             directory: required("directory")?,
@@ -111,6 +132,7 @@ impl Config {
                 .map(Duration::from_secs),
             input: input.filter_map(path).collect(),
             output: path(&json["output"]),
+            protected: RwLock::new(own_paths.chain(configuration_files).collect()),
         })
     }
 }

@@ -1,8 +1,8 @@
-//! The files of a query: which ones it may read, and whether they are the same on all nodes and until its end.
+//! The files of a query: which ones a pattern matches, and whether they are the same on all nodes and until its end.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::hash::{DefaultHasher, Hasher};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
@@ -13,6 +13,7 @@ use datafusion::common::{
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
+use crate::guard::{Guard, PROTECTED, Refusal};
 
 /// Bytes at each end of a file that its fingerprint covers.
 const FINGERPRINT_BYTES: u64 = 4096;
@@ -36,13 +37,12 @@ impl InputFile {
     ///
     /// # Errors
     /// It cannot be read.
-    pub fn new(path: PathBuf) -> io::Result<InputFile> {
-        let file = File::open(&path)?;
+    fn new(path: PathBuf, file: &File) -> io::Result<InputFile> {
         let metadata = file.metadata()?;
         Ok(InputFile {
             path,
             bytes: metadata.len(),
-            fingerprint: fingerprint(&file, metadata.len())?,
+            fingerprint: fingerprint(file, metadata.len())?,
             modified: metadata.modified().ok(),
         })
     }
@@ -85,6 +85,25 @@ pub struct Found {
     pub name: String,
     /// Whether the pattern names only a directory above it.
     pub is_implied: bool,
+    /// Why it seems to have secrets, if it does.
+    suspicion: Option<&'static str>,
+}
+
+impl Found {
+    /// Checks that a query may read the file.
+    ///
+    /// # Errors
+    /// It seems to have secrets.
+    pub fn check_secrets(&self) -> Result<()> {
+        match self.suspicion {
+            None => Ok(()),
+            Some(reason) => plan_err!(
+                "{} seems to be a file with secrets, because {reason}: SQL reads such a file only if its name ends with \
+                 .csv, .json, .parquet or .log",
+                self.name
+            ),
+        }
+    }
 }
 
 /// The last extension of a path in lower case.
@@ -114,7 +133,7 @@ fn fingerprint(file: &File, bytes: u64) -> io::Result<u64> {
 }
 
 /// The files that match a pattern, in the order of their names. If only directories match, all files below them,
-/// except those whose names begin with `.` or `_`.
+/// except those whose names begin with `.` or `_`. [Protected](crate::guard) files are left out.
 ///
 /// # Errors
 /// There is none, or one is outside of the allowed directories. No error reveals which files exist there.
@@ -152,12 +171,14 @@ pub fn find(config: &Config, pattern: &str) -> Result<Vec<Found>> {
     if pattern.split('/').any(may_ascend) {
         return Err(outside());
     }
+    let guard = Guard::new(config);
+    let mut matches_protected = false;
     for (candidate, literal, directory) in candidates {
         let base = directory
             .components()
             .filter(|it| *it != Component::CurDir)
             .collect::<PathBuf>();
-        let find = |candidate: &Path, is_implied: bool| -> Result<Vec<Found>> {
+        let mut find = |candidate: &Path, is_implied: bool| -> Result<Vec<Found>> {
             let (found, mut files) = (glob::glob(&candidate.to_string_lossy()), Vec::new());
             for path in found.map_err(|cause| error(path, cause.msg))? {
                 let path = path.map_err(|cause| error(Path::new(pattern), cause.error()))?;
@@ -175,23 +196,31 @@ pub fn find(config: &Config, pattern: &str) -> Result<Vec<Found>> {
                 if name.split('/').any(is_skipped) {
                     continue;
                 }
-                let real = resolve(config, &path).map_err(|cause| match cause.kind() {
-                    ErrorKind::PermissionDenied => outside(),
-                    _ => error(Path::new(pattern), cause),
-                })?;
-                if real.is_file() {
-                    let file = InputFile::new(real).map_err(|cause| error(&path, cause))?;
-                    files.push(Found {
-                        file,
-                        name,
-                        is_implied,
-                    });
-                }
+                let permitted = match guard.open(&path) {
+                    Ok(Some(permitted)) => permitted,
+                    Ok(None) => continue,
+                    Err(Refusal::Protected) => {
+                        matches_protected = true;
+                        continue;
+                    }
+                    Err(Refusal::Outside) => return Err(outside()),
+                    Err(Refusal::Unreachable(cause)) => {
+                        return Err(error(Path::new(pattern), cause));
+                    }
+                    Err(Refusal::Unreadable(cause)) => return Err(error(&path, cause)),
+                };
+                let file = InputFile::new(permitted.path, &permitted.handle);
+                files.push(Found {
+                    file: file.map_err(|cause| error(&path, cause))?,
+                    name,
+                    is_implied,
+                    suspicion: permitted.suspicion,
+                });
             }
             Ok(files)
         };
         // A name such as `sales [2].csv` is not meant as a pattern.
-        let is_literal = pattern.contains('[') && resolve(config, &literal).is_ok();
+        let is_literal = pattern.contains('[') && guard.resolve(&literal).is_ok();
         let candidate = if is_literal {
             glob::Pattern::escape(&literal.to_string_lossy()).into()
         } else {
@@ -205,26 +234,13 @@ pub fn find(config: &Config, pattern: &str) -> Result<Vec<Found>> {
             }
         }
     }
+    if matches_protected {
+        return plan_err!("{pattern}: {PROTECTED}");
+    }
     let directories: Vec<_> = config
         .input
         .iter()
         .map(|path| path.to_string_lossy())
         .collect();
     plan_err!("no file matches '{pattern}' in {}", directories.join(", "))
-}
-
-/// The path of a file without links.
-///
-/// # Errors
-/// It does not exist, or is outside of the allowed directories.
-pub fn resolve(config: &Config, path: &Path) -> io::Result<PathBuf> {
-    let real = path.canonicalize()?;
-    let mut directories = config.input.iter().flat_map(fs::canonicalize);
-    match directories.any(|directory| real.starts_with(directory)) {
-        true => Ok(real),
-        false => Err(io::Error::new(
-            ErrorKind::PermissionDenied,
-            "it is in no directory of --sql-directories",
-        )),
-    }
 }

@@ -16,6 +16,7 @@
 //! - [`typing`], [`zone`]: dialects and time zones. [`definitions`], [`columns`]: tables that users declare.
 //! - [`postgres`]: PostgreSQL's protocol.
 //! - [`cluster`], [`workers`]: the engines of the other nodes. [`output`]: formats of results.
+//! - [`guard`]: which files a query may use. [`temporary`], [`spills`]: what exceeds the memory.
 //! - [`limits`]: of this process. [`depth`]: of a statement.
 
 mod channels;
@@ -33,6 +34,7 @@ mod errors;
 mod files;
 mod functions;
 mod gathered;
+mod guard;
 mod instants;
 mod keys;
 mod laterals;

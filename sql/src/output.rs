@@ -27,6 +27,7 @@ use tokio::sync::mpsc::Sender;
 use unicode_width::UnicodeWidthStr;
 
 use crate::config::Config;
+use crate::guard::{self, Guard};
 use crate::postgres::rows::Encoder;
 use crate::spreadsheet::{self, Workbook};
 use crate::temporary::TemporaryFile;
@@ -472,8 +473,9 @@ impl FileWriter {
     /// Begins a file in `directory`. `rows`: the format that the client has requested.
     ///
     /// # Errors
-    /// The name is a path, has no known format, or exists.
+    /// The name is a path, has no known format, exists, or is protected.
     pub fn new(
+        guard: &Guard,
         directory: &Path,
         name: &str,
         rows: Option<Rows>,
@@ -482,11 +484,17 @@ impl FileWriter {
         if name.contains('/') {
             return exec_err!("INTO '{name}': a name without a directory is expected");
         }
+        if !guard.may_create(directory, name) {
+            return exec_err!("INTO '{name}': {}; see --sql-output", guard::PROTECTED);
+        }
         let target = directory.join(name);
         if target.exists() {
             return exec_err!("{} exists", target.display());
         }
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        let mut file = tempfile::Builder::new()
+            .prefix(guard::INCOMPLETE_PREFIX)
+            .suffix(guard::INCOMPLETE_SUFFIX)
+            .tempfile_in(directory)?;
         let format = match name.to_ascii_lowercase().rsplit_once('.') {
             Some((_, "csv")) if rows == Some(Rows::Spreadsheet) => {
                 let mut header = Vec::new();

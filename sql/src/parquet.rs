@@ -18,8 +18,8 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::{DataFrame, SessionContext, ident, lit};
 use url::Url;
 
-use crate::config::Config;
 use crate::files::{self, Found};
+use crate::guard::Guard;
 use crate::partitions::Constants;
 use crate::rules::meant;
 use crate::schema::{self, fold};
@@ -209,10 +209,9 @@ pub fn scan(plan: &Arc<dyn ExecutionPlan>) -> Option<&FileScanConfig> {
 /// If `plan` reads Parquet files, checks that this node has them and may read them.
 ///
 /// # Errors
-/// One is missing, has another length than where the query was planned, or is outside of the allowed directories.
-pub fn check_files(config: &Config, plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
-    let check = |path: &Path, bytes| match files::resolve(config, path)?.metadata()?.len() == bytes
-    {
+/// One is missing, has another length than where the query was planned, or may not be read here.
+pub fn check_files(guard: &Guard, plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
+    let check = |path: &Path, bytes| match guard.resolve(path)?.metadata()?.len() == bytes {
         true => Ok(()),
         false => Err(io::Error::other(files::CHANGED)),
     };

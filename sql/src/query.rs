@@ -21,6 +21,7 @@ use tokio::sync::mpsc::Sender;
 use crate::cluster::Cluster;
 use crate::engine::Engine;
 use crate::files::InputFile;
+use crate::guard::Guard;
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
 use crate::postgres::planner;
@@ -270,7 +271,7 @@ async fn write_file(engine: &Engine, plan: &Plan, name: &str, rows: Option<Rows>
         return plan_err!("SQL may create no files: --sql-output names the directory for them");
     };
     let schema = plan.schema(!name.to_ascii_lowercase().ends_with(".csv"));
-    let mut writer = FileWriter::new(directory, name, rows, &schema)?;
+    let mut writer = FileWriter::new(&Guard::new(&engine.config), directory, name, rows, &schema)?;
     let mut batches = start(plan, &schema, false).await?;
     while let Some(batch) = batches.next().await {
         writer.add(&batch?)?;

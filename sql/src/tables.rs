@@ -127,6 +127,8 @@ async fn of_files(
         files.extend(block_in_place(|| files::find(config, pattern))?);
     }
     let format = choose_format(source, &mut files)?;
+    // Only now: a directory may have a key beside its tables.
+    files.iter().try_for_each(Found::check_secrets)?;
     let context = &session.context;
     let columns = parse_columns(source.columns.as_deref()).await?;
     let (provider, detection) = match format {

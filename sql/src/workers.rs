@@ -27,6 +27,7 @@ use crate::channels::{KEEP_ALIVE, TOKEN, VERSION, read_pem};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::functions;
+use crate::guard::Guard;
 use crate::keys::KeysExec;
 use crate::parquet;
 use crate::shards::Local;
@@ -89,11 +90,12 @@ fn check_files(
     config: &Config,
     event: WorkerPlanRewriteEvent,
 ) -> Result<WorkerPlanRewriteEventResponse> {
+    let guard = Guard::new(config);
     let checked = event.plan.apply(|plan| {
         let leaf = plan.downcast_ref::<DistributedLeafExec>();
         for plan in leaf.map_or(std::slice::from_ref(plan), |leaf| leaf.variants()) {
-            scan::check_files(config, plan)?;
-            parquet::check_files(config, plan)?;
+            scan::check_files(&guard, plan)?;
+            parquet::check_files(&guard, plan)?;
         }
         Ok(TreeNodeRecursion::Continue)
     });
@@ -221,9 +223,11 @@ fn server_for(config: &Config) -> Result<Server, Box<dyn Error>> {
     Ok(server.tls_config(ServerTlsConfig::new().identity(identity))?)
 }
 
-/// A server for a configuration that the node has sent later. Its authorities are trusted from now on.
+/// A server for a configuration that the node has sent later. Its authorities are trusted from now on, and its
+/// files are protected.
 fn renewed_server(engine: &Engine, configuration: &str) -> Result<Server, Box<dyn Error>> {
     let config = Config::parse(configuration)?;
+    engine.config.protect_as(&config);
     let server = server_for(&config)?;
     engine.channels.trust(&config)?;
     engine.certificates.load(&config)?;

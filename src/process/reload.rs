@@ -113,6 +113,7 @@ impl Reload {
 /// Changes the options that the configuration file has changed.
 fn apply(node: &mut Node, new: &Values) {
     let is_file = |origin: &Origin| matches!(origin, Origin::File(path, _) if path != IDENTITY);
+    node.config.own.files.clone_from(&new.files);
     let mut values = node.config.own.clone();
     let mut changed = Vec::new();
     let mut shared = Vec::new();

@@ -4,7 +4,7 @@
 //! in its environment, which other users of the machine cannot read. It connects to a Unix socket in a directory of its
 //! own, where it also keeps what exceeds its memory. It writes heartbeats to its standard output, and is killed if
 //! they stop, or if the hash seed changes, from which its token is derived. When the node has loaded
-//! certificates, it writes the configuration to its standard input as a line.
+//! certificates or other configuration files, it writes the configuration to its standard input as a line.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Read, Write};
@@ -20,9 +20,10 @@ use std::time::Duration;
 use ring::hmac::{self, HMAC_SHA256, Key};
 use serde_json::json;
 
-use crate::config::Options;
 use crate::config::tls::ClientAuth;
 use crate::config::unix_socket::UnixSocket;
+use crate::config::{Options, TlsFiles};
+use crate::directory::files::BACKUPS;
 use crate::machine::account;
 use crate::node::Node;
 use crate::node::sql::queries;
@@ -56,7 +57,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A byte in the heartbeats of an engine that was built without optimisation.
 const UNOPTIMISED_HEARTBEAT: u8 = b'u';
-/// Time between two checks whether the hash seed, the certificates or the memory limit have changed.
+/// Time between two checks whether the [`Basis`] of the configuration has changed.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The engine is restarted when the memory limit has changed by this part. That of a virtual machine may vary slightly.
 const MEMORY_STEP_DIVISOR: usize = 16;
@@ -177,7 +178,7 @@ fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
     });
     let configuration = configuration(cx.app, &launch.directory);
     let (sender, updates) = mpsc::channel();
-    watch(cx, Basis::of(cx.app), launch.directory.clone(), sender);
+    watch(cx, &Basis::of(cx.app), launch.directory.clone(), sender);
     crate::reactor::pool::spawn_waiting("sql-engine", move || {
         run(&launch, configuration, &updates);
     });
@@ -191,10 +192,11 @@ struct Update {
 }
 
 /// The parts of the configuration that can change.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 struct Basis {
     seed: HashSeed,
     certificate_loads: u64,
+    configuration_files: Vec<String>,
     memory_bytes: usize,
 }
 
@@ -203,13 +205,14 @@ impl Basis {
         Basis {
             seed: node.engine.hash_seed(),
             certificate_loads: node.lifecycle.certificate_loads,
+            configuration_files: node.config.own.files.clone(),
             memory_bytes: node.memory.account.resident_bytes_max(),
         }
     }
 }
 
 /// Sends a new configuration whenever its basis differs from the `known` one.
-fn watch(cx: &mut Cx<'_, Node>, known: Basis, directory: PathBuf, updates: mpsc::Sender<Update>) {
+fn watch(cx: &mut Cx<'_, Node>, known: &Basis, directory: PathBuf, updates: mpsc::Sender<Update>) {
     let mut current = Basis::of(cx.app);
     let step = known.memory_bytes / MEMORY_STEP_DIVISOR;
     // More memory is no reason to interrupt a query.
@@ -225,9 +228,9 @@ fn watch(cx: &mut Cx<'_, Node>, known: Basis, directory: PathBuf, updates: mpsc:
         configuration: configuration(cx.app, &directory),
         restart,
     };
-    if current == known || updates.send(update()).is_ok() {
+    if current == *known || updates.send(update()).is_ok() {
         cx.net.call_later(WATCH_INTERVAL, move |cx| {
-            watch(cx, current, directory, updates);
+            watch(cx, &current, directory, updates);
         });
     }
 }
@@ -263,8 +266,30 @@ fn configuration(node: &Node, directory: &Path) -> String {
         "timeout": options.sql.timeout.as_secs(),
         "input": options.sql.directories,
         "output": options.sql.output,
+        "own_paths": own_paths(options, directory),
+        "configuration_files": node.config.own.files,
     });
     configuration.to_string()
+}
+
+/// The files and directories with the data and the secrets of the node. With access to them, a query would bypass the
+/// permissions of its user.
+fn own_paths(options: &Options, engine_directory: &Path) -> Vec<PathBuf> {
+    let named = [
+        &options.data,
+        &options.password_file,
+        &options.users,
+        &options.token_keys,
+        &options.encryption_keys,
+        &options.backup_keys,
+        &options.cluster_secret_file,
+    ];
+    let mut paths: Vec<PathBuf> = named.into_iter().flatten().cloned().collect();
+    paths.extend(options.tls.iter().flat_map(TlsFiles::paths));
+    // It may be a link to another volume.
+    paths.extend(options.data.iter().map(|data| data.join(BACKUPS)));
+    paths.push(engine_directory.to_owned());
+    paths
 }
 
 /// Runs the engine until the node ends.

@@ -20,12 +20,14 @@ pub const LIMIT: &str = "54000";
 pub const SYNTAX: &str = "42601";
 
 /// The codes for the errors of queries, by a part of their text.
-const CODES: [(&str, &str); 17] = [
+const CODES: [(&str, &str); 19] = [
     ("max number of clients", "53300"),
     ("there is no table", "42P01"),
     ("there is no column", "42703"),
     ("there is no parameter", "42P02"),
     ("Marline has no setting", "42704"),
+    ("SQL has no access to", "42501"),
+    ("seems to be a file with secrets", "42501"),
     ("exists already", "42P07"),
     ("overflow of ", "22003"),
     ("Invalid function", "42883"),

@@ -35,8 +35,8 @@ use marline_reader::survey::DIVIDED_BYTES_MIN;
 use serde::{Deserialize, Serialize};
 
 use super::decoder::{Decoder, TextFile};
-use crate::config::Config;
 use crate::files;
+use crate::guard::Guard;
 
 /// Bytes of text for each thread that are worth another node.
 const TASK_BYTES: u64 = 16 << 20;
@@ -314,11 +314,12 @@ pub fn split(event: ScaleUpLeafNodeEvent) -> Option<Result<ScaleUpLeafNodeEventR
 /// If `plan` reads text files, checks that this node has them and may read them.
 ///
 /// # Errors
-/// One is missing, differs from the file for which the query was planned, or is outside of the allowed directories.
-pub fn check_files(config: &Config, plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
+/// One is missing, differs from the file for which the query was planned, or may not be read here.
+pub fn check_files(guard: &Guard, plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
     let scan = plan.downcast_ref::<TextExec>();
     for TextFile { file, .. } in scan.into_iter().flat_map(|scan| scan.table.files.iter()) {
-        files::resolve(config, &file.path).map_err(|cause| files::error(&file.path, cause))?;
+        let opened = guard.open(&file.path).map_err(std::io::Error::from);
+        opened.map_err(|cause| files::error(&file.path, cause))?;
         file.check()?;
     }
     Ok(())

@@ -49,6 +49,21 @@ fn compression(path: &Path, handle: &File) -> io::Result<FileCompressionType> {
     Ok(found.map_or(FileCompressionType::UNCOMPRESSED, |(.., codec)| *codec))
 }
 
+/// Up to `bytes` bytes from the start of a file, after its decompression.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn head(path: &Path, handle: &File, bytes: u64) -> io::Result<Vec<u8>> {
+    let compression = compression(path, handle)?;
+    let contents = compression.convert_read(handle.try_clone()?)?;
+    let mut head = Vec::new();
+    match contents.take(bytes).read_to_end(&mut head) {
+        // A query gets no further than this, and reports the damage if it needs the file.
+        Err(_) if compression.is_compressed() => Ok(head),
+        read => read.map(|_| head),
+    }
+}
+
 /// The contents of a file, for the reader.
 ///
 /// # Errors

@@ -58,16 +58,26 @@ impl Line {
     }
 }
 
+/// The contents of a file and of those that it includes.
+pub(super) struct Parsed {
+    pub(super) lines: Vec<Line>,
+    /// Patterns of all these files, which also match those that a reload would include.
+    pub(super) files: Vec<String>,
+}
+
 /// The settings in `text`, the content of the file `path`, and in the files that it includes.
 pub(super) fn parse(
     path: &str,
     text: &str,
     read: ReadFile<'_>,
     notes: &mut Notes,
-) -> Result<Vec<Line>, BadLine> {
-    let mut lines = Vec::new();
-    parse_nested(path, text, read, notes, 0, &mut lines)?;
-    Ok(lines)
+) -> Result<Parsed, BadLine> {
+    let mut parsed = Parsed {
+        lines: Vec::new(),
+        files: vec![glob::Pattern::escape(path)],
+    };
+    parse_nested(path, text, read, notes, 0, &mut parsed)?;
+    Ok(parsed)
 }
 
 fn parse_nested(
@@ -76,7 +86,7 @@ fn parse_nested(
     read: ReadFile<'_>,
     notes: &mut Notes,
     depth: usize,
-    lines: &mut Vec<Line>,
+    parsed: &mut Parsed,
 ) -> Result<(), BadLine> {
     for (number, text) in (1..).zip(text.lines()) {
         // Files that were concatenated have a byte order mark each.
@@ -86,22 +96,26 @@ fn parse_nested(
         }
         let line = parse_line(path, number, text, notes)?;
         if line.name != "include" {
-            lines.push(line);
+            parsed.lines.push(line);
             continue;
         }
         if depth == INCLUDES_MAX {
             return Err(line.error("the files include each other"));
         }
-        let dir = lines.iter().rfind(|line| line.name == "dir");
-        let paths = included(&line.value, dir.map(|line| line.value.as_str()));
+        let dir = parsed.lines.iter().rfind(|line| line.name == "dir");
+        let in_dir = dir.map(|dir| Path::new(&glob::Pattern::escape(&dir.value)).join(&line.value));
+        let in_dir = in_dir.map(|pattern| pattern.to_string_lossy().into_owned());
+        let paths = included(&line.value, in_dir.as_deref());
         let paths = paths.map_err(|reason| line.error(&reason))?;
+        parsed.files.push(line.value.clone());
+        parsed.files.extend(in_dir);
         if paths.is_empty() {
             let text = format!("no file matches {}", line.value);
             notes.add(path, "include", Level::Info, &text);
         }
         for path in paths {
             let text = read(&path).map_err(|reason| line.error(&reason))?;
-            parse_nested(&path, &text, read, notes, depth + 1, lines)?;
+            parse_nested(&path, &text, read, notes, depth + 1, parsed)?;
         }
     }
     Ok(())
@@ -109,11 +123,10 @@ fn parse_nested(
 
 /// The files of an `include` line, in the order of their names. A pattern may match none.
 ///
-/// Redis changes its working directory at a `dir` line, so files in the `dir` of an earlier line have precedence.
-fn included(pattern: &str, dir: Option<&str>) -> Result<Vec<String>, String> {
-    if let Some(dir) = dir {
-        let inside = Path::new(&glob::Pattern::escape(dir)).join(pattern);
-        let mut paths = included(&inside.to_string_lossy(), None)?;
+/// Redis changes its working directory at a `dir` line, so the pattern `in_dir` of an earlier line has precedence.
+fn included(pattern: &str, in_dir: Option<&str>) -> Result<Vec<String>, String> {
+    if let Some(in_dir) = in_dir {
+        let mut paths = included(in_dir, None)?;
         paths.retain(|path| Path::new(path).exists());
         if !paths.is_empty() {
             return Ok(paths);

@@ -13,7 +13,7 @@ use std::fmt;
 use log::Level;
 
 use super::environment::{self, is_service_link};
-use super::file::{self, BadLine, Line, ReadFile};
+use super::file::{self, BadLine, Line, Parsed, ReadFile};
 use super::notes::Notes;
 use super::redis::{self, ConfigUsers};
 use super::redis_file::RedisFiles;
@@ -93,6 +93,8 @@ pub struct Values {
     others: BTreeMap<String, String>,
     /// The users of the configuration file.
     pub users: ConfigUsers,
+    /// Patterns of the configuration file and of those that it includes.
+    pub files: Vec<String>,
     /// Where Redis keeps its data, if the configuration file is one of Redis.
     pub redis_files: Option<RedisFiles>,
     /// Messages about settings without effect.
@@ -112,6 +114,7 @@ impl Default for Values {
             others: BTreeMap::new(),
             users: ConfigUsers::default(),
             redis_files: None,
+            files: Vec::new(),
             notes: Notes::default(),
         }
     }
@@ -396,7 +399,8 @@ impl Values {
         text: &str,
         read: ReadFile<'_>,
     ) -> Result<Vec<Line>, Invalid> {
-        let lines = file::parse(path, text, read, &mut self.notes)?;
+        let Parsed { lines, files } = file::parse(path, text, read, &mut self.notes)?;
+        self.files = files;
         if redis_file::is_of_redis(path, &lines) {
             self.redis_files = Some(RedisFiles::of(path, &lines));
             // Redis refuses HTTP, so its users rely on that if a web application can be made to request any URL.

@@ -1,0 +1,252 @@
+//! Which files a query may read and create.
+//!
+//! Every user with `SQL` reads files with the account of the node. So it may read only below `--sql-directories`, and
+//! even there nothing that would bypass its permissions:
+//!
+//! | file | recognised by | in a pattern |
+//! |---|---|---|
+//! | one that the node is configured with, or in such a directory | device and inode, so under every name | skipped |
+//! | in the data directory of any node | the file `identity` there | skipped |
+//! | a log segment, snapshot, backup, keyring, RDB or append-only file | its first bytes, also if it is compressed | skipped |
+//! | one that seems to have the secrets of another program or node | its mode, or a line with a key or a password | an error |
+//!
+//! The last kind may be data after all, and a result must not silently lack its rows. A file with the name of a table is
+//! never of that kind.
+
+use std::collections::HashSet;
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use marline_reader::options::Format;
+use regex::bytes::Regex;
+
+use crate::config::Config;
+use crate::files;
+use crate::text::stored;
+
+/// The beginning and the end of the name of an incomplete result. Those of the node's tools have them too.
+pub const INCOMPLETE_PREFIX: &str = ".marline-";
+pub const INCOMPLETE_SUFFIX: &str = ".tmp";
+/// The file that every data directory has.
+const IDENTITY: &str = "identity";
+/// Bytes at the start of a file that decide its kind. A key may follow a chain of certificates, and a password the
+/// comments of `redis.conf`.
+const HEAD_BYTES: u64 = 256 << 10;
+/// Those that suffice for [`STORED_DATA`].
+const SIGNATURE_BYTES: u64 = 64;
+/// The permissions of the group and of others.
+const SHARED_MODE: u32 = 0o077;
+
+/// The start of a file of Marline with its kind and format, of a keyring, of an RDB file, or of an append-only file.
+static STORED_DATA: LazyLock<Regex> = LazyLock::new(|| {
+    let starts = [
+        r"MARLINE[A-Z].\x00",
+        r"# Marline encryption keys",
+        r"(REDIS\d{4}|VALKEY\d{3})[\x80-\xff]",
+        r"(#TS:\d+\r\n)?\*2\r\n\$6\r\nSELECT\r\n",
+    ];
+    Regex::new(&format!(r"(?s-u)\A({})", starts.join("|"))).expect("the pattern is valid")
+});
+
+/// A line that begins a private key, sets a password, or defines a user with a password or its hash.
+static SECRET_LINE: LazyLock<Regex> = LazyLock::new(|| {
+    let lines = [
+        r"-----BEGIN [A-Z ]*PRIVATE KEY-----",
+        r"(requirepass|masterauth|primaryauth)[ \t]+\S",
+        r"user[ \t].*[ \t](.?>\S|#[0-9a-f]{64})",
+    ];
+    Regex::new(&format!(r"(?m-u)^[ \t]*({})", lines.join("|"))).expect("the pattern is valid")
+});
+
+/// Why a query may not read a file.
+#[derive(Debug)]
+pub enum Refusal {
+    /// It is in no directory of `--sql-directories`.
+    Outside,
+    /// It belongs to a node, or is a copy of stored data.
+    Protected,
+    /// Its path leads nowhere. It may be a link outside of the allowed directories, so an error must not name it.
+    Unreachable(io::Error),
+    /// It is in an allowed directory, but cannot be read.
+    Unreadable(io::Error),
+}
+
+impl From<io::Error> for Refusal {
+    fn from(error: io::Error) -> Refusal {
+        Refusal::Unreadable(error)
+    }
+}
+
+impl From<Refusal> for io::Error {
+    fn from(refusal: Refusal) -> io::Error {
+        let reason = match refusal {
+            Refusal::Outside => "it is in no directory of --sql-directories",
+            Refusal::Protected => PROTECTED,
+            Refusal::Unreachable(error) | Refusal::Unreadable(error) => return error,
+        };
+        io::Error::new(ErrorKind::PermissionDenied, reason)
+    }
+}
+
+/// The reason of [`Refusal::Protected`].
+pub const PROTECTED: &str =
+    "SQL has no access to data directories, backups, and files with secrets or configuration";
+
+/// An open file that is not protected.
+pub struct Permitted {
+    /// Its path, without links.
+    pub path: PathBuf,
+    pub handle: File,
+    /// Why it seems to have secrets, if it does. It may then be listed, but not read.
+    pub suspicion: Option<&'static str>,
+}
+
+/// What all names of a file have in common.
+#[derive(PartialEq, Eq, Hash)]
+struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+impl FileId {
+    fn of(metadata: &Metadata) -> FileId {
+        FileId {
+            device: metadata.dev(),
+            inode: metadata.ino(),
+        }
+    }
+
+    fn at(path: impl AsRef<Path>) -> Option<FileId> {
+        Some(FileId::of(&fs::metadata(path).ok()?))
+    }
+
+    fn matching(pattern: &str) -> impl Iterator<Item = FileId> + use<> {
+        let paths = glob::glob(pattern).into_iter().flatten();
+        paths.flatten().filter_map(FileId::at)
+    }
+}
+
+/// The allowed and the protected places at one moment. Secrets are replaced and links are changed while the engine
+/// runs, so each search for files needs a new guard.
+pub struct Guard {
+    /// The directories that queries may read, without links.
+    allowed: Vec<PathBuf>,
+    /// The patterns of the node's own files and directories, and what they match.
+    patterns: Vec<String>,
+    own: HashSet<FileId>,
+}
+
+impl Guard {
+    /// Looks up the places that the configuration names.
+    pub fn new(config: &Config) -> Guard {
+        let patterns = config.protected();
+        let own = patterns.iter().flat_map(|it| FileId::matching(it));
+        Guard {
+            allowed: config.input.iter().flat_map(fs::canonicalize).collect(),
+            own: own.collect(),
+            patterns,
+        }
+    }
+
+    /// The path of a file or directory without links.
+    ///
+    /// # Errors
+    /// It does not exist, or is in a place that queries may not read.
+    pub fn resolve(&self, path: &Path) -> Result<PathBuf, Refusal> {
+        let real = path.canonicalize().map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied => Refusal::Outside,
+            _ => Refusal::Unreachable(error),
+        })?;
+        let containing = self.allowed.iter().filter(|it| real.starts_with(it));
+        // The nearest one counts: an operator may allow a directory of tables within the data directory.
+        let nearest = containing.max_by_key(|it| it.as_os_str().len());
+        let nearest = nearest.ok_or(Refusal::Outside)?;
+        let mut places = real.ancestors().take_while(|it| it.starts_with(nearest));
+        if places.any(|it| self.is_protected(it)) {
+            return Err(Refusal::Protected);
+        }
+        Ok(real)
+    }
+
+    /// Opens a file; `None` if the path leads to a directory or to a special file.
+    ///
+    /// # Errors
+    /// It cannot be read, or queries may not read it.
+    pub fn open(&self, path: &Path) -> Result<Option<Permitted>, Refusal> {
+        let path = self.resolve(path)?;
+        if !path.is_file() {
+            return Ok(None);
+        }
+        // The path may lead to another file by now, so all further checks examine the open one.
+        let handle = File::open(&path)?;
+        let metadata = handle.metadata()?;
+        let is_table = has_name_of_table(&path);
+        let head_bytes = match is_table {
+            true => SIGNATURE_BYTES,
+            false => HEAD_BYTES,
+        };
+        let head = stored::head(&path, &handle, head_bytes)?;
+        let is_own = self.own.contains(&FileId::of(&metadata));
+        if is_own || is_incomplete(&path) || STORED_DATA.is_match(&head) {
+            return Err(Refusal::Protected);
+        }
+        let suspicion = if is_table {
+            None
+        } else if SECRET_LINE.is_match(&head) {
+            Some("it has a line with a private key or a password")
+        } else if metadata.mode() & SHARED_MODE == 0 {
+            // Marline demands this mode of its secret files, and nothing else distinguishes a password from a text.
+            Some("only its owner has access to it")
+        } else {
+            None
+        };
+        Ok(Some(Permitted {
+            path,
+            handle,
+            suspicion,
+        }))
+    }
+
+    /// Whether a query may create a file with this name in the directory for results.
+    pub fn may_create(&self, directory: &Path, name: &str) -> bool {
+        // With `include conf.d/*`, the node would take the users in a new file for its own.
+        let would_match = |pattern: &String| {
+            let (parent, last) = pattern.rsplit_once('/').unwrap_or((".", pattern));
+            let matches_name = glob::Pattern::new(last).is_ok_and(|it| it.matches(name));
+            matches_name && FileId::matching(parent).any(|it| Some(it) == FileId::at(directory))
+        };
+        !self.is_protected(directory) && !self.patterns.iter().any(would_match)
+    }
+
+    /// Whether a path leads to a file or directory of this node, or to the data directory of any node.
+    fn is_protected(&self, path: &Path) -> bool {
+        FileId::at(path).is_some_and(|it| self.own.contains(&it)) || is_data_directory(path)
+    }
+}
+
+fn is_data_directory(path: &Path) -> bool {
+    let identity = path.join(IDENTITY);
+    if !identity.is_file() {
+        return false;
+    }
+    let mut head = Vec::new();
+    let read = File::open(identity).and_then(|it| it.take(SIGNATURE_BYTES).read_to_end(&mut head));
+    // The identity of a node with another account is unreadable.
+    read.is_err() || STORED_DATA.is_match(&head)
+}
+
+fn is_incomplete(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.starts_with(INCOMPLETE_PREFIX) && name.ends_with(INCOMPLETE_SUFFIX)
+}
+
+/// Whether the name is that of CSV, JSON, Parquet or a log, such as `access.log.2.gz` or `access.log-20260101`.
+fn has_name_of_table(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let mut extensions = name.split('.').skip(1);
+    let is_log = extensions.any(|it| it == "log" || it.starts_with("log-"));
+    is_log || stored::format(path) != Format::Lines || files::extension(path) == "parquet"
+}
