@@ -544,23 +544,6 @@ pub fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
 
-/// The value of a parameter in a query, decoded; a plus sign stands for a blank. `None`: it is missing.
-///
-/// # Errors
-/// It is malformed.
-pub fn parameter(query: &str, name: &str) -> Result<Option<Vec<u8>>, Rejection> {
-    let found = pairs(query).find(|(key, _)| *key == name);
-    let value = found.map(|(_, value)| percent_decoded(&value.replace('+', " ")));
-    value
-        .map(|value| {
-            value.ok_or(reject(
-                400,
-                "the percent-encoding of the query is malformed",
-            ))
-        })
-        .transpose()
-}
-
 /// The name of a status.
 pub fn title(status: u16) -> &'static str {
     match status {

@@ -53,7 +53,7 @@ OVERWRITING = [
     put(If_Match=True),
     put(If_Match=True, Content_Type="text/plain"),
     put("type=string", If_Match=True, Content_Type=JSON),
-    put("type=other"),
+    put("type=STRING"),
     post(Content_Type=JSON),
 ]
 

@@ -1,4 +1,4 @@
-"""The database and the expiry of a request, and the limits on its body."""
+"""The parameters and fields of a request, and the limits on its body."""
 
 import json
 import socket
@@ -32,17 +32,18 @@ def an_expiry_is_obeyed_or_rejected_under_any_name(server):
         ("", {"TTL": 600}, 600),
         ("", {"expire": 600, "ttl": None}, 600),
         ("ttl=600", {"ttl": 600}, 600),
-        ("text=1", {"example": 1, "expired": False, "expires_at": None}, -1),
+        ("_text=1", {"_example": 1, "ttl": None}, -1),
+        ("text=1", {"example": 1, "expired": False, "expires_at": None}, -2),
         ("ttl=600", {"ttl": 5}, -2),
         ("ttl=600&ttl=5", {}, -2),
         ("px=600", {}, -2),
         ("", {"ttl": 0}, -2),
         ("expire=1h", {}, -2),
-        ("ex=0&expires=never&px=", {}, -1),
-        ("", {"ttl": 600, "expires_at": "tomorrow", "expire": True}, 600),
+        ("ex=0&expires=never&px=", {}, -2),
+        ("", {"ttl": 600, "expires_at": "tomorrow", "expire": True}, -2),
         ("", {"expires_in": 600}, -2),
         ("", {"ttlMs": 600}, -2),
-        ("", {"ex": 0, "expire": False, "expires_at": ""}, -1),
+        ("", {"ex": 0, "expire": False, "expires_at": ""}, -2),
     ]:
         requests = [("POST", "/v1/k", json.dumps({"value": "x", **fields}))] + [("PUT", "/v1/kv/k", "x")] * (not fields)
         for method, path, body in requests:
@@ -50,9 +51,80 @@ def an_expiry_is_obeyed_or_rejected_under_any_name(server):
             code, ttl = client.send(method, f"{path}?{query}", body)[0], server.call("TTL", "k")
             equal((code == 400, 600 if ttl > 500 else ttl), (expected == -2, expected), f"{method} {query} {fields}")
     equal(
-        [client.send("PUT", f"/v1/kv/k?{it}", "x")[0] for it in ("ttl=", "ttl=0", "ttl=9&ttl_unit=s")], [400, 400, 204]
+        [client.send("PUT", f"/v1/kv/k?{it}", "x")[0] for it in ("ttl=", "ttl=0", "ttl=9&ttl_unit=s")], [400, 400, 400]
     )
-    equal([client.send("POST", "/v1/k?ttl=", '{"value": 1}')[0], server.call("TTL", "k")], [200, -1])
+    equal([client.send("POST", "/v1/k?ttl=", '{"value": 1}')[0], server.call("TTL", "k")], [400, -2])
+
+
+# Each request, and the parameters that it honours beside `readonly`.
+REQUESTS = [
+    ("GET", "/v1/kv/lock", None, "db"),
+    ("HEAD", "/v1/kv/lock", None, "db"),
+    ("PUT", "/v1/kv/lock", "1", "db ttl type"),
+    ("PATCH", "/v1/kv/doc", '{"a": 1}', "db"),
+    ("DELETE", "/v1/kv/lock", None, "db"),
+    ("GET", "/v1/lock", None, "db"),
+    ("POST", "/v1/lock", '{"value": 1}', "db ttl type"),
+    ("DELETE", "/v1/lock", None, "db"),
+    ("GET", "/v1/keys", None, "db prefix cursor limit"),
+    ("POST", "/v1/commands", '["DEL lock"]', "db"),
+    ("POST", "/v1/watch", '["DEL lock"]', "db every"),
+    ("GET", "/v1/cluster", None, ""),
+    ("GET", "/v1/nodes", None, ""),
+]
+VALUES = {"db": "0", "ttl": "5", "type": "string", "prefix": "a", "cursor": "0", "limit": "1", "every": "1"}
+
+
+def check_refusals(server, client):
+    equal(server.call("SET", "lock", "held"), "OK")
+    for method, path, body, known in REQUESTS:
+        unknown = ["nx", "ifeq=x", "database=2", "pattern=a*", "%6Ex=1", "_=1&NX", "=1"]
+        unknown += [f"{name}={value}" for name, value in VALUES.items() if name not in known.split()]
+        repeated = [f"{name}={VALUES[name]}&{name.upper()}={VALUES[name]}" for name in known.split()]
+        for queries, reason in (
+            (unknown, b"unknown parameter"),
+            ([*repeated, "readonly=false&readonly=true"], b"repeated"),
+        ):
+            for query in queries:
+                status, text, _ = client.send(method, f"{path}?{query}", body)
+                equal((status, reason in text or method == "HEAD"), (400, True), f"{method} {path}?{query}")
+    for method, path, body, reason in (
+        ("POST", "/v1/lock", '{"value": 1, "nx": true}', "unknown field 'nx'"),
+        ("POST", "/v1/lock", '{"value": 1, "db": 2}', "unknown field 'db'"),
+        ("POST", "/v1/lock", '{"value": 1, "value": 2}', "'value' is repeated"),
+        ("POST", "/v1/lock", '{"value": 1, "ttl": 5, "\\u0074tl": null}', "'ttl' is repeated"),
+        ("POST", "/v1/lock", '{"key": "other", "value": 1}', "'key' differs"),
+        ("POST", "/v1/lock", '{"value": 1,}', "the body must be"),
+        ("POST", "/v1/lock", '{"value": 1} {"nx": true}', "the body must be"),
+        ("POST", "/v1/lock?type=hash", '{"value": 1}', "'type' must be"),
+        ("PUT", "/v1/kv/lock?type=hash", "1", "'type' must be"),
+        ("DELETE", "/v1/lock", '{"ifeq": "mine"}', "unknown field 'ifeq'"),
+        ("DELETE", "/v1/kv/lock", "ifeq=mine", "accepts no body"),
+        ("GET", "/v1/keys", '{"prefix": "a"}', "unknown field 'prefix'"),
+        ("GET", "/v1/keys?prefix=%", None, "malformed"),
+    ):
+        status, text, _ = client.send(method, path, body)
+        equal(status, 400, f"{method} {path} {body}")
+        contains(text.decode(), reason)
+    equal([server.call("GET", "lock"), server.call("TTL", "lock"), server.call("DBSIZE")], [b"held", -1, 1])
+
+
+@scenario(only_marline=True, quick=True)
+def unknown_unused_and_repeated_parameters_and_fields_are_refused(server):
+    check_refusals(server, Client(server))
+    with Balancer([server]) as balancer:
+        for port in (balancer.port, balancer.port - 100):
+            check_refusals(server, Client(SimpleNamespace(host=server.host, port=port)))
+
+
+@scenario(only_marline=True, quick=True)
+def names_that_begin_with_an_underscore_and_parameters_of_probes_are_ignored(server):
+    client = Client(server)
+    equal(client.json("POST", "/v1/a%20b+?_=1&_=2&&%5Fx", {"_id": [{}], "key": "a b+", "value": "1"})[0], 200)
+    equal(client.json("GET", "/v1/keys?prefix=a+b%2B&_t=5", {"_id": 1})[1]["keys"], ["a b+"])
+    equal(client.json("DELETE", "/v1/a%20b+?", {})[0], 200)
+    for path in ("/healthz", "/readyz", "/metrics", "/openapi.json", "/page/page.js"):
+        equal(client.send("GET", f"{path}?v=1&v=2")[0], 200, path)
 
 
 @scenario(only_marline=True, quick=True)

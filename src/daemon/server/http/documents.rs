@@ -1,35 +1,38 @@
 //! The writes of JSON documents: `PUT` with `?type=json` and `PATCH` below `/v1/kv/`, and those that keep a document.
 
 use crate::text::to_utf8;
-use crate::wire::http::{Method, Request, Response, pairs, percent_decoded, problem};
+use crate::wire::http::{Method, Request, Response, problem};
 
 use super::exchange::{Change, DocumentWrite, command};
-use super::{json, parameters};
+use super::json;
+use super::parameters::Query;
 
-/// The change that a request makes, if it writes a document whatever the key holds.
-pub(super) fn change(request: &Request, key: &[u8]) -> Result<Option<Change>, Response> {
-    let is_typed =
-        || matches!(parameters::query(request, "type"), Ok(Some(name)) if name == b"json");
-    match request.method {
-        Method::Put if is_typed() => {
-            let ttl = parameters::ttl(request, std::iter::empty())?;
-            let write = DocumentWrite::replacing(key, &request.body, ttl)?;
-            Ok(Some(Change::Document(write)))
-        }
-        Method::Patch => patch(request, key).map(Some),
-        _ => Ok(None),
+/// The value of `?type=` in a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ValueType {
+    /// `json`: a `PUT` stores a document whatever the key holds, and a `POST` keeps one.
+    Json,
+    /// `json` in another letter case: a document is kept.
+    JsonIfDocument,
+    /// `string`.
+    String,
+}
+
+/// Takes the parameter `type`.
+pub(super) fn value_type(query: &mut Query) -> Result<Option<ValueType>, Response> {
+    match query.take("type") {
+        None => Ok(None),
+        Some(name) if name == b"json" => Ok(Some(ValueType::Json)),
+        Some(name) if name.eq_ignore_ascii_case(b"json") => Ok(Some(ValueType::JsonIfDocument)),
+        Some(name) if name.eq_ignore_ascii_case(b"string") => Ok(Some(ValueType::String)),
+        Some(_) => Err(problem(400, "'type' must be json or string")),
     }
 }
 
 /// Whether another `PUT` or a `POST` leaves a document a document. In any other key it stores a string, on which
 /// programs rely.
-pub(super) fn is_kept(request: &Request) -> bool {
+pub(super) fn is_kept(request: &Request, value_type: Option<ValueType>) -> bool {
     let headers = &request.headers;
-    let names_type = |wanted: &str| {
-        let types = pairs(&request.query).filter(|(name, _)| name.eq_ignore_ascii_case("type"));
-        let mut types = types.filter_map(|(_, text)| percent_decoded(text));
-        types.any(|it| it.eq_ignore_ascii_case(wanted.as_bytes()))
-    };
     let is_json = |(name, value): &(&str, String)| {
         let media_type = value.split(';').next().unwrap_or_default().trim();
         *name == "content-type" && media_type.eq_ignore_ascii_case(json::JSON)
@@ -39,17 +42,12 @@ pub(super) fn is_kept(request: &Request) -> bool {
         Method::Post => headers.if_match.is_some() || headers.if_none_match.is_some(),
         _ => headers.if_match.is_some() && headers.modifiers.iter().any(is_json),
     };
-    names_type("json") || is_written_back && !names_type("string")
+    value_type.map_or(is_written_back, |it| it != ValueType::String)
 }
 
-fn patch(request: &Request, key: &[u8]) -> Result<Change, Response> {
+/// The change of a `PATCH`, which keeps the expiry.
+pub(super) fn patch(request: &Request, key: &[u8]) -> Result<Change, Response> {
     let text = to_utf8(&request.body);
-    if parameters::ttl(request, std::iter::empty())?.is_some() {
-        return Err(problem(
-            400,
-            "PATCH keeps the expiry of a key: use PUT or EXPIRE",
-        ));
-    }
     // A list of operations (RFC 6902) would replace the document.
     if !text.trim_ascii_start().starts_with(b"{") {
         return Err(problem(

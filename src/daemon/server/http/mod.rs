@@ -12,7 +12,8 @@
 //!
 //! - [`routes`]: which commands a request stands for.
 //! - [`exchange`]: from the commands to the response.
-//! - `parameters`: the database and the expiry.
+//! - `parameters`: the query and the fields of a body, none of which is ignored.
+//! - `headers`: the headers that a write cannot honour.
 //! - `state`: the login of a request, and the reset after it.
 //! - `read_only`: requests that must change nothing.
 //! - [`json`]: replies and errors as JSON.
@@ -21,6 +22,7 @@
 
 mod documents;
 pub mod exchange;
+mod headers;
 pub mod json;
 pub mod metrics;
 pub mod page;
@@ -49,6 +51,7 @@ use crate::wire::reply::ReplyFormat;
 use super::input::Input;
 use super::session::{STRANGER_BYTES_MAX, Session};
 use exchange::{Action, Command, Exchange, Step};
+use parameters::Query;
 use state::Verified;
 
 /// Silence after which a connection is closed.
@@ -229,11 +232,13 @@ impl HttpSession {
         }
         let mut db = None;
         let found = self.admit(cx.app, request).and_then(|()| {
-            let action = routes::route(request, cx.app, self.is_on_main_port)?;
-            if request.path.starts_with("/v1/") {
-                db = parameters::database(request)?;
-            }
-            read_only::check(request, action)
+            let mut query = Query::of(request)?;
+            let action = routes::route(request, &mut query, cx.app, self.is_on_main_port)?;
+            db = query.database(request)?;
+            let action = read_only::check(request, &mut query, action)?;
+            query.finish()?;
+            parameters::check_unused_body(request)?;
+            Ok(action)
         });
         request.body = Vec::new();
         let mut exchange = Exchange::new(request, found);

@@ -8,14 +8,19 @@ use crate::wire::http::{Request, Response, problem};
 use crate::wire::request::OwnedArgs;
 
 use super::exchange::{Action, Change, Command};
-use super::parameters::{check_commands, query};
+use super::headers::check_commands;
+use super::parameters::Query;
 
 /// Returns the action of a request, or the response that rejects it.
-pub(super) fn check(request: &Request, action: Action) -> Result<Action, Response> {
+pub(super) fn check(
+    request: &Request,
+    query: &mut Query,
+    action: Action,
+) -> Result<Action, Response> {
     if let Action::Commands(commands) | Action::Stream(commands, _) = &action {
         check_commands(request, commands, matches!(action, Action::Stream(..)))?;
     }
-    match query(request, "readonly")?.as_deref() {
+    match query.take("readonly").as_deref() {
         None | Some(b"false") => return Ok(action),
         Some(b"true") => {}
         Some(_) => return Err(problem(400, "'readonly' must be true or false")),

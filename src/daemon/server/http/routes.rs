@@ -30,9 +30,12 @@ use crate::wire::quote::split_command;
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedArgs;
 
-use super::exchange::{Action, Change, Command, KeyAction, OnDocument, command, metrics};
-use super::parameters::{self, query};
-use super::{documents, json, page};
+use super::documents::ValueType;
+use super::exchange::{
+    Action, Change, Command, DocumentWrite, KeyAction, OnDocument, command, metrics,
+};
+use super::parameters::{Fields, Query};
+use super::{documents, headers, json, page};
 
 /// The description of all paths.
 const OPEN_API: &str = include_str!("openapi.json");
@@ -61,12 +64,13 @@ pub fn check_site(request: &Request, node: &Node) -> Result<(), Response> {
     site::check(request, "node", listed.chain(own))
 }
 
-/// What a request asks for.
+/// What a request asks for. Takes the parameters of its route from `query`.
 ///
 /// # Errors
 /// The response, if it asks for nothing valid.
-pub fn route(
+pub(super) fn route(
     request: &mut Request,
+    query: &mut Query,
     node: &Node,
     is_on_main_port: bool,
 ) -> Result<Action, Response> {
@@ -106,14 +110,14 @@ pub fn route(
             allow(&get)?;
             Ok(Action::Report(vec![command(&["CLUSTER", "NODES"])], nodes))
         }
-        "/v1/keys" => allow(&get).and_then(|()| scan(request)),
+        "/v1/keys" => allow(&get).map(|()| scan(query)),
         "/v1/commands" => {
             allow(&[(Post, "POST")])?;
             commands(request).map(Action::Commands)
         }
         "/v1/watch" => {
             allow(&[(Post, "POST")])?;
-            watch(request)
+            watch(request, query)
         }
         _ => {
             if let Some(file) = page::file(&path) {
@@ -129,11 +133,11 @@ pub fn route(
                     (Patch, "PATCH"),
                 ];
                 allow(&methods)?;
-                return raw_key(request, key(rest)?);
+                return raw_key(request, query, key(rest)?);
             }
             if let Some(rest) = path.strip_prefix("/v1/").filter(|rest| !rest.is_empty()) {
                 allow(&[get[0], get[1], (Post, "POST"), (Delete, "DELETE")])?;
-                return json_key(request, key(rest)?);
+                return json_key(request, query, key(rest)?);
             }
             Err(problem(404, "there is no such path: see /openapi.json"))
         }
@@ -221,53 +225,68 @@ fn key_action(request: &Request, key: Vec<u8>, change: Change, is_json: bool) ->
     })
 }
 
-fn raw_key(request: &mut Request, key: Vec<u8>) -> Result<Action, Response> {
-    parameters::check_headers(request)?;
+fn raw_key(request: &mut Request, query: &mut Query, key: Vec<u8>) -> Result<Action, Response> {
+    headers::check_headers(request)?;
     let change = match request.method {
-        _ if let Some(change) = documents::change(request, &key)? => change,
-        Method::Put => Change::Set {
-            value: std::mem::take(&mut request.body),
-            ttl: parameters::ttl(request, std::iter::empty())?,
-            on_document: match documents::is_kept(request) {
-                true => OnDocument::Keep,
-                false => OnDocument::Overwrite,
-            },
-        },
+        Method::Put => put(request, query, &key)?,
+        Method::Patch => documents::patch(request, &key)?,
         Method::Delete => Change::Delete,
         _ => Change::None,
     };
     Ok(key_action(request, key, change, false))
 }
 
-fn json_key(request: &Request, key: Vec<u8>) -> Result<Action, Response> {
-    parameters::check_headers(request)?;
+fn put(request: &mut Request, query: &mut Query, key: &[u8]) -> Result<Change, Response> {
+    let ttl = query.ttl(None)?;
+    let value_type = documents::value_type(query)?;
+    if value_type == Some(ValueType::Json) {
+        return DocumentWrite::replacing(key, &request.body, ttl).map(Change::Document);
+    }
+    Ok(Change::Set {
+        value: std::mem::take(&mut request.body),
+        ttl,
+        on_document: match documents::is_kept(request, value_type) {
+            true => OnDocument::Keep,
+            false => OnDocument::Overwrite,
+        },
+    })
+}
+
+fn json_key(request: &Request, query: &mut Query, key: Vec<u8>) -> Result<Action, Response> {
+    headers::check_headers(request)?;
     let change = match request.method {
-        Method::Post => {
-            let invalid = || {
-                problem(
-                    400,
-                    "the body must be {\"value\": …}, with \"ttl\" in seconds if it expires",
-                )
-            };
-            let body = to_utf8(&request.body);
-            let body: BTreeMap<String, &RawValue> =
-                serde_json::from_slice(&body).map_err(|_| invalid())?;
-            let fields = body.iter().map(|(name, json)| (name.as_str(), json.get()));
-            let ttl = parameters::ttl(request, fields)?;
-            let json = body.get("value").copied().ok_or_else(invalid)?;
-            Change::Set {
-                value: argument(json).ok_or_else(invalid)?,
-                ttl,
-                on_document: match documents::is_kept(request) {
-                    true => OnDocument::KeepAs(json.get().into()),
-                    false => OnDocument::Overwrite,
-                },
-            }
-        }
+        Method::Post => post(request, query, &key)?,
         Method::Delete => Change::Delete,
         _ => Change::None,
     };
     Ok(key_action(request, key, change, true))
+}
+
+fn post(request: &Request, query: &mut Query, key: &[u8]) -> Result<Change, Response> {
+    const EXPECTED: &str = "the body must be {\"value\": …}, with \"ttl\" in seconds if it expires";
+    let body = to_utf8(&request.body);
+    let mut fields = Fields::of(&body, EXPECTED)?;
+    let json = fields.take("value").ok_or_else(|| problem(400, EXPECTED))?;
+    let ttl = query.ttl(Some(&mut fields))?;
+    // The response to a GET has this field, and can be sent back.
+    if fields
+        .take("key")
+        .is_some_and(|named| argument(named).as_deref() != Some(key))
+    {
+        return Err(problem(
+            400,
+            "the field 'key' differs from the key in the path",
+        ));
+    }
+    fields.finish()?;
+    Ok(Change::Set {
+        value: argument(json).ok_or_else(|| problem(400, EXPECTED))?,
+        ttl,
+        on_document: match documents::is_kept(request, documents::value_type(query)?) {
+            true => OnDocument::KeepAs(json.get().into()),
+            false => OnDocument::Overwrite,
+        },
+    })
 }
 
 /// A value for a command: a string as it is, `{"base64": …}` decoded, and everything else as the JSON text that was
@@ -305,7 +324,7 @@ fn words(json: &RawValue) -> Result<Command, &'static str> {
 }
 
 fn commands(request: &Request) -> Result<Vec<Command>, Response> {
-    parameters::check_command_headers(request)?;
+    headers::check_command_headers(request)?;
     let invalid = |at: usize, reason: &str| problem(400, &format!("command {at}: {reason}"));
     let body = to_utf8(&request.body);
     let parsed: Result<Vec<&RawValue>, _> = serde_json::from_slice(&body);
@@ -340,9 +359,9 @@ fn commands(request: &Request) -> Result<Vec<Command>, Response> {
 }
 
 /// Commands that are repeated until the client leaves.
-fn watch(request: &Request) -> Result<Action, Response> {
+fn watch(request: &Request, query: &mut Query) -> Result<Action, Response> {
     let commands = commands(request)?;
-    let text = query(request, "every")?.unwrap_or_else(|| b"1".to_vec());
+    let text = query.take("every").unwrap_or_else(|| b"1".to_vec());
     let seconds = str::from_utf8(&text)
         .ok()
         .and_then(|text| text.parse().ok());
@@ -356,12 +375,11 @@ fn watch(request: &Request) -> Result<Action, Response> {
     }
 }
 
-fn scan(request: &Request) -> Result<Action, Response> {
-    let query = |name: &str| query(request, name);
-    let cursor = query("cursor")?.unwrap_or_else(|| b"0".to_vec());
-    let limit = query("limit")?.unwrap_or_else(|| KEYS_LIMIT.to_vec());
+fn scan(query: &mut Query) -> Action {
+    let cursor = query.take("cursor").unwrap_or_else(|| b"0".to_vec());
+    let limit = query.take("limit").unwrap_or_else(|| KEYS_LIMIT.to_vec());
     let mut pattern = Vec::new();
-    for byte in query("prefix")?.unwrap_or_default() {
+    for byte in query.take("prefix").unwrap_or_default() {
         if b"*?[]\\^-".contains(&byte) {
             pattern.push(b'\\');
         }
@@ -369,7 +387,7 @@ fn scan(request: &Request) -> Result<Action, Response> {
     }
     pattern.push(b'*');
     let command = command(&[b"SCAN", &cursor[..], b"MATCH", &pattern, b"COUNT", &limit]);
-    Ok(Action::Report(vec![command], keys))
+    Action::Report(vec![command], keys)
 }
 
 /// The reply to SCAN.

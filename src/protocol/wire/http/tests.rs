@@ -125,10 +125,7 @@ fn percent_encoding_is_decoded() {
     for text in ["%", "%1", "%g0", "%+1"] {
         assert_eq!(percent_decoded(text), None, "{text}");
     }
-    assert_eq!(parameter("a=1&b=x+y%2B&c", "b"), Ok(Some(b"x y+".to_vec())));
-    assert_eq!(parameter("a=1&c", "c"), Ok(Some(Vec::new())));
-    assert_eq!(parameter("a=1", "b"), Ok(None));
-    assert!(parameter("b=%", "b").is_err());
+    assert!(pairs("a=1&b=x=y&c").eq([("a", "1"), ("b", "x=y"), ("c", "")]));
 }
 
 #[test]
