@@ -44,6 +44,7 @@ const HELP: Help = Help {
     options: &[
         ("file", "PATH", "append the lines of this file as it grows"),
         ("listen", "[ADDRESS:]PORT", "append lines from TCP connections (default address: 127.0.0.1)"),
+        ("insecure", "", "let --listen accept other machines, whose clients need no password"),
         ("maxlen", "N", "keep only the newest N entries of the stream"),
         ("from", "NAME", "add a field `from` with this text to each entry"),
     ],
@@ -61,6 +62,7 @@ together with the lines: it can be stopped, killed and started again without los
 --listen accepts lines from many connections, for example of `nc` or a syslog daemon. When a client closes
 its sending side, it receives the number of its lines as soon as all of them are stored:
   nc -N 127.0.0.1 5140 < lines.txt
+Its clients do not log in, so any other address than a loopback one needs --insecure.
 
 A line may have up to 16 MiB. It is stored as UTF-8, without LF, CRLF or a byte order mark. stdin and rotated
 files may be compressed with gzip, bzip2, xz or zstd.
@@ -74,7 +76,7 @@ MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 Examples:
   journalctl -f -o cat | marline feed journal
   marline feed access --file /var/log/nginx/access.log --maxlen 10000000
-  marline feed syslog --listen 0.0.0.0:5140
+  marline feed syslog --listen 5140
 ",
 };
 
@@ -130,12 +132,33 @@ fn options(matches: &Matches) -> Result<(Target, Source), Failure> {
             return Err(Failure::usage("--file cannot be combined with --listen"));
         }
     };
+    let is_insecure = matches.opt_present("insecure");
+    match &source {
+        Source::Connections(addresses) if !is_insecure => require_loopback(addresses)?,
+        Source::Stdin | Source::File(_) if is_insecure => {
+            return Err(Failure::usage("--insecure requires --listen"));
+        }
+        _ => {}
+    }
     let target = Target {
         stream: stream.clone(),
         length_max,
         from: matches.opt_str("from"),
     };
     Ok((target, source))
+}
+
+/// Checks that other machines reach none of the addresses. Clients do not log in, and append with the permissions of
+/// this process.
+fn require_loopback(addresses: &[SocketAddr]) -> Result<(), Failure> {
+    let is_reachable = |address: &&SocketAddr| !address.ip().to_canonical().is_loopback();
+    match addresses.iter().find(is_reachable) {
+        Some(address) => Err(Failure::usage(format!(
+            "--listen: other machines could append lines at {address} without a password; use a loopback address, \
+             run marline feed on those machines, or add --insecure"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// The addresses of `PORT` or `ADDRESS:PORT`.

@@ -12,7 +12,8 @@ import threading
 import time
 
 from support.cluster import Cluster
-from support.harness import check, contains, equal, scenario
+from support.harness import check, contains, equal, run, scenario
+from support.hosts import run_program_in_hub
 from support.live_data import Tool, entries, lines, postgresql, shell
 from support.server import ROOT, Server, eventually, free_port, marline_binary, patience
 
@@ -164,6 +165,30 @@ def feed_reports_long_lines_and_other_errors(server):
         code, text = feed(b"a\n", *args)
         equal(code, 2, f"exit code of {args}")
         contains(text, message)
+
+
+def check_listeners():
+    """Runs in a network namespace of its own."""
+    run("ip", "link", "set", "lo", "up")
+    with Server() as server:
+        port = free_port()
+        for address in ("0.0.0.0", "[::]", "192.0.2.9", "[::ffff:192.0.2.9]"):
+            with Tool(server, "feed", "log", "--listen", f"{address}:{port}") as feed:
+                equal(feed.process.wait(patience(20)), 2, address)
+                contains(feed.messages, "without a password")
+        with Tool(server, "feed", "log", "--insecure") as feed:
+            equal(feed.process.wait(patience(20)), 2, "--insecure without --listen")
+        for host, options in (("127.0.0.2", [f"127.0.0.2:{port}"]), ("127.0.0.3", [f"0.0.0.0:{port}", "--insecure"])):
+            with Tool(server, "feed", "log", "--listen", *options) as feed:
+                eventually(lambda: "waiting for lines" in feed.messages, "the tool does not listen")
+                equal(run("nc", "-N", host, port, input=f"{host}\n"), "1\n")
+                feed.stop()
+        equal(lines(server, "log"), [b"127.0.0.2", b"127.0.0.3"])
+
+
+@scenario(only_marline=True)
+def feed_listens_for_other_machines_only_with_insecure():
+    run_program_in_hub("from scenarios.jobs import live_data; live_data.check_listeners()")
 
 
 def windows_of(server, stream):
