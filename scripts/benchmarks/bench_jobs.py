@@ -56,7 +56,7 @@ def words(benchmark):
     """Words are counted by mawk, in parts of 64 MB."""
     rng, dictionary = random.Random(1), pathlib.Path("/usr/share/dict/words").read_text().split()
     with tempfile.NamedTemporaryFile(mode="w", suffix=".txt") as file, Server(options=["--sync", "1s"], data="data") as server, \
-            Worker([server], "count", "mawk", COUNT), Worker([server], "total", "mawk", TOTAL):
+            Worker([server], "count", "mawk", COUNT, options=["--private-files"]), Worker([server], "total", "mawk", TOTAL):
         weights = [1 / rank for rank in range(1, len(dictionary) + 1)]
         texts = [" ".join(rng.choices(dictionary, weights, k=1_200_000))[:9_999_999] for _ in range(5)]
         texts = [re.sub("((?:[^ ]+ ){11}[^ ]+) ", "\\1\n", text) + "\n" for text in texts]
@@ -118,24 +118,37 @@ def resp(*words):
 def tasks_of_programs(server, programs):
     """The requests of `marline work` and of a client that adds tasks, one at a time. Each client belongs to one of the programs."""
     text = (ROOT / "src/programs/jobs/scripts.rs").read_text()
-    script = re.search('const FINISH: &str = r"(.*?)"', text, re.DOTALL)[1].strip()
-    sha = server.call("SCRIPT", "LOAD", script)
-    keys = [[f"marline:{kind}:{{{name}}}{job}" for kind, job in (("tasks", ""), ("job", ":a"), ("results", ":a"))] for name in range(programs)]
-    for tasks, job, _ in keys:
-        server.call("XGROUP", "CREATE", tasks, "workers", 0, "MKSTREAM")
-        server.call("HSET", job, "tasks", 10**9, "planned", 1)
+    submit, load, finish = (server.call("SCRIPT", "LOAD", re.search(f'const {name}: &str = r"(.*?)"', text, re.DOTALL)[1].strip())
+                            for name in ("SUBMIT", "LOAD", "FINISH"))
     clients = itertools.count()
 
-    def put(reply, state):
-        state["task"] = (re.findall(rb"\d{10,}-\d+", reply) or ["0-1"])[0]
-        state.setdefault("number", next(clients))
-        return resp("XADD", keys[state["number"] % programs][0], "*", "job", "a", "task", 1, "input", TASK)
+    def keys(state, *kinds):
+        """Each client adds its tasks to a job of its own."""
+        tag = f"{{{state['number'] % programs}}}"
+        return [f"marline:tasks:{tag}" if kind == "tasks" else f"marline:{kind}:{tag}:{state['job']}" for kind in kinds]
 
-    def finish(_, state):
+    for name in range(programs):
+        server.call("XGROUP", "CREATE", f"marline:tasks:{{{name}}}", "workers", 0, "MKSTREAM")
+
+    def put(_, state):
+        if "number" not in state:
+            state.update(number=next(clients), added=0, task="0-1")
+            state["job"] = state["number"]
+            server.call("HSET", *keys(state, "job"), "state", "running", "tasks", 0)
+        own = {**state, "job": state["number"]}
+        state["added"] += 1
+        return resp("EVALSHA", submit, 3, *keys(own, "tasks", "job", "inputs"), own["job"], state["added"] - 1, 604800, TASK)
+
+    def take(_, state):
         """Finishes the client's task, if it has one, and takes the next one."""
         words = [state["task"], 1, "", "", 0, 604800, state["number"]]
-        return resp("EVALSHA", sha, 3, *keys[state["number"] % programs], *words)
-    return [put, finish]
+        return resp("EVALSHA", finish, 4, *keys(state, "tasks", "job", "results", "inputs"), *words)
+
+    def read(reply, state):
+        if taken := re.search(rb"(\d{10,}-\d+).*?job\r\n\$\d+\r\n(\d+)", reply, re.DOTALL):
+            state.update(task=taken[1], job=int(taken[2]))
+        return resp("EVALSHA", load, 2, *keys(state, "job", "inputs"), state["task"], 1)
+    return [put, take, read]
 
 
 def queue(benchmark):

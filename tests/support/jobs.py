@@ -16,13 +16,17 @@ def addresses(*nodes):
 
 
 class Worker:
-    """`marline work`, in a process group of its own."""
+    """`marline work`, by default in the directory that has all temporary files."""
 
-    def __init__(self, nodes, name, *program, options=()):
+    def __init__(self, nodes, name, *program, options=(), cwd=None):
         self.log = tempfile.TemporaryFile()  # noqa: SIM115 (open as long as the worker runs)
         command = [marline_binary(), "work", *addresses(*nodes), name, *options, "--", *program]
         self.process = subprocess.Popen(
-            list(map(str, command)), stdin=subprocess.DEVNULL, stdout=self.log, stderr=self.log
+            list(map(str, command)),
+            stdin=subprocess.DEVNULL,
+            stdout=self.log,
+            stderr=self.log,
+            cwd=cwd or tempfile.gettempdir(),
         )
         eventually(lambda: "offering" in self.text() or self.process.poll() is not None, "the worker has not started")
 

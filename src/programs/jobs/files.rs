@@ -5,6 +5,7 @@
 //! task.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
@@ -53,8 +54,13 @@ fn version(file: &Metadata) -> (u64, i64) {
     (file.len(), file.mtime())
 }
 
-/// The files of a pattern, in the order of their names; with all files in a directory and below it. A file with
-/// symbolic links to it is returned once.
+/// Whether a name begins with a dot.
+pub(super) fn is_hidden(name: &OsStr) -> bool {
+    name.as_encoded_bytes().starts_with(b".")
+}
+
+/// The files of a pattern, in the order of their names; with all files in a directory and below it. As in a shell, a
+/// hidden file must be named. A file with symbolic links to it is returned once.
 pub(super) fn find(pattern: &str) -> Result<Vec<PathBuf>, String> {
     let (mut files, mut seen) = (Vec::new(), BTreeSet::new());
     // A file whose name has the characters of patterns is found by its name.
@@ -62,13 +68,13 @@ pub(super) fn find(pattern: &str) -> Result<Vec<PathBuf>, String> {
         add_files(Path::new(pattern), &mut files, &mut seen)?;
         return Ok(files);
     }
+    let has_hidden_name = |path: &Path| path.file_name().is_some_and(is_hidden);
     let paths = glob::glob(pattern).map_err(|error| format!("{pattern}: {error}"))?;
     for path in paths {
-        add_files(
-            &path.map_err(|error| error.to_string())?,
-            &mut files,
-            &mut seen,
-        )?;
+        let path = path.map_err(|error| error.to_string())?;
+        if !has_hidden_name(&path) || has_hidden_name(Path::new(pattern)) {
+            add_files(&path, &mut files, &mut seen)?;
+        }
     }
     match files.is_empty() {
         true => Err(format!("{pattern}: there is no such file")),
@@ -94,15 +100,16 @@ fn add_files(
     let entries = entries.map(|entry| entry.map(|entry| entry.path()));
     let mut entries: Vec<PathBuf> = entries.collect::<Result<_, _>>().map_err(failed)?;
     entries.sort();
-    let is_hidden = |entry: &&PathBuf| {
+    entries.retain(|entry| !entry.file_name().is_some_and(is_hidden));
+    let is_marker = |entry: &&PathBuf| {
         let name = entry.file_name().unwrap_or_default();
-        matches!(name.as_encoded_bytes(), [b'.' | b'_', ..])
+        name.as_encoded_bytes().starts_with(b"_")
     };
-    if let Some(hidden) = entries.iter().find(is_hidden) {
+    if let Some(marker) = entries.iter().find(is_marker) {
         log::warn!(
-            "{} is part of the input, like all names in the directory that begin with '.' or '_'; a pattern such as \
-             '*.csv' selects files",
-            hidden.display()
+            "{} is part of the input, like all names in the directory that begin with '_'; a pattern such as '*.csv' \
+             selects files",
+            marker.display()
         );
     }
     entries
@@ -125,12 +132,17 @@ struct Form {
 }
 
 impl Form {
-    /// Examines the beginning of a file. What cannot be read is left to the worker, which may have other permissions.
-    fn of(path: &Path) -> Form {
+    /// Examines the beginning of the file at `path`. What cannot be read is left to the worker, which may have other
+    /// permissions.
+    fn of(path: &Path, file: Option<&File>) -> Form {
         let head = |compression: Option<Compression>| {
             let mut head = Vec::new();
-            let content = File::open(path).map(|file| content(file, compression));
-            let _ = content.and_then(|it| it.take(LINE_END_BYTES as u64).read_to_end(&mut head));
+            if let Some(mut file) = file
+                && file.rewind().is_ok()
+            {
+                let mut content = content(file, compression).take(LINE_END_BYTES as u64);
+                let _ = content.read_to_end(&mut head);
+            }
             head
         };
         let stored = head(None);
@@ -189,7 +201,8 @@ pub(super) fn cut(path: &Path, split: u64, decoding: Decoding) -> io::Result<Vec
             "it is not a regular file; --input - reads stdin",
         ));
     }
-    let (form, length) = (Form::of(path), file.len());
+    let form = Form::of(path, File::open(path).ok().as_ref());
+    let length = file.len();
     if decoding != Decoding::Raw && (form.is_archive || form.is_binary) {
         log::warn!(
             "{}: an archive or another binary file, whose content is not extracted for the program; with --raw there \
@@ -282,7 +295,8 @@ impl FileRange {
                 false => Box::new(self.lines(file, 0)?),
             });
         };
-        let form = Form::of(&self.path);
+        let form = Form::of(&self.path, Some(file));
+        file.rewind()?;
         if self.is_whole() {
             return Ok(Box::new(text::lines(content(file, form.compression))));
         }

@@ -1,9 +1,7 @@
 //! The inputs of tasks: how sources become inputs, and how an input is stored in its task.
 
-use std::fs;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::files::{self, Decoding, FileRange};
 use super::job::JobId;
@@ -34,15 +32,6 @@ pub(super) enum Input {
 }
 
 impl Input {
-    /// Whether it is a part of this file, under any of its names.
-    pub(super) fn is_part_of(&self, path: &Path) -> bool {
-        let Input::File(range) = self else {
-            return false;
-        };
-        let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
-        identity(path).is_some_and(|it| identity(&range.path) == Some(it))
-    }
-
     pub(super) fn encode(&self) -> Vec<u8> {
         let word = |text: &str| text.as_bytes().to_vec();
         let words = match self {
@@ -226,6 +215,7 @@ fn stream(key: &str, queue: &mut Queue) -> Result<Option<Input>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::jobs::job::Owner;
 
     #[test]
     fn inputs_are_equal_after_decoding() {
@@ -251,7 +241,7 @@ mod tests {
                 first: "5".to_owned(),
                 last: "9-3".to_owned(),
             },
-            Input::Results(JobId::new("word-count")),
+            Input::Results(JobId::new("word-count", &Owner::of_user("ann-b@x:{1}"))),
         ] {
             assert_eq!(Input::decode(&input.encode()), Some(input));
         }

@@ -177,7 +177,7 @@ fn log(id: &JobId, task: Option<u64>, queue: &mut Queue) -> Result<Vec<u8>, Fail
 fn cancel(id: &JobId, queue: &mut Queue) -> Result<Vec<u8>, Failure> {
     let job = find(id, queue)?;
     queue.cancel(id)?;
-    if let Ok(reduce) = JobId::parse(job.text("reduce")) {
+    if let Some(reduce) = id.reduce(&job) {
         queue.cancel(&reduce)?;
     }
     Ok(format!("{} was cancelled\n", id.as_str()).into_bytes())

@@ -243,7 +243,7 @@ impl Map {
             )));
         }
         self.print(&format!("{} is running", self.job.as_str()));
-        let reduce = JobId::parse(state.text("reduce")).ok();
+        let reduce = self.job.reduce(&state);
         if let Some(reduce) = &reduce {
             self.wait(&self.job.clone())?;
             start_reduce(&self.job, &mut self.queue)?;
@@ -265,7 +265,7 @@ impl Map {
             None => Err(Failure::error(format!(
                 "there is no job {id}: marline jobs lists them"
             ))),
-            Some(state) if state.text("state") == "running" => Ok(state),
+            Some(state) if state.is_running() => Ok(state),
             Some(state) if state.is_cancelled() => {
                 Err(Failure::error(format!("{id} was cancelled")))
             }
@@ -399,12 +399,9 @@ impl Map {
     /// Deletes the results after they were delivered.
     fn forget(&mut self) -> Result<(), Error> {
         let state = self.queue.job(&self.job)?.unwrap_or_default();
-        for job in [
-            Some(self.job.clone()),
-            JobId::parse(state.text("reduce")).ok(),
-        ]
-        .into_iter()
-        .flatten()
+        for job in [Some(self.job.clone()), self.job.reduce(&state)]
+            .into_iter()
+            .flatten()
         {
             self.queue.conclude(&job)?;
         }

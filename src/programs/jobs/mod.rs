@@ -4,10 +4,11 @@
 //! run a program on them.
 //!
 //! - [`program`]: runs a program with an input and an output, within limits.
-//! - `job`: names and states of jobs. `queue`: tasks and jobs as keys of a cluster, and `scripts` that change them.
+//! - `job`: names, owners and states. `queue`: tasks and jobs as keys of a cluster, and `scripts` that change them.
 //!   `replies` reads what the cluster returns.
 //! - `input`: the inputs of tasks. `files` and the `blocks` of stdin are cut between lines or CSV `records`, after
-//!   they are decompressed. `source` writes the input of a task to its program.
+//!   they are decompressed. `directories` decides which files a worker opens. `source` writes the input of a task to
+//!   its program.
 //! - `results`: the results of a job in the order of its tasks. `keys` stores them as keys.
 //! - `feed`: the lines of stdin, of connections, or of a `log_file` with its `rotation` and `copies`. `appender`
 //!   stores `lines` exactly once.
@@ -27,6 +28,7 @@ mod arguments;
 mod blocks;
 mod buffering;
 mod copies;
+mod directories;
 mod entries;
 mod feed;
 mod files;
@@ -60,7 +62,7 @@ mod texts;
 mod windows;
 mod work;
 
-use crate::client::error::Error;
+use crate::client::error::{Cause, Error};
 
 const EXIT_ERROR: i32 = 1;
 const EXIT_USAGE: i32 = 2;
@@ -92,6 +94,10 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         match &error {
             Error::Rejected { .. } => Failure::error(error.to_string()),
+            Error::NotApplied {
+                cause: Cause::ErrorReply(text),
+                ..
+            } if text.starts_with(b"NOPERM") => Failure::error(error.to_string()),
             _ => Failure::Exit(EXIT_CONNECT, error.to_string()),
         }
     }

@@ -3,13 +3,18 @@
 //! The tag `{PROGRAM}` puts all keys of a program into one shard, so that each step is one atomic script:
 //!
 //! ```text
-//! marline:tasks:{PROGRAM}       stream: the tasks, with the group `workers`
-//! marline:job:{PROGRAM}:ID      hash: counters and settings of a job
-//! marline:results:{PROGRAM}:ID  stream: one entry for each task that is finished or set aside
-//! marline:log:{PROGRAM}:ID      stream: messages of the program and reasons of failures
-//! marline:part:{PROGRAM}:…      strings: the beginning of a long output
-//! marline:jobs                  hash: the creation times of all jobs
+//! marline:tasks:{PROGRAM}     stream: the job and the number of each task, with the group `workers`
+//! marline:jobs                hash: the creation times of all jobs
+//! OWNER:jobs                  hash: the same for the jobs of one user
+//! OWNER:job:{PROGRAM}:ID      hash: counters and settings of a job
+//! OWNER:inputs:{PROGRAM}:ID   hash: the input of each unfinished task, by the id of its entry
+//! OWNER:results:{PROGRAM}:ID  stream: one entry for each task that is finished or set aside
+//! OWNER:log:{PROGRAM}:ID      stream: messages of the program and reasons of failures
+//! OWNER:part:{PROGRAM}:…      strings: the beginning of a long output
 //! ```
+//!
+//! **Users are separated.** `OWNER` is the [prefix of a user](Owner::key). All users append to the first two keys.
+//! These therefore hold no data, and an entry is a task only if its job has an input under the id of the entry.
 //!
 //! **A task is finished once.** A worker that has finished a task acknowledges its entry, and only the first
 //! acknowledgement stores a result. So a script can be repeated if its outcome is unknown, and a worker that was
@@ -24,7 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::job::{Job, JobId};
+use super::job::{Job, JobId, Owner};
 use super::replies::{
     Entry, contains, entries, entry_of, fields, is_temporary, is_temporary_reply, lossy, number,
 };
@@ -35,8 +40,6 @@ use crate::client::error::{Cause, Error};
 use crate::compact::{CollectMap, CompactSort};
 use crate::wire::decode::Value;
 
-/// The hash with the creation time of each job, in ms since the Unix epoch.
-const JOBS_KEY: &str = "marline:jobs";
 /// After this time without a sign of life from its worker, a task is taken over.
 const SILENCE: Duration = Duration::from_secs(10);
 /// Time between two searches for tasks of silent workers.
@@ -60,6 +63,41 @@ const ATTEMPTS_MAX: &str = "4";
 
 fn tasks_key(program: &str) -> String {
     format!("marline:tasks:{{{program}}}")
+}
+
+/// The hash with the creation time of each job of a user, in ms since the Unix epoch. That of the default user lists
+/// the jobs of all users.
+fn jobs_key(owner: &Owner) -> String {
+    owner.key("jobs")
+}
+
+/// An entry of the stream of tasks that a worker has taken. [`Queue::load`] returns its task.
+#[derive(Debug)]
+pub(super) struct Claim {
+    entry: Entry,
+    /// Number of workers that have taken it and not reported.
+    pub(super) silent_workers: u64,
+    /// The consumer that had it before; empty if there was none.
+    pub(super) previous: String,
+}
+
+impl Claim {
+    /// An entry that no worker had before.
+    fn first(entry: Entry) -> Claim {
+        Claim {
+            entry,
+            silent_workers: 0,
+            previous: String::new(),
+        }
+    }
+}
+
+/// A task that is running.
+#[derive(Debug, Clone)]
+pub(super) struct Lease {
+    pub(super) consumer: String,
+    pub(super) entry: String,
+    pub(super) job: JobId,
 }
 
 /// A task that a worker has taken.
@@ -208,6 +246,12 @@ impl Queue {
         }
     }
 
+    /// The owner of the jobs that this connection starts.
+    pub(super) fn owner(&mut self) -> Result<Owner, Error> {
+        let user = self.call(&["ACL", "WHOAMI"])?;
+        Ok(Owner::of_user(user.text().unwrap_or_default()))
+    }
+
     /// Creates a job with these fields, without tasks.
     pub(super) fn create(
         &mut self,
@@ -218,11 +262,14 @@ impl Queue {
         self.prepare(job.program())?;
         let (key, now) = (job.key("job"), now_ms.to_string());
         let mut words = vec!["HSET", &key, "state", "running", "tasks", "0", "done", "0"];
-        words.extend(["failed", "0", "created", &now]);
+        words.extend(["failed", "0", "created", &now, "separate_inputs", "1"]);
         words.extend(fields.iter().flat_map(|(name, value)| [*name, *value]));
         self.call(&words)?;
         self.call(&["EXPIRE", &key, KEPT_SECONDS])?;
-        self.call(&["HSET", JOBS_KEY, job.as_str(), &now])?;
+        self.call(&["HSETNX", &jobs_key(&Owner::default()), job.as_str(), &now])?;
+        if !job.owner().is_default() {
+            self.call(&["HSETNX", &jobs_key(job.owner()), job.as_str(), &now])?;
+        }
         Ok(())
     }
 
@@ -234,9 +281,15 @@ impl Queue {
         inputs: &[Vec<u8>],
     ) -> Result<bool, Error> {
         let (tasks, first) = (tasks_key(job.program()), first.to_string());
-        let mut args = vec![job.as_str().as_bytes(), first.as_bytes()];
+        let mut args = [job.as_str(), &first, KEPT_SECONDS]
+            .map(str::as_bytes)
+            .to_vec();
         args.extend(inputs.iter().map(Vec::as_slice));
-        let reply = self.eval(scripts::SUBMIT, &[&tasks, &job.key("job")], &args)?;
+        let reply = self.eval(
+            scripts::SUBMIT,
+            &[&tasks, &job.key("job"), &job.key("inputs")],
+            &args,
+        )?;
         Ok(reply == Value::Int(1))
     }
 
@@ -255,9 +308,14 @@ impl Queue {
         Ok((!fields.is_empty()).then_some(Job { fields }))
     }
 
-    /// Returns all jobs, the oldest first, and forgets those that have expired.
+    /// Returns the jobs of all users, or without the permission for that the own ones; the oldest first. Forgets those
+    /// that have expired.
     pub(super) fn jobs(&mut self) -> Result<Vec<(JobId, Job)>, Error> {
-        let value = self.call(&["HGETALL", JOBS_KEY])?;
+        let mut key = jobs_key(&Owner::default());
+        if self.eval(scripts::MAY_READ, &[], &[key.as_bytes()])? != Value::Int(1) {
+            key = jobs_key(&self.owner()?);
+        }
+        let value = self.call(&["HGETALL", &key])?;
         let mut found = Vec::new();
         for name in fields(value).into_keys() {
             let Ok(id) = JobId::parse(&name) else {
@@ -265,15 +323,15 @@ impl Queue {
             };
             match self.job(&id)? {
                 Some(job) => found.push((id, job)),
-                None => drop(self.call(&["HDEL", JOBS_KEY, &name])?),
+                None => drop(self.call(&["HDEL", &key, &name])?),
             }
         }
         found.compact_sort_by_key(|(_, job)| job.number("created"));
         Ok(found)
     }
 
-    /// Takes a task, and waits up to a second for one.
-    pub(super) fn take(&mut self, program: &str, consumer: &str) -> Result<Option<Task>, Error> {
+    /// Takes an entry, and waits up to a second for one.
+    pub(super) fn take(&mut self, program: &str, consumer: &str) -> Result<Option<Claim>, Error> {
         let key = tasks_key(program);
         match self.take_once(&key, consumer) {
             Err(Error::Rejected { text, .. })
@@ -292,12 +350,12 @@ impl Queue {
         }
     }
 
-    fn take_once(&mut self, key: &str, consumer: &str) -> Result<Option<Task>, Error> {
+    fn take_once(&mut self, key: &str, consumer: &str) -> Result<Option<Claim>, Error> {
         let searched = self.searched;
         if !self.is_uncertain && searched.is_none_or(|at| at.elapsed() >= TAKEOVER_INTERVAL) {
-            let task = self.take_over(key, consumer)?;
-            if task.is_some() {
-                return Ok(task);
+            let claim = self.take_over(key, consumer)?;
+            if claim.is_some() {
+                return Ok(claim);
             }
             self.searched = Some(Instant::now());
         }
@@ -319,46 +377,81 @@ impl Queue {
         words.extend(["BLOCK", BLOCK_MS, "STREAMS", key, id]);
         let entry = entries(self.client.call(&words)?).into_iter().next();
         self.is_uncertain = false;
-        Ok(entry.and_then(|(entry, fields)| task(entry, &fields, 1)))
+        Ok(entry.map(Claim::first))
     }
 
-    fn take_over(&mut self, key: &str, consumer: &str) -> Result<Option<Task>, Error> {
+    fn take_over(&mut self, key: &str, consumer: &str) -> Result<Option<Claim>, Error> {
         let silence = SILENCE.as_millis().to_string();
-        let args = [consumer, &silence, KEPT_SECONDS].map(str::as_bytes);
-        let script = [scripts::COMMON, scripts::TAKE_OVER].concat();
-        let reply = self
-            .client
-            .call(&scripts::eval_words(&script, "1", &[key], &args))?;
-        let Value::Array(reply) = reply else {
+        let args = [consumer, &silence].map(str::as_bytes);
+        let words = scripts::eval_words(scripts::TAKE_OVER, "1", &[key], &args);
+        let Value::Array(reply) = self.client.call(&words)? else {
             return Ok(None);
         };
-        let [entry, owner, Value::Int(attempt)] = &reply[..] else {
+        let [entry, previous, Value::Int(count)] = &reply[..] else {
             return Ok(None);
         };
-        let task = entry_of(entry.clone())
-            .and_then(|(entry, fields)| task(entry, &fields, attempt.unsigned_abs()));
-        if let (Some(task), Some(owner)) = (&task, owner.text().filter(|owner| *owner != "retry")) {
-            log::warn!(
-                "{} task {}: continuing for {owner}, which is silent",
-                task.job.as_str(),
-                task.number
-            );
-        }
-        Ok(task)
+        Ok(entry_of(entry.clone()).map(|entry| Claim {
+            entry,
+            silent_workers: count.unsigned_abs(),
+            previous: previous.text().unwrap_or_default().to_owned(),
+        }))
     }
 
-    /// Renews the leases of running tasks: pairs of consumer and entry. Returns the entries that belong to others, or
-    /// to a cancelled job.
-    pub(super) fn renew(
-        &mut self,
-        program: &str,
-        running: &[(String, String)],
-    ) -> Result<Vec<String>, Error> {
-        let args = running
+    /// Returns the task of an entry in the stream of `program`. Removes the entry instead if its job has ended, or has
+    /// not added it.
+    pub(super) fn load(&mut self, program: &str, claim: &Claim) -> Result<Option<Task>, Error> {
+        let (entry, fields) = &claim.entry;
+        let job = fields
+            .get("job")
+            .and_then(|id| JobId::parse(&lossy(id)).ok());
+        let job = job.filter(|job| job.program() == program);
+        let (Some(job), Some(number)) = (job, number::<u64>(fields, "task")) else {
+            return self.remove_entry(program, entry).map(|()| None);
+        };
+        let reply = self.eval(
+            scripts::LOAD,
+            &[&job.key("job"), &job.key("inputs")],
+            &[entry.as_bytes(), number.to_string().as_bytes()],
+        )?;
+        let Value::Array(mut reply) = reply else {
+            return self.remove_tasks(&job).map(|()| None);
+        };
+        let (failures, input) = match (&mut reply[..], fields.get("input")) {
+            ([Value::Int(failures), Value::Bulk(input), _], _) => {
+                (*failures, std::mem::take(input))
+            }
+            // A job of 0.14.0 has its inputs in the entries.
+            ([Value::Int(failures), _, Value::Int(1)], Some(input)) => (*failures, input.clone()),
+            _ => return self.remove_entry(program, entry).map(|()| None),
+        };
+        Ok(Some(Task {
+            entry: entry.clone(),
+            job,
+            number,
+            attempt: failures
+                .unsigned_abs()
+                .saturating_add(claim.silent_workers + 1),
+            input,
+        }))
+    }
+
+    fn remove_entry(&mut self, program: &str, entry: &str) -> Result<(), Error> {
+        let key = tasks_key(program);
+        log::warn!("removing the entry {entry} of {key}: no job has added it");
+        self.eval(scripts::REMOVE_ENTRY, &[&key], &[entry.as_bytes()])
+            .map(drop)
+    }
+
+    /// Renews the leases of running tasks. Returns the entries that belong to others, or to a cancelled job.
+    pub(super) fn renew(&mut self, program: &str, leases: &[Lease]) -> Result<Vec<String>, Error> {
+        let mut keys = vec![tasks_key(program)];
+        keys.extend(leases.iter().map(|lease| lease.job.key("job")));
+        let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+        let args = leases
             .iter()
-            .flat_map(|(consumer, entry)| [consumer, entry]);
+            .flat_map(|lease| [&lease.consumer, &lease.entry]);
         let args: Vec<&[u8]> = args.map(String::as_bytes).collect();
-        match self.eval(scripts::RENEW, &[&tasks_key(program)], &args)? {
+        match self.eval(scripts::RENEW, &keys, &args)? {
             Value::Array(lost) => Ok(lost
                 .iter()
                 .filter_map(|it| Some(it.text()?.to_owned()))
@@ -375,14 +468,14 @@ impl Queue {
         number: u64,
         part: &[u8],
     ) -> Result<(), Error> {
-        let key = part_key(task.job.program(), prefix, number);
+        let key = task.job.part_key(prefix, number);
         let words = [b"SET", key.as_bytes(), part, b"EX", KEPT_SECONDS.as_bytes()];
         self.call(&words).map(drop)
     }
 
     /// Deletes the parts of an output that will not be finished.
     pub(super) fn discard(&mut self, job: &JobId, output: &Output) -> Result<(), Error> {
-        let keys = (0..output.parts).map(|number| part_key(job.program(), &output.prefix, number));
+        let keys = (0..output.parts).map(|number| job.part_key(&output.prefix, number));
         let words: Vec<String> = std::iter::once("DEL".to_owned()).chain(keys).collect();
         match output.parts {
             0 => Ok(()),
@@ -397,11 +490,12 @@ impl Queue {
         task: &Task,
         output: &Output,
         consumer: &str,
-    ) -> Result<(bool, Option<Task>), Error> {
+    ) -> Result<(bool, Option<Claim>), Error> {
         let keys = [
             tasks_key(task.job.program()),
             task.job.key("job"),
             task.job.key("results"),
+            task.job.key("inputs"),
         ];
         let keys = keys.each_ref().map(String::as_str);
         let (number, parts) = (task.number.to_string(), output.parts.to_string());
@@ -421,7 +515,7 @@ impl Queue {
             // The next task may be one of a silent worker.
             args[6] = b"";
         }
-        let words = scripts::eval_words(scripts::FINISH, "3", &keys, &args);
+        let words = scripts::eval_words(scripts::FINISH, "4", &keys, &args);
         let reply = match self.client.call(&words) {
             Err(error) if is_temporary(&error) => {
                 self.is_uncertain = true;
@@ -437,7 +531,7 @@ impl Queue {
         let next = next.into_iter().next();
         Ok((
             reply.first() == Some(&Value::Int(2)),
-            next.and_then(|(entry, fields)| self::task(entry, &fields, 1)),
+            next.map(Claim::first),
         ))
     }
 
@@ -466,7 +560,6 @@ impl Queue {
         let args = [
             task.entry.as_bytes(),
             consumer.as_bytes(),
-            task.job.as_str().as_bytes(),
             number.as_bytes(),
             attempts.as_bytes(),
             reason.as_bytes(),
@@ -474,13 +567,15 @@ impl Queue {
             KEPT_SECONDS.as_bytes(),
             silence.as_bytes(),
         ];
-        let keys = [tasks_key(task.job.program())];
-        self.eval(
-            &[scripts::COMMON, scripts::FAIL].concat(),
-            &[&keys[0]],
-            &args,
-        )
-        .map(drop)
+        let keys = [
+            tasks_key(task.job.program()),
+            task.job.key("job"),
+            task.job.key("results"),
+            task.job.key("inputs"),
+            task.job.key("log"),
+        ];
+        self.eval(scripts::FAIL, &keys.each_ref().map(String::as_str), &args)
+            .map(drop)
     }
 
     /// Returns results after the entry `after`, and waits up to a second for one.
@@ -508,7 +603,7 @@ impl Queue {
         output: &Output,
         number: u64,
     ) -> Result<Option<Vec<u8>>, Error> {
-        let key = part_key(job.program(), &output.prefix, number);
+        let key = job.part_key(&output.prefix, number);
         match self.call(&["GET", &key])? {
             Value::Bulk(part) => Ok(Some(part)),
             _ => Ok(None),
@@ -537,9 +632,16 @@ impl Queue {
             .collect())
     }
 
-    /// Removes the tasks of a job, and ends those that are running.
+    /// Deletes the inputs and results of a job. Workers then end its programs and remove its entries, which the owner
+    /// may not do: the stream has those of other users too.
     pub(super) fn cancel(&mut self, job: &JobId) -> Result<(), Error> {
         self.set(job, "state", "cancelled")?;
+        self.call(&["DEL", &job.key("inputs")])?;
+        self.delete_results(job)
+    }
+
+    /// Removes the entries of a job that has ended.
+    pub(super) fn remove_tasks(&mut self, job: &JobId) -> Result<(), Error> {
         let (key, mut start) = (tasks_key(job.program()), "-".to_owned());
         while let Some(last) = self
             .eval(
@@ -551,13 +653,19 @@ impl Queue {
         {
             start = format!("({last}");
         }
-        self.delete_results(job)
+        Ok(())
     }
 
     /// Repeats the tasks that were set aside. Returns their number, or `None` if the job was cancelled.
     pub(super) fn retry(&mut self, job: &JobId) -> Result<Option<u64>, Error> {
-        let keys = [tasks_key(job.program()), job.key("job"), job.key("results")];
-        let reply = self.eval(scripts::RETRY, &keys.each_ref().map(String::as_str), &[])?;
+        let keys = [
+            tasks_key(job.program()),
+            job.key("job"),
+            job.key("results"),
+            job.key("inputs"),
+        ];
+        let keys = keys.each_ref().map(String::as_str);
+        let reply = self.eval(scripts::RETRY, &keys, &[job.as_str().as_bytes()])?;
         match reply {
             Value::Int(count) => Ok(u64::try_from(count).ok()),
             _ => Ok(None),
@@ -629,20 +737,6 @@ impl Queue {
             result => result.map(drop),
         }
     }
-}
-
-fn part_key(program: &str, prefix: &str, number: u64) -> String {
-    format!("marline:part:{{{program}}}:{prefix}:{number}")
-}
-
-fn task(entry: String, fields: &BTreeMap<String, Vec<u8>>, attempt: u64) -> Option<Task> {
-    Some(Task {
-        entry,
-        job: JobId::parse(&lossy(fields.get("job")?)).ok()?,
-        number: number(fields, "task")?,
-        attempt,
-        input: fields.get("input")?.clone(),
-    })
 }
 
 fn result((entry, mut fields): Entry) -> Option<TaskResult> {

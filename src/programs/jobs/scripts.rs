@@ -14,105 +14,114 @@ pub(super) fn eval_words<'a>(
     words
 }
 
-/// Adds tasks to a running job if it has exactly `ARGV[2]` tasks. KEYS: tasks, job. ARGV: id, first number, inputs.
+/// Returns 1 if the user may read a hash. Unlike an attempt, this logs no denial. ARGV: key.
+pub(super) const MAY_READ: &str = "return redis.acl_check_cmd('HGETALL', ARGV[1])";
+
+/// Adds tasks to a running job if it has exactly `ARGV[2]` tasks. KEYS: tasks, job, inputs. ARGV: id, first number,
+/// seconds to keep, inputs.
 pub(super) const SUBMIT: &str = r"
 if redis.call('HGET', KEYS[2], 'state') ~= 'running' then return 0 end
 if tonumber(redis.call('HGET', KEYS[2], 'tasks')) == tonumber(ARGV[2]) then
-  for i = 3, #ARGV do
-    redis.call('XADD', KEYS[1], '*', 'job', ARGV[1], 'task', ARGV[2] + i - 3, 'input', ARGV[i])
+  for i = 4, #ARGV do
+    local entry = redis.call('XADD', KEYS[1], '*', 'job', ARGV[1], 'task', ARGV[2] + i - 4)
+    redis.call('HSET', KEYS[3], entry, ARGV[i])
   end
-  redis.call('HINCRBY', KEYS[2], 'tasks', #ARGV - 2)
+  redis.call('HINCRBY', KEYS[2], 'tasks', #ARGV - 3)
+  redis.call('EXPIRE', KEYS[2], ARGV[3])
+  redis.call('EXPIRE', KEYS[3], ARGV[3])
 end
 return 1";
 
+/// Returns for an entry the failures of its task, its input or nil, and whether the job has its inputs in the entries;
+/// nil if the job is not running. KEYS: job, inputs. ARGV: entry, task.
+pub(super) const LOAD: &str = r"
+local job = redis.call('HMGET', KEYS[1], 'state', 'failures:' .. ARGV[2], 'separate_inputs')
+if job[1] ~= 'running' then return false end
+return {tonumber(job[2]) or 0, redis.call('HGET', KEYS[2], ARGV[1]), job[3] and 0 or 1}";
+
 /// Stores the result of a task unless it has one, and gives the next task to a consumer, unless that is empty. Returns
-/// 2 if it was the last task of the job, 1 if not, 0 if there was a result, and the reply to XREADGROUP. KEYS: tasks,
-/// job, results. ARGV: entry, task, output, prefix of the parts, number of parts, seconds to keep, consumer.
+/// 2 if it was the last task of the job, 1 if not, 0 if nothing was stored, and the reply to XREADGROUP. KEYS: tasks,
+/// job, results, inputs. ARGV: entry, task, output, prefix of the parts, number of parts, seconds to keep, consumer.
 pub(super) const FINISH: &str = r"
 local state = 0
+local job = redis.call('HMGET', KEYS[2], 'tasks', 'planned', 'state')
 if redis.call('XACK', KEYS[1], 'workers', ARGV[1]) == 1 then
   redis.call('XDEL', KEYS[1], ARGV[1])
-  redis.call('XADD', KEYS[3], '*', 'task', ARGV[2], 'output', ARGV[3], 'prefix', ARGV[4], 'parts', ARGV[5])
-  local done = redis.call('HINCRBY', KEYS[2], 'done', 1)
-  local job = redis.call('HMGET', KEYS[2], 'tasks', 'planned')
-  if done == 1 or done % 100 == 0 or done == tonumber(job[1]) then
-    redis.call('EXPIRE', KEYS[2], ARGV[6])
-    redis.call('EXPIRE', KEYS[3], ARGV[6])
+  if job[3] == 'running' then
+    redis.call('HDEL', KEYS[4], ARGV[1])
+    redis.call('XADD', KEYS[3], '*', 'task', ARGV[2], 'output', ARGV[3], 'prefix', ARGV[4], 'parts', ARGV[5])
+    local done = redis.call('HINCRBY', KEYS[2], 'done', 1)
+    if done == 1 or done % 100 == 0 or done == tonumber(job[1]) then
+      for i = 2, 4 do redis.call('EXPIRE', KEYS[i], ARGV[6]) end
+    end
+    state = job[2] and done == tonumber(job[1]) and 2 or 1
   end
-  state = job[2] and done == tonumber(job[1]) and 2 or 1
 end
 if ARGV[7] == '' then return {state} end
 return {state, redis.call('XREADGROUP', 'GROUP', 'workers', ARGV[7], 'COUNT', 1, 'STREAMS', KEYS[1], '>')}";
 
-/// Functions for scripts that set tasks aside. `KEYS[1]` is the stream of tasks.
-pub(super) const COMMON: &str = r"
-local tag = string.match(KEYS[1], '{.*}')
-local function key(kind, job) return 'marline:' .. kind .. ':' .. tag .. ':' .. job end
-local function record(job, task, reason, messages, kept)
-  redis.call('XADD', key('log', job), 'MAXLEN', '~', 10000, '*', 'task', task, 'reason', reason, 'messages', messages)
-  redis.call('EXPIRE', key('log', job), kept)
-end
-local function set_aside(entry, job, task, reason, kept)
-  redis.call('XACK', KEYS[1], 'workers', entry)
-  local result = redis.call('XADD', key('results', job), '*', 'task', task, 'reason', reason)
-  redis.call('HSET', key('job', job), 'aside:' .. task, entry .. ' ' .. result)
-  redis.call('HINCRBY', key('job', job), 'failed', 1)
-  redis.call('EXPIRE', key('results', job), kept)
-  redis.call('EXPIRE', key('job', job), kept)
-end
-";
-
-/// Reports a failure of the worker that has the task: it is repeated after 1, 2 and 4 s, then set aside. ARGV: entry,
-/// consumer, job, task, maximum number of attempts, reason, messages, seconds to keep, silence in ms.
+/// Reports a failure of the worker that has the task: it is repeated after 1, 2 and 4 s, then set aside. KEYS: tasks,
+/// job, results, inputs, log. ARGV: entry, consumer, task, maximum number of attempts, reason, messages, seconds to
+/// keep, silence in ms.
 pub(super) const FAIL: &str = r"
-local pending = redis.call('XPENDING', KEYS[1], 'workers', ARGV[1], ARGV[1], 1)[1]
+local entry, task, reason, kept = ARGV[1], ARGV[3], ARGV[5], ARGV[7]
+local pending = redis.call('XPENDING', KEYS[1], 'workers', entry, entry, 1)[1]
 if not pending or pending[2] ~= ARGV[2] then return 0 end
-record(ARGV[3], ARGV[4], ARGV[6], ARGV[7], ARGV[8])
-local failures = redis.call('HINCRBY', key('job', ARGV[3]), 'failures:' .. ARGV[4], 1)
-if failures < tonumber(ARGV[5]) then
-  local idle = ARGV[9] - 1000 * 2 ^ (failures - 1)
-  redis.call('XCLAIM', KEYS[1], 'workers', 'retry', 0, ARGV[1], 'IDLE', idle, 'RETRYCOUNT', 0, 'JUSTID')
-else
-  set_aside(ARGV[1], ARGV[3], ARGV[4], ARGV[6], ARGV[8])
+if redis.call('HGET', KEYS[2], 'state') ~= 'running' then
+  redis.call('XACK', KEYS[1], 'workers', entry)
+  redis.call('XDEL', KEYS[1], entry)
+  return 0
 end
+redis.call('XADD', KEYS[5], 'MAXLEN', '~', 10000, '*', 'task', task, 'reason', reason, 'messages', ARGV[6])
+redis.call('EXPIRE', KEYS[5], kept)
+local failures = redis.call('HINCRBY', KEYS[2], 'failures:' .. task, 1)
+if failures < tonumber(ARGV[4]) then
+  local idle = ARGV[8] - 1000 * 2 ^ (failures - 1)
+  redis.call('XCLAIM', KEYS[1], 'workers', 'retry', 0, entry, 'IDLE', idle, 'RETRYCOUNT', 0, 'JUSTID')
+  return 1
+end
+redis.call('XACK', KEYS[1], 'workers', entry)
+if redis.call('HEXISTS', KEYS[4], entry) == 1 then redis.call('XDEL', KEYS[1], entry) end
+local result = redis.call('XADD', KEYS[3], '*', 'task', task, 'reason', reason)
+redis.call('HSET', KEYS[2], 'aside:' .. task, entry .. ' ' .. result)
+redis.call('HINCRBY', KEYS[2], 'failed', 1)
+for i = 2, 4 do redis.call('EXPIRE', KEYS[i], kept) end
 return 1";
 
-/// Gives a task without a sign of life to a consumer. Returns the entry, its previous consumer and the number of the
-/// attempt. ARGV: consumer, silence in ms, seconds to keep.
+/// Gives an entry without a sign of life to a consumer. Returns the entry, its previous consumer and its delivery count
+/// so far. KEYS: tasks. ARGV: consumer, silence in ms.
 pub(super) const TAKE_OVER: &str = r"
 local pending = redis.call('XPENDING', KEYS[1], 'workers', 'IDLE', ARGV[2], '-', '+', 1)[1]
 if not pending then return false end
-local entry, owner, count = pending[1], pending[2], pending[4]
+local entry, previous, count = pending[1], pending[2], pending[4]
 local found = redis.call('XRANGE', KEYS[1], entry, entry)[1]
 if not found then
   redis.call('XACK', KEYS[1], 'workers', entry)
   return false
 end
-local fields = {}
-for i = 1, #found[2], 2 do fields[found[2][i]] = found[2][i + 1] end
-if count >= 3 then
-  local reason = count .. ' workers ended or were unreachable while they ran it, the last one: ' .. owner
-  record(fields.job, fields.task, reason, '', ARGV[3])
-  set_aside(entry, fields.job, fields.task, reason, ARGV[3])
-  return false
-end
 redis.call('XCLAIM', KEYS[1], 'workers', ARGV[1], 0, entry, 'RETRYCOUNT', count + 1, 'JUSTID')
-local failures = redis.call('HGET', key('job', fields.job), 'failures:' .. fields.task) or 0
-return {found, owner, failures + count + 1}";
+return {found, previous, count}";
 
-/// Resets the idle time of tasks that their consumers still have. Returns the entries of all others. ARGV: pairs of
-/// consumer and entry.
+/// Resets the idle time of tasks that their consumers still have, unless their job was cancelled. Returns the entries
+/// of all others. A damaged job does not keep the other leases from being renewed. KEYS: tasks, and the job of each
+/// task. ARGV: the consumer and the entry of each task.
 pub(super) const RENEW: &str = r"
 local lost = {}
-for i = 1, #ARGV, 2 do
-  local pending = redis.call('XPENDING', KEYS[1], 'workers', ARGV[i + 1], ARGV[i + 1], 1)[1]
-  if pending and pending[2] == ARGV[i] then
-    redis.call('XCLAIM', KEYS[1], 'workers', ARGV[i], 0, ARGV[i + 1], 'JUSTID')
+for i = 2, #KEYS do
+  local consumer, entry = ARGV[2 * i - 3], ARGV[2 * i - 2]
+  local pending = redis.call('XPENDING', KEYS[1], 'workers', entry, entry, 1)[1]
+  if pending and pending[2] == consumer and redis.pcall('HGET', KEYS[i], 'state') ~= 'cancelled' then
+    redis.call('XCLAIM', KEYS[1], 'workers', consumer, 0, entry, 'JUSTID')
   else
-    lost[#lost + 1] = ARGV[i + 1]
+    lost[#lost + 1] = entry
   end
 end
 return lost";
+
+/// Removes an entry that is no task. KEYS: tasks. ARGV: entry.
+pub(super) const REMOVE_ENTRY: &str = r"
+redis.call('XACK', KEYS[1], 'workers', ARGV[1])
+return redis.call('XDEL', KEYS[1], ARGV[1])";
 
 /// Removes a consumer, which must not have a task: that would be lost. KEYS: tasks. ARGV: consumer.
 pub(super) const LEAVE: &str = r"
@@ -125,7 +134,7 @@ return 1";
 /// KEYS: tasks. ARGV: job, start.
 pub(super) const REMOVE: &str = r"
 local last = false
-for _, entry in ipairs(redis.call('XRANGE', KEYS[1], ARGV[2], '+', 'COUNT', 20)) do
+for _, entry in ipairs(redis.call('XRANGE', KEYS[1], ARGV[2], '+', 'COUNT', 100)) do
   last = entry[1]
   for i = 1, #entry[2], 2 do
     if entry[2][i] == 'job' and entry[2][i + 1] == ARGV[1] then
@@ -136,7 +145,7 @@ for _, entry in ipairs(redis.call('XRANGE', KEYS[1], ARGV[2], '+', 'COUNT', 20))
 end
 return last";
 
-/// Starts the tasks again that were set aside. Returns their number. KEYS: tasks, job, results.
+/// Starts the tasks again that were set aside. Returns their number. KEYS: tasks, job, results, inputs. ARGV: id.
 pub(super) const RETRY: &str = r"
 if redis.call('HGET', KEYS[2], 'state') ~= 'running' then return -1 end
 local count = 0
@@ -145,9 +154,15 @@ for i = 1, #fields, 2 do
   local task = string.match(fields[i], '^aside:(.*)')
   if task then
     local id, result = string.match(fields[i + 1], '(.*) (.*)')
-    local entry = redis.call('XRANGE', KEYS[1], id, id)[1]
-    redis.call('XADD', KEYS[1], '*', unpack(entry[2]))
-    redis.call('XDEL', KEYS[1], id)
+    local input = redis.call('HGET', KEYS[4], id)
+    if input then
+      redis.call('HSET', KEYS[4], redis.call('XADD', KEYS[1], '*', 'job', ARGV[1], 'task', task), input)
+      redis.call('HDEL', KEYS[4], id)
+    else
+      -- A job of 0.14.0 has its inputs in the entries.
+      redis.call('XADD', KEYS[1], '*', unpack(redis.call('XRANGE', KEYS[1], id, id)[1][2]))
+      redis.call('XDEL', KEYS[1], id)
+    end
     redis.call('XDEL', KEYS[3], result)
     redis.call('HDEL', KEYS[2], fields[i], 'failures:' .. task)
     redis.call('HINCRBY', KEYS[2], 'failed', -1)

@@ -16,15 +16,19 @@ const READ_BYTES: usize = 1 << 20;
 /// Keys that are read at once.
 const KEYS_MAX: usize = 500;
 
-/// Writes the input. `connect` opens a connection for inputs that are in the cluster. Each key and each entry of a
-/// stream is one call of `out`.
+/// Writes the input. `file` is the open file of an [`Input::File`]. `connect` opens a connection for inputs that are in
+/// the cluster. Each key and each entry of a stream is one call of `out`.
 pub(super) fn write(
     input: &Input,
+    file: Option<&File>,
     connect: impl FnOnce() -> io::Result<Queue>,
     out: &mut impl Write,
 ) -> io::Result<()> {
     match input {
-        Input::File(file) => write_file(file, out),
+        Input::File(range) => {
+            let file = file.ok_or_else(|| io::Error::other("the file is not open"))?;
+            write_file(range, file, out)
+        }
         Input::Lines(lines) => out.write_all(lines),
         Input::Keys(keys) => write_values(keys, &mut connect()?, out),
         Input::Stream { key, first, last } => write_entries(key, first, last, &mut connect()?, out),
@@ -55,16 +59,13 @@ fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, reason.into())
 }
 
-fn write_file(range: &FileRange, out: &mut impl Write) -> io::Result<()> {
-    let file = File::open(&range.path).map_err(|error| {
-        let reason = format!("cannot be read on this machine: {error}");
-        io::Error::new(error.kind(), reason)
-    })?;
-    range.check(&file)?;
-    let (mut lines, mut buffer) = (range.open(&file)?, vec![0; READ_BYTES]);
+fn write_file(range: &FileRange, file: &File, out: &mut impl Write) -> io::Result<()> {
+    range.check(file)?;
+    let mut lines = range.open(file)?;
+    let mut buffer = vec![0; READ_BYTES];
     loop {
         match lines.read(&mut buffer) {
-            Ok(0) => return range.check(&file),
+            Ok(0) => return range.check(file),
             Ok(count) => out.write_all(&buffer[..count])?,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => return Err(error),

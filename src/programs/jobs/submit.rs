@@ -40,8 +40,10 @@ impl NewJob {
     pub(super) fn create(&self, queue: &mut Queue) -> Result<JobId, Error> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_millis() as u64;
-        let (job, input) = (JobId::new(&self.name), self.sources.join(" "));
-        let reduce = self.reduce.as_deref().map(JobId::new);
+        let owner = queue.owner()?;
+        let job = JobId::new(&self.name, &owner);
+        let input = self.sources.join(" ");
+        let reduce = self.reduce.as_deref().map(|name| JobId::new(name, &owner));
         let mut fields = vec![("input", input.as_str())];
         if let Some(reduce) = &reduce {
             let input = format!("results of {}", job.as_str());
@@ -148,7 +150,7 @@ impl Tasks<'_> {
     fn add_lines(&mut self, lines: Vec<u8>) -> Result<bool, Error> {
         while self.count >= STDIN_TASKS_MAX {
             let state = self.queue.job(self.job)?.unwrap_or_default();
-            if self.count < STDIN_TASKS_MAX + finished(&state) || state.text("state") != "running" {
+            if self.count < STDIN_TASKS_MAX + finished(&state) || !state.is_running() {
                 break;
             }
             thread::sleep(POLL_INTERVAL);
@@ -157,9 +159,9 @@ impl Tasks<'_> {
     }
 
     /// Reads keys with the permissions of this client, and adds their lines as tasks. A worker must not read them:
-    /// it cannot know which user has stored a task.
+    /// it has other permissions.
     fn copy(&mut self, input: &Input, reader: Queue) -> Result<(), Failure> {
-        let copied = source::write(input, || Ok(reader), self).and_then(|()| self.flush());
+        let copied = source::write(input, None, || Ok(reader), self).and_then(|()| self.flush());
         copied.map_err(|error| Failure::error(format!("{}: {error}", input.describe())))
     }
 }
@@ -190,7 +192,7 @@ pub(super) fn finished(job: &Job) -> u64 {
 /// Starts the job that has the results of a complete job as its input, if there is one. This can be repeated.
 pub(super) fn start_reduce(job: &JobId, queue: &mut Queue) -> Result<(), Error> {
     let state = queue.job(job)?.unwrap_or_default();
-    if let Ok(reduce) = JobId::parse(state.text("reduce"))
+    if let Some(reduce) = job.reduce(&state)
         && state.is_complete()
     {
         queue.submit(&reduce, 0, &[Input::Results(job.clone()).encode()])?;

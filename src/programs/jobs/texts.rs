@@ -6,6 +6,8 @@ use super::arguments::Help;
 pub(super) const WORK: Help = Help {
     options: &[
         ("slots", "N", "programs that run at the same time (default: CPUs; for a stream without --window, 1)"),
+        ("directory", "PATH", "tasks may read the files below it; can be repeated (default: the working directory)"),
+        ("private-files", "", "also read hidden files there, and those with the mode of a secret, such as 0600"),
         ("stall-limit", "SECONDS", "end a program without progress after this time (default 600; 0: never)"),
         ("memory", "BYTES", "memory that each process of the program may use, such as 512mb"),
         ("ok-exit", "CODES", "exit codes that mean success, such as 0,1 for grep (default 0)"),
@@ -23,6 +25,9 @@ program reads the lines of a task from stdin, and prints its results to stdout."
     notes: "
 Clients can only name a program, not choose it or its arguments. Start as many workers as there are
 machines; each needs the files of the jobs under the same paths.
+
+A worker opens only files below its working directory, or below those of --directory; / does not count.
+Links are resolved first. It refuses the data directories of nodes, and files with passwords and keys.
 
 A program that fails is tried four times, on any worker, with pauses of 1, 2 and 4 s. The variables
 MARLINE_JOB, MARLINE_TASK, MARLINE_ATTEMPT and, for files, MARLINE_FILE describe the task. Without
@@ -67,10 +72,10 @@ Usage: marline map NAME --input SOURCE [options]
 Cuts an input into tasks for the workers that offer the program NAME, and prints their results in the
 order of the input.",
     notes: "
-Sources: files, patterns such as 'logs/*.gz', and directories with all their files, which the workers must
-see under the same paths; - for stdin; keys:PREFIX for lines `key TAB value`; stream:KEY for a line of each
-entry. Files are cut at line ends into tasks of about --split bytes; .csv files and inputs with --header
-are cut between records.
+Sources: files, patterns such as 'logs/*.gz', and directories with all but their hidden files, which the
+workers must see under the same paths; - for stdin; keys:PREFIX for lines `key TAB value`; stream:KEY for
+a line of each entry. Files are cut at line ends into tasks of about --split bytes; .csv files and inputs with
+--header are cut between records.
 
 Programs get UTF-8 without a byte order mark, in lines that end in LF. gzip, bzip2, xz and zstd are
 decompressed. Files that are compressed or in UTF-16 are not cut.
@@ -104,8 +109,9 @@ Usage: marline jobs [options] [list]
        marline jobs [options] cancel ID
        marline jobs [options] retry ID
 
-Shows and changes the jobs that `marline map` has started. `log` prints the messages of the program, and why
-attempts have failed. `retry` repeats the tasks that have failed four times.",
+Shows and changes the jobs that `marline map` has started: your own, or with the permission for the keys
+marline:* those of all users. `log` prints the messages of the program, and why attempts have failed. `retry`
+repeats the tasks that have failed four times.",
     notes: "
 Exit codes: 0 success · 1 there is no such job, or it has ended · 2 usage · 4 cannot connect.
 

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -14,9 +13,10 @@ use std::time::Duration;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use super::directories::{Directories, TaskFile};
 use super::input::Input;
 use super::program::{self, Finished, Outcome, Program};
-use super::queue::{Output, Queue, Task};
+use super::queue::{Claim, Lease, Output, Queue, Task};
 use super::submit::start_reduce;
 use super::{Failure, arguments, source, streams, texts};
 use crate::client::builder::Builder;
@@ -34,6 +34,10 @@ const OUTPUT_BYTES_MAX: u64 = 256 << 20;
 const STALL_SECONDS: u64 = 600;
 /// Most programs at the same time. Each takes five threads.
 const SLOTS_MAX: u64 = 4096;
+/// A task is set aside after this many workers have not reported on it, since it may have ended them.
+const SILENT_WORKERS_MAX: u64 = 3;
+/// The options for the inputs of tasks.
+const INPUT_OPTIONS: [&str; 3] = ["directory", "private-files", "read-keys"];
 /// A worker waits for its cluster until it is stopped.
 const PATIENCE: Duration = Duration::MAX;
 
@@ -43,16 +47,22 @@ struct Worker {
     name: String,
     program: Program,
     config: Builder,
-    /// Whether tasks may name keys, which are read with the permissions of the worker.
+    /// Whether tasks of the default user may name keys, which are read with the permissions of the worker.
     reads_keys: bool,
-    /// The files with its password and its key: they would give a submitter its permissions.
-    secrets: Vec<PathBuf>,
+    directories: Directories,
     /// No further task is taken.
     is_draining: Arc<AtomicBool>,
     /// Running programs are ended.
     is_stopped: Arc<AtomicBool>,
-    /// By consumer: the entry of its task, and the flag that ends the program.
-    running: Mutex<BTreeMap<String, (String, Arc<AtomicBool>)>>,
+    /// By consumer: the lease of its task, and the flag that ends the program.
+    running: Mutex<BTreeMap<String, (Lease, Arc<AtomicBool>)>>,
+}
+
+/// The input of a task that a worker runs.
+struct Admitted {
+    input: Input,
+    /// The open file, if the input is a part of one.
+    file: Option<TaskFile>,
 }
 
 /// Runs `marline work` until it is stopped.
@@ -98,18 +108,26 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
         )));
     }
     if let Some(source) = streams::options(&matches)? {
-        if matches.opt_present("read-keys") {
-            return Err(Failure::usage("--read-keys has no effect with --stream"));
+        if let Some(option) = INPUT_OPTIONS.iter().find(|it| matches.opt_present(it)) {
+            return Err(Failure::usage(format!(
+                "--{option} has no effect with --stream"
+            )));
         }
         return streams::run(name, source, program, arguments::client(&matches)?, slots);
     }
     let slots = slots.unwrap_or(processors);
+    let directories = Directories::new(
+        &matches.opt_strs("directory"),
+        client_options::secret_files(&matches).map_err(Failure::usage)?,
+        matches.opt_present("private-files"),
+    );
+    let directories = directories.map_err(Failure::usage)?;
     let worker = Worker {
         name: arguments::name(name)?,
         program,
         config: arguments::client(&matches)?,
         reads_keys: matches.opt_present("read-keys"),
-        secrets: client_options::secret_files(&matches).map_err(Failure::usage)?,
+        directories,
         is_draining: Arc::default(),
         is_stopped: Arc::default(),
         running: Mutex::default(),
@@ -171,7 +189,7 @@ impl Worker {
         }
     }
 
-    fn running(&self) -> MutexGuard<'_, BTreeMap<String, (String, Arc<AtomicBool>)>> {
+    fn running(&self) -> MutexGuard<'_, BTreeMap<String, (Lease, Arc<AtomicBool>)>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -186,8 +204,8 @@ impl Worker {
             thread::park_timeout(RENEW_INTERVAL);
             let running: Vec<_> = self
                 .running()
-                .iter()
-                .map(|(name, (entry, _))| (name.clone(), entry.clone()))
+                .values()
+                .map(|(lease, _)| lease.clone())
                 .collect();
             if running.is_empty() {
                 continue;
@@ -204,7 +222,7 @@ impl Worker {
                     for (_, stop) in self
                         .running()
                         .values()
-                        .filter(|(entry, _)| lost.contains(entry))
+                        .filter(|(lease, _)| lost.contains(&lease.entry))
                     {
                         stop.store(true, Ordering::Relaxed);
                     }
@@ -218,17 +236,17 @@ impl Worker {
         let mut queue = self.connect()?;
         let mut next = None;
         while next.is_some() || !self.is_draining.load(Ordering::Relaxed) {
-            let task = match next.take() {
-                Some(task) => Some(task),
+            let claim = match next.take() {
+                Some(claim) => Some(claim),
                 None => queue.take(&self.name, consumer)?,
             };
-            let Some(task) = task else {
+            let Some(claim) = claim else {
                 continue;
             };
             if self.is_stopped.load(Ordering::Relaxed) {
                 break;
             }
-            let result = self.run_task(&task, consumer, &mut queue);
+            let result = self.run_task(&claim, consumer, &mut queue);
             self.running().remove(consumer);
             match result {
                 // The lease ends, and the task is repeated.
@@ -243,35 +261,44 @@ impl Worker {
         }
     }
 
-    /// Returns the next task if the cluster has assigned one.
+    /// Returns the next entry if the cluster has assigned one.
     fn run_task(
         &self,
-        task: &Task,
+        claim: &Claim,
         consumer: &str,
         queue: &mut Queue,
-    ) -> Result<Option<Task>, Error> {
-        let label = format!("{} task {}", task.job.as_str(), task.number);
-        let Some(input) = Input::decode(&task.input) else {
-            let reason = "the worker has another version than the program that has started the job";
-            return queue
-                .fail(task, consumer, reason, b"", false)
-                .map(|()| None);
+    ) -> Result<Option<Claim>, Error> {
+        let Some(task) = &queue.load(&self.name, claim)? else {
+            return Ok(None);
         };
-        if input.names_keys() && !self.reads_keys {
-            let reason = "the task names keys, which a worker reads only with --read-keys: upgrade marline map";
-            return queue.fail(task, consumer, reason, b"", true).map(|()| None);
-        }
-        if self.secrets.iter().any(|secret| input.is_part_of(secret)) {
-            let reason = "the task names a file with the credentials of the worker";
-            return queue.fail(task, consumer, reason, b"", true).map(|()| None);
+        let label = format!("{} task {}", task.job.as_str(), task.number);
+        let Admitted { input, file } = match self.admit(task, claim) {
+            Ok(admitted) => admitted,
+            Err(error) => {
+                log::warn!("{label}: {error}");
+                let is_final = error.kind() == ErrorKind::InvalidData;
+                queue.fail(task, consumer, &error.to_string(), b"", is_final)?;
+                return Ok(None);
+            }
+        };
+        if claim.silent_workers > 0 {
+            log::warn!(
+                "{label}: continuing for {}, which is silent",
+                claim.previous
+            );
         }
         let description = input.describe();
         log::debug!("{label}: {description}");
         let stop = Arc::new(AtomicBool::new(false));
-        let lease = (task.entry.clone(), Arc::clone(&stop));
-        self.running().insert(consumer.to_owned(), lease);
+        let lease = Lease {
+            consumer: consumer.to_owned(),
+            entry: task.entry.clone(),
+            job: task.job.clone(),
+        };
+        self.running()
+            .insert(consumer.to_owned(), (lease, Arc::clone(&stop)));
         let mut sink = Sink::new(task, queue);
-        let (finished, is_final) = self.run_program(task, input, &mut sink, &stop);
+        let (finished, is_final) = self.run_program(task, input, file, &mut sink, &stop);
         let output = sink.finish();
         match finished.outcome {
             Outcome::Success => {
@@ -293,10 +320,56 @@ impl Worker {
                 log::warn!("{label}: {reason}");
                 queue.fail(task, consumer, &reason, &finished.stderr, is_final)?;
             }
-            Outcome::Stopped => log::info!("{label}: stopped"),
+            Outcome::Stopped => {
+                log::info!("{label}: stopped");
+                // A worker that was stopped does not wait for the cluster.
+                if !self.is_stopped.load(Ordering::Relaxed)
+                    && !queue.job(&task.job)?.is_some_and(|job| job.is_running())
+                {
+                    queue.remove_tasks(&task.job)?;
+                }
+            }
         }
         queue.discard(&task.job, &output)?;
         Ok(None)
+    }
+
+    /// Decides whether the program is started for a task, and opens its file. The owner of the job can store any input,
+    /// and the worker would read it with its own permissions.
+    ///
+    /// # Errors
+    /// The reason for the owner. With the kind [`ErrorKind::InvalidData`], no other attempt is made.
+    fn admit(&self, task: &Task, claim: &Claim) -> io::Result<Admitted> {
+        let refuse = |reason: &str| Err(io::Error::new(ErrorKind::InvalidData, reason));
+        if claim.silent_workers >= SILENT_WORKERS_MAX {
+            return refuse(&format!(
+                "{} workers ended or were unreachable while they ran it, the last one: {}",
+                claim.silent_workers, claim.previous
+            ));
+        }
+        let input = Input::decode(&task.input).ok_or_else(|| {
+            io::Error::other(
+                "the worker has another version than the program that has started the job",
+            )
+        })?;
+        let owner = task.job.owner();
+        let may_read_keys = self.reads_keys && owner.is_default();
+        let file = match &input {
+            Input::Keys(_) | Input::Stream { .. } if !may_read_keys => {
+                return refuse(
+                    "the task names keys, which a worker reads only with --read-keys: upgrade marline map",
+                );
+            }
+            Input::Results(job) if job.owner() != owner => {
+                return refuse("the task names the results of another user");
+            }
+            // Before the program starts: it gets the path, and could open the file itself.
+            Input::File(range) => Some(self.directories.open(&range.path).map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", input.describe()))
+            })?),
+            Input::Lines(_) | Input::Keys(_) | Input::Stream { .. } | Input::Results(_) => None,
+        };
+        Ok(Admitted { input, file })
     }
 
     /// Returns also whether the input can never be read.
@@ -304,6 +377,7 @@ impl Worker {
         &self,
         task: &Task,
         input: Input,
+        file: Option<TaskFile>,
         sink: &mut Sink<'_>,
         stop: &Arc<AtomicBool>,
     ) -> (Finished, bool) {
@@ -312,7 +386,7 @@ impl Worker {
             ("MARLINE_TASK", task.number.to_string()),
             ("MARLINE_ATTEMPT", task.attempt.to_string()),
         ];
-        if let Input::File(file) = &input {
+        if let Some(file) = &file {
             environment.push(("MARLINE_FILE", file.path.to_string_lossy().into_owned()));
         }
         let is_final = Arc::new(AtomicBool::new(false));
@@ -320,7 +394,8 @@ impl Worker {
         let stopped = Arc::clone(stop);
         let write = move |stdin: &mut program::Input| {
             let connect = || Queue::open_when_ready(&config, &stopped).map_err(io::Error::other);
-            let result = source::write(&input, connect, stdin);
+            let file = file.as_ref().map(|it| &it.file);
+            let result = source::write(&input, file, connect, stdin);
             if result
                 .as_ref()
                 .is_err_and(|error| error.kind() == ErrorKind::InvalidData)

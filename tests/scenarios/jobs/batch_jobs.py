@@ -273,11 +273,11 @@ def kill_group(group):
 @scenario(only_marline=True, seconds=60, quick=True)
 def workers_and_jobs_authenticate(server):
     """With the rights that docs/processing.md recommends."""
-    rule = re.search("ACL SETUSER (.*)", (ROOT / "docs/processing.md").read_text())[1]
-    equal(server.call("ACL", "SETUSER", *rule.split()), "OK")
+    for rule in re.findall("^ACL SETUSER (.*)", (ROOT / "docs/processing.md").read_text(), re.MULTILINE):
+        equal(server.call("ACL", "SETUSER", *rule.split()), "OK")
     with directory({"a": "a\n", "password": "password\n"}) as path:
-        options = ["--user", "analyst", "--password-file", path / "password"]
-        with Worker([server], "cat", "cat", options=options):
+        options = ["--user", "ann", "--password-file", path / "password"]
+        with Worker([server], "cat", "cat", options=["--user", "worker", *options[2:]]):
             equal(finish(start([server], "cat", "--input", path / "a", *options))[0], "a\n")
             _, messages = finish(start([server], "cat", "--input", path / "a", "--into", "words:", *options), code=1)
             equal(("NOPERM" in messages, "may or may not" in messages), (True, False), messages)

@@ -161,7 +161,7 @@ def map_names_damaged_files_and_archives(server):
     archive = io.BytesIO()
     with zipfile.ZipFile(archive, "w") as files:
         files.writestr("a.txt", "line\n" * 1000)
-    with directory(damaged) as path, Worker([server], "count", "wc", "-c"):
+    with directory(damaged) as path, Worker([server], "count", "wc", "-c", options=["--private-files"]):
         output, messages = finish(start([server], "count", "--input", path), code=1)
         equal(output, "")
         for name in damaged:
@@ -209,7 +209,7 @@ def map_repeats_a_csv_header_for_each_task(server):
             check(len(parts) > 2, f"{len(parts)} tasks")
             equal([tuple(row) for part in parts for row in part], rows)
         titled = save(path / "titled.csv", b'Report, 2026\n\na;b\n1;"x\ny"\n2;z\n')
-        with Worker([server], "cat", "cat"):
+        with Worker([server], "cat", "cat", options=["--private-files"]):
             output, messages = finish(start([server], "cat", "--header-rows", 3, "--split", 1, "--input", titled))
             equal(output, 'Report, 2026\n\na;b\n1;"x\ny"\nReport, 2026\n\na;b\n2;z\n')
             check("WARN" not in messages, messages)

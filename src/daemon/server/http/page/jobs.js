@@ -3,7 +3,9 @@ import { $, SECOND, duration, element, isDenied, label, number, run, scan, send,
 
 const JOBS = 20, INTERVAL = 2 * SECOND, SILENCE = 10 * SECOND, TASKS = "marline:tasks:";
 
-const programOf = id => id.slice(0, id.lastIndexOf("-"));
+// An id is PROGRAM-SUFFIX@OWNER, or for the default user PROGRAM-SUFFIX.
+const programOf = id => id.replace(/-[^-@]*(@.*)?$/, "");
+const prefixOf = id => id.includes("@") ? `marline:user:${id.slice(id.indexOf("@") + 1)}:` : "marline:";
 
 // As `marline jobs` reports it.
 function state(job) {
@@ -30,7 +32,7 @@ async function show(programs) {
   const [created] = await run([["HGETALL", "marline:jobs"]]);
   const ids = Object.keys(created).sort((a, b) => created[b] - created[a]).slice(0, JOBS);
   ids.forEach(id => programs.add(programOf(id)));
-  const jobs = await run(ids.map(id => ["HGETALL", `marline:job:{${programOf(id)}}:${id}`]));
+  const jobs = await run(ids.map(id => ["HGETALL", `${prefixOf(id)}job:{${programOf(id)}}:${id}`]));
   const names = [...programs].sort();
   const consumers = await send(names.map(name => ["XINFO", "CONSUMERS", `${TASKS}{${name}}`, "workers"]));
   const rows = ids.map((id, at) => [id, jobs[at]]).filter(([, job]) => job.state).map(jobRow);
