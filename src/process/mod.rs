@@ -350,7 +350,9 @@ fn create_node(values: Values, options: Options, seed: u64) -> Node {
         let keys = TokenKeys::read(path);
         keys.unwrap_or_else(|error| fail(EXIT_CONFIG, format!("token-keys: {error}")))
     });
-    let node = Node::new(values, options, seed)
+    // With --seed, a run can be repeated.
+    let hash_seed = options.seed.is_none().then(opening::kernel_seed);
+    let node = Node::with_seeds(values, options, seed, hash_seed)
         .with_clients_max(clients_max)
         .with_memory(Account::new(Memory::limits()))
         .with_password_key(password_key)

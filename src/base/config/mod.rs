@@ -425,8 +425,8 @@ impl Options {
     }
 }
 
-/// Why a member with users from files needs `cluster-secret-file`.
-pub const PASSWORDS_WITHOUT_SECRET: &str = "required in a cluster with --password-file, --users or requirepass: without \
+/// Why a node with users from files needs `cluster-secret-file` to create or join a cluster.
+const PASSWORDS_WITHOUT_SECRET: &str = "required in a cluster with --password-file, --users or requirepass: without \
     a secret, every process of this host could connect as a node, which needs no password";
 
 fn bind_address(host: &str, port: u16) -> Result<Address, (&'static str, String)> {

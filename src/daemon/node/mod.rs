@@ -313,8 +313,19 @@ pub struct Node {
 impl Node {
     /// A node without keys. Everything random depends on `seed`.
     pub fn new(values: Values, options: Options, seed: u64) -> Node {
+        Node::with_seeds(values, options, seed, None)
+    }
+
+    /// As [`new`](Self::new), but with a `hash_seed` that does not depend on `seed`, if one is given. Members prove to
+    /// each other that they know it, whereas `seed` is logged, and follows from the id of the run.
+    pub fn with_seeds(
+        values: Values,
+        options: Options,
+        seed: u64,
+        hash_seed: Option<HashSeed>,
+    ) -> Node {
         let mut random = fastrand::Rng::with_seed(seed);
-        let hash_seed = HashSeed(random.u64(..), random.u64(..));
+        let hash_seed = hash_seed.unwrap_or(HashSeed(random.u64(..), random.u64(..)));
         let run_id: String = (0..40)
             .map(|_| char::from_digit(random.u32(..16), 16).unwrap_or('0'))
             .collect();

@@ -147,6 +147,19 @@ fn store(
     });
 }
 
+/// The node has loaded its data, and has found no cluster. Makes the next start notice the loss of the catalog.
+pub(super) fn on_standalone_start(cx: &mut Cx<'_, Node>) {
+    let Some(files) = cx.app.engine.snapshots.files().cloned() else {
+        return;
+    };
+    let require = move || catalog_file::require(&files.disk, &mut (files.entropy)());
+    cx.net.defer_to_disk(require, |_, written| {
+        if let Err(error) = written {
+            log::warn!("cannot note in the identity that the directory has a catalog: {error}");
+        }
+    });
+}
+
 /// Whether the settings can be stored now.
 fn stores_settings(node: &Node) -> bool {
     let has_map = !node.is_clustered() || !route::has_no_map(node);

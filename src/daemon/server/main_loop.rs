@@ -7,7 +7,6 @@ use crate::cluster::members::{apply_map, repair};
 use crate::cluster::peers::time;
 use crate::cluster::replicas::{leader_transfer, snapshot_send};
 use crate::cluster::{self, lost, redirect};
-use crate::config::PASSWORDS_WITHOUT_SECRET;
 use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
@@ -24,7 +23,9 @@ use crate::node::sql::scan;
 use crate::node::{Node, Stopping};
 use crate::reactor::app::{App, Cx};
 use crate::reactor::timer::Nanos;
+use crate::shard::state::SOLE_REPLICA;
 
+use super::catalog;
 use super::commands::backup;
 use super::commands::server::SAVING_FAILED;
 use super::handlers::handle;
@@ -37,6 +38,10 @@ const FAREWELL: Nanos = 1_500_000_000;
 const REDIRECTED: Nanos = 1_000_000_000;
 /// How long a member that stops waits for the replies to the writes that it has forwarded.
 const FORWARDED_MAX: Nanos = 2_000_000_000;
+
+/// Why a member does not start whose map is lost, and which has no replica of the meta shard.
+const NO_MAP: &str = "the directory belongs to a cluster, but its file map is missing: start this node with --join \
+    and the address of a member";
 
 impl App for Node {
     type Message = Message;
@@ -307,10 +312,14 @@ fn on_loaded(cx: &mut Cx<'_, Node>, loaded: Loaded) {
     cx.app.memory.evictions.usage_file.tails = usage.unwrap_or_default();
     usage_file::restore_tails(cx.app);
     cluster::start(cx, map);
-    // A member needs neither --cluster nor --join, so its options have not shown this. Its command line must
-    // keep working.
-    let options = &cx.app.config.options;
-    if cx.app.peers.is_some() && options.has_users() && options.cluster_secret_file.is_none() {
-        log::warn!("cluster-secret-file: {PASSWORDS_WITHOUT_SECRET}");
+    if cx.app.peers.is_some() {
+        return;
+    }
+    // As a standalone node, a member would serve the keys of its replicas without the users of its cluster.
+    let shards = cx.app.engine.keyspace.shards();
+    let has_replicas = shards.iter().any(|shard| shard.replica() != SOLE_REPLICA);
+    match has_replicas || cx.app.catalog.has_lost_map {
+        true => fail(cx, NO_MAP.to_owned()),
+        false => catalog::on_standalone_start(cx),
     }
 }

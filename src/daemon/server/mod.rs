@@ -31,13 +31,16 @@ pub mod user_files;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::access::user::DEFAULT;
+use crate::catalog::Catalog;
 use crate::cluster;
 use crate::config::{self, Options};
-use crate::directory::catalog_file;
 use crate::directory::files::{Files, MAP};
+use crate::directory::{catalog_file, identity};
 use crate::exec::wake;
 use crate::node::Node;
 use crate::node::clients::client_memory;
@@ -123,23 +126,42 @@ pub fn listen_options(options: &Options, addr: SocketAddr) -> ListenOptions {
 
 /// Starts to load the data directory. The catalog is in effect before the first client connects.
 fn load(cx: &mut Cx<'_, Node>, files: Files) {
+    let stored = catalog_file::read_stored(&files.disk);
+    let has_lost_map =
+        (stored.as_ref()).is_err_and(|it| it.file == MAP && catalog_file::is_missing(it));
     // A member needs no --cluster, and accepts clients while it loads.
     let listed = files.disk.list().unwrap_or_default();
-    if listed.iter().any(|file| file.name == MAP) {
+    if has_lost_map || listed.iter().any(|file| file.name == MAP) {
         cx.app.clients.number_as_member();
         cx.app.catalog.validity.until = 0;
+        // With the seed, it can prove that it is a member even if loading fails.
+        if let Ok(identity) = identity::read(Arc::clone(&files.disk)) {
+            cx.app.engine.set_hash_seed(identity.seed);
+        }
     }
-    match catalog_file::read_stored(&files.disk) {
-        Ok(catalog) => {
-            cx.app.apply_catalog(catalog, &mut cx.net);
-            cx.app.load(files, cx.net.clock());
+    match stored {
+        Ok(catalog) => cx.app.apply_catalog(catalog, &mut cx.net),
+        // Its replica of the meta shard or another member has the users. Until then no client can log in.
+        Err(_) if has_lost_map => {
+            cx.app.catalog.has_lost_map = true;
+            let mut closed = Catalog::default();
+            closed.users.insert(DEFAULT.to_owned(), "off".to_owned());
+            cx.app.apply_catalog(closed, &mut cx.net);
         }
         // Loading finds the same damage, and has it repaired.
-        Err(damage) if damage.file == MAP && damage.is_corruption => {
-            cx.app.load(files, cx.net.clock());
+        Err(damage) if damage.file == MAP && damage.is_corruption => {}
+        Err(damage) if damage.is_corruption => {
+            let directory = cx.app.config.options.data.clone().unwrap_or_default();
+            let reason = format!(
+                "cannot load the data: {damage}. Nothing was changed. Put the file back, or give up the stored users, \
+                 passwords, functions, tables and settings: marline recover --drop-catalog {}",
+                directory.display()
+            );
+            return main_loop::fail(cx, reason);
         }
-        Err(damage) => main_loop::fail(cx, damage.to_string()),
+        Err(damage) => return main_loop::fail(cx, damage.to_string()),
     }
+    cx.app.load(files, cx.net.clock());
 }
 
 /// The address to listen on.

@@ -21,7 +21,6 @@ use crate::directory::opening;
 use crate::disk::Disk;
 use crate::disk::encryption::{KEY_BYTES, Keyring};
 use crate::disk::header::{HEADER_BYTES, Header, Kind};
-use crate::store::HashSeed;
 use crate::store::damaged::DamagedKey;
 use crate::wire::quote;
 
@@ -135,14 +134,6 @@ pub(super) fn print_error(tool: &str, error: &dyn Display) {
 /// Prints a line of a [report](print_report).
 pub(super) fn print(line: &str) {
     print_report(&format!("{}\n", line.trim_end()));
-}
-
-/// A random seed from the kernel.
-pub(super) fn kernel_seed() -> HashSeed {
-    let mut bytes = [0; 16];
-    opening::kernel_entropy()(&mut bytes);
-    let half = |at: usize| u64::from_le_bytes(std::array::from_fn(|i| bytes[at + i]));
-    HashSeed(half(0), half(8))
 }
 
 /// Whether a file can be decrypted.

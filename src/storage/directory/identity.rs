@@ -6,6 +6,7 @@
 //!   shards 16                                            number of shards
 //!   node 3f9c…                                           id of the node
 //!   seed 00c0ffee00c0ffee 00c0ffee00c0ffee               hash seed of the stores
+//!   requires catalog                                     optional: the files with the users, which must not be missing
 //!   restored                                             optional: every shard has a snapshot, from a backup
 //! ```
 //!
@@ -18,6 +19,7 @@
 //! Invariant: the identity exists whenever other data exist, so data without it are damaged. It is never encrypted: it
 //! contains no secret, and it must be readable without the keyring.
 
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -27,12 +29,13 @@ use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
 
-use super::files::{self, IDENTITY, MAP};
+use super::files::{self, CATALOG, IDENTITY, MAP};
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 
 const RESTORING: &str = "restoring\n";
 const RESTORED: &str = "restored\n";
+const REQUIRES: &str = "requires ";
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,12 +48,56 @@ pub struct Identity {
     pub seed: HashSeed,
 }
 
-/// Writes or replaces the identity. On return it is durable.
+/// Writes or replaces the identity, which goes on requiring the same files. On return it is durable.
 ///
 /// # Errors
 /// The disk's.
 pub fn write(disk: Arc<dyn Disk>, entropy: &mut Entropy, identity: &Identity) -> io::Result<()> {
-    write_text(disk, entropy, &encode(identity))
+    let required = required_line(&required(&disk));
+    write_text(disk, entropy, &(encode(identity) + &required))
+}
+
+/// The names of the files that must exist. An identity that cannot be read requires none: [`read`] reports it.
+pub(super) fn required(disk: &Arc<dyn Disk>) -> Vec<String> {
+    let text = read_text(Arc::clone(disk)).unwrap_or_default();
+    let names = text.lines().find_map(|line| line.strip_prefix(REQUIRES));
+    let names = names.unwrap_or_default().split_whitespace();
+    names.map(str::to_owned).collect()
+}
+
+/// Makes these files the required ones. They must be durable. On return the identity is too.
+pub(super) fn require(
+    disk: &Arc<dyn Disk>,
+    entropy: &mut Entropy,
+    names: &[&str],
+) -> io::Result<()> {
+    if required(disk) == names {
+        return Ok(());
+    }
+    let text = read_text(Arc::clone(disk)).map_err(io::Error::other)?;
+    // The end of a restore writes the whole identity.
+    if text == RESTORING {
+        return Ok(());
+    }
+    let is_fact = |line: &&str| !line.starts_with(REQUIRES) && *line != RESTORED;
+    let facts: String = text.split_inclusive('\n').filter(is_fact).collect();
+    let restored = if text.ends_with(RESTORED) {
+        RESTORED
+    } else {
+        ""
+    };
+    write_text(
+        Arc::clone(disk),
+        entropy,
+        &(facts + &required_line(names) + restored),
+    )
+}
+
+fn required_line<Name: Borrow<str>>(names: &[Name]) -> String {
+    match names {
+        [] => String::new(),
+        _ => format!("{REQUIRES}{}\n", names.join(" ")),
+    }
 }
 
 /// Replaces the identity by a mark that keeps nodes from starting.
@@ -58,13 +105,17 @@ pub(super) fn begin_restore(disk: Arc<dyn Disk>, entropy: &mut Entropy) -> io::R
     write_text(disk, entropy, RESTORING)
 }
 
-/// Writes the identity of a directory that has a snapshot of every shard, and no log yet.
+/// Writes the identity of a directory that has a catalog and a snapshot of every shard, and no log yet.
 pub(super) fn end_restore(
     disk: Arc<dyn Disk>,
     entropy: &mut Entropy,
     identity: &Identity,
 ) -> io::Result<()> {
-    write_text(disk, entropy, &(encode(identity) + RESTORED))
+    write_text(
+        disk,
+        entropy,
+        &(encode(identity) + &required_line(&[CATALOG]) + RESTORED),
+    )
 }
 
 fn encode(Identity { shards, node, seed }: &Identity) -> String {
@@ -77,6 +128,12 @@ fn write_text(disk: Arc<dyn Disk>, entropy: &mut Entropy, text: &str) -> io::Res
     writer.finish().map(drop)
 }
 
+fn read_text(disk: Arc<dyn Disk>) -> Result<String, Damage> {
+    let (mut reader, meta) = SnapshotReader::open(disk, IDENTITY, &|_| None)?;
+    reader.next(&mut Vec::new())?;
+    Ok(String::from_utf8_lossy(&meta).into_owned())
+}
+
 /// Reads the identity.
 ///
 /// # Errors
@@ -84,9 +141,7 @@ fn write_text(disk: Arc<dyn Disk>, entropy: &mut Entropy, text: &str) -> io::Res
 pub fn read(disk: Arc<dyn Disk>) -> Result<Identity, Damage> {
     let damage = |reason: &str| Damage::new(IDENTITY, 0, reason);
     let directory = Arc::clone(&disk);
-    let (mut reader, meta) = SnapshotReader::open(disk, IDENTITY, &|_| None)?;
-    reader.next(&mut Vec::new())?;
-    let text = String::from_utf8_lossy(&meta);
+    let text = read_text(disk)?;
     if text == RESTORING {
         let reason = "a restore was interrupted: repeat marline restore with --force";
         return Err(damage(reason).of_intact_file());

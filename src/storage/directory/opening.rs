@@ -10,6 +10,7 @@ use crate::disk::owner::require_access;
 use crate::disk::real::{LOCK, Lock, RealDisk};
 use crate::disk::wal::SEGMENT_BYTES;
 use crate::secrets::require_private;
+use crate::store::HashSeed;
 
 use super::files::{self, BACKUPS, BALLAST_BYTES, Files, IDENTITY, Keys, Kind};
 
@@ -193,6 +194,14 @@ pub fn open_existing(directory: &Path) -> Result<RealDisk, String> {
         true => RealDisk::open_for_owner(directory).map_err(|error| format!("{shown}: {error}")),
         false => Err(format!("{shown}: no such directory")),
     }
+}
+
+/// A random hash seed from the kernel.
+pub fn kernel_seed() -> HashSeed {
+    let mut bytes = [0; 16];
+    kernel_entropy()(&mut bytes);
+    let half = |at: usize| u64::from_le_bytes(std::array::from_fn(|i| bytes[at + i]));
+    HashSeed(half(0), half(8))
 }
 
 /// Random bytes from the kernel.

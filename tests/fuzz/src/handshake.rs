@@ -72,15 +72,15 @@ fn answer(script: &[u8]) {
         may_be_copy: false,
         is_removed: false,
     });
-    let secrets = Some(&secrets());
+    let secrets = secrets();
     let target = ADDRESS.parse().expect("an address");
     let (mut initiator, _) =
-        Initiator::new((VERSION, NAME), (&peers.own, None), secrets, &target, None);
+        Initiator::new((VERSION, NAME), (&peers.own, None), Some(&secrets), &target, None);
     let hello = format!("{} {}", identity(), "1".repeat(64));
     let [mut own_proof, answer] = recorded_proofs();
     for line in script.split(|&byte| byte == b'\n') {
         let line = expand(line, [&hello, &own_proof, &answer]);
-        match initiator.on_reply(secrets, &line) {
+        match initiator.on_reply(&secrets, &line) {
             Ok(Progress::Send(prove)) => {
                 own_proof = prove.rsplit(' ').next().unwrap_or_default().to_owned();
             }

@@ -75,14 +75,19 @@ fn a_rejected_restore_changes_nothing() {
         sandbox.run(&format!("restore --data single {arguments}"), 1, reason);
     }
     sandbox.run("restore single.backup", 2, "--data must name");
+    let stored = || fs::read(sandbox.path("single/identity")).unwrap();
+    assert_eq!(stored(), identity);
     let node = sandbox.node("--data single");
+    // The first start adds a line to the identity. The disk thread writes that before this change.
+    assert_eq!(node.call("CONFIG SET timeout 600"), "+OK\r\n");
+    let identity = stored();
     sandbox.run(
         "restore cluster.backup --data single --force",
         1,
         "nothing was changed",
     );
     sandbox.assert_has_all_data(&node);
-    assert_eq!(fs::read(sandbox.path("single/identity")).unwrap(), identity);
+    assert_eq!(stored(), identity);
     assert!(!sandbox.path("absent").exists());
 }
 

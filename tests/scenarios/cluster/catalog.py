@@ -2,7 +2,7 @@
 
 import signal
 
-from support.cluster import Cluster, Node, placed
+from support.cluster import Cluster, Node, placed, write_secret
 from support.deployment import OOM, Deployment, Error, expect, has_reply, info, pipeline, transaction
 from support.harness import contains, equal, run, scenario
 from support.server import Connection, Server, eventually, marline_binary
@@ -212,11 +212,12 @@ def is_closed(client):
 
 @scenario(only_marline=True, core=True)
 def clients_without_a_password_keep_nothing_when_their_node_joins(_server):
-    with Cluster() as cluster, cluster.nodes[0].connect() as admin:
+    secret = "0123456789abcdef" * 2
+    with Cluster(secret=secret) as cluster, cluster.nodes[0].connect() as admin:
         expect(admin, ("SET k v", "OK"), ("ACL SETUSER default >secret", "OK"))
         seed = cluster.nodes[1]
         seed.process.send_signal(signal.SIGSTOP)
-        with Node(4, ("--join", seed.address)) as new:
+        with Node(4, ("--join", seed.address, "--cluster-secret-file", write_secret(cluster.nodes[0], secret))) as new:
             plain, guessing, subscriber, monitor = (new.connect() for _ in range(4))
             expect(plain, ("CONFIG SET maxmemory 1 maxmemory-policy allkeys-random", "OK"))
             expect(guessing, ("AUTH default guess", "OK"), ("CONFIG SET timeout 600", "OK"))

@@ -122,7 +122,12 @@ def a_node_with_defaults_is_joined_and_keeps_its_clients_and_its_mode():
         first.terminate()
         first.options = [*first.options, "--password-file", write_secret(first, "a-password")]
         first.launch()
-        eventually(lambda: "cluster-secret-file: required" in first.log_text(), "no warning")
+        stranger = Node(3, ["--join", first.address])
+        stranger.launch()
+        try:
+            eventually(lambda: "admits no new node" in stranger.log_text(), "a node joins without a secret")
+        finally:
+            stranger.close()
         with Connection(first.port) as client:
             equal(client.call("AUTH", "a-password"), "OK")
 

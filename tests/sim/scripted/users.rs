@@ -90,6 +90,7 @@ fn acknowledged_functions_survive_power_failures_and_lost_leaders() {
 fn a_connection_from_before_the_node_has_joined_needs_a_password_afterwards() {
     let plan = Plan {
         joiners: 1,
+        has_secret: true,
         ..Plan::new(seed())
     };
     play_in(

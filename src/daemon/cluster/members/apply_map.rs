@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::catalog::settings::REPLICAS;
 use crate::directory::files::Files;
 use crate::directory::identity::{self, Identity};
-use crate::directory::map_file;
+use crate::directory::{catalog_file, map_file};
 use crate::disk::Damage;
 use crate::disk::wal::is_full;
 use crate::node::Node;
@@ -224,6 +224,7 @@ fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
     let has_grown = map.growth.is_some() && !cx.app.engine.snapshots.has_shard(shards - 1);
     let write = move || {
         map_file::write(files.disk.clone(), &mut (files.entropy)(), &map)?;
+        catalog_file::require(&files.disk, &mut (files.entropy)())?;
         match has_grown {
             true => persist_identity(&files, shards, seed),
             false => Ok(()),

@@ -1,8 +1,8 @@
 //! The handshake with a node that connects to this one: whether it is accepted.
 //!
 //! ```text
-//!   REPL HELLO ─▶ version, cluster, address ─▶ without a cluster secret: accepted, if it runs on this machine
-//!                                           └▶ with one: a candidate ─ REPL PROVE ─▶ accepted
+//!   REPL HELLO ─▶ version, cluster, address ─▶ no node demands a proof: accepted, if it runs on this machine
+//!                                           └▶ otherwise a candidate ─ REPL PROVE ─▶ accepted
 //! ```
 //!
 //! Until then nothing that the node has sent has an effect, and its connection is that of a client: it can run no
@@ -18,6 +18,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use crate::access::user::DEFAULT;
 use crate::command::parse;
 use crate::config::address::Address;
 use crate::directory::recover::FORMER_KEY;
@@ -25,9 +26,9 @@ use crate::node::Node;
 use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::handshake::{
-    Candidate, JOIN_WORD, PROBE_SUFFIX, REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD,
-    SECRET_REQUIRED, WRONG_SECRET, cluster_text, is_removed, is_same_machine,
-    parse_version_and_run, version_and_run_text,
+    Candidate, JOIN_WORD, MEMBERS_ONLY, MEMBERS_WORD, PROBE_SUFFIX, REMOTE_WITHOUT_SECRET, REMOVED,
+    REMOVED_WORD, SECRET_REQUIRED, cluster_text, is_removed, is_same_machine,
+    parse_version_and_run, unproven_reason, version_and_run_text,
 };
 use crate::node::peers::identity::PeerIdentity;
 use crate::node::peers::identity::Proven;
@@ -65,8 +66,8 @@ pub fn is_handshake(args: Args<'_>) -> bool {
         && (parse::is(args.at(1), "HELLO") || parse::is(args.at(1), "PROVE"))
 }
 
-/// REPL HELLO version cluster name run address target epoch [nonce]: `target` is the address that the node has
-/// connected to, `epoch` that of its cluster map.
+/// REPL HELLO version cluster name run address target epoch [nonce [members]]: `target` is the address that the node
+/// has connected to, `epoch` that of its cluster map.
 pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let mut candidate = match check(ctx, args) {
         Ok(candidate) => candidate,
@@ -89,15 +90,16 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         &lifecycle.name,
     );
     let answer = format!("{version} {cluster} {name} {run} {own_address}");
-    let admission = &mut ctx.node.access.admission;
-    let Some(secrets) = &admission.secrets else {
+    if !candidate.needs_proof {
         ctx.reply.simple(&answer);
         return accept(ctx, candidate, None);
-    };
+    }
+    let secrets = ctx.node.link_secrets(ctx.net.now());
     let answer = format!("{answer} {}", secrets.nonce());
     let words = answer.split(' ').map(str::as_bytes);
     candidate.transcript.add(words);
     ctx.reply.simple(&answer);
+    let admission = &mut ctx.node.access.admission;
     admission.candidates.insert(ctx.conn, candidate);
     Flow::Continue
 }
@@ -124,7 +126,9 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     }
     let needed = map.map_or(0, |map| map.version);
     let run = check_version(&word(2), &word(5), needed)?;
-    let has_secret = args.get(9).is_some();
+    let has_nonce = args.get(9).is_some();
+    let has_secret = has_nonce && word(10) != MEMBERS_WORD;
+    let needs_proof = has_nonce || node.demands_proofs();
     match &node.access.admission.secrets {
         Some(_) if !has_secret => return Err(SECRET_REQUIRED.to_owned()),
         None if has_secret => return Err(NO_SECRET.to_owned()),
@@ -150,8 +154,13 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     };
     let epoch = word(8).trim_end_matches(PROBE_SUFFIX).parse().ok();
     let is_removed = is_replaced || map.is_some_and(|map| is_removed(map, &cluster, &name, epoch));
-    if is_removed && !has_secret {
+    if is_removed && !needs_proof {
         return Err(REMOVED.to_owned());
+    }
+    // During an upgrade, a member may be unable to prove that it is one.
+    let is_stranger = map.is_some_and(|map| map.node_by_name(&name).is_none());
+    if is_stranger && !needs_proof && node.restricts_clients() {
+        return Err(MEMBERS_ONLY.to_owned());
     }
     let mut transcript = Transcript::new(ctx.net.channel_binding());
     transcript.add(args.skip(2).iter());
@@ -165,6 +174,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         },
         target,
         transcript,
+        needs_proof,
         is_removed,
         missing_in,
     })
@@ -311,6 +321,7 @@ fn log_refusal(node: &mut Node, address: Address, reason: &str) {
 /// REPL PROVE proof: the node knows the cluster secret. A node whose secrets have changed repeats it.
 pub fn prove(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let (node, proof) = (&mut *ctx.node, args.at(2));
+    let secrets = node.link_secrets(ctx.net.now());
     let candidate = node.access.admission.candidates.remove(&ctx.conn);
     let client = node.clients.get_mut(ctx.conn);
     let peer = client.and_then(|client| client.peer.as_mut());
@@ -321,10 +332,9 @@ pub fn prove(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         }
         _ => return ctx.error("ERR REPL PROVE follows REPL HELLO"),
     };
-    let secrets = node.access.admission.secrets.as_ref();
-    let Some(answer) = secrets.and_then(|secrets| secrets.answer(transcript, proof)) else {
+    let Some(answer) = secrets.answer(transcript, proof) else {
         let address = address.clone();
-        return refuse(ctx, address, WRONG_SECRET);
+        return refuse(ctx, address, unproven_reason(&secrets));
     };
     let proven = Proven {
         transcript: transcript.clone(),
@@ -420,10 +430,21 @@ pub fn replace_secrets(cx: &mut Cx<'_, Node>, secrets: ClusterSecrets) {
     cx.app.access.admission.secrets = Some(secrets);
 }
 
-/// The map after `old` has been applied: closes the connections of members that it has removed, after a while.
+/// The map after `old` has been applied: closes the connections of members that it has removed, after a while. If it
+/// restricts the default user, closes those of other nodes that were accepted without a proof.
 pub fn on_map(cx: &mut Cx<'_, Node>, old: &Map) {
     let map = cx.app.peers.as_ref().and_then(|peers| peers.map.as_ref());
     let Some(map) = map else { return };
+    let has_new_rules = old.catalog.users.get(DEFAULT) != map.catalog.users.get(DEFAULT);
+    if has_new_rules && cx.app.restricts_clients() {
+        let is_stranger =
+            |peer: &PeerIdentity| peer.proven.is_none() && map.node_by_name(&peer.name).is_none();
+        for client in cx.app.clients.iter() {
+            if client.peer.as_deref().is_some_and(is_stranger) {
+                cx.net.abort(client.conn);
+            }
+        }
+    }
     let members = old.nodes.values().map(|member| member.name.clone());
     let removed: Vec<String> = members
         .filter(|name| map.node_by_name(name).is_none())

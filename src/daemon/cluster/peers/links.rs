@@ -403,8 +403,8 @@ impl LinkProtocol {
                 quote::printable(&text[..text.len().min(REASON_BYTES_MAX)], &mut line);
                 let text = String::from_utf8_lossy(&line);
                 let reason = text.strip_prefix("ERR ").unwrap_or(&text);
-                // Without secrets there is no proof that it comes from a member.
-                if reason == REMOVED && cx.app.access.admission.secrets.is_none() {
+                // If this node demands proofs, a member sends that reason after its own.
+                if reason == REMOVED && !cx.app.demands_proofs() {
                     return self.on_removed(cx);
                 }
                 self.reject(cx, reason);
@@ -435,10 +435,8 @@ impl LinkProtocol {
     /// Processes a reply of the handshake, or to another proof after it.
     fn on_handshake(&mut self, cx: &mut Cx<'_, Node>, text: &[u8]) {
         let clock = time::message(cx.app, cx.net.wall_ms());
-        let (secrets, peers) = (
-            cx.app.access.admission.secrets.as_ref(),
-            cx.app.peers.as_mut(),
-        );
+        let secrets = cx.app.link_secrets(cx.net.now());
+        let peers = cx.app.peers.as_mut();
         let Some(link) = peers.and_then(|peers| peers.links.get_mut(self.id)) else {
             return;
         };
@@ -447,12 +445,12 @@ impl LinkProtocol {
             return self.reject(cx, NO_NODE);
         };
         if is_ready {
-            if let Err(reason) = handshake.on_proof(secrets, text) {
+            if let Err(reason) = handshake.on_proof(&secrets, text) {
                 self.reject(cx, reason);
             }
             return;
         }
-        match handshake.on_reply(secrets, text) {
+        match handshake.on_reply(&secrets, text) {
             Ok(Progress::Send(line)) => link.send_line(&mut cx.net, &line),
             Ok(Progress::Complete) => {
                 log::debug!("node at {}: {:?}", link.address, link.identity());
@@ -475,6 +473,8 @@ impl LinkProtocol {
 impl Protocol<Node> for LinkProtocol {
     fn connection_made(&mut self, cx: &mut Cx<'_, Node>) {
         let (conn, ip) = (cx.net.id(), cx.net.peer().ip());
+        let secrets = cx.app.link_secrets(cx.net.now());
+        let demanded = cx.app.demands_proofs().then_some(&secrets);
         let Some(peers) = &mut cx.app.peers else {
             return;
         };
@@ -482,13 +482,13 @@ impl Protocol<Node> for LinkProtocol {
         let Some(address) = peers.links.get(self.id).map(|link| link.address.clone()) else {
             return cx.net.lose_connection();
         };
-        let (secrets, lifecycle) = (cx.app.access.admission.secrets.as_ref(), &cx.app.lifecycle);
+        let lifecycle = &cx.app.lifecycle;
         let run = (lifecycle.peer_version, lifecycle.run_id.as_str());
         let binding = cx.net.channel_binding();
         let (handshake, hello) = Initiator::new(
             run,
             (&peers.own, peers.map.as_ref()),
-            secrets,
+            demanded,
             &address,
             binding,
         );
@@ -502,7 +502,7 @@ impl Protocol<Node> for LinkProtocol {
             opened: ticks,
             received: ticks,
         };
-        if secrets.is_none() && !is_same_machine(ip) {
+        if secrets.is_of_members() && !is_same_machine(ip) {
             return self.reject(cx, REMOTE_WITHOUT_SECRET);
         }
         link.send_line(&mut cx.net, &hello);

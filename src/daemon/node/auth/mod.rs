@@ -3,6 +3,7 @@
 pub mod lockout;
 pub mod login;
 pub mod logins;
+mod nodes;
 pub mod passwords;
 pub mod permit;
 pub mod users;

@@ -75,6 +75,8 @@ pub struct StandbyReport {
 pub struct CatalogState {
     /// The catalog in effect.
     pub current: Catalog,
+    /// Whether the node has started without the cluster map that its directory has had.
+    pub has_lost_map: bool,
     /// Until when it is known to be current.
     pub validity: Validity,
     /// Whether it has been current since the node's start. Until then, a change that arrives may precede the start.

@@ -1,6 +1,8 @@
 //! The handshake on a link between two nodes, without I/O: see [`secrets`](super::secrets) for the proofs.
 //!
-//! Without a cluster secret it ends with the responder's identity, and only nodes of one machine accept each other.
+//! Without `--cluster-secret-file`, only nodes of one machine accept each other. While every client may do everything,
+//! the handshake ends with the responder's identity. Otherwise both nodes prove the members' secret. Either of them
+//! can demand that with a nonce, because the other one may have an earlier catalog.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -31,6 +33,14 @@ pub const NO_SECRET: &str =
     "the node there has no cluster secret: start all nodes with the same --cluster-secret-file";
 /// The reason if two nodes on different machines have no secret.
 pub const REMOTE_WITHOUT_SECRET: &str = "nodes on other machines need a cluster secret: start all nodes with the same --cluster-secret-file";
+/// The reason if a cluster without a secret restricts its clients, and one of the two nodes is not its member.
+pub const MEMBERS_ONLY: &str = "a cluster with a password or a restricted default user admits no new node without a \
+    cluster secret: start all nodes with the same --cluster-secret-file";
+
+/// The first version whose nodes know the members' secret.
+pub const MEMBERS_SECRET_VERSION: u32 = 30;
+/// The word after the initiator's nonce if it demands a proof of the members' secret.
+pub const MEMBERS_WORD: &str = "members";
 
 /// The reason if the initiator was a member and was removed.
 pub const REMOVED: &str =
@@ -61,6 +71,14 @@ pub struct Identity {
 /// Whether a link with this host needs no secret.
 pub fn is_same_machine(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
+}
+
+/// The reason if the other node has not proven one of these secrets.
+pub fn unproven_reason(secrets: &ClusterSecrets) -> &'static str {
+    match secrets.is_of_members() {
+        true => MEMBERS_ONLY,
+        false => WRONG_SECRET,
+    }
 }
 
 /// A cluster id as the messages of a handshake contain it; `-` without one.
@@ -117,6 +135,8 @@ pub enum Progress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Initiator {
     transcript: Transcript,
+    /// Whether this node has sent a nonce.
+    demands_proof: bool,
     /// The responder, once it has replied to REPL HELLO.
     responder: Option<Identity>,
     /// The responder's latest proof.
@@ -125,8 +145,8 @@ pub struct Initiator {
 }
 
 impl Initiator {
-    /// Starts a handshake with the node at `target`. Returns the first line to send. `binding` identifies the
-    /// connection if it is encrypted.
+    /// Starts a handshake with the node at `target`. Returns the first line to send. `secrets`: those that the
+    /// responder must prove. `binding` identifies the connection if it is encrypted.
     pub fn new(
         (version, run): (u32, &str),
         (own, map): (&SelfIdentity, Option<&Map>),
@@ -148,11 +168,15 @@ impl Initiator {
         let mut line = format!("{version} {cluster} {name} {run} {address} {target} {epoch}");
         if let Some(secrets) = secrets {
             line = format!("{line} {}", secrets.nonce());
+            if secrets.is_of_members() {
+                line = format!("{line} {MEMBERS_WORD}");
+            }
         }
         let mut transcript = Transcript::new(binding);
         transcript.add(line.split(' ').map(str::as_bytes));
         let initiator = Initiator {
             transcript,
+            demands_proof: secrets.is_some(),
             responder: None,
             proof: Vec::new(),
             is_complete: false,
@@ -160,13 +184,13 @@ impl Initiator {
         (initiator, format!("REPL HELLO {line}"))
     }
 
-    /// Processes the next reply.
+    /// Processes the next reply. `secrets`: those for the proofs, if either node demands them.
     ///
     /// # Errors
     /// The reason to close the connection.
     pub fn on_reply(
         &mut self,
-        secrets: Option<&ClusterSecrets>,
+        secrets: &ClusterSecrets,
         text: &[u8],
     ) -> Result<Progress, &'static str> {
         if self.responder.is_some() {
@@ -181,15 +205,16 @@ impl Initiator {
         }
         let (identity, nonce) = parse_identity(text).ok_or(NO_NODE)?;
         self.responder = Some(identity);
-        match (secrets, nonce) {
-            (None, _) => {
-                self.is_complete = true;
-                Ok(Progress::Complete)
-            }
-            (Some(_), None) => Err(NO_SECRET),
-            (Some(secrets), Some(_)) => {
+        match nonce {
+            Some(_) => {
                 self.transcript.add(text.split(|&byte| byte == b' '));
                 Ok(Progress::Send(self.prove(secrets)))
+            }
+            None if self.demands_proof && secrets.is_of_members() => Err(MEMBERS_ONLY),
+            None if self.demands_proof => Err(NO_SECRET),
+            None => {
+                self.is_complete = true;
+                Ok(Progress::Complete)
             }
         }
     }
@@ -209,15 +234,11 @@ impl Initiator {
     ///
     /// # Errors
     /// The proof is invalid.
-    pub fn on_proof(
-        &mut self,
-        secrets: Option<&ClusterSecrets>,
-        proof: &[u8],
-    ) -> Result<(), &'static str> {
+    pub fn on_proof(&mut self, secrets: &ClusterSecrets, proof: &[u8]) -> Result<(), &'static str> {
         self.proof = proof.to_vec();
-        match secrets.is_some_and(|secrets| self.is_valid(secrets)) {
+        match self.is_valid(secrets) {
             true => Ok(()),
-            false => Err(WRONG_SECRET),
+            false => Err(unproven_reason(secrets)),
         }
     }
 
@@ -248,6 +269,8 @@ pub struct Candidate {
     pub target: Address,
     /// What both nodes have sent.
     pub transcript: Transcript,
+    /// Whether it has to prove a secret.
+    pub needs_proof: bool,
     /// Whether it was a member and was removed. It gets to know that after its proof, with the one of this node.
     pub is_removed: bool,
     /// Its cluster, if that expects a member here whose data this node [may have lost](super::missed).
@@ -257,7 +280,7 @@ pub struct Candidate {
 /// Which nodes this one accepts.
 #[derive(Debug, Default)]
 pub struct Admission {
-    /// The secrets that prove which nodes belong to the cluster; `None`: only nodes of this machine are accepted.
+    /// The secrets of `--cluster-secret-file`; `None`: only nodes of this machine are accepted.
     pub secrets: Option<ClusterSecrets>,
     /// Nodes that have not proven it yet, by connection.
     pub candidates: BTreeMap<ConnId, Candidate>,

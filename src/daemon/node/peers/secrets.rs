@@ -19,6 +19,9 @@
 //! The file has one secret a line. The first one is used for proofs, all are accepted, so that a secret can be replaced
 //! on one node after the other. The responder uses the secret that the initiator has used.
 //!
+//! A cluster without such a file has the *members' secret*. It is derived from the hash seed, which every member has
+//! stored since it has joined, and which no client sees.
+//!
 //! Sources: RFC 2104 (HMAC), ISO/IEC 9798-4 (mutual authentication with a keyed check function).
 
 use std::fmt;
@@ -28,6 +31,7 @@ use ring::hmac::{self, HMAC_SHA256, Key};
 
 use crate::disk::encryption::Entropy;
 use crate::secrets::read_secrets;
+use crate::store::HashSeed;
 
 /// Shortest secret. Whoever has seen a handshake can try secrets without the nodes, so they must not be guessable.
 const SECRET_CHARS_MIN: usize = 32;
@@ -68,7 +72,16 @@ impl Transcript {
 #[derive(Clone)]
 pub struct ClusterSecrets {
     keys: Vec<Key>,
-    entropy: fn() -> Entropy,
+    source: SecretSource,
+}
+
+/// Where secrets come from, and what their nonces are made of.
+#[derive(Clone)]
+enum SecretSource {
+    /// `--cluster-secret-file`, with a source of unpredictable bytes.
+    File(fn() -> Entropy),
+    /// The hash seed, with a text that no earlier handshake has had.
+    Members(String),
 }
 
 impl fmt::Debug for ClusterSecrets {
@@ -110,14 +123,38 @@ impl ClusterSecrets {
         }
         match keys.is_empty() {
             true => Err(format!("the file contains no cluster secret; {create}")),
-            false => Ok(ClusterSecrets { keys, entropy }),
+            false => Ok(ClusterSecrets {
+                keys,
+                source: SecretSource::File(entropy),
+            }),
         }
     }
 
-    /// Random text for one handshake.
+    /// The members' secret of the cluster with this seed, for one handshake. `occasion` makes its nonce new.
+    pub fn of_members(seed: HashSeed, occasion: String) -> ClusterSecrets {
+        let secret = format!("marline members {seed}");
+        ClusterSecrets {
+            keys: vec![Key::new(HMAC_SHA256, secret.as_bytes())],
+            source: SecretSource::Members(occasion),
+        }
+    }
+
+    /// Whether this is the members' secret, and not that of a file.
+    pub fn is_of_members(&self) -> bool {
+        matches!(self.source, SecretSource::Members(_))
+    }
+
+    /// Unpredictable text for one handshake.
     pub fn nonce(&self) -> String {
         let mut bytes = [0; NONCE_BYTES];
-        (self.entropy)()(&mut bytes);
+        match &self.source {
+            SecretSource::File(entropy) => entropy()(&mut bytes),
+            SecretSource::Members(occasion) => {
+                // The message of a proof begins with its role instead.
+                let message = format!("nonce {occasion}");
+                bytes.copy_from_slice(hmac::sign(&self.keys[0], message.as_bytes()).as_ref());
+            }
+        }
         base16ct::lower::encode_string(&bytes)
     }
 

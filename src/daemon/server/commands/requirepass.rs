@@ -33,14 +33,6 @@ pub fn find(pairs: Args<'_>) -> Result<Option<&[u8]>, &'static str> {
 
 /// Replaces the passwords of the default user; with an empty one, it needs none.
 pub fn set(ctx: &mut Context<'_, '_, '_>, password: &[u8]) -> Flow {
-    let is_open_to_nodes =
-        ctx.node.is_clustered() && ctx.node.config.options.cluster_secret_file.is_none();
-    if is_open_to_nodes && !password.is_empty() {
-        let text = "without cluster-secret-file, every process of this host can connect as a node, which needs no password";
-        let notes = &mut ctx.node.config.own.notes;
-        notes.add("CONFIG SET", NAME, log::Level::Warn, text);
-        notes.log();
-    }
     let rule = match password {
         [] => b"nopass".to_vec(),
         _ => [b">", password].concat(),

@@ -19,15 +19,14 @@ use std::sync::Arc;
 
 use super::backup::verify;
 use super::offline::{
-    CommandLine, KeyStatus, Output, Verdict, damaged_key_text, kernel_seed, key_text, print,
-    run_tool, secret,
+    CommandLine, KeyStatus, Output, Verdict, damaged_key_text, key_text, print, run_tool, secret,
 };
 use super::options::table;
 use crate::command::encode;
 use crate::command::encode::describe;
 use crate::date;
 use crate::directory::files::{self, BACKUPS, IDENTITY, Kind};
-use crate::directory::{backup, damaged_keys, identity, loading, opening};
+use crate::directory::{backup, catalog_file, damaged_keys, identity, loading, opening};
 use crate::disk::encryption::{KEY_BYTES, Keyring};
 use crate::disk::header;
 use crate::disk::publish::is_temporary;
@@ -84,7 +83,7 @@ fn check_directory(line: &CommandLine) -> Result<i32, i32> {
         disk: Arc::new(disk),
         backups: backups.map(|disk| Arc::new(disk) as Arc<dyn Disk>),
         keyring,
-        seed: kernel_seed(),
+        seed: opening::kernel_seed(),
         is_verbose: line.matches.opt_present("verbose"),
     };
     let verdict = check.run(&mut |text| print(text));
@@ -196,6 +195,9 @@ impl Check {
                 findings.seed = identity.seed;
                 findings.file(file, 0, &format!("{shards} shards, node {node}"));
                 self.manifest(listed, &node, findings);
+                if let Err(damage) = catalog_file::check_required(&self.disk, listed) {
+                    findings.damage(&damage);
+                }
             }
             Err(damage) => findings.damage(&damage),
         }

@@ -333,7 +333,7 @@ fn examine_connections(state: &State, add: &mut Add<'_>) {
     if state.map.is_some() && state.config("cluster-secret-file").is_empty() {
         add(
             Level::Warning,
-            "the cluster has no secret: every process of this machine can connect as a node",
+            "the cluster has no secret: every process of this machine can join it, and none can once it has a password",
             "(umask 077; openssl rand -hex 32 > cluster-secret), then start all nodes with --cluster-secret-file cluster-secret",
         );
     }

@@ -117,6 +117,7 @@ const OPTIONS: &[Row] = &[
     ("recover",       "",  "apply",         "",        "make DIR a member of the cluster of the reported nodes"),
     ("recover",       "",  "cancel",        "",        "let the node of DIR start again after --report"),
     ("recover",       "",  "drop-damaged",  "",        "remove the keys of a standalone node whose values on disk are damaged"),
+    ("recover",       "",  "drop-catalog",  "",        "give up the users, functions, tables and settings of a standalone node"),
     ("recover",       "",  "incomplete",    "",        "continue without the keys of the shards that have no replica left"),
     ("recover",       "",  "backup-keys",   "FILE",    "keyring of the reports, the same on all nodes"),
     ("recover",       "",  "force",         "",        "continue although a running member has later entries, or no report"),

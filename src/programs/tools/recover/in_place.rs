@@ -5,8 +5,8 @@ use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::drop_damaged;
 use super::survey::Survey;
+use super::{drop_catalog, drop_damaged};
 use crate::config::shell::word;
 use crate::directory::files::{BACKUPS, Files};
 use crate::directory::opening;
@@ -32,6 +32,8 @@ pub(super) enum Step {
     Cancel,
     /// No step of a recovery in place, but with the same arguments.
     DropDamaged,
+    /// Neither is this.
+    DropCatalog,
 }
 
 /// A locked data directory.
@@ -49,6 +51,7 @@ impl Step {
             ("apply", Step::Apply),
             ("cancel", Step::Cancel),
             ("drop-damaged", Step::DropDamaged),
+            ("drop-catalog", Step::DropCatalog),
         ];
         let is_given = |name: &&str| line.matches.opt_present(name);
         let given: Vec<(&str, Step)> = steps.into_iter().filter(|it| is_given(&it.0)).collect();
@@ -96,6 +99,7 @@ impl Step {
             Step::Plan => print_plan(line, shared),
             Step::Apply => apply_plan(line, shared),
             Step::DropDamaged => Directory::open(line).and_then(|it| drop_damaged::run(&it.files)),
+            Step::DropCatalog => Directory::open(line).and_then(|it| drop_catalog::run(&it.files)),
             Step::Cancel => Directory::open(line)
                 .and_then(|it| report::cancel(&it.files, shared))
                 .map(|was_reported| {

@@ -5,6 +5,7 @@
 //!
 //! [`in_place`] continues with all remaining nodes instead.
 
+mod drop_catalog;
 mod drop_damaged;
 mod in_place;
 pub(super) mod survey;
@@ -29,6 +30,7 @@ Usage: marline recover DIR [OTHER-DIR ...] [--encryption-keys FILE ...] [--force
        marline recover --apply DIR REPORT ... [--incomplete]
        marline recover --cancel DIR
        marline recover --drop-damaged DIR
+       marline recover --drop-catalog DIR
 
 The first form turns the data directory of a stopped member into a new cluster of that one node,
 with its keys, users and functions. Use it only if most members are lost for good, and on one node
@@ -49,8 +51,12 @@ The next four forms recover a cluster in place: each remaining node keeps its sh
   4. Start the nodes as before. They copy the shards that have too few replicas.
 Each step can be repeated. Encrypted nodes need their --encryption-keys, and common --backup-keys.
 
-The last form is for a stopped standalone node with a damaged value file. It prints and removes the
+--drop-damaged is for a stopped standalone node with a damaged value file. It prints and removes the
 keys whose values are lost. marline check prints the same keys, and changes nothing.
+
+--drop-catalog is for a stopped standalone node whose file catalog is lost or damaged, or whose stored
+password is forgotten. The node keeps its keys, and starts without stored users, passwords, function
+libraries, SQL tables and shared settings.
 
 Exit codes: 0 recovered · 1 failed · 2 usage";
 

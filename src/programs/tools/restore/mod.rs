@@ -11,9 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::backup::verify;
 use super::history::time;
 use super::import::restore::Restore;
-use super::offline::{
-    CommandLine, EXIT_OK, kernel_seed, open_keyrings, print, run_tool, usage_error,
-};
+use super::offline::{CommandLine, EXIT_OK, open_keyrings, print, run_tool, usage_error};
 use super::options::{Mode, connection_options, table, values};
 use super::output::{only_report, print_warning};
 use super::streams::Input;
@@ -300,7 +298,7 @@ fn new_identity(shards: u16) -> Identity {
     Identity {
         shards,
         node: base16ct::lower::encode_string(&random),
-        seed: kernel_seed(),
+        seed: opening::kernel_seed(),
     }
 }
 
