@@ -413,6 +413,13 @@ impl World {
             .map(Reactor::app_mut)
     }
 
+    /// Pauses the commands that one node executes, and no other node, as if they had all missed a CLIENT PAUSE.
+    pub fn pause_commands(&mut self, node: usize, time: Duration, includes_reads: bool) {
+        let process = self.machine(node).process.as_mut().unwrap();
+        let nanos = time.as_nanos() as Nanos;
+        process.with(|cx| cx.app.pause_clients(&mut cx.net, nanos, includes_reads));
+    }
+
     pub fn is_up(&self, node: usize) -> bool {
         self.node(node).is_some()
     }

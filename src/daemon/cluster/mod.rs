@@ -20,7 +20,8 @@
 //! - [`forwarding`]: units that run on another node; [`loans`]: units across shards; [`moves`]: keys are spread over
 //!   shards, and gathered; [`eviction`]: `maxmemory` across nodes; [`pubsub`]: messages for the clients of all nodes.
 //! - [`peers`]: links between nodes; [`members`]: nodes join and leave; [`replicas`]: elections and snapshots;
-//!   [`catalog`]: changes of users, functions, tables and settings; [`health`]: the state of the cluster in the log.
+//!   [`catalog`]: changes of users, functions, tables and settings; [`health`]: the state of the cluster in the log;
+//!   [`pause`]: CLIENT PAUSE.
 
 pub mod blocking;
 pub mod catalog;
@@ -31,6 +32,7 @@ pub mod loans;
 pub mod lost;
 pub mod members;
 pub mod moves;
+pub mod pause;
 pub mod peers;
 pub mod pubsub;
 pub mod redirect;
@@ -40,6 +42,7 @@ pub mod submit;
 pub mod transaction;
 
 use crate::engine::keyspace::Keyspace;
+use crate::exec::key_search;
 use crate::node::Node;
 use crate::node::catalog::renewal;
 use crate::node::peers::Peers;
@@ -132,6 +135,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     responses::tick(cx);
     loans::tick(cx);
     moves::tick(cx);
+    key_search::tick(cx);
     broadcast::tick(cx);
     snapshot_send::tick(cx);
     transaction::tick(cx.app);
@@ -231,6 +235,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     if !cx.app.waiting.reads.is_empty() {
         validation::start_all(cx);
     }
+    pause::announce(cx.app, cx.net.now());
     forward::pump_all(cx.app, false);
     moves::announce::flush(cx.app);
     loans::flush(cx.app);

@@ -22,6 +22,7 @@ use crate::exec::search::vacancies;
 use crate::exec::unit::{Unit, Work};
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::ONE_MOMENT_VERSION;
 use crate::node::pubsub::monitor;
 use crate::node::waits::Reason;
 use crate::node::{Node, peers};
@@ -284,6 +285,11 @@ fn borrows(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, reach: Reach) -> bool {
                     {
                         ctx.node.owners().shards() <= SHARDS_MAX
                             && ctx.node.common_version() >= MOVES_VERSION
+                    }
+                    Work::Command(_, Step::Data(Ok(Command::Many(Many::Keys { .. }))))
+                        if ctx.node.common_version() >= ONE_MOMENT_VERSION =>
+                    {
+                        true
                     }
                     Work::Command(_, Step::Data(Ok(_))) => {
                         layout.is_some()

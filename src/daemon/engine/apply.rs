@@ -32,6 +32,9 @@ impl<T: Default + 'static> Engine<T> {
             for marked in self.marks.values_mut().filter(|_| !entry.is_members) {
                 marked.on_applied(self.keyspace.shards()[index].number(), &entry.changes);
             }
+            for search in self.key_searches.values_mut() {
+                search.on_committed(index, self.keyspace.shards()[index].applied().index, entry);
+            }
             failpoint::reach(Point::EntryCommitted);
             self.keyspace.apply_entry(index, &mut self.changes);
             let end = |held, outcome| self.events.push_back(Event::Finished(held, outcome));

@@ -22,7 +22,7 @@
 //! - [`clock`]: the time by which keys expire.
 //! - [`log_writer`]: records on their way to the disk.
 //! - [`snapshots`]: snapshots and backups.
-//! - [`marks`]: the keys that have changed since a client's mark.
+//! - [`marks`]: the keys that have changed since a client's mark. [`key_search`]: KEYS in slices.
 //! - [`eviction`]: the choice of keys to remove for lack of memory.
 //! - [`recovery`]: from the files of a data directory to shards in memory.
 
@@ -39,6 +39,7 @@ mod growth;
 pub mod histogram;
 mod history;
 pub mod interpreter;
+pub mod key_search;
 pub mod keyspace;
 pub mod log_writer;
 pub mod marks;
@@ -196,6 +197,8 @@ pub struct Engine<T> {
     pub reports_entries: bool,
     /// By the id of their client.
     pub marks: BTreeMap<u64, marks::Marked>,
+    /// The running KEYS commands, by a random id.
+    pub key_searches: BTreeMap<u64, key_search::KeySearch>,
     /// Milliseconds of a write or sync after which the disk counts as impaired; 0: never.
     pub slow_disk_ms: u64,
     /// By shard: the bytes that a majority of its replicas can still log, if their disks are full.
@@ -231,6 +234,7 @@ impl<T: Default + 'static> Engine<T> {
             changes: KeyChanges::default(),
             reports_entries: false,
             marks: BTreeMap::new(),
+            key_searches: BTreeMap::new(),
             slow_disk_ms: 0,
             replica_room: BTreeMap::new(),
             has_denied_room: false,

@@ -39,6 +39,7 @@ pub mod demands;
 pub mod documents;
 pub mod eviction;
 pub mod hold;
+pub mod key_search;
 pub mod later;
 pub mod loans;
 pub mod migrate;

@@ -4,8 +4,9 @@
 //!   snapshots of all shards begin ─▶ a slice per turn ─▶ converted on another thread ─▶ $EOF:mark, the file, mark
 //! ```
 //!
-//! The file has the committed keys of this node's replicas at one moment, and is not written to the disk. Other
-//! snapshots of these shards wait meanwhile, so a client that does not read is disconnected.
+//! The file has the committed keys of this node's replicas at one moment, once they have
+//! [caught up](crate::cluster::replicas::catch_up). It is not written to the disk. Other snapshots of these shards wait
+//! meanwhile, so a client that does not read is disconnected.
 
 use std::collections::VecDeque;
 use std::io;
@@ -96,41 +97,64 @@ struct Transfer {
     written_at: Nanos,
 }
 
-/// Starts to send the file to a client that waits for a task, as soon as no other snapshot is being taken.
-pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, dialect: Dialect) {
-    let node = &mut *cx.app;
-    if node.clients.get(conn).is_none() {
-        return;
-    }
+/// Checks that this node has a replica of every shard, and knows its leader.
+///
+/// # Errors
+/// The reply to the client.
+pub fn check_replicas(node: &Node) -> Result<(), String> {
     let keyspace = &node.engine.keyspace;
-    let shards = 0..keyspace.count();
     // A replica that knows no leader may be far behind, and a new one is empty until it has received a snapshot.
     let is_unfit = |&shard: &u16| {
         let is_empty = !keyspace.is_leader(shard) && keyspace.applied(shard) == 0;
         keyspace.is_absent(shard) || is_empty || keyspace.leader(shard).is_none()
     };
-    if let Some(shard) = shards.clone().find(is_unfit) {
-        let text = format!(
+    match (0..keyspace.count()).find(is_unfit) {
+        Some(shard) => Err(format!(
             "ERR this node has no current replica of shard {shard}; marline export saves every shard"
-        );
-        return cx.net.post(conn, Message::Done(TaskResult::Error(text)));
+        )),
+        None => Ok(()),
     }
+}
+
+/// Whether no other snapshot is being taken.
+pub fn can_begin(node: &Node) -> bool {
+    let keyspace = &node.engine.keyspace;
+    node.waiting.dump.is_none()
+        && !(0..keyspace.count()).any(|shard| keyspace.is_snapshotting(shard))
+}
+
+/// Begins the snapshots of all shards for a client, which [`can_begin`] must allow. [`send`] or [`cancel`] follows.
+///
+/// # Errors
+/// The reply to the client.
+pub fn begin_snapshots(node: &mut Node, conn: ConnId) -> Result<(), String> {
+    check_replicas(node)?;
+    let keyspace = &node.engine.keyspace;
     let steps = |shard| keyspace.ledger(shard).committed().steps();
     if (0..node.owners().shards()).any(|it| steps(it) != steps(0)) {
         // The keys of a step would be missing, or be there twice.
-        let text =
-            "TRYAGAIN keys are moving between shards; marline export saves every key".to_owned();
-        return cx.net.post(conn, Message::Done(TaskResult::Error(text)));
+        return Err(
+            "TRYAGAIN keys are moving between shards; marline export saves every key".to_owned(),
+        );
     }
-    if node.waiting.dump.is_some() || shards.clone().any(|shard| keyspace.is_snapshotting(shard)) {
-        cx.net
-            .call_later(POLL_INTERVAL, move |cx| begin(cx, conn, dialect));
-        return;
-    }
+    let shards = 0..keyspace.count();
     for shard in shards.clone() {
         node.engine.keyspace.begin_snapshot(shard);
     }
     node.waiting.dump = Some((conn, shards.collect()));
+    Ok(())
+}
+
+/// Ends the snapshots for a client, if it has any.
+pub fn cancel(node: &mut Node, conn: ConnId) {
+    if shards_of(node, conn).is_some() {
+        abandon(node, None);
+    }
+}
+
+/// Starts to send the file to a client that waits for a task, and whose snapshots have begun.
+pub fn send(cx: &mut Cx<'_, Node>, conn: ConnId, dialect: Dialect) {
+    let node = &mut *cx.app;
     let mut encoder = Encoder::new(dialect);
     let libraries = node.scripts.functions.libraries().values();
     libraries.for_each(|code| encoder.library(code));
@@ -180,9 +204,7 @@ fn advance(cx: &mut Cx<'_, Node>, mut transfer: Transfer) {
     let conn = transfer.conn;
     let failure = failure(cx, &transfer);
     if failure.is_some() || cx.app.clients.get(conn).is_none() {
-        if shards_of(cx.app, conn).is_some() {
-            abandon(cx.app, None);
-        }
+        cancel(cx.app, conn);
         if let (Some(client), Some(reason)) = (cx.app.clients.get(conn), failure) {
             log::warn!(
                 "closing client {} during SYNC: {reason}",

@@ -54,6 +54,8 @@ pub struct Progress {
     pub dropping: Option<Box<Dropping>>,
     /// FT.DROPINDEX: whether all shards have few documents left.
     pub is_purged: bool,
+    /// KEYS: its state in `main`.
+    pub keys: Option<Box<KeysRead>>,
     /// The tokens of its polls.
     pub polls: Vec<u64>,
     /// Those of its queries on indexes.
@@ -80,6 +82,42 @@ impl Progress {
             .as_deref_mut()
             .filter(|_| !has_own)
     }
+}
+
+/// The state of [KEYS across shards](crate::exec::loans::keys).
+#[derive(Debug)]
+pub struct KeysRead {
+    /// The id of its searches.
+    pub id: u64,
+    /// What it waits for.
+    pub stage: KeysStage,
+    /// How often it has returned to the first stage.
+    pub repetitions: u32,
+}
+
+/// A stage of [`KeysRead`], with the tokens of its polls.
+#[derive(Debug, Clone, Copy)]
+pub enum KeysStage {
+    /// The shards scan their keys.
+    Scanning(u64),
+    /// They report whether those have changed since.
+    Validating {
+        /// The poll of the scans.
+        first: u64,
+        /// The poll after it.
+        second: u64,
+    },
+    /// Some have: the lenders are being locked.
+    Locking,
+    /// The shards look up their changed keys, while the lenders are locked.
+    Locked {
+        /// Their poll.
+        poll: u64,
+        /// When the last lock was granted.
+        since: Nanos,
+    },
+    /// They send their keys.
+    Fetching(u64),
 }
 
 /// The queries of a unit that has locked all lenders.

@@ -8,7 +8,8 @@
 //! - [`functions`]: function libraries. [`long_script`]: a script that takes long. [`memory`]: `maxmemory`.
 //! - [`catalog`]: stored users, functions, tables and settings. [`migrating`]: the keys that MIGRATE is sending.
 //! - [`eviction`]: the keys to evict. [`sql`]: SQL, which another process computes.
-//! - [`waits`], [`tasks`]: requests that wait, or take long. [`stats`]: what is measured and reported.
+//! - [`waits`], [`tasks`]: requests that wait, or take long. [`pause`]: `CLIENT PAUSE`.
+//! - [`stats`]: what is measured and reported.
 //! - [`peers`]: the other nodes of the cluster. [`loans`]: units across shards. [`moves`]: keys change shards.
 //! - [`context`]: what a command runs with, and what it returns.
 //!
@@ -30,6 +31,7 @@ pub mod long_script;
 pub mod memory;
 pub mod migrating;
 pub mod moves;
+pub mod pause;
 pub mod peers;
 pub mod prefetch;
 pub mod pubsub;
@@ -66,7 +68,7 @@ use crate::loan::LOANS_VERSION;
 use crate::machine::account::Account;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
-use crate::reactor::timer::{Nanos, TimerId};
+use crate::reactor::timer::Nanos;
 use crate::script::Scripts;
 use crate::store::HashSeed;
 use crate::tls::expiry::Expiry;
@@ -168,17 +170,6 @@ pub struct Lifecycle {
     pub started_ms: u64,
 }
 
-/// CLIENT PAUSE.
-#[derive(Debug, Clone, Copy)]
-pub struct Pause {
-    /// When it ends.
-    pub until: Nanos,
-    /// Whether reads are paused as well.
-    pub includes_reads: bool,
-    /// The timer that ends it.
-    pub timer: TimerId,
-}
-
 /// Clients that wait for something other than the log.
 #[derive(Default)]
 pub struct Waiting {
@@ -191,7 +182,9 @@ pub struct Waiting {
     /// While any JSON task holds memory: the [`Node::other_bytes`] before the first. `maxmemory` ignores their growth.
     pub baseline: Weak<usize>,
     /// The present pause.
-    pub pause: Option<Pause>,
+    pub pause: Option<pause::Pause>,
+    /// The latest CLIENT PAUSE and UNPAUSE of the cluster that this node knows of.
+    pub pause_stamps: pause::Stamps,
     /// Clients with corked replies.
     pub corks: Corks,
     /// Commands that wait for elements.
@@ -634,12 +627,10 @@ impl Node {
         self.may_have_loans() && self.common_version() >= LOANS_VERSION
     }
 
-    /// Ends CLIENT PAUSE.
-    pub fn end_pause(&mut self, net: &mut Net<'_, Node>) {
-        if let Some(pause) = self.waiting.pause.take() {
-            net.cancel(pause.timer);
-        }
-        self.waiting.requests.wake_all(net, waits::Reason::Pause);
+    /// Whether this node is standalone, or the leader of every shard.
+    pub fn leads_all_shards(&self) -> bool {
+        let keyspace = &self.engine.keyspace;
+        self.peers.is_none() || (0..keyspace.count()).all(|shard| keyspace.is_leader(shard))
     }
 
     /// Answers the clients that wait for snapshots.

@@ -8,6 +8,8 @@ use super::peers::forwarded::ParkedCommand;
 use super::peers::frames::Response;
 use super::peers::gathering::Gathering;
 use super::sharing::AsideKey;
+use crate::command::loan::{Claim, Extent};
+use crate::loan::message::Demand;
 use crate::reactor::id::ConnId;
 
 impl Node {
@@ -26,6 +28,23 @@ impl Node {
         {
             self.end_poll(token);
         }
+    }
+
+    /// Lets the borrower lock all lenders, without reading their keys. Returns the number of that unit.
+    pub fn lock_lenders(&mut self) -> u64 {
+        let claims = self.owners().lenders(Claim {
+            extent: Extent::Shard,
+            ..Claim::default()
+        });
+        let demand = |claim| Demand {
+            claim,
+            only_reads: true,
+            ..Demand::default()
+        };
+        let demands = claims
+            .into_iter()
+            .map(|(lender, claim)| (lender, demand(claim)));
+        self.loans.borrower.add(demands.collect())
     }
 
     /// Ends the waiting units of a closed link.

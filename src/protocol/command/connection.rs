@@ -255,9 +255,9 @@ macro_rules! connection_commands {
             "<ON|OFF>"
             "Sets whether reads of this connection update the access time of keys.",
         ClientPause "client|pause" -3 [ADMIN NOSCRIPT LOADING] NONE Connection "3.0.0"
-            {Admin OwnNode Pinned Base [] []} "O(1)"
+            {Admin OwnNode Movable Base [] []} "O(1)"
             "timeout [WRITE|ALL]"
-            "Suspends the commands of this node's clients for some milliseconds.",
+            "Suspends the commands of all clients for some milliseconds, on every node.",
         ClientReply "client|reply" 3 [NO_MULTI NOSCRIPT LOADING] NONE Connection "3.2.0"
             {Protocol OwnNode Pinned Base [] []} "O(1)"
             "<ON|OFF|SKIP>"
@@ -283,7 +283,7 @@ macro_rules! connection_commands {
             "client-id [TIMEOUT|ERROR]"
             "Ends the blocking command or WAIT of a client, as a timeout or with an error; returns 1 or 0.",
         ClientUnpause "client|unpause" 2 [ADMIN NOSCRIPT LOADING] NONE Connection "6.2.0"
-            {Admin OwnNode Pinned Base [] []} "O(N) where N is the number of paused clients"
+            {Admin OwnNode Movable Base [] []} "O(N) where N is the number of paused clients"
             ""
             "Ends CLIENT PAUSE.",
         Wait "wait" 3 [WAITS] NONE Connection "3.0.0"

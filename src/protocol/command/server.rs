@@ -93,7 +93,7 @@ macro_rules! server_commands {
         Sync "sync" 1 [ADMIN NOSCRIPT NO_MULTI] NONE Server "1.0.0"
             {Protocol OwnNode Movable Base [] []} "O(N) where N is the number of keys"
             ""
-            "After REPLCONF RDB-ONLY 1, returns the keys of this node's replicas as an RDB file.",
+            "After REPLCONF RDB-ONLY 1, returns all keys as an RDB file.",
         Key "key" -2 [] NONE None "7.0.15"
             {Read OwnNode Movable Base [] []} "Depends on subcommand."
             ""

@@ -457,7 +457,7 @@ impl Store {
     }
 
     /// Whether a key or a field of a hash has an expiry.
-    pub(super) fn may_expire(&self) -> bool {
+    pub fn may_expire(&self) -> bool {
         self.dict.expiring() + self.dict.expiring_hashes() > 0
     }
 

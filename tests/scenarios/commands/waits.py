@@ -43,17 +43,18 @@ def a_paused_write_shows_its_reason_until_it_runs_or_its_client_leaves():
 
 
 @scenario(only_marline=True)
-def a_forwarded_write_waits_on_its_leader():
+def a_write_waits_on_the_node_of_its_client_for_a_pause_of_the_leader():
     with Cluster(shards=1) as cluster:
         leader = cluster.busiest_leader()
-        with next(it for it in cluster.nodes if it is not leader).connect() as writer:
+        follower = next(it for it in cluster.nodes if it is not leader)
+        with follower.connect() as writer:
             equal(writer.call("SET", "k", 0), "OK")
             equal(leader.call("CLIENT", "PAUSE", 600_000, "WRITE"), "OK")
             writer.send(encode(["INCR", "k"]))
-            eventually(lambda: waits(leader, "pause")["waiting"] == 1, "the write does not wait")
+            eventually(lambda: waits(follower, "pause")["waiting"] == 1, "the write does not wait")
             equal(leader.call("CLIENT", "UNPAUSE"), "OK")
             equal(writer.read_reply(), 1)
-        equal(waits(leader, "pause")["waiting"], 0)
+        equal(waits(follower, "pause")["waiting"], 0)
 
 
 @scenario(only_marline=True, seconds=200)

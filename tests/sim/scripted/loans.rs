@@ -465,13 +465,13 @@ fn a_script_with_undeclared_keys_keeps_its_place_in_a_pipeline() {
 
 #[test]
 fn a_lender_that_grants_nothing_fails_its_units_and_hardly_delays_others() {
-    let (world, [main, x, y]) = cluster("always");
+    let (mut world, [main, x, y]) = cluster("always");
+    world.pause_commands(x, 12 * SECOND, false);
     let other =
         format!("sleep 900 ms\nnode {y} receives GET a\nnode {y} replies (nil) within 100 ms\n")
             .repeat(8);
     let steps = format!(
-        "node {x}: CLIENT PAUSE 12000 WRITE -> OK
-         node {main}: SINTERCARD 2 a c -> 0
+        "node {main}: SINTERCARD 2 a c -> 0
          node {main} receives MSET a 1 c 1
          sleep 1 s
          {other}

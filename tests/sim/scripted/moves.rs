@@ -343,7 +343,7 @@ fn outdated_reads_fail_together_if_the_new_shard_of_their_key_is_silent() {
     world.send(reader, &vec![format!("EXISTS {all}"); 5].join("\n"));
     run_move(&mut world, main, "SPREAD c:");
     assert_eq!(world.line(reader), None);
-    assert_eq!(world.request(lender, "CLIENT PAUSE 60000 ALL"), "OK");
+    world.pause_commands(lender, 60 * SECOND, true);
     assert!(reply(&mut world, reader).starts_with("-CLUSTERDOWN"));
     for _ in 1..5 {
         let error = world.wait_for_line(reader, SECOND);

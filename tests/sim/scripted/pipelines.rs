@@ -508,7 +508,7 @@ fn units_that_wait_behind_a_failed_one_do_not_wait_for_the_same_lender_again() {
         true => (one, y, x),
         false => (other, x, y),
     };
-    assert_eq!(world.request(paused, "CLIENT PAUSE 60000 WRITE"), "OK");
+    world.pause_commands(paused, 60 * SECOND, false);
     let (healthy, sent_at) = (increments(&x[0], "other"), world.net.now());
     let text = format!("{healthy}\nSET {} 1\nMSET {} 1 {} 1\n", y[0], x[1], y[1]).repeat(5);
     for (at, replies) in run(&mut world, main, &text).chunks(3).enumerate() {
@@ -551,7 +551,7 @@ fn a_lender_that_grants_nothing_fails_only_the_units_that_need_it() {
     } else {
         (other, x, y)
     };
-    assert_eq!(world.request(paused, "CLIENT PAUSE 15000 WRITE"), "OK");
+    world.pause_commands(paused, 15 * SECOND, false);
     let (healthy, sent_at) = (increments(&x[0], "other"), world.net.now());
     let text = format!(
         "{healthy}\n{healthy}\nMSET {} 7 {} 7\n{healthy}",

@@ -212,7 +212,7 @@ fn a_sole_replica_of_main_serves_no_query_until_its_node_has_loaded_the_layout()
     assert_eq!(world.request(main, "HSET b n 1"), "1");
     assert_eq!(world.request(main, "CLUSTER RESHARD 3"), "OK");
     // The new shards are created, but no step gives them the index.
-    assert_eq!(world.request(main, "CLIENT PAUSE 3000 WRITE"), "OK");
+    world.pause_commands(main, 3 * SECOND, false);
     world.run_for(2 * SECOND);
     assert!(world.leader(1).is_some_and(|it| it != main));
     assert_eq!(world.layout().unwrap().shards, 1, "a step has been taken");

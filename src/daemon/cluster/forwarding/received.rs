@@ -3,7 +3,8 @@
 use super::validation::OF_READ;
 use crate::cluster::loans::cut;
 use crate::cluster::members::membership::MembershipRequest;
-use crate::cluster::moves;
+use crate::cluster::replicas::catch_up;
+use crate::cluster::{moves, pause};
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::resolve;
@@ -15,7 +16,7 @@ use crate::exec::command::{Handle, Step};
 use crate::exec::loans::inquiry;
 use crate::exec::search::{parts, purge};
 use crate::exec::unit::{self, Exec, Part, Unit};
-use crate::exec::{call, once};
+use crate::exec::{call, key_search, once};
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::clients::transaction::Watcher;
@@ -168,7 +169,11 @@ fn state_facts(
         || client != 0 && has_waited()
         || matches!(
             message,
-            Message::Return(_) | Message::Revoke(_) | Message::Part(_)
+            Message::Return(_)
+                | Message::Revoke(_)
+                | Message::Part(_)
+                | Message::Find(..)
+                | Message::Found(..)
         );
     ctx.db = head.db;
     ctx.pipeline = (!request.pipeline.is_empty()).then(|| request.pipeline.into());
@@ -281,6 +286,10 @@ impl Received {
                 Flow::Continue
             }
             Message::Query(part) => parts::serve(ctx, shard, part),
+            Message::Find(id, pattern) => key_search::find(ctx, shard, id, pattern),
+            Message::Found(id, version) => key_search::found(ctx, shard, id, version),
+            Message::ReadIndex => catch_up::serve(ctx, shard),
+            Message::Pause(state) => pause::serve(ctx, shard, state),
             Message::Census(count) => moves::sizes::serve(ctx, shard, count),
             Message::Grow(shards, weight) => {
                 membership::decide(ctx, &MembershipRequest::Grow(shards, weight))

@@ -371,7 +371,10 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         .note_progress(now, |it| it.reply_to.client(&peers.gatherings));
     peers.unlogged.expire(peers.ticks);
     let silent = peers.requests.on_tick(&has_new_leader);
+    let pause = cx.app.waiting.pause;
     peers.requests.prolong(now, |it| match it.reply_to {
+        // It was on its way when the pause began, and waits on its leader.
+        _ if pause.is_some_and(|pause| pause.includes_reads || it.is_write) => true,
         ReplyTo::Client(ticket) => has_own_time(ticket.command),
         ReplyTo::Part(token, _) => {
             peers.gatherings.get(token).and_then(Gathering::topic) == Some(&Topic::Search)

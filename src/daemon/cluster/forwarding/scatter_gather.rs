@@ -17,7 +17,7 @@
 //! | EXISTS, TOUCH, DEL, UNLINK | the keys of each shard | the sum |
 //! | MIGRATE, with loans | the keys of each shard | `NOKEY` if all parts have that reply, else `OK` |
 //! | DBSIZE | all shards | the sum |
-//! | KEYS | all shards | all keys, one shard after the other |
+//! | KEYS, before version 30 | all shards | all keys, one shard after the other |
 //! | FLUSHALL, FLUSHDB, without loans | all shards | `OK` |
 //! | RANDOMKEY | DBSIZE and RANDOMKEY of all shards | the key of one, chosen by its size |
 //!

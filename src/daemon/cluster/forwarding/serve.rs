@@ -92,7 +92,7 @@ fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) {
         request.head.flags & NO_WRITE_PENDING != 0
             && resolve::command(request.args).is_some_and(is_kind)
     };
-    let is_unit = || is_alone(resolve::is_unit) || messages::is_query(request.args);
+    let is_unit = || is_alone(resolve::is_unit) || messages::is_independent(request.args);
     let turn = peers.forwarded.on_request(lane, request.head, is_unit);
     if turn == Turn::Waits || !attempt(ctx.node, ctx.net, (lane, turn), request, handle) {
         failpoint::reach(Point::CommandParked);

@@ -100,6 +100,10 @@ fn client_of(request: &Request<'_>) -> Option<u64> {
             | Ask(..)
             | Census(_)
             | Recall(..)
+            | Message::Find(..)
+            | Message::Found(..)
+            | Message::ReadIndex
+            | Message::Pause(_)
             | Query(_),
         )) => None,
         Ok((_, Unwatch(client))) => Some(client),

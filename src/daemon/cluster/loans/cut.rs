@@ -9,13 +9,11 @@
 //! each would lock the shards for the whole time.
 
 use crate::command::id::CommandId;
-use crate::command::loan::{Claim, Extent};
 use crate::command::ranges::MAIN;
 use crate::exec::admit::{self, Needs};
 use crate::exec::blocking::can_write;
 use crate::exec::loans::{borrow, replica};
 use crate::loan::borrower::Status;
-use crate::loan::message::Demand;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames;
@@ -85,23 +83,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>) -> Flow {
         }
         Some((_, Status::Failed(_))) => return ctx.error(borrow::UNAVAILABLE),
         Some((_, Status::Waiting)) => {}
-        None => {
-            let claims = owners.lenders(Claim {
-                extent: Extent::Shard,
-                ..Claim::default()
-            });
-            let demand = |(lender, claim)| {
-                (
-                    lender,
-                    Demand {
-                        claim,
-                        only_reads: true,
-                        ..Demand::default()
-                    },
-                )
-            };
-            progress.unit = Some(loans.borrower.add(claims.into_iter().map(demand).collect()));
-        }
+        None => progress.unit = Some(ctx.node.lock_lenders()),
     }
     Flow::Waits(Reason::Loan)
 }

@@ -28,7 +28,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::loans;
+use crate::cluster::{loans, pause};
 use crate::command::id::CommandId;
 use crate::command::notification::Notification;
 use crate::command::{parse, resolve};
@@ -263,6 +263,9 @@ fn add_answer(cx: &mut Cx<'_, Node>, key: usize, reply: &[u8]) {
         return;
     }
     let publish = publishes.remove(key);
+    if publish.reply.command == CommandId::ClientPause {
+        return pause::ask_leaders(cx.app, cx.net.now(), publish.reply);
+    }
     let mut out = publish.answer.unwrap_or_else(|| {
         reply::encoded(publish.reply.format, |reply| match &publish.survey {
             Some(survey) => survey.write(reply),
@@ -356,6 +359,10 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             return;
         }
         barrier::REQUEST => reply.int(1),
+        messages::PAUSE => {
+            (ctx.node).merge_pause_state(ctx.net, args.get(1).unwrap_or_default());
+            reply.int(1);
+        }
         b"REPL" if args.len() == 3 && args.at(1) == b"MAP" => {
             inbound::map(ctx, args);
             reply.int(1);

@@ -1,4 +1,5 @@
-//! KEYS over many keys, in slices: other commands run in between.
+//! The scan of KEYS, in slices. A transaction runs all of them at once, a [search](crate::engine::key_search) one in
+//! each turn.
 //!
 //! A key that exists from the first slice to the last one is found exactly once; see [`Store::scan`].
 //!
@@ -7,7 +8,6 @@
 use std::ops::Range;
 
 use crate::command::glob::Glob;
-use crate::shard::Shard;
 use crate::store::working;
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::Reply;
@@ -19,7 +19,7 @@ const SLICE_KEYS: usize = 10_000;
 /// What a visit to a store counts at least, in keys: it may find only empty tables.
 const VISIT_KEYS_MIN: usize = 256;
 /// Bytes of a found key besides its text: in the list, and in the reply.
-const FOUND_BYTES: usize = 16;
+pub(in crate::engine) const FOUND_BYTES: usize = 16;
 
 /// The progress of KEYS.
 pub struct KeysScan {
@@ -29,11 +29,11 @@ pub struct KeysScan {
     shards: Range<usize>,
     /// The cursor in the first of them.
     position: u64,
-    found: Vec<Box<[u8]>>,
+    pub(in crate::engine) found: Vec<Box<[u8]>>,
     /// Bytes of those keys.
-    bytes: usize,
+    pub(in crate::engine) bytes: usize,
     /// The error that has ended the search.
-    failure: Option<&'static str>,
+    pub(in crate::engine) failure: Option<&'static str>,
 }
 
 impl KeysScan {
@@ -66,20 +66,13 @@ impl Keyspace {
         scan
     }
 
-    /// Examines the next committed keys. Returns true if the search is complete.
-    pub fn continue_committed_keys(&mut self, scan: &mut KeysScan, at_ms: u64) -> bool {
-        self.rewind_all(scan.shards.clone());
-        let is_complete = self.continue_keys(scan, at_ms);
-        self.forward();
-        is_complete
-    }
-
     /// Whether KEYS takes more than one slice.
     pub fn has_many_keys(&self, db: u8, only: Option<u16>) -> bool {
         self.sizes(db, self.range_of(only))[0] > buggify::size(Size::Job, SLICE_KEYS)
     }
 
-    fn continue_keys(&self, scan: &mut KeysScan, at_ms: u64) -> bool {
+    /// Examines the next keys. Returns true if the scan is complete.
+    pub(in crate::engine) fn continue_keys(&self, scan: &mut KeysScan, at_ms: u64) -> bool {
         let mut left = buggify::size(Size::Job, SLICE_KEYS);
         let glob = Glob::new(&scan.pattern);
         let is_any = *scan.pattern == *b"*";
@@ -104,11 +97,5 @@ impl Keyspace {
             return true;
         }
         scan.shards.is_empty()
-    }
-
-    /// Whether this node holds no replica any more of a shard that is left.
-    pub fn has_lost(&self, scan: &KeysScan) -> bool {
-        let mut left = self.shards[scan.shards.clone()].iter();
-        left.any(Shard::is_absent)
     }
 }

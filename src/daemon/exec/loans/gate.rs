@@ -9,7 +9,8 @@
 //! `main` refers a read to itself if it [borrows unexpectedly](is_unexpected_read).
 
 use super::borrow::{self, Verdict};
-use super::{all_keys, inquiry};
+use super::{all_keys, inquiry, keys};
+use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
 use crate::command::layout::MOVES_VERSION;
 use crate::command::layout::PREPARING_STEPS;
@@ -26,9 +27,9 @@ use crate::loan::message::{Crossing, Watched};
 use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::{Obstacle, Referral};
-use crate::node::peers::frames;
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::messages::Message;
+use crate::node::peers::{ONE_MOMENT_VERSION, frames};
 use crate::node::waits::Reason;
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::timer::Nanos;
@@ -142,6 +143,14 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
         shard == MAIN && crosses(ctx, unit),
         locked_claim(ctx, unit, shard),
     );
+    if shard == MAIN
+        && let Some(pattern) = pattern_of_all_shards(ctx, unit)
+        && !needs_no_keys(ctx, unit, shard)
+    {
+        return keys::read(ctx, pattern).map_or_else(Verdict::Waits, |reply| {
+            Verdict::Ran(answer(ctx, unit, shard, (Outcome::Executed, &reply)))
+        });
+    }
     if locked.is_none()
         && ctx.node.owners().layout().is_some()
         && !needs_no_keys(ctx, unit, shard)
@@ -172,6 +181,19 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
         Some(Obstacle::Locked(claim)) => await_unlock(ctx, shard, claim),
         Some(Obstacle::Foreign(claim)) => on_foreign(ctx, unit, shard, claim, handle),
     }
+}
+
+/// The pattern of a unit in `main` that is KEYS on all shards, if they can search at one moment.
+fn pattern_of_all_shards<'u>(ctx: &Context<'_, '_, '_>, unit: &Unit<'u>) -> Option<&'u [u8]> {
+    let Work::Command(_, Step::Data(Ok(Command::Many(Many::Keys { pattern })))) = unit.work else {
+        return None;
+    };
+    let owners = ctx.node.owners();
+    let progress = ctx.progress.as_ref()?;
+    // A sender that lacks the layout knows only `main`, and has not marked the command.
+    let was_one_shard = owners.layout().is_some() && owners.first_shards() == 1;
+    let is_whole = progress.crossing.is_some() || was_one_shard && !progress.is_part;
+    (is_whole && ctx.node.common_version() >= ONE_MOMENT_VERSION).then_some(pattern)
 }
 
 /// Whether a unit in `main` is known to need other shards. Otherwise a command on all keys is the part of `main`.

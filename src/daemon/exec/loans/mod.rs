@@ -14,7 +14,7 @@
 //! - `remote`, `trial`, `pieces`, `rehearsal`: its large keys.
 //! - [`sharing`], `shared_grant`: several units of a pipeline on one loan. [`declared`]: the keys of those that wait.
 //! - [`step`]: a step of a move. [`inquiry`]: repeated requests whose keys have moved. `all_keys`: SCAN and the like
-//!   among keys that move. [`poll`]: their requests to other shards.
+//!   among keys that move. [`keys`]: KEYS at one moment. [`poll`]: their requests to other shards.
 //! - `searching`: a unit that waits for the lenders' parts of its queries.
 //! - [`confinement`]: scripts that cannot use other keys than their declared ones.
 //! - [`replica`]: a shard as the state machines see it. [`waiters`]: blocked commands across shards.
@@ -27,6 +27,7 @@ pub mod confinement;
 pub mod declared;
 pub mod gate;
 pub mod inquiry;
+pub mod keys;
 pub(super) mod outbox;
 mod pieces;
 pub mod poll;

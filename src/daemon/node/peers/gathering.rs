@@ -35,6 +35,8 @@ pub enum Topic {
     Sizes(u16),
     /// A query on an index.
     Search,
+    /// What the replicas of this node must have applied before they are read.
+    CatchUp,
 }
 
 /// What the replies of a gathering are for.

@@ -24,6 +24,7 @@ use crate::topology::map::{Map, NodeId};
 use super::condition::Condition;
 use super::handshake::{Identity, Initiator};
 use crate::node::catalog::lease;
+use crate::node::pause;
 use crate::node::pubsub::event_classes::EventClasses;
 
 /// Longest piece of a frame, in bytes.
@@ -106,6 +107,8 @@ pub struct Announced {
     pub has_hosts: bool,
     /// The state of the lease on the catalog.
     pub lease: lease::Message,
+    /// The state of CLIENT PAUSE with these stamps.
+    pub pause: pause::Stamps,
 }
 
 /// What is to be sent, apart from the requests of this turn.

@@ -21,6 +21,9 @@
 //!   a sample of keys   CENSUS count
 //!   further shards     GROW number-and-weight
 //!   a part of a query  QUERY part                                 since version 21
+//!   a part of KEYS     FIND id pattern      FOUND id version      since version 30, like the next two
+//!   the last write     READINDEX -
+//!   CLIENT PAUSE       PAUSE state
 //!   waiting units      RECALL client ids                          optional: a node may reply with an error
 //! ```
 //!
@@ -45,6 +48,9 @@ use crate::wire::request::{Args, OwnedArgs};
 
 use super::frames::{self, WAITS};
 use super::{ORDER_VERSION, SCRIPT_READS_VERSION, TRANSFERS_VERSION};
+
+/// The name of [`Message::Pause`], which is also sent to nodes themselves.
+pub const PAUSE: &[u8] = b"PAUSE";
 
 /// What the leader does for a blocking command without an element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -145,6 +151,14 @@ pub enum Message<'a> {
     Query(&'a [u8]),
     /// The client with this id takes back its last units, if they have not begun. Their ids have 8 bytes each.
     Recall(u64, &'a [u8]),
+    /// This shard brings its [search](crate::exec::key_search) with this id and this pattern up to the present.
+    Find(u64, &'a [u8]),
+    /// The keys of the search with this id, if it has this version.
+    Found(u64, u64),
+    /// The index up to which a replica must apply the log of this shard to have every acknowledged write.
+    ReadIndex,
+    /// The encoded [state](crate::node::pause) of CLIENT PAUSE. The reply follows the commit of all earlier writes.
+    Pause(&'a [u8]),
 }
 
 fn joined(head: &[&[u8]], rest: Args<'_>) -> OwnedArgs {
@@ -170,6 +184,12 @@ impl<'a> Message<'a> {
             Message::Recall(client, ids) => {
                 frames::command(&[b"RECALL", &client.to_le_bytes(), ids])
             }
+            Message::Find(id, pattern) => frames::command(&[b"FIND", &id.to_le_bytes(), pattern]),
+            Message::Found(id, version) => {
+                frames::command(&[b"FOUND", &id.to_le_bytes(), &version.to_le_bytes()])
+            }
+            Message::ReadIndex => frames::command(&[b"READINDEX", b"-"]),
+            Message::Pause(state) => frames::command(&[PAUSE, state]),
             Message::Census(count) => frames::command(&[b"CENSUS", &count.encode()]),
             Message::Grow(shards, weight) => {
                 frames::command(&[b"GROW", &(shards, weight).encode()])
@@ -238,7 +258,7 @@ impl<'a> Message<'a> {
                 b"REVOKE" => Some((resolve::command(rest)?, Message::Revoke(rest))),
                 b"PART" => Some((resolve::command(rest)?, Message::Part(rest))),
                 b"QUERY" => Some((table::spec(CommandId::Repl), Message::Query(rest.at(0)))),
-                name => Some((table::spec(CommandId::Repl), decode_of_move(name, rest)?)),
+                name => Some((table::spec(CommandId::Repl), decode_of_node(name, rest)?)),
             });
             return found.ok_or_else(|| resolve::unknown(args));
         };
@@ -274,13 +294,17 @@ impl<'a> Message<'a> {
     }
 }
 
-fn decode_of_move<'a>(name: &[u8], args: Args<'a>) -> Option<Message<'a>> {
+fn decode_of_node<'a>(name: &[u8], args: Args<'a>) -> Option<Message<'a>> {
     let bytes = args.at(0);
     match name {
         b"ASK" => Encoded::decode(bytes)
             .ok()
             .map(|(id, guard)| Message::Ask(id, guard, args.get(1).unwrap_or_default())),
         b"RECALL" => Some(Message::Recall(fixed(bytes)?, args.get(1)?)),
+        b"FIND" => Some(Message::Find(fixed(bytes)?, args.get(1)?)),
+        b"FOUND" => Some(Message::Found(fixed(bytes)?, fixed(args.get(1)?)?)),
+        b"READINDEX" => Some(Message::ReadIndex),
+        PAUSE => Some(Message::Pause(bytes)),
         b"CENSUS" => Encoded::decode(bytes).ok().map(Message::Census),
         b"GROW" => Encoded::decode(bytes)
             .ok()
@@ -394,7 +418,7 @@ pub fn split_crossing(args: Args<'_>) -> Option<(Crossing, Args<'_>)> {
 }
 
 /// Whether the arguments are those of a query on an index, or of a part of one. No request of its client is pending.
-pub fn is_query(args: Args<'_>) -> bool {
+fn is_query(args: Args<'_>) -> bool {
     let args = if has_crossing(args) {
         args.skip(2)
     } else {
@@ -402,6 +426,14 @@ pub fn is_query(args: Args<'_>) -> bool {
     };
     args.get(0) == Some(b"QUERY")
         || has_permit(args) && Message::decode(args, 0).is_ok_and(|it| it.0.effect.is_read())
+}
+
+/// Whether the arguments are those of a request that writes nothing and follows no other one of its client, so that it
+/// need not wait behind a paused write.
+pub fn is_independent(args: Args<'_>) -> bool {
+    let name = args.get(0).unwrap_or_default();
+    let is_keys = has_crossing(args) && args.at(2).eq_ignore_ascii_case(b"KEYS");
+    matches!(name, b"FIND" | b"FOUND" | b"READINDEX" | PAUSE) || is_keys || is_query(args)
 }
 
 /// Whether the arguments are those of a unit across shards.

@@ -131,7 +131,14 @@ pub const APPLIED_VERSION: u32 = 23;
 pub const MANNERS_VERSION: u32 = 24;
 /// The first version whose nodes mark a handshake at an address where they expect no member.
 pub const PROBE_VERSION: u32 = 30;
+/// The first version whose leaders answer `FIND`, `FOUND` and `READINDEX`.
+pub const ONE_MOMENT_VERSION: u32 = 30;
+/// The first version whose nodes know `PAUSE`.
+pub const PAUSE_VERSION: u32 = 30;
 
+/// The error of a command that a member of the cluster does not support.
+pub const NO_COMMAND: &str =
+    "ERR a node of the cluster has a version without this command: upgrade all nodes first";
 /// The error of commands on libraries of functions, while members of the cluster do not know any.
 pub const NO_FUNCTIONS: &str =
     "ERR a node of the cluster has a version without functions: upgrade all nodes first";
@@ -161,8 +168,6 @@ pub fn missing_feature(
 
 /// The first version that supports a command with this feature and these arguments, and the error before it.
 fn requirement(feature: Feature, args: Args<'_>) -> Option<(u32, &'static str)> {
-    const NO_COMMAND: &str =
-        "ERR a node of the cluster has a version without this command: upgrade all nodes first";
     let module_of_payload = || ModuleType::named(&write::module_name(args.get(3)?)?);
     let has_field_expiry = || args.get(3).is_some_and(write::has_field_expiry);
     Some(match feature {

@@ -1,11 +1,11 @@
 //! CLIENT: the connection itself, and pauses. [`survey`](crate::cluster::pubsub::survey) has LIST, KILL and UNBLOCK.
 
-use std::time::Duration;
-
+use crate::cluster::pause;
+use crate::command::id::CommandId;
 use crate::command::parse::{self, SYNTAX};
-use crate::node::Pause;
 use crate::node::clients::client::{Client, Labels, ReplyMode};
 use crate::node::context::{Context, Flow, Observer};
+use crate::node::peers::NO_COMMAND;
 use crate::wire::number;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -158,31 +158,17 @@ pub fn pause(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let Ok(ms) = u64::try_from(ms) else {
         return ctx.error("ERR timeout is negative");
     };
-    let now = ctx.net.now();
-    let until = now.saturating_add(ms.saturating_mul(1_000_000));
-    let before = ctx.node.waiting.pause.take();
-    if let Some(pause) = before {
-        ctx.net.cancel(pause.timer);
+    if !pause::reaches_all_shards(ctx.node) {
+        return ctx.error(NO_COMMAND);
     }
-    // As in Redis, the longer and the stricter of two pauses applies.
-    let before = before.filter(|pause| pause.until > now);
-    let until = before.map_or(until, |pause| pause.until.max(until));
-    let includes_reads = includes_reads || before.is_some_and(|pause| pause.includes_reads);
-    let delay = Duration::from_nanos(until.saturating_sub(now));
-    let net = &mut ctx.net;
-    let timer = net.call_later(delay, |cx| cx.app.end_pause(&mut cx.net));
-    ctx.node.waiting.pause = Some(Pause {
-        until,
-        includes_reads,
-        timer,
-    });
-    ctx.reply.ok();
-    Flow::Continue
+    ctx.node.waiting.pause_stamps.paused = ctx.node.next_pause_stamp(ctx.net);
+    (ctx.node).pause_clients(ctx.net, ms.saturating_mul(1_000_000), includes_reads);
+    pause::spread(ctx, CommandId::ClientPause)
 }
 
 /// CLIENT UNPAUSE.
 pub fn unpause(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
+    ctx.node.waiting.pause_stamps.unpaused = ctx.node.next_pause_stamp(ctx.net);
     ctx.node.end_pause(ctx.net);
-    ctx.reply.ok();
-    Flow::Continue
+    pause::spread(ctx, CommandId::ClientUnpause)
 }

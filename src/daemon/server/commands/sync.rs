@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use crate::cluster::replicas::catch_up;
 use crate::command::parse;
+use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, LateReply};
-use crate::node::dump;
+use crate::node::{Node, dump};
+use crate::reactor::app::Cx;
 use crate::wire::number::parse_u64;
 use crate::wire::rdb::write::Dialect;
 use crate::wire::request::Args;
@@ -45,7 +48,12 @@ pub fn sync(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
         true => Dialect::Valkey,
         false => Dialect::Redis,
     };
-    ctx.net
-        .call_later(Duration::ZERO, move |cx| dump::begin(cx, conn, dialect));
+    let send = move |cx: &mut Cx<'_, Node>, begun: Result<(), String>| match begun {
+        Ok(()) => dump::send(cx, conn, dialect),
+        Err(text) => cx.net.post(conn, Message::Done(TaskResult::Error(text))),
+    };
+    (ctx.net).call_later(Duration::ZERO, move |cx| {
+        catch_up::begin(cx, conn, Box::new(send))
+    });
     Flow::Later(LateReply::WHEN_DONE)
 }
