@@ -17,12 +17,12 @@
 //! - A request that is not answered for a long time is given up, but still counts as sent: it may still be executed.
 //! - A request whose link is lost may have crashed that node: it is sent to one more node only. A loss does not count
 //!   if the same process reconnects, or if the request has [only waited](Progress) there. After a second loss, the
-//!   shard's requests wait up to 0.6 s for either node.
+//!   shard's requests wait for either node: up to three seconds in which they could be sent to a leader.
 //! - A fence is never given up, and nothing is sent after it until it is answered. If its leader has no space to store
 //!   it, later requests may go to that leader only: it has the fence in memory, and logs it with its next entry.
 //! - Every added request is removed exactly once.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use slab::Slab;
@@ -37,8 +37,9 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// For how many ticks a former leader may leave requests unanswered.
 const SILENT_TICKS_MAX: u32 = 5;
-/// For how many ticks a request that was lost twice waits until one of those nodes answers again.
-const SUSPENDED_TICKS_MAX: u32 = 5;
+/// For how many ticks a request that was lost twice waits until one of those nodes answers again, while a leader could
+/// get it. A link that was reset is opened again within a second after the network works.
+const SUSPENDED_TICKS_MAX: u32 = 30;
 /// Stands for a node that has crashed, or was busy until it was given up.
 const STOPPED: NodeId = NodeId::MAX;
 /// Serials are counted up to this number and then from 1 again: the highest bit of an id has another use.
@@ -100,8 +101,8 @@ struct Route {
     sent: usize,
     /// For how many ticks another node has led the shard.
     stale_ticks: u32,
-    /// Ticks since a request was lost for the second time. Nothing is sent until one of its nodes has survived, or
-    /// [`SUSPENDED_TICKS_MAX`] have passed.
+    /// Ticks with a reachable leader since a request was lost for the second time. Nothing is sent until one of its
+    /// nodes has survived, both have ended, or [`SUSPENDED_TICKS_MAX`] have passed.
     suspended_ticks: Option<u32>,
     /// Whether that node has rejected one.
     is_rejecting: bool,
@@ -326,7 +327,12 @@ impl<T> Routes<T> {
         };
         let must_wait = route.sent > 0 && (route.node != leader || route.is_rejecting);
         let is_too_soon = route.rejections > 1 && !is_tick;
-        if must_wait || is_too_soon || route.suspended_ticks.is_some() {
+        if let Some(ticks) = &mut route.suspended_ticks {
+            // A node that reaches no leader may be cut off itself, so that time is no sign of a crash.
+            *ticks += u32::from(is_tick);
+            return;
+        }
+        if must_wait || is_too_soon {
             return;
         }
         if route.node != leader {
@@ -421,17 +427,22 @@ impl<T> Routes<T> {
 
     /// A link to a node is ready. `has_survived`: its process is the same as on the former link.
     pub fn on_link_ready(&mut self, node: NodeId, has_survived: bool) {
-        let mut suspended = BTreeSet::new();
         for (_, entry) in &mut self.all {
             for suspect in entry.suspects.iter_mut().filter(|it| **it == node) {
                 *suspect = if has_survived { 0 } else { STOPPED };
             }
-            suspended.extend(entry.is_lost_twice().then_some(entry.shard));
         }
-        for (shard, route) in &mut self.routes {
-            route
-                .suspended_ticks
-                .take_if(|_| !suspended.contains(shard));
+        self.end_suspensions();
+    }
+
+    /// Lets the shards continue that have no request which was lost twice.
+    fn end_suspensions(&mut self) {
+        let all = &self.all;
+        let suspended = self.routes.values_mut();
+        for route in suspended.filter(|it| it.suspended_ticks.is_some()) {
+            if !(route.waiting.iter()).any(|&(_, key)| all[key].is_lost_twice()) {
+                route.suspended_ticks = None;
+            }
         }
     }
 
@@ -451,11 +462,11 @@ impl<T> Routes<T> {
             if route.waiting.is_empty() {
                 route.repeat_unstored();
             }
-            route.suspended_ticks.iter_mut().for_each(|it| *it += 1);
-            if route.suspended_ticks > Some(SUSPENDED_TICKS_MAX) {
-                route.suspended_ticks = None;
+            if let Some(ticks) = route.suspended_ticks {
                 route.waiting.retain(|&(_, key)| {
-                    let is_lost = self.all[key].is_lost_twice();
+                    let entry = &self.all[key];
+                    let is_lost = entry.suspects == [STOPPED; 2]
+                        || entry.is_lost_twice() && ticks > SUSPENDED_TICKS_MAX;
                     if is_lost {
                         given_up.extend(self.all.remove(key).request);
                     }
@@ -463,6 +474,7 @@ impl<T> Routes<T> {
                 });
             }
         }
+        self.end_suspensions();
         for &(shard, is_stale) in has_new_leader {
             let Some(route) = self.routes.get_mut(&shard) else {
                 continue;
@@ -493,7 +505,7 @@ impl<T> Routes<T> {
             if entry.kind != Kind::Fence && (was_busy || may_have_crashed) {
                 let free = entry.suspects.iter_mut().find(|it| **it == 0);
                 *free.expect("it is not sent after two losses") =
-                    if was_busy { STOPPED } else { node };
+                    if may_have_crashed { node } else { STOPPED };
             }
             let is_certain = entry.suspects == [STOPPED; 2];
             if entry.kind == Kind::Write || entry.request.is_none() || is_certain {

@@ -281,6 +281,33 @@ fn a_request_is_sent_again_in_its_order_if_one_of_two_lost_nodes_has_survived() 
     assert_eq!(sent, ["first", "second"]);
 }
 
+/// Lets the wait for two lost nodes pass while a third one leads. Returns the requests that are given up.
+fn wait_with_a_leader<T>(routes: &mut Routes<T>) -> Vec<T> {
+    for _ in 0..=SUSPENDED_TICKS_MAX {
+        assert!(routes.on_tick(&[]).is_empty());
+        routes.send(0, 3, true, |_, _, _| {});
+    }
+    routes.on_tick(&[])
+}
+
+#[test]
+fn a_node_that_reaches_no_leader_gives_up_a_request_only_if_both_lost_nodes_have_ended() {
+    for (has_survived, given_up) in [(true, &[][..]), (false, &["read"])] {
+        let mut routes = Routes::default();
+        routes.add(0, Kind::Read, 0, "read");
+        for node in 1..=2 {
+            routes.send(0, node, false, |_, _, _| {});
+            assert!(routes.on_link_lost(node, true).is_empty());
+        }
+        for _ in 0..2 * SUSPENDED_TICKS_MAX {
+            assert!(routes.on_tick(&[]).is_empty());
+        }
+        routes.on_link_ready(1, false);
+        routes.on_link_ready(2, has_survived);
+        assert_eq!(routes.on_tick(&[]), given_up);
+    }
+}
+
 #[test]
 fn a_request_that_has_kept_two_nodes_busy_until_they_fell_silent_is_given_up() {
     let mut routes = Routes::default();
@@ -306,9 +333,7 @@ fn a_write_with_an_id_is_sent_to_one_more_leader() {
     assert_eq!(sent, 1);
     assert!(routes.on_link_lost(2, true).is_empty());
     routes.on_link_ready(1, false);
-    routes.send(0, 1, true, |_, _, _| panic!("it may crash its nodes"));
-    let given_up = (0..=SUSPENDED_TICKS_MAX).flat_map(|_| routes.on_tick(&[]));
-    assert_eq!(given_up.collect::<Vec<_>>(), ["write"]);
+    assert_eq!(wait_with_a_leader(&mut routes), ["write"]);
     routes.add(0, Kind::Repeatable, 0, "write");
     routes.send(0, 1, false, |_, _, _| {});
     assert!(routes.on_link_lost(1, true).is_empty());
@@ -335,8 +360,7 @@ fn a_crash_does_not_count_for_a_request_that_has_waited_in_a_backlog() {
             routes.note_progress(ms * 1_000_000, client_of);
         }
         assert!(routes.on_link_lost(2, true).is_empty());
-        let lost = (0..=SUSPENDED_TICKS_MAX).flat_map(|_| routes.on_tick(&[]));
-        assert_eq!(lost.collect::<Vec<_>>(), given_up);
+        assert_eq!(wait_with_a_leader(&mut routes), given_up);
     }
 }
 
