@@ -28,6 +28,7 @@ use marline::node::peers::OUTCOMES_VERSION;
 use super::history::is_rejection;
 use super::swarm::{Losses, Swarm};
 use super::world::connection::Format;
+use super::world::contract::announces_disconnect;
 use super::world::troubles::Trouble;
 use super::world::{Client, Entrance, World};
 use commands::{Command, NIL, State};
@@ -106,6 +107,9 @@ impl Session {
                 .expect("the contract counts replies")
             {
                 Sent::Unit(group, command, sent_at) => {
+                    // As after any disconnect, the node puts back what BLPOP has removed, at any later time.
+                    self.is_unpredictable |=
+                        matches!(command, Command::Pop(_)) && announces_disconnect(&reply);
                     let effect = effect(world, command, sent_at, &reply);
                     executed += u64::from(matches!(effect, Effect::Done(_)));
                     self.advance(world, losses, group, (command, sent_at), effect);

@@ -386,7 +386,7 @@ impl Swarm {
             sync,
             has_power_failures: sync == "always" || loses_unsynced,
             eviction,
-            unknown_outcome: choose(&mut rng, &["error", "disconnect"]),
+            unknown_outcome: choose(&mut rng, &["error", "error-and-disconnect"]),
             has_containers: nodes > 1 && rng.u8(..8) == 0,
             joiners: if changes_members { 5 - nodes } else { 0 },
             shards: match has_loans {

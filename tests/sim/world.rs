@@ -10,7 +10,7 @@
 mod balancer;
 mod clients;
 pub mod connection;
-mod contract;
+pub mod contract;
 mod delays;
 mod failpoints;
 mod faults;

@@ -2,8 +2,6 @@
 
 import signal
 
-import pytest
-
 from support import moves
 from support.cluster import Cluster
 from support.deployment import Error, expect, has_reply, transaction
@@ -119,9 +117,8 @@ def a_leader_without_a_majority_undoes_its_changes(_server):
             equal(reader.call("READONLY"), "OK")
             for node in followers:
                 node.process.send_signal(signal.SIGSTOP)
-            # An unknown outcome closes the connection.
-            with pytest.raises(ConnectionResetError):
-                transaction(client, *changes()[0])
+            equal(transaction(client, *changes()[0]), Error("UNKNOWN"))
+            equal(client.read_to_end(), b"")
             check_values(reader)
         for node in followers:
             node.process.send_signal(signal.SIGCONT)

@@ -192,8 +192,10 @@ pub struct Options {
     pub tracking_keys_max: usize,
     /// Event classes of `notify-keyspace-events`, as configured.
     pub notify_keyspace_events: String,
-    /// Whether a client is disconnected if the outcome of its write is unknown; otherwise it gets an error.
+    /// Whether a client is disconnected if the outcome of its write is unknown.
     pub disconnects_if_unknown: bool,
+    /// Whether pending writes get the error `UNKNOWN` before their connection is closed.
+    pub answers_before_closing: bool,
     /// Whether a member reports the mode `cluster`; `None`: unless a client has a proxy and there is one shard.
     pub shows_cluster: Option<bool>,
     /// Limits of long commands.
@@ -345,7 +347,8 @@ impl Options {
             memory: MemoryLimit::read(values),
             tracking_keys_max: tracking_keys.map_or(usize::MAX, |keys| keys as usize),
             notify_keyspace_events: values.get("notify-keyspace-events").to_owned(),
-            disconnects_if_unknown: values.get("unknown-outcome") == "disconnect",
+            disconnects_if_unknown: values.get("unknown-outcome") != "error",
+            answers_before_closing: values.get("unknown-outcome") != "disconnect",
             shows_cluster: (mode != "auto").then_some(mode == "cluster"),
             busy: BusyOptions::read(values),
             slowlog_threshold_us: u64::try_from(integer("slowlog-log-slower-than")).ok(),

@@ -184,7 +184,7 @@ pub static SETTINGS: [Setting; 129] = [
     row("stream-node-max-bytes", "4096", Bytes(0, 1 << 62), Shared, "bytes of those entries at most; 0: no limit"),
     row("search-default-dialect", "1", Integer(1, 4), Shared, "dialect of the search queries that name none"),
     row("search-timeout", "30000", Integer(0, 300_000), Shared, "milliseconds after which a search query without TIMEOUT fails, outside of transactions and scripts; 0: five minutes"),
-    row("unknown-outcome", "disconnect", Choice(&["disconnect", "error"]), Shared, "what a client gets if the node that ran its write was lost, so that it may have been executed: its connection is closed, as by a lost Redis server (disconnect), or the error UNKNOWN (error)"),
+    row("unknown-outcome", "error-and-disconnect", Choice(&["error-and-disconnect", "error", "disconnect"]), Shared, "what a client gets if its write may or may not have been executed: the error UNKNOWN and then a closed connection (error-and-disconnect), only the error (error), or only a closed connection, after which many libraries send the write again (disconnect)"),
     row("redis-mode", "auto", Choice(&["auto", "cluster", "standalone"]), Shared, "the mode that a member of a cluster reports in INFO and HELLO; auto: standalone through the balancer if the cluster was created with one shard, else cluster; cluster also limits PUBSUB to one node"),
     row("busy-reply-threshold", "5000", Integer(0, i64::MAX), Shared, "milliseconds after which other clients get the error BUSY instead of waiting for a script; 0: never"),
     row("script-time-limit", "60000", Integer(1, 86_400_000), Shared, "milliseconds after which a script is stopped and undone; in a cluster, keep it below keepalive-limit"),

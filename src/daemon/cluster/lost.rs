@@ -3,7 +3,7 @@
 //!
 //! | origin | the disk is full | another node leads | the outcome is unknown |
 //! |---|---|---|---|
-//! | a client | a read runs again; `NOSPACE` | a read, WATCH or EXEC is forwarded; `TRYAGAIN` | disconnected |
+//! | a client | a read runs again; `NOSPACE` | a read, WATCH or EXEC is forwarded; `TRYAGAIN` | `UNKNOWN`, closed |
 //! | the balancer | as for a client | it repeats the unit | it repeats the unit |
 //! | another node | as for a client | it repeats the unit | it repeats a read, or a unit that has a number |
 //! | a client that has waited | it waits again | it waits again | it waits again if it has an id |
@@ -19,11 +19,11 @@ use crate::exec::command::{Handle, Step};
 use crate::exec::unit::{Exec, Part, Unit};
 use crate::exec::{blocking, once, run};
 use crate::node::Node;
-use crate::node::clients::answer;
 use crate::node::clients::held::{Again, HeldReply};
 use crate::node::clients::ticket::{
     ACK_ON_LEADER, ANSWERED, BLOCKING, Origin, READ, REFUSED, REPEATED, RETRY, Ticket,
 };
+use crate::node::clients::{answer, closing};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
 use crate::node::peers::messages::Attempt;
@@ -132,9 +132,7 @@ fn give_up(cx: &mut Cx<'_, Node>, reply: &HeldReply, handle: Handle) {
 
 fn fail_client(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, is_unknown: bool) {
     let (ticket, is_undone) = (&reply.ticket, outcome == Outcome::NotLeader);
-    let again = reply
-        .again()
-        .filter(|_| is_undone && !cx.net.is_disconnecting_of(ticket.conn));
+    let may_run_again = is_undone && !closing::has_begun(cx.app, &cx.net, ticket.conn);
     if ticket.is_of_balancer() {
         // The balancer sends the command to another node, and with it those that follow.
         answer_with(cx, reply, REPEAT);
@@ -144,7 +142,7 @@ fn fail_client(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, is_un
     {
         // Some job queues stop at an error of a blocking command.
         answer::disconnect_at(cx.app, &mut cx.net, ticket);
-    } else if let Some(again) = again {
+    } else if may_run_again && let Some(again) = reply.again() {
         run::resume(cx.app, &mut cx.net, *ticket, |ctx| {
             send_again(ctx, ticket, again)
         });

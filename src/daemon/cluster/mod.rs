@@ -266,6 +266,11 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
         wants_commits: peers.commits.are_wanted,
     });
     peers.send_changed();
+    peers.announce_message_count(&cx.app.lifecycle.run_id);
+    pubsub::takeover::flush(cx.app, &mut cx.net);
+    let Some(peers) = &mut cx.app.peers else {
+        return;
+    };
     let links = peers.links.iter_mut();
     links.for_each(|(_, link)| link.flush(&mut cx.net));
     failpoint::reach(Point::MessagesSent);

@@ -225,8 +225,9 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
             .last_mut()
             .filter(|_| may_merge)
             .filter(precedes);
-        if last.is_none() {
-            ticket.number = pending.queue.assign();
+        match last {
+            Some(_) => pending.queue.merge(),
+            None => ticket.number = pending.queue.assign(ticket.place()),
         }
         pending.order.on_held(shard, pending.queue.assigned() - 1);
     }

@@ -397,7 +397,7 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         // Later reads must not see an earlier state than a command that may see uncommitted writes.
         let may_see_all = spec.is_on_all_keys() || spec.has_key_patterns() || spec.parser.is_none();
         client.pending.has_writes |= !spec.is(flag::READONLY) || may_see_all || sees_latest;
-        let number = client.pending.queue.assign();
+        let number = client.pending.queue.assign(ticket.place());
         Ticket { number, ..ticket }
     }
 

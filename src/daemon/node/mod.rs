@@ -224,6 +224,8 @@ pub struct Waiting {
 pub struct Listeners {
     /// Channels and patterns.
     pub pubsub: PubSub,
+    /// Subscribers that a balancer moves.
+    pub cuts: pubsub::cuts::Cuts,
     /// Watched keys.
     pub watches: Watches,
     /// Keys in the caches of clients.
@@ -666,6 +668,7 @@ impl Node {
         if let Some(subscriptions) = &client.subscriptions {
             self.listeners.pubsub.remove_all(subscriptions, conn);
         }
+        self.listeners.cuts.remove(conn);
         self.end_watches(client.watcher(), None);
         if let Some(tracking) = &client.tracking {
             self.listeners.tracking.remove(conn, &tracking.prefixes);

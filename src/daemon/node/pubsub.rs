@@ -4,6 +4,7 @@
 //! stored. A receiver that does not read is closed when its buffer exceeds the limit.
 
 pub mod barrier;
+pub mod cuts;
 pub mod event_classes;
 pub mod invalidation;
 pub mod monitor;
@@ -16,6 +17,7 @@ pub mod tracking;
 use crate::command::id::CommandId;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
+use crate::topology::map::NodeId;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
@@ -26,9 +28,16 @@ use super::context::Context;
 /// The error of a longer pattern than [`PATTERN_BYTES_MAX`](crate::config::PATTERN_BYTES_MAX).
 pub const PATTERN_TOO_LONG: &str = "ERR pattern is longer than 1024 bytes";
 
-/// Sends a message to the subscribers of a channel on this node. Returns their number.
-pub fn publish(ctx: &mut Context<'_, '_, '_>, channel: &[u8], message: &[u8]) -> usize {
+/// Sends a message to the subscribers of a channel on this node. Returns their number. `origin`: the node that has sent
+/// it, or [`cuts::OWN`].
+pub fn publish(
+    ctx: &mut Context<'_, '_, '_>,
+    origin: NodeId,
+    channel: &[u8],
+    message: &[u8],
+) -> usize {
     let mut receivers = ctx.node.listeners.pubsub.receivers(channel);
+    receivers.retain(|(conn, _)| ctx.node.listeners.cuts.admits(*conn, origin));
     // A client of Sentinel may have subscribed without a password.
     let is_known = |it: &Client| it.connection.login.is_authenticated;
     receivers.retain(|(conn, pattern)| {
@@ -59,14 +68,20 @@ pub fn announce(node: &mut Node, net: &mut Net<'_, Node>, channel: &[u8], messag
 /// Sends the message of PUBLISH or SPUBLISH to the subscribers on this node. Returns their number.
 pub fn publish_command(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> usize {
     match command {
-        CommandId::Spublish => publish_to_shard(ctx, args.at(1), args.at(2)),
-        _ => publish(ctx, args.at(1), args.at(2)),
+        CommandId::Spublish => publish_to_shard(ctx, cuts::OWN, args.at(1), args.at(2)),
+        _ => publish(ctx, cuts::OWN, args.at(1), args.at(2)),
     }
 }
 
 /// Sends a message to the subscribers of a shard channel on this node. Returns their number.
-pub fn publish_to_shard(ctx: &mut Context<'_, '_, '_>, channel: &[u8], message: &[u8]) -> usize {
-    let receivers = ctx.node.listeners.pubsub.shard_receivers(channel);
+pub fn publish_to_shard(
+    ctx: &mut Context<'_, '_, '_>,
+    origin: NodeId,
+    channel: &[u8],
+    message: &[u8],
+) -> usize {
+    let mut receivers = ctx.node.listeners.pubsub.shard_receivers(channel);
+    receivers.retain(|(conn, _)| ctx.node.listeners.cuts.admits(*conn, origin));
     send(ctx, &receivers, b"smessage", [channel, message])
 }
 

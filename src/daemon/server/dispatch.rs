@@ -6,6 +6,7 @@
 
 use crate::cluster::forwarding::sessions;
 use crate::cluster::members::repair;
+use crate::cluster::pubsub::takeover;
 use crate::cluster::route::Destination;
 use crate::cluster::submit;
 use crate::cluster::transaction as cluster_transaction;
@@ -142,6 +143,7 @@ fn run_for_balancer(
         }
         CommandId::ReplShare => multiplexed::serve(ctx, spec, args),
         CommandId::ReplRaw if marks::are_on(ctx) => Some(marks::end(ctx)),
+        CommandId::ReplTakeover => takeover::begin(ctx, args),
         _ => None,
     }
 }

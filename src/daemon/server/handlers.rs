@@ -260,6 +260,9 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplMarks => Connection(marks::begin),
         Id::ReplRelogin => Connection(marks::note_relogin),
         Id::ReplRaw => Admin(|ctx, _| ctx.error("ERR REPL RAW needs an earlier REPL MARKS")),
+        Id::ReplTakeover => Admin(|ctx, _| {
+            ctx.error("ERR REPL TAKEOVER needs session:number, and a subscriber of a balancer")
+        }),
         Id::ReplAck => Admin(sessions::receive),
         Id::ReplFence => Admin(fence::receive),
         Id::ReplGuard => Admin(fence::guard),

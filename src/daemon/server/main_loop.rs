@@ -13,10 +13,10 @@ use crate::engine::{Event, Job, Thread};
 use crate::exec::search::graph_files;
 use crate::exec::{defragment, eviction, release, shortage, tiering, usage_file, waits};
 use crate::node::catalog::renewal;
-use crate::node::clients::answer;
 use crate::node::clients::client::Client;
 use crate::node::clients::held::Held;
 use crate::node::clients::message::{Message, TaskResult};
+use crate::node::clients::{answer, closing};
 use crate::node::dump;
 use crate::node::pubsub::{invalidation, notifications, tail};
 use crate::node::sql::scan;
@@ -241,7 +241,11 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
         let has_clients = || cx.app.clients.iter().any(|client| client.peer.is_none());
         let redirected_at = cx.app.lifecycle.redirected_at;
         let is_redirecting = redirected_at.is_some_and(|at| cx.net.now() - at < REDIRECTED);
+        // A balancer needs this node in order to move its subscribers without a gap.
+        let has_subscribers =
+            || (cx.app.clients.iter()).any(|it| it.is_guarded() && it.is_subscribed());
         let is_leaving = is_handing_over
+            || cx.app.is_clustered() && elapsed < HANDOVER_MAX && has_subscribers()
             || is_redirecting && elapsed < HANDOVER_MAX + 2 * REDIRECTED
             || cx.app.is_clustered() && has_clients() && elapsed < FAREWELL;
         if is_leaving {
@@ -262,15 +266,31 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
     if engine.is_at_rest() {
         let is_closing = matches!(stopping, Stopping::Draining(_)) && engine.close_log();
         *stopping = Stopping::Closing;
-        if !is_closing {
+        if !is_closing && disconnect_writers(cx) {
             cx.net.stop();
         }
-    } else if engine.log.is_stuck() {
+    } else if engine.log.is_stuck() && disconnect_writers(cx) {
         log::warn!(
             "stopping although some writes found no space on the disk; they were not acknowledged"
         );
         cx.net.stop();
     }
+}
+
+/// Before the node stops: disconnects the clients whose writes will have no result. Returns true when all of them have
+/// been sent their errors.
+fn disconnect_writers(cx: &mut Cx<'_, Node>) -> bool {
+    let has_errors = |client: &&Client| {
+        client.pending.last_replies.is_some() || closing::has_unanswered_write(cx.app, client.conn)
+    };
+    let writers = cx.app.clients.iter().filter(has_errors);
+    let writers: Vec<_> = writers.map(|client| client.conn).collect();
+    for &conn in &writers {
+        if !closing::has_begun(cx.app, &cx.net, conn) {
+            answer::disconnect(cx.app, &mut cx.net, conn);
+        }
+    }
+    writers.iter().all(|&conn| cx.net.is_disconnecting_of(conn))
 }
 
 /// Whether a member waits for the reply to a write. A blocking command counts only while an attempt of it is running.

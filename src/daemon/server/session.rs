@@ -6,6 +6,7 @@
 //!     │  the command waits (WAIT, DEBUG SLEEP)  ──▶ Waiting   ── reply sent ────▶ Open
 //!     │  the request waits, having done nothing ──▶ Held      ── resumed ───────▶ Open
 //!     │  must run after the pending replies     ──▶ Draining  ── replies sent ──▶ Open
+//!     │  disconnected with a pending write      ──▶ Refusing  ── input ends ────▶ Closing
 //!     └─ QUIT, a protocol error, end of input   ──▶ Closing
 //! ```
 //!
@@ -27,12 +28,13 @@ use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::Client;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::ticket::Requester;
-use crate::node::clients::{answer, client_memory, output};
+use crate::node::clients::{answer, client_memory, closing, output};
 use crate::node::context::{Context, DelayedReply, Flow, LateReply, Until};
 use crate::node::sql::queries;
 use crate::node::stats::stopwatch::{Stop, Stopwatch};
 use crate::node::waits::Reason as WaitReason;
 use crate::node::{Node, Scratch, prefetch};
+use crate::order::closing::{DELAY_NANOS_MAX, QUIET};
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Protocol, Reason};
@@ -63,6 +65,8 @@ enum Phase {
     Waiting(DelayedReply),
     Held,
     Draining,
+    /// Requests get [errors](closing), at most until this time.
+    Refusing(Nanos),
     Closing,
 }
 
@@ -129,6 +133,11 @@ impl Session {
         let Some(client) = client.filter(|_| !cx.net.is_disconnecting()) else {
             return input.len();
         };
+        if client.pending.last_replies.is_some() {
+            // The input is kept for `Message::Refuse`.
+            self.phase = Phase::Held;
+            return 0;
+        }
         let format = client.modes.format;
         let mut out = std::mem::take(&mut cx.app.scratch.replies);
         let reply = cx.app.reply(&mut out, format, 2).sharing();
@@ -184,9 +193,13 @@ impl Session {
         cx.app.scratch.replies = Scratch::reuse(out);
         self.check_congestion(cx.net.is_congested());
         match self.phase {
-            Phase::Closing => cx.net.lose_connection(),
+            Phase::Closing => self.close(cx),
             Phase::Held => cx.net.pause_reading(),
-            Phase::Open | Phase::Congested | Phase::Waiting(_) | Phase::Draining => {}
+            Phase::Open
+            | Phase::Congested
+            | Phase::Waiting(_)
+            | Phase::Draining
+            | Phase::Refusing(_) => {}
         }
         used
     }
@@ -478,10 +491,53 @@ impl Session {
                 if rest.is_some_and(|rest| request::is_cut(&rest.bytes, is_lenient(format))) {
                     self.reply(cx, |reply| reply.error(&ProtocolError::Cut.text()));
                 }
-                self.phase = Phase::Closing;
-                cx.net.lose_connection();
+                self.close(cx);
             }
         }
+    }
+
+    fn close(&mut self, cx: &mut Cx<'_, Node>) {
+        self.phase = Phase::Closing;
+        let conn = cx.net.id();
+        closing::finish(cx.app, &mut cx.net, conn);
+    }
+
+    /// Answers the kept requests with errors, and closes the connection unless further ones arrive soon.
+    fn refuse_requests(&mut self, cx: &mut Cx<'_, Node>) {
+        let Phase::Refusing(until) = self.phase else {
+            return self.close(cx);
+        };
+        let conn = cx.net.id();
+        let client = cx.app.clients.get(conn);
+        let is_lenient = client.is_some_and(|it| is_lenient(it.modes.format));
+        let limits = Limits::trusted(cx.app.config.options.argument_bytes_max);
+        let mut may_continue = self.interjection.is_none();
+        if let Some(input) = &mut self.input {
+            let (rest, parser) = input.rest();
+            let mut used = 0;
+            while may_continue && used < rest.len() {
+                match parser.next(&rest[used..], &limits, is_lenient) {
+                    Ok(Progress::Incomplete) => break,
+                    Ok(Progress::Skipped { consumed } | Progress::Telnet { consumed, .. }) => {
+                        used += consumed;
+                    }
+                    Ok(Progress::Request { consumed }) => {
+                        let args = parser.args(&rest[used..]);
+                        may_continue = closing::refuse(cx.app, &mut cx.net, conn, args);
+                        used += consumed;
+                    }
+                    Err(_) => may_continue = false,
+                }
+            }
+            input.advance(used);
+        }
+        self.cancel_timer(cx);
+        if !may_continue || cx.net.now() >= until {
+            return self.close(cx);
+        }
+        let end = move |cx: &mut Cx<'_, Node>| cx.net.post(conn, Message::TimeReached);
+        self.timer = Some(cx.net.call_later(QUIET, end));
+        cx.net.resume_reading();
     }
 
     /// Ends a wait with a reply.
@@ -527,6 +583,10 @@ fn is_lenient(format: ReplyFormat) -> bool {
 
 impl Protocol<Node> for Session {
     fn data_received(&mut self, cx: &mut Cx<'_, Node>, data: &[u8]) {
+        if matches!(self.phase, Phase::Refusing(_)) {
+            self.keep(cx, data);
+            return self.refuse_requests(cx);
+        }
         let is_between = self.phase == Phase::Open && self.input.is_none();
         if self.phase == Phase::Closing || !notices::accepts_input(cx, data, is_between) {
             return self.phase = Phase::Closing;
@@ -535,7 +595,7 @@ impl Protocol<Node> for Session {
             let len = self.input.as_ref().map_or(0, |input| input.len());
             match self.phase {
                 Phase::Open => self.resume(cx),
-                Phase::Congested | Phase::Closing => {}
+                Phase::Congested | Phase::Refusing(_) | Phase::Closing => {}
                 Phase::Draining if blocking::is_waiting(cx.app, cx.net.id()) => {}
                 // Its balancer acknowledges the failure only after the client has read the earlier replies.
                 Phase::Held if cx.app.waiting.failures.contains(cx.net.id()) => {}
@@ -586,7 +646,12 @@ impl Protocol<Node> for Session {
     fn message(&mut self, cx: &mut Cx<'_, Node>, message: Message) {
         match (message, self.phase) {
             (Message::Resume, Phase::Held) | (Message::Drained, Phase::Draining) => self.resume(cx),
-            (Message::Drained, Phase::Closing) => cx.net.lose_connection(),
+            (Message::Drained | Message::Refuse, Phase::Closing)
+            | (Message::TimeReached, Phase::Refusing(_)) => self.close(cx),
+            (Message::Refuse, _) => {
+                self.phase = Phase::Refusing(cx.net.now() + DELAY_NANOS_MAX);
+                self.refuse_requests(cx);
+            }
             (Message::Drained, Phase::Open) if self.has_ended => self.end(cx),
             (Message::Done(result), Phase::Waiting(_)) => {
                 self.cancel_timer(cx);

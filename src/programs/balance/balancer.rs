@@ -18,6 +18,7 @@ use crate::tls::expiry::Expiry;
 use super::conversation::marks::Marks;
 use super::conversation::{Conversation, Loss};
 use super::fence::Fence;
+use super::handover::Handover;
 use super::limits::Limits;
 use super::lines::{Expected, Lines};
 use super::loops::{Common, Siblings};
@@ -65,6 +66,8 @@ pub struct Client {
     pub http: Option<HttpRequest>,
     /// The connection to a node that it uses.
     pub upstream: Option<usize>,
+    /// Its move to another node, if it is a subscriber.
+    pub handover: Option<Box<Handover>>,
     /// Since when no node has answered its first request.
     pub failing_since: Option<Nanos>,
     /// Whether it waits for its next attempt to find a node.
@@ -99,6 +102,9 @@ impl Client {
 
     /// What the next request needs.
     pub fn need(&self) -> Need {
+        if let Some(handover) = &self.handover {
+            return Need::Node(handover.target);
+        }
         match &self.http {
             Some(request) => request.shard.map_or(Need::Slot(request.slot), Need::Shard),
             None if self.conversation.settings().reads_replicas() => Need::Any(self.number),
@@ -163,6 +169,8 @@ pub struct Upstream {
     pub http: Option<HttpAccess>,
     /// Its client; `None`: it is being closed, or kept for the next HTTP request.
     pub owner: Option<ConnId>,
+    /// The subscriber that is leaving it in a handover, and still gets its messages.
+    pub former_owner: Option<ConnId>,
     /// Its outgoing connection with all attempts.
     pub connector: Option<ConnectorId>,
     /// Its connection while the replies to settings are missing. Requests would run even if one of those fails.

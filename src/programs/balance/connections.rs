@@ -39,6 +39,7 @@ pub(super) fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize 
         need: client.need(),
         http: client.http_access(),
         owner: Some(id),
+        former_owner: None,
         connector: None,
         opening: None,
         conn: None,

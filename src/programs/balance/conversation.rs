@@ -9,12 +9,15 @@
 //!   that a write follows. The rules of [`order`] decide when a request may be sent.
 //! - The next connection first gets the [state](super::state) of the client. The replies to that are hidden.
 //! - Watches end with their node: the next EXEC returns nil, unless it was executed already. A cache is invalidated.
-//! - If a request cannot be repeated, or [may have crashed](Progress) two nodes, the client is disconnected, as if it
-//!   had been connected to the lost node. In a [line format](line_formats), it gets an error instead.
+//! - A request that [may have crashed](Progress) two nodes waits until one of them shows that it has survived.
+//! - If none does, or if a request cannot be repeated, the client gets errors for its writes and is disconnected. In a
+//!   [line format](line_formats), it keeps its connection.
+//! - A subscriber must learn that it may have missed messages: see [`delivery`].
 //! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
 
 mod burst;
 pub mod closure;
+pub mod delivery;
 pub mod early_writes;
 pub mod flight;
 pub mod line_formats;
@@ -38,10 +41,12 @@ use crate::wire::request::Args;
 
 use super::kind::{self, Kind, Queued, Typed};
 use super::lines;
+use super::nodes::Suspect;
 use super::numbering::{Attempt, Numbering};
 use super::scripts::{self, Scripts, Use};
 use super::state::{Settings, Subscriptions, with_args};
 use closure::Closure;
+use delivery::Delivery;
 use early_writes::EarlyWrites;
 use flight::{Flight, Overtakers, Router, Standing};
 use marks::Marks;
@@ -149,6 +154,10 @@ pub struct Conversation {
     supplied: BTreeSet<String>,
     settings: Settings,
     subscriptions: Subscriptions,
+    /// Whether it has got every message.
+    pub delivery: Delivery,
+    /// The nodes that its requests may have crashed.
+    suspects: Vec<Suspect>,
     /// Answered requests that prepare the next ones: WATCH, MULTI and its commands, CLIENT CACHING.
     prepared: Vec<(Request, Vec<u8>)>,
     /// Their bytes.
@@ -397,6 +406,7 @@ impl Conversation {
             script: command.and_then(Use::of),
             asks_for_marks: command == Some(CommandId::ReplMarks),
             is_pop: kind == Kind::Blocking && command.is_some_and(resolve::is_put_back),
+            may_wait: kind == Kind::Blocking && spec.is_some_and(|it| resolve::may_wait(it, args)),
             ..Request::new(bytes.len(), kind)
         };
         match self.has_lines || command == Some(CommandId::Hello) {
@@ -452,7 +462,11 @@ impl Conversation {
         debug_assert!(!self.has_shared(), "a request is on a shared connection");
         let sent = &mut self.sent;
         sent.is_flushing &= sent.count > 0;
+        let is_held = self.delivery.holds_requests();
         for request in self.requests.range_mut(sent.count..) {
+            if is_held && request.hidden.is_none() {
+                break;
+            }
             let kind = request.kind;
             let is_unwatched = kind.is_exec() && self.has_lost_watches;
             let needs_number = request.number > 0
@@ -500,7 +514,7 @@ impl Conversation {
             self.unsent_writes -= usize::from(kind.is_write());
             sent.add(request, now);
         }
-        if sent.count == self.requests.len() && self.is_raw {
+        if sent.count == self.requests.len() && self.is_raw && !is_held {
             self.marks.end(out);
             // Bytes that are only passed on are not needed again.
             out.extend(self.text.drain(self.begin + sent.bytes..));

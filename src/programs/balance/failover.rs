@@ -12,19 +12,26 @@ use super::conversation::closure::Closure;
 use super::fence::Closing;
 use super::nodes::SUSPECTED;
 use super::relay::{
-    UNKNOWN, disconnect, errors, give_up, is_late, log_closure, pause_client, raise_fence,
-    reply_unknown, settle,
+    UNKNOWN, connect_idle, disconnect, errors, give_up, is_late, log_closure, pause_client,
+    raise_fence, reply_unknown, settle,
 };
+use super::{closing, handover};
 
 /// Moves the clients of a node to others: all of them, or those that lose nothing by it. Of these, a client that still
-/// gets replies moves when it has all.
+/// gets replies moves when it has all. A subscriber would have a gap, so it waits for its [handover] if it can.
 pub(super) fn evacuate(cx: &mut Cx<'_, Balancer>, node: usize, is_forced: bool) {
     let (app, now, mut abandoned) = (&mut *cx.app, cx.net.now(), Vec::new());
     let answers = !app
         .nodes
         .is_silent_for(node, Duration::from_nanos(SUSPECTED), now);
+    let keeps_subscribers = !app.nodes.releases_subscribers(node, now);
     for (key, upstream) in app.upstreams.iter_mut().filter(|(_, it)| it.node == node) {
         let client = upstream.owner.and_then(|id| app.clients.get(&id));
+        let stays_subscribed =
+            keeps_subscribers && client.is_some_and(|it| it.conversation.is_subscribed());
+        if answers && !is_forced && (stays_subscribed || upstream.former_owner.is_some()) {
+            continue;
+        }
         let can_move = !upstream.is_streaming
             && client.is_none_or(|it| it.conversation.can_continue() && !it.has_left());
         let gets_replies = answers
@@ -78,6 +85,9 @@ pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool
         return;
     };
     release_former(cx, upstream.former.take());
+    if let Some(id) = upstream.former_owner {
+        return handover::fail(cx, id);
+    }
     let client = upstream.owner.and_then(|id| cx.app.clients.get_mut(&id));
     let client = client.filter(|client| client.upstream == Some(key));
     let has_requests = (client.as_ref())
@@ -96,11 +106,18 @@ pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool
     };
     client.upstream = None;
     cx.net.resume_reading_of(id);
+    if client.handover.is_some() {
+        return handover::fail(cx, id);
+    }
+    let needs_tracking = upstream.is_guarded && client.conversation.settings().is_tracking();
     if !was_connected || resume_elsewhere(cx, id, &upstream, upstream.is_streaming || is_too_slow) {
         match upstream.loss {
             _ if is_late(cx, id) => give_up(cx, id),
             Loss::Refused => pause_client(cx, id),
             Loss::Closed | Loss::Abandoned => settle(cx, id),
+        }
+        if needs_tracking && upstream.loss != Loss::Refused {
+            connect_idle(cx, id);
         }
     }
 }
@@ -117,7 +134,10 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_c
     let resumed = match () {
         () if is_cut => Err(Closure::Cut),
         () if has_left => Err(Closure::Left),
-        () => (client.conversation).on_lost(loss, now, app.numbering.is_accepted),
+        () => {
+            let node = app.nodes.suspect(lost.node);
+            (client.conversation).on_lost(loss, &node, now, app.numbering.is_accepted)
+        }
     };
     if let Ok(message) = resumed {
         app.metrics.counters.repeated.inc_by(was_waiting);
@@ -155,13 +175,14 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_c
                 node,
                 doubts,
                 is_cut,
+                is_streaming: lost.is_streaming,
             });
             cx.net.post(watch, Message::Confirm(id));
             return false;
         }
         raise_fence(cx);
     }
-    fail_client(cx, id, is_cut)
+    fail_client(cx, id, is_cut, lost.is_streaming)
 }
 
 /// Ends the clients that wait for a sign of life of their node, as far as `condition` holds. `doubts`: its answer.
@@ -182,14 +203,14 @@ pub(super) fn end_closing(
         }
         let client = cx.app.clients.get(&closing.client);
         let is_waiting = client.is_some_and(|it| !it.conversation.is_revoking());
-        if is_waiting && fail_client(cx, closing.client, closing.is_cut) {
+        if is_waiting && fail_client(cx, closing.client, closing.is_cut, closing.is_streaming) {
             settle(cx, closing.client);
         }
     }
 }
 
-/// Disconnects a client whose requests cannot be repeated. Returns true if it has got errors instead.
-fn fail_client(cx: &mut Cx<'_, Balancer>, id: ConnId, is_cut: bool) -> bool {
+/// Disconnects a client whose requests cannot be repeated. Returns true if it has got errors and keeps its connection.
+fn fail_client(cx: &mut Cx<'_, Balancer>, id: ConnId, is_cut: bool, is_streaming: bool) -> bool {
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return false;
     };
@@ -198,8 +219,12 @@ fn fail_client(cx: &mut Cx<'_, Balancer>, id: ConnId, is_cut: bool) -> bool {
         return true;
     }
     client.is_closing = client.http.is_none() || is_cut;
-    if client.is_closing {
+    if is_streaming {
+        // No error can follow the beginning of a reply.
         disconnect(cx, id);
+        return false;
+    } else if client.is_closing {
+        closing::begin(cx, id);
         return false;
     }
     let response = errors(cx.net.wall_ms(), client, UNKNOWN);
@@ -212,7 +237,7 @@ fn fail_client(cx: &mut Cx<'_, Balancer>, id: ConnId, is_cut: bool) -> bool {
 pub(super) fn close(cx: &mut Cx<'_, Balancer>, id: ConnId, closure: Closure) {
     let is_unknown = matches!(
         closure,
-        Closure::NotRepeatable | Closure::Denied | Closure::Undecided
+        Closure::NotRepeatable | Closure::Denied | Closure::Undecided | Closure::LostTwice
     );
     let stays = is_unknown && cx.app.clients.get(&id).is_some_and(Client::takes_unknown);
     if !stays {
@@ -221,20 +246,15 @@ pub(super) fn close(cx: &mut Cx<'_, Balancer>, id: ConnId, closure: Closure) {
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
-    // Its connection lingers, and no other node may get its requests meanwhile.
-    let (key, may_write_later) = (
-        client.upstream.take(),
-        client.conversation.may_write_later(),
-    );
+    let may_write_later = client.conversation.may_write_later();
     if stays {
+        let key = client.upstream.take();
         reply_unknown(cx, id);
+        if let Some(key) = key {
+            abandon(cx, key, Loss::Abandoned);
+        }
     } else {
-        client.is_closing = true;
-        client.conversation.fail();
-        disconnect(cx, id);
-    }
-    if let Some(key) = key {
-        abandon(cx, key, Loss::Abandoned);
+        closing::begin(cx, id);
     }
     if may_write_later {
         raise_fence(cx);

@@ -27,8 +27,10 @@ pub struct Closing {
     pub node: usize,
     /// The doubts of that node when the connection was opened.
     pub doubts: Option<i64>,
-    /// Whether the client has got a part of a reply.
+    /// Whether the client misses replies or messages that no other node can send.
     pub is_cut: bool,
+    /// Whether it has got a part of a reply.
+    pub is_streaming: bool,
 }
 
 /// What a node has answered to the last fence.

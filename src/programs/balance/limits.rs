@@ -23,6 +23,8 @@ pub struct Limits {
     pub(super) clients_bytes: usize,
     /// Whether its clients have to log in.
     pub(super) needs_login: bool,
+    /// Whether its `unknown-outcome` demands errors before a connection with a pending write is closed.
+    pub(super) answers_before_closing: bool,
     /// The memory of all clients when it was last added up, and the bytes that this loop had received until then.
     pub(super) measured: (usize, u64),
 }
@@ -33,6 +35,7 @@ impl Default for Limits {
             memory_bytes: usize::MAX,
             argument_bytes: ARGUMENT_BYTES_MAX,
             request_bytes: usize::MAX,
+            answers_before_closing: true,
             clients_bytes: 0,
             needs_login: false,
             measured: (0, 0),
@@ -48,6 +51,7 @@ impl Limits {
         if let [argument, request, clients, login, ..] = numbers[..] {
             (self.argument_bytes, self.request_bytes) = (argument, request);
             (self.clients_bytes, self.needs_login) = (clients, login == 1);
+            self.answers_before_closing = numbers.get(4) != Some(&0);
         }
     }
 

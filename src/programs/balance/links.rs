@@ -124,6 +124,7 @@ fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize) {
     let was_open = link.is_accepted;
     (link.state, link.is_accepted) = (LinkState::Closed(now + link.pause.max(PAUSE)), false);
     let all = std::mem::take(&mut link.awaited);
+    let suspect = is_suspect.then(|| cx.app.nodes.suspect(link.node));
     if !was_open {
         end_login(cx, key);
     }
@@ -133,7 +134,9 @@ fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize) {
         };
         // A repeated write needs a greater guard than its first attempt has had, and so a new connection.
         match (
-            client.conversation.on_link_lost(awaited.serial, is_suspect),
+            client
+                .conversation
+                .on_link_lost(awaited.serial, suspect.as_ref()),
             client.upstream,
         ) {
             (true, Some(own)) => connections::abandon(cx, own, Loss::Abandoned),

@@ -14,6 +14,7 @@
 //! - [`placement`], [`rebalance`]: which node a client uses when keys are spread. [`routes`]: where the keys are.
 //! - [`sharing`], [`shortcut`], [`links`]: plain commands go to the leaders of their keys, on shared connections.
 //! - [`connections`]: to the nodes. [`failover`]: a node or a connection is lost.
+//! - [`handover`]: a subscriber moves without a gap. [`closing`]: a client with a pending write is disconnected.
 //! - [`admission`]: only nodes of the balancer's cluster are used.
 //! - [`fence`]: the writes of disconnected clients do not arrive late.
 //! - [`upstream`]: a connection to a node. [`lines`]: its replies after `HELLO LINE` and `HELLO JSON`.
@@ -25,12 +26,14 @@
 pub mod admission;
 pub mod balancer;
 pub mod client;
+pub mod closing;
 pub mod connections;
 pub mod conversation;
 pub mod eviction;
 pub mod failover;
 pub mod fence;
 pub mod files;
+pub mod handover;
 pub mod http;
 pub mod kind;
 pub mod limits;

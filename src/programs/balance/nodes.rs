@@ -25,6 +25,36 @@ pub(super) const SUSPECTED: Nanos = 750_000_000;
 /// A node that leaves a question unanswered for so long does not make the balancer ready.
 const UNREADY: Nanos = 3_000_000_000;
 
+/// A node that is not ready for so long loses its subscribers. An election alone makes it unready only for a moment.
+const SUBSCRIBERS_STAY: Nanos = 3_000_000_000;
+
+/// A node at the moment at which a connection to it has ended: its process may have crashed.
+#[derive(Debug, Clone, Default)]
+pub struct Suspect {
+    pub(super) node: usize,
+    /// The id of its process, if it has reported one.
+    pub(super) run: Option<String>,
+    /// Number of its reports until then.
+    pub(super) reports: u64,
+}
+
+impl Suspect {
+    pub(super) fn is_same_process(&self, other: &Suspect) -> bool {
+        self.node == other.node && self.run.is_some() && self.run == other.run
+    }
+}
+
+/// What has become of the process of a [`Suspect`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// It has answered since, so only the connection was lost.
+    Survived,
+    /// Its node has started again.
+    Ended,
+    /// Its node has not answered since.
+    Unknown,
+}
+
 /// Whether a node answers questions about its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Health {
@@ -56,6 +86,12 @@ pub struct Node {
     is_refused: bool,
     /// Whether it should get requests: it is not about to stop, for example.
     is_ready: bool,
+    /// Since when it has reported the opposite.
+    unready_since: Option<Nanos>,
+    /// Whether it stops or leaves the cluster; `None`: it is of a release that cannot hand subscribers over.
+    is_departing: Option<bool>,
+    /// Number of its reports.
+    reports: u64,
     /// Whether it is busy with long commands, according to the last report of any node.
     pub is_busy: bool,
     /// False if its last report shows a release that does not understand the PROXY protocol.
@@ -87,6 +123,9 @@ impl Node {
             is_member: true,
             is_refused: false,
             is_ready: true,
+            unready_since: None,
+            is_departing: None,
+            reports: 0,
             is_busy: false,
             knows_proxy_header: true,
             offer: Offer::default(),
@@ -248,6 +287,42 @@ impl Nodes {
         !self.list[node].works(now) && self.list.iter().any(is_better)
     }
 
+    /// Whether the subscribers of a node should move, although it answers: it departs, or has not been ready for long.
+    pub fn releases_subscribers(&self, node: usize, now: Nanos) -> bool {
+        let it = &self.list[node];
+        let is_unready = (it.unready_since).is_some_and(|since| now >= since + SUBSCRIBERS_STAY);
+        it.is_departing == Some(true) || !it.is_member || it.is_refused || is_unready
+    }
+
+    /// The node that can take over a subscriber of `present`; if possible, one that fits its need.
+    pub fn choose_for_subscriber(&self, need: Need, present: usize, now: Nanos) -> Option<usize> {
+        let mut candidates = self.choose(need, now).into_iter().chain(0..self.len());
+        let stays = |node: usize| self.list[node].is_departing == Some(false);
+        candidates.find(|&node| node != present && stays(node) && self.can_use(node, now))
+    }
+
+    /// A node to which a connection has just ended.
+    pub fn suspect(&self, node: usize) -> Suspect {
+        Suspect {
+            node,
+            run: self.list[node].run.clone(),
+            reports: self.list[node].reports,
+        }
+    }
+
+    /// What is known of a suspect by now.
+    pub fn fate(&self, suspect: &Suspect) -> Fate {
+        let it = &self.list[suspect.node];
+        if suspect.run.is_some() && it.run != suspect.run {
+            Fate::Ended
+        } else if it.reports > suspect.reports + 1 {
+            // The first report after the loss may have been on its way before.
+            Fate::Survived
+        } else {
+            Fate::Unknown
+        }
+    }
+
     /// Whether a node that is not busy has left its questions unanswered for so long.
     pub fn is_silent_for(&self, node: usize, time: Duration, now: Nanos) -> bool {
         self.list[node].is_late(time.as_nanos() as Nanos, now)
@@ -356,6 +431,9 @@ impl Nodes {
         it.run = fields.get("run_id").map(|&run| run.to_owned());
         it.offer.update(&fields, now);
         it.is_ready = fields.get("marline_ready") != Some(&"0");
+        it.unready_since = (!it.is_ready).then(|| it.unready_since.unwrap_or(now));
+        it.is_departing = fields.get("marline_departing").map(|&it| it == "1");
+        it.reports += 1;
         it.knows_proxy_header = fields.contains_key("marline_proxy_protocol")
             || !fields.contains_key("marline_version");
         if let Some(port) = fields.get("marline_http_port") {

@@ -4,6 +4,8 @@
 //! [placement](super::placement) chooses another one. As long as its node answers, its further requests are held back
 //! until the pending ones have their replies, so that none is repeated.
 //!
+//! A subscriber moves only by a [handover].
+//!
 //! Plain commands may take a [shortcut](super::shortcut) to their leaders.
 //!
 //! A client that sends HTTP has a connection for each request, which is kept for the next one. Each connection begins
@@ -25,6 +27,7 @@ use super::conversation::Loss;
 use super::conversation::closure::Closure;
 use super::nodes::Need;
 use super::shortcut::{self, Way};
+use super::{closing, failover, handover};
 
 /// How long clients wait for a node before they get an error.
 const WAIT: Nanos = 10_000_000_000;
@@ -49,11 +52,18 @@ pub const OUTPUT: OutputLimits = OutputLimits {
 
 /// Sends the requests of a client that no node has yet.
 pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
-    let Some(client) = cx.app.clients.get(&id) else {
+    let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
     if !client.conversation.has_unsent() || client.is_pausing || client.is_closing {
         return;
+    }
+    if client.conversation.is_suspended() {
+        if (client.conversation).review_suspects(|it| cx.app.nodes.fate(it)) {
+            return failover::close(cx, id, Closure::LostTwice);
+        } else if client.conversation.is_suspended() {
+            return pause_client(cx, id);
+        }
     }
     if !cx.app.numbering.is_decided && client.conversation.has_unsent_write() {
         if !client.conversation.is_waiting() {
@@ -61,7 +71,11 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         }
         return;
     }
-    if !client.conversation.is_routed() || shortcut::send(cx, id) == Way::Own {
+    let is_routed = client.conversation.is_routed();
+    if client.conversation.is_subscribed() && handover::begin(cx, id) {
+        return;
+    }
+    if !is_routed || shortcut::send(cx, id) == Way::Own {
         send_home(cx, id);
     }
 }
@@ -144,7 +158,9 @@ pub(super) fn return_to_former(cx: &mut Cx<'_, Balancer>, key: usize) -> bool {
 /// Opens the connection of a client that has no requests, if a node can be used.
 pub fn connect_idle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let client = cx.app.clients.get(&id);
-    let is_idle = client.is_some_and(|it| it.conversation.is_idle() && !it.conversation.is_raw());
+    let is_idle = client.is_some_and(|it| {
+        it.upstream.is_none() && it.conversation.is_idle() && !it.conversation.is_raw()
+    });
     if is_idle && !cx.net.is_disconnecting_of(id) {
         connect(cx, id);
     }
@@ -200,6 +216,7 @@ fn pass_on_end(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 /// The client of this connection has left. It stays until the elements that it has not got are put back.
 pub fn leave(cx: &mut Cx<'_, Balancer>) {
     let id = cx.net.id();
+    handover::cancel(cx, id);
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
@@ -308,6 +325,9 @@ pub(super) fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         return;
     };
     client.failing_since = None;
+    if client.conversation.is_suspended() {
+        return failover::close(cx, id, Closure::LostTwice);
+    }
     let is_unknown = client.conversation.may_have_written();
     let may_write_later = client.conversation.may_write_later();
     if is_unknown && client.takes_unknown() {
@@ -315,16 +335,21 @@ pub(super) fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         reply_unknown(cx, id);
         return settle(cx, id);
     }
+    if is_unknown {
+        let count = client.conversation.numbers().count();
+        cx.app.metrics.counters.failed.inc_by(count as u64);
+        log_closure(cx.app, id, Closure::NoNode);
+        closing::begin(cx, id);
+        return raise_fence(cx);
+    }
     let errors = errors(cx.net.wall_ms(), client, NO_NODE);
     let (count, is_whole) = client.conversation.fail();
     if may_write_later {
         raise_fence(cx);
     }
     cx.app.metrics.counters.failed.inc_by(count as u64);
-    if !is_unknown {
-        cx.net.write_to(id, &errors);
-    }
-    if is_whole && !is_unknown {
+    cx.net.write_to(id, &errors);
+    if is_whole {
         return settle(cx, id);
     }
     log_closure(cx.app, id, Closure::NoNode);
@@ -400,6 +425,9 @@ pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = app.clients.get_mut(&id) else {
         return;
     };
+    if client.conversation.is_ended_by_gap() && !client.is_closing {
+        return failover::close(cx, id, Closure::Gap);
+    }
     let conversation = &client.conversation;
     let (last_reply, has_ended) = (conversation.last_reply(), conversation.has_ended());
     if !conversation.is_idle() || conversation.is_raw() && last_reply.is_none() {
@@ -470,6 +498,10 @@ pub(super) fn reject(cx: &mut Cx<'_, Balancer>, key: usize, reply: &[u8]) {
         let is_early = client.conversation.is_idle() && !client.conversation.is_raw();
         if is_early && reply.starts_with(b"-DENIED ") {
             client.connects_on_demand = true;
+        } else if client.conversation.has_unanswered_write() {
+            // The client would take `reply` for the result of a write that another node may have executed.
+            closing::begin(cx, id);
+            raise_fence(cx);
         } else {
             client.conversation.fail();
             client.conversation.convert(reply, &mut cx.app.buffer);

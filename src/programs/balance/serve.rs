@@ -34,7 +34,7 @@ use super::http::HttpFactory;
 use super::loops::Common;
 use super::nodes::Nodes;
 use super::relay::drain;
-use super::{upstream, watch};
+use super::{closing, upstream, watch};
 
 const EXIT_FAILURE: i32 = 1;
 /// How long the balancer waits after SIGTERM while no client gets a reply.
@@ -264,7 +264,10 @@ fn stop(cx: &mut Cx<'_, Balancer>, least: usize, deadline: Nanos) {
         false => (least, deadline),
     };
     match cx.app.clients.is_empty() || cx.net.now() >= deadline {
-        true => cx.net.stop(),
+        true => {
+            closing::finish_all(cx);
+            cx.net.stop();
+        }
         false => drop(
             cx.net
                 .call_later(DRAIN_INTERVAL, move |cx| stop(cx, least, deadline)),

@@ -24,7 +24,7 @@ use super::conversation::{Conversation, Loss, Verdict};
 use super::lines::{self, Expected};
 use super::relay::{self, OUTPUT, reject};
 use super::state::RELOGIN;
-use super::{eviction, failover, watch};
+use super::{eviction, failover, handover, watch};
 use crate::wire::replies::Malformed;
 
 /// Unused connections for HTTP are closed after this time. Nodes close theirs after 60 s.
@@ -167,7 +167,7 @@ impl UpstreamProtocol {
         let conversation = &mut app.clients.get_mut(&upstream.owner?)?.conversation;
         let (has_login, marks) = (conversation.settings().has_login(), &mut conversation.marks);
         let is_accepted = match marks.on_received(reply) {
-            Received::Mark => return Some(()),
+            Received::Mark | Received::Cut => return Some(()),
             Received::Killed => false,
             Received::Other => !lines::is_error(reply),
         };
@@ -221,13 +221,23 @@ impl UpstreamProtocol {
         let (owner, former) = (upstream.owner, upstream.former.take());
         connections::release_former(cx, former);
         if let Some(id) = owner {
+            // While no node was tracking the client, it may have filled its cache through another connection.
+            if let Some(client) = cx.app.clients.get(&id) {
+                let conversation = &client.conversation;
+                conversation.convert(conversation.cache_invalidation(), &mut cx.app.buffer);
+                cx.net.write_buf_to(id, &mut cx.app.buffer);
+            }
             relay::forward(cx, id);
         }
     }
 
     /// Passes replies to the client.
     fn relay(&self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
-        let Some(id) = cx.app.upstreams.get(self.key).and_then(|it| it.owner) else {
+        let upstream = cx.app.upstreams.get(self.key);
+        if let Some(id) = upstream.and_then(|it| it.former_owner) {
+            return handover::on_former_data(cx, self.key, id, data);
+        }
+        let Some(id) = upstream.and_then(|it| it.owner) else {
             return cx.net.abort_connection();
         };
         if cx.net.is_disconnecting_of(id)
@@ -237,9 +247,16 @@ impl UpstreamProtocol {
         }
         let mut out = std::mem::take(&mut cx.app.buffer);
         let result = take_replies(cx.net.now(), cx.app, self.key, id, data, &mut out);
+        let client = cx.app.clients.get_mut(&id);
+        let moving = client.and_then(|it| it.handover.as_mut());
+        let is_moving = moving.is_some();
+        if let Some(handover) = moving {
+            handover.hold(&mut out);
+        }
         cx.net.write_buf_to(id, &mut out);
         cx.app.buffer = out;
         match result {
+            Ok(()) if is_moving => handover::advance(cx, id),
             Ok(()) => relay::settle(cx, id),
             Err(Stop::Repeat(loss)) => connections::abandon(cx, self.key, loss),
             Err(Stop::Close(closure)) => failover::close(cx, id, closure),

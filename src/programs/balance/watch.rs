@@ -16,7 +16,7 @@ use crate::wire::decode::{Decoder, Limits, Value};
 
 use super::balancer::{Balancer, Client, Message};
 use super::state::RELOGIN;
-use super::{eviction, failover, links, rebalance, relay};
+use super::{eviction, failover, handover, links, rebalance, relay};
 
 /// Time between two questions.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -311,6 +311,9 @@ fn tick(cx: &mut Cx<'_, Balancer>) {
         failover::on_cluster_replaced(cx);
     }
     for node in 0..cx.app.nodes.len() {
+        if cx.app.nodes.releases_subscribers(node, now) {
+            handover::release_subscribers(cx, node);
+        }
         if cx.app.nodes.is_failing(node, now) {
             // The process of a silent node, or its machine, does not work, but its connections exist.
             let is_silent = cx.app.nodes.is_silent_for(node, SILENCE, now);

@@ -286,6 +286,12 @@ pub fn removes_elements(spec: &CommandSpec) -> bool {
     spec.is(flag::BLOCKING) && !matches!(spec.id, CommandId::Xread | CommandId::Xreadgroup)
 }
 
+/// Whether a command with these arguments may wait for an element or an entry.
+pub fn may_wait(spec: &CommandSpec, args: Args<'_>) -> bool {
+    let has_timeout = || args.iter().any(|word| parse::is(word, "BLOCK"));
+    removes_elements(spec) || spec.is(flag::BLOCKING) && has_timeout()
+}
+
 /// Whether an XREAD waits for what comes after the last entry of that moment. Repeated later as it is, it could miss
 /// entries.
 pub fn reads_from_last(args: Args<'_>) -> bool {

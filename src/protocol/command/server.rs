@@ -210,6 +210,10 @@ macro_rules! server_commands {
             {Protocol OwnNode Movable Base [] []} "O(1)"
             ""
             "From the balancer: ends the messages of REPL MARKS, because it passes the following bytes on without reading them.",
+        ReplTakeover "repl|takeover" 3 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Server "7.0.15"
+            {Protocol OwnNode Movable Base [] []} "O(N) where N is the number of nodes"
+            "session:number"
+            "From the balancer: this subscriber gets exactly the messages that the connection with that guard no longer gets.",
         ReplRelogin "repl|relogin" 2 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Server "7.0.15"
             {Read OwnNode Movable Base [] []} "O(1)"
             ""

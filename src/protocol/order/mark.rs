@@ -23,6 +23,11 @@ pub enum Mark {
     Killed,
     /// The reply to `REPL RAW`: no further mark follows.
     End,
+    /// The cut of `REPL TAKEOVER` is complete: the subscriber's former connection has got its last message, or its new
+    /// one gets all further messages.
+    Cut,
+    /// The node closes the connection, and has answered every request that has started.
+    Answered,
 }
 
 impl Mark {
@@ -32,6 +37,8 @@ impl Mark {
             Mark::Next(outcome) => outcome.code(),
             Mark::Killed => b'K',
             Mark::End => b'E',
+            Mark::Cut => b'C',
+            Mark::Answered => b'A',
         };
         out.extend_from_slice(BEGINNING);
         out.extend_from_slice(&[code, b'\r', b'\n']);
@@ -42,6 +49,8 @@ impl Mark {
         match *code {
             [b'K'] => Mark::Killed,
             [b'E'] => Mark::End,
+            [b'C'] => Mark::Cut,
+            [b'A'] => Mark::Answered,
             [code] if let Some(outcome) = Outcome::from_code(code) => Mark::Next(outcome),
             _ => Mark::Next(Outcome::Unknown),
         }
@@ -61,7 +70,13 @@ mod tests {
 
     #[test]
     fn marks_are_parsed_and_published_messages_are_not() {
-        for mark in [Mark::Next(Outcome::Undecided), Mark::Killed, Mark::End] {
+        for mark in [
+            Mark::Next(Outcome::Undecided),
+            Mark::Killed,
+            Mark::End,
+            Mark::Cut,
+            Mark::Answered,
+        ] {
             let mut message = Vec::new();
             mark.write(&mut message);
             assert_eq!(Mark::parse(&message), Some(mark));

@@ -18,6 +18,7 @@
 //! the reply to a unit that follows a held one, so that both run again or neither does. And a repeated unit without a
 //! kept reply fails if it had ended before a later one of its connection ran.
 
+pub mod closing;
 pub mod mark;
 pub mod outcome;
 pub mod progress;

@@ -16,6 +16,8 @@ use super::proxy::{self, Header};
 /// What a proxy is sent before its connection is closed on purpose, as by CLIENT KILL.
 pub const KILLED: &[u8] =
     b"-UNKNOWN the client was killed: a command without a reply may have been executed\r\n";
+/// The message, in RESP3, that a subscriber in a line format gets after a gap. Other subscribers are disconnected.
+pub const MISSED: &[u8] = b">2\r\n$6\r\nmissed\r\n$27\r\nmessages may have been lost\r\n";
 /// The beginning of the message that a balancer is sent when one of its commands waits for an element.
 const WAITING: &str = ">2\r\n+waiting\r\n:";
 const METHODS: [&[u8]; 7] = [

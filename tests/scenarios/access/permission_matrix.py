@@ -156,7 +156,7 @@ def cases(node):
         it
         for it in found
         if it[0] not in OPEN
-        and not re.fullmatch(r"repl\|(hello|prove|once|ack|fence|guard|marks|relogin|commands|raw|sql)", it[0])
+        and not re.fullmatch(r"repl\|(hello|prove|once|ack|fence|guard|marks|relogin|commands|raw|takeover|sql)", it[0])
     ]
 
 

@@ -26,7 +26,7 @@ SIMILAR = {
     "debug|help": ["DEBUG", "SLEEP", "0"], "debug|object": ["DEBUG", "OBJECT", "1"], "debug|sleep": ["DEBUG", "SLEEP", "0"], "key|help": ["MEMORY", "HELP"],
     "key|rotate": ["BGREWRITEAOF"], "key|status": ["SAVE"], "repl|digest": ["SAVE"], "repl|help": ["MEMORY", "HELP"],
     "repl|ack": ["SAVE"], "repl|fence": ["SAVE"], "repl|guard": ["SAVE"], "repl|marks": ["SAVE"], "repl|raw": ["SAVE"],
-    "repl|commands": ["SAVE"], "repl|standby": ["SAVE"], "repl|relogin": ["SAVE"],
+    "repl|commands": ["SAVE"], "repl|standby": ["SAVE"], "repl|relogin": ["SAVE"], "repl|takeover": ["SAVE"],
     "repl|once": ["MEMORY", "HELP"], "repl|script": ["MEMORY", "HELP"], "repl|share": ["MEMORY", "HELP"],
     "repl|status": ["SAVE"], "repl|tail": ["SAVE"],
     **{f"sentinel|{name}": ["MEMORY", "HELP"] for name in (
@@ -147,7 +147,7 @@ def every_command_needs_the_rights_that_redis_demands(server):
                     expected = "only nodes" if is_internal else expect(judge, known, user, name, args)
                     for actual in decisions(server, user, args):
                         count += 1
-                        if actual != expected and not (name in ("repl|hello", "repl|prove", "repl|ack", "repl|fence", "repl|guard", "repl|marks", "repl|raw", "repl|commands", "repl|relogin") and actual == "allowed"):
+                        if actual != expected and not (name in ("repl|hello", "repl|prove", "repl|ack", "repl|fence", "repl|guard", "repl|marks", "repl|raw", "repl|commands", "repl|relogin", "repl|takeover") and actual == "allowed"):
                             wrong.append(f"{user}: {' '.join(args)}: {actual}, but {expected}")
         equal(admin.call("ACL", "SETUSER", "default", "on"), "OK")
         check(not wrong, f"{len(wrong)} of {count} decisions are wrong:\n" + "\n".join(wrong[:600]))

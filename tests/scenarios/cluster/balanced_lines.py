@@ -20,6 +20,7 @@ from support.sql import sql_cluster
 
 FORMATS = ("LINE", "JSON")
 TIMING_MARK, TIMING_ANSWER = b"\xff\xfd\x06", b"\xff\xfc\x06"
+MISSED = ("missed", "messages may have been lost")
 UNKNOWN = "UNKNOWN the node that ran the command was lost: it may have been executed"
 NO_NODE = "CLUSTERDOWN no node can be reached: the command was not executed"
 COUNT = "return redis.call('INCR', KEYS[1])"
@@ -203,6 +204,8 @@ class Session:
 def as_line(value):
     if isinstance(value, list | tuple):
         return " ".join([f"{'*' if isinstance(value, list) else '>'}{len(value)}", *map(as_line, value)])
+    if isinstance(value, str) and " " in value:
+        return f'"{value}"'
     return "(nil)" if value is None else f"-{value}" if isinstance(value, Exception) else str(value)
 
 
@@ -367,6 +370,9 @@ def line_sessions_keep_their_state_on_the_next_leader(_server):
             writer.expect([1], 1)
             worker.expect([f"jobs{name}", "job"], "PONG")
             listener.expect(("invalidate", None))
+            while "invalidate" in (line := listener.client.read_line()):
+                pass
+            equal(line, (as_line if name == "LINE" else as_json)(MISSED))
             listener.send("PING")
             while (line := listener.client.read_line()).strip('"') != "PONG":
                 contains(line, "invalidate")
@@ -392,7 +398,7 @@ def a_command_that_cannot_be_repeated_gets_unknown_and_its_session_continues(_se
         time.sleep(0.2)
         leader.kill()
         for session in sessions:
-            session.expect(Exception(UNKNOWN), Exception(NO_NODE))
+            session.expect(Exception(UNKNOWN), Exception(NO_NODE), MISSED)
             session.send(f"INCR {session.name}")
             session.expect(2)
         cluster.running()[0].call("PUBLISH", "news", "hello")

@@ -5,8 +5,6 @@ import random
 import signal
 import time
 
-import pytest
-
 from support import moves
 from support.balancer import Balancer
 from support.cluster import Cluster
@@ -119,8 +117,7 @@ def a_leader_without_a_majority_undoes_its_definitions():
         with leader.connect() as client:
             for node in followers:
                 node.process.send_signal(signal.SIGSTOP)
-            with pytest.raises(ConnectionResetError):
-                transaction(client, "FT.DROPINDEX h DD", DOCUMENTS)
+            equal(transaction(client, "FT.DROPINDEX h DD", DOCUMENTS), Error("UNKNOWN"))
         leader.process.send_signal(signal.SIGSTOP)
         for node in followers:
             node.kill()

@@ -407,7 +407,8 @@ fn no_leadership_returns_to_a_node_that_is_slow_to_stop() {
 
 #[test]
 fn a_node_that_stops_answers_every_write_that_it_has_forwarded() {
-    let cases = ["error", "disconnect"].map(|it| [(it, "LPOP q"), (it, "BLPOP q 0")]);
+    let cases = ["error", "disconnect", "error-and-disconnect"]
+        .map(|it| [(it, "LPOP q"), (it, "BLPOP q 0")]);
     for (unknown_outcome, command) in cases.into_iter().flatten() {
         let mut world = World::bootstrapped(Plan {
             unknown_outcome,

@@ -440,8 +440,8 @@ fn a_repeated_write_that_gets_nospace_is_not_executed_by_a_later_leader() {
         world.reset_connections(follower, BALANCER);
         let reply = world.wait_for_line(client, WAIT);
         let is_refused = reply.as_ref().is_some_and(|it| it.starts_with("-NOSPACE"));
-        let is_closed = reply.is_none() && world.is_closed(client);
-        assert!(is_refused || !has_room && is_closed, "{reply:?}");
+        let is_unknown = reply.as_ref().is_some_and(|it| it.starts_with("-UNKNOWN"));
+        assert!(is_refused || !has_room && is_unknown, "{reply:?}");
         world.kill(leader);
         world.heal();
         for node in 1..=3 {

@@ -8,7 +8,7 @@ use marline::reactor::transport::{TlsConfig, Transport};
 
 use super::connection::Format;
 use super::connection::RespReader;
-use super::contract::Contract;
+use super::contract::{Contract, announces_disconnect};
 use super::{Client, Connection, Counter, Entrance, TIMEOUT, World};
 
 /// With loans, the keys with these tags are spread over the shards: after an empty tag, the whole key is hashed.
@@ -125,6 +125,9 @@ impl World {
             log::trace!("client {} < {reply:.200}", connection.token);
             let is_push = reply.starts_with('>');
             if let Some(contract) = connection.contract.as_mut().filter(|_| !is_push) {
+                if announces_disconnect(&reply) {
+                    contract.on_closing(&self.troubles, self.survives_loss, now);
+                }
                 contract.on_reply(&reply, &self.troubles, &mut self.late_results, now);
             }
             if connection.ignored_lines > 0 && !is_push {

@@ -11,6 +11,7 @@
 //! | `CLUSTERDOWN` | the command has waited for ten seconds, two nodes were lost, or its node is no member |
 //! | the same, for a locked key | the cluster has had trouble just before |
 //! | `UNKNOWN`, a disconnect | the same; its node was deposed; a write was repeated while a disk was full |
+//! | errors that announce a disconnect | that disconnect is allowed |
 //! | a disconnect while it blocks | also if a majority was lost |
 //! | a disconnect by the balancer | also after a failover, if it blocks after a half-close |
 //! | the same, after `CLUSTERDOWN` | a transaction was open, or its `EXEC` has got that error |
@@ -24,6 +25,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use marline::order::closing;
 use marline::reactor::timer::Nanos;
 use marline::testing::buggify::{self, Size};
 
@@ -46,6 +48,12 @@ const PROGRESS_NS: Nanos = 9 * SECOND;
 /// Longest time until an error: the lease on the catalog, a deposed leader and the search for the next one may each
 /// time out. The balancer tries other nodes for ten more seconds.
 const SILENCE_NS: Nanos = 27 * SECOND;
+
+/// Whether a reply is one of the errors that precede a disconnect.
+pub fn announces_disconnect(reply: &str) -> bool {
+    let text = reply.strip_prefix('-');
+    text == Some(closing::UNKNOWN.text) || text == Some(closing::NOT_EXECUTED.text)
+}
 
 /// The commands of all clients that have waited long for a result: when each was sent and answered.
 #[derive(Default)]
@@ -104,6 +112,8 @@ pub(super) struct Contract {
     exec_failed_at: Option<Nanos>,
     /// Whether the client has sent QUIT or closed its sending side.
     pub(super) has_ended: bool,
+    /// Whether an error has announced the end of the connection, whose cause was checked then.
+    is_closing: bool,
 }
 
 impl Contract {
@@ -120,6 +130,7 @@ impl Contract {
             transaction: None,
             exec_failed_at: None,
             has_ended: false,
+            is_closing: false,
         }
     }
 
@@ -156,7 +167,7 @@ impl Contract {
         if had_turn && now - command.sent_at > SECOND && !command.is_blocking() {
             late.0.push((command.sent_at, now));
         }
-        if is_result {
+        if is_result || announces_disconnect(reply) {
             return;
         }
         let (machine, sent_at) = (self.machine, command.sent_at);
@@ -216,10 +227,17 @@ impl Contract {
         }
     }
 
+    /// Before a reply that [announces a disconnect](announces_disconnect): checks the cause of that.
+    pub(super) fn on_closing(&mut self, troubles: &Troubles, survives_loss: bool, now: Nanos) {
+        self.on_closed(troubles, survives_loss, now);
+        self.is_closing = true;
+    }
+
     /// Checks the end of the connection. `survives_loss`: whether a majority remains if one node is lost.
     pub(super) fn on_closed(&self, troubles: &Troubles, survives_loss: bool, now: Nanos) {
         let first = self.pending.front();
-        if self.has_ended && first.is_none() || self.has_lost_entrance(troubles) {
+        if self.is_closing || self.has_ended && first.is_none() || self.has_lost_entrance(troubles)
+        {
             return;
         }
         let sent_at = first.map_or(now, |it| it.sent_at);

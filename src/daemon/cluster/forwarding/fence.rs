@@ -52,11 +52,12 @@ pub fn guard(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     (connection.guard, connection.pipeline) = (guard, pipeline.map(Into::into));
     let (needs_login, options) = (!connection.login.is_authenticated, &ctx.node.config.options);
     ctx.reply.simple(&format!(
-        "OK {} {} {} {}",
+        "OK {} {} {} {} {}",
         options.argument_bytes_max,
         options.request_bytes_max,
         options.client_memory_max,
-        u8::from(needs_login)
+        u8::from(needs_login),
+        u8::from(options.answers_before_closing)
     ));
     Flow::Continue
 }

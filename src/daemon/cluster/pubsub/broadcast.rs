@@ -13,8 +13,8 @@
 //! ```
 //!
 //! A message is sent to nodes with a ready link only, and a node that does not answer within [`ANSWER_MAX`] is not
-//! waited for: a message reaches each subscriber at most once and is not stored. The same holds for events. They are
-//! reported by the leader that applies the change; when leaders change, an event may be lost or repeated.
+//! waited for: a message reaches each subscriber at most once and is not stored; [`gaps`] notices a loss. Events are
+//! reported by the leader that applies the change; when leaders change or links break, one may be lost or repeated.
 //!
 //! A cache must not miss a change. Whenever that may have happened, all caches of a node are emptied:
 //!
@@ -57,7 +57,7 @@ use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::barrier;
-use super::{subscriptions, survey};
+use super::{gaps, subscriptions, survey, takeover};
 use crate::cluster::eviction;
 use crate::cluster::forwarding::forward;
 use crate::cluster::health::condition;
@@ -84,6 +84,9 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>
     let receivers = pubsub::publish_command(ctx, command, args);
     let own_messages = ctx.reply.written_from(before).to_vec();
     ctx.reply.truncate(before);
+    if let Some(peers) = &mut ctx.node.peers {
+        peers.count_message(&ctx.node.lifecycle.run_id);
+    }
     send_to_all(ctx, command, args, (receivers, own_messages), None)
 }
 
@@ -329,6 +332,8 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
     match args.at(0) {
         b"LISTEN" => return listen(ctx, args),
         b"SUBSCRIBERS" => return subscriptions::receive(ctx, args),
+        b"PUBLISHED" => return gaps::on_count(ctx, args),
+        takeover::REQUEST => return takeover::receive(ctx, args),
         b"DISK" => {
             let sender = inbound::sender(ctx);
             return condition::on_announced(ctx.node, ctx.conn, sender, args);
@@ -354,7 +359,8 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             let event = events.find(|event| event.name().as_bytes() == name);
             if let (Some(event), Some(key)) = (event, args.get(2)) {
                 let fields = Some(args.skip(3)).filter(|fields| !fields.is_empty());
-                notifications::publish_event(ctx, event, (request.head.db, key), fields);
+                let origin = origin(ctx);
+                notifications::publish_event(ctx, origin, event, (request.head.db, key), fields);
             }
             return;
         }
@@ -372,10 +378,19 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             reply.int(1);
         }
         command if parse::is(command, "PUBLISH") && args.len() == 3 => {
-            reply.count(pubsub::publish(ctx, args.at(1), args.at(2)));
+            gaps::on_message(ctx);
+            let origin = origin(ctx);
+            reply.count(pubsub::publish(ctx, origin, args.at(1), args.at(2)));
         }
         command if parse::is(command, "SPUBLISH") && args.len() == 3 => {
-            reply.count(pubsub::publish_to_shard(ctx, args.at(1), args.at(2)));
+            gaps::on_message(ctx);
+            let origin = origin(ctx);
+            reply.count(pubsub::publish_to_shard(
+                ctx,
+                origin,
+                args.at(1),
+                args.at(2),
+            ));
         }
         _ => match resolve::command(args).and_then(|spec| Question::of(spec.id)) {
             Some(question) => write_part(&survey::begin(ctx, question, args).value, &mut reply),
@@ -383,6 +398,11 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         },
     }
     answer::respond(ctx.node, ctx.conn, request.head.id, Response::Reply(&out));
+}
+
+/// The origin of a message on the present link. A sender that is not in the map yet has a number that no member has.
+fn origin(ctx: &mut Context<'_, '_, '_>) -> NodeId {
+    inbound::sender(ctx).unwrap_or(NodeId::MAX)
 }
 
 /// Executes the SCRIPT command of another node.

@@ -98,14 +98,14 @@ impl Node {
                 log::info!(
                     "closing client {address}: its user may no longer run the command in which it waits"
                 );
-                net.abort(conn);
+                answer::revoke(self, net, conn);
             } else if !may_receive(client, &client.connection.login, is_tailing) {
                 let address = &client.connection.peer;
                 log::info!(
                     "closing client {address}: its user may no longer run the SUBSCRIBE, MONITOR or REPL TAIL whose \
                      results it receives"
                 );
-                net.abort(conn);
+                answer::revoke(self, net, conn);
             }
         }
     }

@@ -19,9 +19,9 @@ use super::blocked::{BlockedCommand, Ending};
 use super::client::Client;
 use super::marks::Marks;
 use super::message::Message;
-use super::reply_queue::CORK;
+use super::reply_queue::{CORK, Place};
 use super::ticket::{ANSWERED, BLOCKING, Origin, SILENT, Ticket};
-use super::{multiplexed, output, popped};
+use super::{closing, multiplexed, output, popped};
 use crate::node::peers::frames::Response;
 use crate::node::pubsub::barrier::Delayed;
 use crate::node::pubsub::invalidation;
@@ -34,9 +34,11 @@ pub const UNKNOWN: Failure<'_> = Failure::new(
     "UNKNOWN the leader of the shard was lost: the write was either applied or never will be",
 );
 
-/// Whether a client is disconnected if the outcome of its write is unknown. Programs written for Redis know what to do
-/// then, but many stop at an error that Redis does not have. People and HTTP clients get the error. A balancer must
-/// notice it, in order to fence the write.
+/// A killed client still gets unsent replies up to this length, in bytes. A client that has more does not read them.
+const KILLED_UNSENT_BYTES_MAX: usize = 64 << 10;
+
+/// Whether a client is [disconnected](closing) if the outcome of its write is unknown. A program then looks for a
+/// working node; people and HTTP clients only get an error. A balancer must notice it, in order to fence the write.
 pub fn disconnects_if_unknown(node: &Node, conn: ConnId) -> bool {
     let is_program = |client: &Client| {
         let format = client.modes.format;
@@ -300,7 +302,7 @@ pub fn delay(node: &mut Node, conn: ConnId, reply: &mut Reply<'_>, before: usize
         && let Some(client) = node.clients.get_mut(conn)
     {
         client.pending.count += 1;
-        let number = client.pending.queue.assign();
+        let number = client.pending.queue.assign(Place::HARMLESS);
         let (bytes, shared) = reply.split_off(before);
         add_to_barrier(node, (conn, number), bytes, shared);
         node.listeners.barrier.add(conn, Delayed::Answered(1));
@@ -442,7 +444,7 @@ fn start_cork(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     }
 }
 
-/// Closes the connection of a client after the replies that are complete.
+/// Closes the connection of a client after the replies that are complete, and after errors for its pending writes.
 pub fn disconnect(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     end_delay(node, net, conn);
     note_doubt(node, conn);
@@ -450,17 +452,17 @@ pub fn disconnect(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
         let mut corked = client.pending.queue.uncork();
         output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
     }
-    net.lose(conn);
+    closing::begin(node, net, conn);
 }
 
-/// Closes the connection of a client in place of the reply with this ticket.
+/// Disconnects a client whose command with this ticket has no result.
 pub fn disconnect_at(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket) {
-    if !net.is_disconnecting_of(ticket.conn) {
+    if !closing::has_begun(node, net, ticket.conn) {
         let (address, shard) = (node.clients.address_of(ticket.conn), ticket.shard);
         log::info!("closing client {address}: its command for shard {shard} has lost the leader");
     }
-    end_blocked(node, net, ticket, 0);
     disconnect(node, net, ticket.conn);
+    end_blocked(node, net, ticket, 0);
 }
 
 /// Closes the connection of a client that has exceeded a limit or killed itself. A balancer is notified, so that it
@@ -469,21 +471,38 @@ pub fn dismiss(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     end_delay(node, net, conn);
     let is_told = |it: &Client| it.is_guarded() && it.pending.count == 0;
     if node.clients.get(conn).is_some_and(is_told) {
+        closing::mark_if_answered(node, net, conn);
         net.write_to(conn, &marks_of(node, conn).of_kill());
     }
     disconnect(node, net, conn);
 }
 
-/// Closes the connection of a client at once. A proxy first gets the unsent replies and an error, so that it does not
-/// take this for a failure and continue on another connection.
+/// Closes the connection of a client that must get no further message: at once, unless it waits only for its writes.
+pub fn revoke(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    match net.out_len_of(conn) == 0 && closing::has_unanswered_write(node, conn) {
+        true => disconnect(node, net, conn),
+        false => net.abort(conn),
+    }
+}
+
+/// Closes the connection of a client: at once, unless it lacks the replies to writes. A proxy first gets the unsent
+/// replies and an error, so that it does not take this for a failure and continue on another connection.
 pub fn kill(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    if closing::has_unanswered_write(node, conn) {
+        return disconnect(node, net, conn);
+    }
     note_doubt(node, conn);
     let client = node.clients.get(conn);
     let is_told =
         client.is_some_and(|it| it.connection.is_proxied && it.pending.unconverted.is_none());
+    let unsent = net.out_len_of(conn) + client.map_or(0, |it| it.pending.queue.bytes());
     if is_told {
+        closing::mark_if_answered(node, net, conn);
         net.write_to(conn, &marks_of(node, conn).of_kill());
         net.lose(conn);
+    } else if (1..=KILLED_UNSENT_BYTES_MAX).contains(&unsent) {
+        // Without the reply to a write that was executed, its library would send it again.
+        disconnect(node, net, conn);
     } else {
         net.abort(conn);
     }

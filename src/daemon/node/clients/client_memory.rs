@@ -11,8 +11,8 @@ use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 
-use super::answer;
 use super::client::{Client, Measured};
+use super::{answer, closing};
 use crate::node::Node;
 use crate::node::shortage::WAIT_NANOS_MAX;
 
@@ -57,7 +57,7 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
     let closing: usize = closing.map(|(_, bytes)| bytes).sum();
     let mut lacking = spare.min(0).unsigned_abs().saturating_sub(closing);
     let evictable = clients(node, net).filter(|(client, _)| {
-        let is_closing = net.is_disconnecting_of(client.conn);
+        let is_closing = closing::has_begun(node, net, client.conn);
         !client.modes.no_evict && !is_closing
     });
     let mut evictable: Vec<(usize, ConnId)> = evictable
@@ -80,7 +80,9 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
         (total, lacking) = (total - bytes, lacking.saturating_sub(bytes));
         node.metrics.stats.evicted_clients += 1;
         // Unsent replies must free their memory at once.
-        match node.clients.get(conn).is_some_and(Client::is_guarded) && net.out_len_of(conn) == 0 {
+        let needs_notice = node.clients.get(conn).is_some_and(Client::is_guarded)
+            || closing::has_unanswered_write(node, conn);
+        match needs_notice && net.out_len_of(conn) == 0 {
             true => answer::kill(node, net, conn),
             false => net.abort(conn),
         }

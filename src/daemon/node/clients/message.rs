@@ -7,6 +7,8 @@ pub enum Message {
     Resume,
     /// All pending replies of the client are sent.
     Drained,
+    /// The client is [being disconnected](super::closing): its remaining requests get errors.
+    Refuse,
     /// Replies have to be [converted](super::pending::PendingReplies::unconverted).
     Replied,
     /// A task has finished.

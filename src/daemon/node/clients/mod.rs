@@ -4,6 +4,7 @@ pub mod answer;
 pub mod blocked;
 pub mod client;
 pub mod client_memory;
+pub mod closing;
 pub mod failures;
 pub mod fences;
 pub mod filter;

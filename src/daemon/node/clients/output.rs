@@ -19,6 +19,10 @@ const PUSH_DELAY_MAX: Duration = Duration::from_millis(250);
 /// because publishers do not slow down for slow subscribers.
 /// `unsent`: bytes of replies that precede the message and were not handed to the connection.
 pub fn accepts_push(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, unsent: usize) -> bool {
+    let client = node.clients.get(conn);
+    if client.is_some_and(|it| it.pending.last_replies.is_some()) {
+        return false;
+    }
     let bytes_max = node.config.options.pushed_bytes_max;
     let is_accepted = net.out_len_of(conn) + unsent <= bytes_max;
     if !is_accepted {
@@ -82,8 +86,12 @@ pub fn send(
     out: &mut Vec<u8>,
     shared: Vec<Insertion>,
 ) {
-    let client = clients.get_mut(conn);
-    let Some(unconverted) = client.and_then(|client| client.pending.unconverted.as_mut()) else {
+    let pending = clients.get_mut(conn).map(|client| &mut client.pending);
+    if pending.as_ref().is_some_and(|it| it.last_replies.is_some()) {
+        // Errors have taken the place of these replies.
+        return out.clear();
+    }
+    let Some(unconverted) = pending.and_then(|it| it.unconverted.as_mut()) else {
         net.write_with_shared(conn, out, shared);
         return;
     };

@@ -4,7 +4,7 @@ use crate::node::stats::arrivals::Arrivals;
 use crate::order::Order;
 use crate::testing::buggify::{self, Size};
 
-use super::reply_queue::ReplyQueue;
+use super::reply_queue::{Place, ReplyQueue};
 use super::spread::{Mixing, Spread};
 use super::ticket::Ticket;
 
@@ -55,6 +55,8 @@ pub struct PendingReplies {
     pub mixing: Mixing,
     /// Whether the session waits for a [`Message::Drained`](super::message::Message::Drained).
     pub notify_when_drained: bool,
+    /// The errors that precede the [end of its connection](super::closing). Once they exist, it gets nothing else.
+    pub last_replies: Option<Vec<u8>>,
     /// Replies that the front end of the client has to convert; `None` if they are sent as they are.
     pub unconverted: Option<Unconverted>,
 }
@@ -84,7 +86,7 @@ impl PendingReplies {
 
     /// Keeps a reply until the pending ones before it are sent.
     pub fn keep_behind(&mut self, reply: &[u8]) {
-        let number = self.queue.assign();
+        let number = self.queue.assign(Place::HARMLESS);
         self.queue.keep(number, reply);
         self.bytes += reply.len() + size_of::<Vec<u8>>();
     }

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::order::closing::Unanswered;
 use crate::reactor::id::ConnId;
 use crate::testing::buggify::{self, Size};
 
@@ -30,6 +31,26 @@ const KEPT_BYTES_MAX: usize = 2 << 10;
 /// Replies are corked at least this long, unless their burst is complete before, and at most twice as long.
 pub const CORK: Duration = Duration::from_millis(2);
 
+/// Capacity for places that the queue of an idle client keeps.
+const KEPT_PLACES_MAX: usize = 256;
+
+/// The commands whose replies have one number.
+#[derive(Debug, Clone, Copy)]
+pub struct Place {
+    /// What they may have done.
+    pub kind: Unanswered,
+    /// How many replies the client expects for them.
+    pub replies: u32,
+}
+
+impl Place {
+    /// The place of one command without an effect.
+    pub const HARMLESS: Place = Place {
+        kind: Unanswered::Harmless,
+        replies: 1,
+    };
+}
+
 /// The pending replies of one client.
 #[derive(Debug, Default)]
 pub struct ReplyQueue {
@@ -37,6 +58,8 @@ pub struct ReplyQueue {
     assigned: u64,
     /// Number of the next reply to send.
     next: u64,
+    /// The places from `next` on.
+    places: VecDeque<Place>,
     /// Replies that arrived early, from `next + 1` on.
     early: VecDeque<Option<Box<[u8]>>>,
     /// Messages that directly follow the reply with a number.
@@ -50,9 +73,35 @@ pub struct ReplyQueue {
 
 impl ReplyQueue {
     /// Assigns a number to a command that is answered later.
-    pub fn assign(&mut self) -> u64 {
+    pub fn assign(&mut self, place: Place) -> u64 {
+        self.places.push_back(place);
         self.assigned += 1;
         self.assigned - 1
+    }
+
+    /// Adds a write whose reply is sent together with the one that has the last number.
+    pub fn merge(&mut self) {
+        // A place without replies is that of silent commands, which merge only with each other.
+        if let Some(last) = self.places.back_mut().filter(|it| it.replies > 0) {
+            last.kind = Unanswered::Write;
+            last.replies += 1;
+        }
+    }
+
+    /// The place of each pending number.
+    pub fn places(&self) -> impl Iterator<Item = (u64, Place)> {
+        self.pending().zip(self.places.iter().copied())
+    }
+
+    /// The reply with this pending number, if it has arrived early.
+    pub fn early_reply(&self, number: u64) -> Option<&[u8]> {
+        let at = number.checked_sub(self.next + 1)?;
+        self.early.get(at as usize)?.as_deref()
+    }
+
+    /// The invalidations that directly follow the reply with this number.
+    pub fn messages_after(&self, number: u64) -> &[u8] {
+        self.following.get(&number).map_or(&[], Vec::as_slice)
     }
 
     /// Numbers assigned so far.
@@ -88,10 +137,14 @@ impl ReplyQueue {
                 out.extend(self.published.remove(&self.next).into_iter().flatten());
             }
             self.next += 1;
+            self.places.pop_front();
             let Some(Some(reply)) = self.early.pop_front() else {
                 break;
             };
             out.extend_from_slice(&reply);
+        }
+        if self.places.is_empty() {
+            self.places.shrink_to(KEPT_PLACES_MAX);
         }
     }
 
@@ -197,7 +250,7 @@ mod tests {
 
     fn assign(queue: &mut ReplyQueue, count: usize) {
         for _ in 0..count {
-            queue.assign();
+            queue.assign(Place::HARMLESS);
         }
     }
 

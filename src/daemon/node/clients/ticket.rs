@@ -4,8 +4,12 @@ use std::ops::RangeInclusive;
 
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
+use crate::command::{resolve, table};
+use crate::order::closing::Unanswered;
 use crate::reactor::id::ConnId;
 use crate::wire::reply::ReplyFormat;
+
+use super::reply_queue::Place;
 
 /// The reply is not sent: CLIENT REPLY OFF or SKIP.
 pub const SILENT: u16 = 1;
@@ -87,6 +91,26 @@ impl Ticket {
     #[inline]
     pub fn has(&self, flags: u16) -> bool {
         self.flags & flags != 0
+    }
+
+    /// Its place among the replies of its client.
+    #[inline]
+    pub fn place(&self) -> Place {
+        let spec = table::spec(self.command);
+        let only_reads =
+            self.has(READ) || spec.effect.is_read() || self.command == CommandId::Watch;
+        let kind = if self.has(SILENT) {
+            Unanswered::Harmless
+        } else if resolve::removes_elements(spec) || self.is_of_client() {
+            // A client that has chosen an id gets the true reply if it repeats the request, so it needs no error.
+            Unanswered::Blocking
+        } else if only_reads {
+            Unanswered::Harmless
+        } else {
+            Unanswered::Write
+        };
+        let replies = u32::from(!self.has(SILENT));
+        Place { kind, replies }
     }
 
     /// Whether the client has chosen the id of the request, and may send it again through another node.

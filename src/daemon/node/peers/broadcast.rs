@@ -58,6 +58,14 @@ struct ChangedKeys {
     all: Option<Writer>,
 }
 
+/// The messages of one process of another node.
+pub struct ReceivedMessages {
+    /// The id of that process.
+    pub run: Box<[u8]>,
+    /// How many it has published, as far as this node knows.
+    pub count: u64,
+}
+
 /// Broadcasts of this node, and changes that other nodes listen for.
 #[derive(Default)]
 pub struct Broadcast {
@@ -66,6 +74,10 @@ pub struct Broadcast {
     /// Unanswered requests by id: the node, and the key of the PUBLISH.
     pub requests: BTreeMap<u64, (NodeId, usize)>,
     last_id: u32,
+    /// Number of the messages that were published on this node.
+    published: u64,
+    /// Those of the other nodes, by their names.
+    pub received: BTreeMap<String, ReceivedMessages>,
     /// What other nodes listen for, by their link.
     pub listeners: BTreeMap<ConnId, (NodeId, Listening)>,
     /// The subscribers of other nodes, by their link.

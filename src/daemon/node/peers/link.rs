@@ -93,6 +93,8 @@ pub struct Announced {
     pub listening: Listening,
     /// Whether it has the numbers of all subscribers of this node.
     pub has_subscribers: bool,
+    /// Whether it has the number of the messages that this node has published.
+    pub has_message_count: bool,
     /// The state of this node's disk and memory.
     pub condition: Condition,
     /// How many members this node reaches.

@@ -10,6 +10,7 @@ use crate::command::op::Event;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
+use crate::topology::map::NodeId;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -109,10 +110,10 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
         match notice {
             Notice::Published(command, args) => {
                 pubsub::publish_command(ctx, *command, args.args());
-                ctx.node
-                    .peers
-                    .iter_mut()
-                    .for_each(|peers| peers.send_to_all(args.args()));
+                if let Some(peers) = &mut ctx.node.peers {
+                    peers.count_message(&ctx.node.lifecycle.run_id);
+                    peers.send_to_all(args.args());
+                }
             }
             Notice::Changed(key, effect, _) => {
                 let skips_new = std::mem::take(&mut is_new_sent);
@@ -154,7 +155,7 @@ fn send_event(
         peers.send_key_event(event, key, fields);
     }
     if ctx.node.listeners.key_events.is_enabled() {
-        publish_event(ctx, event, (key.0, &key.1), fields);
+        publish_event(ctx, pubsub::cuts::OWN, event, (key.0, &key.1), fields);
     }
 }
 
@@ -215,6 +216,7 @@ fn on_swap(node: &mut Node, (one, other): (u8, u8)) {
 /// that it concerns, if they are recorded.
 pub fn publish_event(
     ctx: &mut Context<'_, '_, '_>,
+    origin: NodeId,
     event: Notification,
     (db, key): (u8, &[u8]),
     fields: Option<Args<'_>>,
@@ -225,20 +227,21 @@ pub fn publish_event(
     }
     if classes.bits & KEYSPACE != 0 {
         let channel = [format!("__keyspace@{db}__:").as_bytes(), key].concat();
-        pubsub::publish(ctx, &channel, event.name().as_bytes());
+        pubsub::publish(ctx, origin, &channel, event.name().as_bytes());
     }
     if classes.bits & KEYEVENT != 0 {
         let channel = format!("__keyevent@{db}__:{}", event.name());
-        pubsub::publish(ctx, channel.as_bytes(), key);
+        pubsub::publish(ctx, origin, channel.as_bytes(), key);
     }
     if let Some(fields) = fields.filter(|_| classes.has_fields()) {
-        publish_fields(ctx, event.name().as_bytes(), (db, key), fields);
+        publish_fields(ctx, origin, event.name().as_bytes(), (db, key), fields);
     }
 }
 
 /// Publishes an event on the channels that name the fields of a hash.
 fn publish_fields(
     ctx: &mut Context<'_, '_, '_>,
+    origin: NodeId,
     event: &[u8],
     (db, key): (u8, &[u8]),
     fields: Args<'_>,
@@ -248,7 +251,7 @@ fn publish_fields(
     let list = &fields.iter().map(counted).collect::<Vec<_>>().join(&b',')[..];
     let mut publish = |kind: &str, name: &[&[u8]], message: &[&[u8]]| {
         let channel = [format!("__{kind}@{db}__:").into_bytes(), name.concat()].concat();
-        pubsub::publish(ctx, &channel, &message.concat());
+        pubsub::publish(ctx, origin, &channel, &message.concat());
     };
     if bits & SUBKEYSPACE != 0 {
         publish("subkeyspace", &[key], &[event, b"|", list]);

@@ -15,6 +15,7 @@ use crate::cluster::replicas::sentinel;
 use crate::command::parse;
 use crate::config::REDIS_VERSION;
 use crate::config::VALUE_BYTES_MAX;
+use crate::node::Stopping;
 use crate::node::context::Observer;
 use crate::node::waits::Reason;
 use crate::secrets::require_private;
@@ -164,6 +165,10 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("run_id", &node.lifecycle.run_id);
     out.add("tcp_port", node.lifecycle.listening.port());
     out.add("marline_ready", u8::from(node.unready_reason().is_none()));
+    let own = node.place().and_then(|(map, own)| map.nodes.get(&own));
+    let is_departing =
+        node.lifecycle.stopping != Stopping::No || own.is_some_and(|it| it.is_draining);
+    out.add("marline_departing", u8::from(is_departing));
     let is_sql_starting = node.waiting.queries.is_starting;
     out.add("marline_sql_starting", u8::from(is_sql_starting));
     out.add("marline_http_port", node.lifecycle.http_port);

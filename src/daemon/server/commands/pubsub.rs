@@ -7,6 +7,7 @@ use crate::command::spec::CommandSpec;
 use crate::command::table;
 use crate::config::{CHANNEL_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX};
 use crate::node::clients::client::SubscriptionKind;
+use crate::node::clients::marks::Marks;
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::PATTERN_TOO_LONG;
 use crate::wire::reply::Reply;
@@ -84,6 +85,11 @@ fn add(ctx: &mut Context<'_, '_, '_>, kind: SubscriptionKind, names: Args<'_>) -
         return ctx.error(TOO_MANY_PATTERNS);
     }
     let conn = ctx.conn;
+    let connection = &ctx.client().connection;
+    // After REPL RAW, a balancer cannot move the client.
+    if let (Some(guard), Marks::On) = (connection.guard, connection.marks) {
+        (ctx.node.listeners.cuts).add(conn, (guard.session, guard.number));
+    }
     for name in names.iter() {
         let subscriptions = &mut ctx.client().subscriptions;
         let subscriptions = subscriptions.get_or_insert_with(Default::default);

@@ -13,7 +13,9 @@ pub enum Closure {
     NotRepeatable,
     /// Its node was lost after a part of a reply, or with messages that it had not read.
     Cut,
-    /// A second node was lost while it had the same request.
+    /// It is a subscriber, and has a [gap](super::delivery).
+    Gap,
+    /// Two nodes that had the same request have ended, or have not returned in time.
     LostTwice,
     /// The next node has another reply to a request that restores its state.
     StateRejected,
@@ -36,6 +38,7 @@ impl fmt::Display for Closure {
             Closure::Left => "it has closed its side of the connection before its reply",
             Closure::NotRepeatable => "its node was lost, and its request or state cannot move to another one",
             Closure::Cut => "its node was lost during a reply, or with messages that it had not read",
+            Closure::Gap => "it is a subscriber, and may have missed messages",
             Closure::LostTwice => "two nodes were lost while they had its request, which may be the cause",
             Closure::StateRejected => "a node no longer accepts its login, settings, subscriptions or transaction",
             Closure::Denied => "its user has lost the permission for a write that may have been executed",

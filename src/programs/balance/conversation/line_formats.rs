@@ -164,6 +164,7 @@ impl Conversation {
     /// Returns what the client is sent.
     pub fn fail_and_continue(&mut self, of_writes: Failure<'_>, of_reads: Failure<'_>) -> Vec<u8> {
         let mut out = self.errors(of_writes, of_reads);
+        self.note_gap();
         self.fail();
         self.prepared.clear();
         (self.prepared_bytes, self.has_lost_watches) = (0, false);
@@ -176,27 +177,36 @@ impl Conversation {
 
     /// The replies to all requests if each gets an error: one if it may have an effect, the other one if not.
     pub fn errors(&self, of_writes: Failure<'_>, of_reads: Failure<'_>) -> Vec<u8> {
-        let [error, read_error] = [of_writes, of_reads].map(|failure| {
-            let mut error = Vec::new();
-            if self.wants_marks {
-                Mark::Next(failure.outcome).write(&mut error);
-            }
-            Reply::new(&mut error, self.settings.format()).error(failure.text);
-            error
-        });
         let mut out = Vec::new();
-        for request in self.requests.iter().filter(|it| it.hidden.is_none()) {
-            out.extend_from_slice(match request.kind {
-                Kind::Typed(Typed::Comment) => &[],
-                Kind::Typed(Typed::TimingMark) => TIMING_ANSWER,
-                kind if kind.is_read() || kind == Kind::Repeatable => &read_error,
-                _ => &error,
-            });
-            out.extend_from_slice(self.replies_after(request.number));
+        for request in &self.requests {
+            let is_read = request.kind.is_read() || request.kind == Kind::Repeatable;
+            self.write_failed(
+                request,
+                if is_read { of_reads } else { of_writes },
+                &mut out,
+            );
         }
         if self.is_raw {
-            out.extend_from_slice(&error);
+            self.write_error(of_writes, &mut out);
         }
         out
+    }
+
+    /// Appends what the client gets for a request that fails.
+    pub(super) fn write_failed(&self, request: &Request, failure: Failure<'_>, out: &mut Vec<u8>) {
+        match request.kind {
+            _ if request.hidden.is_some() => return,
+            Kind::Typed(Typed::Comment) => {}
+            Kind::Typed(Typed::TimingMark) => out.extend_from_slice(TIMING_ANSWER),
+            _ => self.write_error(failure, out),
+        }
+        out.extend_from_slice(self.replies_after(request.number));
+    }
+
+    fn write_error(&self, failure: Failure<'_>, out: &mut Vec<u8>) {
+        if self.wants_marks {
+            Mark::Next(failure.outcome).write(out);
+        }
+        Reply::new(out, self.settings.format()).error(failure.text);
     }
 }

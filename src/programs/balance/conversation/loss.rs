@@ -2,9 +2,11 @@
 
 use std::ops::Range;
 
+use crate::order::closing::{self, Unanswered};
 use crate::reactor::timer::Nanos;
 
 use super::super::kind::Kind;
+use super::super::nodes::{Fate, Suspect};
 use super::closure::Closure;
 use super::request::Request;
 use super::{Conversation, INVALIDATE_ALL, Loss, Sent};
@@ -13,7 +15,7 @@ use super::{Conversation, INVALIDATE_ALL, Loss, Sent};
 const WAITED: Nanos = 1_000_000_000;
 
 impl Conversation {
-    /// The connection to the node has ended. If another node can continue, all requests are unsent afterwards, and this
+    /// The connection to `node` has ended. If another node can continue, all requests are unsent afterwards, and this
     /// returns what the client must be sent first, in RESP.
     ///
     /// # Errors
@@ -21,6 +23,7 @@ impl Conversation {
     pub fn on_lost(
         &mut self,
         loss: Loss,
+        node: &Suspect,
         now: Nanos,
         can_number: bool,
     ) -> Result<&'static [u8], Closure> {
@@ -30,13 +33,58 @@ impl Conversation {
         if self.sent.progress.is_backlog() {
             self.requests.iter_mut().for_each(|it| it.was_lost = false);
         }
-        let mut sent = self.requests.range(..self.sent.count);
-        let is_second = is_suspect && sent.any(|it| it.was_lost);
         if !self.can_continue() || self.has(Kind::Watch) && !can_number {
             return Err(Closure::NotRepeatable);
-        } else if is_second {
-            return Err(Closure::LostTwice);
         }
+        if is_suspect && self.is_waiting() {
+            self.add_suspect(node, 0..self.sent.count);
+        }
+        self.note_gap();
+        self.unsend_all(loss, None);
+        Ok(self.cache_invalidation())
+    }
+
+    /// The message, in RESP, that empties the cache of the client; empty if it has none.
+    pub fn cache_invalidation(&self) -> &'static [u8] {
+        if self.has_cache() {
+            INVALIDATE_ALL
+        } else {
+            &[]
+        }
+    }
+
+    /// Notes that a node may have crashed while it had the requests at these positions.
+    pub(super) fn add_suspect(&mut self, node: &Suspect, positions: Range<usize>) {
+        if !self.requests.iter().any(|it| it.was_lost) {
+            self.suspects.clear();
+        }
+        // A process crashes only once, however many of its connections end.
+        self.suspects.retain(|it| !it.is_same_process(node));
+        self.suspects.push(node.clone());
+        for request in self.requests.range_mut(positions) {
+            request.was_lost = true;
+        }
+    }
+
+    /// Whether the requests may have crashed two nodes, so that no third one may get them yet.
+    #[inline]
+    pub fn is_suspended(&self) -> bool {
+        self.suspects.len() >= 2
+    }
+
+    /// Forgets the losses whose nodes have survived. Returns true if two nodes are known to have ended.
+    pub fn review_suspects(&mut self, fate: impl Fn(&Suspect) -> Fate) -> bool {
+        if !self.requests.iter().any(|it| it.was_lost) {
+            self.suspects.clear();
+        }
+        self.suspects.retain(|it| fate(it) != Fate::Survived);
+        let ended = self.suspects.iter().filter(|it| fate(it) == Fate::Ended);
+        ended.count() >= 2
+    }
+
+    /// Lets the next connection restore the state and get all requests. `takeover` follows the subscriptions.
+    pub(super) fn unsend_all(&mut self, loss: Loss, takeover: Option<&[u8]>) {
+        let may_have_started = self.may_have_started();
         self.has_lost_watches = false;
         self.set_answered_aside();
         let (text, begin) = (
@@ -50,17 +98,26 @@ impl Conversation {
         (self.unsent_writes, self.prepared_bytes, self.format_changes) = (0, 0, 0);
         self.standing.routed_reads = 0;
         self.restore_subscriptions();
+        if let Some(text) = takeover {
+            let request = Request {
+                hidden: Some(false),
+                is_takeover: true,
+                ..Request::new(text.len(), Kind::Repeatable)
+            };
+            self.push(request, text);
+        }
         for (request, text) in std::mem::take(&mut self.prepared) {
             self.push(request, &text);
         }
         let mut rest = &text[begin..];
         for (at, mut request) in old.into_iter().enumerate() {
             let mut text = rest.split_off(..request.bytes).unwrap_or_default();
-            if request.hidden.is_some() && matches!(request.kind, Kind::Subscription(..)) {
+            if request.restores_messages() {
                 continue;
             }
             if at < sent.count && (at > 0 || loss != Loss::Refused) {
-                (request.is_repeated, request.was_lost) = (true, request.was_lost || is_suspect);
+                request.is_repeated = true;
+                request.may_have_started |= may_have_started;
                 if request.kind == Kind::Publish {
                     // Its reply keeps the place in the order.
                     text = b"PING\r\n";
@@ -75,11 +132,37 @@ impl Conversation {
                 text,
             );
         }
-        Ok(if self.has_cache() {
-            INVALIDATE_ALL
+    }
+
+    /// Whether the requests that were sent may have started. A node makes no statement about shared connections.
+    fn may_have_started(&self) -> bool {
+        !self.marks.has_answered_all || self.has_shared()
+    }
+
+    fn unanswered(&self) -> impl Iterator<Item = Unanswered> {
+        let started = if self.may_have_started() {
+            self.sent.count
         } else {
-            &[]
-        })
+            0
+        };
+        let requests = self.requests.iter().enumerate();
+        requests.map(move |(at, it)| it.unanswered(at < started))
+    }
+
+    /// Whether the client lacks the reply to a request that it must not send again.
+    pub fn has_unanswered_write(&self) -> bool {
+        !self.is_revoking && self.unanswered().any(|it| it == Unanswered::Write)
+    }
+
+    /// The errors that [precede](closing) the end of the client's connection.
+    pub fn last_replies(&self) -> Vec<u8> {
+        let kinds: Vec<Unanswered> = self.unanswered().collect();
+        let count = closing::answered_count(&kinds);
+        let mut out = Vec::new();
+        for (request, kind) in self.requests.iter().zip(&kinds[..count]) {
+            self.write_failed(request, kind.failure(), &mut out);
+        }
+        out
     }
 
     /// The numbers of the requests that the next node gets again. None of them may take effect behind a later one.
@@ -119,6 +202,7 @@ impl Conversation {
         }
         self.text.clear();
         self.overtakers.clear();
+        self.suspects.clear();
         (self.format_changes, self.standing.routed_reads) = (0, 0);
         (self.begin, self.sent, self.unsent_writes) = (0, Sent::default(), 0);
         let count = self

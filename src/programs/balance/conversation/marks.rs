@@ -25,6 +25,8 @@ pub enum Received {
     Mark,
     /// The node closes the connection on purpose.
     Killed,
+    /// The cut of a handover is complete.
+    Cut,
     /// A reply, or a message for the client.
     Other,
 }
@@ -35,6 +37,8 @@ pub struct Marks {
     phase: Phase,
     /// The outcome of the next reply.
     next: Outcome,
+    /// Whether the node has stated that it will not start the requests without a reply.
+    pub(super) has_answered_all: bool,
 }
 
 impl Marks {
@@ -70,7 +74,9 @@ impl Marks {
             None if self.phase == Phase::Absent && message == KILLED => return Received::Killed,
             None => return Received::Other,
             Some(Mark::Killed) => return Received::Killed,
+            Some(Mark::Cut) => return Received::Cut,
             Some(Mark::Next(outcome)) => self.next = outcome,
+            Some(Mark::Answered) => self.has_answered_all = true,
             Some(Mark::End) => self.phase = Phase::Ended,
         }
         Received::Mark

@@ -12,6 +12,7 @@ use super::super::numbering::Numbering;
 use super::super::scripts::{self, Scripts, Use};
 use super::super::state::{Topic, with_args};
 use super::closure::Closure;
+use super::delivery::Delivery;
 use super::marks::Received;
 use super::request::Request;
 use super::{Conversation, INVALIDATE_ALL, Loss, Verdict, note_supplied};
@@ -49,6 +50,12 @@ impl Conversation {
     ) -> Verdict {
         match self.marks.on_received(reply) {
             Received::Mark => return Verdict::Hide,
+            Received::Cut => {
+                if self.delivery == Delivery::Cutting {
+                    self.delivery = Delivery::Cut;
+                }
+                return Verdict::Hide;
+            }
             Received::Killed => return Verdict::Close(Closure::Killed),
             Received::Other if self.has_shared() => return Verdict::Close(Closure::Malformed),
             Received::Other => {}
@@ -59,7 +66,7 @@ impl Conversation {
             return Verdict::Hide;
         }
         if self.is_message(reply) {
-            return Verdict::Pass;
+            return self.verdict_on_message(reply);
         }
         if self.has_lines
             && reply == lines::TIMING_ANSWER
@@ -108,7 +115,7 @@ impl Conversation {
         if self.has_lines {
             self.skip_comments(now);
         }
-        verdict
+        self.update_delivery(request, verdict)
     }
 
     /// The first request has got a confirmation, which is hidden if the client has it already. Returns true if it is

@@ -1,6 +1,7 @@
 //! A request without a reply.
 
 use crate::order;
+use crate::order::closing::Unanswered;
 
 use super::super::kind::Kind;
 use super::super::lines::Expected;
@@ -30,10 +31,16 @@ pub(super) struct Request {
     pub(super) begins_range: bool,
     /// Whether a node may have executed it.
     pub(super) is_repeated: bool,
-    /// Whether a node was lost while it had the request.
+    /// The same, but not for a node that has stated the opposite when it closed the connection.
+    pub(super) may_have_started: bool,
+    /// Whether a [suspect](super::Conversation::suspects) was lost while it had the request.
     pub(super) was_lost: bool,
     /// Whether it removes an element that can be put back.
     pub(super) is_pop: bool,
+    /// Whether it may wait for an element or an entry.
+    pub(super) may_wait: bool,
+    /// Whether it is the balancer's `REPL TAKEOVER`.
+    pub(super) is_takeover: bool,
     /// Whether a node has reported that it waits for an element.
     pub(super) has_waited: bool,
     /// How often a deposed leader has returned it.
@@ -60,8 +67,11 @@ impl Request {
             number: 0,
             begins_range: false,
             is_repeated: false,
+            may_have_started: false,
             was_lost: false,
             is_pop: false,
+            may_wait: false,
+            is_takeover: false,
             has_waited: false,
             undecided: 0,
             hidden: None,
@@ -83,6 +93,23 @@ impl Request {
     #[inline]
     pub(super) fn is_routed_read(&self) -> bool {
         self.shard.is_some() && self.kind == Kind::Read
+    }
+
+    /// Whether the balancer has added it so that a new connection gets the client's messages.
+    pub(super) fn restores_messages(&self) -> bool {
+        self.is_takeover || self.hidden.is_some() && matches!(self.kind, Kind::Subscription(..))
+    }
+
+    /// What it may have done, if the present node may have started it or not.
+    pub(super) fn unanswered(&self, is_sent: bool) -> Unanswered {
+        let has_effect = self.kind.is_write() || matches!(self.kind, Kind::Once | Kind::Publish);
+        if self.may_wait {
+            Unanswered::Blocking
+        } else if has_effect && (is_sent || self.may_have_started) {
+            Unanswered::Write
+        } else {
+            Unanswered::Harmless
+        }
     }
 
     pub(super) fn can_be_repeated(&self) -> bool {

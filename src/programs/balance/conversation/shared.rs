@@ -12,6 +12,7 @@ use crate::reactor::timer::Nanos;
 use crate::wire::request::Args;
 
 use super::super::kind::{Kind, Queued};
+use super::super::nodes::Suspect;
 use super::super::numbering::Numbering;
 use super::super::sharing::Rules;
 use super::super::state::Profile;
@@ -211,11 +212,11 @@ impl Conversation {
     }
 
     /// The link of a shared request has ended. Returns true if that is a write, which has to be repeated.
-    /// `is_suspect`: the node may have crashed.
-    pub fn on_link_lost(&mut self, serial: u64, is_suspect: bool) -> bool {
+    /// `suspect`: the node, if it may have crashed.
+    pub fn on_link_lost(&mut self, serial: u64, suspect: Option<&Suspect>) -> bool {
         let at = self.position(serial).filter(|_| self.has_shared_write());
-        if let Some(at) = at {
-            self.requests[at].was_lost |= is_suspect;
+        if let (Some(at), Some(suspect)) = (at, suspect) {
+            self.add_suspect(suspect, at..at + 1);
         }
         at.is_some()
     }

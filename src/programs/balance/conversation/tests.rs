@@ -3,6 +3,7 @@
 use super::line_formats::Leniency;
 use super::reply::{NO_RECEIVERS, UNDECIDED_MAX};
 use super::*;
+use crate::balance::nodes::Fate;
 use crate::wire::opening;
 use crate::wire::request::OwnedArgs;
 
@@ -49,9 +50,11 @@ impl Talk {
             .for_each(|_| assert_eq!(self.reply(OK), Verdict::Pass));
     }
 
+    /// Returns true if another node may get the requests at once.
     fn lose(&mut self, loss: Loss) -> bool {
         self.0.on_connected();
-        self.0.on_lost(loss, 0, self.1.is_accepted).is_ok()
+        let result = (self.0).on_lost(loss, &Suspect::default(), 0, self.1.is_accepted);
+        result.is_ok() && !self.0.is_suspended()
     }
 }
 
@@ -86,6 +89,23 @@ fn a_request_is_not_sent_to_a_third_node_after_two_have_crashed() {
     }
     it.send(&[]);
     assert!(!it.lose(Loss::Closed));
+}
+
+#[test]
+fn a_request_that_was_lost_twice_waits_for_the_fate_of_its_nodes() {
+    for (fate, has_crashed_two, waits) in [
+        (Fate::Survived, false, false),
+        (Fate::Unknown, false, true),
+        (Fate::Ended, true, true),
+    ] {
+        let mut it = Talk::new();
+        it.send(&["GET a"]);
+        assert!(it.lose(Loss::Closed));
+        it.send(&[]);
+        assert!(!it.lose(Loss::Closed));
+        assert_eq!(it.0.review_suspects(|_| fate), has_crashed_two);
+        assert_eq!(it.0.is_suspended(), waits);
+    }
 }
 
 #[test]
@@ -171,7 +191,7 @@ fn a_setting_counts_only_if_it_has_succeeded() {
 }
 
 #[test]
-fn subscriptions_are_restored_and_each_confirmation_is_passed_on_once() {
+fn a_subscriber_gets_each_confirmation_once_and_no_message_after_a_gap() {
     let confirmation = "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n";
     let message = "*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$1\r\nx\r\n";
     let mut it = Talk::new();
@@ -181,9 +201,9 @@ fn subscriptions_are_restored_and_each_confirmation_is_passed_on_once() {
     assert!(it.lose(Loss::Closed));
     assert_eq!(it.send(&[]), "*2;$9;SUBSCRIBE;$1;a;SUBSCRIBE b c");
     let replies = [confirmation, message, confirmation, confirmation];
-    let expected = [Verdict::Hide, Verdict::Pass, Verdict::Hide, Verdict::Pass];
+    let expected = [Verdict::Hide, Verdict::Hide, Verdict::Hide, Verdict::Pass];
     assert_eq!(replies.map(|reply| it.reply(reply)), expected);
-    assert!(it.0.is_idle() && !it.0.is_movable());
+    assert!(it.0.is_idle() && it.0.is_ended_by_gap());
 }
 
 #[test]
@@ -199,7 +219,8 @@ fn a_message_is_published_at_most_once() {
 fn a_cache_is_invalidated_with_its_node_and_names_no_other_client() {
     let mut it = Talk::new();
     it.answer(&["HELLO 3", "CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES"]);
-    assert_eq!(it.0.on_lost(Loss::Closed, 0, true), Ok(INVALIDATE_ALL));
+    let result = it.0.on_lost(Loss::Closed, &Suspect::default(), 0, true);
+    assert_eq!(result, Ok(INVALIDATE_ALL));
     assert_eq!(it.send(&["GET a"]), "CLIENT CACHING YES;GET a");
     let sent = it.send(&["CLIENT TRACKING ON REDIRECT 7"]);
     assert_eq!(sent.as_bytes(), REDIRECT_TO_NONE.trim_ascii_end());

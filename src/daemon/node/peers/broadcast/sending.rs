@@ -14,6 +14,9 @@ use crate::wire::request::{Args, OwnedArgs};
 
 use super::{CACHES, COMMITS};
 
+/// The first version whose nodes announce how many messages they have published.
+const PUBLISHED_VERSION: u32 = 30;
+
 /// The message that these keys have changed, or all if there are none. A key follows the id of each request that has
 /// changed it, if those came on the same link.
 fn invalidation(keys: &BTreeMap<Box<[u8]>, Vec<Writer>>, link: ConnId) -> OwnedArgs {
@@ -33,6 +36,25 @@ fn invalidation(keys: &BTreeMap<Box<[u8]>, Vec<Writer>>, link: ConnId) -> OwnedA
 }
 
 impl Peers {
+    /// Sends the number of this node's messages on each new link. `run`: the id of this process.
+    pub fn announce_message_count(&mut self, run: &str) {
+        let count = self.broadcast.published;
+        for (_, link) in self.other_links() {
+            let is_new = !std::mem::replace(&mut link.announced.has_message_count, true);
+            if is_new && link.speaks(PUBLISHED_VERSION) {
+                let count = count.to_string();
+                let request = frames::command(&[b"PUBLISHED", run.as_bytes(), count.as_bytes()]);
+                frames::put_request(&mut link.requests, Head::of_node(0), request.args());
+            }
+        }
+    }
+
+    /// Counts a message that is sent to all other nodes next, so that they notice [gaps](crate::cluster::pubsub::gaps).
+    pub fn count_message(&mut self, run: &str) {
+        self.announce_message_count(run);
+        self.broadcast.published += 1;
+    }
+
     /// Sends an event on a key to the nodes that listen for its class, with its `fields` if they listen for those.
     pub fn send_key_event(
         &mut self,

@@ -1,0 +1,150 @@
+//! The [last replies](crate::order::closing) to a client that is disconnected while a write has no reply.
+//!
+//! ```text
+//!   begin ─▶ errors for the pending commands ─▶ the session refuses its remaining requests ─▶ finish: sent, closed
+//! ```
+//!
+//! The errors are withheld until the end. Otherwise the client could react to them, and its next command would be
+//! refused as if it were part of the pipeline.
+
+use crate::command::id::CommandId;
+use crate::command::resolve;
+use crate::node::Node;
+use crate::order::closing::{self, NOT_EXECUTED, Unanswered};
+use crate::order::mark::Mark;
+use crate::order::outcome::Failure;
+use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
+use crate::wire::reply;
+use crate::wire::request::Args;
+
+use super::client::{Client, ReplyMode};
+use super::marks::Marks;
+use super::message::Message;
+use super::reply_queue::Place;
+
+/// Bytes of errors that are withheld. A client that has sent a longer pipeline gets them as they arise.
+const WITHHELD_BYTES_MAX: usize = 256 << 10;
+
+/// Whether a client is disconnected, or only waits for its last replies.
+pub fn has_begun(node: &Node, net: &Net<'_, Node>, conn: ConnId) -> bool {
+    let client = node.clients.get(conn);
+    net.is_disconnecting_of(conn) || client.is_some_and(|it| it.pending.last_replies.is_some())
+}
+
+/// What each pending number of a client stands for. It is empty if the client gets no errors before a disconnect.
+fn unanswered(node: &Node, client: &Client) -> Vec<Unanswered> {
+    // A balancer repeats the requests or answers them itself, and a front end has its own protocol.
+    let is_direct = client.connection.guard.is_none() && client.pending.unconverted.is_none();
+    if !is_direct || !node.config.options.answers_before_closing {
+        return Vec::new();
+    }
+    let queue = &client.pending.queue;
+    let blocked = node.waiting.blocked.commands.get(&client.conn);
+    let kind = |(number, place): (u64, Place)| {
+        let is_blocked = blocked.is_some_and(|it| it.ticket.number == number);
+        let has_reply = queue.early_reply(number).is_some();
+        match place.kind {
+            _ if is_blocked => Unanswered::Blocking,
+            Unanswered::Blocking if has_reply => Unanswered::Write,
+            kind => kind,
+        }
+    };
+    queue.places().map(kind).collect()
+}
+
+/// Whether a client would get errors if it were disconnected now.
+pub fn has_unanswered_write(node: &Node, conn: ConnId) -> bool {
+    let client = node.clients.get(conn);
+    client.is_some_and(|it| unanswered(node, it).contains(&Unanswered::Write))
+}
+
+/// Before the connection of a balancer is closed: sends it a mark if every request that has started has its reply. The
+/// balancer then reports no unknown outcome for the requests that are still on their way.
+pub(super) fn mark_if_answered(node: &Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    let Some(client) = node.clients.get(conn) else {
+        return;
+    };
+    let is_balancer =
+        client.is_guarded() && client.connection.is_proxied && client.connection.marks == Marks::On;
+    let has_unsent = client.pending.count > 0 || client.pending.queue.bytes() > 0;
+    let may_be_running = client.is_waiting || node.waiting.script.is_some();
+    if is_balancer && !has_unsent && !may_be_running {
+        let mut mark = Vec::new();
+        Mark::Answered.write(&mut mark);
+        net.write_to(conn, &mark);
+    }
+}
+
+/// A failure as this client receives it.
+fn error(client: &Client, failure: Failure<'_>) -> Vec<u8> {
+    let error = reply::encoded(client.modes.format, |it| it.error(failure.text));
+    client
+        .connection
+        .marks
+        .with_outcome(failure.outcome, &error)
+}
+
+/// Closes the connection of a client, after errors for its pending commands if one of them writes.
+pub(super) fn begin(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    if has_begun(node, net, conn) {
+        return;
+    }
+    let Some(client) = node.clients.get(conn) else {
+        return net.lose(conn);
+    };
+    let kinds = unanswered(node, client);
+    let count = closing::answered_count(&kinds);
+    if count == 0 {
+        mark_if_answered(node, net, conn);
+        return net.lose(conn);
+    }
+    let queue = &client.pending.queue;
+    let mut out = Vec::new();
+    for ((number, place), kind) in queue.places().zip(&kinds[..count]) {
+        match queue.early_reply(number) {
+            Some(reply) => out.extend_from_slice(reply),
+            None => out.extend(error(client, kind.failure()).repeat(place.replies as usize)),
+        }
+        out.extend_from_slice(queue.messages_after(number));
+    }
+    // An element is put back only for a connection that is closed, so a blocking command must not wait for that.
+    let may_refuse_more =
+        !kinds.contains(&Unanswered::Blocking) && client.modes.replies == ReplyMode::On;
+    if let Some(client) = node.clients.get_mut(conn) {
+        client.pending.last_replies = Some(out);
+    }
+    match may_refuse_more {
+        true => net.post(conn, Message::Refuse),
+        false => finish(node, net, conn),
+    }
+}
+
+/// Adds the error for a request that has not started. Returns false if the connection is closed in its place.
+pub fn refuse(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, args: Args<'_>) -> bool {
+    let gets_no_error = resolve::command(args).is_some_and(|spec| {
+        resolve::may_wait(spec, args) || matches!(spec.id, CommandId::Quit | CommandId::ClientReply)
+    });
+    if gets_no_error {
+        return false;
+    }
+    let Some(client) = node.clients.get_mut(conn) else {
+        return false;
+    };
+    let error = error(client, NOT_EXECUTED);
+    let out = client.pending.last_replies.get_or_insert_default();
+    out.extend(error);
+    if out.len() > WITHHELD_BYTES_MAX {
+        net.write_buf_to(conn, out);
+    }
+    true
+}
+
+/// Sends the errors that were withheld, if there are any, and closes the connection.
+pub fn finish(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    let client = node.clients.get_mut(conn);
+    if let Some(out) = client.and_then(|it| it.pending.last_replies.as_mut()) {
+        net.write_buf_to(conn, out);
+    }
+    net.lose(conn);
+}

@@ -1,0 +1,63 @@
+"""A library must learn of an unknown outcome or a gap, or it counts a write twice and keeps a stale cache."""
+
+import concurrent.futures
+import signal
+
+import pytest
+import redis
+
+from support.balancer import balanced_cluster
+from support.deployment import pipeline
+from support.harness import equal, scenario
+from support.server import eventually
+
+LOOPBACK = "redis-py connects without TLS"
+
+
+def increment(entrance, key, count):
+    """Sends INCR with redis-py's default retries, alone or in a pipeline, and expects UNKNOWN."""
+    client = redis.Redis(port=entrance.port, socket_timeout=120)
+    client.ping()
+    commands = client.pipeline(transaction=False)
+    for _ in range(count):
+        commands.incr(key).ping()
+
+    def run():
+        with pytest.raises(redis.ResponseError, match="UNKNOWN"):
+            _ = commands.execute() if count > 1 else client.incr(key)
+
+    return run
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=120, loopback=LOOPBACK)
+def redis_py_does_not_repeat_a_write_while_both_followers_stall(_server):
+    with balanced_cluster(shards=1) as (cluster, balancer):
+        leader = cluster.busiest_leader()
+        followers = [node for node in cluster.nodes if node is not leader]
+        cases = {f"n{it.port}:{count}": (it, count) for it in (leader, balancer) for count in (1, 100)}
+        runs = [increment(entrance, key, count) for key, (entrance, count) in cases.items()]
+        for node in followers:
+            node.process.send_signal(signal.SIGSTOP)
+        try:
+            with concurrent.futures.ThreadPoolExecutor(len(runs)) as pool:
+                list(pool.map(lambda run: run(), runs))
+        finally:
+            for node in followers:
+                node.process.send_signal(signal.SIGCONT)
+        eventually(lambda: leader.call("SET", "k", "v") == "OK", "the cluster does not recover", 60)
+        equal({int(leader.call("GET", key) or 0) for key in cases} - {0, 1}, set())
+
+
+@scenario(only_marline=True, seconds=120, alone=True)
+def a_subscriber_of_the_balancer_gets_each_message_once_while_its_node_stops(_server):
+    with balanced_cluster(shards=1) as (cluster, balancer), balancer.connect() as subscriber:
+        equal(subscriber.call("SUBSCRIBE", "news"), [b"subscribe", b"news", 1])
+        node = next(it for it in cluster.nodes if b"pubsub_channels:1" in it.call("INFO", "stats"))
+        publisher = next(it for it in cluster.nodes if it is not node).connect()
+        node.process.terminate()
+        count = 0
+        while node.process.poll() is None:
+            pipeline(publisher, *[("PUBLISH", "news", "same")] * 10)
+            count += 10
+        equal(publisher.call("PUBLISH", "news", "last"), 1)
+        equal([subscriber.read_reply()[2] for _ in range(count + 1)], [b"same"] * count + [b"last"])

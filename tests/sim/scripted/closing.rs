@@ -1,0 +1,150 @@
+//! A connection with a pending write is not just closed: a library would send the write again.
+
+use std::time::Duration;
+
+use super::seed;
+use super::world::plan::Plan;
+use super::world::{Client, World};
+
+const WAIT: Duration = Duration::from_secs(60);
+const DEFAULT: &str = "error-and-disconnect";
+
+fn cluster(unknown_outcome: &'static str) -> World {
+    let mut world = World::bootstrapped(Plan {
+        db: 0,
+        shards: 1,
+        unknown_outcome,
+        ..Plan::new(seed())
+    });
+    world.start_balancer();
+    world.run_for(Duration::from_secs(2));
+    world
+}
+
+/// A client of the leader and one of the balancer, whose replies are in RESP.
+fn clients(world: &mut World) -> [Client; 2] {
+    let leader = world.leader(0).unwrap();
+    let clients = [world.connect_silently(leader), world.connect_to_balancer()];
+    for client in clients {
+        world.send(client, "RPUSH jobs a b");
+        assert!(world.wait_for_line(client, WAIT).unwrap().starts_with(':'));
+    }
+    clients
+}
+
+fn followers(world: &World) -> Vec<usize> {
+    let leader = world.leader(0);
+    world.nodes().filter(|&it| Some(it) != leader).collect()
+}
+
+/// The first word of each reply until the connection is closed.
+fn last_words(world: &mut World, client: Client) -> Vec<String> {
+    assert!(world.run_within(WAIT, |world| world.is_closed(client)));
+    let lines = std::iter::from_fn(|| world.line(client));
+    let word = |line: String| line.split(' ').next().unwrap().to_owned();
+    lines.map(word).collect()
+}
+
+/// What the clients of the leader and of the balancer get for a pipeline while both followers stand still.
+fn while_followers_stall(unknown_outcome: &'static str, pipeline: &str) -> [Vec<String>; 2] {
+    let mut world = cluster(unknown_outcome);
+    let clients = clients(&mut world);
+    for follower in followers(&world) {
+        world.pause(follower);
+    }
+    for client in clients {
+        world.send(client, pipeline);
+    }
+    clients.map(|client| last_words(&mut world, client))
+}
+
+#[test]
+fn each_pending_write_gets_unknown_before_its_connection_is_closed() {
+    for words in while_followers_stall(DEFAULT, "INCR n\nINCR n\nGET n\nMULTI\nINCR n\nEXEC") {
+        assert_eq!(words.len(), 6, "{words:?}");
+        assert_eq!(words[..3], ["-UNKNOWN", "-UNKNOWN", "-TRYAGAIN"]);
+        // The transaction may still wait for the read.
+        assert!(words[5] == "-UNKNOWN" || words[5] == "-TRYAGAIN");
+    }
+}
+
+#[test]
+fn requests_that_have_not_started_get_an_error_too() {
+    let count = 20_000;
+    for words in while_followers_stall(DEFAULT, &vec!["INCR n"; count].join("\n")) {
+        assert_eq!((words.len(), words[0].as_str()), (count, "-UNKNOWN"));
+        assert!(words.iter().all(|it| it == "-UNKNOWN" || it == "-TRYAGAIN"));
+    }
+}
+
+#[test]
+fn a_blocking_pop_is_only_closed() {
+    for (pipeline, expected) in [
+        ("BLPOP jobs 0", &[][..]),
+        ("INCR n\nBLPOP jobs 0", &["-UNKNOWN"]),
+    ] {
+        let mut world = cluster(DEFAULT);
+        let clients = clients(&mut world);
+        for follower in followers(&world) {
+            world.pause(follower);
+        }
+        for client in clients {
+            world.send(client, pipeline);
+        }
+        assert_eq!(last_words(&mut world, clients[0]), expected);
+        // The balancer may let the pop wait for the next leader.
+        world.run_for(WAIT);
+        let lines: Vec<String> = std::iter::from_fn(|| world.line(clients[1])).collect();
+        assert_eq!(lines.len(), expected.len(), "{lines:?}");
+        assert!(lines.iter().all(|it| it.starts_with("-UNKNOWN")));
+    }
+}
+
+#[test]
+fn the_option_disconnect_sends_no_error() {
+    for words in while_followers_stall("disconnect", "INCR n") {
+        assert!(words.is_empty(), "{words:?}");
+    }
+}
+
+#[test]
+fn a_client_that_is_killed_or_loses_its_user_gets_unknown_for_its_pending_write() {
+    for command in ["CLIENT KILL USER app", "ACL DELUSER app"] {
+        let mut world = cluster(DEFAULT);
+        let leader = world.leader(0).unwrap();
+        let rule = "ACL SETUSER app on nopass ~* +@all";
+        assert_eq!(world.request(leader, rule), "OK");
+        let (admin, clients) = (world.connect(leader), clients(&mut world));
+        for client in clients {
+            world.send(client, "AUTH app any");
+            assert_eq!(world.wait_for_line(client, WAIT).unwrap(), "+OK");
+        }
+        for node in world.nodes() {
+            world.stall_disk(node, Duration::from_millis(500));
+        }
+        for client in clients {
+            world.send(client, "INCR n");
+        }
+        world.run_for(Duration::from_millis(20));
+        world.send(admin, command);
+        for client in clients {
+            // The deletion of a user waits for the disks too, so the write may have its reply first.
+            let words = last_words(&mut world, client);
+            let has_reply = command.starts_with("ACL") && words.concat().starts_with(':');
+            assert!(words == ["-UNKNOWN"] || has_reply, "{command}: {words:?}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_stops_answers_the_writes_whose_leader_is_silent() {
+    let mut world = cluster(DEFAULT);
+    let follower = followers(&world)[0];
+    let client = world.connect_silently(follower);
+    world.run_for(Duration::from_millis(100));
+    world.isolate(follower);
+    world.send(client, "INCR n");
+    world.run_for(Duration::from_millis(20));
+    world.stop(follower);
+    assert_eq!(last_words(&mut world, client), ["-UNKNOWN"]);
+}

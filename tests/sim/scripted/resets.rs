@@ -1,0 +1,50 @@
+//! A connection that is reset is no crash of its node.
+
+use std::time::Duration;
+
+use super::seed;
+use super::world::World;
+use super::world::plan::Plan;
+use super::world::troubles::BALANCER;
+
+#[test]
+fn no_command_through_the_balancer_fails_while_a_firewall_resets_the_connections_of_one_machine() {
+    let mut world = World::bootstrapped(Plan {
+        db: 0,
+        nodes: 5,
+        shards: 8,
+        ..Plan::new(seed())
+    });
+    world.start_balancer();
+    world.run_for(Duration::from_secs(5));
+    let clients: Vec<_> = (0..10).map(|_| world.connect_to_balancer()).collect();
+    let machines: Vec<usize> = world.nodes().chain([BALANCER]).collect();
+    let mut sent = 0;
+    for &victim in &machines {
+        let before = sent;
+        for _ in 0..50 {
+            sent += 1;
+            for (number, &client) in clients.iter().enumerate() {
+                let text = match number {
+                    0 => "INCR n".to_owned(),
+                    _ => format!("EXISTS key{number}-{sent}"),
+                };
+                world.send(client, &text);
+            }
+            // A firewall resets a connection when it is used, so the others still seem to work.
+            world.run_for(Duration::from_micros(world.net.random() % 500));
+            for &other in machines.iter().filter(|&&it| it != victim) {
+                world.reset_connections(victim, other);
+                world.run_for(Duration::from_millis(4));
+            }
+        }
+        for (number, &client) in clients.iter().enumerate() {
+            for count in before + 1..=sent {
+                let reply = world.wait_for_line(client, Duration::from_secs(20));
+                let expected = format!(":{}", if number == 0 { count } else { 0 });
+                assert_eq!(reply, Some(expected), "resets at machine {victim}");
+            }
+        }
+        world.run_for(Duration::from_secs(5));
+    }
+}

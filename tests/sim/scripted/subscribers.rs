@@ -1,0 +1,168 @@
+//! A subscriber gets every message once, or learns that it has a gap.
+
+use std::time::Duration;
+
+use super::seed;
+use super::world::plan::Plan;
+use super::world::{Client, World};
+
+const WAIT: Duration = Duration::from_secs(20);
+const NOTICE: &str = ">2 missed \"messages may have been lost\"";
+
+fn cluster(nodes: usize) -> World {
+    let mut world = World::bootstrapped(Plan {
+        db: 0,
+        nodes,
+        shards: 1,
+        ..Plan::new(seed())
+    });
+    world.start_balancer_with(1);
+    world.run_for(Duration::from_secs(2));
+    world
+}
+
+/// All lines that have arrived.
+fn lines(world: &mut World, client: Client) -> Vec<String> {
+    std::iter::from_fn(|| world.line(client)).collect()
+}
+
+fn subscribe(world: &mut World, client: Client, hello: &str) -> Client {
+    world.send(client, &format!("HELLO {hello}\nPSUBSCRIBE *"));
+    world.run_for(Duration::from_millis(200));
+    assert!(lines(world, client).concat().contains("psubscribe"));
+    client
+}
+
+/// Subscribers of the balancer, in RESP2, RESP3 and lines.
+fn subscribers(world: &mut World) -> [Client; 3] {
+    ["2", "3", "LINE"].map(|hello| {
+        let client = world.connect_to_balancer();
+        subscribe(world, client, hello)
+    })
+}
+
+/// The numbers that follow a prefix in the words of some lines.
+fn numbers(lines: &[String], prefix: &str) -> Vec<usize> {
+    let words = lines.iter().flat_map(|line| line.split(' '));
+    let numbers = words.filter_map(|word| word.strip_prefix(prefix)?.parse().ok());
+    numbers.collect()
+}
+
+/// Publishes numbered messages and key events through two nodes, while `node` departs.
+fn check_departure(world: &mut World, node: usize, depart: impl Fn(&mut World)) {
+    const COUNT: usize = 1_000;
+    let rule = "CONFIG SET notify-keyspace-events E$";
+    assert_eq!(world.request(node, rule), "OK");
+    let subscribers = subscribers(world);
+    assert_eq!(world.nodes_of_balanced_clients(), [node; 3]);
+    world.set_round_trips(Duration::from_millis(8));
+    let others: Vec<usize> = world.nodes().filter(|&it| it != node).collect();
+    let [first, second, writer] = [0, 1, 1].map(|at| world.connect(others[at]));
+    for number in 0..COUNT {
+        if number == 100 {
+            depart(world);
+        }
+        world.send(first, &format!("PUBLISH news first{number}"));
+        world.send(second, &format!("PUBLISH news second{number}"));
+        world.send(writer, &format!("SET key{number} 1"));
+        world.run_for(Duration::from_millis(3));
+    }
+    world.run_for(WAIT);
+    assert!(!world.nodes_of_balanced_clients().contains(&node));
+    for subscriber in subscribers {
+        let lines = lines(world, subscriber);
+        assert!(!world.is_closed(subscriber) && !lines.iter().any(|it| it == NOTICE));
+        let expected: Vec<usize> = (0..COUNT).collect();
+        assert_eq!(numbers(&lines, "first"), expected);
+        assert_eq!(numbers(&lines, "second"), expected);
+        // A new leader may report the last events of the former one again.
+        let mut keys = numbers(&lines, "key");
+        keys.sort_unstable();
+        keys.dedup();
+        assert_eq!(keys, expected);
+    }
+}
+
+#[test]
+fn subscribers_get_each_message_once_while_their_node_stops() {
+    let mut world = cluster(3);
+    let node = world.leader(0).unwrap();
+    check_departure(&mut world, node, |world| world.stop(node));
+}
+
+#[test]
+fn subscribers_get_each_message_once_while_their_node_leaves_the_cluster() {
+    let mut world = cluster(4);
+    let node = world.leader(0).unwrap();
+    check_departure(&mut world, node, |world| {
+        let admin = world.connect(node);
+        world.send(admin, "CLUSTER LEAVE");
+    });
+}
+
+#[test]
+fn subscribers_stay_on_their_node_when_the_leader_changes() {
+    let mut world = cluster(3);
+    let node = world.leader(0).unwrap();
+    let subscribers = subscribers(&mut world);
+    assert_eq!(world.request(node, "FAILOVER"), "OK");
+    for _ in 0..200 {
+        world.send(subscribers[1], "INCR n");
+        world.run_for(Duration::from_millis(5));
+    }
+    let leader = world.leader(0).unwrap();
+    assert_ne!(leader, node);
+    world.kill(leader);
+    world.run_for(WAIT);
+    assert_eq!(world.nodes_of_balanced_clients(), [node; 3]);
+    assert_eq!(world.request(node, "GET n"), "200");
+    assert_eq!(world.request(node, "PUBLISH news last"), "3");
+    world.run_for(Duration::from_millis(100));
+    for subscriber in subscribers {
+        let lines = lines(&mut world, subscriber);
+        assert!(lines.last().unwrap().ends_with("last") && !lines.iter().any(|it| it == NOTICE));
+    }
+}
+
+#[test]
+fn a_subscriber_whose_node_fails_gets_its_pending_replies_and_then_learns_of_the_gap() {
+    let mut world = cluster(3);
+    let node = world.leader(0).unwrap();
+    let [idle, writer, typist] = subscribers(&mut world);
+    world.pause(node);
+    world.send(writer, "INCR n\nINCR n");
+    world.run_for(Duration::from_millis(20));
+    world.kill(node);
+    world.run_for(WAIT);
+    assert!(world.is_closed(idle) && world.is_closed(writer));
+    assert!(lines(&mut world, idle).is_empty());
+    assert_eq!(lines(&mut world, writer), [":1", ":2"]);
+    assert_eq!(world.request(node % 3 + 1, "PUBLISH news next"), "1");
+    world.run_for(Duration::from_millis(100));
+    assert_eq!(
+        lines(&mut world, typist),
+        [NOTICE, ">4 pmessage \"*\" news next"]
+    );
+}
+
+#[test]
+fn subscribers_of_a_node_learn_of_the_messages_that_a_link_has_lost() {
+    for publishes in [false, true] {
+        let mut world = cluster(3);
+        let [program, typist] = ["2", "LINE"].map(|hello| {
+            let client = world.connect_silently(2);
+            subscribe(&mut world, client, hello)
+        });
+        assert_eq!(world.request(3, "PUBLISH news before"), "2");
+        world.partition(2, 3);
+        world.reset_connections(2, 3);
+        if publishes {
+            assert_eq!(world.request(3, "PUBLISH news lost"), "0");
+        }
+        world.heal();
+        world.run_for(WAIT);
+        assert_eq!(world.is_closed(program), publishes);
+        let has_notice = lines(&mut world, typist).iter().any(|it| it == NOTICE);
+        assert_eq!((has_notice, world.is_closed(typist)), (publishes, false));
+    }
+}
