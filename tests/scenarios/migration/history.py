@@ -246,7 +246,10 @@ def a_future_time_a_wrong_directory_and_a_dump_of_redis_are_named(tmp_path):
     with Server(data="data") as node:
         node.call("SET", "a", 1)
         equal(warnings(moment(node), node.data), "")
-        contains(warnings("2999-01-01T00:00Z", node.data), "2999-01-01T00:00:00.000Z is in the future")
+        future = refusal("restore", node.data, "--until", "2999-01-01T00:00Z", "--data", tmp_path / "future")
+        contains(future, "2999-01-01T00:00:00.000Z is in the future")
+        with restored("0s", node.data) as latest:
+            equal(latest.call("GET", "a"), b"1")
         contains(refusal("history", node.home), "is not the data directory of a node")
         run(node.binary, "export", node.address, tmp_path / "dump.rdb")
         contains(refusal("restore", tmp_path / "dump.rdb", "--data", tmp_path / "new"), "use marline import")

@@ -13,7 +13,7 @@ use super::history::time;
 use super::import::restore::Restore;
 use super::offline::{CommandLine, EXIT_OK, open_keyrings, print, run_tool, usage_error};
 use super::options::{Mode, connection_options, table, values};
-use super::output::{only_report, print_warning};
+use super::output::only_report;
 use super::streams::Input;
 use crate::config::environment;
 use crate::directory::backup::{self, Backup};
@@ -195,8 +195,9 @@ fn open_data(
     if let Some(until_ms) = until_ms {
         if until_ms > now_ms() {
             let until = time::format(until_ms);
-            print_warning(&format!(
-                "{until} is in the future; check the time zone of --until"
+            // The result would be the latest state, with the mistake that the restore is to undo.
+            return Err(format!(
+                "{until} is in the future: check the time zone of --until. The age 0s restores the latest state"
             ));
         }
         return until::load(line, &keyrings, until_ms).map(Data::Earlier);
