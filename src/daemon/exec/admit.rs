@@ -3,6 +3,7 @@
 //! A unit that is not admitted yet has done nothing. It [waits](crate::node::waits), and runs again.
 //! `maxmemory` gates the start of a unit only. The [hard limits](limit_error) also end it, and undo all of it.
 
+use crate::catalog::standby::SOURCE_FENCED;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -191,6 +192,10 @@ pub fn refusal(node: &Node, shard: u16, needs: Needs, lack: Lack) -> Option<Fail
     if needs.may_write && !node.lifecycle.stopping.accepts_writes() && !needs.is_due {
         return Some(STOPPING);
     }
+    // The leader decides, because a write may have been queued or forwarded before the fence.
+    if node.catalog.is_fenced && needs.space.is_some() {
+        return Some(Failure::failed(SOURCE_FENCED));
+    }
     let of_script = (needs.denies_oom && is_exhausted(node, shard, lack))
         .then_some(Failure::failed(OUT_OF_MEMORY));
     needs
@@ -321,6 +326,12 @@ fn awaits_lease(node: &mut Node, net: &Net<'_, Node>, request: &Request, shard: 
         && !is_lease_overdue(node, shard)
 }
 
+/// Whether the promotion of a standby may have fenced this cluster, although the node has not learned of it yet.
+#[inline]
+fn may_be_fenced(node: &Node) -> bool {
+    !node.catalog.standby_reports.is_empty() && !node.has_current_catalog()
+}
+
 /// Lets a unit for a shard that this node leads wait, if it has to. Evicts keys for one that may write.
 #[inline]
 pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<Flow> {
@@ -352,6 +363,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
             }
             return None;
         }
+        true if may_be_fenced(node) => Reason::Catalog,
         true if awaits_lease(node, ctx.net, &ctx.request, shard) => Reason::Lease(shard),
         // A blocked command runs again at ticks, at which other writers may always have taken the room.
         true if is_overloaded(node) && ctx.request.tally != Tally::Again => Reason::Commit,

@@ -6,6 +6,7 @@
 
 use super::loans::access;
 use crate::access::selector::Denial;
+use crate::catalog::standby::SOURCE_FENCED;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, sort, table};
@@ -254,6 +255,9 @@ impl Running<'_, '_> {
             let (shard, space) = (self.scope.only.unwrap_or(0), Space::of(spec).min(most));
             admit::write_error(self.node, shard, space, self.lack)
                 .map_or(Ok(()), |it| Err(it.text))?;
+            if self.node.catalog.is_fenced {
+                return Err(SOURCE_FENCED.into());
+            }
             self.has_written = true;
         }
         self.reads.iter_mut().for_each(|it| it.add(spec, args));

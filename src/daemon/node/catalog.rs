@@ -11,6 +11,7 @@ use std::borrow::Cow;
 use crate::access::users;
 use crate::catalog::{CATALOG_VERSION, Catalog, settings, standby};
 use crate::command::id::CommandId;
+use crate::command::spec::flag;
 use crate::command::table;
 use crate::config::values::Values;
 use crate::config::{Options, ignored_settings};
@@ -69,10 +70,15 @@ pub fn changed(
         }
     } else if command == CommandId::ReplStandby {
         match words.as_slice() {
+            [_] => _ = catalog.settings.remove(standby::FENCED_BY),
+            [_, id] => standby::fence_source(&mut catalog.settings, id),
             [_, expected, next] => standby::replace(&mut catalog.settings, expected, next)?,
             [_, id, least, next] => standby_mark::raise(&mut catalog.settings, id, least, next)?,
             _ => return Err("ERR syntax error".to_owned()),
         }
+    } else if standby::fenced_by(&catalog.settings).is_some() {
+        // Tables and functions are data of the application, which the standby would lack.
+        return Err(standby::SOURCE_FENCED.to_owned());
     } else if command == CommandId::Table {
         let dropped = catalog.tables.remove(name);
         dropped.ok_or_else(|| format!("ERR there is no table {}", name.escape_debug()))?;
@@ -132,6 +138,10 @@ impl Node {
         if before.settings != catalog.settings {
             let record = standby::Record::of(&catalog.settings);
             self.catalog.is_standby = record.is_some_and(|it| it.phase != standby::Phase::Promoted);
+            self.catalog.is_fenced = standby::fenced_by(&catalog.settings).is_some();
+            if self.catalog.is_fenced {
+                self.close_blocked_writers(net);
+            }
             self.fence_standby_services(net);
             self.expect_standby_reports(net.now());
         }
@@ -174,6 +184,15 @@ impl Node {
                     "{name} is '{value}' by CONFIG SET instead of '{own}' ({origin}); CONFIG SET {name} default \
                      reverts that"
                 );
+            }
+        }
+    }
+
+    /// Disconnects the clients that wait for an element, which a fenced cluster will never get.
+    fn close_blocked_writers(&self, net: &mut Net<'_, Node>) {
+        for (&conn, command) in &self.waiting.blocked.commands {
+            if table::spec(command.ticket.command).is(flag::WRITE) {
+                net.abort(conn);
             }
         }
     }

@@ -59,7 +59,10 @@ pub fn command(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
 fn only_reports(spec: &CommandSpec, args: Args<'_>) -> bool {
     match spec.effect {
         Effect::AdminUnless(only_reads) => only_reads(args),
-        _ if spec.id == CommandId::ReplStandby => parse::is(args.at(2), "GET"),
+        _ if spec.id == CommandId::ReplStandby => {
+            let words = ["GET", "TABLES", "FENCED"];
+            words.iter().any(|word| parse::is(args.at(2), word))
+        }
         effect => effect.is_read(),
     }
 }

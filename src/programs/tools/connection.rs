@@ -254,6 +254,19 @@ impl<'o> Target<'o> {
         }
     }
 
+    /// The nodes and the cluster of other options, with the same credentials.
+    pub(super) fn with_options<'n>(&self, options: &'n Options) -> Target<'n> {
+        Target {
+            options,
+            address: None,
+            timeout: options.timeout,
+            login: self.login.clone(),
+            is_login_stored: self.is_login_stored,
+            tls: self.tls.clone(),
+            cluster: Membership::new(options.cluster, warn),
+        }
+    }
+
     /// The same node, whatever its cluster is.
     pub(super) fn unchecked(&self) -> Target<'o> {
         Target {

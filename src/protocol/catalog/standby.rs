@@ -2,7 +2,7 @@
 //!
 //! The standby has a [`Record`], which is only replaced by compare-and-set. It names the one service that may write:
 //! the nodes close each connection that has the [name of another one](is_fenced). Other clients may only read until the
-//! promotion. The source lists its standbys.
+//! promotion. The source lists its standbys, and stores the [fence](fenced_by) with which a promotion ends its writes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,6 +11,13 @@ use super::Entries;
 
 /// The first version of the protocol between nodes that has `REPL STANDBY SET`.
 pub const STANDBY_VERSION: u32 = 23;
+/// The first version whose nodes reject writes after `REPL STANDBY FENCE`.
+pub const FENCE_VERSION: u32 = 30;
+/// The name of the entry with which a source is fenced. The value is the id of the standby that takes over.
+pub const FENCED_BY: &str = "standby@fenced-by";
+/// The error of a write to a source that is fenced.
+pub const SOURCE_FENCED: &str =
+    "READONLY this cluster was fenced by the promotion of its standby: the write was not executed";
 /// The name of the entry with the [`Record`].
 pub const RECORD: &str = "standby@record";
 /// Precedes the id of a standby in the name of an entry of its source. The value is the permitted lag in seconds.
@@ -25,6 +32,8 @@ pub const FENCE_KEY: &str = "marline:standby:fence";
 pub const CHANGED: &str = "ERR the state of the standby has changed meanwhile";
 /// A service that has not reported for this time counts as down.
 const SILENCE_MS_MAX: u64 = 15_000;
+/// The same for the command of a promotion that was killed. Otherwise it withdraws its request itself.
+const AWAITED_MS_MAX: u64 = 40_000;
 
 /// What the keys of a standby are.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -86,6 +95,56 @@ impl Mismatch {
     }
 }
 
+/// How far a promotion has come with the source. A promoted standby keeps the stage, so that a service can fence a
+/// source that returns later.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Handover {
+    /// No promotion has begun, or it is a drill.
+    #[default]
+    None,
+    /// A promotion waits for a service.
+    Requested,
+    /// A service tries to reach the source.
+    Trying,
+    /// The source runs. It is fenced when the standby has caught up.
+    Reached,
+    /// The source runs, but rejects the login or the fence.
+    Refused,
+    /// The source accepts no more writes.
+    Fenced,
+    /// The standby also has all of its writes.
+    Complete,
+}
+
+impl Handover {
+    const ALL: [Handover; 7] = [
+        Self::None,
+        Self::Requested,
+        Self::Trying,
+        Self::Reached,
+        Self::Refused,
+        Self::Fenced,
+        Self::Complete,
+    ];
+
+    fn name(self) -> &'static str {
+        match self {
+            Handover::None => "none",
+            Handover::Requested => "requested",
+            Handover::Trying => "trying",
+            Handover::Reached => "reached",
+            Handover::Refused => "refused",
+            Handover::Fenced => "fenced",
+            Handover::Complete => "complete",
+        }
+    }
+
+    /// Whether the source has yet to be fenced.
+    pub fn is_pending(self) -> bool {
+        !matches!(self, Self::None | Self::Fenced | Self::Complete)
+    }
+}
+
 /// The state of a standby. Its times are Unix milliseconds by the clock of the standby.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Record {
@@ -111,6 +170,20 @@ pub struct Record {
     pub positions: String,
     /// Why the service refuses to copy.
     pub mismatch: Option<Mismatch>,
+    /// The addresses of the source, separated by commas. A promotion uses them if no service runs.
+    pub source_nodes: String,
+    /// Whether the service encrypts its connections to them.
+    pub source_has_tls: bool,
+    /// The user of the service on the standby, which is not copied.
+    pub login: String,
+    /// Whether the service accepts evictions and missing indexes.
+    pub allows_loss: bool,
+    /// The stage of the latest promotion.
+    pub handover: Handover,
+    /// When that promotion has begun.
+    pub requested_ms: u64,
+    /// When its command was last known to wait. The source is not fenced for one that has ended without a promotion.
+    pub awaited_ms: u64,
     /// The last failure of the service, until it has caught up again. It has no control characters.
     pub problem: String,
 }
@@ -146,6 +219,16 @@ impl Record {
                 "" => None,
                 name => Some(Mismatch::ALL.into_iter().find(|it| it.name() == name)?),
             },
+            source_nodes: field("source-nodes").unwrap_or_default().to_owned(),
+            source_has_tls: field("source-tls") == Some("true"),
+            login: field("login").unwrap_or_default().to_owned(),
+            allows_loss: field("allow-loss") == Some("true"),
+            handover: match field("handover") {
+                None => Handover::None,
+                Some(name) => Handover::ALL.into_iter().find(|it| it.name() == name)?,
+            },
+            requested_ms: field("requested").map_or(Ok(0), str::parse).ok()?,
+            awaited_ms: field("awaited").map_or(Ok(0), str::parse).ok()?,
             problem: problem.to_owned(),
         })
     }
@@ -153,6 +236,11 @@ impl Record {
     /// Whether a service may write, and has reported recently.
     pub fn is_served(&self, now_ms: u64) -> bool {
         !self.service.is_empty() && now_ms.abs_diff(self.reported_ms) <= SILENCE_MS_MAX
+    }
+
+    /// Whether a promotion waits for the handover.
+    pub fn is_awaited(&self, now_ms: u64) -> bool {
+        now_ms.abs_diff(self.awaited_ms) <= AWAITED_MS_MAX
     }
 
     /// The lag in seconds.
@@ -166,7 +254,8 @@ impl fmt::Display for Record {
         write!(
             f,
             "phase={} source={} target={} service={} session={} claims={} reported={} complete={} max-lag={} \
-             positions={} mismatch={} problem={}",
+             positions={} mismatch={} source-nodes={} source-tls={} login={} allow-loss={} handover={} requested={} \
+             awaited={} problem={}",
             self.phase.name(),
             self.source,
             self.target,
@@ -178,6 +267,13 @@ impl fmt::Display for Record {
             self.lag_s_max,
             self.positions,
             self.mismatch.map_or("", Mismatch::name),
+            self.source_nodes,
+            self.source_has_tls,
+            self.login,
+            self.allows_loss,
+            self.handover.name(),
+            self.requested_ms,
+            self.awaited_ms,
             self.problem
         )
     }
@@ -198,8 +294,29 @@ pub fn replace(settings: &mut Entries, expected: &str, next: &str) -> Result<(),
     let record = Record::parse(next).ok_or("ERR invalid state of a standby")?;
     // The two clusters may have changed their roles.
     settings.remove(&format!("{LISTED_PREFIX}{}", record.source));
+    if expected.is_empty() {
+        // The new service must write, and clients of a standby cannot.
+        settings.remove(FENCED_BY);
+    }
     settings.insert(RECORD.to_owned(), next.to_owned());
     Ok(())
+}
+
+/// Fences this cluster for its standby with this id.
+pub fn fence_source(settings: &mut Entries, id: &str) {
+    // A late request must not outlast the promotion with which the application moves back.
+    let follows_it = |it: Record| it.phase != Phase::Promoted && it.source == id;
+    if !Record::of(settings).is_some_and(follows_it) {
+        settings.insert(FENCED_BY.to_owned(), id.to_owned());
+    }
+}
+
+/// The id of the standby that has fenced this cluster. While the cluster is a standby itself, the fence has no effect:
+/// only its service writes.
+pub fn fenced_by(settings: &Entries) -> Option<&str> {
+    let id = settings.get(FENCED_BY)?;
+    let is_standby = Record::of(settings).is_some_and(|it| it.phase != Phase::Promoted);
+    (!is_standby).then_some(id.as_str())
 }
 
 /// Whether a connection with this name belongs to a service that may not write.

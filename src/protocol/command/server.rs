@@ -260,8 +260,8 @@ macro_rules! server_commands {
             "Between nodes: creates or changes a user of the cluster.",
         ReplStandby "repl|standby" -3 [ADMIN NOSCRIPT NO_MULTI] NONE Server "7.0.15"
             {Admin OwnNode Movable Base [] []} "O(N) where N is the size of the cluster map"
-            "GET | SET expected next | LAG id seconds max-seconds | MARK id shard least next | FORGET id"
-            "For marline standby: reads or replaces the state of a standby; on its source, notes its progress or forgets it.",
+            "GET | SET expected next | LAG id seconds max-seconds | MARK id shard least next | TABLES | FENCE id | FENCED | UNFENCE | FORGET id"
+            "For marline standby: reads or replaces the state of a standby; on its source, notes its progress or ends writes.",
         ReplStatus "repl|status" 2 [ADMIN] NONE Server "7.0.15"
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of shards"
             ""

@@ -40,8 +40,10 @@ def a_standby_release_follows_a_spread_cluster_until_its_promotion():
         wait_for_copy(b"second")
         cluster.wait(lambda: "marline_standby_lag_seconds" in admin(cluster, "cli info"), "there is no lag")
 
-        cluster.shell(promote)
+        contains(cluster.shell(promote), "is fenced")
         write_keys(cluster, "promoted")
+        contains(cluster.shell(f"{IN_SOURCE} cli set {KEYS[0]} late 2>&1 || true"), "READONLY")
+        cluster.shell(f"{IN_SOURCE} standby --unfence -p 8001")
         write_to_source("late")
         replace_service()
         cluster.wait(lambda: "promoted" in cluster.kubelet.latest("marline-standby").log(), "the service continues")

@@ -183,7 +183,7 @@ def a_promotion_fences_writes_outside_of_transactions_in_every_shard():
             running.wait_for()
             running.interrupt()
         fields = record_of(cluster.nodes[0])
-        tool("standby", "--promote", cluster.nodes[0].address)
+        tool("standby", "--promote", "--drill", cluster.nodes[0].address)
         for node in cluster.nodes:
             for key in keys:
                 with node.connect() as client:

@@ -139,7 +139,7 @@ def recovered_clusters_are_refused_and_stay_promoted():
             fill(source, "v", KEYS[:5])
             copy_once([source], target)
             if side == "promoted":
-                tool("standby", "--promote", target.address)
+                tool("standby", "--promote", "--drill", target.address)
             recover(cluster)
             equal(source.call("DEL", KEYS[0]), 1)
             with service([source], [target], replacing(target)) as running:
@@ -429,6 +429,7 @@ def a_standby_that_has_evicted_keys_is_promoted_only_by_force():
         fill(source, "v" * 1000)
         with service([source], [target]) as running:
             running.wait_for()
+            equal(source.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"), "OK")
             equal(target.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", "2mb"), "OK")
             wait_for_finding(target, 1, "evicted keys")
             equal(phase(target), "mixed")
@@ -447,7 +448,7 @@ def the_promotion_of_a_full_standby_aborts_transactions():
         with connect_as_tool(target) as client:
             replies = client.pipeline([("WATCH", FENCE_KEY), ("MULTI",), ("UNLINK", KEYS[0])])
             equal(list(replies), ["OK", "OK", "QUEUED"])
-            tool("standby", "--promote", target.address)
+            tool("standby", "--promote", "--drill", target.address)
             client.call("EXEC")
         equal(target.call("DBSIZE"), len(KEYS))
 
@@ -495,7 +496,7 @@ def a_promotion_fences_a_paused_service_and_outlasts_restarts():
                 wait_for_copy(source, first, "first")
                 with delayed_transaction(source, tunnel):
                     running.process.send_signal(signal.SIGSTOP)
-                    contains(tool("standby", "--promote", url(*target.nodes)), "may lack writes")
+                    contains(tool("standby", "--promote", "--drill", url(*target.nodes)), "may lack writes")
                     equal(first.call("SET", "last", "own"), "OK")
                 running.process.send_signal(signal.SIGCONT)
                 contains(running.finish(), "was promoted")
@@ -609,8 +610,8 @@ def the_documented_permissions_copy_a_huge_key_of_a_spread_prefix(tmp_path):
     with Cluster(places=FIVE[:1]) as source, Cluster(places=FIVE[:1]) as target:
         one, other = source.nodes[0], target.nodes[0]
         for node, rules in (
-            (one, f"~* {reading} +cluster|ranges +repl|standby"),
-            (other, "~* +@all -@admin +repl|standby +cluster +client +config|get"),
+            (one, f"~* {reading} +cluster|ranges +repl|standby +acl|list +config|get"),
+            (other, "~* +@all -@admin +repl|standby +cluster +client +config +acl"),
         ):
             equal(node.call("ACL", "SETUSER", "copy", "on", ">secret", *rules.split()), "OK")
         moves.move(one, "RESHARD", 3)

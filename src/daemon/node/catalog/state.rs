@@ -100,6 +100,8 @@ pub struct CatalogState {
     pub is_storing_deferred: bool,
     /// Whether this cluster is a standby that is not promoted. It is derived from `current`, and read for each request.
     pub is_standby: bool,
+    /// Whether the promotion of a standby has ended the writes to this cluster. It is derived and read likewise.
+    pub is_fenced: bool,
     /// By the name of the entry that lists the standby.
     pub standby_reports: BTreeMap<String, StandbyReport>,
 }

@@ -5,7 +5,7 @@
 
 use super::finding::{Finding, Level};
 use super::health::duration;
-use crate::catalog::standby::{LISTED_PREFIX, Phase, Record};
+use crate::catalog::standby::{self, LISTED_PREFIX, Phase, Record};
 use crate::node::Node;
 use crate::node::catalog::state::StandbyReport;
 use crate::reactor::timer::Nanos;
@@ -41,11 +41,28 @@ impl Node {
         self.sites(now).map(|it| it.lag_s).chain(own).max()
     }
 
-    /// A finding for this cluster as a standby, and one for each of its own standbys.
+    /// A finding for this cluster as a standby or as a fenced source, and one for each of its own standbys.
     pub(super) fn standby_findings(&self, now: Nanos) -> Vec<Finding> {
         let own = self.as_standby().map(|it| self.examine_record(&it));
         let sites = self.sites(now).map(|it| self.examine_site(&it));
-        own.into_iter().chain(sites).collect()
+        let fence = self.fenced_by().map(|id| self.examine_fence(id));
+        own.into_iter().chain(fence).chain(sites).collect()
+    }
+
+    /// The id of the standby whose promotion has ended the writes to this cluster.
+    pub fn fenced_by(&self) -> Option<&str> {
+        standby::fenced_by(&self.catalog.current.settings)
+    }
+
+    fn examine_fence(&self, id: &str) -> Finding {
+        let text =
+            format!("this cluster rejects writes: the promotion of its standby {id} has fenced it");
+        let command = self.command_line("standby");
+        let fix = format!(
+            "move the application to {id}, after repeating --promote if that has failed; to use this cluster instead, \
+             without the writes that {id} has accepted: {command} --unfence"
+        );
+        finding(Level::Danger, text, &fix)
     }
 
     fn as_standby(&self) -> Option<Record> {
@@ -56,8 +73,13 @@ impl Node {
         let reports = self.catalog.standby_reports.iter();
         reports.filter_map(move |(name, report)| {
             let age_s = now.saturating_sub(report.received) / 1_000_000_000;
+            let id = name.strip_prefix(LISTED_PREFIX)?;
+            // A standby that has taken over has no lag.
+            if self.fenced_by() == Some(id) {
+                return None;
+            }
             Some(Site {
-                id: name.strip_prefix(LISTED_PREFIX)?,
+                id,
                 lag_s: report.lag_s.unwrap_or(0).saturating_add(age_s),
                 has_report: report.lag_s.is_some(),
                 lag_s_max: self.catalog.current.settings.get(name)?.parse().ok()?,
@@ -130,9 +152,7 @@ impl Node {
             return finding(Level::Notice, text, "none is needed");
         }
         let cli = self.command_line("cli");
-        let fix = format!(
-            "{START}; if the standby was promoted or given up: {cli} repl standby forget {id}"
-        );
+        let fix = format!("{START}; if the standby was given up: {cli} repl standby forget {id}");
         finding(Level::Warning, text, &fix)
     }
 }

@@ -382,6 +382,9 @@ fn replication(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     if let Some(record) = Record::of(&it.node.catalog.current.settings) {
         out.add("marline_standby_phase", record.phase.name());
     }
+    if let Some(id) = it.node.fenced_by() {
+        out.add("marline_fenced_by_standby", id);
+    }
     if let Some(lag_s) = it.node.standby_lag_s(it.net.now()) {
         out.add("marline_standby_lag_seconds", lag_s);
     }

@@ -6,7 +6,11 @@
 //!   REPL STANDBY LAG id lag max-lag          to each node of the source: the lag of a standby, in seconds
 //!   REPL STANDBY MARK id shard least next    to a leader of the source: checks and raises the mark of a standby
 //!   REPL STANDBY MARK id least next          to any node of the source: the same for the mark in the catalog
-//!   REPL STANDBY FORGET id                   the source no longer expects such reports
+//!   REPL STANDBY TABLES                      the names and the definitions of the SQL tables
+//!   REPL STANDBY FENCE id                    the source rejects writes from now on, because this standby takes over
+//!   REPL STANDBY FENCED                      the id of that standby, or nil
+//!   REPL STANDBY UNFENCE                     it accepts them again
+//!   REPL STANDBY FORGET id                   the source no longer expects reports of the lag
 //! ```
 //!
 //! A standby [restricts](restriction) its clients to reads, because its service would undo their writes.
@@ -14,7 +18,8 @@
 use super::client;
 use crate::catalog::settings::DEFAULT;
 use crate::catalog::standby::{
-    self, CLIENT_PREFIX, COPY_PREFIX, FENCE_KEY, LISTED_PREFIX, RECORD, STANDBY_VERSION,
+    self, CLIENT_PREFIX, COPY_PREFIX, FENCE_KEY, FENCE_VERSION, LISTED_PREFIX, RECORD,
+    STANDBY_VERSION,
 };
 use crate::catalog::standby_mark;
 use crate::command::id::CommandId;
@@ -80,7 +85,23 @@ pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         ctx.reply.int(ctx.node.engine.unix_ms().cast_signed());
         Flow::Continue
     } else if is("SET", 5) {
-        change(ctx, args)
+        change(ctx, args, STANDBY_VERSION)
+    } else if is("FENCE", 4) && standby_id(args.at(3)).is_some() || is("UNFENCE", 3) {
+        change(ctx, args, FENCE_VERSION)
+    } else if is("FENCED", 3) {
+        match standby::fenced_by(settings) {
+            Some(id) => ctx.reply.bulk(id.as_bytes()),
+            None => ctx.reply.nil(),
+        }
+        Flow::Continue
+    } else if is("TABLES", 3) {
+        let tables = &ctx.node.catalog.current.tables;
+        ctx.reply.map(tables.len());
+        for (name, definition) in tables {
+            ctx.reply.bulk(name.as_bytes());
+            ctx.reply.bulk(definition.as_bytes());
+        }
+        Flow::Continue
     } else if is("MARK", 7) {
         mark(ctx, args).unwrap_or_else(|| ctx.error(SYNTAX))
     } else if is("MARK", 6) {
@@ -97,8 +118,9 @@ pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
 }
 
-fn change(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    if ctx.node.common_version() < STANDBY_VERSION {
+/// Changes the catalog, if all members have this version.
+fn change(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, version: u32) -> Flow {
+    if ctx.node.common_version() < version {
         return ctx.error(
             "ERR a node of the cluster has a version without this command: upgrade all nodes first",
         );
@@ -146,7 +168,7 @@ fn mark_in_catalog(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow
     let needed = parse_u64(args.at(4))?.max(parse_u64(args.at(5))?);
     // The catalog of this node may be behind, so only the leader can refuse.
     if catalog_mark::get(&ctx.node.catalog.current.settings, id) < needed {
-        return Some(change(ctx, args));
+        return Some(change(ctx, args, STANDBY_VERSION));
     }
     ctx.reply.ok();
     Some(Flow::Continue)

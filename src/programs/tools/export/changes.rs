@@ -226,6 +226,14 @@ impl<'o> Changes<'o> {
         self.mark.as_ref().map_or(0, Mark::raises)
     }
 
+    /// Lets each shard commit a mark before it confirms the next request. The mark follows all writes that the leader
+    /// has executed, also those that it has not proposed yet.
+    pub(in crate::tools) fn expect_writes(&self) {
+        if let Some(mark) = &self.mark {
+            (0..self.shards()).for_each(|shard| mark.on_write(shard));
+        }
+    }
+
     /// Returns when the marks cover all values that were read so far. `names`: the keys among them that are not
     /// written yet.
     pub(in crate::tools) fn cover(

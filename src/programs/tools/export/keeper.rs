@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use crate::tools::failure::Failure;
+use crate::tools::transfer::link::Link;
 use crate::tools::transfer::reader::Name;
 
 /// A round that has ended.
@@ -36,6 +37,14 @@ pub(in crate::tools) trait Keeper {
 
     /// Stores that keys are written outside of a transaction from now on.
     fn before_mixing(&self) -> Result<(), Failure>;
+
+    /// Copies the users, the settings and the tables. Unless `ends_round`, it may return at once after a recent copy.
+    fn copy_catalog(
+        &self,
+        source: &mut Link<'_>,
+        target: &mut Link<'_>,
+        ends_round: bool,
+    ) -> Result<(), Failure>;
 
     /// Notes the end of a round.
     fn on_round(&self, round: Round) -> Result<(), Failure>;

@@ -7,7 +7,8 @@
 //! A mark follows the writes in the log of their shard, and is raised only if it is not lower than the known one. So a
 //! shard that has the stored mark has those writes, whatever was elected, restarted or compacted since.
 //!
-//! The catalog has a mark too, which counts as that of the shard [`META`]. It is raised for function libraries.
+//! The catalog has a mark too, which counts as that of the shard [`META`]. It is raised for function libraries,
+//! users, settings and tables.
 //!
 //! A shard that has never acknowledged a mark may refuse one, and is still copied. The mark of the catalog then follows
 //! its writes at intervals, because some earlier releases have only that one.
@@ -61,8 +62,8 @@ struct State {
     covered: BTreeSet<u16>,
     /// The shards that are copied without a mark, each with the cause and the remedy.
     refusals: BTreeMap<u16, String>,
-    /// Whether function libraries wait for the mark of the catalog.
-    has_new_libraries: bool,
+    /// Whether a change of the catalog waits for its mark.
+    has_catalog_change: bool,
     /// Whether that mark may lack a write that has no other mark, and when it was last sent.
     has_unmarked_writes: bool,
     catalog_tried_at: Option<Instant>,
@@ -75,7 +76,7 @@ impl State {
     }
 
     fn is_catalog_due(&self) -> bool {
-        self.has_new_libraries
+        self.has_catalog_change
             || self.has_unmarked_writes
                 && !self.refusals.is_empty()
                 && (self.catalog_tried_at).is_none_or(|it| it.elapsed() >= CATALOG_INTERVAL)
@@ -131,9 +132,9 @@ impl Mark {
         state.has_unmarked_writes |= !state.acknowledged.contains_key(&shard);
     }
 
-    /// Lets the next mark of the catalog cover the function libraries that were read.
-    pub(super) fn on_new_libraries(&self) {
-        self.state().has_new_libraries = true;
+    /// Lets the next mark of the catalog cover the entries that were read from it.
+    pub(in crate::tools) fn on_catalog_change(&self) {
+        self.state().has_catalog_change = true;
     }
 
     /// Fails unless the shard has the mark that it has acknowledged, if there is one.
@@ -184,7 +185,7 @@ impl Mark {
             }
             state.has_unmarked_writes = false;
             state.catalog_tried_at = Some(Instant::now());
-            let is_awaited = std::mem::take(&mut state.has_new_libraries);
+            let is_awaited = std::mem::take(&mut state.has_catalog_change);
             // Earlier services use the time itself.
             let least = state.acknowledged.get(&META).copied().unwrap_or(0);
             (is_awaited, (unix_ms().cast_unsigned()).max(least + 1))
@@ -201,7 +202,7 @@ impl Mark {
             (_, ConnectionError::Rejected(..)) if !is_awaited => Ok(()),
             _ => Err(error),
         };
-        result.inspect_err(|_| self.state().has_new_libraries |= is_awaited)
+        result.inspect_err(|_| self.state().has_catalog_change |= is_awaited)
     }
 
     /// Checks a mark, and raises it to `next`. Returns [`ConnectionError::DataLost`] if it is lower than the known one.

@@ -225,6 +225,8 @@ impl<'s, 't> Mirror<'s, 't> {
             has_started |= is_confirmed;
             self.definitions.is_stale |= changed.has_definitions;
             if has_started {
+                // Also during a pass: a withdrawn password must not wait for the copy of all keys.
+                self.copy_catalog(false)?;
                 self.definitions.copy(
                     self.target.keeper,
                     &mut self.source,
@@ -244,6 +246,7 @@ impl<'s, 't> Mirror<'s, 't> {
                 is_due = !self.updating(|it| it.end_round(changes))?;
                 if !is_due {
                     self.copy_libraries(changes)?;
+                    self.copy_catalog(true)?;
                     if is_ending || !follows {
                         return Ok(());
                     }
@@ -430,13 +433,20 @@ impl<'s, 't> Mirror<'s, 't> {
         })
     }
 
+    fn copy_catalog(&mut self, ends_round: bool) -> Result<(), Failure> {
+        let Some(keeper) = self.target.keeper else {
+            return Ok(());
+        };
+        keeper.copy_catalog(&mut self.source, &mut self.target.writer.link, ends_round)
+    }
+
     fn copy_libraries(&mut self, changes: &Changes<'_>) -> Result<(), Failure> {
         let libraries = reader::libraries(&mut self.source)?;
         if self.libraries.as_ref() != Some(&libraries)
             && reader::libraries(&mut self.target.writer.link)? != libraries
         {
             if let Some((keeper, mark)) = self.target.keeper.zip(changes.mark.as_ref()) {
-                mark.on_new_libraries();
+                mark.on_catalog_change();
                 keeper.before_writing(&mut std::iter::empty())?;
             }
             let payload = libraries_payload(libraries.iter().map(Vec::as_slice));

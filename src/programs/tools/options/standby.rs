@@ -7,25 +7,27 @@ use super::values::reject;
 use crate::client::cluster_id::ClusterId;
 
 const DEFAULT_LAG_S_MAX: u32 = 60;
-const DEFAULT_BUFFER_MIB: u32 = 256;
+pub(in crate::tools) const DEFAULT_BUFFER_MIB: u32 = 256;
 
 pub(super) const USAGE: &str = "\
 Usage: marline standby [options] [HOST:PORT] TARGET
-       marline standby --promote [options] TARGET
+       marline standby --promote [--drill] [options] TARGET
        marline standby --reset [options] TARGET
+       marline standby --unfence [options] SOURCE
 
 Keeps a second Marline cluster equal to the one at HOST:PORT or -h, and reconnects without end. TARGET is
-redis://[USER@]HOST:PORT[,HOST:PORT ...], or rediss:// with TLS. With --promote and --reset, it may also be
-HOST:PORT or -h, with the usual options.";
+redis://[USER@]HOST:PORT[,HOST:PORT ...], or rediss:// with TLS. With --promote, --reset and --unfence, the
+cluster may also be HOST:PORT or -h, with the usual options.";
 
 pub(super) const NOTES: &str = "
 The standby stores both cluster ids and its position. If the source returns with another id or a shorter log,
 no key is changed, also with --replace. marline doctor shows the lag on both clusters.
 
-Promote the standby before clients write to it. From then on, its nodes refuse the service.
+Promote the standby before clients write to it. If the source is reachable, it rejects writes from then on, and the
+standby has all earlier ones. Otherwise the service keeps running, and fences the source when it returns.
 
 Exit codes: 0 stopped or promoted · 1 the target cannot become a standby, or cannot be promoted · 2 usage ·
-4 --promote or --reset cannot connect.
+4 --promote, --reset or --unfence cannot connect.
 
 Examples:
   marline standby -h node-1:8001,node-2:8001 redis://standby-1:8001,standby-2:8001
@@ -34,12 +36,32 @@ Examples:
 
 /// What `marline standby` does. `T` has the options of a URL.
 ///
-/// Without a `target`, the standby is the node of the tool.
+/// Without a `target`, the cluster is the node of the tool.
 #[derive(Debug)]
 pub(in crate::tools) enum Standby<T> {
-    Serve { target: T, serving: Serving },
-    Promote { target: Option<T>, is_forced: bool },
-    Reset { target: Option<T> },
+    Serve {
+        target: T,
+        serving: Serving,
+    },
+    Promote {
+        target: Option<T>,
+        promoting: Promoting,
+    },
+    Reset {
+        target: Option<T>,
+    },
+    Unfence {
+        target: Option<T>,
+    },
+}
+
+/// The options of a promotion.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::tools) struct Promoting {
+    /// Whether the standby may lack writes of a source that runs, or have keys of different moments.
+    pub(in crate::tools) is_forced: bool,
+    /// Whether the source stays in use.
+    pub(in crate::tools) is_drill: bool,
 }
 
 /// The options of the service.
@@ -58,7 +80,13 @@ pub(super) fn parse<T>(
     matches: &Matches,
     server: impl Fn(&str) -> Result<T, String>,
 ) -> Result<(Option<&String>, Standby<T>), String> {
-    if matches.opt_present("promote") || matches.opt_present("reset") {
+    if !matches.opt_present("promote") {
+        reject(matches, "drill", "requires --promote")?;
+    }
+    if ["promote", "reset", "unfence"]
+        .iter()
+        .any(|it| matches.opt_present(it))
+    {
         return parse_change(matches, server);
     }
     let replaced = matches
@@ -92,7 +120,7 @@ fn parse_change<T>(
     reject(
         matches,
         "follow replace allow-loss max-lag buffer",
-        "cannot be combined with --promote or --reset",
+        "cannot be combined with --promote, --reset or --unfence",
     )?;
     let (node, target) = match matches.free.as_slice() {
         [url] if url::is_server(url) => {
@@ -113,13 +141,25 @@ fn parse_change<T>(
         reject(matches, names, "requires the standby as redis://HOST:PORT")?;
     }
     let request = if matches.opt_present("reset") {
-        reject(matches, "promote force", "cannot be combined with --reset")?;
+        reject(
+            matches,
+            "promote force unfence",
+            "cannot be combined with --reset",
+        )?;
         Standby::Reset { target }
+    } else if matches.opt_present("unfence") {
+        reject(
+            matches,
+            "promote force",
+            "cannot be combined with --unfence",
+        )?;
+        Standby::Unfence { target }
     } else {
-        Standby::Promote {
-            target,
+        let promoting = Promoting {
             is_forced: matches.opt_present("force"),
-        }
+            is_drill: matches.opt_present("drill"),
+        };
+        Standby::Promote { target, promoting }
     };
     Ok((node, request))
 }

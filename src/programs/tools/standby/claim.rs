@@ -7,10 +7,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::catalog_copy::CatalogCopy;
 use super::lag::LagReports;
 use super::ledger::Ledger;
 use super::site::{Site, require_ready};
-use crate::catalog::standby::{CLIENT_PREFIX, FENCE_KEY, Phase, Record};
+use crate::catalog::standby::{CLIENT_PREFIX, FENCE_KEY, Handover, Phase, Record};
+use crate::tools::EXIT_OK;
 use crate::tools::connection::Connection;
 use crate::tools::export::changes::Changes;
 use crate::tools::export::keeper::{Keeper, Round};
@@ -18,13 +20,10 @@ use crate::tools::export::mark::Mark;
 use crate::tools::export::mirror;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::standby::Serving;
-use crate::tools::output::print_error;
 use crate::tools::transfer::late_writes::ConnectionNumbers;
-use crate::tools::transfer::link::{Gate, RETRY_PAUSE, RETRY_TIME};
+use crate::tools::transfer::link::{Gate, Link, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::reader::Name;
-use crate::tools::{EXIT_OK, Tool};
 
-pub(super) const PROMOTED: &str = "the standby was promoted, so the service ends";
 const LOST_INDEX: &str = "it lacks a search index, which the output of the service names";
 const PROBLEM_CHARS_MAX: usize = 400;
 /// Time between two reports, and the same while the position changes. Each report is a new map of the standby.
@@ -42,6 +41,15 @@ struct Progress {
     is_full: bool,
 }
 
+/// The fence of the source, as this service has noticed it.
+#[derive(Clone, Copy)]
+struct NoticedFence {
+    /// The promotion that it belongs to.
+    requested_ms: u64,
+    /// A round that begins after this time copies the last writes.
+    at: Instant,
+}
+
 pub(super) struct Claim<'c, 'o> {
     serving: &'c Serving,
     changes: &'c Changes<'o>,
@@ -52,16 +60,23 @@ pub(super) struct Claim<'c, 'o> {
     progress: Mutex<Progress>,
     /// How many raises of marks the record has.
     stored_raises: AtomicU64,
+    catalog: Mutex<CatalogCopy>,
+    /// Why the catalog was not copied completely. It has its own lock, because a copy waits for a report.
+    catalog_problem: Mutex<Option<String>>,
+    fence: Mutex<Option<NoticedFence>>,
+    is_promoted: AtomicBool,
 }
 
 impl<'c, 'o> Claim<'c, 'o> {
-    /// `record` must be stored. `is_full`: whether the standby has rejected writes in the last copy.
+    /// `record` must be stored. `is_full`: whether the standby has rejected writes in the last copy. `login`: the
+    /// user of the connections to the standby.
     pub(super) fn new(
         serving: &'c Serving,
         ledger: Ledger<'o>,
         changes: &'c Changes<'o>,
         record: &Record,
         is_full: bool,
+        login: &str,
     ) -> Self {
         Claim {
             serving,
@@ -75,11 +90,20 @@ impl<'c, 'o> Claim<'c, 'o> {
                 is_full,
             }),
             stored_raises: AtomicU64::new(0),
+            catalog: Mutex::new(CatalogCopy::new([login.to_owned(), record.login.clone()])),
+            catalog_problem: Mutex::default(),
+            fence: Mutex::default(),
+            is_promoted: AtomicBool::new(false),
         }
     }
 
-    /// Copies until a failure. A promotion and `is_stopping` end the process, because the copy may be blocked in a
-    /// connection to a lost site.
+    /// Whether a report has found the standby promoted.
+    pub(super) fn is_promoted(&self) -> bool {
+        self.is_promoted.load(Ordering::SeqCst)
+    }
+
+    /// Copies until a failure. `is_stopping` ends the process, because the copy may be blocked in a connection to a
+    /// lost site.
     pub(super) fn copy(
         &self,
         source: &Site<'_>,
@@ -111,7 +135,7 @@ impl<'c, 'o> Claim<'c, 'o> {
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.progress)
     }
 
     fn report_regularly(&self, is_stopping: &AtomicBool) {
@@ -144,14 +168,13 @@ impl<'c, 'o> Claim<'c, 'o> {
 
     /// Stores the progress, and the id of the `service` that may write from now on. Returns the new record.
     fn report(&self, service: &str) -> Result<Record, Failure> {
-        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ledger = lock(&self.ledger);
         let progress = *self.progress();
         loop {
             let reading = ledger.read()?;
             let mut record = reading.record.clone().unwrap_or_default();
             if record.phase == Phase::Promoted {
-                print_error(Tool::Standby, PROMOTED);
-                exit(EXIT_OK);
+                self.is_promoted.store(true, Ordering::SeqCst);
             }
             if record.service != self.id {
                 let fenced = || Failure::error("the standby was reset, or has another service");
@@ -163,14 +186,21 @@ impl<'c, 'o> Claim<'c, 'o> {
             record.reported_ms = reading.now_ms;
             let raises = self.changes.raises();
             record.positions = self.changes.positions();
-            let warning = self.changes.mark.as_ref().and_then(Mark::warning);
+            let of_marks = self.changes.mark.as_ref().and_then(Mark::warning);
+            let of_catalog = lock(&self.catalog_problem).clone();
+            let mut problems = Vec::from_iter(of_marks.into_iter().chain(of_catalog));
             if let Some(round) = progress.round {
                 record.complete_ms = reading.time_ms(round.begun);
-                let lost = (!round.has_indexes).then(|| LOST_INDEX.to_owned());
-                let problems = Vec::from_iter(lost.into_iter().chain(warning));
+                if !round.has_indexes {
+                    problems.insert(0, LOST_INDEX.to_owned());
+                }
+            }
+            // The failure of the last attempt stays until a round has ended.
+            if progress.round.is_some() || record.problem.is_empty() {
                 record.problem = as_problem(&problems.join("; "));
-            } else if let Some(warning) = warning.filter(|_| record.problem.is_empty()) {
-                record.problem = as_problem(&warning);
+            }
+            if record.handover == Handover::Fenced && self.has_last_writes(&record, progress) {
+                record.handover = Handover::Complete;
             }
             if ledger.replace(&reading, Some(&record))? {
                 self.stored_raises.store(raises, Ordering::SeqCst);
@@ -178,6 +208,34 @@ impl<'c, 'o> Claim<'c, 'o> {
             }
         }
     }
+
+    /// Whether a whole round has begun after the fence that the record has. No clock of another process is involved.
+    fn has_last_writes(&self, record: &Record, progress: Progress) -> bool {
+        let mut fence = lock(&self.fence);
+        let Some(noticed) = fence.filter(|it| it.requested_ms == record.requested_ms) else {
+            self.changes.expect_writes();
+            *fence = Some(NoticedFence {
+                requested_ms: record.requested_ms,
+                at: Instant::now(),
+            });
+            return false;
+        };
+        let is_later = |round: Round| round.begun > noticed.at;
+        progress.phase == Phase::Following && progress.round.is_some_and(is_later)
+    }
+
+    /// Whether a promotion waits for the next report.
+    fn is_awaited(&self) -> bool {
+        let Ok(reading) = lock(&self.ledger).read() else {
+            return false;
+        };
+        let now_ms = reading.now_ms;
+        reading.record.is_some_and(|it| it.is_awaited(now_ms))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A message as a record can store it.
@@ -230,6 +288,23 @@ impl Keeper for Claim<'_, '_> {
         Ok(())
     }
 
+    fn copy_catalog(
+        &self,
+        source: &mut Link<'_>,
+        target: &mut Link<'_>,
+        ends_round: bool,
+    ) -> Result<(), Failure> {
+        // Without the mark, a source whose disks were reverted would bring withdrawn passwords back.
+        let before_writing = || {
+            self.changes.mark.iter().for_each(Mark::on_catalog_change);
+            self.before_writing(&mut std::iter::empty())
+        };
+        let mut catalog = lock(&self.catalog);
+        catalog.update(source, target, ends_round, &before_writing)?;
+        *lock(&self.catalog_problem) = catalog.problem();
+        Ok(())
+    }
+
     fn on_round(&self, round: Round) -> Result<(), Failure> {
         let phase = if round.is_whole {
             Phase::Following
@@ -242,7 +317,7 @@ impl Keeper for Claim<'_, '_> {
             is_full: false,
         };
         let before = std::mem::replace(&mut *self.progress(), next);
-        if before.phase != phase || before.round.is_none() {
+        if before.phase != phase || before.round.is_none() || self.is_awaited() {
             self.report(&self.id)?;
         }
         Ok(())

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::site::Site;
-use crate::catalog::standby::{CHANGED, FENCE_KEY, Record};
+use crate::catalog::standby::{CHANGED, FENCE_KEY, Record, SOURCE_FENCED};
 use crate::tools::connection::Connection;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members;
@@ -115,6 +115,11 @@ impl<'o> Ledger<'o> {
             let mut numbers = successor;
             numbers.assign(connection)?;
             let reply = connection.call_words(&["EVAL", TOUCH, "1", FENCE_KEY])?;
+            // A promoted cluster may have been fenced in turn, and then rejects all writes.
+            let is_fenced = |error: &[u8]| String::from_utf8_lossy(error).contains(SOURCE_FENCED);
+            if reply.error().is_some_and(is_fenced) {
+                return Ok(());
+            }
             reply.checked("the write of the fence")?;
             // The count has no meaning here, but each shard answers only after the fence.
             connection.call_words(&["WAIT", "0", "0"]).map(drop)

@@ -1,6 +1,7 @@
 //! The attempts of the service. Each begins with the record, so a restart of the process is just another attempt.
 
 use std::convert::Infallible;
+use std::process::exit;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -8,12 +9,14 @@ use std::time::{Duration, Instant};
 
 use signal_hook::consts::SIGINT;
 
-use super::claim::{Claim, PROMOTED, as_problem};
+use super::claim::{Claim, as_problem};
+use super::fencer::Fencer;
 use super::ledger::{self, Ledger, Reading};
 use super::site::Site;
 use crate::catalog::standby::{Mismatch, Phase, Record};
 use crate::client::cluster_id::ClusterId;
 use crate::machine::systemd;
+use crate::tools::connection::Connection;
 use crate::tools::export::changes::Changes;
 use crate::tools::export::keeper::Keeper;
 use crate::tools::export::mark::Mark;
@@ -25,8 +28,9 @@ use crate::tools::output::print_error;
 use crate::tools::transfer::data_id::DataId;
 use crate::tools::transfer::late_writes::ConnectionNumbers;
 use crate::tools::transfer::slots::Slots;
-use crate::tools::{EXIT_OK, Tool, files};
+use crate::tools::{EXIT_OK, Tool, files, members};
 
+const PROMOTED: &str = "the standby was promoted, so the service ends";
 /// The pause after an attempt doubles from the first time to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -52,10 +56,13 @@ impl From<Failure> for Ending {
     }
 }
 
-struct Service<'o> {
+/// Copies a source to its standby, attempt after attempt.
+pub(super) struct Service<'o> {
     serving: &'o Serving,
     source: Site<'o>,
     target: Site<'o>,
+    /// Whether a promotion runs it with its own login, which the record must not get.
+    is_stand_in: bool,
     /// The id of the latest claim. Each has its own, which fences the connections of the earlier ones.
     id: Option<String>,
     /// Whether the standby has rejected writes in the last copy.
@@ -65,68 +72,106 @@ struct Service<'o> {
     is_stopping: Arc<AtomicBool>,
 }
 
-/// Runs the service until a signal or a promotion.
-pub(super) fn run(options: &Options, target: &Options, serving: &Serving) -> Result<(), Failure> {
-    let mut service = Service {
-        serving,
-        source: Site::new(options)?,
-        target: Site::new(target)?,
-        id: None,
-        was_full: false,
-        is_idle: Arc::new(AtomicBool::new(true)),
-        is_stopping: Arc::default(),
-    };
-    service.handle_signals();
-    systemd::notify("READY=1");
-    let mut pause = PAUSE_MIN;
-    let mut printed = String::new();
-    let mut printed_at = Instant::now();
-    loop {
-        let begun = Instant::now();
-        let Err(ending) = service.attempt();
-        let message = match ending {
-            Ending::Promoted => {
-                print_error(Tool::Standby, PROMOTED);
-                return Ok(());
-            }
-            Ending::Unsuitable(reason) => {
-                return Err(Failure::error(format!("{target} {reason}")));
-            }
-            Ending::Unconfirmed(id) => return Err(unconfirmed(target, id, serving)),
-            Ending::Served => {
-                "another service keeps this standby; waiting until it ends".to_owned()
-            }
-            Ending::Refused(mismatch) => {
-                service.note(|record| record.mismatch = Some(mismatch));
-                format!(
-                    "{}, so the standby stays unchanged. Promote it, or give it up with --reset and then --replace",
-                    mismatch.text()
-                )
-            }
-            Ending::Failed(failure) => {
-                let problem = one_line(failure, options);
-                service.note(|record| record.problem.clone_from(&problem));
-                format!("{problem}. Starting again")
-            }
-        };
-        if message != printed || printed_at.elapsed() >= REPEAT_INTERVAL {
-            print_error(Tool::Standby, &message);
-            printed = message;
-            printed_at = Instant::now();
-        }
-        service.is_idle.store(true, Ordering::SeqCst);
-        if service.is_stopping.load(Ordering::SeqCst) {
-            return Ok(());
-        }
-        if begun.elapsed() >= REPEAT_INTERVAL {
-            pause = PAUSE_MIN;
-        }
-        thread::sleep(pause);
-        pause = PAUSE_MAX.min(2 * pause);
-    }
+/// Why the attempts have ended.
+pub(super) enum End {
+    Promoted,
+    Stopped,
 }
 
-impl Service<'_> {
+/// Runs the service until a signal, or until a promotion has fenced the source.
+pub(super) fn run(options: &Options, target: &Options, serving: &Serving) -> Result<(), Failure> {
+    let source = Site::new(options)?;
+    let target = Site::new(target)?;
+    let fencer = Fencer::default();
+    let mut service = Service::new(serving, source.clone(), target.clone(), false);
+    service.handle_signals();
+    systemd::notify("READY=1");
+    let is_idle = Arc::clone(&service.is_idle);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            let on_promotion = || is_idle.store(true, Ordering::SeqCst);
+            if fencer.run(source, target, &on_promotion) {
+                // The copy may be blocked in a connection to a lost site.
+                print_error(Tool::Standby, PROMOTED);
+                exit(EXIT_OK);
+            }
+        });
+        let end = service.repeat_attempts();
+        match end {
+            Ok(End::Promoted) => fencer.on_promotion(),
+            Ok(End::Stopped) | Err(_) => fencer.stop(),
+        }
+        end.map(drop)
+    })
+}
+
+impl<'o> Service<'o> {
+    pub(super) fn new(
+        serving: &'o Serving,
+        source: Site<'o>,
+        target: Site<'o>,
+        is_stand_in: bool,
+    ) -> Service<'o> {
+        Service {
+            serving,
+            source,
+            target,
+            is_stand_in,
+            id: None,
+            was_full: false,
+            is_idle: Arc::new(AtomicBool::new(true)),
+            is_stopping: Arc::default(),
+        }
+    }
+
+    /// Copies until a promotion or a signal. Fails if the target cannot become a standby.
+    pub(super) fn repeat_attempts(&mut self) -> Result<End, Failure> {
+        let target = self.target.addresses();
+        let mut pause = PAUSE_MIN;
+        let mut printed = String::new();
+        let mut printed_at = Instant::now();
+        loop {
+            let begun = Instant::now();
+            let Err(ending) = self.attempt();
+            let message = match ending {
+                Ending::Promoted => return Ok(End::Promoted),
+                Ending::Unsuitable(reason) => {
+                    return Err(Failure::error(format!("{target} {reason}")));
+                }
+                Ending::Unconfirmed(id) => return Err(unconfirmed(&target, id, self.serving)),
+                Ending::Served => {
+                    "another service keeps this standby; waiting until it ends".to_owned()
+                }
+                Ending::Refused(mismatch) => {
+                    self.note(|record| record.mismatch = Some(mismatch));
+                    format!(
+                        "{}, so the standby stays unchanged. Promote it, or give it up with --reset and then --replace",
+                        mismatch.text()
+                    )
+                }
+                Ending::Failed(failure) => {
+                    let problem = one_line(failure, &self.source.addresses());
+                    self.note(|record| record.problem.clone_from(&problem));
+                    format!("{problem}. Starting again")
+                }
+            };
+            if message != printed || printed_at.elapsed() >= REPEAT_INTERVAL {
+                print_error(Tool::Standby, &message);
+                printed = message;
+                printed_at = Instant::now();
+            }
+            self.is_idle.store(true, Ordering::SeqCst);
+            if self.is_stopping.load(Ordering::SeqCst) {
+                return Ok(End::Stopped);
+            }
+            if begun.elapsed() >= REPEAT_INTERVAL {
+                pause = PAUSE_MIN;
+            }
+            thread::sleep(pause);
+            pause = PAUSE_MAX.min(2 * pause);
+        }
+    }
+
     fn handle_signals(&self) {
         for signal in [SIGINT].into_iter().chain(files::termination_signals()) {
             // Without these handlers, the next service only has to wait longer.
@@ -168,7 +213,14 @@ impl Service<'_> {
             })?;
         let mut changes = Changes::new(&node)?;
         let source = self.source.id(changes.data_id.as_ref())?;
-        let record = self.claimed_record(&reading, source, target)?;
+        let mut record = self.claimed_record(&reading, source, target)?;
+        let login = self.login(&mut ledger);
+        if !self.is_stand_in {
+            record.source_nodes = self.source.addresses();
+            record.source_has_tls = self.source.has_tls();
+            record.allows_loss = self.serving.allows_loss;
+            record.login.clone_from(&login);
+        }
         let (positions, marks) = position::decode(&record.positions)
             .ok_or_else(|| Failure::error("the stored position has another format"))?;
         changes.continue_after(Mark::new(&record, marks), positions);
@@ -180,15 +232,33 @@ impl Service<'_> {
         ledger.fence_writes(ConnectionNumbers::of_writer(record.session, record.claims))?;
         print_error(
             Tool::Standby,
-            &format!("copying {source} to its standby {target}"),
+            &format!(
+                "copying {source} to its standby {target}, but not the user {login}, which is this login"
+            ),
         );
-        let claim = Claim::new(self.serving, ledger, &changes, &record, self.was_full);
+        let claim = Claim::new(
+            self.serving,
+            ledger,
+            &changes,
+            &record,
+            self.was_full,
+            &login,
+        );
         let Err(failure) = claim.copy(&self.source, &self.target, &self.is_stopping);
         self.was_full = claim.is_full();
-        Err(match changes.has_lost_entries() {
-            true => Ending::Refused(Mismatch::Log),
-            false => Ending::Failed(failure),
+        Err(if claim.is_promoted() {
+            Ending::Promoted
+        } else if changes.has_lost_entries() {
+            Ending::Refused(Mismatch::Log)
+        } else {
+            Ending::Failed(failure)
         })
+    }
+
+    /// The user of the connections to the standby. A token names another one than the options.
+    fn login(&self, ledger: &mut Ledger<'_>) -> String {
+        let name = ledger.query(|connection| members::text(connection, "ACL WHOAMI"));
+        name.unwrap_or_else(|_| self.target.user().to_owned())
     }
 
     fn is_of_another(&self, record: &Record, now_ms: u64) -> bool {
@@ -207,6 +277,7 @@ impl Service<'_> {
             Some(it) if !is(&it.source, source) => return Err(Ending::Refused(Mismatch::Source)),
             Some(it) if !is(&it.target, target) => return Err(Ending::Refused(Mismatch::Target)),
             Some(it) => it.clone(),
+            None if self.is_stand_in => return Err(Ending::Unsuitable("is no standby any more")),
             None => {
                 self.check_new_target(source, target)?;
                 Record {
@@ -251,6 +322,11 @@ impl Service<'_> {
         }
         if self.serving.replaced.is_some_and(|id| id != target) {
             Err(Ending::Unconfirmed(target))
+        } else if self.is_source_fenced() {
+            // A forgotten service would fill the empty replacement of the promoted site with outdated keys.
+            Err(Ending::Unsuitable(
+                "would get the keys of a source that a promotion has fenced; to use that again, run marline standby --unfence",
+            ))
         } else if !Slots::All.has_keys(&mut self.target.link()?)? {
             Ok(())
         } else if self.id.is_some() {
@@ -265,6 +341,12 @@ impl Service<'_> {
         } else {
             Ok(())
         }
+    }
+
+    /// A source of an earlier release rejects the question, and has no fence.
+    fn is_source_fenced(&self) -> bool {
+        let ask = |connection: &mut Connection| members::text(connection, "REPL STANDBY FENCED");
+        Ledger::new(&self.source).query(ask).is_ok()
     }
 
     /// Releases the record with the reason, unless it belongs to another service. If the standby cannot be reached,
@@ -287,7 +369,7 @@ impl Service<'_> {
     }
 }
 
-fn unconfirmed(target: &Options, id: ClusterId, serving: &Serving) -> Failure {
+fn unconfirmed(target: &str, id: ClusterId, serving: &Serving) -> Failure {
     Failure::error(match serving.replaced {
         Some(named) => format!(
             "{target} has the id {id}, but --replace names {named}: it may be in use, so nothing was changed"
@@ -299,10 +381,10 @@ fn unconfirmed(target: &Options, id: ClusterId, serving: &Serving) -> Failure {
 }
 
 /// The message of a failure, as a record can store it.
-fn one_line(failure: Failure, source: &Options) -> String {
+fn one_line(failure: Failure, source: &str) -> String {
     let message = match failure {
         Failure::Exit(_, message) => message,
-        Failure::Connection(error) => error.message(source),
+        Failure::Connection(error) => error.message(&source),
         Failure::Stdin(error) | Failure::Stdout(error) => error.to_string(),
     };
     as_problem(&message)

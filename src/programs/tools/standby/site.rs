@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::access::user::DEFAULT;
 use crate::client::cluster_id::ClusterId;
 use crate::client::error::Cause;
 use crate::client::identity::Expected;
@@ -13,7 +14,7 @@ use crate::tools::transfer::data_id::DataId;
 use crate::tools::transfer::link::Link;
 
 /// Default timeout of each reply. A change of the catalog may wait five seconds for a node that has failed.
-const TIMEOUT: Duration = Duration::from_secs(7);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The source or the standby.
 #[derive(Clone)]
@@ -46,12 +47,44 @@ impl<'o> Site<'o> {
         addresses.map(|it| self.all.with_address(it))
     }
 
+    /// The addresses, separated by commas.
+    pub(super) fn addresses(&self) -> String {
+        Vec::from_iter(self.nodes().map(|it| it.to_string())).join(",")
+    }
+
+    /// Whether the connections are encrypted.
+    pub(super) fn has_tls(&self) -> bool {
+        self.options.tls.is_some()
+    }
+
+    /// The name of the user that the connections have.
+    pub(super) fn user(&self) -> &'o str {
+        self.options.user.as_deref().unwrap_or(DEFAULT)
+    }
+
+    /// The same login at the addresses of other options, which must lead to the cluster that those name.
+    pub(super) fn with_options<'n>(&self, options: &'n Options) -> Site<'n> {
+        Site {
+            options,
+            all: self.all.with_options(options),
+        }
+    }
+
     /// The first node that reaches all shards, with a connection to it. A node that is cut off still accepts those.
     pub(super) fn connect(&self) -> Result<(Target<'o>, Connection), ConnectionError> {
+        self.first_node(TIMEOUT, require_ready)
+    }
+
+    /// The first node on which `request` succeeds, with the connection. `timeout` is the default for each reply.
+    pub(super) fn first_node(
+        &self,
+        timeout: Duration,
+        request: impl Fn(&mut Connection) -> Result<(), ConnectionError>,
+    ) -> Result<(Target<'o>, Connection), ConnectionError> {
         let mut failure = ConnectionError::from(Cause::NoNodes);
         for node in self.nodes() {
-            let opened = Connection::open(&node.with_default_timeout(TIMEOUT), None);
-            match opened.and_then(|mut it| require_ready(&mut it).map(|()| it)) {
+            let opened = Connection::open(&node.with_default_timeout(timeout), None);
+            match opened.and_then(|mut it| request(&mut it).map(|()| it)) {
                 Ok(connection) => return Ok((node, connection)),
                 // A reply explains the failure better than a node that is down.
                 Err(error) if matches!(failure, ConnectionError::Cause(_)) => failure = error,
