@@ -515,7 +515,8 @@ fn is_paused(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Ar
         || spec.id == CommandId::ClusterSlots
         || spec.id == CommandId::Info && args.iter().any(|word| parse::is(word, "NODES"));
     // Replication continues. The commands that other nodes forward wait at their admission.
-    let is_of_node = ctx.client().peer.is_some() || spec.id == CommandId::ReplHello;
+    let is_handshake = matches!(spec.id, CommandId::ReplHello | CommandId::ReplProve);
+    let is_of_node = ctx.client().peer.is_some() || is_handshake;
     if is_exempt || is_probe || is_of_node {
         return false;
     }

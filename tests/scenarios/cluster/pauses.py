@@ -96,6 +96,26 @@ def a_pause_outlasts_a_failover_and_reaches_a_node_that_restarts():
         equal(leader.call("INCR", "n"), 3)
 
 
+@scenario(only_marline=True, seconds=120, loopback="it sets the secret itself")
+def a_node_that_restarts_during_a_pause_of_all_commands_proves_its_secret_and_ends_the_pause():
+    with Cluster(secret="a" * 40) as cluster, cluster.nodes[0].connect() as reader:
+        restarted = cluster.nodes[2]
+        expect(reader, ("SET n 0", "OK"), ("CLIENT PAUSE 600000 ALL", "OK"))
+        reader.send(encode(["GET", "n"]))
+        check(not has_reply(reader, 0.3), "a read is answered during the pause")
+        restarted.kill()
+        restarted.launch()
+
+        def unpauses():
+            with contextlib.suppress(OSError):
+                return restarted.call("CLIENT", "UNPAUSE") == "OK"
+            return False
+
+        eventually(unpauses, "the node does not start", 60)
+        check(has_reply(reader, 30), "the end of the pause does not reach the other nodes")
+        equal(reader.read_reply(), b"0")
+
+
 @scenario(only_marline=True, seconds=90)
 def a_pause_through_the_balancer_holds_and_ends_after_a_failover():
     with Deployment(True) as deployment, Balancer(deployment.nodes) as balancer, contextlib.ExitStack() as stack:
