@@ -127,8 +127,7 @@ pub fn listen_options(options: &Options, addr: SocketAddr) -> ListenOptions {
 /// Starts to load the data directory. The catalog is in effect before the first client connects.
 fn load(cx: &mut Cx<'_, Node>, files: Files) {
     let stored = catalog_file::read_stored(&files.disk);
-    let has_lost_map =
-        (stored.as_ref()).is_err_and(|it| it.file == MAP && catalog_file::is_missing(it));
+    let has_lost_map = stored.as_ref().is_err_and(catalog_file::is_lost_map);
     // A member needs no --cluster, and accepts clients while it loads.
     let listed = files.disk.list().unwrap_or_default();
     if has_lost_map || listed.iter().any(|file| file.name == MAP) {

@@ -76,9 +76,9 @@ pub fn check_required(disk: &Arc<dyn Disk>, listed: &[FileInfo]) -> Result<(), D
     }
 }
 
-/// Whether the damage is that of [`check_required`].
-pub fn is_missing(damage: &Damage) -> bool {
-    damage.reason == MISSING
+/// Whether the damage is that of [`check_required`] in the directory of a member.
+pub fn is_lost_map(damage: &Damage) -> bool {
+    damage.file == MAP && damage.reason == MISSING
 }
 
 /// The libraries in a result of `FUNCTION DUMP`.

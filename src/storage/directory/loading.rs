@@ -360,8 +360,8 @@ pub struct Directory {
     pub shards: Vec<Recovery>,
     /// Whether the directory belongs to a member of a cluster.
     pub is_member: bool,
-    /// The catalog.
-    pub catalog: Catalog,
+    /// The catalog; `None` if a member has lost its map, which contains it.
+    pub catalog: Option<Catalog>,
 }
 
 /// Loads all shards of a data directory that no node is using, with their complete log: also entries that this replica
@@ -379,12 +379,19 @@ pub fn load_directory(
     let has_map = disk
         .list()
         .is_ok_and(|listed| listed.iter().any(|file| file.name == MAP));
-    let is_member = has_map || shards.iter().any(|shard| shard.replica() != SOLE_REPLICA);
+    let catalog = match catalog_file::read_stored(disk) {
+        Ok(catalog) => Some(catalog),
+        // If the other members are lost, these keys exist nowhere else.
+        Err(damage) if catalog_file::is_lost_map(&damage) => None,
+        Err(damage) => return Err(damage),
+    };
+    let has_replicas = shards.iter().any(|shard| shard.replica() != SOLE_REPLICA);
+    let is_member = has_map || has_replicas || catalog.is_none();
     shards.pop();
     Ok(Directory {
         shards,
         is_member,
-        catalog: catalog_file::read_stored(disk)?,
+        catalog,
     })
 }
 

@@ -5,6 +5,7 @@ import os
 import shutil
 
 from support.cluster import Cluster
+from support.copying import tool
 from support.deployment import Error, expect
 from support.harness import check, contains, equal, run, scenario
 from support.resp import ErrorReply
@@ -109,3 +110,16 @@ def a_member_without_its_map_serves_no_client_without_the_password():
                 return read(node) == b"v"
 
             eventually(has_returned, f"{node} does not return", 30, interval=0.001)
+
+
+@scenario(only_marline=True, seconds=60)
+def the_keys_of_a_member_without_its_map_can_be_imported():
+    with Cluster() as cluster, Server() as target:
+        node = cluster.leader_of("0")
+        expect(node, ("SET k v", "OK"), ("CONFIG SET timeout 600", "OK"))
+        for member in cluster.nodes:
+            member.terminate()
+        (node.data / "map").unlink()
+        contains(tool("import", target.address, node.data, code=1), "--incomplete")
+        contains(tool("import", "--incomplete", target.address, node.data), "has lost its file map")
+        expect(target, ("GET k", b"v"), ("CONFIG GET timeout", [b"timeout", b"0"]))

@@ -402,6 +402,12 @@ fn load(
              a backup instead: marline backup. If most of them are lost, --incomplete imports what this one has"
         )));
     }
+    if directory.catalog.is_none() {
+        let message = format!(
+            "{shown} has lost its file map: the users, passwords, functions, tables and settings are not copied"
+        );
+        print_error(Tool::Import, &message);
+    }
     let mut shards = directory.shards;
     let warnings = Settlement::of(&shards, false).apply(&mut shards);
     warnings
@@ -422,7 +428,7 @@ fn load(
         shards,
         _lock: lock,
     };
-    Ok((kind, at_ms, directory.catalog))
+    Ok((kind, at_ms, directory.catalog.unwrap_or_default()))
 }
 
 fn read_shards(shards: &[Recovery], bar: &ProgressBar, handle: Handler<'_>) -> Result<(), Failure> {
