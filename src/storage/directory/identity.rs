@@ -16,8 +16,9 @@
 //! because a SCAN follows the order of the hashes, and a snapshot in that order loads three times as fast. It must only
 //! be unknown to clients.
 //!
-//! Invariant: the identity exists whenever other data exist, so data without it are damaged. It is never encrypted: it
-//! contains no secret, and it must be readable without the keyring.
+//! Invariant: the identity exists whenever other data exist, so data without it are damaged. It is never encrypted,
+//! because it must be readable without the keyring. Only the permissions of the directory protect its seed, with which
+//! a node proves that it is a member of a cluster without a secret.
 
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
