@@ -8,16 +8,14 @@ use crate::access::password;
 use crate::access::selector::Denial;
 use crate::access::token::EXPIRED;
 use crate::access::user::{DEFAULT, User};
-use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
-use crate::command::{resolve, sort, table};
+use crate::command::{resolve, sort};
 use crate::node::Node;
 use crate::node::auth::lockout::{LoginKind, Rejection};
 use crate::node::auth::login::Login;
 use crate::node::auth::logins::end_login_with_token;
 use crate::node::auth::passwords::{self, cache::Id};
 use crate::node::auth::users::{Denied, may_receive};
-use crate::node::clients::client::Client;
 use crate::node::clients::transaction::Transaction;
 use crate::node::context::{Context, Flow};
 use crate::wire::request::{Args, OwnedArgs};
@@ -59,9 +57,6 @@ fn denial_in(
         return (!is_open).then(|| NO_AUTH.to_owned());
     }
     let denial = login.check(spec, args).err()?;
-    if is_step_of_set(ctx.client(), spec, args) {
-        return None;
-    }
     // After pending replies, the command is checked again.
     if ctx.client().pending.count == 0 {
         note(ctx, spec, args, denial, is_queued);
@@ -71,26 +66,6 @@ fn denial_in(
         Denial::Pattern(at) => sort::denial_text(args, at),
         denial => format!("NOPERM {}", denial.text(&user.name, spec.name)),
     })
-}
-
-/// Whether the node itself sends this command, to find the type of a key that the user may SET over HTTP. The user gets
-/// none of these replies, and each command that writes a document needs its own permission.
-fn is_step_of_set(client: &Client, spec: &CommandSpec, args: Args<'_>) -> bool {
-    if !(client.pending.unconverted.as_ref()).is_some_and(|it| it.is_typed_write) {
-        return false;
-    }
-    match spec.id {
-        CommandId::Multi | CommandId::Exec => true,
-        CommandId::Set | CommandId::Watch | CommandId::Type => {
-            let mut set = OwnedArgs::default();
-            for word in [&b"SET"[..], args.at(1), b""] {
-                set.push(word);
-            }
-            let login = &client.connection.login;
-            login.check(table::spec(CommandId::Set), set.args()).is_ok()
-        }
-        _ => false,
-    }
 }
 
 /// Why a transaction may not run: the rights of the user have changed since its commands were queued.

@@ -69,12 +69,15 @@ def test_upgrade(commit, shards, order, is_killed):
     print(f"{sum(len(client.acknowledged) for client in load.clients)} acknowledged writes")
 
 
-def test_http_stores_a_string_through_a_leader_without_conditions_of_set():
+def test_http_stores_a_string_but_refuses_a_document_through_a_leader_without_json():
     cluster = Cluster()
     new = cluster.nodes[2]
     for node in cluster.nodes[:2]:
         node.binary = os.path.abspath(OLD_BINARY) if OLD_BINARY else release.binary("1480b58")
     with cluster:
         eventually(lambda: cluster.leader_of("0") is not new, "no old node leads")
-        assert Client(new).send("POST", "/v1/k?type=json", b'{"value": [1]}')[0] == 200
+        assert Client(new).send("POST", "/v1/k", b'{"value": [1]}')[0] == 200
+        # A given binary may have documents.
+        if not OLD_BINARY:
+            assert b"upgrade all nodes" in Client(new).send("POST", "/v1/k?type=json", b'{"value": [2]}')[1]
         assert new.call("GET", "k") == b"[1]"

@@ -37,16 +37,15 @@ def writer(method, path, form, query, headers):
     return write
 
 
-UNCONDITIONAL = [put("type=JSON"), put("Type=js%4Fn"), post("type=json"), post("type=JSON")]
-CONDITIONAL = [
+UNCONDITIONAL = [put("type=json"), put("type=JSON"), put("Type=js%4Fn"), post("type=json"), post("type=JSON")]
+TYPED_WITH_CONDITION = [put("type=JSON", If_Match=True), post("type=json", If_Match=True, Content_Type=JSON)]
+WRITTEN_BACK = [
     put(If_Match=True, Content_Type=JSON),
     put(If_Match="*", Content_Type="Application/JSON; charset=utf-8"),
-    put("type=JSON", If_Match=True),
     post(If_Match=True),
-    post("type=json", If_Match=True, Content_Type=JSON),
     post(If_None_Match='"another"'),
 ]
-KEEPING = UNCONDITIONAL + CONDITIONAL
+KEEPING = UNCONDITIONAL + TYPED_WITH_CONDITION + WRITTEN_BACK
 OVERWRITING = [
     put(),
     put(Content_Type=JSON),
@@ -55,6 +54,7 @@ OVERWRITING = [
     put("type=string", If_Match=True, Content_Type=JSON),
     put("type=STRING"),
     post(Content_Type=JSON),
+    post("type=string", If_Match=True),
 ]
 
 
@@ -97,16 +97,30 @@ def spread_documents_stay_documents_on_every_node_and_through_the_balancer():
 @scenario(only_marline=True, quick=True)
 def other_writes_and_other_keys_get_a_string(server):
     client = Client(server)
-    cases = [(it, ("JSON.SET", "k", "$", OLD)) for it in OVERWRITING] + [(it, ("SET", "k", "old")) for it in KEEPING]
-    cases += [(it, before) for it in UNCONDITIONAL for before in (("PING",), ("HSET", "k", "f", "v"))]
+    cases = [(it, ("JSON.SET", "k", "$", OLD)) for it in OVERWRITING]
+    cases += [(it, ("SET", "k", "old")) for it in WRITTEN_BACK]
     for write, before in cases:
         server.call("DEL", "k")
         server.call(*before)
         check(write(client, "k", "[1, 2]", "&ttl=900")[0] in (200, 204), before)
         equal(server.call("GET", "k"), b"[1, 2]", before)
         check(0 < server.call("TTL", "k") <= 900, "the TTL is not set")
-    equal(put("type=JSON")(client, "k", "no JSON")[0], 204)
-    equal(server.call("GET", "k"), b"no JSON")
+
+
+@scenario(only_marline=True, quick=True)
+def type_json_stores_a_document_whatever_the_key_holds(server):
+    client = Client(server)
+    cases = [(it, ("SET", "k", "old")) for it in UNCONDITIONAL + TYPED_WITH_CONDITION]
+    cases += [(it, before) for it in UNCONDITIONAL for before in (("PING",), ("HSET", "k", "f", "v"))]
+    for write, before in cases:
+        server.call("DEL", "k")
+        server.call(*before)
+        stored = server.call("DUMP", "k")
+        equal([write(client, "k", "no JSON")[0], server.call("DUMP", "k")], [400, stored], before)
+        check(write(client, "k", "[1, 2]", "&ttl=900")[0] in (200, 204), before)
+        equal(server.call("JSON.GET", "k"), b"[1,2]", before)
+        check(0 < server.call("TTL", "k") <= 900, "the TTL is not set")
+    equal([post("type=json")(client, "k", '"[1]"')[0], server.call("JSON.GET", "k")], [200, b'"[1]"'])
 
 
 @scenario(only_marline=True, quick=True)
@@ -135,36 +149,37 @@ def restricted_users_keep_their_strings_and_lose_no_document(deployment):
         "~* +set": 403,
         "~* +@all -@json": 403,
         "%W~* +set": 403,
-        "~* +@all -multi": 204,
+        "~* +@all -multi": 403,
         "%W~* +@all": 204,
-        "~* +@read +@write": 204,
-        "~* +watch +type +multi +exec +set +del +json.set": 204,
+        "~* +@read +@write": 403,
+        "~* +@read +@write +@transaction": 204,
+        "~* +multi +exec +set +del +json.set": 204,
     }
     for rules, status in users.items():
         expect(node, (f"ACL SETUSER u reset on >secret {rules}", "OK"), (("JSON.SET", "doc", "$", OLD), "OK"))
         client = Client(node, basic("u", "secret"))
         for text in ("created", "replaced"):
-            equal([put("type=JSON")(client, "text", text)[0], node.call("GETEX", "text")], [204, text.encode()], rules)
+            equal([put()(client, "text", text)[0], node.call("GETEX", "text")], [204, text.encode()], rules)
         expect(node, ("HSET hash f v", 1))
-        equal([post("type=json")(client, "hash", 1)[0], node.call("GETDEL", "hash")], [200, b"1"], rules)
+        equal([post()(client, "hash", 1)[0], node.call("GETDEL", "hash")], [200, b"1"], rules)
         equal(put("type=JSON")(client, "doc", NEW)[0], status, rules)
         expect(node, ("JSON.GET doc", (NEW if status == 204 else OLD).encode()), ("DEL text", 1))
     expect(node, ("ACL SETUSER u reset on >secret %W~* +set", "OK"))
-    equal([post("type=json")(Client(node, basic("u", "secret")), "text", 1)[0], node.call("GET", "text")], [200, b"1"])
+    equal([post("type=json")(Client(node, basic("u", "secret")), "text", 1)[0], node.call("EXISTS", "text")], [403, 0])
 
 
 @scenario(only_marline=True)
-def the_check_of_the_type_gives_a_user_no_further_permission(deployment):
+def the_type_of_a_write_gives_a_user_no_further_permission(deployment):
     node = deployment.front
     expect(node, ("ACL SETUSER u on >secret %W~own:* +set", "OK"), (("JSON.SET", "doc", "$", OLD), "OK"))
     expect(node, ("HSET hash f v", 1), ("SET text old", "OK"))
     client = Client(node, basic("u", "secret"))
     for key in ("doc", "hash", "text", "none"):
-        equal(put("type=JSON")(client, key, "no JSON")[:2], put()(client, key, "no JSON")[:2], key)
+        equal(put("type=string")(client, key, "no JSON")[0], 403, key)
         equal(put("type=JSON")(client, key, NEW)[0], 403, key)
     expect(node, ("JSON.GET doc", OLD.encode()), ("HGET hash f", b"v"), ("GET text", b"old"), ("EXISTS none", 0))
     for command in (["TYPE", "own:k"], ["WATCH", "own:k"], ["MULTI"], ["SET", "own:k", "v", "GET"]):
-        equal(put("type=JSON")(client, "own:k", "1")[0], 204)
+        equal([put(it)(client, "own:k", "1")[0] for it in ("type=JSON", "type=string")], [403, 204])
         contains(client.send("POST", "/v1/commands", json.dumps([command]))[1].decode(), "NOPERM")
 
 

@@ -68,8 +68,6 @@ pub struct Unconverted {
     pub bytes: Vec<u8>,
     /// The length at which the client is closed.
     pub bytes_max: usize,
-    /// Whether the current commands are the steps of one write of a key, which depends on the type of that key.
-    pub is_typed_write: bool,
 }
 
 impl PendingReplies {

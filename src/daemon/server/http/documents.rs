@@ -1,4 +1,4 @@
-//! The writes of JSON documents: `PUT` with `?type=json` and `PATCH` below `/v1/kv/`, and those that keep a document.
+//! The writes of JSON documents: `PUT` and `POST` with `?type=json`, `PATCH`, and those that keep a document.
 
 use crate::text::to_utf8;
 use crate::wire::http::{Method, Request, Response, problem};
@@ -10,11 +10,9 @@ use super::parameters::Query;
 /// The value of `?type=` in a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueType {
-    /// `json`: a `PUT` stores a document whatever the key holds, and a `POST` keeps one.
+    /// `json`: the write stores a document, whatever the key holds.
     Json,
-    /// `json` in another letter case: a document is kept.
-    JsonIfDocument,
-    /// `string`.
+    /// `string`: it stores a string, also in place of a document.
     String,
 }
 
@@ -22,27 +20,25 @@ pub(super) enum ValueType {
 pub(super) fn value_type(query: &mut Query) -> Result<Option<ValueType>, Response> {
     match query.take("type") {
         None => Ok(None),
-        Some(name) if name == b"json" => Ok(Some(ValueType::Json)),
-        Some(name) if name.eq_ignore_ascii_case(b"json") => Ok(Some(ValueType::JsonIfDocument)),
+        Some(name) if name.eq_ignore_ascii_case(b"json") => Ok(Some(ValueType::Json)),
         Some(name) if name.eq_ignore_ascii_case(b"string") => Ok(Some(ValueType::String)),
         Some(_) => Err(problem(400, "'type' must be json or string")),
     }
 }
 
-/// Whether another `PUT` or a `POST` leaves a document a document. In any other key it stores a string, on which
-/// programs rely.
-pub(super) fn is_kept(request: &Request, value_type: Option<ValueType>) -> bool {
+/// Whether a `PUT` or a `POST` without `type` leaves a document a document. Only one with a condition does: the
+/// comparison shows the type of the key.
+pub(super) fn is_written_back(request: &Request) -> bool {
     let headers = &request.headers;
     let is_json = |(name, value): &(&str, String)| {
         let media_type = value.split(';').next().unwrap_or_default().trim();
         *name == "content-type" && media_type.eq_ignore_ascii_case(json::JSON)
     };
-    let is_written_back = match request.method {
+    match request.method {
         // Its body is always JSON.
         Method::Post => headers.if_match.is_some() || headers.if_none_match.is_some(),
         _ => headers.if_match.is_some() && headers.modifiers.iter().any(is_json),
-    };
-    value_type.map_or(is_written_back, |it| it != ValueType::String)
+    }
 }
 
 /// The change of a `PATCH`, which keeps the expiry.

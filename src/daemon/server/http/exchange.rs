@@ -10,20 +10,14 @@
 //!
 //! The version of a value (`ETag`) is a hash of it.
 //!
-//! Some writes [keep a document](OnDocument), but store a string in any other key. With a condition, the comparison
-//! shows the type. Without one, a SET that fails on other types comes first, so that a string still needs one command:
-//!
-//! ```text
-//!   SET key value IFDNE … ─ WRONGTYPE ─▶ WATCH key, TYPE key ─▶ MULTI, SET or DEL and JSON.SET, EXEC ─▶ 204
-//! ```
+//! Some writes with a condition [keep a document](OnDocument), but store a string in any other key. The comparison
+//! shows the type.
 
 use std::time::Duration;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use crate::command::feature::NO_TYPE;
-use crate::command::modules::json::TYPE as DOCUMENT;
-use crate::command::parse::SYNTAX;
 use crate::store::WRONG_TYPE;
 use crate::store::modules::json::normalized;
 use crate::text::to_utf8;
@@ -41,8 +35,6 @@ const VERSIONED_BYTES_MAX: usize = 8 << 20;
 const ATTEMPTS_MAX: u32 = 100;
 /// Seconds that EXPIRE accepts at any time.
 const TTL_MAX: u64 = 1 << 52;
-/// A condition of SET that fails on other types than strings, and holds for a missing key and for almost any string.
-const IF_STRING: [&str; 2] = ["IFDNE", "0000000000000000"];
 
 /// What a request asks for.
 #[derive(Debug)]
@@ -105,8 +97,8 @@ pub enum Change {
     Delete,
 }
 
-/// What setting a key does to a JSON document.
-#[derive(Debug, PartialEq, Eq)]
+/// What a write with a condition does to a JSON document. One without a condition overwrites it.
+#[derive(Debug)]
 pub enum OnDocument {
     /// It becomes a string.
     Overwrite,
@@ -175,10 +167,6 @@ enum Stage {
     Run,
     /// The present version is read.
     Compare,
-    /// The key is set if it is a string, or missing.
-    SetString,
-    /// The type of the key is read.
-    ReadType,
     /// MULTI runs alone before these commands. If it were refused after they are sent, they would run one by one.
     Begin(Vec<Command>),
     /// The key is changed if it is still the same.
@@ -236,12 +224,6 @@ impl Exchange {
         !matches!(self.action, Action::Respond(_))
     }
 
-    /// Whether it is a write without a condition that keeps a document. The permission for SET covers its check of the
-    /// type, because programs that may only SET use such requests for their strings.
-    pub fn is_typed_write(&self) -> bool {
-        matches!(&self.action, Action::Key(it) if it.keeps_document() && !it.must_compare())
-    }
-
     /// Whether the replies to all commands of the last step have arrived.
     pub fn has_all_replies(&self) -> bool {
         self.replies.len() == self.expected
@@ -296,13 +278,7 @@ impl Exchange {
             Action::Stream(commands, _) => Step::Run(commands.clone()),
             Action::Key(action) if action.must_compare() => {
                 self.stage = Stage::Compare;
-                Step::Run(action.watch(action.getter()))
-            }
-            Action::Key(action) if action.keeps_document() => {
-                self.stage = Stage::SetString;
-                let mut set = action.commands().swap_remove(0);
-                set.extend(command(&IF_STRING));
-                Step::Run(vec![set])
+                Step::Run(action.watch())
             }
             Action::Key(action) => match action.commands() {
                 single if single.len() == 1 => Step::Run(single),
@@ -351,8 +327,6 @@ impl Exchange {
         };
         let is_denied = failed.is_some_and(|text| text.starts_with(b"NOPERM"));
         let is_wrong_type = failed.is_some_and(|text| text.starts_with(b"WRONGTYPE"));
-        // A leader of an early release does not know the condition of SET.
-        let is_unset = last == Some(&Value::Nil) || failed == Some(&SYNTAX.text[..]);
         match self.stage {
             Stage::Run | Stage::Compare if is_wrong_type && action.may_be_document() => {
                 action.is_document = true;
@@ -364,22 +338,7 @@ impl Exchange {
             {
                 Step::Respond(json::error(WRONG_TYPE.as_bytes()))
             }
-            // A user who may not SET may still write a document.
-            Stage::SetString if is_wrong_type || is_denied || is_unset => {
-                self.stage = Stage::ReadType;
-                Step::Run(action.watch("TYPE"))
-            }
-            // The user may not SET either, and gets that error.
-            Stage::ReadType if is_denied => {
-                self.stage = Stage::Run;
-                Step::Run(action.commands())
-            }
             _ if let Some(text) = failed => Step::Respond(json::error(text)),
-            Stage::ReadType => {
-                let is_document = last.and_then(Value::text) == Some(DOCUMENT.name);
-                let commands = action.commands_for(is_document);
-                self.begin(commands)
-            }
             Stage::Compare => {
                 let commands = action.compare(last.and_then(bytes_of));
                 self.begin(commands)
@@ -470,14 +429,9 @@ impl KeyAction {
         if self.is_document { "JSON.GET" } else { "GET" }
     }
 
-    /// Whether the change depends on whether the key is a document.
-    fn keeps_document(&self) -> bool {
-        matches!(&self.change, Change::Set { on_document, .. } if *on_document != OnDocument::Overwrite)
-    }
-
-    /// The commands that watch the key, and read it with `reader`.
-    fn watch(&self, reader: &str) -> Vec<Command> {
-        ["WATCH", reader]
+    /// The commands that watch the key, and read it.
+    fn watch(&self) -> Vec<Command> {
+        ["WATCH", self.getter()]
             .map(|word| command(&[word.as_bytes(), &self.key]))
             .into()
     }
@@ -527,7 +481,7 @@ impl KeyAction {
 
     /// The commands. SET takes the value, unless that may be needed for another attempt.
     fn commands(&mut self) -> Vec<Command> {
-        let may_repeat = self.must_compare() || self.keeps_document();
+        let may_repeat = self.must_compare();
         match &mut self.change {
             Change::None => vec![command(&[self.getter().as_bytes(), &self.key])],
             Change::Document(write) => write.commands.clone(),

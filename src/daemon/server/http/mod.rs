@@ -127,7 +127,6 @@ impl HttpSession {
             client.pending.unconverted = Some(Unconverted {
                 bytes: Vec::new(),
                 bytes_max,
-                is_typed_write: false,
             });
         }
         Box::new(HttpSession {
@@ -265,9 +264,8 @@ impl HttpSession {
             Step::Run(commands) => {
                 exchange.replies.clear();
                 exchange.expected = commands.len();
-                let is_typed_write = exchange.is_typed_write();
                 self.exchange = Some(exchange);
-                self.send(cx, commands, is_typed_write);
+                self.send(cx, commands);
             }
             Step::ReadBody { is_awaited } => {
                 self.long_body = LongBody::Admitted;
@@ -319,12 +317,9 @@ impl HttpSession {
     }
 
     /// Runs commands.
-    fn send(&mut self, cx: &mut Cx<'_, Node>, commands: Vec<Command>, is_typed_write: bool) {
+    fn send(&mut self, cx: &mut Cx<'_, Node>, commands: Vec<Command>) {
         if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
             client.modes.format = ReplyFormat::Resp3;
-            if let Some(unconverted) = &mut client.pending.unconverted {
-                unconverted.is_typed_write = is_typed_write;
-            }
         }
         let mut bytes = Vec::new();
         for command in commands {

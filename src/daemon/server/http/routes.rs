@@ -242,10 +242,11 @@ fn put(request: &mut Request, query: &mut Query, key: &[u8]) -> Result<Change, R
     if value_type == Some(ValueType::Json) {
         return DocumentWrite::replacing(key, &request.body, ttl).map(Change::Document);
     }
+    let keeps_document = value_type.is_none() && documents::is_written_back(request);
     Ok(Change::Set {
         value: std::mem::take(&mut request.body),
         ttl,
-        on_document: match documents::is_kept(request, value_type) {
+        on_document: match keeps_document {
             true => OnDocument::Keep,
             false => OnDocument::Overwrite,
         },
@@ -279,10 +280,15 @@ fn post(request: &Request, query: &mut Query, key: &[u8]) -> Result<Change, Resp
         ));
     }
     fields.finish()?;
+    let value_type = documents::value_type(query)?;
+    if value_type == Some(ValueType::Json) {
+        return DocumentWrite::replacing(key, json.get().as_bytes(), ttl).map(Change::Document);
+    }
+    let keeps_document = value_type.is_none() && documents::is_written_back(request);
     Ok(Change::Set {
         value: argument(json).ok_or_else(|| problem(400, EXPECTED))?,
         ttl,
-        on_document: match documents::is_kept(request, documents::value_type(query)?) {
+        on_document: match keeps_document {
             true => OnDocument::KeepAs(json.get().into()),
             false => OnDocument::Overwrite,
         },
