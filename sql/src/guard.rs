@@ -6,6 +6,8 @@
 //! | file | recognised by | in a pattern |
 //! |---|---|---|
 //! | one that the node is configured with, or in such a directory | device and inode, so under every name | skipped |
+//! | the one that the node logs to | the same | skipped |
+//! | the log of any node, also a copy | the line with which a node starts | skipped |
 //! | in the data directory of any node | the file `identity` there | skipped |
 //! | a log segment, snapshot, backup, keyring, RDB or append-only file | its first bytes, also if it is compressed | skipped |
 //! | one that seems to have the secrets of another program or node | its mode, or a line with a key or a password | an error |
@@ -16,6 +18,7 @@
 use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -35,6 +38,8 @@ const IDENTITY: &str = "identity";
 /// Bytes at the start of a file that decide its kind. A key may follow a chain of certificates, and a password the
 /// comments of `redis.conf`.
 const HEAD_BYTES: u64 = 256 << 10;
+/// Those of a file with the name of a table. In a log, warnings about the configuration precede the [`START_LINE`].
+const TABLE_HEAD_BYTES: u64 = 16 << 10;
 /// Those that suffice for [`STORED_DATA`].
 const SIGNATURE_BYTES: u64 = 64;
 /// The permissions of the group and of others.
@@ -49,6 +54,12 @@ static STORED_DATA: LazyLock<Regex> = LazyLock::new(|| {
         r"(#TS:\d+\r\n)?\*2\r\n\$6\r\nSELECT\r\n",
     ];
     Regex::new(&format!(r"(?s-u)\A({})", starts.join("|"))).expect("the pattern is valid")
+});
+
+/// The line that a node logs at its start, as text or as JSON. Its log names the keys and queries of all users.
+static START_LINE: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = r#"(?m-u)^(\[\S+ INFO *\] |\{.*"message":")marline .* listens on .* \(seed "#;
+    Regex::new(pattern).expect("the pattern is valid")
 });
 
 /// A line that begins a private key, sets a password, or defines a user with a password or its hash.
@@ -123,6 +134,12 @@ impl FileId {
         Some(FileId::of(&fs::metadata(path).ok()?))
     }
 
+    /// The file that the node logs to: the engine has inherited its stderr.
+    fn of_log() -> Option<FileId> {
+        let stderr = io::stderr().as_fd().try_clone_to_owned().ok()?;
+        Some(FileId::of(&File::from(stderr).metadata().ok()?))
+    }
+
     fn matching(pattern: &str) -> impl Iterator<Item = FileId> + use<> {
         let paths = glob::glob(pattern).into_iter().flatten();
         paths.flatten().filter_map(FileId::at)
@@ -134,7 +151,7 @@ impl FileId {
 pub struct Guard {
     /// The directories that queries may read, without links.
     allowed: Vec<PathBuf>,
-    /// The patterns of the node's own files and directories, and what they match.
+    /// The patterns of the node's own files and directories, and what they match, with its log.
     patterns: Vec<String>,
     own: HashSet<FileId>,
 }
@@ -146,7 +163,7 @@ impl Guard {
         let own = patterns.iter().flat_map(|it| FileId::matching(it));
         Guard {
             allowed: config.input.iter().flat_map(fs::canonicalize).collect(),
-            own: own.collect(),
+            own: own.chain(FileId::of_log()).collect(),
             patterns,
         }
     }
@@ -185,12 +202,13 @@ impl Guard {
         let metadata = handle.metadata()?;
         let is_table = has_name_of_table(&path);
         let head_bytes = match is_table {
-            true => SIGNATURE_BYTES,
+            true => TABLE_HEAD_BYTES,
             false => HEAD_BYTES,
         };
         let head = stored::head(&path, &handle, head_bytes)?;
         let is_own = self.own.contains(&FileId::of(&metadata));
-        if is_own || is_incomplete(&path) || STORED_DATA.is_match(&head) {
+        let is_of_any_node = STORED_DATA.is_match(&head) || START_LINE.is_match(&head);
+        if is_own || is_of_any_node || is_incomplete(&path) {
             return Err(Refusal::Protected);
         }
         let suspicion = if is_table {

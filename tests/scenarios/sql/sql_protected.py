@@ -112,6 +112,23 @@ def a_restricted_user_reads_no_file_of_the_node_under_any_name():
         eventually(lambda: PROTECTED in str(analyst.call("SQL", "FROM 'added.csv'")), "a new include is readable")
 
 
+@scenario(only_marline=True, seconds=240)
+def the_log_of_a_node_and_its_copies_are_not_read():
+    for log_format in ("text", "json"):
+        with node_in_its_directory("--sql-directories", ".", "--log-format", log_format) as server:
+            log = server.home / "log"
+            eventually(lambda log=log: "listens on" in log.read_text(), "the node has not logged its start")
+            shutil.copy(log, server.home / "other.log")
+            (server.home / "other.log.1.gz").write_bytes(gzip.compress(log.read_bytes()))
+            write(server.home / "web.log", "the server listens on port 80", 0o644)
+            # After a rotation, only the inode shows that this is the log.
+            write(log, CANARY, 0o644)
+            os.link(log, server.home / "linked.log")
+            for name in ("log", "linked.log", "other.log", "other.log.1.gz"):
+                fails(server, f"SELECT * FROM read_lines('{name}')", PROTECTED)
+            equal(rows(ask(server, "SELECT * FROM '*.log'")), [["the server listens on port 80"]], log_format)
+
+
 def reply_or_none(server, *words):
     with contextlib.suppress(OSError, ValueError):
         return server.call(*words, timeout=2)
