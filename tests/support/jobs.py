@@ -18,8 +18,8 @@ def addresses(*nodes):
 class Worker:
     """`marline work`, by default in the directory that has all temporary files."""
 
-    def __init__(self, nodes, name, *program, options=(), cwd=None):
-        self.log = tempfile.TemporaryFile()  # noqa: SIM115 (open as long as the worker runs)
+    def __init__(self, nodes, name, *program, options=(), cwd=None, log=None):
+        self.log = log or tempfile.TemporaryFile()  # noqa: SIM115 (open as long as the worker runs)
         command = [marline_binary(), "work", *addresses(*nodes), name, *options, "--", *program]
         self.process = subprocess.Popen(
             list(map(str, command)),

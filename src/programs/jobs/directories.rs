@@ -5,13 +5,14 @@
 //!
 //! 1. below one of the directories, none of which is `/`;
 //! 2. not below the data directory of a node;
-//! 3. no secret: neither a credential of the worker, nor a private or hidden file, nor one that begins like stored data
-//!    or a key.
+//! 3. no secret: neither a credential or the log of the worker, nor a private or hidden file, nor one that begins like
+//!    stored data or a key, also if it is compressed.
 //!
 //! Errors of the kind [`ErrorKind::InvalidData`] would occur again on every machine.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read, Seek};
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -20,11 +21,14 @@ use rustix::fs::{Mode, OFlags};
 use super::files::is_hidden;
 use super::replies::contains;
 use crate::directory::files::IDENTITY;
+use crate::tools::compression::Compression;
 
 /// The first bytes of a node's logs, snapshots and backups.
 const NODE_MAGICS: [&[u8]; 2] = [b"MARLINEW", b"MARLINEI"];
-/// The first bytes of RDB files.
-const RDB_MAGICS: [&[u8]; 2] = [b"REDIS00", b"VALKEY0"];
+/// The first bytes of RDB files and append-only files.
+const REDIS_MAGICS: [&[u8]; 3] = [b"REDIS00", b"VALKEY0", b"*2\r\n$6\r\nSELECT\r\n"];
+/// The first bytes of a keyring.
+const KEYRING_MAGIC: &[u8] = b"# Marline encryption keys";
 /// Bytes at the beginning of a file that are examined. A private key may follow a chain of certificates.
 const HEAD_BYTES: u64 = 16 << 10;
 /// Opens a directory only to look up names in it, which on Linux needs no permission to list it.
@@ -112,11 +116,15 @@ impl Directories {
         if self.is_credential(&metadata) {
             return Err(refused("it has the credentials of the worker"));
         }
-        let head = read_head(&mut file)?;
-        if begins_with_any(&head, &NODE_MAGICS) || begins_with_any(&head, &RDB_MAGICS) {
+        if is_own_log(&metadata) {
+            return Err(refused("it is the log of the worker"));
+        }
+        let head = read_decompressed_head(&mut file)?;
+        if begins_with_any(&head, &NODE_MAGICS) || begins_with_any(&head, &REDIS_MAGICS) {
             return Err(refused("it has the stored data of a node"));
         }
-        if head.starts_with(b"-----BEGIN ") && contains(&head, b" PRIVATE KEY-----") {
+        let is_pem_key = head.starts_with(b"-----BEGIN ") && contains(&head, b" PRIVATE KEY-----");
+        if is_pem_key || head.starts_with(KEYRING_MAGIC) {
             return Err(refused("it has a private key"));
         }
         if is_private(&metadata) && !self.reads_private_files {
@@ -137,9 +145,7 @@ impl Directories {
     /// Whether a file is one of the credentials, under any of its names.
     fn is_credential(&self, file: &Metadata) -> bool {
         let credentials = self.credentials.iter().map(fs::metadata);
-        credentials
-            .flatten()
-            .any(|it| it.dev() == file.dev() && it.ino() == file.ino())
+        credentials.flatten().any(|it| is_same_file(&it, file))
     }
 
     fn not_found(&self) -> io::Error {
@@ -157,6 +163,17 @@ impl Directories {
 fn refused(cause: &str) -> io::Error {
     let reason = format!("a worker does not read this file: {cause}");
     io::Error::new(ErrorKind::InvalidData, reason)
+}
+
+fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+    one.dev() == other.dev() && one.ino() == other.ino()
+}
+
+/// Whether the worker logs to a file. Its log has messages from the programs of all users' jobs.
+fn is_own_log(file: &Metadata) -> bool {
+    let stderr = io::stderr().as_fd().try_clone_to_owned();
+    let log = stderr.and_then(|it| File::from(it).metadata());
+    log.is_ok_and(|it| is_same_file(&it, file))
 }
 
 /// The path without links of a directory that an option names.
@@ -208,6 +225,22 @@ fn open_without_links(path: &Path) -> io::Result<File> {
 fn read_head(file: &mut File) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     Read::by_ref(file).take(HEAD_BYTES).read_to_end(&mut head)?;
+    file.rewind()?;
+    Ok(head)
+}
+
+/// Reads the first bytes of a file after its decompression, and returns to its beginning.
+fn read_decompressed_head(file: &mut File) -> io::Result<Vec<u8>> {
+    let stored = read_head(file)?;
+    let Some(compression) = Compression::detect(&stored) else {
+        return Ok(stored);
+    };
+    let mut head = Vec::new();
+    // A task gets no further than this, and reports the damage.
+    let _ = compression
+        .decompress(&*file)
+        .take(HEAD_BYTES)
+        .read_to_end(&mut head);
     file.rewind()?;
     Ok(head)
 }

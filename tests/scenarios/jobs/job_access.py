@@ -1,5 +1,6 @@
 """What a user that may start jobs cannot read: other files of a worker's account, and the jobs of other users."""
 
+import gzip
 import os
 import re
 import shutil
@@ -122,6 +123,8 @@ def a_worker_refuses_data_and_secrets_in_its_directory():
         (home / "hard").hardlink_to(log)
         shutil.copyfile(server.data / "identity", home / "copy")
         os.mkfifo(home / "pipe")
+        (home / "dump.rdb.gz").write_bytes(gzip.compress(f"REDIS0011{SECRET}".encode()))
+        (home / "appendonly.aof").write_bytes(encode(["SELECT", "0"]) + encode(["SET", "k", SECRET]))
         always = {
             log: "data directory",
             write(server.data / "notes/text"): "data directory",
@@ -129,6 +132,9 @@ def a_worker_refuses_data_and_secrets_in_its_directory():
             home / "hard": "stored data",
             home / "copy": "stored data",
             write(home / "dump.rdb", f"REDIS0011{SECRET}"): "stored data",
+            home / "dump.rdb.gz": "stored data",
+            home / "appendonly.aof": "stored data",
+            write(home / "keyring", f"# Marline encryption keys.\n{SECRET}\n"): "private key",
             write(home / "key.pem", f"-----BEGIN EC PRIVATE KEY-----\n{SECRET}\n"): "private key",
             write(home / "password"): "credentials of the worker",
             home / "pipe": "not a regular file",
@@ -141,6 +147,13 @@ def a_worker_refuses_data_and_secrets_in_its_directory():
         with Worker([server], "cat", *READER, options=[*login, "--private-files"], cwd=home):
             check_refusals(server, always)
             equal(finish(start([server], "cat", "--input", write(home / "own", "line\n", 0o600)))[0], "line\n")
+
+
+@scenario(only_marline=True, seconds=90)
+def a_worker_refuses_its_own_log(server, tmp_path):
+    path = write(tmp_path / "worker.log")
+    with path.open("a+b") as log, Worker([server], "cat", *READER, cwd=tmp_path, log=log):
+        check_refusals(server, {path: "the log of the worker"})
 
 
 def add_user(node, name, template="ann", prefix=None):
