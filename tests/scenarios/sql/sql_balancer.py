@@ -5,6 +5,7 @@ import os
 import signal
 
 from support.balancer import Balancer, has_sessions
+from support.deployment import Error
 from support.harness import contains, equal, scenario
 from support.resp import encode
 from support.server import eventually
@@ -82,6 +83,7 @@ def query_that_stores_its_result_is_not_repeated(tmp_path):
         with balancer.connect() as client:
             equal(client.call("SET", "n", 1), "OK")
             with lost_during(cluster, client, encode(("SQL", STORING)), "kill"):
+                equal(client.read_reply(), Error("UNKNOWN the connection is being closed"))
                 equal(client.read_to_end(), b"")
         with balancer.connect() as client:
             client.send(b"HELLO LINE\n")
