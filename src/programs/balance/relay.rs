@@ -60,7 +60,7 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     }
     if client.conversation.is_suspended() {
         if (client.conversation).review_suspects(|it| cx.app.nodes.fate(it)) {
-            return failover::close(cx, id, Closure::LostTwice);
+            return give_up(cx, id);
         } else if client.conversation.is_suspended() {
             return pause_client(cx, id);
         }
@@ -319,13 +319,14 @@ pub(super) fn is_late(cx: &Cx<'_, Balancer>, id: ConnId) -> bool {
     since.is_some_and(|since| cx.net.now().saturating_sub(since) >= WAIT)
 }
 
-/// No node has accepted the requests of a client in time.
+/// No node has accepted the requests of a client in time, or none may get them because they may have crashed two.
 pub(super) fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
     client.failing_since = None;
-    if client.conversation.is_suspended() {
+    // Over HTTP only reads are repeated, and each request needs a response.
+    if client.conversation.is_suspended() && client.http.is_none() {
         return failover::close(cx, id, Closure::LostTwice);
     }
     let is_unknown = client.conversation.may_have_written();

@@ -1,5 +1,6 @@
 """A failover is a pause: clients of a surviving node and of the balancer get no error, and everything runs once."""
 
+import concurrent.futures
 import contextlib
 import itertools
 import signal
@@ -427,3 +428,22 @@ def the_restart_of_a_standalone_node_behind_the_balancer_is_a_pause(_server):
                 node.start()
             load.wait_for_progress()
         contains(balancer.get("/metrics")[1], "marline_balancer_repeated")
+
+
+@scenario(only_marline=True, alone=True)
+def a_read_over_http_gets_status_503_after_two_processes_have_ended_with_it(_server):
+    with Server(data="data") as node, Balancer([node]) as balancer, concurrent.futures.ThreadPoolExecutor() as pool:
+        equal(node.call("CLIENT", "PAUSE", 60_000), "OK")
+        response = pool.submit(balancer.get, "/v1/kv/a")
+        for _ in range(2):
+            # With NODES, INFO is not paused.
+            eventually(lambda: b"blocked_clients:1" in node.call("INFO", "CLIENTS", "NODES"), "the read does not wait")
+            # The balancer asks for the id of the process four times a second.
+            time.sleep(1)
+            with standstill(balancer):
+                node.kill()
+                node.start()
+                equal(node.call("CLIENT", "PAUSE", 60_000), "OK")
+        status, text = response.result()
+        equal(status, 503)
+        contains(text, "not executed")
