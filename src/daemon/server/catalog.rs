@@ -149,6 +149,10 @@ fn store(
 
 /// The node has loaded its data, and has found no cluster. Makes the next start notice the loss of the catalog.
 pub(super) fn on_standalone_start(cx: &mut Cx<'_, Node>) {
+    if cx.app.catalog.current.is_empty() {
+        // There is nothing to lose. The first change notes the file.
+        return;
+    }
     let Some(files) = cx.app.engine.snapshots.files().cloned() else {
         return;
     };
