@@ -51,7 +51,7 @@ pub fn spread(ctx: &mut Context<'_, '_, '_>, command: CommandId) -> Flow {
         return Flow::Barrier;
     }
     let request = frames::command(&[PAUSE, &ctx.node.pause_state(ctx.net.now())]);
-    let ok = encoded(ctx.reply.format(), |reply| reply.ok());
+    let ok = encoded(ctx.reply.format(), |reply| reply.simple("OK"));
     match broadcast::send_to_all(ctx, command, request.args(), (0, Vec::new()), Some(ok)) {
         Flow::Pending => Flow::Barrier,
         flow => flow,

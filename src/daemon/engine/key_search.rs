@@ -128,7 +128,7 @@ impl KeySearch {
                 Change::Flush => self.is_outdated = true,
                 Change::FlushDatabase(db) => self.is_outdated |= db == self.db,
                 Change::SwapDatabases(one, other) => {
-                    self.is_outdated |= [one, other].contains(&self.db)
+                    self.is_outdated |= [one, other].contains(&self.db);
                 }
                 // A mark hides or shows all keys of a bundle that moves.
                 Change::Loan(record) if loan::is_of_move(record) => {

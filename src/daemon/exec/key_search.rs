@@ -34,14 +34,14 @@ pub(super) fn start(ctx: &mut Context<'_, '_, '_>, ticket: Ticket, stop: StopFla
     search.used_at = ctx.net.now();
     engine.key_searches.insert(id, search);
     (ctx.net).call_later(Duration::ZERO, move |cx| {
-        continue_task(cx, ticket, stop, id)
+        continue_task(cx, ticket, stop, id);
     });
 }
 
 fn continue_task(cx: &mut Cx<'_, Node>, ticket: Ticket, stop: StopFlag, id: u64) {
     if !stop.is_set() && !advance(cx.app, cx.net.now(), id) {
         (cx.net).call_later(Duration::ZERO, move |cx| {
-            continue_task(cx, ticket, stop, id)
+            continue_task(cx, ticket, stop, id);
         });
         return;
     }
@@ -98,7 +98,7 @@ fn continue_find(cx: &mut Cx<'_, Node>, ticket: Ticket, key: u64) {
         return;
     }
     let reply = encoded(ticket.format, |reply| {
-        put_state(cx.app, ticket.shard, key, reply)
+        put_state(cx.app, ticket.shard, key, reply);
     });
     answer::deliver_long(cx, &ticket, reply);
 }
@@ -133,7 +133,7 @@ pub fn found(ctx: &mut Context<'_, '_, '_>, shard: u16, id: u64, version: u64) -
     let ticket = ctx.reserve_reply(CommandId::Repl, shard);
     let encode = move || encoded(ticket.format, |reply| search.reply(reply));
     (ctx.net).defer_to_thread(encode, move |cx, reply| {
-        answer::deliver_long(cx, &ticket, reply)
+        answer::deliver_long(cx, &ticket, reply);
     });
     Flow::Pending
 }

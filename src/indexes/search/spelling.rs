@@ -118,7 +118,7 @@ impl<'a> Spelling<'a> {
                     _ => own.excluded.push(words.word(option)?),
                 },
                 "DIALECT" | "PARAMS" | "TIMEOUT" | "ALLOWPARTIAL" => {
-                    options.parse(word, &mut words)?
+                    options.parse(word, &mut words)?;
                 }
                 _ => return Err(Error::unknown(word)),
             }

@@ -65,7 +65,7 @@ pub(super) fn read(ctx: &mut Context<'_, '_, '_>, pattern: &[u8]) -> Result<Vec<
     let format = ctx.reply.format();
     match result {
         Ok(parts) => Ok(encoded(format, |reply| {
-            merge::keys(usize::MAX)(parts, reply)
+            merge::keys(usize::MAX)(parts, reply);
         })),
         Err(Interruption::Fails(text)) => Ok(encoded(format, |reply| reply.error_bytes(&text))),
         Err(Interruption::Waits(reason)) => Err(reason),

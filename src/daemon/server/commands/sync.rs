@@ -53,7 +53,7 @@ pub fn sync(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
         Err(text) => cx.net.post(conn, Message::Done(TaskResult::Error(text))),
     };
     (ctx.net).call_later(Duration::ZERO, move |cx| {
-        catch_up::begin(cx, conn, Box::new(send))
+        catch_up::begin(cx, conn, Box::new(send));
     });
     Flow::Later(LateReply::WHEN_DONE)
 }

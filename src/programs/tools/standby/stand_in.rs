@@ -47,7 +47,7 @@ pub(super) fn start(options: &Options, standby: &Site<'_>, record: &Record) -> S
         let sites = (source.clone(), target.clone());
         // The promotion reads all results from the record.
         thread::spawn(move || {
-            drop(Service::new(&serving, sites.0, sites.1, true).repeat_attempts())
+            drop(Service::new(&serving, sites.0, sites.1, true).repeat_attempts());
         });
     }
     thread::spawn(move || Fencer::default().run(source, target, &|| {}));
