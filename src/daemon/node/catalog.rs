@@ -7,6 +7,7 @@ pub mod standby_mark;
 pub mod state;
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use crate::access::users;
 use crate::catalog::{CATALOG_VERSION, Catalog, settings, standby};
@@ -23,6 +24,7 @@ use crate::topology::plan;
 use crate::wire::request::Args;
 
 use super::auth::login::Login;
+use super::clients::answer;
 use super::clients::message::TaskResult;
 use super::peers::frames;
 use super::{Node, functions};
@@ -192,7 +194,10 @@ impl Node {
     fn close_blocked_writers(&self, net: &mut Net<'_, Node>) {
         for (&conn, command) in &self.waiting.blocked.commands {
             if table::spec(command.ticket.command).is(flag::WRITE) {
-                net.abort(conn);
+                // Not at once: a change of the catalog may be applied in the middle of a reply.
+                net.call_later(Duration::ZERO, move |cx| {
+                    answer::disconnect(cx.app, &mut cx.net, conn);
+                });
             }
         }
     }

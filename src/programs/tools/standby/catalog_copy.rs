@@ -20,10 +20,11 @@ const SOURCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the standby is read while the source does not change, and how soon a rejected command is repeated.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
 /// The shared settings that describe the machines, the network or the operation of one site. All others are copied.
-const SITE_SETTINGS: [&str; 18] = [
+const SITE_SETTINGS: [&str; 19] = [
     "activedefrag",
     "backup-max-age",
     "client-output-limit",
+    "client-push-limit",
     "client-query-buffer-limit",
     "election-timeout",
     "keep-history",
