@@ -7,6 +7,7 @@ use super::definition::{Definition, Filter};
 use super::document::{Cold, Document, Source};
 use super::error::{Error, Result, at_most, shown};
 use super::limits::{Allowance, LONG_BYTES, VALUE_BYTES_MAX};
+use super::long_documents::is_tested_before_commit;
 use super::schema::{Field, Flag, Type};
 use super::text;
 use super::vector::Space;
@@ -83,6 +84,14 @@ pub(super) struct Extractor<'a> {
 
 fn invalid(text: impl std::fmt::Display) -> Error {
     Error::new("VALUE_BAD", text)
+}
+
+/// Reports a limit that a document has exceeded as an invalid value, which fails no query.
+fn too_costly(limit: &Error) -> Error {
+    invalid(format_args!(
+        "The document is too costly for the index: {}",
+        limit.0
+    ))
 }
 
 impl<'d> Values<'d> {
@@ -260,6 +269,17 @@ impl<'a> Extractor<'a> {
             })
     }
 
+    /// The reason to report for a document of which a field has failed with `error`.
+    ///
+    /// A document [beyond a limit](Error::is_beyond_limit) fails all queries of its index. That is allowed only if the
+    /// leader refuses to write it: otherwise any writer could make the index unusable.
+    fn failure(&self, key: &[u8], document: &dyn Document, error: Error) -> Error {
+        if error.is_beyond_limit() && !is_tested_before_commit(self.definition, key, document) {
+            return too_costly(&error);
+        }
+        error
+    }
+
     pub(super) fn extract<'d>(
         &'d self,
         key: &[u8],
@@ -270,19 +290,20 @@ impl<'a> Extractor<'a> {
         if let Some(filter) = &definition.filter {
             match self.passes(filter, key, document) {
                 Ok(true) => {}
-                // The document might pass the filter.
-                Err(error) if error.is_beyond_limit() => return Err(Some((0, error))),
+                // The document might pass the filter, so it is reported. It might not, so DD must not delete it.
+                Err(error) if error.is_beyond_limit() => return Err(Some((0, too_costly(&error)))),
                 Ok(false) | Err(_) => return Err(None),
             }
         }
         for (at, (field, source)) in definition.fields.iter().zip(&self.sources).enumerate() {
-            let values = Values::of(field, source, document).map_err(|error| Some((at, error)))?;
+            let exclude = |error| Some((at, self.failure(key, document, error)));
+            let values = Values::of(field, source, document).map_err(exclude)?;
             let total = at_most(
                 "The length of the indexed values",
                 bytes + values.bytes(),
                 VALUE_BYTES_MAX,
             );
-            bytes = total.map_err(|error| Some((at, error)))?;
+            bytes = total.map_err(exclude)?;
             fields.push(values);
         }
         let setting = |name: &Option<Vec<u8>>| {

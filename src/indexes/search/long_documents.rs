@@ -21,6 +21,9 @@ pub(super) const PIECE_WORDS: usize = 16 << 10;
 
 /// No count exceeds so many times the [bound](build_bytes) for short documents.
 const BOUND_FACTOR: usize = 4;
+/// Above this [bound](build_bytes), the leader tests a document against the limits. The values of a FLOAT64 vector have
+/// twice the bytes of their bound.
+const UNTESTED_BOUND_MAX: usize = BUILD_COPIES * (VALUE_BYTES_MAX / 2);
 /// The most bytes of a term and its first posting in a run, besides its text.
 const RUN_TERM_BYTES: usize = 32;
 /// The bytes of a further position.
@@ -130,6 +133,16 @@ pub(super) fn is_long(bound: usize) -> bool {
     bound > BUILD_COPIES * LONG_BYTES
 }
 
+/// Whether the leader extracts the values of a hot document before the commit, and refuses it if they exceed a limit.
+/// For all other documents, that would slow down ordinary writes.
+pub(super) fn is_tested_before_commit(
+    definition: &Definition,
+    key: &[u8],
+    document: &dyn Document,
+) -> bool {
+    document.bytes() > LONG_BYTES && build_bytes(definition, key, document) > UNTESTED_BOUND_MAX
+}
+
 /// Counts the memory for the build of a document. `fits` tests whether so many bytes may be allocated for the count.
 pub(super) fn count(
     definition: &Definition,
@@ -172,7 +185,7 @@ pub(super) fn count(
 }
 
 /// What the build of a document takes if it is long; otherwise nothing. Its words are counted, in at most `room` bytes,
-/// only if a quick estimate exceeds `estimate_max`. A cold one is read for that; if that fails, so does its build.
+/// only if a quick estimate exceeds `estimate_max`. A cold one is read first; if that fails, so does its build.
 pub fn need(
     definition: &Definition,
     key: &[u8],
@@ -180,11 +193,13 @@ pub fn need(
     room: usize,
     estimate_max: usize,
 ) -> Need {
-    // Only the count finds an oversized document. The values of a FLOAT64 vector have twice the bytes of their bound.
-    let estimate_max = estimate_max.min(BOUND_FACTOR * BUILD_COPIES * (VALUE_BYTES_MAX / 2));
+    // Only the count finds an oversized document.
+    let estimate_max = estimate_max.min(BOUND_FACTOR * UNTESTED_BOUND_MAX);
+    // The bound of a cold document counts a value once, although several fields may index it.
+    let may_estimate = document.cold().is_none();
     match build_bytes(definition, key, document) {
         bound if !is_long(bound) => Need::default(),
-        bound if BOUND_FACTOR * bound <= estimate_max => Need {
+        bound if may_estimate && BOUND_FACTOR * bound <= estimate_max => Need {
             reserved: BOUND_FACTOR * bound,
             ..Need::default()
         },

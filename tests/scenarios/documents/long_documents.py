@@ -144,6 +144,29 @@ def all_queries_fail_until_a_document_that_does_not_fit_is_changed_or_gone():
         expect(client, ("KEYS *", [b"outside"]))
 
 
+@scenario(only_marline=True, seconds=120)
+def an_accepted_document_beyond_a_limit_is_an_invalid_value_and_fails_no_query(server):
+    nested = "[" * 100 + "1" + "]" * 100
+    by_path = "ON JSON PREFIX 1 d: SCHEMA $..*..*..*..*..* AS n NUMERIC"
+    by_filter = "ON JSON PREFIX 1 d: FILTER !exists(@n) SCHEMA $..*..*..*..*..* AS n NUMERIC"
+    by_fields = "PREFIX 1 d: SCHEMA " + " ".join(f"g AS g{it} TAG" for it in range(400))
+    small_json = ("JSON.SET", "d:small", "$", "1")
+    for definition, small, costly in (
+        (by_path, small_json, ("JSON.SET", "d:costly", "$", nested)),
+        (by_path, small_json, ("JSON.SET", "d:costly", "$", f'[{nested},"{"x" * 300_000}"]')),
+        (by_filter, small_json, ("JSON.SET", "d:costly", "$", nested)),
+        (by_fields, ("HSET", "d:small", "g", "x"), ("HSET", "d:costly", "g", "x" * 200_000)),
+    ):
+        expect(server, ("FLUSHALL", "OK"), (f"FT.CREATE texts {definition}", "OK"))
+        for command in (small, costly):
+            check(server.call(*command, timeout=60) in ("OK", 1), definition[:60])
+        equal(found(server, "*"), [b"d:small"], definition[:60])
+        count, error, key = index_errors(server)
+        equal([count, key], [1, b"d:costly"])
+        contains(error.decode(), "too costly for the index")
+        expect(server, ("FT.DROPINDEX texts DD", "OK"), ("KEYS *", [b"d:costly"]))
+
+
 def check_oversized(node):
     """An index takes at most 64 MiB from one document. This one has nine fields with the same 8 MiB."""
     text, named = "x" * (8 << 20), Error("SEARCH_LIMIT_OVER The values of 'd:long'")

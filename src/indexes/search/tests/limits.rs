@@ -69,15 +69,13 @@ fn a_reply_is_complete_or_an_error() {
 }
 
 #[test]
-fn a_query_fails_if_a_path_of_the_index_is_too_costly_for_a_document() {
+fn a_short_document_that_is_too_costly_for_a_path_is_reported_as_invalid() {
     let nested = format!("{}1{}", "[".repeat(100), "]".repeat(100));
     let index = index("ON JSON SCHEMA $..*..*..*..* AS n NUMERIC", &["1", &nested]);
-    let error = ask(&index, "FT.SEARCH i * NOCONTENT");
-    assert!(
-        error.starts_with("SEARCH_LIMIT_OVER The values of 'b'"),
-        "{error}"
-    );
+    assert_eq!(ask(&index, "FT.SEARCH i * NOCONTENT"), "1 a");
     assert_eq!(ask(&index, "FT.SEARCH i * NOCONTENT ALLOWPARTIAL"), "1 a");
+    let info = ask(&index, "FT.INFO i");
+    assert!(info.contains("too costly for the index"), "{info}");
 }
 
 #[test]
