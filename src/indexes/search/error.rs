@@ -74,6 +74,14 @@ impl Error {
         Error(text.into())
     }
 
+    /// The same error for a command that has no option ALLOWPARTIAL: an [omission](Self::omission) does not advise it.
+    pub fn without_partial_advice(self) -> Error {
+        match self.0.strip_suffix(", or query with ALLOWPARTIAL") {
+            Some(text) => Error(text.to_owned().into()),
+            None => self,
+        }
+    }
+
     pub(super) fn new(code: &str, text: impl Display) -> Error {
         Error(format!("SEARCH_{code} {text}").into())
     }

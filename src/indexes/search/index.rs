@@ -160,12 +160,18 @@ impl View {
     }
 }
 
-/// Returns a function that tests whether queries would find a key with a value at a time. It reads a cold
-/// one, and returns false if that fails.
+/// Returns a function that tests whether a key with a value belongs to an index at a time: queries would find it, or
+/// fail because it exceeds a limit. It reads a cold value, and returns false if that fails.
 pub fn membership(definition: &Definition, at_ms: u64) -> impl Fn(&[u8], &dyn Document) -> bool {
     let extractor = Extractor::new(definition);
     let is_indexed = move |key: &[u8], document: &dyn Document| {
-        Opened::of(key, document).is_ok_and(|it| extractor.extract(key, &*it).is_ok())
+        let Ok(opened) = Opened::of(key, document) else {
+            return false;
+        };
+        let Err(exclusion) = extractor.extract(key, &*opened) else {
+            return true;
+        };
+        exclusion.is_some_and(|(_, error)| error.is_beyond_limit())
     };
     move |key, document| match document.whole_until_ms() < at_ms {
         true => document.at(at_ms).is_some_and(|it| is_indexed(key, &*it)),
@@ -273,15 +279,15 @@ impl Index {
         }
     }
 
-    /// Whether queries find a key, if a segment has its last write. This reads no value.
+    /// Whether queries find a key, if a segment has its last write and does not omit it. This reads no value.
     pub fn finds(&self, key: &[u8]) -> Option<bool> {
         let mut backlog = self.build.iter().map(|it| &it.frozen).chain([&self.tail]);
         if backlog.any(|all| all.get(key).is_some_and(|it| !it.is_relocation)) {
             return None;
         }
         let (part, doc) = self.parts.iter().find_map(|it| Some((it, it.find(key)?)))?;
-        let is_left_out = part.left_out().any(|it| it.0 == doc);
-        (!is_left_out).then(|| !part.segment.excluded.contains(doc))
+        let is_omitted = part.omitted().any(|it| it == doc);
+        (!is_omitted).then(|| !part.segment.excluded.contains(doc))
     }
 
     /// Its memory, without that of running jobs.

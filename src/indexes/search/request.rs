@@ -281,7 +281,10 @@ impl<'a> Request<'a> {
             if !options.allows_partial
                 && let Some(error) = parts.iter().find_map(Part::omission_error)
             {
-                return Err(error);
+                return Err(match self.work {
+                    Work::Tags(_) => error.without_partial_advice(),
+                    _ => error,
+                });
             }
         }
         let columns = parts.iter().map(|it| it.segment.columns.len());

@@ -181,9 +181,42 @@ def check_oversized(node):
     equal(found(node, "needle"), [b"d:small"])
 
 
+def check_drop_with_oversized(node, short_documents):
+    """The index has the nine fields of `check_oversized`."""
+    schema = " ".join(f"t AS t{it} TEXT" for it in range(9))
+    equal(node.call("HSET", "d:long", "t", "x" * (8 << 20), timeout=120), 1)
+    with node.connect() as client:
+        expect(client, *((f"HSET d:{it} t needle", 1) for it in range(short_documents)))
+        expect(
+            client, ("HSET d:invalid n word", 1), (f"FT.CREATE texts PREFIX 1 d: SCHEMA {schema} g TAG n NUMERIC", "OK")
+        )
+        contains(str(found(node, "needle")), "ALLOWPARTIAL")
+        # Neither command has that option, and the transaction deletes nothing.
+        for error in (client.call("FT.TAGVALS", "texts", "g"), *transaction(client, "FT.DROPINDEX texts DD")):
+            contains(str(error), "The values of 'd:long' exceed a limit")
+            check("ALLOWPARTIAL" not in str(error), error)
+        expect(client, ("DBSIZE", short_documents + 2))
+        equal(node.call("FT.DROPINDEX", "texts", "DD", timeout=120), "OK")
+        expect(client, ("KEYS *", [b"d:invalid"]), ("FT._LIST", []), ("DEL d:invalid", 1))
+
+
 @scenario(only_marline=True, seconds=300)
 def a_document_beyond_the_limit_of_values_is_refused_or_named(server):
     check_oversized(server)
+
+
+@scenario(only_marline=True, seconds=300)
+def dropping_an_index_deletes_a_document_beyond_the_limit_of_values(server):
+    for short_documents in (1, 1000):
+        check_drop_with_oversized(server, short_documents)
+
+
+@scenario(only_marline=True, seconds=400)
+def dropping_an_index_deletes_a_document_beyond_the_limit_of_values_in_any_shard():
+    with Cluster() as cluster:
+        moves.move(cluster.nodes[0], "SPREAD", "d:", "FORCE")
+        for short_documents in (1, 1500):
+            check_drop_with_oversized(cluster.nodes[1], short_documents)
 
 
 @scenario(only_marline=True, seconds=400)

@@ -217,8 +217,10 @@ pub(super) fn define(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<()
             b"0",
             most.as_bytes(),
         ];
+        // Outside of transactions and scripts, the purge has deleted the documents for which this would fail.
+        let outcome = query(ctx, OwnedArgs::from_iter(words).args(), ReplyFormat::Resp2);
         let Outcome::Complete(Answer::Array(found)) =
-            query(ctx, OwnedArgs::from_iter(words).args(), ReplyFormat::Resp2)?
+            outcome.map_err(Error::without_partial_advice)?
         else {
             unreachable!("FT.SEARCH replies with an array");
         };

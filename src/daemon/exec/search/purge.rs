@@ -232,9 +232,9 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
         .remove(&place)
         .filter(|it| Arc::ptr_eq(&it.definition, definition));
     let (count, is_scanned) = store.documents_max(ctx.db, definition);
-    // The query of the last unit would fail for a document that is left out.
-    let lacks_memory = is_starved || store.has_left_out(ctx.db, definition);
-    if count <= LEFT_MAX && !lacks_memory && known.as_ref().is_none_or(|it| it.cursor == 0) {
+    // The query of the last unit would fail for an omitted document, so the purge has to delete it.
+    let query_would_fail = is_starved || store.has_omitted(ctx.db, definition);
+    if count <= LEFT_MAX && !query_would_fail && known.as_ref().is_none_or(|it| it.cursor == 0) {
         return 0;
     }
     let mut purge = known.unwrap_or_else(|| Purge {
@@ -257,8 +257,8 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
     purges.insert(place, purge);
     // Without the index, the last unit would scan all keys at once.
     let awaits_scan = !is_scanned && may_scan;
-    // It would also lack the memory for documents whose deletion the index has not seen yet.
-    let awaits_commit = lacks_memory && store.has_unseen_writes(ctx.db, definition);
+    // It would also fail for documents whose deletion the index has not seen yet.
+    let awaits_commit = query_would_fail && store.has_unseen_writes(ctx.db, definition);
     if has_passes || awaits_scan || awaits_commit {
         token
     } else {

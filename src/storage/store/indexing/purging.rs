@@ -46,11 +46,11 @@ impl Databases {
         (count.unwrap_or(dict.keys()), count.is_some())
     }
 
-    /// Whether an index lacks the memory for one of its documents.
-    pub fn has_left_out(&self, db: u8, definition: &Definition) -> bool {
+    /// Whether the queries of an index fail, because a document lacks memory or exceeds a limit.
+    pub fn has_omitted(&self, db: u8, definition: &Definition) -> bool {
         let indexing = self.get(db).and_then(|it| it.dict.indexing.as_ref());
         let index = indexing.and_then(|it| it.scanned(definition));
-        index.is_some_and(|it| it.left_out().next().is_some())
+        index.is_some_and(|it| it.omitted().next().is_some())
     }
 
     /// Whether a key of an index has a write that is not committed, or not captured.
