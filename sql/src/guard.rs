@@ -13,64 +13,25 @@
 //! | one that seems to have the secrets of another program or node | its mode, or a line with a key or a password | an error |
 //!
 //! The last kind may be data after all, and a result must not silently lack its rows. A file with the name of a table is
-//! never of that kind.
+//! of that kind only if it is in the format PEM. [`protected`] examines the contents, as for the workers of jobs.
 
 use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
-use marline_reader::options::Format;
-use regex::bytes::Regex;
+use marline_reader::protected::{self, Protected};
 
 use crate::config::Config;
-use crate::files;
 use crate::text::stored;
 
 /// The beginning and the end of the name of an incomplete result. Those of the node's tools have them too.
 pub const INCOMPLETE_PREFIX: &str = ".marline-";
 pub const INCOMPLETE_SUFFIX: &str = ".tmp";
-/// The file that every data directory has.
-const IDENTITY: &str = "identity";
-/// Bytes at the start of a file that decide its kind. A key may follow a chain of certificates, and a password the
-/// comments of `redis.conf`.
-const HEAD_BYTES: u64 = 256 << 10;
-/// Those of a file with the name of a table. In a log, warnings about the configuration precede the [`START_LINE`].
-const TABLE_HEAD_BYTES: u64 = 16 << 10;
-/// Those that suffice for [`STORED_DATA`].
-const SIGNATURE_BYTES: u64 = 64;
 /// The permissions of the group and of others.
 const SHARED_MODE: u32 = 0o077;
-
-/// The start of a file of Marline with its kind and format, of a keyring, of an RDB file, or of an append-only file.
-static STORED_DATA: LazyLock<Regex> = LazyLock::new(|| {
-    let starts = [
-        r"MARLINE[A-Z].\x00",
-        r"# Marline encryption keys",
-        r"(REDIS\d{4}|VALKEY\d{3})[\x80-\xff]",
-        r"(#TS:\d+\r\n)?\*2\r\n\$6\r\nSELECT\r\n",
-    ];
-    Regex::new(&format!(r"(?s-u)\A({})", starts.join("|"))).expect("the pattern is valid")
-});
-
-/// The line that a node logs at its start, as text or as JSON. Its log names the keys and queries of all users.
-static START_LINE: LazyLock<Regex> = LazyLock::new(|| {
-    let pattern = r#"(?m-u)^(\[\S+ INFO *\] |\{.*"message":")marline .* listens on .* \(seed "#;
-    Regex::new(pattern).expect("the pattern is valid")
-});
-
-/// A line that begins a private key, sets a password, or defines a user with a password or its hash.
-static SECRET_LINE: LazyLock<Regex> = LazyLock::new(|| {
-    let lines = [
-        r"-----BEGIN [A-Z ]*PRIVATE KEY-----",
-        r"(requirepass|masterauth|primaryauth)[ \t]+\S",
-        r"user[ \t].*[ \t](.?>\S|#[0-9a-f]{64})",
-    ];
-    Regex::new(&format!(r"(?m-u)^[ \t]*({})", lines.join("|"))).expect("the pattern is valid")
-});
 
 /// Why a query may not read a file.
 #[derive(Debug)]
@@ -200,26 +161,24 @@ impl Guard {
         // The path may lead to another file by now, so all further checks examine the open one.
         let handle = File::open(&path)?;
         let metadata = handle.metadata()?;
-        let is_table = has_name_of_table(&path);
-        let head_bytes = match is_table {
-            true => TABLE_HEAD_BYTES,
-            false => HEAD_BYTES,
-        };
-        let head = stored::head(&path, &handle, head_bytes)?;
+        let head = stored::head(&path, &handle, protected::head_bytes(&path))?;
         let is_own = self.own.contains(&FileId::of(&metadata));
-        let is_of_any_node = STORED_DATA.is_match(&head) || START_LINE.is_match(&head);
-        if is_own || is_of_any_node || is_incomplete(&path) {
+        if is_own || is_incomplete(&path) {
             return Err(Refusal::Protected);
         }
-        let suspicion = if is_table {
-            None
-        } else if SECRET_LINE.is_match(&head) {
-            Some("it has a line with a private key or a password")
-        } else if metadata.mode() & SHARED_MODE == 0 {
+        let is_private = metadata.mode() & SHARED_MODE == 0;
+        let suspicion = match protected::recognise(&path, &head) {
+            Some(Protected::StoredData | Protected::Keyring | Protected::NodeLog) => {
+                return Err(Refusal::Protected);
+            }
+            Some(Protected::PrivateKey | Protected::Password) => {
+                Some("it has a line with a private key or a password")
+            }
             // Marline demands this mode of its secret files, and nothing else distinguishes a password from a text.
-            Some("only its owner has access to it")
-        } else {
-            None
+            None if is_private && !protected::has_name_of_table(&path) => {
+                Some("only its owner has access to it")
+            }
+            None => None,
         };
         Ok(Some(Permitted {
             path,
@@ -241,30 +200,12 @@ impl Guard {
 
     /// Whether a path leads to a file or directory of this node, or to the data directory of any node.
     fn is_protected(&self, path: &Path) -> bool {
-        FileId::at(path).is_some_and(|it| self.own.contains(&it)) || is_data_directory(path)
+        FileId::at(path).is_some_and(|it| self.own.contains(&it))
+            || protected::is_data_directory(path)
     }
-}
-
-fn is_data_directory(path: &Path) -> bool {
-    let identity = path.join(IDENTITY);
-    if !identity.is_file() {
-        return false;
-    }
-    let mut head = Vec::new();
-    let read = File::open(identity).and_then(|it| it.take(SIGNATURE_BYTES).read_to_end(&mut head));
-    // The identity of a node with another account is unreadable.
-    read.is_err() || STORED_DATA.is_match(&head)
 }
 
 fn is_incomplete(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.starts_with(INCOMPLETE_PREFIX) && name.ends_with(INCOMPLETE_SUFFIX)
-}
-
-/// Whether the name is that of CSV, JSON, Parquet or a log, such as `access.log.2.gz` or `access.log-20260101`.
-fn has_name_of_table(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let mut extensions = name.split('.').skip(1);
-    let is_log = extensions.any(|it| it == "log" || it.starts_with("log-"));
-    is_log || stored::format(path) != Format::Lines || files::extension(path) == "parquet"
 }

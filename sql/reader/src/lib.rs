@@ -6,6 +6,7 @@
 //! ```
 //!
 //! The layout of a file and the types of its columns follow from its bytes and the [`options`], never from a query.
+//! [`protected`] recognises the files that are no input, because they have stored data or secrets.
 
 mod buffer;
 pub mod chooser;
@@ -20,6 +21,7 @@ pub mod meaning;
 pub mod naming;
 pub mod options;
 pub mod profile;
+pub mod protected;
 pub mod reading;
 pub mod records;
 mod sniff;

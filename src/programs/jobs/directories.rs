@@ -5,8 +5,8 @@
 //!
 //! 1. below one of the directories, none of which is `/`;
 //! 2. not below the data directory of a node;
-//! 3. no secret: neither a credential or the log of the worker, nor a private or hidden file, nor one that begins like
-//!    stored data or a key, also if it is compressed.
+//! 3. no secret: neither a credential or the log of the worker, nor a private or hidden file, nor one with
+//!    [protected] contents, also if it is compressed.
 //!
 //! Errors of the kind [`ErrorKind::InvalidData`] would occur again on every machine.
 
@@ -16,21 +16,12 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use marline_reader::protected::{self, Protected};
 use rustix::fs::{Mode, OFlags};
 
 use super::files::is_hidden;
-use super::replies::contains;
-use crate::directory::files::IDENTITY;
 use crate::tools::compression::Compression;
 
-/// The first bytes of a node's logs, snapshots and backups.
-const NODE_MAGICS: [&[u8]; 2] = [b"MARLINEW", b"MARLINEI"];
-/// The first bytes of RDB files and append-only files.
-const REDIS_MAGICS: [&[u8]; 3] = [b"REDIS00", b"VALKEY0", b"*2\r\n$6\r\nSELECT\r\n"];
-/// The first bytes of a keyring.
-const KEYRING_MAGIC: &[u8] = b"# Marline encryption keys";
-/// Bytes at the beginning of a file that are examined. A private key may follow a chain of certificates.
-const HEAD_BYTES: u64 = 16 << 10;
 /// Opens a directory only to look up names in it, which on Linux needs no permission to list it.
 #[cfg(target_os = "linux")]
 const FOR_LOOKUP: OFlags = OFlags::PATH;
@@ -119,13 +110,16 @@ impl Directories {
         if is_own_log(&metadata) {
             return Err(refused("it is the log of the worker"));
         }
-        let head = read_decompressed_head(&mut file)?;
-        if begins_with_any(&head, &NODE_MAGICS) || begins_with_any(&head, &REDIS_MAGICS) {
-            return Err(refused("it has the stored data of a node"));
-        }
-        let is_pem_key = head.starts_with(b"-----BEGIN ") && contains(&head, b" PRIVATE KEY-----");
-        if is_pem_key || head.starts_with(KEYRING_MAGIC) {
-            return Err(refused("it has a private key"));
+        let head = read_decompressed_head(&mut file, protected::head_bytes(&path))?;
+        if let Some(contents) = protected::recognise(&path, &head) {
+            return Err(refused(match contents {
+                Protected::StoredData => "it has the stored data of a node",
+                Protected::NodeLog => "it is the log of a node",
+                Protected::Keyring | Protected::PrivateKey => "it has a private key",
+                Protected::Password => {
+                    "a line has a password; if it is an input, end its name with .csv, .json or .log"
+                }
+            }));
         }
         if is_private(&metadata) && !self.reads_private_files {
             return Err(refused(&format!(
@@ -195,14 +189,7 @@ fn named_root(name: &str) -> io::Result<PathBuf> {
 
 /// Whether a path without links is the data directory of a node, or below one.
 fn is_in_data_directory(path: &Path) -> bool {
-    path.ancestors().any(|directory| {
-        let identity = directory.join(IDENTITY);
-        // An identity that cannot be read may be that of a node with another account.
-        identity.is_file()
-            && File::open(&identity)
-                .and_then(|mut file| read_head(&mut file))
-                .map_or(true, |head| begins_with_any(&head, &NODE_MAGICS))
-    })
+    path.ancestors().any(protected::is_data_directory)
 }
 
 /// Opens an absolute path, and fails if a part of it has become a link since it was resolved.
@@ -221,32 +208,21 @@ fn open_without_links(path: &Path) -> io::Result<File> {
     Ok(rustix::fs::openat(&directory, name, for_file, Mode::empty())?.into())
 }
 
-/// Reads the first bytes of a file, and returns to its beginning.
-fn read_head(file: &mut File) -> io::Result<Vec<u8>> {
+/// Reads up to `bytes` bytes from the start of a file after its decompression, and returns to its beginning.
+fn read_decompressed_head(file: &mut File, bytes: u64) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
-    Read::by_ref(file).take(HEAD_BYTES).read_to_end(&mut head)?;
+    Read::by_ref(file).take(bytes).read_to_end(&mut head)?;
     file.rewind()?;
+    if let Some(compression) = Compression::detect(&head) {
+        head.clear();
+        // A task gets no further than this, and reports the damage.
+        let _ = compression
+            .decompress(&*file)
+            .take(bytes)
+            .read_to_end(&mut head);
+        file.rewind()?;
+    }
     Ok(head)
-}
-
-/// Reads the first bytes of a file after its decompression, and returns to its beginning.
-fn read_decompressed_head(file: &mut File) -> io::Result<Vec<u8>> {
-    let stored = read_head(file)?;
-    let Some(compression) = Compression::detect(&stored) else {
-        return Ok(stored);
-    };
-    let mut head = Vec::new();
-    // A task gets no further than this, and reports the damage.
-    let _ = compression
-        .decompress(&*file)
-        .take(HEAD_BYTES)
-        .read_to_end(&mut head);
-    file.rewind()?;
-    Ok(head)
-}
-
-fn begins_with_any(head: &[u8], magics: &[&[u8]]) -> bool {
-    magics.iter().any(|magic| head.starts_with(magic))
 }
 
 /// Whether only its owner may read a file, or root and one group. A node accepts passwords and keys only in such files,

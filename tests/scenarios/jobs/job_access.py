@@ -123,7 +123,9 @@ def a_worker_refuses_data_and_secrets_in_its_directory():
         (home / "hard").hardlink_to(log)
         shutil.copyfile(server.data / "identity", home / "copy")
         os.mkfifo(home / "pipe")
-        (home / "dump.rdb.gz").write_bytes(gzip.compress(f"REDIS0011{SECRET}".encode()))
+        dump = b"REDIS0011\xfa" + SECRET.encode()
+        (home / "dump.rdb").write_bytes(dump)
+        (home / "dump.rdb.gz").write_bytes(gzip.compress(dump))
         (home / "appendonly.aof").write_bytes(encode(["SELECT", "0"]) + encode(["SET", "k", SECRET]))
         always = {
             log: "data directory",
@@ -131,7 +133,7 @@ def a_worker_refuses_data_and_secrets_in_its_directory():
             home / "link": "data directory",
             home / "hard": "stored data",
             home / "copy": "stored data",
-            write(home / "dump.rdb", f"REDIS0011{SECRET}"): "stored data",
+            home / "dump.rdb": "stored data",
             home / "dump.rdb.gz": "stored data",
             home / "appendonly.aof": "stored data",
             write(home / "keyring", f"# Marline encryption keys.\n{SECRET}\n"): "private key",
@@ -147,6 +149,44 @@ def a_worker_refuses_data_and_secrets_in_its_directory():
         with Worker([server], "cat", *READER, options=[*login, "--private-files"], cwd=home):
             check_refusals(server, always)
             equal(finish(start([server], "cat", "--input", write(home / "own", "line\n", 0o600)))[0], "line\n")
+
+
+@scenario(only_marline=True, seconds=90)
+def a_worker_refuses_the_secrets_and_logs_of_other_programs_and_reads_ordinary_texts(server, tmp_path):
+    key = f"-----BEGIN PRIVATE KEY-----\n{SECRET}\n"
+    reasons = {
+        write(tmp_path / "redis.conf", "# a comment\n" * 10_000 + f"requirepass {SECRET}\n"): "has a password",
+        write(tmp_path / "replica.conf", f"  masterauth\t{SECRET}\r\n"): "has a password",
+        write(tmp_path / "users.acl", f"user app on >{SECRET} ~* +@all\n"): "has a password",
+        write(tmp_path / "quoted.acl", f'user app on ">{SECRET}"\n'): "has a password",
+        write(tmp_path / "hashes.acl", f"user app on #{'5e' * 32} ~*\n"): "has a password",
+        write(tmp_path / "preface.pem", f"Bag Attributes\n    localKeyID: 01\n{key}"): "private key",
+        write(tmp_path / "key.csv", key): "private key",
+    }
+    for name, content in {
+        "valkey.rdb": b"VALKEY080\xfa",
+        "stamped.aof": b"#TS:1700000000\r\n" + encode(["SELECT", "0"]),
+    }.items():
+        (tmp_path / name).write_bytes(content + SECRET.encode())
+        reasons[tmp_path / name] = "stored data"
+    for log_format in ("text", "json"):
+        with Server(options=["--log-format", log_format]) as other:
+            eventually(lambda other=other: "listens on" in other.process_log(), "the node has not logged its start")
+            log = write(tmp_path / f"{log_format}.log", other.process_log())
+        rotated = tmp_path / f"{log_format}.log.1.gz"
+        rotated.write_bytes(gzip.compress(log.read_bytes()))
+        reasons |= dict.fromkeys([log, rotated], "the log of a node")
+    ordinary = {
+        "notes": "user ann has logged in\nuser bob ->home\nuser count > 5\n# requirepass foobared\nrequirepass\n",
+        "chat.log.1": "user ann said >hello\n[12:00:00 INFO ] the server listens on port 80\n",
+        "users.CSV": "MARLINE,name\nuser ann >bob,1\n",
+        "products": "REDIS0011,a product code\n",
+        "certificate.pem": "-----BEGIN CERTIFICATE-----\n",
+    }
+    with Worker([server], "cat", *READER, cwd=tmp_path):
+        check_refusals(server, reasons)
+        for name, text in ordinary.items():
+            equal(finish(start([server], "cat", "--input", write(tmp_path / name, text)))[0], text, name)
 
 
 @scenario(only_marline=True, seconds=90)
