@@ -442,6 +442,15 @@ impl Queue {
             .map(drop)
     }
 
+    /// Removes an entry whose job is [damaged](super::replies::is_damaged_job), and so cannot record a result for it.
+    pub(super) fn abandon(&mut self, program: &str, claim: &Claim) -> Result<(), Error> {
+        let (entry, _) = &claim.entry;
+        let key = tasks_key(program);
+        log::warn!("removing the entry {entry} of {key}: a key of its job is damaged");
+        self.eval(scripts::REMOVE_ENTRY, &[&key], &[entry.as_bytes()])
+            .map(drop)
+    }
+
     /// Renews the leases of running tasks. Returns the entries that belong to others, or to a cancelled job.
     pub(super) fn renew(&mut self, program: &str, leases: &[Lease]) -> Result<Vec<String>, Error> {
         let mut keys = vec![tasks_key(program)];

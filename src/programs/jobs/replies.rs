@@ -22,6 +22,18 @@ pub(super) fn is_temporary_reply(text: &[u8]) -> bool {
     classify(text) != ErrorClass::Rejected && !is_denied
 }
 
+/// Whether an error shows that a key of a job has another type, or a value that the scripts cannot change. Every worker
+/// would get it again, unlike an error about its own permissions.
+pub(super) fn is_damaged_job(text: &[u8]) -> bool {
+    let causes = [
+        "WRONGTYPE",
+        "hash value is not an integer",
+        "would overflow",
+        "exhausted the last possible ID",
+    ];
+    causes.iter().any(|cause| contains(text, cause.as_bytes()))
+}
+
 pub(super) fn contains(text: &[u8], word: &[u8]) -> bool {
     memchr::memmem::find(text, word).is_some()
 }

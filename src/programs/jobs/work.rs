@@ -17,6 +17,7 @@ use super::directories::{Directories, TaskFile};
 use super::input::Input;
 use super::program::{self, Finished, Outcome, Program};
 use super::queue::{Claim, Lease, Output, Queue, Task};
+use super::replies::is_damaged_job;
 use super::submit::start_reduce;
 use super::{Failure, arguments, source, streams, texts};
 use crate::client::builder::Builder;
@@ -246,8 +247,15 @@ impl Worker {
             if self.is_stopped.load(Ordering::Relaxed) {
                 break;
             }
-            let result = self.run_task(&claim, consumer, &mut queue);
+            let mut result = self.run_task(&claim, consumer, &mut queue);
             self.running().remove(consumer);
+            // The owner of a job can overwrite its keys. Workers would then take the entry over for ever.
+            if let Err(error @ Error::Rejected { text, .. }) = &result
+                && is_damaged_job(text)
+            {
+                log::warn!("{error}");
+                result = queue.abandon(&self.name, &claim).map(|()| None);
+            }
             match result {
                 // The lease ends, and the task is repeated.
                 Err(error @ Error::Rejected { .. }) => log::error!("{error}"),

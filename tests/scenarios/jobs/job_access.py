@@ -196,6 +196,27 @@ def a_worker_refuses_its_own_log(server, tmp_path):
         check_refusals(server, {path: "the log of the worker"})
 
 
+@scenario(only_marline=True, seconds=90)
+def workers_remove_the_entries_of_a_job_whose_keys_are_damaged(server):
+    succeeds, fails = ["lines", "line\n"], ["keys", "k"]
+    for job, task, kind, command in (
+        ("cat-job", succeeds, "job", ["SET", "text"]),
+        ("cat-inputs", succeeds, "inputs", ["SET", "text"]),
+        ("cat-results", succeeds, "results", ["SET", "text"]),
+        ("cat-log", fails, "log", ["SET", "text"]),
+        ("cat-counter", fails, "job", ["HSET", "failures:0", "text"]),
+        ("cat-overflow", fails, "job", ["HSET", "failures:0", 2**63 - 1]),
+    ):
+        store_job(server, job, task)
+        server.call(command[0], f"marline:{kind}:{{cat}}:{job}", *command[1:])
+    store_job(server, "cat-intact", succeeds)
+    with Worker([server], "cat", "cat", options=["--slots", 1]) as worker:
+        contains(outcome(server, "cat-intact")[0], "line")
+        equal(server.call("XLEN", TASKS), 0)
+        equal(server.call("XPENDING", TASKS, "workers")[0], 0)
+        equal(worker.text().count("a key of its job is damaged"), 6)
+
+
 def add_user(node, name, template="ann", prefix=None):
     """Creates a user with the rules of the manual, and returns the options of its login."""
     rules = re.search(f"^ACL SETUSER {template} (.*)", (ROOT / "docs/processing.md").read_text(), re.MULTILINE)[1]
