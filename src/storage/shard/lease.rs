@@ -8,8 +8,8 @@
 //! campaigns for that long. So no other leader can be elected before the first voter of the answering majority is free
 //! to vote, and it was bound at least from the *start* of the round on. Clocks drift: the lease is shorter by 5 %.
 //!
-//! *A process can stall at any instruction*, so each time is read on its safe side. A round starts before its heartbeats
-//! are sent, a promise after its heartbeat has arrived, and a read is checked with a time after its own arrival.
+//! *A process can stall at any instruction*, so each time is read on its safe side. A round starts before its
+//! heartbeats are sent, a promise after its heartbeat has arrived, and a read is checked with a time after its arrival.
 //!
 //! *Promises are short while rounds are answered soon*, because the followers of a leader that has died wait for their
 //! end. A leader that finds a round late asks for long ones, so that its reads do not wait.
