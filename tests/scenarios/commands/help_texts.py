@@ -60,7 +60,7 @@ def each_option_is_in_one_group_and_the_common_ones_come_first(server):
     equal(options["Common options"][:5], ["port", "bind", "data", "cluster", "join"])
     equal(options.get("Other options"), None, "options without a group in src/process/help.rs")
     in_manual = re.findall(r"(?m)^\.B --(.+)", run(server.binary, "manual").replace("\\-", "-"))
-    flags = ["config", "default-data", "print-config", "check-config", "help", "version"]
+    flags = ["config", "default-data", "print-config", "check-config", "skip-redis-files", "help", "version"]
     equal(sorted(name for names in options.values() for name in names), sorted(in_manual + flags))
     check(re.search(r"--port VALUE +port to listen on; .* \(default 8001\)\n", text), text)
     check(re.search(r"--insecure \[yes\|no\] +accept clients", text), text)
