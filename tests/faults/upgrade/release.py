@@ -8,7 +8,7 @@ import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "marline/releases"
-# The releases whose clusters are upgraded under load: the first with clusters, and protocols 12, 13 and 16 to 22.
+# The releases whose clusters are upgraded under load: the first with clusters, protocols 12, 13, 16 to 22, and 29.
 UPGRADED = (
     "1480b58",
     "4d173b0",
@@ -20,6 +20,7 @@ UPGRADED = (
     "46a1e976",
     "2693065e",
     "04fa9beb",
+    "ce59005b",
 )
 # The tests need the behaviour of a release, not its speed. Optimisation would take most of the build's time.
 UNOPTIMISED = {"CARGO_PROFILE_RELEASE_OPT_LEVEL": "0", "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "4"}
