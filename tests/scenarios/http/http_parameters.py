@@ -128,6 +128,16 @@ def names_that_begin_with_an_underscore_and_parameters_of_probes_are_ignored(ser
 
 
 @scenario(only_marline=True, quick=True)
+def a_star_in_any_line_of_if_none_match_keeps_a_lock(server):
+    equal(server.call("SET", "k", "owner"), "OK")
+    for first in ("*", '"other"'):
+        with head(server, 1, f"If-None-Match: {first}", "If-None-Match: *") as client:
+            client.sendall(b"x")
+            equal(status(client), 412, first)
+    equal(server.call("GET", "k"), b"owner")
+
+
+@scenario(only_marline=True, quick=True)
 def a_request_selects_its_database(server):
     client = Client(server)
     equal(client.send("PUT", "/v1/kv/k?db=2", "two", If_None_Match="*")[0], 204)
@@ -135,7 +145,7 @@ def a_request_selects_its_database(server):
     equal(client.json("GET", "/v1/keys?db=2")[1]["keys"], ["k"])
     equal(client.json("POST", "/v1/commands?db=2&readonly=true", [["GET", "k"]]), (200, ["two"]))
     equal([client.send("DELETE", f"/v1/kv/k?db={db}")[0] for db in (0, 16, "x", -1, "2&db=1")], [404, *[400] * 4])
-    equal([client.send("GET", f"/v1/kv/k{query}")[0] for query in ("", "?db=", "?db=00")], [404] * 3)
+    equal([client.send("GET", f"/v1/kv/k{query}")[0] for query in ("", "?db=", "?db=00")], [404, 400, 404])
     equal(server.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-select"), "OK")
     limited = Client(server, basic("app", "secret"))
     equal([limited.send("PUT", f"/v1/kv/k?db={db}", "x")[0] for db in (2, 0)], [403, 204])

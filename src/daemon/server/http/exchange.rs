@@ -404,12 +404,11 @@ pub fn version(value: &[u8]) -> Option<String> {
 /// Whether a list of versions contains that of a value. `weak`: the prefix of weak versions if they count, else empty.
 fn matches(list: &str, present: Option<&[u8]>, weak: &str) -> bool {
     let version = present.and_then(version);
-    match list.trim() {
+    // A repeated header has been joined to one list, so `*` may be any of its items.
+    list.split(',').any(|item| match item.trim() {
         "*" => present.is_some(),
-        list => list
-            .split(',')
-            .any(|item| Some(item.trim().trim_start_matches(weak)) == version.as_deref()),
-    }
+        tag => Some(tag.trim_start_matches(weak)) == version.as_deref(),
+    })
 }
 
 impl KeyAction {

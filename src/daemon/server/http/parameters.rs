@@ -100,7 +100,7 @@ impl Query {
         if WITHOUT_DATABASE.contains(&request.path.as_str()) {
             return Ok(None);
         }
-        let Some(text) = self.take("db").filter(|text| !text.is_empty()) else {
+        let Some(text) = self.take("db") else {
             return Ok(None);
         };
         match String::from_utf8_lossy(&text).parse() {
