@@ -255,10 +255,17 @@ fn reject_in_place_of_member(
     let may_write = spec.is(flag::WRITE)
         || spec.id == CommandId::Exec
         || matches!(spec.effect, Effect::Write | Effect::Message);
-    let reads =
-        spec.is(flag::READONLY) || spec.is_script() || matches!(spec.effect, Effect::Subscription);
+    let reads = spec.is(flag::READONLY)
+        || spec.is_script()
+        || spec.id == CommandId::Sql
+        || matches!(spec.effect, Effect::Subscription);
+    // Its file would pass for a copy of the cluster, and could replace a real one.
+    let copies_all = matches!(
+        spec.id,
+        CommandId::Backup | CommandId::Sync | CommandId::FunctionDump
+    );
     // Keys that clients have written before the first call of a member exist nowhere else, so they stay readable.
-    let is_refused = may_write || reads && ctx.node.engine.keyspace.is_empty();
+    let is_refused = may_write || copies_all || reads && ctx.node.engine.keyspace.is_empty();
     if !is_refused || ctx.client().peer.is_some() {
         return None;
     }

@@ -69,6 +69,11 @@ def the_first_node_refuses_commands_after_losing_its_disk_until_it_joins():
             wait_for_refusal(first)
             for command in (["SET", "a", 2], ["DEL", "a"], ["DBSIZE"], ["EVAL", "return 1", 0], ["SUBSCRIBE", "news"]):
                 contains(str(first.call(*command)), NO_MEMBER)
+            for command in (["BACKUP", "empty"], ["SYNC"], ["FUNCTION", "DUMP"], ["SQL", "SELECT 1"]):
+                contains(str(first.call(*command)), NO_MEMBER)
+            for name, file in (("backup", first.home / "empty.bak"), ("export", first.home / "empty.rdb")):
+                contains(str(tool(name, first.address, file, code=1)), "this node is not the member")
+                equal(file.exists(), False, f"{file} exists")
             contains(first.call("INFO").decode(), "marline_ready:0")
             contains(first.call("INFO", "NODES").decode(), "Failing: this node is not the member")
             equal(put(first), 503, "status of a write over HTTP")
