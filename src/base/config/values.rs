@@ -27,6 +27,18 @@ const CLIENT_MEMORY: &str = "maxmemory-clients";
 pub const DEFAULT_DATA: &str = "default-data";
 /// The flag with which a new node starts although the files of Redis have keys.
 pub const SKIP_REDIS_FILES: &str = "skip-redis-files";
+/// The options whose empty value leaves a node without a login or without encryption.
+const PROTECTIONS: [&str; 9] = [
+    "backup-keys",
+    "cluster-secret-file",
+    "encryption-keys",
+    "password-file",
+    "tls-ca",
+    "tls-cert",
+    "tls-key",
+    "token-keys",
+    "users",
+];
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -460,6 +472,13 @@ impl Values {
                 false => text.clone(),
             };
             let value = content.split(['\r', '\n']).next().unwrap_or("");
+            // A template with an unset parameter gives an empty variable, which takes precedence over the file.
+            let is_protection =
+                table::find(&name).is_some_and(|(_, it)| PROTECTIONS.contains(&it.name));
+            if is_protection && value.trim().is_empty() {
+                let reason = "the value is empty, which would remove this protection: set the variable, or unset it";
+                return Err(invalid(&name, reason.to_owned()));
+            }
             match renamed::option(&name) {
                 Some(_) => with_old_names.push((name, value.to_owned(), origin)),
                 None => self.set(&name, value, origin)?,

@@ -186,6 +186,9 @@ def misspelt_names_are_reported_and_kubernetes_variables_are_not(server):
         ("MARLINE_DATA_DIR", "canary", "unknown variable"),
         ("MARLINE_NAME", "canary", "unknown variable"),
         ("MARLINE_ENCRYPTION_KEYS", os.fsdecode(b"canary\xff"), "not UTF-8"),
+        ("MARLINE_ENCRYPTION_KEYS", "", "the value is empty"),
+        ("MARLINE_PASSWORD_FILE", "", "the value is empty"),
+        ("MARLINE_TLS_CERT", " ", "the value is empty"),
     ):
         for args in (["--check-config"], ["--port", 0]):
             code, output, messages = marline(home, *args, **{name: value})
