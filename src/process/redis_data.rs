@@ -135,6 +135,14 @@ fn instructions(
         start = without_flag(start, "--port", true);
         start.extend(["--port".to_owned(), spare_port.to_string()]);
         node = address(spare_port);
+        // These do not follow the port, and the import would overwrite what applications write there.
+        for (option, closed) in [("unix-socket", ""), ("http-port", "0")] {
+            if !["", closed].contains(&values.get(option)) {
+                let flag = format!("--{option}");
+                start = without_flag(start, &flag, true);
+                start.extend([flag, closed.to_owned()]);
+            }
+        }
     }
     let start: Vec<String> = start.iter().map(|it| word(it)).collect();
     let mut commands = vec![format!(
@@ -177,7 +185,9 @@ fn instructions(
     if moves_node {
         text += "Then stop these servers, and start the node as before. ";
     }
-    text + &format!("To begin without these data, start it once with --{SKIP_REDIS_FILES}.")
+    // Only a data directory records that the node has started before.
+    let once = if options.data.is_some() { " once" } else { "" };
+    text + &format!("To begin without these data, start it{once} with --{SKIP_REDIS_FILES}.")
 }
 
 /// A command line without a flag and its value.

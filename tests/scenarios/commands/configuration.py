@@ -255,7 +255,7 @@ def follow_instructions(home, messages, environment):
 def the_first_start_beside_the_data_of_redis_names_an_import_that_works(_server):
     for environment, text, commands, name in (
         (REDIS_8, "dbfilename 'my keys.rdb'\ndir old", ["SET k v", "SAVE"], "old/my keys.rdb"),
-        (VALKEY, "rdbcompression no", ["SET k v", "SAVE"], "dump.rdb"),
+        (VALKEY, "rdbcompression no\nunixsocket app.sock\nunixsocketperm 700", ["SET k v", "SAVE"], "dump.rdb"),
         (REDIS_8, "appendonly yes\nappendfsync always", ["SET k old", "SAVE", "SET k v"], "appendonlydir"),
     ):
         # The import uses the port + 1000.
@@ -272,6 +272,7 @@ def the_first_start_beside_the_data_of_redis_names_an_import_that_works(_server)
             contains(messages, f"{node.home / name} has data of Redis")
         equal(marline(node.home / "empty", "--config", "../node.conf")[0], 78, "exit code in another directory")
         equal(sorted(node.home.rglob("*")), before)
+        equal("--unix-socket '' " in messages, "unixsocket" in text, "the socket is closed during the import")
         follow_instructions(node.home, messages, environment)
         with node:
             equal(node.call("GET", "k"), b"v")
