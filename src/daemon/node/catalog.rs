@@ -147,7 +147,8 @@ impl Node {
             self.fence_standby_services(net);
             self.expect_standby_reports(net.now());
         }
-        if self.catalog.has_been_current {
+        // The settings of a standby come from its source, whose operator has not chosen to give up this node's options.
+        if self.catalog.has_been_current && !self.catalog.is_standby {
             let names = settings::newly_set(&before.settings, &catalog.settings);
             self.catalog.set_since_start.extend(names);
         }

@@ -118,6 +118,18 @@ def settings_that_change_replies_and_tables_are_copied_but_no_sizes():
 
 
 @scenario(only_marline=True, seconds=120)
+def a_standby_keeps_the_noeviction_of_its_start():
+    with durable() as source, durable("--maxmemory-policy", "noeviction") as target:
+        equal(source.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"), "OK")
+        with service([source], [target]) as running:
+            running.wait_for()
+            # A round copies the settings in the order of their names.
+            equal(source.call("CONFIG", "SET", "search-default-dialect", "2"), "OK")
+            eventually(lambda: setting(target, "search-default-dialect") == "2", "no setting is copied", 30)
+            equal(setting(target, "maxmemory-policy"), "noeviction")
+
+
+@scenario(only_marline=True, seconds=120)
 def users_that_the_service_may_not_read_are_a_warning_until_it_may():
     with durable() as source, durable() as target:
         set_user(source, "app", "on >secret +ping")

@@ -27,7 +27,8 @@ pub(super) fn run(files: &Files) -> Result<(), String> {
     }
     catalog_file::write(disk, &mut (files.entropy)(), &Catalog::default()).map_err(failed)?;
     print(
-        "dropped the catalog: unless its options name users, the node now starts without a password",
+        "dropped the catalog: unless its options name users, the node now starts without a password. If the \
+         promotion of a standby had fenced it, it accepts writes again",
     );
     Ok(())
 }
