@@ -148,7 +148,8 @@ fn send_across(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
 }
 
 /// Keeps a write from running. A program gets no reply before its connection is closed: unlike after an error, it then
-/// sends the write to another node.
+/// sends the write to another node. After an earlier write of the same pipeline it gets an
+/// [error](crate::node::clients::closing), because it would send that one again too.
 #[cold]
 fn refuse_while_stopping(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Flow {
     if answer::disconnects_if_unknown(ctx.node, ctx.conn) && !ctx.client().is_guarded() {

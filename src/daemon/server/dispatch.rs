@@ -104,17 +104,23 @@ fn check_and_run(
     client.connection.active = now;
     client.connection.last_command = Some(spec.id);
     let (modes, is_plain, guard) = (client.modes, client.is_plain(), client.connection.guard);
+    let is_write = writes_when_run(client, spec);
     (ctx.request.client, ctx.request.follows_write) = (client.id, client.pending.has_writes);
     (ctx.db, ctx.request.acks_on_leader) = (modes.db, modes.ack_on_leader);
     if ctx.node.waiting.pause.is_some() && is_paused(ctx, spec, args) {
         return Flow::Waits(Reason::Pause);
     }
     (ctx.request.bytes, ctx.request.guard) = (request_bytes, guard);
+    // A request with an id is executed once, however often it is sent.
+    let may_write_twice = is_write && ctx.request.id.is_none();
     let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
     let flow = match is_plain {
         true => run(ctx, spec, args),
         false => run_with_modes(ctx, spec, args),
     };
+    if !flow.is_retried() {
+        ctx.client().pending.pipeline.on_request(may_write_twice);
+    }
     if audit::is_audited(spec) && !flow.is_retried() {
         audit::command(ctx, spec, args);
     }
@@ -122,6 +128,17 @@ fn check_and_run(
         add_syntax(ctx, args, before);
     }
     flow
+}
+
+/// Whether a request of a client may change keys or publish now. Queued commands do that with their EXEC.
+#[inline]
+fn writes_when_run(client: &Client, spec: &CommandSpec) -> bool {
+    let writes = |spec: &CommandSpec| matches!(spec.effect, Effect::Write | Effect::Message);
+    let Some(transaction) = &client.transaction else {
+        return writes(spec);
+    };
+    let is_write = |queued: &OwnedArgs| resolve::command(queued.args()).is_some_and(writes);
+    spec.id == CommandId::Exec && transaction.queued.iter().any(is_write)
 }
 
 /// Runs a request of a balancer that needs no permission of its own: the commands that it contains are checked.

@@ -6,7 +6,7 @@
 //!     │  the command waits (WAIT, DEBUG SLEEP)  ──▶ Waiting   ── reply sent ────▶ Open
 //!     │  the request waits, having done nothing ──▶ Held      ── resumed ───────▶ Open
 //!     │  must run after the pending replies     ──▶ Draining  ── replies sent ──▶ Open
-//!     │  disconnected with a pending write      ──▶ Refusing  ── input ends ────▶ Closing
+//!     │  disconnected amid a writing pipeline   ──▶ Refusing  ── input ends ────▶ Closing
 //!     └─ QUIT, a protocol error, end of input   ──▶ Closing
 //! ```
 //!
@@ -129,7 +129,7 @@ impl Session {
         let conn = cx.net.id();
         client_memory::evict(cx.app, &mut cx.net);
         self.check_congestion(cx.net.is_congested());
-        let client = cx.app.clients.get(conn);
+        let client = cx.app.clients.get_mut(conn);
         let Some(client) = client.filter(|_| !cx.net.is_disconnecting()) else {
             return input.len();
         };
@@ -138,6 +138,8 @@ impl Session {
             self.phase = Phase::Held;
             return 0;
         }
+        // If a command disconnects its own client, errors must not take the place of the replies of this run.
+        client.pending.has_kept_input = false;
         let format = client.modes.format;
         let mut out = std::mem::take(&mut cx.app.scratch.replies);
         let reply = cx.app.reply(&mut out, format, 2).sharing();
@@ -477,6 +479,7 @@ impl Session {
         if let Some(client) = cx.app.clients.get_mut(conn) {
             let input = self.input.as_ref();
             client.connection.input_bytes = input.map_or(0, |input| input.bytes.len());
+            client.pending.has_kept_input = input.is_some();
         }
     }
 
@@ -588,6 +591,11 @@ impl Protocol<Node> for Session {
             return self.refuse_requests(cx);
         }
         let is_between = self.phase == Phase::Open && self.input.is_none();
+        if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
+            let pending = &mut client.pending;
+            let is_idle = is_between && pending.count == 0;
+            pending.pipeline.on_input(cx.net.now(), is_idle, data.len());
+        }
         if self.phase == Phase::Closing || !notices::accepts_input(cx, data, is_between) {
             return self.phase = Phase::Closing;
         } else if !is_between {

@@ -165,6 +165,8 @@ impl Protocol<Balancer> for ClientProtocol {
             return;
         };
         let mut kept = std::mem::take(&mut self.input);
+        let continues_request = !kept.is_empty();
+        (client.conversation).on_input(self.received_at, continues_request, data.len());
         if !kept.is_empty() {
             kept.extend_from_slice(data);
         }

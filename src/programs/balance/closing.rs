@@ -1,4 +1,4 @@
-//! The [last replies](crate::order::closing) to a client that is disconnected while a write has no reply.
+//! The [last replies](crate::order::closing) to a client that is disconnected amid a pipeline with a write.
 
 use crate::order::closing::{DELAY_NANOS_MAX, QUIET};
 use crate::reactor::app::Cx;
@@ -16,10 +16,10 @@ fn gets_errors(app: &Balancer, client: &Client) -> bool {
     app.limits.answers_before_closing
         && client.http.is_none()
         && !upstream.is_some_and(|it| it.is_streaming)
-        && client.conversation.has_unanswered_write()
+        && client.conversation.needs_errors(client.input_bytes > 0)
 }
 
-/// Disconnects a client, after errors for its requests if one of them may have written. No further request is sent.
+/// Disconnects a client, after errors for its requests if their pipeline may have written. No further request is sent.
 /// The caller raises the fence.
 pub(super) fn begin(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let gets_errors = (cx.app.clients.get(&id)).is_some_and(|it| gets_errors(cx.app, it));
@@ -61,7 +61,7 @@ fn finish_when_quiet(cx: &mut Cx<'_, Balancer>, id: ConnId, before: Option<usize
     disconnect(cx, id);
 }
 
-/// Before the balancer exits: sends the errors to all clients whose writes have no reply.
+/// Before the balancer exits: sends the errors to all clients whose pipelines write and lack a reply.
 pub fn finish_all(cx: &mut Cx<'_, Balancer>) {
     let writers = (cx.app.clients.iter()).filter(|(_, it)| gets_errors(cx.app, it));
     for (&id, client) in writers {

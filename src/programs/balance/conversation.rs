@@ -32,6 +32,7 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::command::id::CommandId;
 use crate::command::{parse, resolve};
 use crate::order::Order;
+use crate::order::closing::Pipeline;
 use crate::order::outcome::Outcome;
 use crate::order::progress::Progress;
 use crate::reactor::timer::Nanos;
@@ -156,6 +157,8 @@ pub struct Conversation {
     subscriptions: Subscriptions,
     /// Whether it has got every message.
     pub delivery: Delivery,
+    /// The answered requests that the client has sent together with the present ones.
+    answered: Pipeline,
     /// The nodes that its requests may have crashed.
     suspects: Vec<Suspect>,
     /// Answered requests that prepare the next ones: WATCH, MULTI and its commands, CLIENT CACHING.
@@ -531,6 +534,7 @@ impl Conversation {
             return;
         };
         self.sent.remove(&request);
+        self.note_answered(&request);
         self.format_changes -= usize::from(request.may_change_format);
         self.standing.routed_reads -= usize::from(request.is_routed_read());
         let before = self.prepared.len();

@@ -499,8 +499,9 @@ pub(super) fn reject(cx: &mut Cx<'_, Balancer>, key: usize, reply: &[u8]) {
         let is_early = client.conversation.is_idle() && !client.conversation.is_raw();
         if is_early && reply.starts_with(b"-DENIED ") {
             client.connects_on_demand = true;
-        } else if client.conversation.has_unanswered_write() {
-            // The client would take `reply` for the result of a write that another node may have executed.
+        } else if client.conversation.needs_errors(client.input_bytes > 0) {
+            // The client would take `reply` for the result of a write that another node may have executed, or repeat
+            // its whole pipeline.
             closing::begin(cx, id);
             raise_fence(cx);
         } else {

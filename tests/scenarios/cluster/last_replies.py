@@ -48,6 +48,24 @@ def redis_py_does_not_repeat_a_write_while_both_followers_stall(_server):
         equal({int(leader.call("GET", key) or 0) for key in cases} - {0, 1}, set())
 
 
+@scenario(only_marline=True, counts_writes=True, seconds=60, loopback=LOOPBACK)
+def redis_py_does_not_repeat_the_answered_write_of_a_pipeline_whose_read_is_pending(_server):
+    with balanced_cluster(shards=1) as (cluster, balancer), concurrent.futures.ThreadPoolExecutor() as pool:
+        leader = cluster.busiest_leader()
+        equal(leader.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all"), "OK")
+        for entrance in (leader, balancer):
+            key = f"n{entrance.port}"
+            client = redis.Redis(port=entrance.port, username="app", password="secret", socket_timeout=30)
+            # WAIT asks for more replicas than there are.
+            commands = client.pipeline(transaction=False).incr(key).wait(9, 5_000).get(key)
+            replies = pool.submit(commands.execute)
+            eventually(lambda: b"cmd=wait" in leader.call("CLIENT", "LIST"), "the pipeline does not wait")
+            leader.call("CLIENT", "KILL", "USER", "app")
+            with pytest.raises(redis.ResponseError, match="the connection is being closed"):
+                replies.result()
+            equal(leader.call("GET", key), b"1")
+
+
 @scenario(only_marline=True, seconds=120, alone=True)
 def a_subscriber_of_the_balancer_gets_each_message_once_while_its_node_stops(_server):
     with balanced_cluster(shards=1) as (cluster, balancer), balancer.connect() as subscriber:

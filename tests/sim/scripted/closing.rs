@@ -148,3 +148,74 @@ fn a_node_that_stops_answers_the_writes_whose_leader_is_silent() {
     world.stop(follower);
     assert_eq!(last_words(&mut world, client), ["-UNKNOWN"]);
 }
+
+/// What the clients of the leader and of the balancer get if they are killed after the reply to `first`, while a read
+/// waits. `is_pipelined`: they have sent both together.
+fn killed_during_read(first: &str, is_pipelined: bool) -> [Vec<String>; 2] {
+    // It waits for more replicas than there are.
+    const READS: &str = "WAIT 9 0\nGET n";
+    let mut world = cluster(DEFAULT);
+    let leader = world.leader(0).unwrap();
+    let rule = "ACL SETUSER app on nopass ~* +@all";
+    assert_eq!(world.request(leader, rule), "OK");
+    let clients = clients(&mut world);
+    for client in clients {
+        world.send(client, "AUTH app any");
+        assert_eq!(world.wait_for_line(client, WAIT).unwrap(), "+OK");
+        match is_pipelined {
+            true => world.send(client, &format!("{first}\n{READS}")),
+            false => world.send(client, first),
+        }
+        assert!(world.wait_for_line(client, WAIT).unwrap().starts_with(':'));
+        if !is_pipelined {
+            world.send(client, READS);
+        }
+    }
+    world.run_for(Duration::from_millis(100));
+    assert_eq!(world.request(leader, "CLIENT KILL USER app"), "2");
+    clients.map(|client| last_words(&mut world, client))
+}
+
+#[test]
+fn reads_get_errors_after_an_answered_write_of_their_pipeline() {
+    for words in killed_during_read("INCR n", true) {
+        assert_eq!(words, ["-TRYAGAIN", "-TRYAGAIN"]);
+    }
+}
+
+#[test]
+fn a_pipeline_that_only_reads_is_only_closed() {
+    for (first, is_pipelined) in [("EXISTS n", true), ("INCR n", false)] {
+        for words in killed_during_read(first, is_pipelined) {
+            assert!(words.is_empty(), "{first}: {words:?}");
+        }
+    }
+}
+
+#[test]
+fn a_write_that_a_stop_holds_gets_an_error_only_after_a_write_of_its_pipeline() {
+    for (first, expected) in [
+        ("INCR n", &[":1", "-TRYAGAIN", "-TRYAGAIN"][..]),
+        ("EXISTS n", &[":0"]),
+    ] {
+        let mut world = cluster(DEFAULT);
+        let follower = followers(&world)[0];
+        let client = world.connect_silently(follower);
+        world.run_for(Duration::from_millis(100));
+        // A forwarded write keeps the node from exiting, so it reaches the phase in which it holds writes.
+        let slow = world.connect_silently(follower);
+        world.stop(follower);
+        world.run_for(Duration::from_millis(1_200));
+        world.send(client, &format!("{first}\nDEBUG SLEEP 0.6\nINCR n\nGET n"));
+        world.run_for(Duration::from_millis(100));
+        world.clog(
+            world.leader(0).unwrap(),
+            follower,
+            Duration::from_millis(1_200),
+        );
+        world.send(slow, "INCR other");
+        let mut words = last_words(&mut world, client);
+        assert_eq!(words.remove(1), "+OK");
+        assert_eq!(words, expected);
+    }
+}

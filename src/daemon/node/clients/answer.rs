@@ -477,9 +477,9 @@ pub fn dismiss(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     disconnect(node, net, conn);
 }
 
-/// Closes the connection of a client that must get no further message: at once, unless it waits only for its writes.
+/// Closes the connection of a client that must get no further message: at once, unless it only lacks its errors.
 pub fn revoke(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
-    match net.out_len_of(conn) == 0 && closing::has_unanswered_write(node, conn) {
+    match net.out_len_of(conn) == 0 && closing::needs_errors(node, conn) {
         true => disconnect(node, net, conn),
         false => net.abort(conn),
     }
@@ -496,12 +496,13 @@ pub fn kill(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     let is_told =
         client.is_some_and(|it| it.connection.is_proxied && it.pending.unconverted.is_none());
     let unsent = net.out_len_of(conn) + client.map_or(0, |it| it.pending.queue.bytes());
+    let lacks_replies = unsent > 0 || closing::needs_errors(node, conn);
     if is_told {
         closing::mark_if_answered(node, net, conn);
         net.write_to(conn, &marks_of(node, conn).of_kill());
         net.lose(conn);
-    } else if (1..=KILLED_UNSENT_BYTES_MAX).contains(&unsent) {
-        // Without the reply to a write that was executed, its library would send it again.
+    } else if lacks_replies && unsent <= KILLED_UNSENT_BYTES_MAX {
+        // Without all replies to a pipeline, its library would send the writes that were executed again.
         disconnect(node, net, conn);
     } else {
         net.abort(conn);

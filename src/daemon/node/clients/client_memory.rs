@@ -81,7 +81,7 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
         node.metrics.stats.evicted_clients += 1;
         // Unsent replies must free their memory at once.
         let needs_notice = node.clients.get(conn).is_some_and(Client::is_guarded)
-            || closing::has_unanswered_write(node, conn);
+            || closing::needs_errors(node, conn);
         match needs_notice && net.out_len_of(conn) == 0 {
             true => answer::kill(node, net, conn),
             false => net.abort(conn),

@@ -1,4 +1,4 @@
-//! The [last replies](crate::order::closing) to a client that is disconnected while a write has no reply.
+//! The [last replies](crate::order::closing) to a client that is disconnected amid a pipeline with a write.
 //!
 //! ```text
 //!   begin ─▶ errors for the pending commands ─▶ the session refuses its remaining requests ─▶ finish: sent, closed
@@ -32,13 +32,15 @@ pub fn has_begun(node: &Node, net: &Net<'_, Node>, conn: ConnId) -> bool {
     net.is_disconnecting_of(conn) || client.is_some_and(|it| it.pending.last_replies.is_some())
 }
 
-/// What each pending number of a client stands for. It is empty if the client gets no errors before a disconnect.
-fn unanswered(node: &Node, client: &Client) -> Vec<Unanswered> {
+/// Whether a client may get errors before a disconnect at all.
+fn accepts_errors(node: &Node, client: &Client) -> bool {
     // A balancer repeats the requests or answers them itself, and a front end has its own protocol.
     let is_direct = client.connection.guard.is_none() && client.pending.unconverted.is_none();
-    if !is_direct || !node.config.options.answers_before_closing {
-        return Vec::new();
-    }
+    is_direct && node.config.options.answers_before_closing
+}
+
+/// What each pending number of a client stands for, and then the command in which its session waits.
+fn unanswered(node: &Node, client: &Client) -> Vec<Unanswered> {
     let queue = &client.pending.queue;
     let blocked = node.waiting.blocked.commands.get(&client.conn);
     let kind = |(number, place): (u64, Place)| {
@@ -50,12 +52,33 @@ fn unanswered(node: &Node, client: &Client) -> Vec<Unanswered> {
             kind => kind,
         }
     };
-    queue.places().map(kind).collect()
+    let mut kinds: Vec<Unanswered> = queue.places().map(kind).collect();
+    if client.is_waiting {
+        // It may have sent the beginning of its reply, which no error can follow.
+        kinds.push(Unanswered::Blocking);
+    }
+    kinds
+}
+
+/// How many of the [`unanswered`] commands of a client get a reply before a disconnect; `None`: it is only closed.
+fn answered_count(node: &Node, client: &Client, kinds: &[Unanswered]) -> Option<usize> {
+    if !accepts_errors(node, client) {
+        return None;
+    }
+    let lacks_reply = !kinds.is_empty() || client.pending.has_kept_input;
+    let follows_write = lacks_reply && client.pending.pipeline.has_write();
+    closing::answered_count(kinds, follows_write)
 }
 
 /// Whether a client would get errors if it were disconnected now.
-pub fn has_unanswered_write(node: &Node, conn: ConnId) -> bool {
+pub fn needs_errors(node: &Node, conn: ConnId) -> bool {
     let client = node.clients.get(conn);
+    client.is_some_and(|it| answered_count(node, it, &unanswered(node, it)).is_some())
+}
+
+/// Whether `UNKNOWN` would be among those errors.
+pub fn has_unanswered_write(node: &Node, conn: ConnId) -> bool {
+    let client = node.clients.get(conn).filter(|it| accepts_errors(node, it));
     client.is_some_and(|it| unanswered(node, it).contains(&Unanswered::Write))
 }
 
@@ -85,7 +108,7 @@ fn error(client: &Client, failure: Failure<'_>) -> Vec<u8> {
         .with_outcome(failure.outcome, &error)
 }
 
-/// Closes the connection of a client, after errors for its pending commands if one of them writes.
+/// Closes the connection of a client, after errors for its remaining requests if their pipeline writes.
 pub(super) fn begin(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     if has_begun(node, net, conn) {
         return;
@@ -94,11 +117,10 @@ pub(super) fn begin(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
         return net.lose(conn);
     };
     let kinds = unanswered(node, client);
-    let count = closing::answered_count(&kinds);
-    if count == 0 {
+    let Some(count) = answered_count(node, client, &kinds) else {
         mark_if_answered(node, net, conn);
         return net.lose(conn);
-    }
+    };
     let queue = &client.pending.queue;
     let mut out = Vec::new();
     for ((number, place), kind) in queue.places().zip(&kinds[..count]) {

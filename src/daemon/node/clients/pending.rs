@@ -2,6 +2,7 @@
 
 use crate::node::stats::arrivals::Arrivals;
 use crate::order::Order;
+use crate::order::closing::Pipeline;
 use crate::testing::buggify::{self, Size};
 
 use super::reply_queue::{Place, ReplyQueue};
@@ -55,6 +56,10 @@ pub struct PendingReplies {
     pub mixing: Mixing,
     /// Whether the session waits for a [`Message::Drained`](super::message::Message::Drained).
     pub notify_when_drained: bool,
+    /// The requests that it has sent without waiting for a reply, including the answered ones.
+    pub pipeline: Pipeline,
+    /// Whether its session keeps input that has not started. False while that session runs.
+    pub has_kept_input: bool,
     /// The errors that precede the [end of its connection](super::closing). Once they exist, it gets nothing else.
     pub last_replies: Option<Vec<u8>>,
     /// Replies that the front end of the client has to convert; `None` if they are sent as they are.

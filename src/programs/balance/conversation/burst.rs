@@ -83,6 +83,7 @@ impl Conversation {
             self.requests.remove(at);
             self.text.drain(start..start + request.bytes);
             self.sent.remove(&request);
+            self.note_answered(&request);
             let earlier = at.checked_sub(1).expect("the first reply is passed on");
             let after = self.requests[earlier].number;
             let joined = self.overtakers.pop_if(|it| it.after == after);

@@ -149,15 +149,40 @@ impl Conversation {
         requests.map(move |(at, it)| it.unanswered(at < started))
     }
 
-    /// Whether the client lacks the reply to a request that it must not send again.
-    pub fn has_unanswered_write(&self) -> bool {
-        !self.is_revoking && self.unanswered().any(|it| it == Unanswered::Write)
+    /// Whether the client lacks the reply to a complete request.
+    fn has_own_requests(&self) -> bool {
+        self.requests.iter().any(|it| it.hidden.is_none())
+    }
+
+    /// Input of so many bytes has arrived. `continues_request`: the input before it has ended within a request.
+    #[inline]
+    pub fn on_input(&mut self, now: Nanos, continues_request: bool, bytes: usize) {
+        let is_idle = !continues_request && !self.has_own_requests();
+        self.answered.on_input(now, is_idle, bytes);
+    }
+
+    /// A node has answered a request.
+    #[inline]
+    pub(super) fn note_answered(&mut self, request: &Request) {
+        if request.hidden.is_none() {
+            let is_write = request.kind.is_write() || request.kind == Kind::Publish;
+            self.answered.on_request(is_write);
+        }
+    }
+
+    /// Whether the client would send a write again if its connection were only closed. `has_partial_request`: its last
+    /// request is incomplete.
+    pub fn needs_errors(&self, has_partial_request: bool) -> bool {
+        let kinds: Vec<Unanswered> = self.unanswered().collect();
+        let lacks_reply = has_partial_request || self.has_own_requests();
+        let follows_write = lacks_reply && self.answered.has_write();
+        !self.is_revoking && closing::answered_count(&kinds, follows_write).is_some()
     }
 
     /// The errors that [precede](closing) the end of the client's connection.
     pub fn last_replies(&self) -> Vec<u8> {
         let kinds: Vec<Unanswered> = self.unanswered().collect();
-        let count = closing::answered_count(&kinds);
+        let count = closing::answered_count(&kinds, self.answered.has_write()).unwrap_or(0);
         let mut out = Vec::new();
         for (request, kind) in self.requests.iter().zip(&kinds[..count]) {
             self.write_failed(request, kind.failure(), &mut out);
