@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use marline::topology::map::META;
+
 use super::seed;
 use super::world::plan::Plan;
 use super::world::{Client, World};
@@ -218,4 +220,27 @@ fn a_write_that_a_stop_holds_gets_an_error_only_after_a_write_of_its_pipeline() 
         assert_eq!(words.remove(1), "+OK");
         assert_eq!(words, expected);
     }
+}
+
+#[test]
+fn a_subscriber_whose_node_misses_a_change_of_the_catalog_gets_unknown_for_its_pending_write() {
+    let mut world = cluster(DEFAULT);
+    let meta_leader = world.leader(META).unwrap();
+    let lagging = *followers(&world)
+        .iter()
+        .find(|&&it| it != meta_leader)
+        .unwrap();
+    let is_third = |node: &usize| *node != lagging && *node != meta_leader;
+    let third = world.nodes().find(is_third).unwrap();
+    let admin = world.connect(meta_leader);
+    let client = world.connect_silently(lagging);
+    world.send(client, "HELLO 3\nSUBSCRIBE news");
+    world.run_for(Duration::from_millis(200));
+    while world.line(client).is_some() {}
+    // The node learns of the change from the third one, but cannot request the map.
+    world.partition(meta_leader, lagging);
+    world.clog(lagging, third, Duration::from_secs(3));
+    world.send(client, "INCR n");
+    world.send(admin, "ACL SETUSER app on nopass");
+    assert_eq!(last_words(&mut world, client), ["-UNKNOWN"]);
 }

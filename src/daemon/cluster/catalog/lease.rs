@@ -13,6 +13,7 @@ use crate::node::catalog::lease::Message;
 use crate::node::catalog::renewal;
 use crate::node::catalog::state::UnconfirmedChange;
 use crate::node::clients::client::Client;
+use crate::node::clients::{answer, closing};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::CATALOG_LEASE_VERSION;
 use crate::order::outcome::Outcome;
@@ -68,21 +69,23 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 
 /// Closes the clients that receive data without a request. The messages that follow on a link may be later than an
 /// acknowledged change that forbids them, and cannot wait for the map.
-fn close_listeners(node: &Node, net: &mut Net<'_, Node>) {
+fn close_listeners(node: &mut Node, net: &mut Net<'_, Node>) {
     let is_listening = |client: &&Client| {
         let is_tailing = node.listeners.tails.contains(client.conn);
         client.is_subscribed() || client.modes.is_monitor || is_tailing
     };
     let listeners = node.clients.iter().filter(is_listening);
     let mut listeners: Vec<ConnId> = listeners.map(|client| client.conn).collect();
-    listeners.retain(|&conn| !net.is_disconnecting_of(conn));
+    listeners.retain(|&conn| !closing::has_begun(node, net, conn));
     if !listeners.is_empty() {
         let count = listeners.len();
         log::warn!(
             "closing {count} subscribers and monitors: this node has missed a change of the catalog"
         );
     }
-    listeners.into_iter().for_each(|conn| net.abort(conn));
+    for conn in listeners {
+        answer::revoke(node, net, conn);
+    }
 }
 
 /// At the end of a turn, before other messages are sent: acts on what has changed, and sends it to the members.

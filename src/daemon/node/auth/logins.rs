@@ -142,7 +142,7 @@ impl Node {
                 if is_listening && !default.is_open() {
                     let address = &client.connection.peer;
                     log::info!("closing client {address}: the cluster requires a password");
-                    net.abort(conn);
+                    answer::revoke(self, net, conn);
                 }
             }
         }

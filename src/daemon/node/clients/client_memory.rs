@@ -53,9 +53,10 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
     {
         return;
     }
-    let closing = clients(node, net).filter(|(client, _)| net.is_disconnecting_of(client.conn));
-    let closing: usize = closing.map(|(_, bytes)| bytes).sum();
-    let mut lacking = spare.min(0).unsigned_abs().saturating_sub(closing);
+    // Clients that only wait for their last replies free their memory soon.
+    let leaving = clients(node, net).filter(|(it, _)| closing::has_begun(node, net, it.conn));
+    let leaving_bytes: usize = leaving.map(|(_, bytes)| bytes).sum();
+    let mut lacking = spare.min(0).unsigned_abs().saturating_sub(leaving_bytes);
     let evictable = clients(node, net).filter(|(client, _)| {
         let is_closing = closing::has_begun(node, net, client.conn);
         !client.modes.no_evict && !is_closing

@@ -94,6 +94,10 @@ fn send(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, lines: &[String]) {
     let Some(client) = node.clients.get(conn) else {
         return;
     };
+    // A client that only waits for its last replies may have lost its permission.
+    if client.pending.last_replies.is_some() {
+        return;
+    }
     if net.out_len_of(conn) > UNREAD_BYTES_MAX {
         let address = &client.connection.peer;
         log::warn!("closing client {address}: 32 MiB of unread REPL TAIL lines");
