@@ -266,7 +266,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
         wants_commits: peers.commits.are_wanted,
     });
     peers.send_changed();
-    peers.announce_message_count(&cx.app.lifecycle.run_id);
+    peers.announce_message_count(cx.net.now(), &cx.app.lifecycle.run_id);
     pubsub::takeover::flush(cx.app, &mut cx.net);
     let Some(peers) = &mut cx.app.peers else {
         return;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::cluster::forwarding::{responses, serve};
 use crate::cluster::members::{apply_map, repair};
 use crate::cluster::peers::time;
+use crate::cluster::pubsub::gaps;
 use crate::cluster::replicas::{leader_transfer, snapshot_send};
 use crate::cluster::{self, lost, redirect};
 use crate::engine::batches::Outcome;
@@ -267,12 +268,14 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
         let is_closing = matches!(stopping, Stopping::Draining(_)) && engine.close_log();
         *stopping = Stopping::Closing;
         if !is_closing && disconnect_writers(cx) {
+            gaps::on_stop(cx);
             cx.net.stop();
         }
     } else if engine.log.is_stuck() && disconnect_writers(cx) {
         log::warn!(
             "stopping although some writes found no space on the disk; they were not acknowledged"
         );
+        gaps::on_stop(cx);
         cx.net.stop();
     }
 }

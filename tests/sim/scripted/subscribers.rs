@@ -166,3 +166,76 @@ fn subscribers_of_a_node_learn_of_the_messages_that_a_link_has_lost() {
         assert_eq!((has_notice, world.is_closed(typist)), (publishes, false));
     }
 }
+
+/// A subscriber of a node, in RESP2.
+fn subscriber_of(world: &mut World, node: usize) -> Client {
+    let client = world.connect_silently(node);
+    subscribe(world, client, "2")
+}
+
+/// Stops a node as planned, and waits for its exit.
+fn stop(world: &mut World, node: usize) {
+    world.stop(node);
+    world.run_until("the node exits", |world| !world.is_up(node));
+}
+
+#[test]
+fn subscribers_learn_of_a_lost_message_although_its_node_ends_before_the_link_works_again() {
+    for ending in ["kill", "stop", "forget"] {
+        let mut world = cluster(4);
+        let subscriber = subscriber_of(&mut world, 2);
+        world.partition(2, 3);
+        world.reset_connections(2, 3);
+        assert_eq!(world.request(3, "PUBLISH news lost"), "0");
+        match ending {
+            "stop" => stop(&mut world, 3),
+            _ => world.kill(3),
+        }
+        world.heal();
+        world.run_for(Duration::from_secs(5));
+        assert!(!world.is_closed(subscriber));
+        if ending == "forget" {
+            let command = format!("CLUSTER FORGET {}", world.address(3));
+            assert_eq!(world.request(2, &command), "OK");
+        } else {
+            world.start(3);
+        }
+        world.run_for(WAIT);
+        assert!(world.is_closed(subscriber), "{ending}");
+    }
+}
+
+#[test]
+fn a_planned_restart_of_another_node_disconnects_no_subscriber() {
+    let mut world = cluster(3);
+    let subscriber = subscriber_of(&mut world, 2);
+    for node in [1, 3, 1] {
+        assert_eq!(world.request(node, "PUBLISH news before"), "1");
+        stop(&mut world, node);
+        world.start(node);
+        world.run_for(Duration::from_secs(5));
+        assert_eq!(world.request(node, "PUBLISH news after"), "1");
+    }
+    assert!(!world.is_closed(subscriber));
+}
+
+#[test]
+fn subscribers_of_a_node_that_has_just_started_learn_of_the_messages_before_its_first_link() {
+    for publishes in [false, true] {
+        let mut world = cluster(3);
+        stop(&mut world, 2);
+        assert_eq!(world.request(3, "PUBLISH news earlier"), "0");
+        world.run_for(Duration::from_secs(5));
+        world.partition(2, 3);
+        world.start(2);
+        assert_eq!(world.request(2, "PING"), "PONG");
+        world.run_for(Duration::from_secs(1));
+        let subscriber = subscriber_of(&mut world, 2);
+        if publishes {
+            assert_eq!(world.request(3, "PUBLISH news lost"), "0");
+        }
+        world.heal();
+        world.run_for(WAIT);
+        assert_eq!(world.is_closed(subscriber), publishes);
+    }
+}

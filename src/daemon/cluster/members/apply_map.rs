@@ -24,6 +24,7 @@ use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{MAP_KEY, META, Map, ReplicaId, shard_name};
 
 use crate::cluster::peers::{handshake, links, log_format, time};
+use crate::cluster::pubsub::gaps;
 use crate::cluster::replicas::snapshot_send;
 
 /// Time between two attempts to write the identity or the map.
@@ -182,7 +183,10 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
     log_format::on_map(cx.app);
     time::on_map(cx);
     match old {
-        Some(old) => handshake::on_map(cx, &old),
+        Some(old) => {
+            gaps::on_map(cx, &old);
+            handshake::on_map(cx, &old);
+        }
         // A former standalone node has known its users all along.
         None if cx.app.engine.is_founding() => {}
         None => {

@@ -85,7 +85,7 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>
     let own_messages = ctx.reply.written_from(before).to_vec();
     ctx.reply.truncate(before);
     if let Some(peers) = &mut ctx.node.peers {
-        peers.count_message(&ctx.node.lifecycle.run_id);
+        peers.count_message(ctx.net.clock(), &ctx.node.lifecycle.run_id);
     }
     send_to_all(ctx, command, args, (receivers, own_messages), None)
 }

@@ -1,21 +1,36 @@
 //! Messages that a broken link has lost. The subscribers of the receiving node must not continue as if they had all.
 //!
 //! ```text
-//!   on each new link, before any message:  PUBLISHED run count
+//!   on each new link, before any message:  PUBLISHED run count age
+//!   on all links, at a planned stop:       PUBLISHED run count age LAST
 //! ```
 //!
 //! A node counts the messages that it [publishes](crate::node::peers::Peers::count_message), and those that it receives
-//! from each other node. If the two numbers differ when a link is opened, its subscribers are disconnected. Those in a
-//! line format get a notice instead. A node that only stops or loses its leadership causes no gap.
+//! from each other node. Its subscribers have a gap in two cases:
+//!
+//! - The two numbers differ, and the subscription is not younger than the sender's last message.
+//! - The sender has restarted or was removed without `LAST`, so its final number is unknown.
+//!
+//! They are then disconnected. Those in a line format get a notice instead. A node that stops as planned, leaves the
+//! cluster or loses its leadership causes no gap.
 
+use crate::node::Node;
+use crate::node::clients::client::Client;
 use crate::node::clients::{answer, closing, output};
 use crate::node::context::Context;
-use crate::node::peers::broadcast::ReceivedMessages;
+use crate::node::peers::broadcast::{LAST, ReceivedMessages};
+use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
+use crate::topology::map::Map;
 use crate::wire::number;
 use crate::wire::opening::MISSED;
 use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::Args;
+
+/// The age of a message is reduced by this part of it, because the clocks of two machines may have different speeds.
+const DRIFT_DIVISOR: u64 = 4;
 
 /// Counts a message that the present link has delivered.
 pub(super) fn on_message(ctx: &mut Context<'_, '_, '_>) {
@@ -31,52 +46,106 @@ pub(super) fn on_message(ctx: &mut Context<'_, '_, '_>) {
     }
 }
 
-/// PUBLISHED run count.
+/// PUBLISHED run count age [LAST].
 pub(super) fn on_count(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
-    let sender = ctx
-        .node
-        .clients
-        .get(ctx.conn)
-        .and_then(|it| it.peer.as_ref());
+    let client = ctx.node.clients.get(ctx.conn);
+    let sender = client.and_then(|it| it.peer.as_ref());
+    let (Some(sender), Some(peers)) = (sender, &mut ctx.node.peers) else {
+        return;
+    };
     let count = args.get(2).and_then(number::parse_u64);
-    let (Some(sender), Some(peers), Some(count)) = (sender, &mut ctx.node.peers, count) else {
+    let age = args.get(3).and_then(number::parse_u64);
+    let (Some(count), Some(age)) = (count, age) else {
         return;
     };
     let run = args.at(1);
     let announced = ReceivedMessages {
         run: run.into(),
         count,
+        has_ended: args.get(4) == Some(LAST),
     };
-    // Messages from before the first link precede the start of this node, or the sender's membership.
-    let Some(before) = (peers.broadcast.received).insert(sender.name.clone(), announced) else {
+    let before = (peers.broadcast.received).insert(sender.name.clone(), announced);
+    let is_same_process = |it: &&ReceivedMessages| *it.run == *run;
+    let same_process = before.as_ref().filter(is_same_process);
+    let received = same_process.map_or(0, |it| it.count);
+    let has_restarted = before.is_some() && same_process.is_none();
+    let has_unknown_end = has_restarted && before.is_some_and(|it| !it.has_ended);
+    let lost_until = if has_unknown_end {
+        Nanos::MAX
+    } else if received != count {
+        // Later subscribers have missed nothing, such as all those of a node that has started since.
+        ctx.net.clock().saturating_sub(age - age / DRIFT_DIVISOR)
+    } else {
         return;
     };
-    let received = if *before.run == *run { before.count } else { 0 };
-    if received != count {
-        let sender = sender.address.to_string();
-        interrupt_subscribers(ctx, &sender);
+    let sender = sender.address.to_string();
+    interrupt_subscribers(ctx.node, ctx.net, &sender, lost_until);
+}
+
+/// Before the map after `old` closes any link: a member that it removes will never announce its number again.
+pub fn on_map(cx: &mut Cx<'_, Node>, old: &Map) {
+    for (&id, member) in &old.nodes {
+        let Some(peers) = &mut cx.app.peers else {
+            return;
+        };
+        let is_kept = |map: &Map| map.node_by_name(&member.name).is_some();
+        if peers.map.as_ref().is_some_and(is_kept) {
+            continue;
+        }
+        let Some(received) = peers.broadcast.received.remove(&member.name) else {
+            continue;
+        };
+        // A node that leaves as planned still has working links, on which its last messages arrive.
+        let is_linked = peers.is_reachable(id) && !cx.app.clients.links_of(&member.name).is_empty();
+        if !received.has_ended && !is_linked {
+            let sender = member.address.to_string();
+            interrupt_subscribers(cx.app, &mut cx.net, &sender, Nanos::MAX);
+        }
     }
 }
 
-fn interrupt_subscribers(ctx: &mut Context<'_, '_, '_>, sender: &str) {
-    let subscribers = ctx.node.clients.iter().filter(|it| it.is_subscribed());
+/// Just before this node closes its connections at a planned stop: sends the final number of its messages.
+pub fn on_stop(cx: &mut Cx<'_, Node>) {
+    let Some(peers) = &mut cx.app.peers else {
+        return;
+    };
+    peers.announce_last_message_count(cx.net.now(), &cx.app.lifecycle.run_id);
+    for (_, link) in peers.other_links() {
+        link.flush(&mut cx.net);
+    }
+}
+
+/// Interrupts the clients that had subscribed by the time `lost_until`, at which the last lost message was published.
+fn interrupt_subscribers(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    sender: &str,
+    lost_until: Nanos,
+) {
+    let has_gap = |client: &&Client| {
+        let subscriptions = client.subscriptions.as_ref();
+        client.is_subscribed() && subscriptions.is_some_and(|it| it.since <= lost_until)
+    };
+    let subscribers = node.clients.iter().filter(has_gap);
     let mut subscribers: Vec<ConnId> = subscribers.map(|it| it.conn).collect();
-    subscribers.retain(|&conn| !closing::has_begun(ctx.node, ctx.net, conn));
+    subscribers.retain(|&conn| !closing::has_begun(node, net, conn));
     if !subscribers.is_empty() {
         let count = subscribers.len();
-        log::warn!("interrupting {count} subscribers: messages of the node at {sender} were lost");
+        log::warn!(
+            "interrupting {count} subscribers: messages of the node at {sender} may have been lost"
+        );
     }
     for conn in subscribers {
-        let Some(client) = ctx.node.clients.get(conn) else {
+        let Some(client) = node.clients.get(conn) else {
             continue;
         };
         let format = client.modes.format;
         // A balancer sends the notice itself, when it has restored the subscriptions.
         if matches!(format, ReplyFormat::Line | ReplyFormat::Json) && !client.is_guarded() {
             let notice = reply::encoded(format, |it| it.relay(MISSED));
-            output::push(ctx.node, ctx.net, conn, &notice);
+            output::push(node, net, conn, &notice);
         } else {
-            answer::disconnect(ctx.node, ctx.net, conn);
+            answer::disconnect(node, net, conn);
         }
     }
 }

@@ -192,6 +192,8 @@ pub struct Subscriptions {
     pub patterns: BTreeSet<Box<[u8]>>,
     /// Shard channels.
     pub shard_channels: BTreeSet<Box<[u8]>>,
+    /// Since when it has had any.
+    pub since: Nanos,
 }
 
 impl Subscriptions {

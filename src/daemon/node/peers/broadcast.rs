@@ -19,6 +19,8 @@ use crate::node::clients::ticket::Ticket;
 pub const CACHES: &[u8] = b"CACHES";
 /// The last word of LISTEN from a node that needs each commit at once.
 pub const COMMITS: &[u8] = b"COMMITS";
+/// The last word of PUBLISHED from a node that stops.
+pub const LAST: &[u8] = b"LAST";
 /// Length of the keys that change in one turn beyond which all caches are emptied, in bytes.
 const CHANGED_BYTES_MAX: usize = 4 << 20;
 /// Requests that are reported for one key in one turn. Beyond, the writer counts as unknown.
@@ -64,6 +66,8 @@ pub struct ReceivedMessages {
     pub run: Box<[u8]>,
     /// How many it has published, as far as this node knows.
     pub count: u64,
+    /// Whether it has announced that count as its last one, at a planned stop.
+    pub has_ended: bool,
 }
 
 /// Broadcasts of this node, and changes that other nodes listen for.
@@ -76,7 +80,9 @@ pub struct Broadcast {
     last_id: u32,
     /// Number of the messages that were published on this node.
     published: u64,
-    /// Those of the other nodes, by their names.
+    /// When the last one was published.
+    published_at: Nanos,
+    /// The messages of the other nodes, by their names.
     pub received: BTreeMap<String, ReceivedMessages>,
     /// What other nodes listen for, by their link.
     pub listeners: BTreeMap<ConnId, (NodeId, Listening)>,

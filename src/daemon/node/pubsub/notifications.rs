@@ -111,7 +111,7 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
             Notice::Published(command, args) => {
                 pubsub::publish_command(ctx, *command, args.args());
                 if let Some(peers) = &mut ctx.node.peers {
-                    peers.count_message(&ctx.node.lifecycle.run_id);
+                    peers.count_message(ctx.net.clock(), &ctx.node.lifecycle.run_id);
                     peers.send_to_all(args.args());
                 }
             }

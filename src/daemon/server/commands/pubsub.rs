@@ -6,7 +6,7 @@ use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
 use crate::command::table;
 use crate::config::{CHANNEL_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX};
-use crate::node::clients::client::SubscriptionKind;
+use crate::node::clients::client::{SubscriptionKind, Subscriptions};
 use crate::node::clients::marks::Marks;
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::PATTERN_TOO_LONG;
@@ -90,9 +90,14 @@ fn add(ctx: &mut Context<'_, '_, '_>, kind: SubscriptionKind, names: Args<'_>) -
     if let (Some(guard), Marks::On) = (connection.guard, connection.marks) {
         (ctx.node.listeners.cuts).add(conn, (guard.session, guard.number));
     }
+    let since = ctx.net.now();
+    let first = || Subscriptions {
+        since,
+        ..Subscriptions::default()
+    };
     for name in names.iter() {
         let subscriptions = &mut ctx.client().subscriptions;
-        let subscriptions = subscriptions.get_or_insert_with(Default::default);
+        let subscriptions = subscriptions.get_or_insert_with(|| Box::new(first()));
         let is_new = subscriptions.of(kind).insert(name.into());
         let count = subscriptions.count(kind);
         if is_new {

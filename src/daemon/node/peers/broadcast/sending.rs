@@ -9,10 +9,11 @@ use crate::node::peers::link::{Link, Listening};
 use crate::node::peers::{ORDER_VERSION, Peers, frames};
 use crate::node::pubsub::tracking::Writer;
 use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::{CACHES, COMMITS};
+use super::{CACHES, COMMITS, LAST};
 
 /// The first version whose nodes announce how many messages they have published.
 const PUBLISHED_VERSION: u32 = 30;
@@ -37,22 +38,50 @@ fn invalidation(keys: &BTreeMap<Box<[u8]>, Vec<Writer>>, link: ConnId) -> OwnedA
 
 impl Peers {
     /// Sends the number of this node's messages on each new link. `run`: the id of this process.
-    pub fn announce_message_count(&mut self, run: &str) {
-        let count = self.broadcast.published;
+    pub fn announce_message_count(&mut self, now: Nanos, run: &str) {
+        let has_new_link = (self.other_links()).any(|(_, it)| !it.announced.has_message_count);
+        if !has_new_link {
+            return;
+        }
+        let request = self.message_count(now, run);
         for (_, link) in self.other_links() {
             let is_new = !std::mem::replace(&mut link.announced.has_message_count, true);
             if is_new && link.speaks(PUBLISHED_VERSION) {
-                let count = count.to_string();
-                let request = frames::command(&[b"PUBLISHED", run.as_bytes(), count.as_bytes()]);
                 frames::put_request(&mut link.requests, Head::of_node(0), request.args());
             }
         }
     }
 
+    /// Sends that number on all links as the final one. This process must publish nothing afterwards.
+    pub fn announce_last_message_count(&mut self, now: Nanos, run: &str) {
+        let mut request = self.message_count(now, run);
+        request.push(LAST);
+        for (_, link) in self.other_links() {
+            link.announced.has_message_count = true;
+            if link.speaks(PUBLISHED_VERSION) {
+                frames::put_request(&mut link.requests, Head::of_node(0), request.args());
+            }
+        }
+    }
+
+    /// PUBLISHED run count age: the age is that of the last message, in nanoseconds.
+    fn message_count(&self, now: Nanos, run: &str) -> OwnedArgs {
+        let count = self.broadcast.published.to_string();
+        let age = now.saturating_sub(self.broadcast.published_at).to_string();
+        frames::command(&[
+            b"PUBLISHED",
+            run.as_bytes(),
+            count.as_bytes(),
+            age.as_bytes(),
+        ])
+    }
+
     /// Counts a message that is sent to all other nodes next, so that they notice [gaps](crate::cluster::pubsub::gaps).
-    pub fn count_message(&mut self, run: &str) {
-        self.announce_message_count(run);
+    /// `now`: the time of the clock, not that of the turn, during which the process may have stalled.
+    pub fn count_message(&mut self, now: Nanos, run: &str) {
+        self.announce_message_count(now, run);
         self.broadcast.published += 1;
+        self.broadcast.published_at = now;
     }
 
     /// Sends an event on a key to the nodes that listen for its class, with its `fields` if they listen for those.
