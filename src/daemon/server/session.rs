@@ -161,17 +161,13 @@ impl Session {
             if used >= prefetched {
                 prefetched = used + prefetch::prefetch_requests(&mut ctx, &input[used..]);
             }
+            let earlier_bytes = ctx.reply.len();
             match self.run_next(&mut ctx, &input[used..], parser) {
                 Some(consumed) => used += consumed,
                 None => break,
             }
             if ctx.reply.is_over_limit() {
-                let address = &ctx.client().connection.peer;
-                log::warn!(
-                    "closing client {address}: a reply exceeds client-output-limit or the free memory"
-                );
-                self.phase = Phase::Closing;
-                ctx.net.abort_connection();
+                self.reject_reply(&mut ctx, earlier_bytes);
             } else if ctx.reply.has_shared()
                 || ctx.reply.len() > buggify::size(Size::BatchReply, BATCH_REPLY_BYTES_MAX)
             {
@@ -204,6 +200,26 @@ impl Session {
             | Phase::Refusing(_) => {}
         }
         used
+    }
+
+    /// Closes the connection because the reply after the first `earlier_bytes` is too long.
+    #[cold]
+    fn reject_reply(&mut self, ctx: &mut Context<'_, '_, '_>, earlier_bytes: usize) {
+        let address = &ctx.client().connection.peer;
+        log::warn!(
+            "closing client {address}: a reply exceeds client-output-limit or the free memory"
+        );
+        self.phase = Phase::Closing;
+        let client = ctx.client();
+        let is_balancer = client.is_guarded() && client.pending.unconverted.is_none();
+        if !is_balancer {
+            return ctx.net.abort_connection();
+        }
+        // Without the notice, the balancer would take this for a broken connection, and repeat the request.
+        let notice = client.connection.marks.of_kill();
+        ctx.reply.discard_from(earlier_bytes);
+        ctx.reply.raw(&notice);
+        answer::note_doubt(ctx.node, ctx.conn);
     }
 
     /// At the end of a run whose last reply is held: lets the replies before it wait for that one.

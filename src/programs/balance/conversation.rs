@@ -161,6 +161,8 @@ pub struct Conversation {
     answered: Pipeline,
     /// The nodes that its requests may have crashed.
     suspects: Vec<Suspect>,
+    /// How many connections have ended while they had one of those requests, even if their nodes have survived.
+    losses: u32,
     /// Answered requests that prepare the next ones: WATCH, MULTI and its commands, CLIENT CACHING.
     prepared: Vec<(Request, Vec<u8>)>,
     /// Their bytes.

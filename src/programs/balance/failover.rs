@@ -13,7 +13,7 @@ use super::fence::Closing;
 use super::nodes::SUSPECTED;
 use super::relay::{
     UNKNOWN, connect_idle, disconnect, errors, give_up, is_late, log_closure, pause_client,
-    raise_fence, reply_unknown, settle,
+    pause_client_for, raise_fence, reply_unknown, settle,
 };
 use super::{closing, handover};
 
@@ -111,9 +111,14 @@ pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool
     }
     let needs_tracking = upstream.is_guarded && client.conversation.settings().is_tracking();
     if !was_connected || resume_elsewhere(cx, id, &upstream, upstream.is_streaming || is_too_slow) {
+        let client = cx.app.clients.get(&id);
+        let backoff = client.and_then(|it| it.conversation.backoff());
         match upstream.loss {
             _ if is_late(cx, id) => give_up(cx, id),
             Loss::Refused => pause_client(cx, id),
+            Loss::Closed if was_connected && let Some(pause) = backoff => {
+                pause_client_for(cx, id, pause);
+            }
             Loss::Closed | Loss::Abandoned => settle(cx, id),
         }
         if needs_tracking && upstream.loss != Loss::Refused {

@@ -290,11 +290,19 @@ fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) -> bool {
 
 /// Lets a client with requests try again later.
 pub(super) fn pause_client(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    pause_client_for(cx, id, PAUSE);
+}
+
+/// As [`pause_client`], for this time.
+pub(super) fn pause_client_for(cx: &mut Cx<'_, Balancer>, id: ConnId, pause: Duration) {
     let client = cx.app.clients.get_mut(&id);
     if let Some(client) = client.filter(|it| it.conversation.has_unsent() && !it.is_pausing) {
-        client.failing_since.get_or_insert(cx.net.now());
+        let since = *client.failing_since.get_or_insert(cx.net.now());
+        // A long pause must not delay the error.
+        let left = Duration::from_nanos((since + WAIT).saturating_sub(cx.net.now()));
+        let pause = pause.min(left.max(PAUSE));
         client.is_pausing = true;
-        cx.net.call_later(PAUSE, move |cx| try_again(cx, id));
+        cx.net.call_later(pause, move |cx| try_again(cx, id));
     }
 }
 

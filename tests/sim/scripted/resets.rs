@@ -48,3 +48,25 @@ fn no_command_through_the_balancer_fails_while_a_firewall_resets_the_connections
         world.run_for(Duration::from_secs(5));
     }
 }
+
+#[test]
+fn a_request_whose_reply_exceeds_the_limit_of_its_node_is_not_repeated() {
+    let mut world = World::bootstrapped(Plan {
+        db: 0,
+        shards: 1,
+        ..Plan::new(seed())
+    });
+    world.start_balancer_with(1);
+    world.run_for(Duration::from_secs(2));
+    let leader = world.leader(0).unwrap();
+    assert_eq!(world.request(leader, "SETRANGE long 100000 x"), "100001");
+    let limit = "CONFIG SET client-output-limit 1mb";
+    assert_eq!(world.request(leader, limit), "OK");
+    let client = world.connect_to_balancer();
+    world.send(client, &format!("PING\nMGET{}", " long".repeat(20)));
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.line(client).unwrap(), "+PONG");
+    assert_eq!(world.line(client), None);
+    assert!(world.is_closed(client));
+    assert_eq!(world.balancer_counters().repeated.get(), 0);
+}

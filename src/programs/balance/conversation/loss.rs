@@ -1,6 +1,7 @@
 //! What becomes of the requests when their node is lost, when no node can be reached, or when their client has left.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use crate::order::closing::{self, Unanswered};
 use crate::reactor::timer::Nanos;
@@ -13,6 +14,10 @@ use super::{Conversation, INVALIDATE_ALL, Loss, Sent};
 
 /// A blocking command that has waited so long has not crashed its node.
 const WAITED: Nanos = 1_000_000_000;
+/// The pause after the second loss of a request. The first repetition is a failover, which must not wait.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+/// How often that pause doubles with further losses.
+const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 
 impl Conversation {
     /// The connection to `node` has ended. If another node can continue, all requests are unsent afterwards, and this
@@ -38,6 +43,7 @@ impl Conversation {
         }
         if is_suspect && self.is_waiting() {
             self.add_suspect(node, 0..self.sent.count);
+            self.losses = self.losses.saturating_add(1);
         }
         self.note_gap();
         self.unsend_all(loss, None);
@@ -57,6 +63,7 @@ impl Conversation {
     pub(super) fn add_suspect(&mut self, node: &Suspect, positions: Range<usize>) {
         if !self.requests.iter().any(|it| it.was_lost) {
             self.suspects.clear();
+            self.losses = 0;
         }
         // A process crashes only once, however many of its connections end.
         self.suspects.retain(|it| !it.is_same_process(node));
@@ -64,6 +71,13 @@ impl Conversation {
         for request in self.requests.range_mut(positions) {
             request.was_lost = true;
         }
+    }
+
+    /// How long the requests wait before the next attempt, if they have been lost repeatedly: they may be the cause.
+    pub fn backoff(&self) -> Option<Duration> {
+        let doublings = self.losses.checked_sub(2)?.min(BACKOFF_DOUBLINGS_MAX);
+        let was_lost = self.requests.iter().any(|it| it.was_lost);
+        was_lost.then_some(BACKOFF_MIN * (1 << doublings))
     }
 
     /// Whether the requests may have crashed two nodes, so that no third one may get them yet.

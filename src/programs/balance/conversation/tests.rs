@@ -109,6 +109,23 @@ fn a_request_that_was_lost_twice_waits_for_the_fate_of_its_nodes() {
 }
 
 #[test]
+fn the_pause_before_a_repetition_doubles_while_nodes_survive_the_loss_of_a_request() {
+    let mut it = Talk::new();
+    it.add(&["GET a"]);
+    for pause_ms in [0, 50, 100, 200, 400, 800, 1_600, 1_600] {
+        it.send(&[]);
+        it.lose(Loss::Closed);
+        it.0.review_suspects(|_| Fate::Survived);
+        assert_eq!(it.0.backoff().unwrap_or_default().as_millis(), pause_ms);
+    }
+    it.send(&[]);
+    it.reply(OK);
+    it.send(&["GET b"]);
+    it.lose(Loss::Closed);
+    assert_eq!(it.0.backoff(), None);
+}
+
+#[test]
 fn a_crash_does_not_count_for_a_request_that_has_waited_in_a_backlog() {
     for (first, gap_ms, continues) in [
         ("INCR a", 300, true),
