@@ -239,3 +239,28 @@ fn subscribers_of_a_node_that_has_just_started_learn_of_the_messages_before_its_
         assert_eq!(world.is_closed(subscriber), publishes);
     }
 }
+
+#[test]
+fn consecutive_messages_through_different_nodes_keep_their_order_in_a_handover() {
+    // Each node is once the one whose marker is late, because any of them may take over.
+    for rotation in 0..3 {
+        let mut world = cluster(4);
+        let node = world.leader(0).unwrap();
+        let subscribers = subscribers(&mut world);
+        let mut others: Vec<usize> = world.nodes().filter(|&it| it != node).collect();
+        others.rotate_left(rotation);
+        world.stop(node);
+        world.delay_link(others[0], others[1], Duration::from_millis(100), 0);
+        let mut count = 0;
+        while world.is_up(node) {
+            let publisher = others[1 + count % 2];
+            world.request(publisher, &format!("PUBLISH news number{count}"));
+            count += 1;
+        }
+        world.run_for(Duration::from_secs(1));
+        let expected: Vec<usize> = (0..count).collect();
+        for subscriber in subscribers {
+            assert_eq!(numbers(&lines(&mut world, subscriber), "number"), expected);
+        }
+    }
+}

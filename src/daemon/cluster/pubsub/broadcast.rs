@@ -333,6 +333,8 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         b"LISTEN" => return listen(ctx, args),
         b"SUBSCRIBERS" => return subscriptions::receive(ctx, args),
         b"PUBLISHED" => return gaps::on_count(ctx, args),
+        takeover::ANNOUNCEMENT => return takeover::on_announcement(ctx, args),
+        takeover::CONFIRMATION => return takeover::on_confirmation(ctx, args),
         takeover::REQUEST => return takeover::receive(ctx, args),
         b"DISK" => {
             let sender = inbound::sender(ctx);

@@ -12,13 +12,17 @@
 //! The cut is complete when the markers of all origins have arrived. It is named by the guard of the former connection,
 //! which only the balancer and the nodes know.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
 
 /// The origin of the messages that are published on this node.
 pub const OWN: NodeId = 0;
+
+/// How long a node remembers that it has sent a marker: much longer than a balancer waits for a cut.
+const SENT_NANOS: Nanos = 60_000_000_000;
 
 /// The session and the number of a guard.
 pub type Guard = (u64, u64);
@@ -28,6 +32,8 @@ pub type Guard = (u64, u64);
 struct Cut {
     /// If this is the new connection: the guard of the former one.
     former: Option<Guard>,
+    /// If this is the new connection: the nodes that have yet to confirm the announcement of the cut.
+    unconfirmed: BTreeSet<NodeId>,
     /// The origins whose markers have arrived.
     passed: BTreeSet<NodeId>,
 }
@@ -40,8 +46,12 @@ pub struct Cuts {
     /// The guard of each subscriber.
     guards: BTreeMap<ConnId, Guard>,
     cuts: BTreeMap<ConnId, Cut>,
-    /// The cuts that this node starts at the end of the turn.
+    /// The cuts that this node announces at the end of the turn.
     pub requested: Vec<Guard>,
+    /// The cuts for which this node has sent its marker.
+    sent: BTreeSet<Guard>,
+    /// The same with their times, the oldest first.
+    sent_at: VecDeque<(Nanos, Guard)>,
 }
 
 impl Cuts {
@@ -69,6 +79,38 @@ impl Cuts {
         self.cuts.entry(conn).or_default().former = Some(former);
         self.requested.push(former);
         true
+    }
+
+    /// The cut with this guard was announced to these nodes.
+    pub fn on_announced(&mut self, guard: Guard, nodes: BTreeSet<NodeId>) {
+        if let Some(cut) = self.cut_mut(guard) {
+            cut.unconfirmed = nodes;
+        }
+    }
+
+    /// A node has confirmed that announcement. Returns true if it is the last one.
+    pub fn on_confirmed(&mut self, guard: Guard, node: NodeId) -> bool {
+        let cut = self.cut_mut(guard);
+        cut.is_some_and(|it| it.unconfirmed.remove(&node) && it.unconfirmed.is_empty())
+    }
+
+    fn cut_mut(&mut self, guard: Guard) -> Option<&mut Cut> {
+        self.cuts.get_mut(self.by_guard.get(&guard)?)
+    }
+
+    /// Notes that this node sends its marker for a cut. Returns false if it has done so before.
+    pub fn note_sent(&mut self, now: Nanos, guard: Guard) -> bool {
+        while let Some(&(at, old)) = self.sent_at.front()
+            && now.saturating_sub(at) > SENT_NANOS
+        {
+            self.sent_at.pop_front();
+            self.sent.remove(&old);
+        }
+        let is_first = self.sent.insert(guard);
+        if is_first {
+            self.sent_at.push_back((now, guard));
+        }
+        is_first
     }
 
     /// Whether a subscriber gets the next message of an origin.
