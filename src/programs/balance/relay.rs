@@ -92,6 +92,10 @@ fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     if let Some(key) = client.upstream {
         let (upstream, need) = (&mut app.upstreams[key], client.need());
         let conversation = &client.conversation;
+        // It may have subscribed since its connection began to drain, and would now have a gap.
+        if conversation.is_subscribed() && !app.nodes.releases_subscribers(upstream.node, now) {
+            upstream.is_draining = false;
+        }
         if upstream.is_draining {
             match conversation.can_continue() && app.nodes.is_failing(upstream.node, now) {
                 true if conversation.is_waiting() => return,

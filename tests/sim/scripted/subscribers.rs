@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::seed;
 use super::world::plan::Plan;
+use super::world::troubles::BALANCER;
 use super::world::{Client, World};
 
 const WAIT: Duration = Duration::from_secs(20);
@@ -263,4 +264,32 @@ fn consecutive_messages_through_different_nodes_keep_their_order_in_a_handover()
             assert_eq!(numbers(&lines(&mut world, subscriber), "number"), expected);
         }
     }
+}
+
+#[test]
+fn a_client_that_subscribes_while_its_node_becomes_unready_has_no_gap() {
+    let mut world = cluster(3);
+    let node = world.leader(0).unwrap();
+    let client = world.connect_to_balancer();
+    // After this command, the client does not follow the leader.
+    world.send(client, "CLIENT ID");
+    assert!(world.wait_for_line(client, WAIT).unwrap().starts_with(':'));
+    assert_eq!(world.request(node, "FAILOVER"), "OK");
+    world.run_until("another node leads", |world| {
+        world.leader(0).is_some_and(|it| it != node)
+    });
+    world.partition(node, world.leader(0).unwrap());
+    world.run_until("the node is unready", |world| {
+        world.is_failing_for_balancer(node)
+    });
+    // The balancer moves the clients of the node at its next tick, at which the confirmation is pending.
+    world.clog(node, BALANCER, Duration::from_millis(150));
+    world.send(client, "SUBSCRIBE news");
+    world.run_for(Duration::from_millis(200));
+    assert!(lines(&mut world, client).concat().contains("subscribe"));
+    assert_eq!(world.nodes_of_balanced_clients(), [node]);
+    world.send(client, "PING");
+    world.run_for(Duration::from_millis(200));
+    assert!(lines(&mut world, client).concat().contains("pong"));
+    assert!(!world.is_closed(client));
 }

@@ -100,6 +100,11 @@ impl World {
         keys.map(|key| balancer.upstreams[key].node + 1).collect()
     }
 
+    /// Whether the balancer moves clients away from a node.
+    pub fn is_failing_for_balancer(&self, node: usize) -> bool {
+        self.balancer().nodes.is_failing(node - 1, self.net.now())
+    }
+
     /// Whether the balancer runs and is not paused.
     pub fn is_balancer_running(&self) -> bool {
         let machine = self.balancer.as_ref();
