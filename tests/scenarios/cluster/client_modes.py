@@ -107,13 +107,22 @@ def every_library_continues_in_every_mode_after_the_death_of_the_leader(tmp_path
 def lettuce_gets_the_events_of_a_failover_for_its_pattern(_server):
     with Cluster() as cluster:
         old = cluster.busiest_leader()
-        lettuce = next(node for node in cluster.nodes if node is not old).connect()
-        expect(lettuce, ("CLIENT SETINFO LIB-NAME Lettuce", "OK"), ("PSUBSCRIBE *", [b"psubscribe", b"*", 1]))
+        survivor = next(node for node in cluster.nodes if node is not old)
+        opening = ("CLIENT SETINFO LIB-NAME Lettuce", "OK"), ("PSUBSCRIBE *", [b"psubscribe", b"*", 1])
+        lettuce = survivor.connect()
+        expect(lettuce, *opening)
         old.kill()
         events = {}
         while not {b"+switch-master", b"+slave", b"+sdown"} <= events.keys():
             events.update([lettuce.read_reply()[2:]])
         check(f" {old.port}".encode() in events[b"+sdown"], events)
+        old.start()
+        # The pattern also matches the messages of applications, which the crash may have lost.
+        lettuce.read_to_end()
+        lettuce = survivor.connect()
+        expect(lettuce, *opening)
+        equal(old.terminate(), 0)
+        eventually(lambda: lettuce.read_reply()[2] == b"+sdown", "the node is not reported as down")
         old.start()
         eventually(lambda: lettuce.read_reply()[2] == b"-sdown", "the node is not reported as back")
 

@@ -14,8 +14,9 @@
 //! They are then disconnected. Those in a line format get a notice instead. A node that stops as planned, leaves the
 //! cluster or loses its leadership causes no gap.
 
+use crate::cluster::replicas::sentinel;
 use crate::node::Node;
-use crate::node::clients::client::Client;
+use crate::node::clients::client::{Client, Subscriptions};
 use crate::node::clients::{answer, closing, output};
 use crate::node::context::Context;
 use crate::node::peers::broadcast::{LAST, ReceivedMessages};
@@ -115,6 +116,15 @@ pub fn on_stop(cx: &mut Cx<'_, Node>) {
     }
 }
 
+/// Whether a subscriber expects messages of other nodes. Each node reports the events of Sentinel itself, and their
+/// subscribers must not be away when a node returns and the leader changes.
+fn needs_other_nodes(subscriptions: &Subscriptions) -> bool {
+    let mut channels = subscriptions.channels.iter();
+    let has_other_channel = channels.any(|it| !sentinel::is_channel(it));
+    let has_patterns = !subscriptions.patterns.is_empty();
+    has_other_channel || has_patterns || !subscriptions.shard_channels.is_empty()
+}
+
 /// Interrupts the clients that had subscribed by the time `lost_until`, at which the last lost message was published.
 fn interrupt_subscribers(
     node: &mut Node,
@@ -123,8 +133,8 @@ fn interrupt_subscribers(
     lost_until: Nanos,
 ) {
     let has_gap = |client: &&Client| {
-        let subscriptions = client.subscriptions.as_ref();
-        client.is_subscribed() && subscriptions.is_some_and(|it| it.since <= lost_until)
+        let subscriptions = client.subscriptions.as_deref();
+        subscriptions.is_some_and(|it| it.since <= lost_until && needs_other_nodes(it))
     };
     let subscribers = node.clients.iter().filter(has_gap);
     let mut subscribers: Vec<ConnId> = subscribers.map(|it| it.conn).collect();

@@ -56,6 +56,19 @@ pub fn reported_master(node: &Node) -> Option<&Address> {
     Some(&peers.map.as_ref()?.nodes.get(&master)?.address)
 }
 
+/// Whether a channel is that of an event which clients of Sentinel follow.
+pub fn is_channel(name: &[u8]) -> bool {
+    const CHANNELS: [&str; 6] = [
+        "+switch-master",
+        "+slave",
+        "+sdown",
+        "-sdown",
+        "+sentinel",
+        "+replica-reconf-done",
+    ];
+    CHANNELS.iter().any(|it| it.as_bytes() == name)
+}
+
 /// Whether the leader of the first shard is the master that was announced last.
 fn is_announced(node: &Node) -> bool {
     node.peers.as_ref().is_none_or(|peers| {
