@@ -59,11 +59,12 @@ fn a_request_whose_reply_exceeds_the_limit_of_its_node_is_not_repeated() {
     world.start_balancer_with(1);
     world.run_for(Duration::from_secs(2));
     let leader = world.leader(0).unwrap();
-    assert_eq!(world.request(leader, "SETRANGE long 100000 x"), "100001");
     let limit = "CONFIG SET client-output-limit 1mb";
     assert_eq!(world.request(leader, limit), "OK");
     let client = world.connect_to_balancer();
-    world.send(client, &format!("PING\nMGET{}", " long".repeat(20)));
+    world.send(client, "PING");
+    // A command on keys would get an error instead.
+    world.send_args(client, &["ECHO", &"x".repeat(1_100_000)]);
     world.run_for(Duration::from_secs(2));
     assert_eq!(world.line(client).unwrap(), "+PONG");
     assert_eq!(world.line(client), None);

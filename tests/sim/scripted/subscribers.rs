@@ -196,14 +196,26 @@ fn subscribers_learn_of_a_lost_message_although_its_node_ends_before_the_link_wo
         world.run_for(Duration::from_secs(5));
         assert!(!world.is_closed(subscriber));
         if ending == "forget" {
-            let command = format!("CLUSTER FORGET {}", world.address(3));
-            assert_eq!(world.request(2, &command), "OK");
+            assert_eq!(world.request(2, "CLUSTER FORGET 3"), "OK");
         } else {
             world.start(3);
         }
         world.run_for(WAIT);
         assert!(world.is_closed(subscriber), "{ending}");
     }
+}
+
+#[test]
+fn a_subscriber_of_the_events_of_sentinel_stays_when_another_node_returns_from_a_crash() {
+    let mut world = cluster(3);
+    let client = world.connect_silently(2);
+    world.send(client, "SUBSCRIBE +switch-master");
+    world.kill(3);
+    world.run_for(Duration::from_secs(3));
+    world.start(3);
+    world.run_for(Duration::from_secs(5));
+    assert!(lines(&mut world, client).concat().contains("subscribe"));
+    assert!(!world.is_closed(client));
 }
 
 #[test]
@@ -271,25 +283,16 @@ fn a_client_that_subscribes_while_its_node_becomes_unready_has_no_gap() {
     let mut world = cluster(3);
     let node = world.leader(0).unwrap();
     let client = world.connect_to_balancer();
-    // After this command, the client does not follow the leader.
-    world.send(client, "CLIENT ID");
-    assert!(world.wait_for_line(client, WAIT).unwrap().starts_with(':'));
-    assert_eq!(world.request(node, "FAILOVER"), "OK");
-    world.run_until("another node leads", |world| {
-        world.leader(0).is_some_and(|it| it != node)
-    });
-    world.partition(node, world.leader(0).unwrap());
-    world.run_until("the node is unready", |world| {
-        world.is_failing_for_balancer(node)
-    });
+    world.run_for(Duration::from_millis(100));
     // The balancer moves the clients of the node at its next tick, at which the confirmation is pending.
-    world.clog(node, BALANCER, Duration::from_millis(150));
+    world.clog(node, BALANCER, Duration::from_millis(250));
     world.send(client, "SUBSCRIBE news");
-    world.run_for(Duration::from_millis(200));
+    world.run_for(Duration::from_millis(10));
+    world.run_while_unready(node, Duration::from_millis(400));
     assert!(lines(&mut world, client).concat().contains("subscribe"));
-    assert_eq!(world.nodes_of_balanced_clients(), [node]);
     world.send(client, "PING");
-    world.run_for(Duration::from_millis(200));
+    world.run_while_unready(node, Duration::from_millis(200));
     assert!(lines(&mut world, client).concat().contains("pong"));
     assert!(!world.is_closed(client));
+    assert_eq!(world.nodes_of_balanced_clients(), [node]);
 }

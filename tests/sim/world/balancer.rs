@@ -1,6 +1,7 @@
 //! A balancer in front of the cluster, on a machine of its own.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use marline::balance::balancer::Balancer;
 use marline::balance::client::ClientFactory;
@@ -12,6 +13,7 @@ use marline::client::choice::Choice;
 use marline::reactor::Reactor;
 use marline::reactor::limits::{Limits, ListenOptions};
 use marline::reactor::timer::Nanos;
+use marline::wire::decode::Value;
 
 use super::loops::LoopBackend;
 use super::troubles::{BALANCER, Trouble};
@@ -100,9 +102,15 @@ impl World {
         keys.map(|key| balancer.upstreams[key].node + 1).collect()
     }
 
-    /// Whether the balancer moves clients away from a node.
-    pub fn is_failing_for_balancer(&self, node: usize) -> bool {
-        self.balancer().nodes.is_failing(node - 1, self.net.now())
+    /// Runs for this long while the balancer takes a node for unready, although that answers.
+    pub fn run_while_unready(&mut self, node: usize, time: Duration) {
+        for _ in 0..time.as_millis() {
+            self.balancer.as_mut().unwrap().loops[0].with(|cx| {
+                let no_slots = Value::Error(Vec::new());
+                (cx.app.nodes).on_report(node - 1, "marline_ready:0", &no_slots, cx.net.now());
+            });
+            self.run_for(Duration::from_millis(1));
+        }
     }
 
     /// Whether the balancer runs and is not paused.
