@@ -225,22 +225,25 @@ fn a_write_that_a_stop_holds_gets_an_error_only_after_a_write_of_its_pipeline() 
 #[test]
 fn a_subscriber_whose_node_misses_a_change_of_the_catalog_gets_unknown_for_its_pending_write() {
     let mut world = cluster(DEFAULT);
+    let leader = world.leader(0).unwrap();
     let meta_leader = world.leader(META).unwrap();
-    let lagging = *followers(&world)
-        .iter()
-        .find(|&&it| it != meta_leader)
-        .unwrap();
-    let is_third = |node: &usize| *node != lagging && *node != meta_leader;
-    let third = world.nodes().find(is_third).unwrap();
+    let is_lagging = |node: &usize| *node != leader && *node != meta_leader;
+    let lagging = world.nodes().find(is_lagging).unwrap();
     let admin = world.connect(meta_leader);
     let client = world.connect_silently(lagging);
     world.send(client, "HELLO 3\nSUBSCRIBE news");
     world.run_for(Duration::from_millis(200));
     while world.line(client).is_some() {}
-    // The node learns of the change from the third one, but cannot request the map.
-    world.partition(meta_leader, lagging);
-    world.clog(lagging, third, Duration::from_secs(3));
+    world.partition(leader, lagging);
     world.send(client, "INCR n");
+    world.run_for(Duration::from_millis(10));
+    // Its lease ends meanwhile, and the third node then reports the change before it sends the map.
+    world.pause(lagging);
     world.send(admin, "ACL SETUSER app on nopass");
+    world.run_for(Duration::from_millis(3_000));
+    world.resume(lagging);
+    // The write alone would keep the connection open for seconds.
+    world.run_for(Duration::from_millis(900));
+    assert!(world.is_closed(client));
     assert_eq!(last_words(&mut world, client), ["-UNKNOWN"]);
 }
