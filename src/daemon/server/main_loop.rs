@@ -280,8 +280,8 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
     }
 }
 
-/// Before the node stops: disconnects the clients whose pipelines write and will not be completed. Returns true when all
-/// of them have been sent their errors.
+/// Before the node stops: disconnects the clients whose pipelines write and will not be completed. Returns true when
+/// all of them have been sent their errors.
 fn disconnect_writers(cx: &mut Cx<'_, Node>) -> bool {
     let has_errors = |client: &&Client| {
         client.pending.last_replies.is_some() || closing::needs_errors(cx.app, client.conn)

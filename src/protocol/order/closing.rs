@@ -1,4 +1,4 @@
-//! The last replies on a connection that is closed amid a pipeline with a write. Nodes and the balancer share the rules.
+//! The last replies on a connection that is closed amid a pipeline with a write. Nodes and balancers share the rules.
 //!
 //! Most libraries take a closed connection for a reason to send their commands again, but pass an error on. So:
 //!
@@ -95,8 +95,8 @@ impl Unanswered {
 }
 
 /// How many of these commands are answered before their connection is closed; `None`: it is only closed.
-/// `follows_write`: some request has no reply, and an earlier one of its pipeline has written. That request may not have
-/// started, so the count may be 0.
+/// `follows_write`: some request has no reply, and an earlier one of its pipeline has written. That request may not
+/// have started, so the count may be 0.
 pub fn answered_count(commands: &[Unanswered], follows_write: bool) -> Option<usize> {
     let Some(last_write) = commands.iter().rposition(|it| *it == Unanswered::Write) else {
         // A blocking command gets no error, so its library would repeat the pipeline anyway.

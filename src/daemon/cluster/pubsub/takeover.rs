@@ -82,8 +82,8 @@ pub fn begin(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
     Some(Flow::Continue)
 }
 
-/// At the end of a turn: announces the cuts that were requested. The other nodes must have been sent `LISTEN` before, so
-/// that this node gets all key events after their markers.
+/// At the end of a turn: announces the cuts that were requested. The other nodes must have been sent `LISTEN` before,
+/// so that this node gets all key events after their markers.
 pub fn flush(node: &mut Node, net: &mut Net<'_, Node>) {
     for guard in std::mem::take(&mut node.listeners.cuts.requested) {
         let Some(peers) = &mut node.peers else { return };
