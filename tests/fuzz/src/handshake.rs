@@ -74,8 +74,13 @@ fn answer(script: &[u8]) {
     });
     let secrets = secrets();
     let target = ADDRESS.parse().expect("an address");
-    let (mut initiator, _) =
-        Initiator::new((VERSION, NAME), (&peers.own, None), Some(&secrets), &target, None);
+    let (mut initiator, _) = Initiator::new(
+        (VERSION, NAME),
+        (&peers.own, None),
+        Some(&secrets),
+        &target,
+        None,
+    );
     let hello = format!("{} {}", identity(), "1".repeat(64));
     let [mut own_proof, answer] = recorded_proofs();
     for line in script.split(|&byte| byte == b'\n') {
