@@ -472,13 +472,6 @@ impl Values {
                 false => text.clone(),
             };
             let value = content.split(['\r', '\n']).next().unwrap_or("");
-            // A template with an unset parameter gives an empty variable, which takes precedence over the file.
-            let is_protection =
-                table::find(&name).is_some_and(|(_, it)| PROTECTIONS.contains(&it.name));
-            if is_protection && value.trim().is_empty() {
-                let reason = "the value is empty, which would remove this protection: set the variable, or unset it";
-                return Err(invalid(&name, reason.to_owned()));
-            }
             match renamed::option(&name) {
                 Some(_) => with_old_names.push((name, value.to_owned(), origin)),
                 None => self.set(&name, value, origin)?,
@@ -489,6 +482,19 @@ impl Values {
             let current = table::find(&name).map(|(index, _)| &self.values[index]);
             if !matches!(current, Some((value, Origin::Environment(_))) if !value.is_empty()) {
                 self.set(&name, &value, origin)?;
+            }
+        }
+        // A template with an unset parameter gives an empty variable, which takes precedence over the file.
+        for (setting, value, origin) in self.iter() {
+            let is_empty_variable =
+                matches!(origin, Origin::Environment(_)) && value.trim().is_empty();
+            if is_empty_variable && PROTECTIONS.contains(&setting.name) {
+                let reason = "the value is empty, which would remove this protection: set the variable, or unset it";
+                return Err(Invalid {
+                    origin: origin.clone(),
+                    name: setting.name.to_owned(),
+                    reason: reason.to_owned(),
+                });
             }
         }
         Ok(())

@@ -16,19 +16,21 @@ const PEER_COMMANDS: [&str; 6] = [
 
 /// Whether a file and a variable can set the option.
 fn is_configurable(name: &str) -> bool {
-    let mut values = Values::default();
-    let (variable, value) = (
-        format!("MARLINE_{}", name.to_uppercase().replace('-', "_")),
-        values.get(name).to_owned(),
-    );
+    let variable = format!("MARLINE_{}", name.to_uppercase().replace('-', "_"));
     let expected = Origin::Environment(variable.clone());
-    values
-        .set_from_file("file", &format!("{name} {value}"))
-        .is_ok()
-        && values
-            .set_from_environment(&[(variable, value)], |_| Err(String::new()))
+    let accepts = |value: &str| {
+        let mut values = Values::default();
+        let variables = [(variable.clone(), value.to_owned())];
+        values
+            .set_from_file("file", &format!("{name} {value}"))
             .is_ok()
-        && values.iter().any(|(.., origin)| *origin == expected)
+            && values
+                .set_from_environment(&variables, |_| Err(String::new()))
+                .is_ok()
+            && values.iter().any(|(.., origin)| *origin == expected)
+    };
+    // The variable for a file with secrets must not be empty.
+    accepts(Values::default().get(name)) || accepts("path")
 }
 
 #[test]
