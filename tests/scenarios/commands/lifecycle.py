@@ -29,7 +29,10 @@ def sigterm_closes_clients_and_exits_with_0(server):
         busy.send(b"SET k v\r\n" * 10_000)
         equal(busy.read_reply(), "OK")
         server.process.send_signal(signal.SIGTERM)
-        equal(busy.read_to_end().replace(b"+OK\r\n", b""), b"", "incomplete replies")
+        rest = busy.read_to_end().replace(b"+OK\r\n", b"")
+        # Without these errors, a library would send the whole pipeline again.
+        not_executed = b"-TRYAGAIN the connection is being closed: the command was not executed\r\n"
+        equal(rest.replace(not_executed, b""), b"", "incomplete replies")
         equal(idle.read_to_end(), b"")
         equal(exit_code(server), 0, "exit code")
 

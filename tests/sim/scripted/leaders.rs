@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use marline::order::closing::NOT_EXECUTED;
+
 use super::script::{play_bootstrapped, play_in};
 use super::seed;
 use super::world::World;
@@ -429,7 +431,15 @@ fn a_node_that_stops_answers_every_write_that_it_has_forwarded() {
         let popped = lines.iter().filter(|it| it.trim_end() == "x").count();
         assert!(popped > 10, "{lines:?}");
         assert_eq!(world.request(2, "LLEN q"), (1_000 - popped).to_string());
-        let has_error = lines.iter().any(|it| it.starts_with('-'));
-        assert!(!has_error || unknown_outcome == "error", "{lines:?}");
+        let mut errors = lines.iter().filter_map(|it| it.strip_prefix('-'));
+        match (unknown_outcome, command) {
+            ("error", _) => {}
+            // The pops overlap, so a library would repeat them all as one pipeline.
+            ("error-and-disconnect", "LPOP q") => {
+                let is_unexecuted = |it: &str| it.trim_end() == NOT_EXECUTED.text;
+                assert!(errors.all(is_unexecuted), "{lines:?}");
+            }
+            _ => assert_eq!(errors.next(), None),
+        }
     }
 }
