@@ -4,6 +4,7 @@ MARLINE_OLD_BIN names an old binary instead of those of the earlier releases.
 """
 
 import os
+import subprocess
 
 import pytest
 
@@ -16,6 +17,10 @@ from support.server import eventually, marline_binary
 OLD_BINARY = os.environ.get("MARLINE_OLD_BIN")
 # Acknowledged writes of each client between two restarts.
 WRITES = 50
+
+
+def number_of(binary):
+    return subprocess.check_output([binary, "--version"], text=True).split()[1]
 
 
 def restart(cluster, load, node, binary, is_killed):
@@ -54,7 +59,8 @@ def test_upgrade(commit, shards, order, is_killed):
                 if node is nodes[1]:
                     # The last old node replays what the new ones have logged.
                     restart(cluster, load, nodes[2], old, is_killed=True)
-                    if not OLD_BINARY:
+                    # The last release has the same number until the next one is named.
+                    if not OLD_BINARY and number_of(old) != number_of(marline_binary()):
                         eventually(lambda: b"kind=versions" in nodes[0].call("INFO", "NODES"), "no finding")
             for node in nodes:
                 eventually(lambda node=node: node.call("MSET", "a", 1, "b", 2) == "OK", "no units across shards")

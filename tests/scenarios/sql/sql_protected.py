@@ -66,6 +66,7 @@ def a_restricted_user_reads_no_file_of_the_node_under_any_name():
     server.answers = lambda: "NOAUTH" in str(reply_or_none(server, "PING"))
     with server, server.connect() as admin:
         equal(admin.call("AUTH", f"{CANARY}-password"), "OK")
+        eventually(lambda: admin.call("PING") == "PONG", "the node does not load its data")
         equal(admin.call("SET", "private", CANARY * 1000), "OK")
         analyst = Analyst(server, admin)
         segment = min((home / "data").glob("wal-*"))
