@@ -114,6 +114,9 @@ def systemctl(*words):
             pid_file.write_text(str(start(name)))
         case ("disable", "--now", _) | ("stop", _):
             stop(pid_file)
+        # No service starts at a boot here, so this only needs the service to exist.
+        case ("disable", _):
+            pid_file.stat()
         case ("reload", _):
             os.kill(int(pid_file.read_text()), signal.SIGHUP)
         case _:

@@ -193,6 +193,8 @@ pub struct Conversation {
     format_changes: usize,
     /// Whether bytes are only passed on.
     is_raw: bool,
+    /// Whether the node has reported a protocol error. It then closes the connection, and executes no later request.
+    has_protocol_error: bool,
     /// The marks of the present node.
     pub marks: Marks,
     /// Whether the client has asked for marks itself.
@@ -584,7 +586,8 @@ impl Conversation {
             Kind::Multi if is_error => self.is_raw = true,
             // In RESP, such a line ends the connection, or is an unknown command that breaks a transaction.
             Kind::Typed(Typed::Comment | Typed::Malformed) if !lines::is_line_format(format) => {
-                self.is_raw |= in_transaction || reply.starts_with(b"-ERR Protocol error");
+                self.has_protocol_error |= reply.starts_with(b"-ERR Protocol error");
+                self.is_raw |= in_transaction || self.has_protocol_error;
             }
             Kind::Multi | Kind::Queued(_) => prepared.push((again, text.to_vec())),
             Kind::Exec | Kind::ReadingExec | Kind::Discard if in_transaction => {

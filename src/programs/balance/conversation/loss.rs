@@ -190,7 +190,8 @@ impl Conversation {
         let kinds: Vec<Unanswered> = self.unanswered().collect();
         let lacks_reply = has_partial_request || self.has_own_requests();
         let follows_write = lacks_reply && self.answered.has_write();
-        !self.is_revoking && closing::answered_count(&kinds, follows_write).is_some()
+        let has_ended = self.is_revoking || self.has_protocol_error;
+        !has_ended && closing::answered_count(&kinds, follows_write).is_some()
     }
 
     /// The errors that [precede](closing) the end of the client's connection.
