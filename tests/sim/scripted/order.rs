@@ -526,3 +526,28 @@ fn a_numbered_read_does_not_return_an_undone_write_in_another_shard_of_a_standal
         "{replies}"
     );
 }
+
+/// The write was on its way when the pause began.
+#[test]
+fn a_forwarded_read_that_waits_for_the_lease_does_not_stay_behind_a_paused_write() {
+    let mut world = World::bootstrapped(Plan {
+        shards: 1,
+        ..Plan::new(seed())
+    });
+    world.run_for(Duration::from_secs(3));
+    let leader = world.leader(0).unwrap();
+    let follower = leader % 3 + 1;
+    assert_eq!(world.request(follower, "SET n 1"), "OK");
+    world.pause_commands(leader, Duration::from_secs(8), false);
+    let writer = world.connect(follower);
+    world.send(writer, "INCR n\nGET n");
+    let reader = world.connect(follower);
+    for _ in 0..2 {
+        // Without reads, the lease ends.
+        world.run_for(Duration::from_secs(2));
+        world.send(reader, "GET n");
+        let reply = world.wait_for_line(reader, Duration::from_secs(1));
+        assert_eq!(reply.as_deref(), Some("1"));
+    }
+    assert_eq!(lines(&mut world, writer, 2), "2 2");
+}

@@ -129,6 +129,10 @@ pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
             parked.commands.pop_front();
             has_run = true;
         }
+        // A read that has waited briefly, as for the lease, must not stay behind writes that wait for a long pause.
+        has_run |= parked.run_independent(|read| {
+            attempt(cx.app, &mut cx.net, (lane, Turn::Overtakes), read, handle)
+        });
         if let Some(peers) = &mut cx.app.peers {
             peers.forwarded.put_back(lane, parked);
         }

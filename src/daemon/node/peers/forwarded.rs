@@ -13,6 +13,8 @@ pub struct ParkedCommand {
     head: Head,
     pipeline: Box<[u8]>,
     args: OwnedArgs,
+    /// Whether it only reads, and its client waits for no write.
+    is_independent: bool,
 }
 
 /// The waiting commands of a lane.
@@ -24,6 +26,29 @@ pub struct Parked {
     has_independent: bool,
 }
 
+impl Parked {
+    /// Offers the independent reads after the first command to `run`, in order, until it returns false for one. Removes
+    /// those that have run, and returns whether there were any.
+    pub fn run_independent(&mut self, mut run: impl FnMut(&Request<'_>) -> bool) -> bool {
+        // If the first one is such a read, the others must not overtake it.
+        let follows_other = self.commands.front().is_some_and(|it| !it.is_independent);
+        if !self.has_independent || !follows_other {
+            return false;
+        }
+        let count = self.commands.len();
+        let mut must_wait = false;
+        self.commands.retain(|command| {
+            if must_wait || !command.is_independent {
+                return true;
+            }
+            must_wait = !run(&command.request());
+            must_wait
+        });
+        self.has_independent = must_wait;
+        self.commands.len() < count
+    }
+}
+
 impl ParkedCommand {
     /// A copy of a request.
     pub fn new(request: &Request<'_>) -> ParkedCommand {
@@ -31,6 +56,7 @@ impl ParkedCommand {
             head: request.head,
             pipeline: request.pipeline.into(),
             args: OwnedArgs::copy(request.args),
+            is_independent: false,
         }
     }
 
@@ -114,7 +140,10 @@ impl Forwarded {
     pub fn park(&mut self, lane: Lane, request: &Request<'_>, is_independent: bool) {
         let parked = self.parked.entry(lane).or_default();
         parked.has_independent |= is_independent;
-        parked.commands.push_back(ParkedCommand::new(request));
+        parked.commands.push_back(ParkedCommand {
+            is_independent,
+            ..ParkedCommand::new(request)
+        });
     }
 
     /// Takes all waiting commands; [`put_back`](Self::put_back) returns those that must go on waiting.
