@@ -388,6 +388,7 @@ impl Session {
     fn wait(&mut self, ctx: &mut Context<'_, '_, '_>, wait: LateReply) {
         self.phase = Phase::Waiting(wait.answer);
         ctx.client().is_waiting = true;
+        ctx.client().has_begun_reply = false;
         self.waits_forever = wait.until == Until::Never;
         if let Until::Time(until) = wait.until {
             let conn = ctx.conn;
@@ -677,6 +678,9 @@ impl Protocol<Node> for Session {
                 self.refuse_requests(cx);
             }
             (Message::Drained, Phase::Open) if self.has_ended => self.end(cx),
+            // An error has taken the place of this reply.
+            (Message::Done(_) | Message::TimeReached, Phase::Waiting(_))
+                if closing::has_begun(cx.app, &cx.net, cx.net.id()) => {}
             (Message::Done(result), Phase::Waiting(_)) => {
                 self.cancel_timer(cx);
                 self.reply_with_result(cx, &result);

@@ -80,6 +80,8 @@ pub enum Unanswered {
     Harmless,
     /// It may have had an effect.
     Write,
+    /// It waits for a time or for a task of the node, as `SAVE` does. Alone, it is only closed.
+    Task,
     /// It may wait for an element.
     Blocking,
 }
@@ -89,7 +91,7 @@ impl Unanswered {
     pub fn failure(self) -> Failure<'static> {
         match self {
             Unanswered::Harmless => NOT_EXECUTED,
-            Unanswered::Write | Unanswered::Blocking => UNKNOWN,
+            Unanswered::Write | Unanswered::Task | Unanswered::Blocking => UNKNOWN,
         }
     }
 }

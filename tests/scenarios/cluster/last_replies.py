@@ -8,7 +8,7 @@ import redis
 
 from support.balancer import balanced_cluster
 from support.deployment import pipeline
-from support.harness import equal, scenario
+from support.harness import contains, equal, scenario
 from support.server import eventually
 
 LOOPBACK = "redis-py connects without TLS"
@@ -64,6 +64,21 @@ def redis_py_does_not_repeat_the_answered_write_of_a_pipeline_whose_read_is_pend
             with pytest.raises(redis.ResponseError, match="the connection is being closed"):
                 replies.result()
             equal(leader.call("GET", key), b"1")
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=60, loopback=LOOPBACK)
+def redis_py_does_not_repeat_a_write_whose_pipeline_waits_for_the_node(server):
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        for waiting in (["WAIT", 1, 0], ["DEBUG", "SLEEP", 20]):
+            name = waiting[0].lower()
+            client = redis.Redis(port=server.port, socket_timeout=30)
+            commands = client.pipeline(transaction=False).incr(name).execute_command(*waiting).incr(name)
+            replies = pool.submit(commands.execute, raise_on_error=False)
+            eventually(lambda name=name: f"cmd={name}".encode() in server.call("CLIENT", "LIST"), "it does not wait")
+            server.call("CLIENT", "KILL", "TYPE", "NORMAL")
+            equal([str(it).split()[0] for it in replies.result(20)[:2]], ["1", "UNKNOWN"], name)
+            contains(str(replies.result()[2]), "the command was not executed")
+            equal(server.call("GET", name), b"1")
 
 
 @scenario(only_marline=True, seconds=120, alone=True)

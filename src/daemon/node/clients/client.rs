@@ -246,6 +246,8 @@ pub struct Client {
     pub pending: PendingReplies,
     /// Whether its session waits for time to pass or for a task.
     pub is_waiting: bool,
+    /// Whether it has been sent a part of the reply for which it waits.
+    pub has_begun_reply: bool,
     /// Where its writes are; `None` before the first, or outside of a cluster.
     pub written: Option<Box<Written>>,
     /// The node at the other end, if it is one.
@@ -293,6 +295,7 @@ impl Client {
             modes: Modes::default(),
             pending: PendingReplies::default(),
             is_waiting: false,
+            has_begun_reply: false,
             written: None,
             peer: None,
             watched: Watched::default(),

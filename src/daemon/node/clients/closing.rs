@@ -54,8 +54,14 @@ fn unanswered(node: &Node, client: &Client) -> Vec<Unanswered> {
     };
     let mut kinds: Vec<Unanswered> = queue.places().map(kind).collect();
     if client.is_waiting {
-        // It may have sent the beginning of its reply, which no error can follow.
-        kinds.push(Unanswered::Blocking);
+        // No error can follow the beginning of a reply, and SYNC sends that at once.
+        let has_begun_reply =
+            client.has_begun_reply || client.connection.last_command == Some(CommandId::Sync);
+        let accepts_error = !has_begun_reply && client.modes.replies == ReplyMode::On;
+        kinds.push(match accepts_error {
+            true => Unanswered::Task,
+            false => Unanswered::Blocking,
+        });
     }
     kinds
 }
@@ -129,6 +135,10 @@ pub(super) fn begin(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
             None => out.extend(error(client, kind.failure()).repeat(place.replies as usize)),
         }
         out.extend_from_slice(queue.messages_after(number));
+    }
+    // The command in which the session waits has no place in the queue.
+    if kinds[..count].last() == Some(&Unanswered::Task) {
+        out.extend(error(client, Unanswered::Task.failure()));
     }
     // An element is put back only for a connection that is closed, so a blocking command must not wait for that.
     let may_refuse_more =

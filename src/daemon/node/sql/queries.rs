@@ -30,7 +30,7 @@ use super::scan;
 use crate::node::auth::login::Login;
 use crate::node::clients::client::{Client, ReplyMode};
 use crate::node::clients::message::{Message, TaskResult};
-use crate::node::clients::output;
+use crate::node::clients::{closing, output};
 use crate::node::context::{Context, Flow, LateReply};
 use crate::node::{Node, Stopping};
 use state::{Query, ReplyTo, Running, Task};
@@ -156,10 +156,15 @@ pub fn rows(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) -> Flow {
     let client = running.query.client.conn;
     let is_first = !std::mem::replace(&mut running.has_output, true);
     let is_buffered = running.is_buffered;
-    if !running.query.client.is_silent {
-        let begun = (is_first && running.query.client.has_begun).then(|| bytes.strip_prefix(b"\n"));
+    let receiver = running.query.client;
+    // A client that is being disconnected gets an error in place of the result.
+    if !receiver.is_silent && !closing::has_begun(ctx.node, ctx.net, client) {
+        let begun = (is_first && receiver.has_begun).then(|| bytes.strip_prefix(b"\n"));
         let mut bytes = begun.flatten().unwrap_or(bytes).to_vec();
         let clients = &mut ctx.node.clients;
+        if let Some(client) = clients.get_mut(client) {
+            client.has_begun_reply = true;
+        }
         output::send(clients, ctx.net, client, &mut bytes, Vec::new());
     }
     if is_buffered || !ctx.net.is_congested_of(client) {
