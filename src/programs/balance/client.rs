@@ -9,9 +9,9 @@ use crate::wire::opening::{Found, Opening};
 use crate::wire::request::{self, Parser, Progress, ProtocolError};
 
 use super::balancer::{Balancer, Client, Message};
-use super::conversation::Conversation;
 use super::conversation::flight::Router;
 use super::conversation::line_formats::Leniency;
+use super::conversation::{Conversation, RefusedRest};
 use super::http::HttpProtocol;
 use super::kind::Typed;
 use super::limits::Limits;
@@ -20,6 +20,8 @@ use super::{connections, eviction};
 
 /// A client that closes its side so soon after its last request may still read an element, as on a node.
 const HALF_CLOSE_MAX: Nanos = 1_000_000_000;
+/// The most requests of one client that a stopping balancer refuses. Their errors take 70 MB.
+const REFUSED_MAX: usize = 1_000_000;
 /// The reply to a request for which the balancer has no room.
 const TOO_LARGE: &[u8] = b"-ERR the requests without a reply exceed the memory of the balancer\r\n";
 
@@ -49,7 +51,9 @@ impl ClientProtocol {
         let (conversation, mut at, mut count) = (&mut client.conversation, 0, 0);
         while at < input.len() {
             let rest = &input[at..];
-            if conversation.last_reply().is_some() {
+            if let Some(refused) = &mut conversation.refused {
+                return (count, at + self.count_refused(refused, limits, rest));
+            } else if conversation.last_reply().is_some() {
                 return (count, input.len());
             } else if conversation.is_raw() {
                 conversation.on_raw(rest);
@@ -93,6 +97,33 @@ impl ClientProtocol {
             }
         }
         (count, at)
+    }
+
+    /// Counts the requests at the beginning of `input` without keeping them. Returns their length.
+    fn count_refused(&mut self, refused: &mut RefusedRest, limits: &Limits, input: &[u8]) -> usize {
+        let of_parser = limits.of_parser(|| true);
+        let mut at = 0;
+        while at < input.len() {
+            let rest = &input[at..];
+            let fits = rest.len() <= limits.kept_bytes() && refused.count < REFUSED_MAX;
+            match self.parser.next(rest, &of_parser, false) {
+                Ok(Progress::Incomplete) if fits => break,
+                Ok(Progress::Request { consumed }) if fits => {
+                    refused.count += 1;
+                    at += consumed;
+                }
+                Ok(Progress::Skipped { consumed } | Progress::Telnet { consumed, .. }) => {
+                    at += consumed;
+                }
+                // The client gets the errors so far, and is disconnected.
+                Ok(Progress::Incomplete | Progress::Request { .. }) | Err(_) => {
+                    refused.until = 0;
+                    self.parser = Parser::default();
+                    return input.len();
+                }
+            }
+        }
+        at
     }
 
     /// At the end of the input: a last line without a newline gets an error.

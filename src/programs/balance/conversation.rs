@@ -141,6 +141,16 @@ impl Sent {
     }
 }
 
+/// Requests that a stopping balancer does not pass on, although an earlier one of their pipeline has written. Each gets
+/// an error, or the library would send the whole pipeline again.
+#[derive(Debug, Clone, Copy)]
+pub struct RefusedRest {
+    /// How many have arrived.
+    pub count: usize,
+    /// When the balancer stops waiting for further ones.
+    pub until: Nanos,
+}
+
 /// The requests of one client, and its state.
 #[derive(Debug, Default)]
 pub struct Conversation {
@@ -185,6 +195,8 @@ pub struct Conversation {
     is_fixed: bool,
     /// The balancer's own reply to its last request, in RESP, which follows all others: to QUIT, for example.
     last_reply: Option<Box<[u8]>>,
+    /// The rest of a pipeline that has arrived after the balancer has begun to stop.
+    pub refused: Option<RefusedRest>,
     /// Whether it has ever asked for a reply that is not RESP.
     has_lines: bool,
     /// Whether it has ever asked for push messages.

@@ -13,6 +13,7 @@
 
 use std::time::Duration;
 
+use crate::order::closing::DELAY_NANOS_MAX;
 use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -23,8 +24,8 @@ use crate::wire::opening::{Found, Opening};
 
 use super::balancer::{Balancer, Client, Former, Message, Scanner};
 use super::connections::{abandon, is_open, open, release, release_former, retire};
-use super::conversation::Loss;
 use super::conversation::closure::Closure;
+use super::conversation::{Loss, RefusedRest};
 use super::nodes::Need;
 use super::shortcut::{self, Way};
 use super::{closing, failover, handover};
@@ -261,13 +262,29 @@ pub(super) fn log_closure(app: &Balancer, id: ConnId, closure: Closure) {
 /// Accepts no further request, and disconnects every client as soon as it has its replies.
 pub fn drain(cx: &mut Cx<'_, Balancer>) {
     cx.app.is_draining = true;
+    let now = cx.net.now();
+    let sends_errors = cx.app.limits.answers_before_closing;
     for client in cx.app.clients.values_mut().filter(|it| it.http.is_none()) {
         let conversation = &mut client.conversation;
-        if !conversation.is_raw() && conversation.last_reply().is_none() {
-            conversation.end_with(b"");
+        if conversation.is_raw() || conversation.last_reply().is_some() {
+            continue;
+        }
+        conversation.end_with(b"");
+        let is_cut = conversation.is_amid_pipeline(now, client.input_bytes > 0);
+        if sends_errors && is_cut && conversation.needs_errors(true) {
+            let until = now + DELAY_NANOS_MAX;
+            conversation.refused = Some(RefusedRest { count: 0, until });
         }
     }
     let clients: Vec<ConnId> = cx.app.clients.keys().copied().collect();
+    clients.into_iter().for_each(|id| settle(cx, id));
+}
+
+/// While the balancer stops: answers the [refused](RefusedRest) requests of the clients that have sent their last one.
+pub fn answer_refused(cx: &mut Cx<'_, Balancer>) {
+    let is_refused = |client: &Client| client.conversation.refused.is_some() && !client.is_closing;
+    let refused = cx.app.clients.iter().filter(|(_, it)| is_refused(it));
+    let clients: Vec<ConnId> = refused.map(|(&id, _)| id).collect();
     clients.into_iter().for_each(|id| settle(cx, id));
 }
 
@@ -445,6 +462,18 @@ pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let (last_reply, has_ended) = (conversation.last_reply(), conversation.has_ended());
     if !conversation.is_idle() || conversation.is_raw() && last_reply.is_none() {
         return forward(cx, id);
+    }
+    if let Some(refused) = conversation.refused {
+        let now = cx.net.now();
+        let may_send_more =
+            !has_ended && conversation.is_amid_pipeline(now, client.input_bytes > 0);
+        if may_send_more && now < refused.until {
+            // Reading may have paused while the earlier requests had no replies.
+            return cx.net.resume_reading_of(id);
+        }
+        conversation.write_refusals(&mut app.buffer);
+        cx.net.write_buf_to(id, &mut app.buffer);
+        return disconnect(cx, id);
     }
     let is_last = match &client.http {
         Some(request) => request.is_last,

@@ -33,7 +33,7 @@ use super::files::{Contents, Files};
 use super::http::HttpFactory;
 use super::loops::Common;
 use super::nodes::Nodes;
-use super::relay::drain;
+use super::relay::{answer_refused, drain};
 use super::{closing, upstream, watch};
 
 const EXIT_FAILURE: i32 = 1;
@@ -257,6 +257,7 @@ fn reload(files: &Files, loops: &[Handle]) -> bool {
 /// Stops when all clients have left, or at the deadline. That moves on while the bytes of the requests without a reply
 /// fall below the `least` so far.
 fn stop(cx: &mut Cx<'_, Balancer>, least: usize, deadline: Nanos) {
+    answer_refused(cx);
     let clients = cx.app.clients.values();
     let bytes = clients.map(|it| it.conversation.bytes()).sum();
     let (least, deadline) = match bytes < least {

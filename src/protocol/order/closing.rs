@@ -67,6 +67,11 @@ impl Pipeline {
         self.has_write |= is_write;
     }
 
+    /// Whether its last input was a long piece, which another one may follow. `is_idle`: as for `on_input`.
+    pub fn awaits_piece(&self, now: u64, is_idle: bool) -> bool {
+        self.next_piece_until > 0 && (!is_idle || now < self.next_piece_until)
+    }
+
     /// Whether a repetition of the whole pipeline would write twice.
     pub fn has_write(&self) -> bool {
         self.has_write

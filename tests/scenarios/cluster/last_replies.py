@@ -6,10 +6,11 @@ import signal
 import pytest
 import redis
 
-from support.balancer import balanced_cluster
+from support.balancer import Balancer, balanced_cluster
 from support.deployment import pipeline
 from support.harness import contains, equal, scenario
-from support.server import eventually
+from support.resp import encode
+from support.server import eventually, patience
 
 LOOPBACK = "redis-py connects without TLS"
 
@@ -79,6 +80,23 @@ def redis_py_does_not_repeat_a_write_whose_pipeline_waits_for_the_node(server):
             equal([str(it).split()[0] for it in replies.result(20)[:2]], ["1", "UNKNOWN"], name)
             contains(str(replies.result()[2]), "the command was not executed")
             equal(server.call("GET", name), b"1")
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_stopping_balancer_answers_the_rest_of_a_pipeline_that_has_written(server):
+    request = encode(["INCR", "n"])
+    with Balancer([server]) as balancer, balancer.connect() as client, balancer.connect() as idle:
+        equal(idle.call("PING"), "PONG")
+        client.send(request * 1_000 + request[:5])
+        eventually(lambda: server.call("GET", "n") == b"1000", "the first piece is not executed")
+        balancer.process.terminate()
+        equal(idle.read_to_end(), b"")
+        client.send(request[5:] + request * 99)
+        equal([client.read_reply() for _ in range(1_000)], list(range(1, 1_001)))
+        not_executed = b"-TRYAGAIN the connection is being closed: the command was not executed\r\n"
+        equal(client.read_to_end(), not_executed * 100)
+        equal(balancer.process.wait(patience(20)), 0)
+    equal(server.call("GET", "n"), b"1000")
 
 
 @scenario(only_marline=True, seconds=120, alone=True)

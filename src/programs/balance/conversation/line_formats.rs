@@ -203,7 +203,7 @@ impl Conversation {
         out.extend_from_slice(self.replies_after(request.number));
     }
 
-    fn write_error(&self, failure: Failure<'_>, out: &mut Vec<u8>) {
+    pub(super) fn write_error(&self, failure: Failure<'_>, out: &mut Vec<u8>) {
         if self.wants_marks {
             Mark::Next(failure.outcome).write(out);
         }

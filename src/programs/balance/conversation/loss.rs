@@ -194,6 +194,18 @@ impl Conversation {
         !has_ended && closing::answered_count(&kinds, follows_write).is_some()
     }
 
+    /// Whether further requests of the present pipeline are likely to arrive. `has_partial_request`: one has begun to.
+    pub fn is_amid_pipeline(&self, now: Nanos, has_partial_request: bool) -> bool {
+        has_partial_request || self.answered.awaits_piece(now, !self.has_own_requests())
+    }
+
+    /// The errors for the [refused](Self::refused) requests.
+    pub fn write_refusals(&self, out: &mut Vec<u8>) {
+        for _ in 0..self.refused.map_or(0, |it| it.count) {
+            self.write_error(closing::NOT_EXECUTED, out);
+        }
+    }
+
     /// The errors that [precede](closing) the end of the client's connection.
     pub fn last_replies(&self) -> Vec<u8> {
         let kinds: Vec<Unanswered> = self.unanswered().collect();
@@ -201,6 +213,9 @@ impl Conversation {
         let mut out = Vec::new();
         for (request, kind) in self.requests.iter().zip(&kinds[..count]) {
             self.write_failed(request, kind.failure(), &mut out);
+        }
+        if count == kinds.len() {
+            self.write_refusals(&mut out);
         }
         out
     }
