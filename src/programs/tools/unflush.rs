@@ -47,6 +47,16 @@ pub(super) fn run(options: &Options, request: &Unflush) -> Result<i32, Failure> 
         return print(text.as_bytes()).map(|()| EXIT_OK);
     }
     let (earlier, chosen) = choose(&all, request.at_ms)?;
+    let is_swapped = |flush: &&Flush| holders.iter().any(|it| it.has_swap_after(flush));
+    if !request.ignores_swaps
+        && let Some(flush) = chosen.iter().find(is_swapped)
+    {
+        return Err(Failure::error(format!(
+            "a SWAPDB has followed {}, so its keys could mix with those of another database; nothing was changed. \
+             --ignore-swaps restores them under their former database numbers",
+            line(flush)
+        )));
+    }
     // The latest value of a key is written first, and is then kept.
     let plans = chosen
         .iter()

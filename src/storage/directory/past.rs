@@ -236,9 +236,12 @@ impl Past {
 
     /// The parts of `FLUSHALL` and `FLUSHDB` in this directory.
     pub fn listed_flushes(&self) -> impl Iterator<Item = Listed> {
-        let parts = self.flushes.iter();
-        let parts = parts.filter(|it| !matches!(it.command, Command::Swap(..)));
-        parts.map(|part| Listed {
+        let parts = self.flushes.iter().enumerate();
+        let parts = parts.filter(|(_, it)| !matches!(it.command, Command::Swap(..)));
+        parts.map(|(at, part)| Listed {
+            is_swapped: self.flushes[at..]
+                .iter()
+                .any(|later| part.is_swapped_by(later)),
             is_restorable: self.plan_state(part.shard, part.before).is_some(),
             part: part.clone(),
         })

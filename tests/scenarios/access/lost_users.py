@@ -59,9 +59,14 @@ def a_restored_directory_requires_its_catalog():
         expect(node, ("BACKUP one", "OK"))
         node.terminate()
         restored = node.home / "restored"
-        run(node.binary, "restore", node.data / "backups/one", "--data", restored)
+        backup = node.data / "backups/one"
+        run(node.binary, "restore", backup, "--data", restored)
         node.data = restored
         (restored / "catalog").unlink()
+        contains(failed_start(node), MISSING)
+        refused = tool("restore", backup, "--data", restored, "--force", code=1)
+        contains(refused, "restore into an empty directory")
+        check("--force" not in refused, refused)
         contains(failed_start(node), MISSING)
 
 

@@ -1,11 +1,14 @@
 """A member with damaged files, and a cluster that has lost its majority, as an operator meets them."""
 
+import contextlib
 import re
 import shutil
 
 from support.cluster import Cluster
+from support.copying import tool
 from support.deployment import expect
 from support.harness import contains, equal, run, scenario
+from support.resp import ErrorReply
 from support.server import eventually
 
 
@@ -72,3 +75,43 @@ def log_advises_no_command_while_a_member_is_replaced_automatically(_server):
         cluster.wait_until_fully_replicated()
         for node in cluster.nodes:
             equal("CLUSTER FORGET" in node.log_text(), False, f"whether {node} advises CLUSTER FORGET")
+
+
+@scenario(only_marline=True, seconds=120)
+def recover_changes_nothing_beside_a_running_member_that_it_cannot_compare(_server):
+    with Cluster() as cluster:
+        survivor, running, lost = cluster.nodes
+        equal(survivor.call("SET", "k", "v"), "OK")
+        cluster.wait_until_equal()
+        equal(survivor.terminate(), 0, "exit code")
+        eventually(lambda: running.call("SET", "later", "v") == "OK", "the other members accept no write", 30)
+        equal(running.call("ACL", "SETUSER", "default", "-cluster|map"), "OK")
+        lost.kill()
+        refused = tool("recover", survivor.data, code=1)
+        contains(refused, f"at {running.address} is running and may have later entries, but cannot be compared")
+        contains(refused, "nothing was changed")
+        contains(run(survivor.binary, "recover", survivor.data, "--force"), "recovered 1 keys")
+
+
+@scenario(only_marline=True, seconds=120)
+def recover_succeeds_beside_empty_nodes_at_the_addresses_of_lost_members(_server):
+    with Cluster() as cluster:
+        survivor, *lost = cluster.nodes
+        equal(survivor.call("SET", "k", "v"), "OK")
+        cluster.wait_until_equal()
+        for node in lost:
+            node.kill()
+            shutil.rmtree(node.data)
+        # One waits for its cluster, as a pod of the chart does. The other has been started without options.
+        lost[1].options = []
+        for node in lost:
+            node.launch()
+        for node in lost:
+
+            def refuses_commands(node=node):
+                with contextlib.suppress(OSError):
+                    return isinstance(node.call("GET", "k"), ErrorReply)
+
+            eventually(refuses_commands, "an empty node accepts commands", 30)
+        equal(survivor.terminate(), 0, "exit code")
+        contains(tool("recover", survivor.data), "recovered 1 keys")

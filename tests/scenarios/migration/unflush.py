@@ -53,6 +53,19 @@ def flushdb_is_undone_in_its_database_only_and_a_time_selects_an_earlier_flush()
 
 
 @scenario(only_marline=True, quick=True)
+def a_flush_is_not_undone_after_a_swap_of_its_database_without_an_option():
+    for flush in ("FLUSHDB", "FLUSHALL"):
+        with Server(data="data", options=["--shards", 2]) as node, node.connect() as client:
+            list(client.pipeline([("SWAPDB", 0, 1), ("SET", "old", 1), (flush,), ("SWAPDB", 0, 0)]))
+            tool("unflush", node.address)
+            list(client.pipeline([("DEL", "old"), ("SELECT", 1), ("SET", "other", 1), ("SWAPDB", 1, 0)]))
+            contains(tool("unflush", node.address, code=1), "a SWAPDB has followed")
+            equal(node.call("KEYS", "*"), [b"other"])
+            tool("unflush", "--ignore-swaps", node.address)
+            equal(sorted(node.call("KEYS", "*")), [b"old", b"other"])
+
+
+@scenario(only_marline=True, quick=True)
 def wrong_states_and_missing_permissions_are_refused():
     with Server(data="data") as node, Server() as in_memory:
         node.call("SET", "a", 1)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::fetch::{self, Leader};
 use super::source::Source;
-use crate::directory::past::flushes::Listed;
+use crate::directory::past::flushes::{Flush, Listed};
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members;
@@ -27,6 +27,15 @@ impl Holder<'_> {
     pub(in crate::tools) fn can_restore(&self, shard: u16, before: u64) -> bool {
         (self.flushes.iter())
             .any(|it| it.is_restorable && (it.part.shard, it.part.before) == (shard, before))
+    }
+
+    /// Whether its files have a `SWAPDB` after this flush, of a database that the flush has emptied.
+    pub(in crate::tools) fn has_swap_after(&self, flush: &Flush) -> bool {
+        let is_of_flush = |it: &&Listed| flush.before.get(&it.part.shard) == Some(&it.part.before);
+        self.flushes
+            .iter()
+            .filter(is_of_flush)
+            .any(|it| it.is_swapped)
     }
 }
 

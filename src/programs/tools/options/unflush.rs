@@ -15,8 +15,10 @@ pub(in crate::tools) struct Unflush {
     pub(in crate::tools) at_ms: Option<u64>,
     /// The flushes are only printed.
     pub(in crate::tools) only_lists: bool,
-    /// Keys that the nodes evict cause only a warning.
+    /// Keys that the nodes evict, and indexes that they refuse, cause only a warning.
     pub(in crate::tools) allows_loss: bool,
+    /// Keys return to their database numbers also after a `SWAPDB`.
+    pub(in crate::tools) ignores_swaps: bool,
     /// Keyring files that open the backups of the nodes.
     pub(in crate::tools) keyrings: Vec<PathBuf>,
 }
@@ -24,7 +26,11 @@ pub(in crate::tools) struct Unflush {
 pub(super) fn parse(matches: &Matches) -> Result<Unflush, String> {
     let only_lists = matches.opt_present("list");
     if only_lists {
-        reject(matches, "at allow-loss", "cannot be combined with --list")?;
+        reject(
+            matches,
+            "at allow-loss ignore-swaps",
+            "cannot be combined with --list",
+        )?;
     }
     let at_ms = |text: String| {
         time::parse(&text, unix_ms().cast_unsigned())
@@ -34,6 +40,7 @@ pub(super) fn parse(matches: &Matches) -> Result<Unflush, String> {
         at_ms: matches.opt_str("at").map(at_ms).transpose()?,
         only_lists,
         allows_loss: matches.opt_present("allow-loss"),
+        ignores_swaps: matches.opt_present("ignore-swaps"),
         keyrings: keyrings(matches),
     })
 }

@@ -39,7 +39,7 @@ only: writes that had not reached this node are lost. The node needs the memory 
 If several members remain, also name the directories of the others, or copies of them. They are
 only read. Each shard is taken from the directory whose last entry has the highest term, then the
 highest index. Give one keyring for all directories, or one for each. The tool also asks the members
-that are still running, and changes nothing if one of them has a later entry.
+that are still running, and changes nothing if one of them has a later entry, or cannot be compared.
 
 Then start the node as before, and the others with empty directories. Former members are refused.
 
@@ -158,7 +158,7 @@ fn load_other(directory: &Path, keyring: Option<&Keyring>) -> Result<Survivor, S
 /// Warns of what may be lost. `is_given`: whether the directory of the member with a name was loaded.
 ///
 /// # Errors
-/// A running member has a later entry, and there is no `--force`.
+/// A running member has a later entry or cannot be compared, and there is no `--force`.
 fn compare_with_running(
     line: &CommandLine,
     survivor: &Survivor,
@@ -177,10 +177,20 @@ fn compare_with_running(
         Err(reason) => return Err(reason),
     };
     for (&node, reason) in &survey.unknown {
+        if !survey.may_be_later(node, &survivor.last_entries) {
+            continue;
+        }
         let node = map.describe(node);
-        warn(&format!(
+        let text = format!(
             "{node} is running and may have later entries, but cannot be compared: {reason}"
-        ));
+        );
+        if !is_forced {
+            return Err(format!(
+                "{text}; nothing was changed. Add the options for its password and TLS, or stop it and also name \
+                 its directory. --force drops its entries"
+            ));
+        }
+        warn(&text);
     }
     let later = recover::later_nodes(&survivor.last_entries, &survey.last_entries);
     if !later.is_empty() {

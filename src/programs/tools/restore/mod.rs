@@ -17,6 +17,7 @@ use super::output::only_report;
 use super::streams::Input;
 use crate::config::environment;
 use crate::directory::backup::{self, Backup};
+use crate::directory::catalog_file;
 use crate::directory::files::{self, BACKUPS, Kind};
 use crate::directory::identity::Identity;
 use crate::directory::opening;
@@ -141,6 +142,13 @@ fn restore_file(line: &CommandLine) -> Result<i32, i32> {
     let (mut target, _lock) = opening::open_for_tool(directory).map_err(unchanged)?;
     // A node may have used the directory while the backup was verified.
     check_target()?;
+    // The users of the backup may be older than the lost ones, or absent, so they do not silently take their place.
+    if let Err(damage) = catalog_file::read_stored(&target.disk) {
+        return Err(unchanged(format!(
+            "the users of {shown} cannot be kept: {damage}. Put that file back, or restore into an empty directory, \
+             which gets the users of the source"
+        )));
+    }
     let mut files = shown.clone();
     if let Some(keyring) = keyrings.first() {
         let is_new = !Path::new(keyring).exists();

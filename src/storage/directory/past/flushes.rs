@@ -37,7 +37,7 @@ pub struct Part {
 /// A part of `FLUSHALL` or `FLUSHDB`, as a line of `BACKUP LIST FLUSHES`:
 ///
 /// ```text
-///   at=1795464600250 shard=3 before=90 db=all earlier_writes=0 restorable=1
+///   at=1795464600250 shard=3 before=90 db=all earlier_writes=0 restorable=1 swapped=0
 /// ```
 #[derive(Debug, PartialEq, Eq)]
 pub struct Listed {
@@ -45,6 +45,8 @@ pub struct Listed {
     pub part: Part,
     /// Whether the files of the node have the state before it.
     pub is_restorable: bool,
+    /// Whether a later `SWAPDB` has exchanged a database that it has emptied. An earlier release does not report that.
+    pub is_swapped: bool,
 }
 
 /// An execution of a command in all shards.
@@ -76,6 +78,21 @@ impl Command {
             | Change::Index(..)
             | Change::Loan(_) => None,
         }
+    }
+}
+
+impl Part {
+    /// Whether `later` exchanges a database that this part has emptied.
+    pub(super) fn is_swapped_by(&self, later: &Part) -> bool {
+        let Command::Swap(one, other) = later.command else {
+            return false;
+        };
+        let has_emptied_one = match self.command {
+            Command::All => true,
+            Command::Database(db) => db == one || db == other,
+            Command::Swap(..) => false,
+        };
+        has_emptied_one && one != other && later.shard == self.shard
     }
 }
 
@@ -111,6 +128,7 @@ impl Listed {
         Some(Listed {
             part,
             is_restorable,
+            is_swapped: number("swapped") == Some(1),
         })
     }
 }
@@ -129,9 +147,11 @@ impl fmt::Display for Listed {
             Command::All | Command::Swap(..) => "all".to_owned(),
         };
         let restorable = u8::from(self.is_restorable);
+        let swapped = u8::from(self.is_swapped);
         write!(
             f,
-            "at={at_ms} shard={shard} before={before} db={db} earlier_writes={earlier_writes} restorable={restorable}"
+            "at={at_ms} shard={shard} before={before} db={db} earlier_writes={earlier_writes} \
+             restorable={restorable} swapped={swapped}"
         )
     }
 }
