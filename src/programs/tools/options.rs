@@ -175,7 +175,7 @@ pub(super) struct Copying {
     pub(super) keep_existing: bool,
     /// The checks against a wrong address are skipped.
     pub(super) force: bool,
-    /// Keys that the target loses, and a failover of Redis, cause only a warning.
+    /// Keys that the target loses, indexes that it lacks, and a failover of Redis, cause only a warning.
     pub(super) allows_loss: bool,
     /// Existing keys are named, and streams that have never had an entry do not count as existing.
     pub(super) undoes_flush: bool,

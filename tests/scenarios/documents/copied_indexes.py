@@ -1,5 +1,6 @@
 """`marline import`, `export`, `restore` and `unflush` carry documents, indexes and aliases."""
 
+import contextlib
 import subprocess
 
 from support import moves
@@ -91,10 +92,11 @@ def an_import_names_the_indexes_that_it_loses_or_keeps(server):
     shapes = index("shapes", ["$.s", 0, 32, 0, -1, 1])
     synonyms = index("j", flags=PLAIN | 0x100, end=(1, "boy", 1, "group", 0, 0))
     items = [state("ft_index0", 24, 2, *shapes, *synonyms), document("k:1", 3, b"1")]
-    output = import_dump(server, items)
-    for text in ('out: index "shapes"', "SCHEMA $.s GEOSHAPE SPHERICAL", "imported: 1,"):
+    output = import_dump(server, items, code=1)
+    for text in ('skipped 1: index "shapes"', "SCHEMA $.s GEOSHAPE SPHERICAL", "--allow-loss", "imported: 1,"):
         contains(output, text)
     equal(definitions(server), {0: [f"FT.CREATE j {RULE} {SCHEMA}", "FT.SYNUPDATE j group boy"]})
+    contains(import_dump(server, items, "--allow-loss"), 'left out: index "shapes"')
     expect(server, ("FT.CREATE shapes SCHEMA t TAG", "OK"))
     contains(import_dump(server, items), 'kept the target\'s index "shapes"')
     contains(definitions(server)[0], "FT.CREATE shapes SCHEMA t TAG")
@@ -102,10 +104,37 @@ def an_import_names_the_indexes_that_it_loses_or_keeps(server):
     whole = index("x")
     for version, count, parts in ((22, 1, whole), (28, 1, whole), (24, 1 << 60, whole), (24, 1, [*whole, 0])):
         unknown = state("ft_index0", version, count, *parts)
-        contains(import_dump(server, [unknown]), f'index "x" and {count - 1} more')
+        contains(import_dump(server, [unknown], code=1), f'index "x" and {count - 1} more')
     for item in (unknown, state("Vk-Search", 1, b"opaque")):
         with master(dump(item), indexes=["x", "y"]) as source:
-            contains(tool("import", server.address, source), 'left out: index "y"')
+            contains(tool("import", server.address, source, code=1), 'skipped 1: index "y"')
+
+
+@scenario(quick=True)
+def an_import_fails_if_it_leaves_out_the_state_of_a_module(server):
+    items = [state("other-mod", 1, b"opaque"), document("k:1", 3, b"1")]
+    contains(import_dump(server, items, code=1), "skipped 1: the state of the module other-mod")
+    contains(import_dump(server, items, "--allow-loss"), "left out: the state of the module other-mod")
+    expect(server, ("JSON.GET k:1", b"1"))
+
+
+class WithoutTokenizer(Tunnel):
+    """Makes a node refuse the option TOKENIZER as Redis does."""
+
+    def forward(self, source, target, is_request, _is_cut):
+        known, unknown = b"TOKENIZER", b"TOKENIZE_"
+        with contextlib.suppress(OSError):
+            while data := source.recv(1 << 16):
+                target.sendall(data.replace(known, unknown) if is_request else data.replace(unknown, known))
+
+
+@scenario()
+def an_export_fails_if_its_target_lacks_an_option_of_an_index(server):
+    expect(server, ("FT.CREATE h TOKENIZER UNICODE SCHEMA t TEXT", "OK"), ("HSET k t a", 1))
+    with Server() as target, WithoutTokenizer(target) as tunnel:
+        contains(tool("export", server.address, url(tunnel), code=1), 'skipped 1: TOKENIZER of index "h"')
+        equal(definitions(target), {0: ["FT.CREATE h SCHEMA t TEXT"]})
+        contains(tool("export", "--replace", "--allow-loss", server.address, url(tunnel)), "left out: TOKENIZER")
 
 
 @scenario()
@@ -225,12 +254,14 @@ def an_export_to_a_server_without_search_names_the_index(server):
 
 
 @scenario()
-def an_export_that_may_not_read_definitions_fails_only_if_there_are_some(server):
+def an_export_that_may_not_read_definitions_fails_unless_there_are_none(server):
     expect(server, ("SET k v", "OK"), ("ACL SETUSER default -ft._definitions", "OK"))
     with Server() as target:
         check("index" not in tool("export", server.address, url(target)), "a warning without an index")
         expect(server, ("FT.CREATE h SCHEMA t TAG", "OK"), ("FT.SEARCH h *", [0]))
         contains(tool("export", "--replace", server.address, url(target), code=1), "all search indexes: NOPERM")
+        expect(server, ("ACL SETUSER default -info", "OK"))
+        contains(tool("export", "--replace", server.address, url(target), code=1), "if the source has any: NOPERM")
 
 
 @scenario()
@@ -247,9 +278,10 @@ def an_import_has_the_dictionaries_and_follows_their_words_and_synonyms(server):
     words = [3, "old", 1.0, "x" * 300, 1.0, "kept", 1.0]
     snapshot = dump(state("ft_index0", 24, 1, *index("j")), state("scdtype00", 1, 1, "d", *words))
     commands = ["FT.DICTADD d new", "FT.DICTDEL d old", "FT.SYNUPDATE j g a b"]
-    with master(snapshot, commands) as source, Tool("import", "--follow", server.address, source) as running:
+    follow = ("import", "--follow", "--allow-loss", server.address)
+    with master(snapshot, commands) as source, Tool(*follow, source) as running:
         running.wait_for()
-        running.interrupt()
+        contains(running.interrupt(), "left out: dictionary")
     expect(server, ("FT.DICTDUMP d", [b"kept", b"new"]), ("FT.SYNDUMP j", [b"a", [b"g"], b"b", [b"g"]]))
     expect(server, ("FT.SUGADD s word 1 PAYLOAD p", 1))
     with Server() as target:

@@ -46,7 +46,7 @@ def the_fields_of_each_version_of_valkey_search_are_converted(server):
     text = ["punctuation", ".", "stop_words", ["a"], "with_offsets", "0", "min_stem_size", 4, "language", "english"]
     snapshot = dump(document("k:1", 3, b'{"a":"x;Y"}'), VALKEY)
     with master(snapshot, indexes=["j"], more=described([it[0] for it in fields], *text, prefix="")) as source:
-        contains(tool("import", server.address, source), 'left out: PUNCTUATION of index "j"')
+        contains(tool("import", server.address, source, code=1), 'skipped 1: PUNCTUATION of index "j"')
     rule = "ON JSON PREFIX 1  SCORE 1 LANGUAGE english NOOFFSETS STOPWORDS 1 a"
     schema = " ".join(f"$.{field[0]} AS {field[0]} {words}" for field, words in fields)
     equal(definitions(server), [f"FT.CREATE j {rule} SCHEMA {schema}"])
@@ -62,7 +62,8 @@ def an_index_of_valkey_search_without_a_usable_description_is_named(server):
         (described([["v", "NEW"]]), "\n"),
     ):
         with master(dump(VALKEY), indexes=["j"], more=more) as source:
-            contains(tool("import", server.address, source), f'left out: index "j"{reason}')
+            contains(tool("import", server.address, source, code=1), f'skipped 1: index "j"{reason}')
+            contains(tool("import", "--allow-loss", server.address, source), f'left out: index "j"{reason}')
     equal(definitions(server), [])
 
 

@@ -158,7 +158,7 @@ def is_promoted(replica):
 
 @scenario(only_marline=True)
 def import_fails_after_a_failover_by_sentinel(server):
-    """The sentinel ends before it reconfigures the former master. A replica that only dies causes a warning."""
+    """The sentinel ends before it reconfigures the former master. A replica that dies may be the master too."""
     with peer(REDIS_8) as master, peer(REDIS_8) as replica:
         fill(master)
         replicate(master, replica)
@@ -169,12 +169,14 @@ def import_fails_after_a_failover_by_sentinel(server):
                 eventually(lambda: is_promoted(replica), "the replica is not promoted", 30)
             equal([replica.call("SET", "after", 1), info(master)["role"]], ["OK", "master"])
             contains(running.interrupt(1), f"{replica.address} has replaced {master.address} as the master")
-        replicate(master, replica)
-        with follow(server, master, "--replace") as running:
-            running.wait_for()
-            replica.kill()
-            eventually(lambda: info(master)["connected_slaves"] == "1", "the replica is still connected")
-            contains(running.interrupt(), "warning: a replica has disconnected")
+        for options, code, text in (((), 1, "may be the master now"), (("--allow-loss",), 0, "warning: a replica has")):
+            replicate(master, replica)
+            with follow(server, master, "--replace", *options) as running:
+                running.wait_for()
+                replica.kill()
+                eventually(lambda: info(master)["connected_slaves"] == "1", "the replica is still connected")
+                contains(running.interrupt(code), text)
+            replica.start()
 
 
 @scenario(only_marline=True)
@@ -351,8 +353,15 @@ def users_with_few_permissions_can_copy(server):
     with peer(REDIS_8) as redis:
         contains(tool("export", "--replace", "--verify", "--user", "out", *login, url(redis)), "different: 0")
         equal(server.call("FLUSHALL"), "OK")
-        contains(tool("import", "--replace", "--user", "in", *login, url(redis)), "without the permission +info")
+        replace = ("import", "--replace", "--user", "in", *login, url(redis))
+        equal(server.call("FUNCTION", "LOAD", LIBRARY.format(1, 1)), b"lib1")
+        contains(tool(*replace, code=1), "without the permission +info (--allow-loss accepts this)")
+        equal(server.call("DBSIZE"), 0)
+        contains(tool(*replace, "--allow-loss"), "without the permission +info")
         compare(server, redis)
+        equal(server.call("FUNCTION", "LIST"), [])
+        equal(server.call("ACL", "SETUSER", "in", "+info", "-function"), "OK")
+        contains(tool(*replace, code=1), "the target keeps its function libraries")
 
 
 @scenario(only_marline=True)

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::keeper::Keeper;
 use crate::compact::CollectMap;
 use crate::tools::failure::Failure;
-use crate::tools::output::print_warning;
 use crate::tools::transfer::indexes;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::writer::Writer;
@@ -21,7 +20,6 @@ pub(super) struct Definitions {
     pub(super) is_stale: bool,
     /// Whether the target may have lost some since.
     pub(super) may_be_lost: bool,
-    has_warned: bool,
 }
 
 /// Whether an index has all synonyms of an earlier one. No command removes one.
@@ -64,7 +62,7 @@ impl Definitions {
                 .into_iter()
                 .map(|it| ((it.db, it.is_dictionary(), it.name.clone()), it))
                 .collect_map(),
-            Err(reason) => return self.report_unread(source, target, &reason),
+            Err(reason) => return Self::report_unread(source, target, &reason),
         };
         keeper.map_or(Ok(()), |it| it.before_writing(&mut std::iter::empty()))?;
         let mut kept = BTreeMap::new();
@@ -115,19 +113,17 @@ impl Definitions {
 
     /// Reports that the source refuses to list its indexes, unless it is known to have none.
     fn report_unread(
-        &mut self,
         source: &mut Link<'_>,
         target: &mut Writer<'_>,
         reason: &str,
     ) -> Result<(), Failure> {
         let info = source.call(0, &[b"INFO", b"search"])?;
         match info_field(info.text().unwrap_or_default(), "search_number_of_indexes") {
-            Some(count) if count != "0" => target.lose(format!("all search indexes: {reason}")),
-            None if !std::mem::replace(&mut self.has_warned, true) => {
-                let text = format!("if the source has search indexes, they are left out: {reason}");
-                target.bar.suspend(|| print_warning(&text));
-            }
-            _ => {}
+            Some("0") => {}
+            Some(_) => target.lose(format!("all search indexes: {reason}")),
+            None => target.lose(format!(
+                "the search indexes, if the source has any: {reason}"
+            )),
         }
         Ok(())
     }

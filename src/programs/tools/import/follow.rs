@@ -32,7 +32,8 @@ use crate::wire::request::OwnedArgs;
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const CAUGHT_UP: &str = "the target has all data. To move the application: stop it, press Ctrl-C here, wait for the end of \
     the import, and start the application with the address of the target";
-const INCOMPLETE: &str = "the import has caught up with the source, but keys or commands were left out, or may differ: see above";
+const INCOMPLETE: &str = "the import has caught up with the source, but keys, indexes or commands were left \
+    out, or may differ: see above";
 const UNVERIFIABLE: &str = "the import has caught up with the source, but cannot copy documents, filters or sketches that \
     change: they may differ from then on";
 

@@ -105,7 +105,7 @@ pub(in crate::tools) fn copy(
     verb: &str,
     bar: &ProgressBar,
 ) -> Result<bool, Failure> {
-    let mut writer = Writer::new(link, copying, bar).for_import();
+    let mut writer = Writer::new(link, copying, bar);
     if copying.replace && !copying.force && !source.has_keys {
         guards::refuse_emptying(&mut writer.link, &Slots::All)?;
     }

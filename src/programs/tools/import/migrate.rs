@@ -175,7 +175,7 @@ impl<'o> Migrator<'_, 'o> {
             return Err(marker::unfinished(self.source));
         }
         let losses = Losses::begin(&mut link, self.copying.allows_loss)?;
-        let writer = Writer::new(link, self.copying, self.bar).for_import();
+        let writer = Writer::new(link, self.copying, self.bar);
         let mut applier = Applier::new(writer, slots.clone(), marker, losses);
         if self.copying.follow && !self.copying.replace && !self.copying.force {
             applier.extra_keys = ExtraKeys::scan(&mut applier.writer.link, slots)?;
@@ -232,7 +232,7 @@ impl<'o> Migrator<'_, 'o> {
         {
             return Err(Failure::error(SLOTS_MOVE));
         }
-        if let Some(master) = self.status.replicas.promoted(source) {
+        if let Some(master) = self.status.replicas.promoted(source, allows_loss)? {
             let message =
                 format!("{master} has replaced {source} as the master; its writes are missing");
             return losses::report(allows_loss, &message);

@@ -65,10 +65,13 @@ impl Restore {
         );
         let copying = Copying {
             replace: true,
+            allows_loss: self.allows_loss,
             ..Copying::default()
         };
         let mut writer = Writer::new(Link::open(&target)?, copying, &bar);
         let map = self.check_target(&mut writer.link)?;
+        // This may refuse the target, which must still have its keys then.
+        let mut losses = Losses::begin(&mut writer.link, self.allows_loss)?;
         let can_move = |it: &Map| it.shards <= SHARDS_MAX;
         let ranges = self
             .spread_ranges()
@@ -88,7 +91,6 @@ impl Restore {
                 false => failure,
             })?;
         }
-        let mut losses = Losses::begin(&mut writer.link, self.allows_loss)?;
         let has_choice = map.is_some_and(|it| it.active_nodes().len() > it.replicas.into());
         let copied = match ranges.filter(|_| has_choice) {
             Some(ranges) => self.copy_evenly(&ranges, &mut writer, &bar),

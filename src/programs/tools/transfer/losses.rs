@@ -47,9 +47,10 @@ impl Losses {
         if info.is_empty()
             && matches!(target.call(0, &[b"INFO"])?, Value::Error(text) if text.starts_with(b"NOPERM"))
         {
-            print_warning(
+            report(
+                allows_loss,
                 "evictions and restarts of the target are not detected without the permission +info",
-            );
+            )?;
         }
         let mut losses = Losses {
             allows_loss,
@@ -148,11 +149,12 @@ impl Losses {
         self.count_evictions_of_members(target);
         self.report_evictions()?;
         let server = target.target();
-        self.replicas.promoted(server).map_or(Ok(()), |master| {
-            let message =
-                format!("{master} has replaced {server} as the master, and lacks the later writes");
-            report(self.allows_loss, &message)
-        })
+        let Some(master) = self.replicas.promoted(server, self.allows_loss)? else {
+            return Ok(());
+        };
+        let message =
+            format!("{master} has replaced {server} as the master, and lacks the later writes");
+        report(self.allows_loss, &message)
     }
 
     fn count_evictions(&mut self, info: &str) {

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use super::link::info_field;
+use super::losses;
 use crate::config::address::Address;
 use crate::tools::connection::{Connection, Target};
-use crate::tools::failure::ConnectionError;
+use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members;
-use crate::tools::output::print_warning;
 
 /// The replicas that a server has reported.
 #[derive(Debug, Default)]
@@ -49,26 +49,39 @@ impl Replicas {
         addresses.find_map(|(address, is_connected)| is_connected.then_some(address))
     }
 
-    /// A replica of `server` that has become a master. Warns about those that have disconnected and do not reply.
-    pub(in crate::tools) fn promoted(&self, server: &Target<'_>) -> Option<Address> {
-        let id = self.id.as_deref()?;
+    /// A replica of `server` that has become a master.
+    ///
+    /// # Errors
+    /// A replica has disconnected and does not reply, so it may be the master. `allows_loss` makes that a warning.
+    pub(in crate::tools) fn promoted(
+        &self,
+        server: &Target<'_>,
+        allows_loss: bool,
+    ) -> Result<Option<Address>, Failure> {
+        let Some(id) = self.id.as_deref() else {
+            return Ok(None);
+        };
+        let mut unreachable = Vec::new();
         for (address, is_connected) in self.addresses() {
             let replica = server.with_address(address.clone());
             match info_of(&replica) {
                 Ok(info) => {
                     let field = |name| info_field(&info, name);
                     if field("role") == Some("master") && field("master_replid2") == Some(id) {
-                        return Some(address);
+                        return Ok(Some(address));
                     }
                 }
                 Err(_) if is_connected => {}
-                Err(error) => print_warning(&format!(
-                    "a replica has disconnected from {server}; make sure that it is not the master now: {}",
-                    error.message(&replica)
-                )),
+                Err(error) => unreachable.push(error.message(&replica)),
             }
         }
-        None
+        for reason in unreachable {
+            let message = format!(
+                "a replica has disconnected from {server}, and may be the master now: {reason}"
+            );
+            losses::report(allows_loss, &message)?;
+        }
+        Ok(None)
     }
 }
 

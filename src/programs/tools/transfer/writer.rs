@@ -16,6 +16,7 @@ use indicatif::ProgressBar;
 
 use super::indexes;
 use super::link::{Batch, Link, info_field};
+use super::losses;
 use super::parts::{self, Existing};
 use super::reader::{self, Name, Stored};
 use crate::config::DATABASES;
@@ -96,11 +97,9 @@ impl<'o> Writer<'o> {
     pub(in crate::tools) fn handle(&mut self, event: Event) -> Result<(), Failure> {
         match event {
             Event::Skipped(what) => self.tally.skip(what.into_owned()),
-            Event::Module(name) => self.bar.suspend(|| {
-                print_warning(&format!(
-                    "the source has the module {name}: its state outside of keys is left out"
-                ));
-            }),
+            Event::Module(name) => {
+                self.lose(format!("the state of the module {name} outside of keys"));
+            }
             Event::Index(index) => return self.define(&index).map(drop),
             Event::UnknownIndexes(what) => self.lose(what),
             Event::Library(code) => {
@@ -124,13 +123,8 @@ impl<'o> Writer<'o> {
         Ok(())
     }
 
-    /// The same writer for an import, whose exit code does not depend on indexes.
-    pub(in crate::tools) fn for_import(mut self) -> Self {
-        self.copying.allows_loss |= !self.copying.undoes_flush;
-        self
-    }
-
-    /// Reports that an index or a part of one is left out. With `--allow-loss`, the copy still counts as complete.
+    /// Reports that an index, a part of one or the state of a module is left out. With `--allow-loss`, the copy still
+    /// counts as complete.
     pub(in crate::tools) fn lose(&mut self, what: String) {
         match self.copying.allows_loss {
             true => self
@@ -158,12 +152,9 @@ impl<'o> Writer<'o> {
             };
             let mut reply = send(&mut self.link, command)?;
             let mut sent = command.clone();
+            let mut lacking = Vec::new();
             while let Some((option, plain)) = indexes::OwnOption::refused(&sent, &reply) {
-                let warning = format!(
-                    "the target has no {}: {label} {}",
-                    option.name, option.consequence
-                );
-                self.bar.suspend(|| print_warning(&warning));
+                lacking.push(option);
                 reply = send(&mut self.link, &plain)?;
                 sent = plain;
             }
@@ -183,6 +174,12 @@ impl<'o> Writer<'o> {
                 self.bar.suspend(|| print_error_line(&lines.concat()));
                 self.lose(label);
                 return Ok(is_created);
+            }
+            for option in lacking {
+                self.lose(format!(
+                    "{} of {label}, which {}",
+                    option.name, option.consequence
+                ));
             }
             is_created = true;
         }
@@ -356,18 +353,21 @@ impl<'o> Writer<'o> {
         Ok(dialect)
     }
 
-    /// Deletes the function libraries of the target. A user without the permission gets a warning.
+    /// Deletes the function libraries of the target.
     pub(in crate::tools) fn delete_libraries(&mut self) -> Result<(), Failure> {
         match reader::libraries(&mut self.link) {
-            Ok(libraries) if libraries.is_empty() => Ok(()),
-            Ok(_) => self.link.execute(0, "FUNCTION FLUSH", &[]).map(drop),
+            Ok(libraries) if libraries.is_empty() => return Ok(()),
+            Ok(_) => return self.link.execute(0, "FUNCTION FLUSH", &[]).map(drop),
+            // A user that may not read them may still be permitted to delete them.
+            Err(Failure::Exit(EXIT_ERROR, _)) => {}
+            Err(failure) => return Err(failure),
+        }
+        match self.link.execute(0, "FUNCTION FLUSH", &[]) {
             Err(Failure::Exit(EXIT_ERROR, reason)) => {
-                print_warning(&format!(
-                    "the target keeps its function libraries: {reason}"
-                ));
-                Ok(())
+                let message = format!("the target keeps its function libraries: {reason}");
+                losses::report(self.copying.allows_loss, &message)
             }
-            Err(failure) => Err(failure),
+            result => result.map(drop),
         }
     }
 
@@ -480,7 +480,7 @@ pub(in crate::tools) struct Tally {
     pub(in crate::tools) updated: u64,
     /// Search indexes that were created.
     indexes: u64,
-    /// Search indexes and parts of them that were left out.
+    /// Search indexes, parts of them and state of modules that were left out.
     lost: BTreeSet<String>,
     /// Keys that the source does not have.
     deleted: u64,
@@ -518,6 +518,11 @@ impl Tally {
         let lost = self.lost.iter().map(|what| (what, &1));
         for (what, count) in self.skipped.iter().chain(lost) {
             text.push_str(&format!("skipped {count}: {what}\n"));
+        }
+        if !self.lost.is_empty() {
+            text.push_str(
+                "--allow-loss accepts the loss of indexes, suggestions and the state of modules\n",
+            );
         }
         if self.indexes > 0 {
             text.push_str(&format!("indexes created: {}\n", self.indexes));
