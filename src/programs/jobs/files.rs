@@ -25,6 +25,16 @@ const ARCHIVE_MAGICS: [&[u8]; 4] = [
     b"PK\x03\x04",
 ];
 const BUFFER_BYTES: usize = 1 << 20;
+/// What Hadoop, Spark and Delta Lake write beside their data: names, and beginnings of names.
+const MARKERS: [&str; 6] = [
+    "_SUCCESS",
+    "_temporary",
+    "_metadata",
+    "_common_metadata",
+    "_spark_metadata",
+    "_delta_log",
+];
+const MARKER_PREFIXES: [&str; 2] = ["_started_", "_committed_"];
 
 /// What the program of a job gets of its input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +69,14 @@ pub(super) fn is_hidden(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(b".")
 }
 
+/// Whether directories and `*` omit a name: it is hidden, or one of the [`MARKERS`].
+fn is_omitted(name: &OsStr) -> bool {
+    let text = name.to_str().unwrap_or_default();
+    let is_marker =
+        MARKERS.contains(&text) || MARKER_PREFIXES.iter().any(|it| text.starts_with(it));
+    is_hidden(name) || is_marker
+}
+
 /// The files of a pattern, in the order of their names; with all files in a directory and below it. As in a shell, a
 /// hidden file must be named. A file with symbolic links to it is returned once.
 pub(super) fn find(pattern: &str) -> Result<Vec<PathBuf>, String> {
@@ -68,11 +86,11 @@ pub(super) fn find(pattern: &str) -> Result<Vec<PathBuf>, String> {
         add_files(Path::new(pattern), &mut files, &mut seen)?;
         return Ok(files);
     }
-    let has_hidden_name = |path: &Path| path.file_name().is_some_and(is_hidden);
+    let has_omitted_name = |path: &Path| path.file_name().is_some_and(is_omitted);
     let paths = glob::glob(pattern).map_err(|error| format!("{pattern}: {error}"))?;
     for path in paths {
         let path = path.map_err(|error| error.to_string())?;
-        if !has_hidden_name(&path) || has_hidden_name(Path::new(pattern)) {
+        if !has_omitted_name(&path) || has_omitted_name(Path::new(pattern)) {
             add_files(&path, &mut files, &mut seen)?;
         }
     }
@@ -100,18 +118,7 @@ fn add_files(
     let entries = entries.map(|entry| entry.map(|entry| entry.path()));
     let mut entries: Vec<PathBuf> = entries.collect::<Result<_, _>>().map_err(failed)?;
     entries.sort();
-    entries.retain(|entry| !entry.file_name().is_some_and(is_hidden));
-    let is_marker = |entry: &&PathBuf| {
-        let name = entry.file_name().unwrap_or_default();
-        name.as_encoded_bytes().starts_with(b"_")
-    };
-    if let Some(marker) = entries.iter().find(is_marker) {
-        log::warn!(
-            "{} is part of the input, like all names in the directory that begin with '_'; a pattern such as '*.csv' \
-             selects files",
-            marker.display()
-        );
-    }
+    entries.retain(|entry| !entry.file_name().is_some_and(is_omitted));
     entries
         .iter()
         .try_for_each(|entry| add_files(entry, files, seen))

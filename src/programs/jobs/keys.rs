@@ -14,7 +14,7 @@ use crate::text::BYTE_ORDER_MARK;
 const KEYS_MAX: usize = 500;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Stores each complete line that is written to it: the key after a prefix, and the value. A line without TAB is a key
+/// Stores each complete line that is written to it: the key after a prefix, and the value. A single word is a key
 /// with an empty value, a blank line is skipped, and a line may end in CRLF. Storing the same lines again changes
 /// nothing.
 #[derive(Debug)]
@@ -23,8 +23,6 @@ pub(super) struct KeyWriter {
     queue: Queue,
     line: Vec<u8>,
     pairs: Vec<Vec<u8>>,
-    /// Whether a line was stored so far.
-    has_begun: bool,
 }
 
 impl KeyWriter {
@@ -34,28 +32,30 @@ impl KeyWriter {
             queue: Queue::open(config, &Arc::new(AtomicBool::new(false)), PATIENCE)?,
             line: Vec::new(),
             pairs: Vec::new(),
-            has_begun: false,
         })
     }
 
-    fn add_line(&mut self) {
+    fn add_line(&mut self) -> io::Result<()> {
         let line = std::mem::take(&mut self.line);
         let line = line.strip_suffix(b"\r").unwrap_or(&line);
         let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
         if line.iter().all(|byte| *byte == b' ') {
-            return;
+            return Ok(());
         }
         let tab = memchr::memchr(b'\t', line).unwrap_or(line.len());
-        let is_first = !std::mem::replace(&mut self.has_begun, true);
-        if is_first && tab == line.len() && line.iter().any(|byte| b",; ".contains(byte)) {
-            log::warn!(
-                "--into: the first line has no TAB, so all of it becomes a key with an empty value; the program \
-                 should print key TAB value"
-            );
+        let has_other_separator =
+            tab == line.len() && line.iter().any(|byte| b",; ".contains(byte));
+        if has_other_separator {
+            // Its value would become a part of its key.
+            return Err(io::Error::other(
+                "a line for --into has a blank, a comma or a semicolon, but no TAB: the program must print key TAB \
+                 value, where the value may be empty",
+            ));
         }
         let value = line.get(tab + 1..).unwrap_or_default();
         self.pairs.push([&self.prefix, &line[..tab]].concat());
         self.pairs.push(value.to_vec());
+        Ok(())
     }
 }
 
@@ -65,7 +65,7 @@ impl Write for KeyWriter {
             let line = part.strip_suffix(b"\n");
             self.line.extend_from_slice(line.unwrap_or(part));
             if line.is_some() {
-                self.add_line();
+                self.add_line()?;
             }
             if self.pairs.len() >= 2 * KEYS_MAX {
                 self.flush()?;

@@ -20,7 +20,7 @@ use super::appender::{Appender, Target};
 use super::buffering::{Position, Rounds, Silence, warn_of_silence};
 use super::entries::{Entry, delivered, entries};
 use super::lines::{Splitter, print_lines};
-use super::notes::{Names, Notes};
+use super::notes::{Names, Notes, require_permissions};
 use super::program::{Input, Outcome, OutputMark};
 use super::retry::RetryingClient;
 use super::stream_worker::{Pause, StreamWorker};
@@ -47,6 +47,9 @@ pub(super) fn run(worker: &StreamWorker, consumer: &str) -> Result<(), Failure> 
     let (key, name) = (&worker.stream, &worker.name);
     let (mut client, mut pause) = (worker.client(), Pause::default());
     let names = [key.as_str(), name, consumer].map(str::to_owned);
+    if worker.into.is_some() {
+        require_permissions(&mut client, &names)?;
+    }
     while !worker.is_stopping() {
         // The stream may have been deleted since the last run.
         match client.call(&["XGROUP", "CREATE", key, name, "0", "MKSTREAM"]) {

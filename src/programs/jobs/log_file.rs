@@ -184,7 +184,7 @@ impl LogFile {
     /// Returns the next complete lines in UTF-8, or `None` if there are none yet. Each ends in a newline.
     ///
     /// # Errors
-    /// The file cannot be read or is compressed, or a line is too long.
+    /// The file cannot be read or is compressed, a rotated file is damaged, or a line is too long.
     pub(super) fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
         self.continue_in_copy()?;
         let lines = self.read_file()?;
@@ -232,6 +232,7 @@ impl LogFile {
                     return Err(too_long(&place));
                 }
                 None if new.len() < size => {
+                    file.require_undamaged()?;
                     return self.on_end(encoding.decode(new).into(), modified_ns);
                 }
                 None => size = (size * 2).min(LINE_BYTES_MAX + 1),

@@ -9,8 +9,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::Failure;
 use super::program::OutputMark;
-use super::replies::{fields, is_temporary, lossy, number};
+use super::replies::{fields, lossy, number};
 use super::retry::RetryingClient;
 use crate::client::error::Error;
 use crate::compact::CollectMap;
@@ -44,11 +45,35 @@ return exists and 1 or 0";
 const ACKNOWLEDGE: &str = r"
 for i = 3, ARGV[2] + 2 do redis.call('XGROUP', 'CREATECONSUMER', KEYS[1], ARGV[1], ARGV[i]) end
 return redis.call('XACK', KEYS[1], ARGV[1], unpack(ARGV, ARGV[2] + 3))";
+/// Returns a command of the scripts above that the user may not run. KEYS: stream. ARGV: group.
+const FORBIDDEN: &str = r"
+local key, group = KEYS[1], ARGV[1]
+for _, words in ipairs({
+  {'XGROUP', 'CREATECONSUMER', key, group, 'note'}, {'XGROUP', 'DELCONSUMER', key, group, 'note'},
+  {'XGROUP', 'SETID', key, group, '0'}, {'XINFO', 'CONSUMERS', key, group}, {'XINFO', 'GROUPS', key},
+  {'XRANGE', key, '-', '+'},
+}) do
+  if not redis.acl_check_cmd(unpack(words)) then return table.concat(words, ' ') end
+end";
 /// Entries that are acknowledged at once.
 const IDS_MAX: usize = 1000;
 
 /// The key of a stream, a group, and a consumer.
 pub(super) type Names = [String; 3];
+
+/// Fails if the user may not store notes, or rewind the group to them.
+pub(super) fn require_permissions(
+    client: &mut RetryingClient,
+    [key, group, _]: &Names,
+) -> Result<(), Failure> {
+    match client.eval(FORBIDDEN, &[key], &[group.as_bytes()])?.text() {
+        None => Ok(()),
+        Some(command) => Err(Failure::error(format!(
+            "the user may not run {command}, so a failure could lose the results that the program buffers: \
+             --into needs the permissions +xgroup +xinfo +xrange"
+        ))),
+    }
+}
 
 #[derive(Debug)]
 struct Note {
@@ -121,24 +146,14 @@ impl Notes {
                         .map(|it| it.name.as_bytes())
                         .chain(ids.clone()),
                 );
-                match client.eval(ACKNOWLEDGE, &[key], &args) {
-                    Ok(_) => continue,
-                    Err(error) if is_temporary(&error) => return Err(error),
-                    Err(error) => self.warn(&error),
-                }
+                // If this fails, the entries stay pending.
+                client.eval(ACKNOWLEDGE, &[key], &args)?;
+                continue;
             }
             let words = ["XACK", key, group].map(str::as_bytes);
             client.call(&words.into_iter().chain(ids).collect::<Vec<_>>())?;
         }
         Ok(())
-    }
-
-    /// Logs the first failure. The user of a worker may lack the permissions for notes, which earlier releases did not
-    /// need.
-    fn warn(&mut self, error: &Error) {
-        if !std::mem::replace(&mut self.has_warned, true) {
-            log::warn!("a failure can lose the results that a silent program buffers: {error}");
-        }
     }
 
     /// The program has written the results of so many bytes of input. `mark` returns the end of its output.
@@ -165,10 +180,14 @@ impl Notes {
     }
 
     /// Rewinds the group to the notes of consumers that have been silent for `silence_ms`, and to those of earlier runs
-    /// of this consumer. A failure is only logged.
+    /// of this consumer. The first failure is logged; the notes stay for the next attempt.
     pub(super) fn rewind(&mut self, client: &mut RetryingClient, names: &Names, silence_ms: u64) {
-        if let Err(error) = self.try_rewind(client, names, silence_ms) {
-            self.warn(&error);
+        if let Err(error) = self.try_rewind(client, names, silence_ms)
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            log::warn!(
+                "cannot yet repeat the lines whose results a failed program may have buffered: {error}"
+            );
         }
     }
 

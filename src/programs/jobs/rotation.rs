@@ -199,6 +199,8 @@ struct Decompressed {
     /// The bytes that were decompressed last, and their offset.
     window: Vec<u8>,
     offset: u64,
+    /// The error at which the content has ended.
+    damage: Option<io::Error>,
 }
 
 impl Content {
@@ -219,6 +221,7 @@ impl Content {
                 head: Vec::new(),
                 window: Vec::new(),
                 offset: 0,
+                damage: None,
             });
             content.head = content.read(0, MAGIC_BYTES);
         }
@@ -227,6 +230,23 @@ impl Content {
 
     pub(super) fn metadata(&self) -> io::Result<Metadata> {
         self.file.metadata()
+    }
+
+    /// Fails if a read has ended early, because the compressed file is damaged there.
+    pub(super) fn require_undamaged(&self) -> io::Result<()> {
+        let Some(Decompressed {
+            path,
+            damage: Some(error),
+            ..
+        }) = &self.decompressed
+        else {
+            return Ok(());
+        };
+        let reason = format!(
+            "{}: {error}. Put an intact copy in its place, or move it to another directory to skip its rest",
+            path.display()
+        );
+        Err(io::Error::new(ErrorKind::InvalidData, reason))
     }
 
     /// The present path of the file, on a system with `/proc`.
@@ -285,7 +305,7 @@ impl Content {
 }
 
 impl Decompressed {
-    /// The content ends where the file is damaged: later lines of the log must not wait for it.
+    /// The content ends where the file is damaged. That is no error here: the file may only be searched for a position.
     fn read(&mut self, offset: u64, count: usize) -> Vec<u8> {
         let distance = offset - self.offset;
         let known = distance.min(self.window.len() as u64);
@@ -296,7 +316,7 @@ impl Decompressed {
         let skipped = io::copy(&mut reader.take(distance - known), &mut io::sink());
         if let Err(error) = skipped.and_then(|_| reader.take(missing).read_to_end(&mut self.window))
         {
-            log::warn!("{}: skipping the rest: {error}", self.path.display());
+            self.damage = Some(error);
             self.reader = Box::new(io::empty());
         }
         self.window[..count.min(self.window.len())].to_vec()

@@ -72,7 +72,7 @@ Usage: marline map NAME --input SOURCE [options]
 Cuts an input into tasks for the workers that offer the program NAME, and prints their results in the
 order of the input.",
     notes: "
-Sources: files, patterns such as 'logs/*.gz', and directories with all but their hidden files, which the
+Sources: files, patterns such as 'logs/*.gz', and directories without hidden files and markers, which the
 workers must see under the same paths; - for stdin; keys:PREFIX for lines `key TAB value`; stream:KEY for
 a line of each entry. Files are cut at line ends into tasks of about --split bytes; .csv files and inputs with
 --header are cut between records.

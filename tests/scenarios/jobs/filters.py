@@ -8,7 +8,7 @@ import sys
 
 from support.harness import contains, equal, scenario
 from support.live_data import Tool, lines
-from support.server import eventually
+from support.server import eventually, patience
 
 COPY = "import sys\nfor it in sys.stdin: print(it, end='')"
 # Programs that write each line when the worker asks for it.
@@ -167,14 +167,18 @@ def many_lines_of_a_dead_worker_are_taken_over_without_pauses(server):
 
 
 @scenario(only_marline=True)
-def a_worker_without_the_permissions_for_notes_warns_and_continues(server):
+def a_worker_without_the_permissions_for_notes_exits_before_it_reads_a_line(server):
     add_rare_line(server, "rare line")
-    equal(server.call("ACL", "SETUSER", "default", "-xgroup|createconsumer", "-xinfo|consumers"), "OK")
+    for command in ("xgroup|createconsumer", "xgroup|setid", "xinfo|consumers", "xrange"):
+        equal(server.call("ACL", "SETUSER", "default", f"-{command}"), "OK")
+        with worker(server, "count", "wc", "-l") as tool:
+            equal(tool.process.wait(patience(20)), 1, command)
+            contains(tool.messages, f"may not run {command.upper().replace('|', ' ')}")
+        equal(server.call("ACL", "SETUSER", "default", f"+{command}"), "OK")
     with worker(server, "count", "wc", "-l") as tool:
         eventually(lambda: server.call("XINFO", "GROUPS", "in"), "there is no group")
         eventually(lambda: server.call("XINFO", "GROUPS", "in")[0][-1] == 0, "the worker stalls", 30)
         tool.stop()
-        contains(tool.messages, "a failure can lose the results")
     equal(lines(server, "count"), [b"22001"])
 
 

@@ -91,7 +91,7 @@ def a_rotated_file_is_fed_exactly_once(server):
 
 @scenario(only_marline=True)
 def feed_continues_after_rotations_while_it_was_stopped(server):
-    """Twice by renaming, with a last line that has no end, and a compressed file among the others."""
+    """Twice by renaming, with a last line that has no end, and a damaged compressed file among the others."""
     path = server.home / "app.log"
     path.write_text("1\n2\n")
     with Tool(server, "feed", "{a}log", "--file", path, "--from", "web") as feed:
@@ -106,6 +106,10 @@ def feed_continues_after_rotations_while_it_was_stopped(server):
     (server.home / "app.log.old").write_text("other\n")
     time.sleep(0.01)
     path.write_text("6\n")
+    with Tool(server, "feed", "{a}log", "--file", path, "--from", "web") as feed:
+        equal(feed.process.wait(60), 1, feed.messages)
+        equal("app.log.3.gz: damaged gzip file" in feed.messages, True, feed.messages)
+    (server.home / "app.log.3.gz").unlink()
     with Tool(server, "feed", "{a}log", "--file", path, "--from", "web"):
         eventually(lambda: server.call("XLEN", "{a}log") >= 6, "lines are missing", 15)
     equal(entries(server, "{a}log"), [{b"line": b"%d" % number, b"from": b"web"} for number in range(1, 7)])

@@ -224,3 +224,30 @@ def a_file_that_is_skipped_because_an_older_one_was_touched_is_named(server):
     append(path, numbered(20, 30))
     oldest.touch()
     contains(feed(server, path, numbered(0, 10) + numbered(20, 30)), "app.log.1 has changed, but is not read")
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=60)
+def a_damaged_compressed_log_stops_the_feed_until_it_is_replaced_or_moved(server):
+    for key in ("replaced", "moved"):
+        path = server.home / f"{key}.log"
+        rotated = path.with_name(f"{key}.log.1.gz")
+        append(path, numbered(0, 10))
+        feed(server, path, numbered(0, 10), key)
+        # The first member of the file is whole, and the second lacks all but its header.
+        first, second = gzip.compress(numbered(0, 20)), gzip.compress(numbered(20, 30))
+        append(rotated, first + second[:10])
+        path.unlink()
+        append(path, numbered(30, 40))
+        for _ in range(2):
+            with Tool(server, "feed", key, "--file", path) as tool:
+                equal(tool.process.wait(patience(20)), 1, "exit code")
+                contains(tool.messages, f"{rotated}: damaged gzip file")
+            equal(lines(server, key), numbered(0, 20).splitlines())
+        if key == "replaced":
+            written = rotated.stat().st_mtime_ns
+            rotated.write_bytes(first + second)
+            os.utime(rotated, ns=(written, written))
+            feed(server, path, numbered(0, 40), key)
+        else:
+            rotated.unlink()
+            feed(server, path, numbered(0, 20) + numbered(30, 40), key)

@@ -173,13 +173,23 @@ def map_names_damaged_files_and_archives(server):
 
 
 @scenario(only_marline=True, quick=True)
-def map_warns_of_hidden_files_legacy_encodings_and_keys_without_values(server):
-    files = {"a.csv": b"a,1\n", "_SUCCESS": b"", "latin.txt": b"M\xfcller\t1\n"}
+def map_omits_markers_and_warns_of_legacy_encodings(server):
+    files = {"_a.txt": b"a\n", "_SUCCESS": b"b\t1\n", "_committed_7": b"c\t1\n", "latin.txt": b"M\xfcller\t1\n"}
     with directory(files) as path, Worker([server], "cat", "cat"):
         _, messages = finish(start([server], "cat", "--input", path, "--into", "n:"))
-        for part in ("_SUCCESS is part of the input", "latin.txt: the text is not UTF-8", "the first line has no TAB"):
-            contains(messages, part)
-        equal(server.call("MGET", "n:a,1", b"n:M\xfcller"), [b"", b"1"])
+        contains(messages, "latin.txt: the text is not UTF-8")
+        equal(server.call("MGET", "n:a", b"n:M\xfcller", "n:b", "n:c"), [b"", b"1", None, None])
+        equal(finish(start([server], "cat", "--input", path / "_*"))[0], "a\n")
+        equal(finish(start([server], "cat", "--input", path / "_SUCCESS"))[0], "b\t1\n")
+
+
+@scenario(only_marline=True, quick=True)
+def map_stores_no_value_as_a_part_of_its_key(server):
+    with directory({"a.csv": b"a,1\n", "b.tsv": b"b c\t\n"}) as path, Worker([server], "cat", "cat"):
+        _, messages = finish(start([server], "cat", "--input", path / "a.csv", "--into", "n:"), code=1)
+        contains(messages, "but no TAB")
+        finish(start([server], "cat", "--input", path / "b.tsv", "--into", "n:"))
+        equal(server.call("KEYS", "n:*"), [b"n:b c"])
 
 
 @scenario(only_marline=True, quick=True)
