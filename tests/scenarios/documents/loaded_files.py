@@ -13,7 +13,7 @@ import subprocess
 from support.cluster import encrypt
 from support.harness import check, contains, equal, run, scenario, shell
 from support.loading import command, documents, hashes, load, numbered
-from support.server import Server, free_port, marline_binary
+from support.server import Server, eventually, free_port, marline_binary
 from support.terminal import Terminal, code_blocks
 from support.tools import secret_file
 
@@ -486,15 +486,28 @@ def a_terminal_shows_the_progress_and_the_first_bad_rows(server):
 
 
 @scenario(only_marline=True, quick=True)
-def commands_on_stdin_get_a_warning_for_a_unicode_escape(server):
-    def warnings(data, *options):
-        done = subprocess.run(
-            [marline_binary(), "cli", "-p", str(server.port), *options], input=data, capture_output=True, check=True
-        )
-        return re.findall(rb"warning: line (\d+): \\u", done.stderr)
+def commands_on_stdin_end_before_a_unicode_escape(server):
+    cli = [marline_binary(), "cli", "-p", str(server.port)]
+
+    def refused(data, *options):
+        done = subprocess.run([*cli, *options], input=data, capture_output=True, check=False)
+        lines = re.findall(rb"line (\d+): \\u", done.stderr)
+        equal(done.returncode, 1 if lines else 0, done.stderr)
+        return lines
 
     for options in ([], ["--pipe"]):
-        equal(warnings(b"SET a 1\n" * 3 + b'SET b "Zo\\u00eb"\nSET c "\\u00eb"\n', *options), [b"4"])
-        equal(warnings(b"""SET a '"Zo\\u00eb"'\nSET b "Zo\\\\u00eb"\nSET c Zo\\u00eb\n""", *options), [])
-    equal(warnings(b"SET a %s\n" % (b"x" * 1000) * 3000 + b'SET b "\\u00eb"', "--pipe"), [b"3001"])
-    equal(warnings(b'*3\r\n$3\r\nSET\r\n$1\r\na\r\n$8\r\n"\\u00eb"\r\n', "--pipe"), [])
+        equal(server.call("FLUSHALL"), "OK")
+        equal(refused(b"INCR a\n" * 3 + b'SET b "Zo\\u00eb"\nSET c "\\u00eb"\nSET d 1\n', *options), [b"4"])
+        equal(refused(b'SET b "\\u00eb"\n', *options), [b"1"])
+        equal(server.call("MGET", "a", "b", "c", "d"), [b"3", None, None, None])
+        equal(refused(b"""SET a '"Zo\\u00eb"'\nSET b "Zo\\\\u00eb"\nSET c Zo\\u00eb\n""", *options), [])
+    equal(refused(b"SET a %s\n" % (b"x" * 1000) * 3000 + b'SET d "\\u00eb"', "--pipe"), [b"3001"])
+    # The node has the beginning of the line before the tool reads the escape.
+    with subprocess.Popen([*cli, "--pipe"], stdin=subprocess.PIPE, bufsize=0) as running:
+        running.stdin.write(b"SET begun 1\nSET d 1 ")
+        eventually(lambda: server.call("EXISTS", "begun"), "the first line is not sent")
+        running.communicate(b'"\\u00eb"\n')
+    equal(running.returncode, 1, "exit code")
+    equal(refused(b'MULTI\nSET d 1\nSET b "\\u00eb"\nEXEC\n'), [b"3"])
+    equal(server.call("EXISTS", "d"), 0)
+    equal(refused(b'*3\r\n$3\r\nSET\r\n$1\r\na\r\n$8\r\n"\\u00eb"\r\n', "--pipe"), [])

@@ -3,6 +3,15 @@
 //! JSON writes `ë` as `\u00eb`. An inline command has no such escape: as in Redis, the backslash is dropped, and `Zoë`
 //! is stored as `Zou00eb` without an error.
 
+/// Why a line with the escape is not sent.
+pub(super) const REFUSAL: &str = "\\u in double quotes is not an escape, so \"\\u00eb\" would be stored as u00eb. \
+    Write the character itself, or \\\\u for a backslash. `marline load` stores the rows of JSON and CSV files";
+
+/// Whether a single command has `\u` in double quotes.
+pub(super) fn has_unicode_escape(line: &[u8]) -> bool {
+    line.contains(&b'\\') && UnicodeEscapes::default().find(line).is_some()
+}
+
 /// Where a line is in the quoting of inline commands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum State {
@@ -27,8 +36,9 @@ pub(super) struct UnicodeEscapes {
 }
 
 impl UnicodeEscapes {
-    /// Reads the next bytes. Returns a warning for the first `\u` of the input.
-    pub(super) fn check(&mut self, mut bytes: &[u8]) -> Option<String> {
+    /// Reads the next bytes. Returns the offset in them of the `u` of the first `\u` of the input.
+    pub(super) fn find(&mut self, bytes: &[u8]) -> Option<usize> {
+        let mut skipped = 0;
         // Most inputs have no backslash, and only their last line is needed for the next call.
         if self.state != State::Done
             && let Some(end) = memchr::memrchr(b'\n', bytes)
@@ -36,9 +46,10 @@ impl UnicodeEscapes {
             && memchr::memchr2(b'\\', b'*', &bytes[..end]).is_none()
         {
             self.lines += memchr::memchr_iter(b'\n', bytes).count() as u64;
-            (self.state, bytes) = (State::LineStart, &bytes[end + 1..]);
+            self.state = State::LineStart;
+            skipped = end + 1;
         }
-        for &byte in bytes {
+        for (at, &byte) in bytes.iter().enumerate().skip(skipped) {
             self.state = match (self.state, byte) {
                 (State::Done, _) => return None,
                 (_, b'\n') => {
@@ -51,7 +62,7 @@ impl UnicodeEscapes {
                 (State::LineStart | State::Bare, _) => State::Bare,
                 (State::Escaped(b'"'), b'u') => {
                     self.state = State::Done;
-                    return Some(self.warning());
+                    return Some(at);
                 }
                 (State::InQuotes(quote), b'\\') | (State::Escaped(quote @ b'\''), b'\\') => {
                     State::Escaped(quote)
@@ -63,11 +74,8 @@ impl UnicodeEscapes {
         None
     }
 
-    fn warning(&self) -> String {
-        format!(
-            "line {}: \\u in double quotes is not an escape, so \"\\u00eb\" is stored as u00eb. Write the character \
-             itself, or \\\\u for a backslash. `marline load` stores the rows of JSON and CSV files",
-            self.lines + 1
-        )
+    /// The number of the line that was read last, from 1.
+    pub(super) fn line(&self) -> u64 {
+        self.lines + 1
     }
 }

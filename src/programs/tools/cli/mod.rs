@@ -3,7 +3,7 @@
 //! - `once`: one command from the arguments, with an exit code for scripts.
 //! - `script`: the lines of stdin, pipelined and in order.
 //! - `pipe`: stdin sent unchanged at full speed; replies are counted.
-//! - `escapes`: a warning for both, if a line has `\u`.
+//! - `escapes`: finds `\u` in a line, which is not sent then.
 //! - `scan`: lists the keys.
 //! - `shell`, `hints`, `history`, `state`: the interactive shell.
 //! - `sql`: queries of several lines, and their results as tables.

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::escapes::UnicodeEscapes;
+use super::escapes::{REFUSAL, UnicodeEscapes};
 use super::script;
 use crate::client::error::Cause;
 use crate::client::stream::Stream;
@@ -27,7 +27,7 @@ use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::options::Options;
-use crate::tools::output::{ErrorReplies, print, print_error, print_warning, progress_bar};
+use crate::tools::output::{ErrorReplies, print, print_error, progress_bar};
 use crate::tools::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool};
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
@@ -43,7 +43,7 @@ struct Sent {
     bytes: AtomicU64,
     /// All data and the marker are sent.
     is_complete: AtomicBool,
-    /// stdin could not be read to its end.
+    /// stdin could not be read, or was not sent, to its end.
     is_broken: AtomicBool,
 }
 
@@ -90,16 +90,33 @@ fn send(input: File, mut stream: Stream, sent: &Sent, marker: Vec<u8>, bar: &Pro
     let mut escapes = UnicodeEscapes::default();
     let mut input = lines_by(line_end, input);
     let mut buffer = vec![0; SEND_BUFFER_BYTES];
+    let mut is_amid_line = false;
     loop {
         match input.read(&mut buffer) {
             Ok(0) => break,
-            // The receiving thread reports the lost connection.
-            Ok(count) if stream.write_all(&buffer[..count]).is_err() => return,
             Ok(count) => {
-                sent.bytes.fetch_add(count as u64, Ordering::Relaxed);
-                if let Some(warning) = escapes.check(&buffer[..count]) {
-                    bar.suspend(|| print_warning(&warning));
+                let escape = escapes.find(&buffer[..count]);
+                let mut accepted = count;
+                if let Some(at) = escape {
+                    let message = format!("line {}: {REFUSAL}", escapes.line());
+                    bar.suspend(|| print_error(Tool::Cli, &message));
+                    sent.is_broken.store(true, Ordering::Release);
+                    accepted = match memchr::memrchr(b'\n', &buffer[..at]) {
+                        Some(end) => end + 1,
+                        // The node has the beginning of the line, and rejects it only if it ends within its quotes.
+                        None if is_amid_line => at,
+                        None => 0,
+                    };
                 }
+                if stream.write_all(&buffer[..accepted]).is_err() {
+                    // The receiving thread reports the lost connection.
+                    return;
+                }
+                sent.bytes.fetch_add(accepted as u64, Ordering::Relaxed);
+                if escape.is_some() {
+                    break;
+                }
+                is_amid_line = buffer[count - 1] != b'\n';
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {

@@ -11,14 +11,14 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 
-use super::escapes::UnicodeEscapes;
+use super::escapes::{self, has_unicode_escape};
 use crate::client::stream::Stream;
 use crate::text::{BYTE_ORDER_MARK, LineEnd, lines_by};
 use crate::tools::connection::{Connection, Expected, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::options::Options;
-use crate::tools::output::{Style, print, print_error_line, print_warning, write_reply};
+use crate::tools::output::{Style, print, print_error_line, write_reply};
 use crate::tools::{EXIT_ERROR, EXIT_OK, split_args};
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
@@ -156,7 +156,6 @@ fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, lines_by(line_end, io::stdin()));
     let (mut requests, mut text, mut number) = (Vec::new(), Vec::new(), 0);
     let mut multi = None;
-    let mut escapes = UnicodeEscapes::default();
     loop {
         text.clear();
         let mut limited = (&mut input).take(LINE_BYTES_MAX);
@@ -172,13 +171,20 @@ fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
                 break;
             }
         }
-        if let Some(warning) = escapes.check(&text) {
-            print_warning(&warning);
-        }
         let line = match parse(&text) {
             Ok(args) => match args.first().map(|name| name.to_ascii_lowercase()) {
                 None => None,
                 Some(name) if matches!(name.as_slice(), b"quit" | b"exit") => break,
+                // The script ends here, as with --pipe: an EXEC must not commit a transaction without this line.
+                Some(_) if has_unicode_escape(&text) => {
+                    report(
+                        Line::Wrong(number, escapes::REFUSAL),
+                        sender,
+                        &mut stream,
+                        &mut requests,
+                    );
+                    break;
+                }
                 Some(_) if stops_replies(&args) => Some(Line::Wrong(
                     number,
                     "CLIENT REPLY is not sent: each line needs its reply",

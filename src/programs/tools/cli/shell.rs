@@ -15,6 +15,7 @@ use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
 use rustyline::{Config, Editor};
 
+use super::escapes::{self, has_unicode_escape};
 use super::hints::Hints;
 use super::history::{History, is_secret};
 use super::sql::{self, Typed};
@@ -131,6 +132,9 @@ impl Shell<'_> {
                 let _ = editor.clear_screen();
             }
             Some(b"help" | b"?") if print_help(line, editor)? => {}
+            Some(_) if has_unicode_escape(line.as_bytes()) => {
+                print(format!("(error) {}\n", escapes::REFUSAL).as_bytes())?;
+            }
             Some(_) => self.run_command(&args)?,
         }
         Ok(true)
