@@ -17,16 +17,18 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, exit};
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use nix::sys::resource::{Resource, setrlimit};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::access::token::TokenKeys;
 use crate::config::address::to_connect;
+use crate::config::environment;
 use crate::config::renamed;
 use crate::config::unix_socket::UnixSocket;
 use crate::config::values::{self, Values};
@@ -147,6 +149,9 @@ pub fn run(args: &[String]) -> ! {
         fail(EXIT_USAGE, error);
     }
     let (values, options) = configuration(args, &matches);
+    if options.encryption_keys.is_some() {
+        prevent_core_dumps();
+    }
     LazyLock::force(&EXECUTABLE);
     failpoint::set_exit(|reason, sequel| {
         log::error!("{reason}");
@@ -157,6 +162,20 @@ pub fn run(args: &[String]) -> ! {
         }
     });
     serve(values, options, args.to_vec())
+}
+
+/// Keeps the memory of this process and of its SQL engine out of core dumps, which would have the keys in plain text.
+fn prevent_core_dumps() {
+    if let Err(error) = setrlimit(Resource::RLIMIT_CORE, 0, 0) {
+        fail(EXIT_FAILURE, format!("cannot turn off core dumps: {error}"));
+    }
+    // Linux ignores the limit if a program collects the dumps. Other systems lack this file.
+    let _ = std::fs::write("/proc/self/coredump_filter", "0");
+}
+
+/// Whether `MARLINE_USER`, which only tools read, names a file, as `MARLINE_USERS` does.
+fn has_misspelt_users_variable() -> bool {
+    environment::variable("MARLINE_USER").is_some_and(|path| Path::new(&path).is_file())
 }
 
 /// Under `ulimit -v` or `-d`, replaces the process by one whose allocators reserve nothing ahead: that would count.
@@ -189,6 +208,12 @@ fn configuration(args: &[String], matches: &getopts::Matches) -> (Values, Option
     values.notes.log();
     let options = Options::read(&values)
         .unwrap_or_else(|(name, reason)| fail(EXIT_CONFIG, format!("{name}: {reason}")));
+    if !options.has_users() && has_misspelt_users_variable() {
+        fail(
+            EXIT_CONFIG,
+            "MARLINE_USER names a file, but the node has no users: did you mean MARLINE_USERS? Otherwise unset it",
+        );
+    }
     if matches.opt_present("print-config") {
         let printed = check::printed(&values, &options);
         print_and_exit(&printed.unwrap_or_else(|error| fail(EXIT_CONFIG, error)));

@@ -1,6 +1,7 @@
 """Encrypted connections: clients, clusters, and what happens if something does not fit."""
 
 import pathlib
+import resource
 import signal
 import socket
 import ssl
@@ -10,7 +11,7 @@ from support.balancer import Balancer
 from support.cluster import Cluster, encrypt
 from support.harness import PROGRAMS, check, contains, equal, run, scenario
 from support.libraries import clients
-from support.server import Connection, eventually, free_port
+from support.server import Connection, Server, eventually, free_port
 from support.tools import run_binary
 
 SECRET = "a secret, long enough for a test"
@@ -153,3 +154,14 @@ def plain_http_on_an_encrypted_port_gets_status_400(server):
         for port in (server.port, balancer.port):
             response = run("curl", "-sS", "-w", "%{http_code}", f"http://127.0.0.1:{port + 100}/metrics")
             equal(response, "this port requires TLS: use https://\n400")
+
+
+@scenario(only_marline=True, quick=True)
+def a_node_with_encrypted_files_dumps_no_core(server):
+    def dumps(node):
+        kinds_of_memory = pathlib.Path(f"/proc/{node.process.pid}/coredump_filter").read_text()
+        return resource.prlimit(node.process.pid, resource.RLIMIT_CORE), int(kinds_of_memory, 16)
+
+    with Server(data="data", options=["--encryption-keys", server.home / "node.keys"]) as encrypted:
+        equal(dumps(encrypted), ((0, 0), 0))
+    check(dumps(server)[1] != 0, "a node without encryption dumps no memory")

@@ -183,6 +183,7 @@ def misspelt_names_are_reported_and_kubernetes_variables_are_not(server):
         ("marline_password_file", "canary", "did you mean MARLINE_PASSWORD_FILE?"),
         ("MARLINE_config", "canary", "did you mean MARLINE_CONFIG?"),
         ("MARLINE_CONFIG_FILE", "canary", "unknown variable"),
+        ("MARLINE_USER", write(home, "", "canary"), "did you mean MARLINE_USERS?"),
         ("MARLINE_DATA_DIR", "canary", "unknown variable"),
         ("MARLINE_NAME", "canary", "unknown variable"),
         ("MARLINE_ENCRYPTION_KEYS", os.fsdecode(b"canary\xff"), "not UTF-8"),
@@ -197,6 +198,9 @@ def misspelt_names_are_reported_and_kubernetes_variables_are_not(server):
             check("canary" not in messages, "the value is logged")
     check(not (home / "marline-data").exists(), "a refused start has created a data directory")
     contains(marline(home, "--config", write(home, "cluster-secret-fiel x"))[2], "did you mean cluster-secret-file?")
+    equal(marline(home, "--check-config", MARLINE_USER="admin"), (0, valid, ""))
+    users = write(home, "user default on >secret ~* +@all", "admin")
+    equal(marline(home, "--check-config", "--users", users, MARLINE_USER="admin"), (0, valid, ""))
     ping = ("cli", "-p", server.port, "ping")
     warning = "marline: MARLINE_PROT is ignored; did you mean MARLINE_PORT?\n"
     equal(marline(home, *ping, MARLINE_PROT="1", MARLINE_URL="x"), (0, "PONG\n", warning))
