@@ -147,9 +147,12 @@ impl Node {
             self.fence_standby_services(net);
             self.expect_standby_reports(net.now());
         }
-        // The settings of a standby come from its source, whose operator has not chosen to give up this node's options.
-        if self.catalog.has_been_current && !self.catalog.is_standby {
-            let names = settings::newly_set(&before.settings, &catalog.settings);
+        if self.catalog.has_been_current {
+            let mut names = settings::newly_set(&before.settings, &catalog.settings);
+            if self.catalog.is_standby {
+                // The others come from its source, whose operator has not chosen to give up this node's options.
+                names.retain(|name| standby::SITE_SETTINGS.contains(name));
+            }
             self.catalog.set_since_start.extend(names);
         }
         if before.libraries != catalog.libraries {

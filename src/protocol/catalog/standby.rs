@@ -30,6 +30,29 @@ pub const COPY_PREFIX: &str = "marline-copy-";
 pub const FENCE_KEY: &str = "marline:standby:fence";
 /// The error of a compare-and-set that has found another record.
 pub const CHANGED: &str = "ERR the state of the standby has changed meanwhile";
+/// The shared settings that describe the machines, the network or the operation of one site. The service
+/// copies all others.
+pub const SITE_SETTINGS: [&str; 19] = [
+    "activedefrag",
+    "backup-max-age",
+    "client-output-limit",
+    "client-push-limit",
+    "client-query-buffer-limit",
+    "election-timeout",
+    "keep-history",
+    "keepalive-limit",
+    "maxclients",
+    "maxclients-per-address",
+    "maxmemory",
+    "maxmemory-clients",
+    "move-rate",
+    "proto-max-bulk-len",
+    "replace-after",
+    "replicas",
+    "tiering-size",
+    "tls-cluster",
+    "tracking-table-max-keys",
+];
 /// A service that has not reported for this time counts as down.
 const SILENCE_MS_MAX: u64 = 15_000;
 /// The same for the command of a promotion that was killed. Otherwise it withdraws its request itself.

@@ -130,6 +130,14 @@ def a_standby_keeps_the_noeviction_of_its_start():
 
 
 @scenario(only_marline=True, seconds=120)
+def config_set_on_a_standby_ends_the_safer_option_of_a_setting_that_is_not_copied():
+    with durable() as source, durable("--keep-history", "1h") as target, service([source], [target]) as running:
+        running.wait_for()
+        equal(target.call("CONFIG", "SET", "keep-history", "60"), "OK")
+        equal(setting(target, "keep-history"), "60")
+
+
+@scenario(only_marline=True, seconds=120)
 def users_that_the_service_may_not_read_are_a_warning_until_it_may():
     with durable() as source, durable() as target:
         set_user(source, "app", "on >secret +ping")

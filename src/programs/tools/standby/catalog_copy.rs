@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::access::revoked::REVOKE;
 use crate::access::user::DEFAULT;
+use crate::catalog::standby::SITE_SETTINGS;
 use crate::catalog::{Entries, settings};
 use crate::script::library::table_code;
 use crate::tools::Tool;
@@ -19,28 +20,6 @@ use crate::wire::decode::Value;
 const SOURCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the standby is read while the source does not change, and how soon a rejected command is repeated.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
-/// The shared settings that describe the machines, the network or the operation of one site. All others are copied.
-const SITE_SETTINGS: [&str; 19] = [
-    "activedefrag",
-    "backup-max-age",
-    "client-output-limit",
-    "client-push-limit",
-    "client-query-buffer-limit",
-    "election-timeout",
-    "keep-history",
-    "keepalive-limit",
-    "maxclients",
-    "maxclients-per-address",
-    "maxmemory",
-    "maxmemory-clients",
-    "move-rate",
-    "proto-max-bulk-len",
-    "replace-after",
-    "replicas",
-    "tiering-size",
-    "tls-cluster",
-    "tracking-table-max-keys",
-];
 /// A flag without effect, which the rule `reset` adds.
 const SANITIZE: &str = "sanitize-payload";
 /// Removes the passwords and the permissions of a user, but adds no flag.
