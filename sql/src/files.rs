@@ -13,7 +13,7 @@ use datafusion::common::{
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
-use crate::guard::{Guard, PROTECTED, Refusal};
+use crate::guard::{Guard, PROTECTED, Refusal, Suspicion};
 
 /// Bytes at each end of a file that its fingerprint covers.
 const FINGERPRINT_BYTES: u64 = 4096;
@@ -86,7 +86,7 @@ pub struct Found {
     /// Whether the pattern names only a directory above it.
     pub is_implied: bool,
     /// Why it seems to have secrets, if it does.
-    suspicion: Option<&'static str>,
+    suspicion: Option<Suspicion>,
 }
 
 impl Found {
@@ -97,10 +97,10 @@ impl Found {
     pub fn check_secrets(&self) -> Result<()> {
         match self.suspicion {
             None => Ok(()),
-            Some(reason) => plan_err!(
-                "{} seems to be a file with secrets, because {reason}: SQL reads such a file only if its name ends with \
-                 .csv, .json, .parquet or .log",
-                self.name
+            Some(suspicion) => plan_err!(
+                "{} seems to be a file with secrets, because {}",
+                self.name,
+                suspicion.explanation()
             ),
         }
     }

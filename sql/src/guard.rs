@@ -7,13 +7,13 @@
 //! |---|---|---|
 //! | one that the node is configured with, or in such a directory | device and inode, so under every name | skipped |
 //! | the one that the node logs to | the same | skipped |
-//! | the log of any node, also a copy | the line with which a node starts | skipped |
+//! | the log of any node, also a copy | the line with which a node starts | an error |
 //! | in the data directory of any node | the file `identity` there | skipped |
 //! | a log segment, snapshot, backup, keyring, RDB or append-only file | its first bytes, also if it is compressed | skipped |
 //! | one that seems to have the secrets of another program or node | its mode, or a line with a key or a password | an error |
 //!
-//! The last kind may be data after all, and a result must not silently lack its rows. A file with the name of a table is
-//! of that kind only if it is in the format PEM. [`protected`] examines the contents, as for the workers of jobs.
+//! A file with an error may be data after all, and a result must not silently lack its rows. One with the name of a table
+//! is of the last kind only if it is in the format PEM. [`protected`] examines the contents, as for the workers of jobs.
 
 use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
@@ -67,13 +67,39 @@ impl From<Refusal> for io::Error {
 pub const PROTECTED: &str =
     "SQL has no access to data directories, backups, and files with secrets or configuration";
 
+/// Why a file seems to have secrets.
+#[derive(Debug, Clone, Copy)]
+pub enum Suspicion {
+    NodeLog,
+    SecretLine,
+    PrivateMode,
+}
+
+impl Suspicion {
+    /// The cause, and what lets a query read such a file.
+    pub fn explanation(self) -> String {
+        const RENAME: &str =
+            "SQL reads such a file only if its name ends with .csv, .json, .parquet or .log";
+        match self {
+            Suspicion::NodeLog => {
+                "it has the line that a node logs at its start: leave it out of the pattern"
+                    .to_owned()
+            }
+            Suspicion::SecretLine => {
+                format!("it has a line with a private key or a password: {RENAME}")
+            }
+            Suspicion::PrivateMode => format!("only its owner has access to it: {RENAME}"),
+        }
+    }
+}
+
 /// An open file that is not protected.
 pub struct Permitted {
     /// Its path, without links.
     pub path: PathBuf,
     pub handle: File,
     /// Why it seems to have secrets, if it does. It may then be listed, but not read.
-    pub suspicion: Option<&'static str>,
+    pub suspicion: Option<Suspicion>,
 }
 
 /// What all names of a file have in common.
@@ -168,15 +194,12 @@ impl Guard {
         }
         let is_private = metadata.mode() & SHARED_MODE == 0;
         let suspicion = match protected::recognise(&path, &head) {
-            Some(Protected::StoredData | Protected::Keyring | Protected::NodeLog) => {
-                return Err(Refusal::Protected);
-            }
-            Some(Protected::PrivateKey | Protected::Password) => {
-                Some("it has a line with a private key or a password")
-            }
+            Some(Protected::StoredData | Protected::Keyring) => return Err(Refusal::Protected),
+            Some(Protected::NodeLog) => Some(Suspicion::NodeLog),
+            Some(Protected::PrivateKey | Protected::Password) => Some(Suspicion::SecretLine),
             // Marline demands this mode of its secret files, and nothing else distinguishes a password from a text.
             None if is_private && !protected::has_name_of_table(&path) => {
-                Some("only its owner has access to it")
+                Some(Suspicion::PrivateMode)
             }
             None => None,
         };

@@ -125,8 +125,12 @@ def the_log_of_a_node_and_its_copies_are_not_read():
             # After a rotation, only the inode shows that this is the log.
             write(log, CANARY, 0o644)
             os.link(log, server.home / "linked.log")
-            for name in ("log", "linked.log", "other.log", "other.log.1.gz"):
+            for name in ("log", "linked.log"):
                 fails(server, f"SELECT * FROM read_lines('{name}')", PROTECTED)
+            # Such a file may be data that quotes the line, so a pattern must not leave it out silently.
+            for name in ("other.log", "other.log.1.gz", "*.log"):
+                fails(server, f"SELECT * FROM read_lines('{name}')", SUSPECT)
+            (server.home / "other.log").unlink()
             equal(rows(ask(server, "SELECT * FROM '*.log'")), [["the server listens on port 80"]], log_format)
 
 
