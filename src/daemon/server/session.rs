@@ -205,7 +205,12 @@ impl Session {
     /// Closes the connection because the reply after the first `earlier_bytes` is too long.
     #[cold]
     fn reject_reply(&mut self, ctx: &mut Context<'_, '_, '_>, earlier_bytes: usize) {
-        let address = &ctx.client().connection.peer;
+        let client = ctx.client();
+        // After a disconnect, its library would send the writes of this pipeline again.
+        if client.pending.pipeline.has_write() && !client.is_guarded() {
+            return ctx.reply.fail_if_over_limit(earlier_bytes);
+        }
+        let address = &client.connection.peer;
         log::warn!(
             "closing client {address}: a reply exceeds client-output-limit or the free memory"
         );

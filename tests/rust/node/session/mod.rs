@@ -396,6 +396,21 @@ fn a_reply_above_the_output_limit_is_not_built() {
 }
 
 #[test]
+fn a_reply_above_the_output_limit_is_an_error_after_a_write_of_its_pipeline() {
+    let mut world = World::with(&[("client-output-limit", "1mb")]);
+    let mut client = world.client();
+    let text = "x".repeat(1_100_000);
+    let echo = format!("*2\r\n$4\r\nECHO\r\n${}\r\n{text}\r\n", text.len());
+    let mut replies = world.request(&mut client, &format!("INCR n\r\n{echo}INCR n\r\n"));
+    for _ in 0..200 {
+        world.run_for(Duration::from_millis(1));
+        replies.push_str(&client.received());
+    }
+    let too_long = "-ERR the command was executed, but its reply is too long";
+    assert_eq!(replies, format!(":1\r\n{too_long}\r\n:2\r\n"));
+}
+
+#[test]
 fn a_transaction_that_kills_its_own_client_still_replies() {
     for change in ["GET k", "SET k v"] {
         let mut world = World::new();
