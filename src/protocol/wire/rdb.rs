@@ -237,7 +237,7 @@ impl<R: Read> Rdb<R> {
         Ok(None)
     }
 
-    /// Reads the state of a module. Returns the event for it, unless it is converted.
+    /// Reads the state of a module. Returns the event for it, unless it is converted or empty.
     fn module_state(&mut self) -> Result<Option<Event>, RdbError> {
         let id = self.input.length()?;
         self.lengths(2)?;
@@ -245,7 +245,11 @@ impl<R: Read> Rdb<R> {
         let convert = match name.as_str() {
             index::REDISEARCH => index::convert,
             index::DICTIONARIES => index::convert_dictionaries,
-            _ => return module::skip(&mut self.input).map(|_| Some(Event::Module(name))),
+            _ => {
+                // Some modules save a count in every dump, also if they were never used.
+                let has_state = !module::skip(&mut self.input)?.is_empty();
+                return Ok(has_state.then_some(Event::Module(name)));
+            }
         };
         match convert(module::version(id), &module::parts(&mut self.input)?) {
             Ok(all) => self.indexes = all.into_iter(),

@@ -118,6 +118,13 @@ def an_import_fails_if_it_leaves_out_the_state_of_a_module(server):
     expect(server, ("JSON.GET k:1", b"1"))
 
 
+@scenario(quick=True)
+def an_import_succeeds_if_the_state_of_a_module_is_empty(server):
+    with master(dump(state("other-mod", 1, 0), document("k:1", 3, b"1"))) as source:
+        tool("import", server.address, source)
+    expect(server, ("JSON.GET k:1", b"1"))
+
+
 class WithoutTokenizer(Tunnel):
     """Makes a node refuse the option TOKENIZER as Redis does."""
 

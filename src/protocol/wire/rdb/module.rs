@@ -32,18 +32,37 @@ pub(super) fn version(id: u64) -> u16 {
     (id % (1 << VERSION_BITS)) as u16
 }
 
-/// Skips the values of a module, each of which begins with its type. Returns the bytes of its strings.
-pub(super) fn skip<R: Read>(input: &mut Input<R>) -> Result<u64, RdbError> {
-    let mut bytes = 0_u64;
+/// What [`skip`] has passed.
+#[derive(Default)]
+pub(super) struct Skipped {
+    /// The bytes of its strings.
+    pub(super) string_bytes: u64,
+    /// Whether it has a float, or an integer other than 0.
+    has_number: bool,
+}
+
+impl Skipped {
+    /// Whether it has only zeros and empty strings, as a module saves if it has nothing to list.
+    pub(super) fn is_empty(&self) -> bool {
+        self.string_bytes == 0 && !self.has_number
+    }
+}
+
+/// Skips the values of a module, each of which begins with its type.
+pub(super) fn skip<R: Read>(input: &mut Input<R>) -> Result<Skipped, RdbError> {
+    let mut skipped = Skipped::default();
     loop {
         match input.length()? {
-            END => return Ok(bytes),
-            SIGNED | UNSIGNED => {
-                input.length()?;
+            END => return Ok(skipped),
+            SIGNED | UNSIGNED => skipped.has_number |= input.length()? != 0,
+            code @ (FLOAT | DOUBLE) => {
+                input.skip(if code == FLOAT { 4 } else { 8 })?;
+                skipped.has_number = true;
             }
-            FLOAT => input.skip(4)?,
-            DOUBLE => input.skip(8)?,
-            STRING => bytes = bytes.saturating_add(input.measure_string()?),
+            STRING => {
+                let bytes = input.measure_string()?;
+                skipped.string_bytes = skipped.string_bytes.saturating_add(bytes);
+            }
             other => return Err(unknown(input, other)),
         }
     }

@@ -133,7 +133,7 @@ pub fn module_name(payload: &[u8]) -> Option<String> {
 pub fn module_bytes(payload: &[u8]) -> Option<u64> {
     let mut input = Input::new(payload.strip_prefix(&[read::MODULE])?);
     input.length().ok()?;
-    module::skip(&mut input).ok()
+    Some(module::skip(&mut input).ok()?.string_bytes)
 }
 
 /// Whether a payload is a hash in a format with the expiry of its fields.
