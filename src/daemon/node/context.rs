@@ -121,6 +121,8 @@ pub struct Request {
     pub guard: Option<RequestId>,
     /// Whether it may have been executed before.
     pub is_repeated: bool,
+    /// Whether it is a PUBLISH or SPUBLISH of `REPL LOST`, which interrupts the receivers in place of a message.
+    pub is_lost_message: bool,
     /// Whether its reply must be committed even without an effect: an earlier attempt may still arrive, and a later
     /// write may reach the next leader although the sender has not got this reply.
     pub must_commit: bool,

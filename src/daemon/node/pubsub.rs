@@ -14,6 +14,8 @@ pub mod tail;
 pub mod tails;
 pub mod tracking;
 
+use std::collections::BTreeSet;
+
 use crate::command::id::CommandId;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -36,14 +38,29 @@ pub fn publish(
     channel: &[u8],
     message: &[u8],
 ) -> usize {
-    let mut receivers = ctx.node.listeners.pubsub.receivers(channel);
+    let mut receivers = permitted_receivers(ctx.node, channel);
     receivers.retain(|(conn, _)| ctx.node.listeners.cuts.admits(*conn, origin));
+    send(ctx, &receivers, b"message", [channel, message])
+}
+
+/// The subscribers on this node that may get the messages of a channel, each with the pattern that matched.
+fn permitted_receivers(node: &Node, channel: &[u8]) -> Vec<(ConnId, Option<Box<[u8]>>)> {
+    let mut receivers = node.listeners.pubsub.receivers(channel);
     // A client of Sentinel may have subscribed without a password.
     let is_known = |it: &Client| it.connection.login.is_authenticated;
     receivers.retain(|(conn, pattern)| {
-        pattern.is_none() || ctx.node.clients.get(*conn).is_some_and(is_known)
+        pattern.is_none() || node.clients.get(*conn).is_some_and(is_known)
     });
-    send(ctx, &receivers, b"message", [channel, message])
+    receivers
+}
+
+/// The clients of this node that PUBLISH or SPUBLISH on a channel would reach.
+pub fn subscribers_of(node: &Node, command: CommandId, channel: &[u8]) -> BTreeSet<ConnId> {
+    let receivers = match command {
+        CommandId::Spublish => node.listeners.pubsub.shard_receivers(channel),
+        _ => permitted_receivers(node, channel),
+    };
+    receivers.into_iter().map(|(conn, _)| conn).collect()
 }
 
 /// Sends an event of Sentinel to the subscribers of this node. Patterns that begin with `*` receive it only if their

@@ -158,6 +158,7 @@ fn run_for_balancer(
             let call = script::supply(ctx, args)?;
             Some(request(ctx, call, request_bytes))
         }
+        CommandId::ReplLost => run_lost(ctx, args, request_bytes),
         CommandId::ReplShare => multiplexed::serve(ctx, spec, args),
         CommandId::ReplRaw if marks::are_on(ctx) => Some(marks::end(ctx)),
         CommandId::ReplTakeover => takeover::begin(ctx, args),
@@ -430,6 +431,23 @@ fn run_once(
     }
     (ctx.request, ctx.pipeline) = (outer, None);
     flow
+}
+
+/// REPL LOST: runs as the PUBLISH or SPUBLISH that it names, so that it needs exactly the permissions for that. Returns
+/// `None` if it is invalid.
+#[cold]
+fn run_lost(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usize) -> Option<Flow> {
+    let mut command = OwnedArgs::copy(args.skip(2));
+    command.push(b"");
+    let is_message = matches!(resolve::command(command.args())?.effect, Effect::Message);
+    // EXEC would publish the queued command.
+    if !is_message || ctx.client().transaction.is_some() {
+        return None;
+    }
+    ctx.request.is_lost_message = true;
+    let flow = request(ctx, command.args(), request_bytes);
+    ctx.request.is_lost_message = false;
+    Some(flow)
 }
 
 /// A request was not executed, and has its error after the first `before` bytes: adds its mark. If a balancer repeats

@@ -256,6 +256,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplOnce => Admin(|ctx, _| ctx.error(NOT_ONCE)),
         Id::ReplScript => Admin(|ctx, _| ctx.error("ERR REPL SCRIPT needs LOAD or EVAL, a script, and its call")),
         Id::ReplShare => Admin(|ctx, _| ctx.error("ERR REPL SHARE needs a frame of commands, and a connection of its own in RESP")),
+        Id::ReplLost => Admin(|ctx, _| ctx.error("ERR REPL LOST needs PUBLISH or SPUBLISH, and a channel")),
         Id::ReplCommands => Connection(marks::note_commands),
         Id::ReplMarks => Connection(marks::begin),
         Id::ReplRelogin => Connection(marks::note_relogin),

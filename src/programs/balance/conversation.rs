@@ -13,6 +13,7 @@
 //! - If none does, or if a request cannot be repeated, the client gets errors for its writes and is disconnected. In a
 //!   [line format](line_formats), it keeps its connection.
 //! - A subscriber must learn that it may have missed messages: see [`delivery`].
+//! - A PUBLISH that may have been delivered is not repeated. `REPL LOST` reports the gap to the channel's subscribers.
 //! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
 
 mod burst;
@@ -482,11 +483,19 @@ impl Conversation {
         let sent = &mut self.sent;
         sent.is_flushing &= sent.count > 0;
         let is_held = self.delivery.holds_requests();
+        let mut previous = sent.count.checked_sub(1).map(|at| self.requests[at].kind);
         for request in self.requests.range_mut(sent.count..) {
             if is_held && request.hidden.is_none() {
                 break;
             }
             let kind = request.kind;
+            // An earlier request may block, or be refused at a planned stop. The connection would then be given up with
+            // a message in doubt, which costs all subscribers of its channel their connections.
+            let follows_other_kind = previous.is_some_and(|it| it != kind);
+            if kind == Kind::Publish && follows_other_kind {
+                break;
+            }
+            previous = Some(kind);
             let is_unwatched = kind.is_exec() && self.has_lost_watches;
             let needs_number = request.number > 0
                 || is_unwatched

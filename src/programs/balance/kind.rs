@@ -20,7 +20,7 @@ pub enum Kind {
     Blocking,
     /// It can be repeated as it is.
     Repeatable,
-    /// PUBLISH or SPUBLISH: it is not repeated, and counts no receivers then.
+    /// PUBLISH or SPUBLISH: if a node may have executed it, `REPL LOST` takes its place, and it counts no receivers.
     Publish,
     /// It cannot be repeated.
     Once,

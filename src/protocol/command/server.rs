@@ -198,6 +198,10 @@ macro_rules! server_commands {
             {Admin OwnNode Movable Base [] []} "O(1)"
             "session:number [numbers]"
             "From the balancer: the number by which it can fence the writes of this connection.",
+        ReplLost "repl|lost" 4 [NOSCRIPT NO_MULTI] NONE Server "7.0.15"
+            {Write OwnNode Movable Base [] []} "O(N+M) where N is the number of subscribers and M the number of patterns"
+            "PUBLISH|SPUBLISH channel"
+            "From the balancer: a message may have been lost, so the subscribers of its channel are interrupted.",
         ReplMarks "repl|marks" 2 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Server "7.0.15"
             {Read OwnNode Movable Base [] []} "O(1)"
             ""

@@ -28,7 +28,7 @@ SIMILAR = {
     "repl|ack": ["SAVE"], "repl|fence": ["SAVE"], "repl|guard": ["SAVE"], "repl|marks": ["SAVE"], "repl|raw": ["SAVE"],
     "repl|commands": ["SAVE"], "repl|standby": ["SAVE"], "repl|relogin": ["SAVE"], "repl|takeover": ["SAVE"],
     "repl|once": ["MEMORY", "HELP"], "repl|script": ["MEMORY", "HELP"], "repl|share": ["MEMORY", "HELP"],
-    "repl|status": ["SAVE"], "repl|tail": ["SAVE"],
+    "repl|lost": ["MEMORY", "HELP"], "repl|status": ["SAVE"], "repl|tail": ["SAVE"],
     **{f"sentinel|{name}": ["MEMORY", "HELP"] for name in (
         "ckquorum", "get-master-addr-by-name", "help", "master", "masters", "myid", "replicas", "sentinels", "slaves")},
     "sentinel|failover": ["FAILOVER"],

@@ -296,3 +296,112 @@ fn a_client_that_subscribes_while_its_node_becomes_unready_has_no_gap() {
     assert!(!world.is_closed(client));
     assert_eq!(world.nodes_of_balanced_clients(), [node]);
 }
+
+/// Sends a subscription, and reads its confirmation.
+fn listen(world: &mut World, client: Client, requests: &str) -> Client {
+    world.send(client, requests);
+    world.run_for(Duration::from_millis(200));
+    assert!(lines(world, client).concat().contains("subscribe"));
+    client
+}
+
+#[test]
+fn subscribers_of_a_channel_learn_of_the_messages_that_were_sent_to_a_failing_node() {
+    for is_killed in [false, true] {
+        let mut world = cluster(3);
+        let node = world.leader(0).unwrap();
+        let balanced = world.connect_to_balancer();
+        listen(&mut world, balanced, "SUBSCRIBE news");
+        assert_eq!(world.request(node, "FAILOVER"), "OK");
+        world.run_for(Duration::from_secs(2));
+        let leader = world.leader(0).unwrap();
+        assert_ne!(leader, node);
+        let mut affected = vec![balanced];
+        let mut unaffected = Vec::new();
+        for other in (1..=3).filter(|&it| it != leader) {
+            for requests in ["SUBSCRIBE news", "PSUBSCRIBE n*", "SSUBSCRIBE part"] {
+                let client = world.connect_silently(other);
+                affected.push(listen(&mut world, client, requests));
+            }
+            for requests in ["SUBSCRIBE part", "PSUBSCRIBE p*", "SSUBSCRIBE news"] {
+                let client = world.connect_silently(other);
+                unaffected.push(listen(&mut world, client, requests));
+            }
+        }
+        let typist = world.connect_silently(node);
+        listen(&mut world, typist, "HELLO LINE\nSUBSCRIBE news");
+        let publisher = world.connect_to_balancer();
+        world.send(publisher, "PUBLISH nobody before\nPING");
+        world.run_for(Duration::from_millis(200));
+        assert_eq!(lines(&mut world, publisher), [":2", "+PONG"]);
+
+        world.pause(leader);
+        world.send(publisher, "PUBLISH news a\nPUBLISH news b\nSPUBLISH part c");
+        world.run_for(Duration::from_millis(20));
+        if is_killed {
+            world.kill(leader);
+        }
+        world.run_for(WAIT);
+
+        assert_eq!(lines(&mut world, publisher), [":0"; 3]);
+        assert!(!world.is_closed(publisher));
+        assert!(affected.iter().all(|&it| world.is_closed(it)));
+        assert!(!unaffected.iter().any(|&it| world.is_closed(it)));
+        assert_eq!(lines(&mut world, typist), [NOTICE]);
+    }
+}
+
+#[test]
+fn a_report_of_a_lost_message_needs_the_permission_to_publish_it() {
+    let mut world = cluster(3);
+    let rules = "ACL SETUSER ann on >secret resetchannels &own +publish";
+    assert_eq!(world.request(1, rules), "OK");
+    let [own, foreign, shard] = ["SUBSCRIBE own", "SUBSCRIBE news", "SSUBSCRIBE own"].map(|it| {
+        let client = world.connect_silently(2);
+        listen(&mut world, client, it)
+    });
+    let ann = world.connect_silently(1);
+    world.send(ann, "AUTH ann secret");
+    assert_eq!(world.wait_for_line(ann, WAIT).unwrap(), "+OK");
+    for (report, expected) in [
+        ("PUBLISH news", "-NOPERM"),
+        ("SPUBLISH own", "-NOPERM"),
+        ("SET own", "-NOPERM"),
+        ("PUBLISH own", ":0"),
+    ] {
+        world.send(ann, &format!("REPL LOST {report}"));
+        let reply = world.wait_for_line(ann, WAIT).unwrap();
+        assert!(reply.starts_with(expected), "{report}: {reply}");
+    }
+    world.run_for(Duration::from_secs(1));
+    assert!(world.is_closed(own) && lines(&mut world, own).is_empty());
+    assert!(!world.is_closed(foreign) && !world.is_closed(shard));
+}
+
+#[test]
+fn a_planned_stop_loses_no_message_of_a_publisher_behind_the_balancer() {
+    const COUNT: usize = 600;
+    for other_request in ["", "INCR n\n", "BLPOP none 0.002\n"] {
+        let mut world = cluster(3);
+        let node = world.leader(0).unwrap();
+        let subscriber = subscriber_of(&mut world, node % 3 + 1);
+        let publisher = world.connect_to_balancer();
+        world.set_round_trips(Duration::from_millis(8));
+        for number in 0..COUNT {
+            if number == 100 {
+                world.stop(node);
+            }
+            let requests = format!("{other_request}PUBLISH news number{number}");
+            world.send(publisher, &requests);
+            world.run_for(Duration::from_millis(3));
+        }
+        for _ in 0..6 {
+            world.run_for(WAIT);
+        }
+        assert!(!world.is_up(node));
+        assert!(!world.is_closed(subscriber), "{other_request}");
+        let expected: Vec<usize> = (0..COUNT).collect();
+        let received = numbers(&lines(&mut world, subscriber), "number");
+        assert_eq!(received, expected, "{other_request}");
+    }
+}

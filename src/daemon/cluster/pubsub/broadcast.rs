@@ -168,7 +168,7 @@ pub fn survey(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>)
 
 /// Sends a request to all other nodes that have at least this version. Returns how many will answer the next publish
 /// that is inserted.
-fn send(peers: &mut Peers, args: Args<'_>, can_wait: bool, version: u32) -> usize {
+pub(super) fn send(peers: &mut Peers, args: Args<'_>, can_wait: bool, version: u32) -> usize {
     let key = peers.broadcast.publishes.vacant_key();
     let links = peers.other_links().filter(|(_, link)| link.speaks(version));
     let nodes: Vec<NodeId> = links.map(|(node, _)| node).collect();
@@ -333,6 +333,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         b"LISTEN" => return listen(ctx, args),
         b"SUBSCRIBERS" => return subscriptions::receive(ctx, args),
         b"PUBLISHED" => return gaps::on_count(ctx, args),
+        gaps::LOST => return gaps::on_lost(ctx, args),
         takeover::ANNOUNCEMENT => return takeover::on_announcement(ctx, args),
         takeover::CONFIRMATION => return takeover::on_confirmation(ctx, args),
         takeover::REQUEST => return takeover::receive(ctx, args),

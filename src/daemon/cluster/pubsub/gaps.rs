@@ -1,8 +1,9 @@
-//! Messages that a broken link has lost. The subscribers of the receiving node must not continue as if they had all.
+//! Messages that were lost with a link or a node. Their subscribers must not continue as if they had all.
 //!
 //! ```text
 //!   on each new link, before any message:  PUBLISHED run count age
 //!   on all links, at a planned stop:       PUBLISHED run count age LAST
+//!   on all links, after REPL LOST:         LOST command channel
 //! ```
 //!
 //! A node counts the messages that it [publishes](crate::node::peers::Peers::count_message), and those that it receives
@@ -13,13 +14,20 @@
 //!
 //! They are then disconnected. Those in a line format get a notice instead. A node that stops as planned, leaves the
 //! cluster or loses its leadership causes no gap.
+//!
+//! No number shows a message that a balancer has sent to a node which then failed or stalled. The balancer reports it
+//! to another node with `REPL LOST`, and only the subscribers of its channel have a gap.
 
 use crate::cluster::replicas::sentinel;
+use crate::command::id::CommandId;
+use crate::command::table;
 use crate::node::Node;
 use crate::node::clients::client::{Client, Subscriptions};
 use crate::node::clients::{answer, closing, output};
-use crate::node::context::Context;
+use crate::node::context::{Context, Flow};
 use crate::node::peers::broadcast::{LAST, ReceivedMessages};
+use crate::node::peers::frames;
+use crate::node::pubsub;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -30,6 +38,12 @@ use crate::wire::opening::MISSED;
 use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::Args;
 
+use super::broadcast;
+
+/// The request that takes the place of a message which a balancer has reported as lost.
+pub(super) const LOST: &[u8] = b"LOST";
+/// The first version whose nodes know it.
+const LOST_VERSION: u32 = 30;
 /// The age of a message is reduced by this part of it, because the clocks of two machines may have different speeds.
 const DRIFT_DIVISOR: u64 = 4;
 
@@ -81,6 +95,39 @@ pub(super) fn on_count(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     };
     let sender = sender.address.to_string();
     interrupt_subscribers(ctx.node, ctx.net, &sender, lost_until);
+}
+
+/// REPL LOST: interrupts the subscribers that this command would reach, on all nodes.
+pub fn report_lost(ctx: &mut Context<'_, '_, '_>, command: CommandId, channel: &[u8]) -> Flow {
+    if let Some(peers) = &mut ctx.node.peers {
+        // It counts as a message, so that a node which it does not reach notices a gap later.
+        peers.count_message(ctx.net.clock(), &ctx.node.lifecycle.run_id);
+        let request = frames::command(&[LOST, table::spec(command).name.as_bytes(), channel]);
+        // If the reply waited for answers, publishers that also subscribe could interrupt each other for ever.
+        broadcast::send(peers, request.args(), false, LOST_VERSION);
+    }
+    interrupt_channel(ctx, command, channel);
+    ctx.reply.count(0);
+    Flow::Continue
+}
+
+/// LOST command channel.
+pub(super) fn on_lost(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
+    on_message(ctx);
+    let spec = args.get(1).and_then(table::find);
+    if let (Some(spec), Some(channel)) = (spec, args.get(2)) {
+        interrupt_channel(ctx, spec.id, channel);
+    }
+}
+
+/// Interrupts the clients of this node that a lost PUBLISH or SPUBLISH would have reached.
+fn interrupt_channel(ctx: &mut Context<'_, '_, '_>, command: CommandId, channel: &[u8]) {
+    let mut subscribers = pubsub::subscribers_of(ctx.node, command, channel);
+    // If the publisher subscribes too, its balancer has noted the gap, and still needs this connection for its replies.
+    subscribers.remove(&ctx.conn);
+    let subscribers = subscribers.into_iter().collect();
+    let cause = "a publisher has lost its node before the reply to a message";
+    interrupt(ctx.node, ctx.net, subscribers, cause);
 }
 
 /// Before the map after `old` closes any link: a member that it removes will never announce its number again.
@@ -137,13 +184,17 @@ fn interrupt_subscribers(
         subscriptions.is_some_and(|it| it.since <= lost_until && needs_other_nodes(it))
     };
     let subscribers = node.clients.iter().filter(has_gap);
-    let mut subscribers: Vec<ConnId> = subscribers.map(|it| it.conn).collect();
+    let subscribers = subscribers.map(|it| it.conn).collect();
+    let cause = format!("messages of the node at {sender} may have been lost");
+    interrupt(node, net, subscribers, &cause);
+}
+
+/// Disconnects subscribers that have a gap, or sends them the notice of a line format.
+fn interrupt(node: &mut Node, net: &mut Net<'_, Node>, mut subscribers: Vec<ConnId>, cause: &str) {
     subscribers.retain(|&conn| !closing::has_begun(node, net, conn));
     if !subscribers.is_empty() {
         let count = subscribers.len();
-        log::warn!(
-            "interrupting {count} subscribers: messages of the node at {sender} may have been lost"
-        );
+        log::warn!("interrupting {count} subscribers: {cause}");
     }
     for conn in subscribers {
         let Some(client) = node.clients.get(conn) else {

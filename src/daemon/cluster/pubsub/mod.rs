@@ -2,7 +2,7 @@
 //!
 //! - [`broadcast`]: PUBLISH; [`barrier`]: replies that wait for the invalidations of other nodes.
 //! - [`survey`], [`subscriptions`]: the clients and subscribers of all nodes.
-//! - [`gaps`]: messages that a link has lost; [`takeover`]: a balancer moves a subscriber without a gap.
+//! - [`gaps`]: messages that were lost; [`takeover`]: a balancer moves a subscriber without a gap.
 
 pub mod barrier;
 pub mod broadcast;

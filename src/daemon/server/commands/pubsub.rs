@@ -1,6 +1,6 @@
 //! SUBSCRIBE, PUBLISH and relatives.
 
-use crate::cluster::pubsub::broadcast;
+use crate::cluster::pubsub::{broadcast, gaps};
 use crate::cluster::route;
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
@@ -62,6 +62,7 @@ fn publish_as(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>)
     let feature_error = || route::feature_error(ctx.node, ctx.db, table::spec(command), args);
     match length_error.or_else(feature_error) {
         Some(text) => ctx.error(text),
+        None if ctx.request.is_lost_message => gaps::report_lost(ctx, command, args.at(1)),
         None => broadcast::publish(ctx, command, args),
     }
 }

@@ -1,13 +1,16 @@
 //! What becomes of the requests when their node is lost, when no node can be reached, or when their client has left.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
 use crate::order::closing::{self, Unanswered};
 use crate::reactor::timer::Nanos;
+use crate::wire::encode::encode_request;
 
 use super::super::kind::Kind;
 use super::super::nodes::{Fate, Suspect};
+use super::super::state::with_args;
 use super::closure::Closure;
 use super::request::Request;
 use super::{Conversation, INVALIDATE_ALL, Loss, Sent};
@@ -124,18 +127,22 @@ impl Conversation {
             self.push(request, &text);
         }
         let mut rest = &text[begin..];
+        let mut reports = BTreeSet::new();
         for (at, mut request) in old.into_iter().enumerate() {
+            let replacement;
             let mut text = rest.split_off(..request.bytes).unwrap_or_default();
             if request.restores_messages() {
                 continue;
             }
             if at < sent.count && (at > 0 || loss != Loss::Refused) {
+                // A message that no node has started is published by the next one. Any other is replaced, once.
+                let is_newly_in_doubt = may_have_started && !request.may_have_started;
+                if request.kind == Kind::Publish && is_newly_in_doubt {
+                    replacement = replace_message(text, &mut reports);
+                    text = &replacement;
+                }
                 request.is_repeated = true;
                 request.may_have_started |= may_have_started;
-                if request.kind == Kind::Publish {
-                    // Its reply keeps the place in the order.
-                    text = b"PING\r\n";
-                }
             }
             self.push(
                 Request {
@@ -286,4 +293,22 @@ impl Conversation {
         }
         !self.is_idle()
     }
+}
+
+/// The request in place of a PUBLISH or SPUBLISH that may have been delivered: `REPL LOST`, by which the subscribers of
+/// its channel learn of the gap. `reports` has the earlier ones of the same loss.
+fn replace_message(text: &[u8], reports: &mut BTreeSet<Vec<u8>>) -> Vec<u8> {
+    let mut report = Vec::new();
+    with_args(text, |args| {
+        encode_request(
+            &[&b"REPL"[..], b"LOST", args.at(0), args.at(1)],
+            &mut report,
+        );
+    })
+    .expect("the request was parsed before");
+    if reports.insert(report.clone()) {
+        return report;
+    }
+    // A second report could interrupt a subscriber that has just reconnected. The reply keeps the place in the order.
+    b"PING\r\n".to_vec()
 }

@@ -139,7 +139,7 @@ impl Conversation {
     /// What becomes of the final reply to a request.
     fn verdict(&self, request: Request, outcome: Outcome, is_error: bool) -> Verdict {
         match request.hidden {
-            None if request.kind == Kind::Publish && request.is_repeated => {
+            None if request.kind == Kind::Publish && request.may_have_started => {
                 Verdict::Replace(NO_RECEIVERS)
             }
             None if outcome != Outcome::Executed && self.wants_marks => Verdict::Mark(outcome),

@@ -226,10 +226,15 @@ fn a_subscriber_gets_each_confirmation_once_and_no_message_after_a_gap() {
 #[test]
 fn a_message_is_published_at_most_once() {
     let mut it = Talk::new();
-    it.send(&["PUBLISH a b"]);
-    assert!(it.lose(Loss::Closed));
-    assert_eq!(it.send(&[]), "PING");
-    assert_eq!(it.reply("+PONG\r\n"), Verdict::Replace(NO_RECEIVERS));
+    it.send(&["PUBLISH a b", "PUBLISH a c"]);
+    for _ in 0..2 {
+        assert!(it.lose(Loss::Abandoned));
+        assert_eq!(it.send(&[]), "*4;$4;REPL;$4;LOST;$7;PUBLISH;$1;a;PING");
+    }
+    // A node of an earlier release does not know the report.
+    for reply in ["-ERR unknown subcommand\r\n", "+PONG\r\n"] {
+        assert_eq!(it.reply(reply), Verdict::Replace(NO_RECEIVERS));
+    }
 }
 
 #[test]
