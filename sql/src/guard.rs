@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | one that the node is configured with, or in such a directory | device and inode, so under every name | skipped |
 //! | the one that the node logs to | the same | skipped |
-//! | the log of any node, also a copy | the line with which a node starts | an error |
+//! | the log of any node or worker, also a copy | the line with which it starts | an error |
 //! | in the data directory of any node | the file `identity` there | skipped |
 //! | a log segment, snapshot, backup, keyring, RDB or append-only file | its first bytes, also if it is compressed | skipped |
 //! | one that seems to have the secrets of another program or node | its mode, or a line with a key or a password | an error |
@@ -70,7 +70,7 @@ pub const PROTECTED: &str =
 /// Why a file seems to have secrets.
 #[derive(Debug, Clone, Copy)]
 pub enum Suspicion {
-    NodeLog,
+    Log,
     SecretLine,
     PrivateMode,
 }
@@ -81,8 +81,8 @@ impl Suspicion {
         const RENAME: &str =
             "SQL reads such a file only if its name ends with .csv, .json, .parquet or .log";
         match self {
-            Suspicion::NodeLog => {
-                "it has the line that a node logs at its start: leave it out of the pattern"
+            Suspicion::Log => {
+                "it has the line that a node or a worker logs at its start: leave it out of the pattern"
                     .to_owned()
             }
             Suspicion::SecretLine => {
@@ -195,7 +195,7 @@ impl Guard {
         let is_private = metadata.mode() & SHARED_MODE == 0;
         let suspicion = match protected::recognise(&path, &head) {
             Some(Protected::StoredData | Protected::Keyring) => return Err(Refusal::Protected),
-            Some(Protected::NodeLog) => Some(Suspicion::NodeLog),
+            Some(Protected::NodeLog | Protected::WorkerLog) => Some(Suspicion::Log),
             Some(Protected::PrivateKey | Protected::Password) => Some(Suspicion::SecretLine),
             // Marline demands this mode of its secret files, and nothing else distinguishes a password from a text.
             None if is_private && !protected::has_name_of_table(&path) => {

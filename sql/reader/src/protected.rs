@@ -22,6 +22,18 @@ const COMPRESSION_EXTENSIONS: [&str; 4] = ["gz", "bz2", "xz", "zst"];
 const PASSWORD_DIRECTIVES: [&[u8]; 3] = [b"requirepass", b"masterauth", b"primaryauth"];
 /// The hexadecimal digits of a password's hash in an ACL rule.
 const HASH_DIGITS: usize = 64;
+/// The first bytes of zip, 7z, rar and lz4.
+const ARCHIVE_SIGNATURES: [&[u8]; 4] = [
+    b"PK\x03\x04",
+    b"7z\xbc\xaf",
+    b"Rar!\x1a",
+    b"\x04\x22\x4d\x18",
+];
+/// The signatures of POSIX's and GNU's tar, and their position in the header of a member.
+const TAR_SIGNATURES: [&[u8]; 2] = [b"ustar\0", b"ustar  \0"];
+const TAR_SIGNATURE_AT: usize = 257;
+/// Each member of a tar archive begins at a multiple of this.
+const TAR_BLOCK_BYTES: usize = 512;
 
 /// What a file has that a user must not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +44,8 @@ pub enum Protected {
     Keyring,
     /// The messages of a node, which name the keys and queries of all users.
     NodeLog,
+    /// The messages of a worker, which quote the output of all users' jobs.
+    WorkerLog,
     /// A line that begins a private key. The file may be an ordinary text that quotes one.
     PrivateKey,
     /// A line that sets a password, or defines a user with one. The file may be an ordinary text too.
@@ -48,15 +62,20 @@ pub fn head_bytes(path: &Path) -> u64 {
 
 /// Examines the first [`head_bytes`] of a file. Returns `None` for an ordinary input.
 pub fn recognise(path: &Path, head: &[u8]) -> Option<Protected> {
-    if is_stored_data(head) {
+    let has_stored_member = is_tar(head) && head.chunks(TAR_BLOCK_BYTES).any(is_stored_data);
+    if is_stored_data(head) || has_stored_member {
         return Some(Protected::StoredData);
     }
     if head.starts_with(b"# Marline encryption keys") {
         return Some(Protected::Keyring);
     }
     let lines = || head.split(|&byte| byte == b'\n');
-    if lines().any(is_start_line) {
+    let messages = || lines().filter_map(logged_message);
+    if messages().any(is_start_of_node) {
         return Some(Protected::NodeLog);
+    }
+    if messages().any(is_start_of_worker) {
+        return Some(Protected::WorkerLog);
     }
     // The rows of tables and logs have arbitrary text, which must not make the whole file unreadable.
     let may_have_rows = has_name_of_table(path) && !head.starts_with(b"-----BEGIN ");
@@ -67,6 +86,16 @@ pub fn recognise(path: &Path, head: &[u8]) -> Option<Protected> {
         return Some(Protected::PrivateKey);
     }
     lines().any(has_password).then_some(Protected::Password)
+}
+
+/// Whether a file is an archive, whose members [`recognise`] cannot examine. It may have a whole data directory.
+pub fn is_archive(head: &[u8]) -> bool {
+    is_tar(head) || ARCHIVE_SIGNATURES.iter().any(|it| head.starts_with(it))
+}
+
+fn is_tar(head: &[u8]) -> bool {
+    let signature = head.get(TAR_SIGNATURE_AT..).unwrap_or_default();
+    TAR_SIGNATURES.iter().any(|it| signature.starts_with(it))
 }
 
 /// Whether a path leads to the data directory of any node.
@@ -130,20 +159,37 @@ fn is_append_only_file(head: &[u8]) -> bool {
     commands.starts_with(b"*2\r\n$6\r\nSELECT\r\n")
 }
 
-/// Whether a node has logged this line at its start, as text or as JSON.
-fn is_start_line(line: &[u8]) -> bool {
-    let message = match line.first() {
+/// The message in a line that Marline may have logged at its start, as text or as JSON.
+fn logged_message(line: &[u8]) -> Option<&[u8]> {
+    match line.first() {
         Some(b'[') => {
             after(line, b" INFO").and_then(|it| it.trim_ascii_start().strip_prefix(b"] "))
         }
         Some(b'{') => after(line, br#""message":""#),
         _ => None,
-    };
+    }
+}
+
+fn is_start_of_node(message: &[u8]) -> bool {
     message
-        .and_then(|it| it.strip_prefix(b"marline "))
+        .strip_prefix(b"marline ")
         .and_then(|it| after(it, b" listens on "))
         .and_then(|it| after(it, b" (seed "))
         .is_some()
+}
+
+/// Whether this is the first message of a worker for jobs, or of one for a stream.
+fn is_start_of_worker(message: &[u8]) -> bool {
+    let offers_jobs = message
+        .strip_prefix(b"offering '")
+        .and_then(|it| after(it, b"' with "))
+        .and_then(|it| after(it, b" slots"))
+        .is_some();
+    let reads_stream = message
+        .strip_prefix(b"running '")
+        .and_then(|it| after(it, b"' on the entries of "))
+        .is_some();
+    offers_jobs || reads_stream
 }
 
 fn begins_private_key(line: &[u8]) -> bool {
@@ -153,15 +199,23 @@ fn begins_private_key(line: &[u8]) -> bool {
 
 /// Whether a line of `redis.conf` or of an ACL file has a password or its hash.
 fn has_password(line: &[u8]) -> bool {
-    let mut words = line
+    // A node accepts the name of a directive in any case, and `=` or `:` after it.
+    let ends_name = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'=' | b':');
+    let mut parts = line.trim_ascii_start().splitn(2, ends_name);
+    let (Some(directive), Some(value)) = (parts.next(), parts.next()) else {
+        return false;
+    };
+    let mut words = value
         .split(u8::is_ascii_whitespace)
         .filter(|it| !it.is_empty());
-    match words.next() {
+    if directive.eq_ignore_ascii_case(b"user") {
         // The name of the user precedes its rules.
-        Some(b"user") => words.skip(1).any(is_password_rule),
-        Some(directive) => PASSWORD_DIRECTIVES.contains(&directive) && words.next().is_some(),
-        None => false,
+        return words.skip(1).any(is_password_rule);
     }
+    let sets_password = PASSWORD_DIRECTIVES
+        .iter()
+        .any(|it| directive.eq_ignore_ascii_case(it));
+    sets_password && words.next().is_some()
 }
 
 fn is_password_rule(word: &[u8]) -> bool {

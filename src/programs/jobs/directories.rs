@@ -6,7 +6,8 @@
 //! 1. below one of the directories, none of which is `/`;
 //! 2. not below the data directory of a node;
 //! 3. no secret: neither a credential or the log of the worker, nor a private or hidden file, nor one with
-//!    [protected] contents, also if it is compressed.
+//!    [protected] contents, also if it is compressed;
+//! 4. no archive, whose members could be any of these.
 //!
 //! Errors of the kind [`ErrorKind::InvalidData`] would occur again on every machine.
 
@@ -35,7 +36,7 @@ pub(super) struct Directories {
     roots: Vec<PathBuf>,
     /// The files with the password and the TLS key of the worker.
     credentials: Vec<PathBuf>,
-    /// Whether hidden files, and those with the mode of a secret, are inputs.
+    /// Whether archives, hidden files, and those with the mode of a secret, are inputs.
     reads_private_files: bool,
 }
 
@@ -115,11 +116,19 @@ impl Directories {
             return Err(refused(match contents {
                 Protected::StoredData => "it has the stored data of a node",
                 Protected::NodeLog => "it is the log of a node",
+                Protected::WorkerLog => "it is the log of a worker",
                 Protected::Keyring | Protected::PrivateKey => "it has a private key",
                 Protected::Password => {
                     "a line has a password; if it is an input, end its name with .csv, .json or .log"
                 }
             }));
+        }
+        // Only one layer of compression is removed, so a second one hides the contents as an archive does.
+        let hides_contents = protected::is_archive(&head) || Compression::detect(&head).is_some();
+        if hides_contents && !self.reads_private_files {
+            return Err(refused(
+                "an archive may have secrets or the data of a node; unpack it, or start the worker with --private-files",
+            ));
         }
         if is_private(&metadata) && !self.reads_private_files {
             return Err(refused(&format!(

@@ -124,6 +124,7 @@ pub(super) fn run(
         }
         result
     };
+    // Other workers and SQL recognise the log by this line: see `marline_reader::protected`.
     log::info!(
         "running '{}' on the entries of {}",
         worker.program.args[0],

@@ -7,7 +7,7 @@ pub(super) const WORK: Help = Help {
     options: &[
         ("slots", "N", "programs that run at the same time (default: CPUs; for a stream without --window, 1)"),
         ("directory", "PATH", "tasks may read the files below it; can be repeated (default: the working directory)"),
-        ("private-files", "", "also read hidden files there, and those with the mode of a secret, such as 0600"),
+        ("private-files", "", "also read archives, hidden files, and files with a secret's mode, such as 0600"),
         ("stall-limit", "SECONDS", "end a program without progress after this time (default 600; 0: never)"),
         ("memory", "BYTES", "memory that each process of the program may use, such as 512mb"),
         ("ok-exit", "CODES", "exit codes that mean success, such as 0,1 for grep (default 0)"),

@@ -144,6 +144,7 @@ impl Worker {
         let mut queue = Queue::open(&self.config, &self.is_stopped, PATIENCE)?;
         queue.prepare(&self.name)?;
         queue.remove_old_consumers(&self.name)?;
+        // Other workers and SQL recognise the log by this line: see `marline_reader::protected`.
         log::info!("offering '{}' with {slots} slots", self.name);
         systemd::notify("READY=1");
         let host = nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned());

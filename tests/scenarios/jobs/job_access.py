@@ -6,6 +6,8 @@ import re
 import shutil
 import signal
 import subprocess
+import tarfile
+from pathlib import Path
 
 from support.balancer import Balancer
 from support.cluster import Cluster
@@ -157,6 +159,9 @@ def a_worker_refuses_the_secrets_and_logs_of_other_programs_and_reads_ordinary_t
     reasons = {
         write(tmp_path / "redis.conf", "# a comment\n" * 10_000 + f"requirepass {SECRET}\n"): "has a password",
         write(tmp_path / "replica.conf", f"  masterauth\t{SECRET}\r\n"): "has a password",
+        write(tmp_path / "mixed.conf", f"RequirePass {SECRET}\n"): "has a password",
+        write(tmp_path / "equals.conf", f"requirepass={SECRET}\n"): "has a password",
+        write(tmp_path / "upper.conf", f"USER app on >{SECRET}\n"): "has a password",
         write(tmp_path / "users.acl", f"user app on >{SECRET} ~* +@all\n"): "has a password",
         write(tmp_path / "quoted.acl", f'user app on ">{SECRET}"\n'): "has a password",
         write(tmp_path / "hashes.acl", f"user app on #{'5e' * 32} ~*\n"): "has a password",
@@ -180,6 +185,7 @@ def a_worker_refuses_the_secrets_and_logs_of_other_programs_and_reads_ordinary_t
         "notes": "user ann has logged in\nuser bob ->home\nuser count > 5\n# requirepass foobared\nrequirepass\n",
         "chat.log.1": "user ann said >hello\n[12:00:00 INFO ] the server listens on port 80\n",
         "users.CSV": "MARLINE,name\nuser ann >bob,1\n",
+        "spices": "m" * 257 + "ustard\n",
         "products": "REDIS0011,a product code\n",
         "certificate.pem": "-----BEGIN CERTIFICATE-----\n",
     }
@@ -194,6 +200,39 @@ def a_worker_refuses_its_own_log(server, tmp_path):
     path = write(tmp_path / "worker.log")
     with path.open("a+b") as log, Worker([server], "cat", *READER, cwd=tmp_path, log=log):
         check_refusals(server, {path: "the log of the worker"})
+
+
+@scenario(only_marline=True, seconds=90)
+def a_worker_refuses_the_logs_of_other_workers(server, tmp_path):
+    of_jobs, of_stream = write(tmp_path / "jobs.log", ""), write(tmp_path / "stream.log", "")
+    with of_jobs.open("a+b") as log, Worker([server], "other", "cat", log=log):
+        pass
+    command = [marline_binary(), "work", *addresses(server), "live", "--stream", "s", "--", "cat"]
+    with of_stream.open("ab") as log, subprocess.Popen(command, stderr=log) as process:
+        try:
+            eventually(lambda: "running" in of_stream.read_text(), "the worker has not started")
+        finally:
+            process.kill()
+    with Worker([server], "cat", *READER, cwd=tmp_path):
+        check_refusals(server, dict.fromkeys([of_jobs, of_stream], "the log of a worker"))
+
+
+@scenario(only_marline=True, seconds=90)
+def a_worker_refuses_the_archives_of_a_data_directory(server, tmp_path):
+    files = tmp_path / "data"
+    # The first member is longer than the part of a file that a worker examines.
+    write(files / "a-text", "line\n" * 100_000)
+    (files / "dump.rdb").write_bytes(b"REDIS0011\xfa" + SECRET.encode())
+    archives = [Path(shutil.make_archive(tmp_path / "copy", it, files)) for it in ("tar", "gztar", "xztar", "zip")]
+    twice = tmp_path / "dump.rdb.gz.gz"
+    twice.write_bytes(gzip.compress(gzip.compress((files / "dump.rdb").read_bytes())))
+    with Worker([server], "cat", *READER, cwd=tmp_path):
+        check_refusals(server, dict.fromkeys([*archives, twice], "an archive"))
+    server.call("DEL", "marline:results:{cat}:cat-files")
+    with tarfile.open(tmp_path / "unnamed", "w", format=tarfile.GNU_FORMAT) as archive:
+        archive.add(files / "dump.rdb")
+    with Worker([server], "cat", *READER, options=["--private-files"], cwd=tmp_path):
+        check_refusals(server, {tmp_path / "unnamed": "stored data"})
 
 
 @scenario(only_marline=True, seconds=90)
