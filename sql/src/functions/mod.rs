@@ -1,6 +1,7 @@
 //! The functions that DataFusion lacks, and those for which it would return a wrong result or a needless error.
 
 mod arithmetic;
+pub mod bytes;
 pub mod casts;
 pub mod chain;
 mod common;
@@ -50,7 +51,7 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
         registry.register_udf(Arc::new(function))?;
     }
     let others = [declared::OBJECT, templates::FORMAT, templates::PARSE];
-    for function in [jsonb::ALL, postgres::ALL, &others].concat() {
+    for function in [bytes::ALL, jsonb::ALL, postgres::ALL, &others].concat() {
         registry.register_udf(Arc::new(function.into()))?;
     }
     for function in sliding::functions() {

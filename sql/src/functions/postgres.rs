@@ -101,6 +101,12 @@ pub const SHARE_OF_SUM: Function = function(
 pub const ELEMENTS: Function = function("elements of text", &[Text], Texts, |it| {
     arrays::parse(it.text(0)).map(texts)
 });
+/// The cast of an array to `VARCHAR(n)[]`.
+pub const SHORTEN: Function = function("shortened texts", &[Texts, Integer], Texts, |it| {
+    let length = usize::try_from(it.integer(1)).unwrap_or_default();
+    let shorten = |text: Option<String>| Some(text?.chars().take(length).collect());
+    Ok(texts(it.texts(0).into_iter().map(shorten)))
+});
 /// `AT TIME ZONE` with a computed zone: for a `timestamptz`, and for a `timestamp`, whose result is in UTC.
 pub const IN_ZONE: Function = function("time in zone", &[Timestamp, Text], Timestamp, |it| {
     in_zone(it, |time, zone| zone::local(time.and_utc(), zone))
@@ -187,6 +193,7 @@ pub const ALL: &[Function] = &[
     ESCAPED,
     SHARE_OF_SUM,
     ELEMENTS,
+    SHORTEN,
     IN_ZONE,
     SHIFT,
     BOUND,

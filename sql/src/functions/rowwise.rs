@@ -27,6 +27,7 @@ pub enum Type {
     Text,
     Texts,
     ListsOfTexts,
+    Bytes,
     Timestamp,
     Timestamps,
     Interval,
@@ -50,6 +51,7 @@ impl Type {
             Type::Text | Type::Jsonb => DataType::Utf8,
             Type::Texts => DataType::new_list(DataType::Utf8, true),
             Type::ListsOfTexts => DataType::new_list(Type::Texts.data_type(given), true),
+            Type::Bytes => DataType::Binary,
             Type::Timestamp => zone::LOCAL,
             Type::Timestamps => DataType::new_list(zone::LOCAL, true),
             Type::Interval if !matches!(given, DataType::Duration(_)) => INTERVAL,
@@ -70,6 +72,7 @@ impl Type {
             (Type::Integer, _) => given.is_integer(),
             (Type::Float, _) => given.is_numeric(),
             (Type::Texts, _) => given.is_list(),
+            (Type::Bytes, _) => given.is_binary(),
             (Type::Timestamp, DataType::Date32 | DataType::Date64 | DataType::Timestamp(..)) => {
                 true
             }
@@ -238,6 +241,10 @@ impl Row<'_> {
             .iter()
             .map(|it| it.map(str::to_owned))
             .collect()
+    }
+
+    pub fn bytes(&self, at: usize) -> &[u8] {
+        self.arguments[at].as_binary::<i32>().value(self.at)
     }
 
     pub fn integer(&self, at: usize) -> i64 {

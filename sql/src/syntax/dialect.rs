@@ -3,7 +3,8 @@
 //! The generic dialect reads `value->>'city' = 'Oslo'` as `value->>('city' = 'Oslo')`. It also takes the name `user`
 //! for a function, and `b AND c` for the operand in `a IS DISTINCT FROM b AND c`.
 //!
-//! In PostgreSQL's dialect, `^` is the power, and `||` binds less tightly than `+`.
+//! In PostgreSQL's dialect, `^` is the power, `ISNULL` and `NOTNULL` are operators instead of aliases, and the other
+//! operators have PostgreSQL's precedence.
 
 use std::any::TypeId;
 use std::ops::Range;
@@ -118,6 +119,11 @@ impl Marline {
     }
 }
 
+/// Whether a token is `ISNULL`, for which `sqlparser` has no keyword.
+fn is_isnull(token: &Token) -> bool {
+    matches!(token, Token::Word(it) if it.quote_style.is_none() && it.value.eq_ignore_ascii_case("isnull"))
+}
+
 /// Forwards the questions that the generic dialect answers differently from the trait.
 macro_rules! as_generic {
     ($($name:ident)*) => {$(
@@ -155,6 +161,10 @@ impl Dialect for Marline {
         if let Some(chain) = chains::parse(parser, left, precedence) {
             return Some(chain);
         }
+        if self.is_postgres && is_isnull(&parser.peek_token_ref().token) {
+            parser.advance_token();
+            return Some(chains::copy(left).map(Expr::IsNull));
+        }
         if let Some(op) = self.take_operator(parser) {
             return Some(chains::copy(left).and_then(|left| {
                 let right = parser.parse_subexpr(precedence)?.into();
@@ -180,8 +190,25 @@ impl Dialect for Marline {
             && matches!(parser.get_current_token().token, Token::Number(..));
         match &parser.peek_token_ref().token {
             Token::Caret if self.is_postgres => Some(Ok(self.precedence_of_power())),
-            Token::StringConcat if self.is_postgres => {
+            Token::StringConcat
+            | Token::Pipe
+            | Token::Ampersand
+            | Token::ShiftLeft
+            | Token::ShiftRight
+            | Token::Tilde
+            | Token::TildeAsterisk
+            | Token::ExclamationMarkTilde
+            | Token::ExclamationMarkTildeAsterisk
+            | Token::DoubleTilde
+            | Token::DoubleTildeAsterisk
+            | Token::ExclamationMarkDoubleTilde
+            | Token::ExclamationMarkDoubleTildeAsterisk
+                if self.is_postgres =>
+            {
                 Some(Ok(self.prec_value(Precedence::PgOther)))
+            }
+            token if self.is_postgres && is_isnull(token) => {
+                Some(Ok(self.prec_value(Precedence::Is)))
             }
             Token::Placeholder(name) if name == "?" => {
                 Some(Ok(self.prec_value(Precedence::PgOther)))
@@ -194,6 +221,18 @@ impl Dialect for Marline {
             }
             _ => None,
         }
+    }
+
+    fn prec_value(&self, precedence: Precedence) -> u8 {
+        match precedence {
+            // Comparisons bind less tightly than `LIKE`, `IN` and `BETWEEN`.
+            Precedence::Eq if self.is_postgres => GenericDialect.prec_value(Precedence::Like) - 1,
+            _ => GenericDialect.prec_value(precedence),
+        }
+    }
+
+    fn supports_notnull_operator(&self) -> bool {
+        self.is_postgres
     }
 
     fn is_delimited_identifier_start(&self, character: char) -> bool {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
-use datafusion::common::Result;
+use datafusion::common::{Result, plan_err};
 use datafusion::functions::expr_fn::round;
 use datafusion::functions_aggregate::array_agg::array_agg_udaf;
 use datafusion::functions_aggregate::count::count_udaf;
@@ -29,7 +29,17 @@ pub fn rewrite(place: &Place, call: Expr) -> Result<Expr> {
     let Expr::AggregateFunction(own) = &call else {
         return aggregate(place, call);
     };
+    let has_bytes = || {
+        own.params
+            .args
+            .iter()
+            .any(|it| place.data_type(it).is_binary())
+    };
     let replacement = match own.func.name() {
+        // DataFusion would return a text.
+        "string_agg" if place.is_postgres() && has_bytes() => {
+            return plan_err!("string_agg cannot take a bytea: use encode");
+        }
         "percentile_cont" => percentile(place, own.clone())?,
         "array_agg" | "string_agg" => collect(place, own.clone()),
         _ => return aggregate(place, call),

@@ -2,14 +2,15 @@
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
-use datafusion::functions::expr_fn::nullif;
+use datafusion::functions::expr_fn::{nullif, replace};
 use datafusion::functions_nested::expr_fn::array_compact;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, Operator, cast, lit};
 
 use super::numbers::{to_float, to_signed};
 use super::place::Place;
-use super::{aggregates, casts, common, json, numbers, texts, times};
+use super::{aggregates, bytes, casts, common, json, numbers, rows, texts, times};
+use crate::functions::bytes::{LENGTH, PADDED};
 use crate::functions::postgres::{MATCHED, ROUND_EVEN, SHOW};
 use crate::functions::tag;
 use crate::postgres::types::JSONB;
@@ -20,6 +21,11 @@ pub fn rewrite(place: &Place, mut expr: Expr) -> Result<Expr> {
     match &mut expr {
         Expr::Alias(alias) => *alias.expr = rewrite(place, std::mem::take(&mut alias.expr))?,
         Expr::Literal(..) => numbers::narrow(place, &mut expr),
+        Expr::IsNull(it) => return Ok(rows::test_fields(place, it, Expr::is_null).unwrap_or(expr)),
+        Expr::IsNotNull(it) => {
+            return Ok(rows::test_fields(place, it, Expr::is_not_null).unwrap_or(expr));
+        }
+        Expr::Like(it) => bytes::unify(place, &mut [&mut it.expr, &mut it.pattern]),
         Expr::Between(it) => {
             json::check_order(place, "BETWEEN", [&*it.expr, &it.low, &it.high])?;
             common::unify(place, vec![&mut it.expr, &mut it.low, &mut it.high])?;
@@ -149,6 +155,30 @@ fn scalar(place: &Place, call: &mut ScalarFunction) -> Result<Option<Expr>> {
                 cast(Expr::ScalarFunction(call.clone()), DataType::Int32),
                 lit(0),
             )));
+        }
+        ("encode", [value, format]) if place.is_postgres() => {
+            bytes::read_literal(value);
+            let format = format.clone();
+            return Ok(Some(
+                PADDED.call([Expr::ScalarFunction(call.clone()), format]),
+            ));
+        }
+        // DataFusion rejects the line breaks that `encode` writes.
+        ("decode", [text, _]) if place.is_postgres() && place.data_type(text).is_string() => {
+            *text = replace(text.clone(), lit("\n"), lit(""));
+        }
+        // DataFusion would count the letters in UTF-8.
+        ("character_length", [value])
+            if place.is_postgres() && place.data_type(value).is_binary() =>
+        {
+            return Ok(Some(LENGTH.call([value.clone()])));
+        }
+        ("to_hex", [value]) if place.is_postgres() => {
+            numbers::narrow(place, value);
+            // DataFusion extends the sign to 64 bits.
+            if matches!(place.data_type(value), DataType::Int16 | DataType::Int32) {
+                *value = cast(value.clone(), DataType::Int64) & lit(i64::from(u32::MAX));
+            }
         }
         ("power" | "log" | "signum", all) if place.is_postgres() => {
             all.iter_mut().try_for_each(|it| to_float(place, it))?;

@@ -1,14 +1,14 @@
 //! Casts.
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
-use datafusion::common::{Result, ScalarValue};
-use datafusion::functions::expr_fn::{left, regexp_replace, round};
+use datafusion::common::{Result, ScalarValue, plan_err};
+use datafusion::functions::expr_fn::{left, regexp_replace, round, rtrim};
 use datafusion::logical_expr::{Cast, Expr, TryCast, lit, try_cast};
 
 use super::place::{Place, cast_to, change};
 use super::{json, numbers, times};
-use crate::functions::postgres::{DIGITS, ELEMENTS, ROUND_EVEN, SHOW, WITH_UNITS};
-use crate::functions::{jsonb, tag};
+use crate::functions::postgres::{DIGITS, ELEMENTS, ROUND_EVEN, SHORTEN, SHOW, WITH_UNITS};
+use crate::functions::{bytes, jsonb, tag};
 use crate::postgres::types::{ANY_NUMERIC, JSON};
 use crate::rules::text_literal;
 use crate::zone;
@@ -25,6 +25,7 @@ pub fn to_text(place: &Place, value: &mut Expr) {
             place.differs("a whole floating-point number as text ends with .0")
         }
         _ if own.is_list() => place.differs("a list as text is in square brackets"),
+        _ if own.is_binary() => place.is_postgres(),
         _ => own == ANY_NUMERIC && place.is_postgres(),
     };
     match own {
@@ -105,6 +106,45 @@ pub fn rewrite_try(place: &Place, mut cast: TryCast) -> Expr {
     Expr::TryCast(cast)
 }
 
+/// Whether a type is a text, or a list of texts.
+fn has_texts(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::List(element) => element.data_type().is_string(),
+        _ => data_type.is_string(),
+    }
+}
+
+/// Shortens the result of a cast to a type such as `VARCHAR(2)`, `CHAR` or `CHAR(2)[]`.
+fn limit_length(place: &Place, cast: Cast, name: &str) -> Expr {
+    let to = cast.field.data_type().clone();
+    let result = Expr::Cast(cast);
+    let element = name.trim_end_matches("[]");
+    let (kind, length) = match element.trim_end_matches(')').split_once('(') {
+        Some((kind, digits)) => (kind, digits.parse::<i64>().ok()),
+        None if matches!(element, "char" | "character") && place.is_postgres() => {
+            (element, Some(1))
+        }
+        None => (element, None),
+    };
+    let Some(length) = length else {
+        return result;
+    };
+    if to.is_list() && has_texts(&to) && place.is_postgres() {
+        return SHORTEN.call([result, lit(length)]);
+    }
+    let is_shortened =
+        to.is_string() && place.differs("a cast to a text with a length keeps all letters");
+    if !is_shortened {
+        return result;
+    }
+    let shortened = left(result, lit(length));
+    match kind {
+        // PostgreSQL ignores the final blanks of these types in comparisons, lengths and conversions.
+        "char" | "character" | "bpchar" => rtrim(vec![shortened]),
+        _ => shortened,
+    }
+}
+
 /// Rewrites a cast to the type with this name.
 pub fn rewrite(place: &Place, mut cast: Cast, name: &str) -> Result<Expr> {
     let (value, to) = (&mut *cast.expr, cast.field.data_type());
@@ -120,6 +160,12 @@ pub fn rewrite(place: &Place, mut cast: Cast, name: &str) -> Result<Expr> {
         | DataType::Date32
         | DataType::Interval(_)
         | DataType::Time64(_) => to_time(place, value, to)?,
+        DataType::Binary if from.is_string() && place.is_postgres() => {
+            change(value, |it| bytes::PARSE.call([it]))
+        }
+        _ if name == "bytea[]" && has_texts(&from) && place.is_postgres() => {
+            return plan_err!("texts cannot be cast to bytea[]: cast each element to bytea");
+        }
         DataType::List(_)
             if from.is_string()
                 && (place.is_postgres() || text_literal(value).is_some_and(is_array)) =>
@@ -158,15 +204,7 @@ pub fn rewrite(place: &Place, mut cast: Cast, name: &str) -> Result<Expr> {
             }
         }
     }
-    let length = name
-        .strip_suffix(')')
-        .and_then(|it| it.split_once('(')?.1.parse::<i64>().ok());
-    let length = length.filter(|_| {
-        to.is_string() && place.differs("a cast to a text with a length keeps all letters")
-    });
-    let result = length
-        .into_iter()
-        .fold(Expr::Cast(cast), |text, it| left(text, lit(it)));
+    let result = limit_length(place, cast, name);
     Ok(if is_json {
         tag::attach(result, None)
     } else {

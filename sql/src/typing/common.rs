@@ -4,7 +4,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::Expr;
 
 use super::place::Place;
-use super::{json, numbers, times};
+use super::{bytes, json, numbers, times};
 
 /// Gives values that are compared, or are results of one expression, the common type that PostgreSQL would choose.
 pub fn unify(place: &Place, mut values: Vec<&mut Expr>) -> Result<()> {
@@ -18,6 +18,7 @@ pub fn unify(place: &Place, mut values: Vec<&mut Expr>) -> Result<()> {
         }
     }
     times::unify(place, &mut values, &types)?;
+    bytes::unify(place, &mut values);
     json::unify(place, &mut values)?;
     numbers::unify(place, &mut values, &types)
 }

@@ -13,8 +13,9 @@ use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, cast};
 use datafusion_functions_json::JSON_UNION_DATA_TYPE;
 use datafusion_functions_json::functions::json_union_to_text;
 
+use super::bytes;
 use super::place::{Place, change};
-use crate::functions::postgres::ELEMENTS;
+use crate::functions::postgres::{ELEMENTS, SHOW};
 use crate::functions::rowwise::{Function, Type};
 use crate::functions::{jsonb, tag};
 use crate::postgres::types::{JSON, JSONB};
@@ -53,6 +54,10 @@ pub fn call(place: &Place, function: Function, mut arguments: Vec<Expr>) -> Expr
     for (at, argument) in arguments.iter_mut().enumerate() {
         match function.argument(at) {
             Type::Jsonb => to_text(place, argument),
+            Type::Bytes if place.is_postgres() => bytes::read_literal(argument),
+            Type::Encoded if place.is_postgres() && place.data_type(argument).is_binary() => {
+                change(argument, |it| SHOW.call([it]))
+            }
             Type::Texts if place.data_type(argument).is_string() => {
                 change(argument, |it| ELEMENTS.call([it]))
             }

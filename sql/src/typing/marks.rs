@@ -4,7 +4,8 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    Expr, OrderByKind, Query, Select, SelectItem, SetExpr, Value, VisitorMut,
+    DataType, Expr, OrderByKind, Query, Select, SelectItem, SetExpr, UnaryOperator, Value,
+    VisitorMut,
 };
 
 use crate::dialects::Dialect;
@@ -14,7 +15,7 @@ use crate::syntax::{tree, walk};
 /// What the operand of such an operator is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
-    /// A call, `CASE`, `IN`, `BETWEEN`, `IS DISTINCT FROM` or a number.
+    /// A call, `CASE`, `IN`, `BETWEEN`, `IS DISTINCT FROM`, `IS NULL`, `LIKE` or a number.
     Operation,
     /// A cast. The other operand is the name of its type.
     Cast,
@@ -74,7 +75,14 @@ fn values(select: &mut Select) -> impl Iterator<Item = &mut Expr> {
 }
 
 fn mark_number(expr: &mut Expr) {
-    if matches!(expr, Expr::Value(it) if matches!(it.value, Value::Number(..))) {
+    let unsigned = match &*expr {
+        Expr::UnaryOp {
+            op: UnaryOperator::Minus,
+            expr: operand,
+        } => operand,
+        other => other,
+    };
+    if matches!(unsigned, Expr::Value(it) if matches!(it.value, Value::Number(..))) {
         Mark::Operation.add(expr);
     }
 }
@@ -144,10 +152,19 @@ impl VisitorMut for Marker {
                 mark_cast(expr, name);
             }
             Expr::TypedString(literal) => {
-                let name = literal.data_type.to_string();
+                let name = match literal.data_type {
+                    // Unlike a cast to `CHAR`, the literal `CHAR 'abc'` keeps all letters.
+                    DataType::Char(None) | DataType::Character(None) => "bpchar".to_owned(),
+                    _ => literal.data_type.to_string(),
+                };
                 mark_cast(expr, name);
             }
             Expr::Extract { .. } => Mark::Extract.add(expr),
+            Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::Like { .. }
+                if self.0 == Dialect::Postgres =>
+            {
+                Mark::Operation.add(expr)
+            }
             Expr::Substring {
                 substring_for: None,
                 shorthand: false,

@@ -6,11 +6,12 @@
 //! In DataFusion's dialect, a rewritten operation keeps its name. Where PostgreSQL has another meaning, a notice is kept.
 //!
 //! - [`operators`], [`casts`], [`calls`], [`aggregates`], [`chains`]: the rewrites.
-//! - [`json`], [`times`], [`numbers`], [`texts`]: their parts for these types.
+//! - [`json`], [`times`], [`numbers`], [`texts`], [`bytes`], [`rows`]: their parts for these types.
 //! - [`planner`]: the hook. [`place`]: what it knows. [`common`]: the type of several values together.
 //! - [`names`]: the types that names such as `TIMESTAMPTZ` stand for.
 
 mod aggregates;
+mod bytes;
 mod calls;
 mod casts;
 mod chains;
@@ -22,5 +23,6 @@ mod numbers;
 mod operators;
 pub mod place;
 mod planner;
+mod rows;
 mod texts;
 mod times;

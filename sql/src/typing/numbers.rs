@@ -25,6 +25,9 @@ fn scale(data_type: &DataType) -> i8 {
 
 /// Makes a small literal an `integer`. That decides whether a sum is a `bigint` or a `numeric`.
 pub fn narrow(place: &Place, expr: &mut Expr) {
+    if let Expr::Negative(operand) = expr {
+        return narrow(place, operand);
+    }
     if let Some(&ScalarValue::Int64(Some(value))) =
         expr.as_literal().filter(|_| place.is_postgres())
         && let Ok(value) = i32::try_from(value)

@@ -7,7 +7,7 @@ use datafusion::logical_expr::planner::{PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::sqlparser::ast::BinaryOperator as Operator;
 
 use super::place::Place;
-use super::{casts, common, json, numbers, texts, times};
+use super::{bytes, casts, common, json, numbers, texts, times};
 
 /// Plans an operation, or converts its operands for the planners that follow.
 pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<RawBinaryExpr>> {
@@ -53,8 +53,22 @@ pub fn rewrite(place: &Place, mut expr: RawBinaryExpr) -> Result<PlannerResult<R
                 .iter()
                 .any(|it| place.data_type(it).is_nested()) =>
         {
-            casts::to_text(place, left);
-            casts::to_text(place, right);
+            bytes::unify(place, &mut [left, right]);
+            let joins_bytes =
+                place.data_type(left).is_binary() && place.data_type(right).is_binary();
+            if !joins_bytes {
+                casts::to_text(place, left);
+                casts::to_text(place, right);
+            }
+            None
+        }
+        // The width of the result decides its sign after a shift, and its digits in `to_hex`.
+        Operator::BitwiseAnd
+        | Operator::BitwiseOr
+        | Operator::PGBitwiseShiftLeft
+        | Operator::PGBitwiseShiftRight => {
+            numbers::narrow(place, left);
+            numbers::narrow(place, right);
             None
         }
         Operator::AtArrow | Operator::ArrowAt => {

@@ -27,6 +27,38 @@ REFUSED = {
     "greatest('9'::jsonb": "cannot compare jsonb",
 }
 
+# Operators and casts for which DataFusion has another result. Each list of values is selected by itself.
+MEANINGS = r"""
+(1, null) IS NULL, (1, null) IS NOT NULL, (null, null) IS NULL, (null, null) IS NOT NULL, (1, 'a') IS NOT NULL;
+ROW(null) IS NULL, ROW(1, null) IS NOT NULL, ((null, null)) IS NULL, (null, (null, null)) IS NULL;
+id, (city, age) IS NULL, (city, age) IS NOT NULL, NOT (city, age) IS NULL FROM customers ORDER BY id;
+id, pair IS NULL, pair IS NOT NULL FROM (SELECT id, (city, age) AS pair FROM customers) t ORDER BY id;
+c.id, pair IS NULL, pair IS NOT NULL FROM customers c
+  LEFT JOIN (SELECT id, (id, 1) AS pair FROM customers WHERE id < 3) t ON c.id = t.id ORDER BY 1;
+(city, age) IS NOT NULL, age IS NULL, count(*) FROM customers GROUP BY (city, age) IS NOT NULL, 2 ORDER BY 1, 2;
+city, max(age) IS NULL FROM customers GROUP BY city HAVING city IS NOT NULL ORDER BY max(age) IS NULL, 1;
+1 isnull, null ISNULL, 1 notnull, null NOTNULL, 1 + null isnull, 1 = 2 notnull, NOT 1 isnull, (1, null) notnull;
+id, age AS isnull, city "notnull" FROM customers WHERE age isnull OR city notnull AND id > 3 ORDER BY id;
+1 | 2 & 4, 4 | 1 << 1, 1 << 2 & 4, 6 & 3 << 1, 8 | 4 >> 2, 1 | 2 + 4, 1 | 2 = 3, 1 << 31, 1::bigint << 31;
+id, id | 2 & 6, age & 12 >> 2 FROM customers ORDER BY id;
+false = 1 IN (2), false = 2 BETWEEN 3 AND 4, 'a' LIKE 'b' = false, true = 'a' ~ 'a', 'a' ~ 'a' || 'b';
+'\x00ff'::bytea, '\x00 FF'::bytea, 'a\\b\001é'::bytea, ''::bytea, BYTEA '\x41', null::bytea, 'ab'::bytea::text;
+encode('\x00ff'::bytea, 'hex'), encode('\x01fe', 'hex'), encode('ab'::bytea, 'base64'), encode(null::bytea, 'hex');
+n, encode(repeat('a', n::int)::bytea, 'base64') FROM generate_series(0, 120) n ORDER BY n;
+convert_from(decode(encode(repeat('é', 99)::bytea, 'base64'), 'base64'), 'UTF8'), convert_from('\x41', 'utf-8');
+decode('00ff', 'hex') = '\x00ff', 'a'::bytea IN ('\x61', 'b'), length('é'::bytea), concat('a'::bytea);
+'a'::bytea || '\x00', 'a'::bytea || 'b'::bytea, 'a'::text || 'b'::bytea;
+to_jsonb('a'::bytea), coalesce(null::bytea, '\x00');
+name::bytea, encode(name::bytea, 'base64') FROM customers ORDER BY id;
+'abc'::char, CAST('bcd' AS character), CHAR 'cde', 'def'::bpchar, 'äbc'::char(2), 'abc'::varchar(2), 12::char;
+'abc'::character varying(2), 'abc'::varchar, 'a bc'::varchar(2), 'a bc'::char(2) || 'x', 'a  '::char(3) = 'a';
+'{abc,null}'::varchar(2)[], ARRAY['abc']::char[], ARRAY['abc']::varchar[];
+name::char::text, count(*) FROM customers GROUP BY name::char ORDER BY 1;
+to_hex(-1), to_hex(-1::bigint), to_hex(255), to_hex(-2147483648), to_hex(-2147483649), to_hex(-1 & -2);
+to_hex(-age), to_hex(-id) FROM customers ORDER BY id;
+to_hex(-(1)), to_hex(n), to_hex(m) FROM (VALUES (-2)) v(n), (SELECT -3 AS m) t;
+""".lstrip().split(";\n")[:-1]
+
 
 def outcome(client, query):
     """The rows of a query, or its error as a text."""
@@ -93,6 +125,30 @@ def the_dialect_of_postgresql_has_its_results_more_often_than_duckdb(tmp_path):
             )
         print(f"of {len(QUERIES)} queries, {right} are right; in DuckDB {in_duckdb}")
         check(right > in_duckdb, f"{right} right queries, and {in_duckdb} in DuckDB")
+
+
+@scenario(only_marline=True, seconds=120)
+def rows_bits_bytes_and_characters_have_the_meanings_of_postgresql_only_in_its_dialect(tmp_path):
+    with beside_postgresql(tmp_path) as (node, peer), connect(node) as client:
+        with connect(peer, dbname="0") as reference:
+            compare(client, reference, [f"SELECT {it}" for it in MEANINGS])
+        for value, error in {
+            r"'\x0'::bytea": "not valid for the type bytea",
+            r"'\x+1'::bytea": "not valid for the type bytea",
+            r"'\400'::bytea": "not valid for the type bytea",
+            r"'a\b'::bytea": "not valid for the type bytea",
+            r"ARRAY['\x00']::bytea[]": "cast each element",
+            r"convert_from('\xff', 'UTF8')": "invalid utf-8",
+            r"'ab'::bytea LIKE '\x6162'": "in LIKE expression",
+            "string_agg('a'::bytea, ',')": "use encode",
+            "convert_from('a', 'LATIN1')": "only the encoding UTF8",
+        }.items():
+            contains(outcome(client, f"SELECT {value}"), error)
+        parameters = client.execute("SELECT encode(%s, 'base64'), %s::bytea", [b"\\x", b"\\x00"])
+        equal(parameters.fetchall(), [("XHg=", b"\\x00")])
+        client.execute("SET sql_dialect = datafusion")
+        values = r"(1, null) IS NOT NULL, 1 isnull, 1 | 2 & 4, encode('\x'::bytea, 'base64'), 'abc'::char, to_hex(-1)"
+        equal(outcome(client, f"SELECT {values}"), [(True, 1, 1, "XHg", "abc", "f" * 16)])
 
 
 @scenario(only_marline=True, seconds=600)
