@@ -88,7 +88,8 @@ def a_moved_byte_is_logged_twice_and_saved_once():
             wait_for_snapshots(node)
             ratio = (written_to_files(node.process.pid) - earlier) / (mebibytes * MEBIBYTE)
             check(2 < ratio < 3.5, f"{node}: {ratio:.2f} bytes for each byte")
-            check(mebibytes_of(node, "wal-*") < 64, f"{node} keeps the log of the move")
+            # The segments are removed by another thread, after the snapshot has ended.
+            eventually(lambda node=node: mebibytes_of(node, "wal-*") < 64, f"{node} keeps the log of the move", 10)
 
 
 @scenario(only_marline=True, seconds=200)
