@@ -233,6 +233,20 @@ fn a_planned_restart_of_another_node_disconnects_no_subscriber() {
 }
 
 #[test]
+fn a_node_that_leaves_and_then_stops_disconnects_no_subscriber_of_another_node() {
+    let mut world = cluster(4);
+    let subscriber = subscriber_of(&mut world, 2);
+    assert_eq!(world.request(3, "PUBLISH news before"), "1");
+    let admin = world.connect(3);
+    world.send(admin, "CLUSTER LEAVE");
+    world.run_for(WAIT);
+    stop(&mut world, 3);
+    world.run_for(4 * WAIT);
+    assert_eq!(world.request(1, "PUBLISH news after"), "1");
+    assert!(!world.is_closed(subscriber));
+}
+
+#[test]
 fn subscribers_of_a_node_that_has_just_started_learn_of_the_messages_before_its_first_link() {
     for publishes in [false, true] {
         let mut world = cluster(3);

@@ -457,6 +457,9 @@ pub fn on_map(cx: &mut Cx<'_, Node>, old: &Map) {
                 clients.filter(|it| it.peer.as_ref().is_some_and(|it| is_removed(&it.name)));
             let links: Vec<ConnId> = links.map(|client| client.conn).collect();
             links.into_iter().for_each(|conn| cx.net.abort(conn));
+            if let Some(peers) = &mut cx.app.peers {
+                peers.broadcast.received.retain(|name, _| !is_removed(name));
+            }
         });
     }
 }

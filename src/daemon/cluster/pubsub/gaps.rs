@@ -130,7 +130,7 @@ fn interrupt_channel(ctx: &mut Context<'_, '_, '_>, command: CommandId, channel:
     interrupt(ctx.node, ctx.net, subscribers, cause);
 }
 
-/// Before the map after `old` closes any link: a member that it removes will never announce its number again.
+/// Before the map after `old` closes any link: a member that it removes will never open a new one.
 pub fn on_map(cx: &mut Cx<'_, Node>, old: &Map) {
     for (&id, member) in &old.nodes {
         let Some(peers) = &mut cx.app.peers else {
@@ -140,7 +140,8 @@ pub fn on_map(cx: &mut Cx<'_, Node>, old: &Map) {
         if peers.map.as_ref().is_some_and(is_kept) {
             continue;
         }
-        let Some(received) = peers.broadcast.received.remove(&member.name) else {
+        // The count stays as long as the links do, because the member may still announce `LAST` on them.
+        let Some(received) = peers.broadcast.received.get(&member.name) else {
             continue;
         };
         // A node that leaves as planned still has working links, on which its last messages arrive.
