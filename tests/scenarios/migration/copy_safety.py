@@ -361,7 +361,9 @@ def users_with_few_permissions_can_copy(server):
         compare(server, redis)
         equal(server.call("FUNCTION", "LIST"), [])
         equal(server.call("ACL", "SETUSER", "in", "+info", "-function"), "OK")
-        contains(tool(*replace, code=1), "the target keeps its function libraries")
+        for options in ([], ["--follow"]):
+            contains(tool(replace[0], *options, *replace[1:], code=1), "the target keeps its function libraries")
+            compare(server, redis)
 
 
 @scenario(only_marline=True)

@@ -111,8 +111,8 @@ pub(in crate::tools) fn copy(
     }
     let mut losses = Losses::begin(&mut writer.link, copying.allows_loss)?;
     if copying.replace {
-        writer.link.execute(0, "FLUSHALL", &[])?;
         writer.delete_libraries()?;
+        writer.link.execute(0, "FLUSHALL", &[])?;
     }
     let read = source.read(bar, &mut |event| writer.handle(event));
     let result = read.and_then(|()| writer.flush());

@@ -258,13 +258,20 @@ impl<'o> Migrator<'_, 'o> {
 
     /// Deletes what the target has of the source's data.
     fn clear(&self, applier: &mut Applier<'o>) -> Result<(), Failure> {
-        applier.clear()?;
+        applier.writer.flush()?;
+        self.delete_old_libraries(applier)?;
+        applier.clear()
+    }
+
+    /// The copies of a cluster's masters share the libraries, so only the first one deletes them.
+    fn delete_old_libraries(&self, applier: &mut Applier<'o>) -> Result<(), Failure> {
         let has_old = self.shared.has_old_libraries.lock();
         let mut has_old = has_old.unwrap_or_else(PoisonError::into_inner);
-        match std::mem::take(&mut *has_old) || applier.slots == Slots::All {
-            true => applier.writer.delete_libraries(),
-            false => Ok(()),
+        if *has_old || applier.slots == Slots::All {
+            applier.writer.delete_libraries()?;
+            *has_old = false;
         }
+        Ok(())
     }
 
     /// With `--replace`, begins with another snapshot whenever that is necessary, unless the source has other data.

@@ -80,8 +80,8 @@ impl Restore {
             if let Some(ranges) = &ranges {
                 check_moves(&mut writer.link, ranges)?;
             }
-            writer.link.execute(0, "FLUSHALL", &[])?;
             writer.delete_libraries()?;
+            writer.link.execute(0, "FLUSHALL", &[])?;
         }
         let catalog = CatalogImport::begin(&mut writer.link, &self.backup.catalog, true)?;
         if let Some(ranges) = &ranges {
