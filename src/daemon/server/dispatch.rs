@@ -531,7 +531,7 @@ fn apply_reply_mode(ctx: &mut Context<'_, '_, '_>, before: usize) {
         .is_some_and(pubsub::confirms)
         && !reply::is_error(ctx.reply.written_from(before));
     if mode != ReplyMode::On && !is_push {
-        ctx.reply.truncate(before);
+        ctx.reply.discard_from(before);
     }
     if mode == ReplyMode::SkipNext {
         ctx.client().modes.replies = ReplyMode::On;

@@ -205,12 +205,7 @@ impl Session {
     /// Closes the connection because the reply after the first `earlier_bytes` is too long.
     #[cold]
     fn reject_reply(&mut self, ctx: &mut Context<'_, '_, '_>, earlier_bytes: usize) {
-        let client = ctx.client();
-        // After a disconnect, its library would send the writes of this pipeline again.
-        if client.pending.pipeline.has_write() && !client.is_guarded() {
-            return ctx.reply.fail_if_over_limit(earlier_bytes);
-        }
-        let address = &client.connection.peer;
+        let address = &ctx.client().connection.peer;
         log::warn!(
             "closing client {address}: a reply exceeds client-output-limit or the free memory"
         );
@@ -288,6 +283,9 @@ impl Session {
                 let flow = dispatch::request(ctx, args, consumed);
                 if ctx.outcome != Outcome::Executed {
                     dispatch::on_failure(ctx, before);
+                }
+                if ctx.reply.is_over_limit() && flow == Flow::Continue && must_stay(ctx.client()) {
+                    ctx.reply.fail_if_over_limit(before);
                 }
                 if !ctx.node.listeners.tracking.is_empty() {
                     let is_final = flow == Flow::Continue;
@@ -604,6 +602,12 @@ impl Session {
 /// Whether requests may have comments and malformed lines: they are typed, or lines of a script.
 fn is_lenient(format: ReplyFormat) -> bool {
     matches!(format, ReplyFormat::Line | ReplyFormat::Json)
+}
+
+/// Whether a client gets an error in place of a disconnect, after which its library would send its writes again.
+#[cold]
+fn must_stay(client: &Client) -> bool {
+    client.pending.pipeline.has_write() && !client.is_guarded()
 }
 
 impl Protocol<Node> for Session {

@@ -61,6 +61,23 @@ fn while_followers_stall(unknown_outcome: &'static str, pipeline: &str) -> [Vec<
 }
 
 #[test]
+fn the_error_for_an_overlong_reply_follows_the_reply_to_a_pending_write() {
+    let mut world = cluster(DEFAULT);
+    let leader = world.leader(0).unwrap();
+    let limit = "CONFIG SET client-output-limit 1mb";
+    assert_eq!(world.request(leader, limit), "OK");
+    let [client, _] = clients(&mut world);
+    world.set_round_trips(Duration::from_millis(100));
+    world.send(client, "INCR n");
+    world.send_args(client, &["ECHO", &"x".repeat(1_100_000)]);
+    world.send(client, "INCR n");
+    world.run_for(Duration::from_secs(5));
+    let lines: Vec<String> = std::iter::from_fn(|| world.line(client)).collect();
+    let too_long = "-ERR the command was executed, but its reply is too long";
+    assert_eq!(lines, [":1", too_long, ":2"]);
+}
+
+#[test]
 fn each_pending_write_gets_unknown_before_its_connection_is_closed() {
     for words in while_followers_stall(DEFAULT, "INCR n\nINCR n\nGET n\nMULTI\nINCR n\nEXEC") {
         assert_eq!(words.len(), 6, "{words:?}");

@@ -408,6 +408,12 @@ fn a_reply_above_the_output_limit_is_an_error_after_a_write_of_its_pipeline() {
     }
     let too_long = "-ERR the command was executed, but its reply is too long";
     assert_eq!(replies, format!(":1\r\n{too_long}\r\n:2\r\n"));
+
+    let requests = format!("INCR n\r\nCLIENT REPLY SKIP\r\n{echo}INCR n\r\n");
+    let mut replies = world.request(&mut client, &requests);
+    world.run_for(Duration::from_millis(200));
+    replies.push_str(&client.received());
+    assert_eq!(replies, ":3\r\n:4\r\n");
 }
 
 #[test]
