@@ -366,6 +366,32 @@ fn subscribers_of_a_channel_learn_of_the_messages_that_were_sent_to_a_failing_no
 }
 
 #[test]
+fn a_gap_of_subscribers_that_also_publish_causes_no_further_gap() {
+    let mut world = cluster(3);
+    let clients = [(); 2].map(|()| {
+        let client = world.connect_to_balancer();
+        listen(&mut world, client, "HELLO LINE\nSUBSCRIBE news")
+    });
+    let reporter = world.connect_silently(1);
+    world.set_round_trips(Duration::from_millis(8));
+    for number in 0..600 {
+        if number == 100 {
+            world.send(reporter, "REPL LOST PUBLISH news");
+        }
+        for client in clients {
+            world.send(client, &format!("PUBLISH news number{number}"));
+        }
+        world.run_for(Duration::from_millis(3));
+    }
+    world.run_for(WAIT);
+    for client in clients {
+        let lines = lines(&mut world, client);
+        assert_eq!(lines.iter().filter(|it| *it == NOTICE).count(), 1);
+        assert!(!world.is_closed(client));
+    }
+}
+
+#[test]
 fn a_report_of_a_lost_message_needs_the_permission_to_publish_it() {
     let mut world = cluster(3);
     let rules = "ACL SETUSER ann on >secret resetchannels &own +publish";

@@ -305,17 +305,34 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         invalidation::invalidate_all(cx.app);
     }
     let now = cx.net.now();
-    give_up(cx, |_, until| until <= now);
+    give_up(cx, |_, publish| publish.until <= now);
 }
 
-fn give_up(cx: &mut Cx<'_, Node>, is_over: impl Fn(NodeId, Nanos) -> bool) {
+/// Whether this is a PUBLISH or SPUBLISH of that client.
+fn is_message_of(publish: &PendingPublish, conn: ConnId) -> bool {
+    let ticket = &publish.reply;
+    ticket.conn == conn && matches!(ticket.command, CommandId::Publish | CommandId::Spublish)
+}
+
+/// Whether a message of a client waits for the answers of other nodes.
+pub(super) fn has_pending_message(node: &Node, conn: ConnId) -> bool {
+    let mut publishes = node.peers.iter().flat_map(|it| &it.broadcast.publishes);
+    publishes.any(|(_, publish)| is_message_of(publish, conn))
+}
+
+/// Answers such messages with the receivers that are known so far.
+pub(super) fn answer_pending_messages(cx: &mut Cx<'_, Node>, conn: ConnId) {
+    give_up(cx, |_, publish| is_message_of(publish, conn));
+}
+
+fn give_up(cx: &mut Cx<'_, Node>, is_over: impl Fn(NodeId, &PendingPublish) -> bool) {
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
     let (requests, publishes) = (&mut peers.broadcast.requests, &peers.broadcast.publishes);
     let mut over = Vec::new();
     requests.retain(|_, &mut (node, key)| {
-        let is_over = is_over(node, publishes[key].until);
+        let is_over = is_over(node, &publishes[key]);
         if is_over {
             over.push(key);
         }

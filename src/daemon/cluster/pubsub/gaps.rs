@@ -18,6 +18,8 @@
 //! No number shows a message that a balancer has sent to a node which then failed or stalled. The balancer reports it
 //! to another node with `REPL LOST`, and only the subscribers of its channel have a gap.
 
+use std::time::Duration;
+
 use crate::cluster::replicas::sentinel;
 use crate::command::id::CommandId;
 use crate::command::table;
@@ -206,6 +208,12 @@ fn interrupt(node: &mut Node, net: &mut Net<'_, Node>, mut subscribers: Vec<Conn
         if matches!(format, ReplyFormat::Line | ReplyFormat::Json) && !client.is_guarded() {
             let notice = reply::encoded(format, |it| it.relay(MISSED));
             output::push(node, net, conn, &notice);
+        } else if client.is_guarded() && broadcast::has_pending_message(node, conn) {
+            // Without the replies, its balancer would report these messages as lost, and so cause the next gap.
+            net.call_later(Duration::ZERO, move |cx| {
+                broadcast::answer_pending_messages(cx, conn);
+                answer::disconnect(cx.app, &mut cx.net, conn);
+            });
         } else {
             answer::disconnect(node, net, conn);
         }
