@@ -269,8 +269,10 @@ def a_stopping_balancer_lets_clients_get_their_replies(_server):
             connection.send(b"INCR n\r\n" * 200_000)
             connection.receive()
             os.kill(balancer.process.pid, signal.SIGTERM)
-            replies = connection.read_to_end()
-            equal(replies.count(b"\r\n"), int(cluster.nodes[0].call("GET", "n")), "replies of executed commands")
+            replies = connection.read_to_end().splitlines()
+            executed = int(cluster.nodes[0].call("GET", "n"))
+            equal(replies[:executed], [b":%d" % (it + 1) for it in range(executed)], "replies of executed commands")
+            equal([it.split()[0] for it in replies[executed:]], [b"-TRYAGAIN"] * (200_000 - executed), "the others")
         equal(balancer.process.wait(patience(20)), 0)
         with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", balancer.port)):
             check(False, "a stopped balancer accepts clients")
