@@ -23,7 +23,7 @@ fn plan() -> Plan {
 fn peer_commands() -> Vec<String> {
     let others = [
         "help", "status", "digest", "tail", "once", "ack", "fence", "guard", "script", "hello",
-        "prove", "marks", "raw", "commands", "relogin", "standby", "share", "takeover",
+        "prove", "marks", "raw", "commands", "relogin", "standby", "share", "takeover", "lost",
     ];
     let commands = table::subcommands(table::find(b"repl").unwrap());
     let commands = commands.filter(|spec| !others.iter().any(|name| spec.name.ends_with(name)));

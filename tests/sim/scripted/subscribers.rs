@@ -372,6 +372,9 @@ fn a_gap_of_subscribers_that_also_publish_causes_no_further_gap() {
         let client = world.connect_to_balancer();
         listen(&mut world, client, "HELLO LINE\nSUBSCRIBE news")
     });
+    // It gets one notice for each report. The others move, and may meet the same report on their next node.
+    let observer = world.connect_silently(3);
+    listen(&mut world, observer, "HELLO LINE\nSUBSCRIBE news");
     let reporter = world.connect_silently(1);
     world.set_round_trips(Duration::from_millis(8));
     for number in 0..600 {
@@ -385,10 +388,15 @@ fn a_gap_of_subscribers_that_also_publish_causes_no_further_gap() {
     }
     world.run_for(WAIT);
     for client in clients {
-        let lines = lines(&mut world, client);
-        assert_eq!(lines.iter().filter(|it| *it == NOTICE).count(), 1);
+        assert!(lines(&mut world, client).iter().any(|it| it == NOTICE));
         assert!(!world.is_closed(client));
     }
+    let lines = lines(&mut world, observer);
+    assert_eq!(lines.iter().filter(|it| *it == NOTICE).count(), 1);
+    let expected: Vec<usize> = (0..600).flat_map(|it| [it, it]).collect();
+    let mut received = numbers(&lines, "number");
+    received.sort_unstable();
+    assert_eq!(received, expected);
 }
 
 #[test]
