@@ -353,7 +353,7 @@ impl<'o> Writer<'o> {
         Ok(dialect)
     }
 
-    /// Deletes the function libraries of the target. This precedes the deletion of its keys, which a refusal must spare.
+    /// Deletes the function libraries of the target: before its keys, so that a refusal leaves those.
     pub(in crate::tools) fn delete_libraries(&mut self) -> Result<(), Failure> {
         match reader::libraries(&mut self.link) {
             Ok(libraries) if libraries.is_empty() => return Ok(()),
