@@ -122,6 +122,17 @@ fn balanced(mut links: Vec<Link>) -> Link {
     Link { operator, operand }
 }
 
+/// Joins one or more conditions by `AND` or `OR`, as a balanced tree in parentheses.
+pub fn join(conditions: Vec<Expr>, operator: &BinaryOperator) -> Expr {
+    let link = |operand| Link {
+        operator: operator.clone(),
+        operand,
+    };
+    let links = Vec::from_iter(conditions.into_iter().map(link));
+    assert!(!links.is_empty(), "there is no condition to join");
+    Expr::Nested(balanced(links).operand.into())
+}
+
 /// Balances the chains of `AND` and `OR` in a statement whose parser has nested them.
 ///
 /// # Errors

@@ -119,6 +119,21 @@ impl Marline {
     }
 }
 
+/// A query with `IS NULL` in place of each operator `ISNULL`, for a parser that would take that for an alias.
+pub fn without_isnull(sql: &str) -> String {
+    let mut text = sql.to_owned();
+    // From the end, so that the positions of earlier tokens stay valid.
+    for pair in tokens(sql).windows(2).rev() {
+        let (before, (token, bytes)) = (&pair[0].0, &pair[1]);
+        let is_name = *before == Token::Period
+            || matches!(before, Token::Word(it) if it.keyword == Keyword::AS);
+        if is_isnull(token) && !is_name {
+            text.replace_range(bytes.clone(), "IS NULL");
+        }
+    }
+    text
+}
+
 /// Whether a token is `ISNULL`, for which `sqlparser` has no keyword.
 fn is_isnull(token: &Token) -> bool {
     matches!(token, Token::Word(it) if it.quote_style.is_none() && it.value.eq_ignore_ascii_case("isnull"))

@@ -11,6 +11,7 @@ pub mod parse;
 mod paths;
 mod postgres;
 pub mod repeated;
+pub mod row_values;
 mod rows;
 pub mod titles;
 pub mod tree;

@@ -1,6 +1,6 @@
 //! Replaces the syntax of PostgreSQL that DataFusion lacks: [macros](super::macros), [functions with rows](super::rows),
 //! `FETCH FIRST`, `AT TIME ZONE` with any expression, arrays in quotes, intervals such as `01:30`, `'today'`,
-//! `LIKE` with `ESCAPE`, and `ROLLUP (1)`.
+//! `LIKE` with `ESCAPE`, `ROLLUP (1)`, and [comparisons of rows](super::row_values).
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
     Statement, TableFactor, UnaryOperator, Value, VisitorMut,
 };
 
-use super::{macros, rows, titles, tree, walk};
+use super::{macros, row_values, rows, titles, tree, walk};
 use crate::dialects::Dialect;
 use crate::functions::intervals;
 use crate::functions::postgres::ESCAPED;
@@ -100,6 +100,11 @@ impl Rewriter {
     }
 
     fn replacement(&self, expr: &mut Expr) -> Result<Option<Expr>> {
+        if self.dialect == Dialect::Postgres
+            && let Some(by_fields) = row_values::by_fields(expr)?
+        {
+            return Ok(Some(by_fields));
+        }
         match expr {
             Expr::Function(call) => match macros::rewrite(call)? {
                 None => rows::rewrite_call(call, self.dialect),

@@ -37,6 +37,16 @@ c.id, pair IS NULL, pair IS NOT NULL FROM customers c
   LEFT JOIN (SELECT id, (id, 1) AS pair FROM customers WHERE id < 3) t ON c.id = t.id ORDER BY 1;
 (city, age) IS NOT NULL, age IS NULL, count(*) FROM customers GROUP BY (city, age) IS NOT NULL, 2 ORDER BY 1, 2;
 city, max(age) IS NULL FROM customers GROUP BY city HAVING city IS NOT NULL ORDER BY max(age) IS NULL, 1;
+(1, null) = (1, null), (1, null) = (2, null), (1, null) <> (1, null), (1, null) <> (2, null), ROW(1, 'a') = (1, 'a');
+(1, null) IN ((1, null)), (1, null) NOT IN ((1, 2), (3, 4)), (1, null) NOT IN ((2, 2)), (1, 2) IN ((1, null), (1, 2));
+(null, 1) < (2, 0), (1, null) < (2, 0), (3, null) < (2, 0), (1, null) <= (1, 0), (1, 2) >= (1, 2), (1, 2) > (1, 2);
+(1, null) BETWEEN (0, 0) AND (1, 5), (2, 1) NOT BETWEEN (1, 9) AND (2, 0), ROW(1) < ROW(2), (1 < 2, 1) = (true, 1);
+id FROM customers WHERE (city, age) NOT IN (('Oslo', 1), ('Oslo', 2)) ORDER BY id;
+id, (age, id) > (30, 2), NOT (age, city) = (age, city) FROM customers ORDER BY id;
+a.id, b.id FROM customers a JOIN customers b ON (a.city, a.age) = (b.city, b.age) ORDER BY 1, 2;
+(oid, null) IS NULL, (oid, null) IS NOT NULL, (oid, 1) IS NOT NULL, (oid, null) = (oid, null), (1, oid) IN ((1, 23))
+  FROM pg_catalog.pg_type WHERE typname = 'int4';
+typname isnull, null isnull, typname AS isnull FROM pg_catalog.pg_type WHERE typname = 'int4' AND NOT oid isnull;
 1 isnull, null ISNULL, 1 notnull, null NOTNULL, 1 + null isnull, 1 = 2 notnull, NOT 1 isnull, (1, null) notnull;
 id, age AS isnull, city "notnull" FROM customers WHERE age isnull OR city notnull AND id > 3 ORDER BY id;
 1 | 2 & 4, 4 | 1 << 1, 1 << 2 & 4, 6 & 3 << 1, 8 | 4 >> 2, 1 | 2 + 4, 1 | 2 = 3, 1 << 31, 1::bigint << 31;
@@ -141,6 +151,8 @@ def rows_bits_bytes_and_characters_have_the_meanings_of_postgresql_only_in_its_d
             r"convert_from('\xff', 'UTF8')": "invalid utf-8",
             r"'ab'::bytea LIKE '\x6162'": "in LIKE expression",
             "string_agg('a'::bytea, ',')": "use encode",
+            "(" * 12 + "true" + ", 1) < (true, 1)" * 12: "more than 500 expressions",
+            "(1, 2) IN ((1, 2), (1, 2, 3))": "a row of 2 fields cannot be compared with one of 3",
             "convert_from('a', 'LATIN1')": "only the encoding UTF8",
         }.items():
             contains(outcome(client, f"SELECT {value}"), error)

@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 
 use crate::statement::split_word;
-use crate::syntax::{chains, tree};
+use crate::syntax::{chains, dialect, tree};
 
 /// The schemas of the catalogs.
 pub const SCHEMAS: [&str; 2] = ["pg_catalog", "information_schema"];
@@ -55,7 +55,8 @@ pub fn parser(sql: &str) -> Result<Parser<'static>> {
 /// The text is not one valid statement, or is too deep.
 pub fn statement(sql: &str) -> Result<Statement> {
     depth::check_operators(sql, depth::PARSED_LEVELS_MAX)?;
-    let Ok([mut statement]) = <[_; 1]>::try_from(Parser::parse_sql(&PostgreSqlDialect {}, sql)?)
+    let sql = dialect::without_isnull(sql);
+    let Ok([mut statement]) = <[_; 1]>::try_from(Parser::parse_sql(&PostgreSqlDialect {}, &sql)?)
     else {
         return plan_err!("a query has one statement");
     };

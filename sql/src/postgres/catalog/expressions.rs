@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::compiler::{Compiler, Typed};
 use super::definitions::last_part;
 use super::values::{BIGINT, INTEGER, TEXT, Type, Value};
-use crate::syntax::tree;
+use crate::syntax::{row_values, tree};
 
 /// Whether the order of two values satisfies an operator.
 type Test = fn(Ordering) -> bool;
@@ -158,6 +158,8 @@ fn literal(value: &ast::Value) -> Option<Typed> {
 impl Compiler<'_> {
     /// Compiles an expression. If its `SELECT` never has rows, it may use functions that Marline lacks.
     pub fn expr(&mut self, expr: &Expr) -> Result<Typed> {
+        let by_fields = row_values::by_fields(expr)?;
+        let expr = by_fields.as_ref().unwrap_or(expr);
         match self.nested(|this| this.node(expr)) {
             Err(DataFusionError::NotImplemented(cause))
                 if self.scopes.iter().any(|it| it.is_empty) =>
@@ -257,6 +259,19 @@ impl Compiler<'_> {
     }
 
     fn predicate(&mut self, expr: &Expr) -> Result<Typed> {
+        if let Expr::IsNull(row) | Expr::IsNotNull(row) = expr
+            && let Some(fields) = row_values::fields(row)
+        {
+            let expects_null = matches!(expr, Expr::IsNull(_));
+            return Ok(Typed::apply(
+                Type::Bool,
+                self.exprs(fields)?,
+                move |all, _| {
+                    let holds = all.iter().all(|it| (*it == Value::Null) == expects_null);
+                    Ok(holds.into())
+                },
+            ));
+        }
         let mut is = |operand: &Expr, value: Value, expected: bool| {
             Ok(Typed::apply(
                 Type::Bool,
