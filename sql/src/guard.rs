@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | one that the node is configured with, or in such a directory | device and inode, so under every name | skipped |
 //! | the one that the node logs to | the same | skipped |
+//! | a rotation of that one, on Linux | its name in the same directory, such as `node.log.1` | skipped |
 //! | the log of any node or worker, also a copy | the line with which it starts | an error |
 //! | in the data directory of any node | the file `identity` there | skipped |
 //! | a log segment, snapshot, backup, keyring, RDB or append-only file | its first bytes, also if it is compressed | skipped |
@@ -127,6 +128,20 @@ impl FileId {
         Some(FileId::of(&File::from(stderr).metadata().ok()?))
     }
 
+    /// The earlier parts of that file, which lack the line of the start. Their names have a further number or date.
+    fn of_rotated_logs() -> Vec<FileId> {
+        let Ok(log) = fs::read_link("/proc/self/fd/2") else {
+            return Vec::new();
+        };
+        let log = log.to_string_lossy();
+        // After a rotation without `copytruncate`, the node writes to a file that has such a name itself.
+        let stem = without_rotation(&log);
+        let all = glob::glob(&format!("{}*", glob::Pattern::escape(stem)));
+        let paths = all.into_iter().flatten().flatten();
+        let rotated = paths.filter(|it| without_rotation(&it.to_string_lossy()) == stem);
+        rotated.filter_map(FileId::at).collect()
+    }
+
     fn matching(pattern: &str) -> impl Iterator<Item = FileId> + use<> {
         let paths = glob::glob(pattern).into_iter().flatten();
         paths.flatten().filter_map(FileId::at)
@@ -148,9 +163,12 @@ impl Guard {
     pub fn new(config: &Config) -> Guard {
         let patterns = config.protected();
         let own = patterns.iter().flat_map(|it| FileId::matching(it));
+        let logs = FileId::of_rotated_logs()
+            .into_iter()
+            .chain(FileId::of_log());
         Guard {
             allowed: config.input.iter().flat_map(fs::canonicalize).collect(),
-            own: own.chain(FileId::of_log()).collect(),
+            own: own.chain(logs).collect(),
             patterns,
         }
     }
@@ -226,6 +244,17 @@ impl Guard {
         FileId::at(path).is_some_and(|it| self.own.contains(&it))
             || protected::is_data_directory(path)
     }
+}
+
+/// The path of a log without the suffixes of its rotation and compression, as in `node.log-20260101.gz`.
+fn without_rotation(path: &str) -> &str {
+    let mut suffixes = protected::COMPRESSION_EXTENSIONS.iter();
+    let plain = suffixes.find_map(|it| path.strip_suffix(it)?.strip_suffix('.'));
+    let plain = plain.unwrap_or(path);
+    let stem = plain.trim_end_matches(|it: char| it.is_ascii_digit() || matches!(it, '.' | '-'));
+    // The digits that end a name such as `node1` belong to it.
+    let suffix_at = plain[stem.len()..].find(['.', '-']);
+    suffix_at.map_or(plain, |at| &plain[..stem.len() + at])
 }
 
 fn is_incomplete(path: &Path) -> bool {

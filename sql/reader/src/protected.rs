@@ -17,7 +17,8 @@ const TABLE_HEAD_BYTES: u64 = 16 << 10;
 /// Those that suffice to recognise stored data.
 const SIGNATURE_BYTES: u64 = 64;
 const TABLE_EXTENSIONS: [&str; 6] = ["csv", "tsv", "json", "jsonl", "ndjson", "parquet"];
-const COMPRESSION_EXTENSIONS: [&str; 4] = ["gz", "bz2", "xz", "zst"];
+/// The extensions of the compressed files that queries and jobs read.
+pub const COMPRESSION_EXTENSIONS: [&str; 4] = ["gz", "bz2", "xz", "zst"];
 /// The directives of `redis.conf` whose value is a password.
 const PASSWORD_DIRECTIVES: [&[u8]; 3] = [b"requirepass", b"masterauth", b"primaryauth"];
 /// The hexadecimal digits of a password's hash in an ACL rule.

@@ -125,8 +125,13 @@ def the_log_of_a_node_and_its_copies_are_not_read():
             # After a rotation, only the inode shows that this is the log.
             write(log, CANARY, 0o644)
             os.link(log, server.home / "linked.log")
-            for name in ("log", "linked.log"):
+            for name in ("log.1", "log-20260101", "log2", "log.csv"):
+                write(server.home / name, CANARY, 0o644)
+            (server.home / "log.2.gz").write_bytes(gzip.compress(CANARY.encode()))
+            for name in ("log", "linked.log", "log.1", "log-20260101", "log.2.gz"):
                 fails(server, f"SELECT * FROM read_lines('{name}')", PROTECTED)
+            for name in ("log2", "log.csv"):
+                equal(rows(ask(server, f"SELECT * FROM read_lines('{name}')")), [[CANARY]], name)
             # Such a file may be data that quotes the line, so a pattern must not leave it out silently.
             for name in ("other.log", "other.log.1.gz", "*.log"):
                 fails(server, f"SELECT * FROM read_lines('{name}')", SUSPECT)
