@@ -73,7 +73,7 @@ pub fn changed(
     } else if command == CommandId::ReplStandby {
         match words.as_slice() {
             [_] => _ = catalog.settings.remove(standby::FENCED_BY),
-            [_, id] => standby::fence_source(&mut catalog.settings, id),
+            [_, id] => standby::fence_source(&mut catalog.settings, id)?,
             [_, expected, next] => standby::replace(&mut catalog.settings, expected, next)?,
             [_, id, least, next] => standby_mark::raise(&mut catalog.settings, id, least, next)?,
             _ => return Err("ERR syntax error".to_owned()),

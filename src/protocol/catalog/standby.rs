@@ -326,12 +326,17 @@ pub fn replace(settings: &mut Entries, expected: &str, next: &str) -> Result<(),
 }
 
 /// Fences this cluster for its standby with this id.
-pub fn fence_source(settings: &mut Entries, id: &str) {
-    // A late request must not outlast the promotion with which the application moves back.
-    let follows_it = |it: Record| it.phase != Phase::Promoted && it.source == id;
-    if !Record::of(settings).is_some_and(follows_it) {
-        settings.insert(FENCED_BY.to_owned(), id.to_owned());
+///
+/// # Errors
+/// This cluster is the standby of a third one, whose service would continue to write.
+pub fn fence_source(settings: &mut Entries, id: &str) -> Result<(), &'static str> {
+    match Record::of(settings).filter(|it| it.phase != Phase::Promoted) {
+        // A late request must not outlast the promotion with which the application moves back.
+        Some(record) if record.source == id => {}
+        Some(_) => return Err("ERR this cluster is a standby itself: promote it first"),
+        None => _ = settings.insert(FENCED_BY.to_owned(), id.to_owned()),
     }
+    Ok(())
 }
 
 /// The id of the standby that has fenced this cluster. While the cluster is a standby itself, the fence has no effect:

@@ -245,3 +245,30 @@ def a_late_service_does_not_fence_the_site_to_which_the_application_has_moved_ba
         with Tool("standby", one.address, url(other)) as late:
             late.finish()
         equal(one.call("SET", "key", 2), "OK")
+
+
+@scenario(only_marline=True, seconds=120, counts_writes=True)
+def a_repeated_promotion_reports_no_fence_that_was_lifted():
+    with durable() as source, durable() as target, service([source], [target]) as running:
+        running.wait_for()
+        contains(promote(target), "is fenced")
+        running.finish()
+        tool("standby", "--unfence", source.address)
+        contains(promote(target), "was fenced at that time")
+        check(not is_fenced(source), "the source is fenced again")
+
+
+@scenario(only_marline=True, seconds=180, counts_writes=True)
+def the_last_standby_of_a_chain_is_promoted_after_the_one_before_it():
+    with durable() as first, durable() as middle, durable() as last, service([first], [middle]) as upper:
+        upper.wait_for()
+        with service([middle], [last]) as lower:
+            lower.wait_for()
+            contains(promote(last, code=1), "cannot fence it")
+            equal(first.call("SET", "key", "late"), "OK")
+            contains(promote(middle), "is fenced")
+            upper.finish()
+            contains(promote(last), "is fenced")
+            lower.finish()
+        equal([is_fenced(it) for it in (first, middle, last)], [True, True, False])
+        equal(last.call("GET", "key"), b"late")

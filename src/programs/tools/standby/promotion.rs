@@ -53,10 +53,14 @@ struct Promotion<'o> {
 pub(super) fn promote(options: &Options, promoting: Promoting) -> Result<(), Failure> {
     let site = Site::new(options)?;
     let mut ledger = Ledger::new(&site);
+    let first = ledger.read()?;
+    let has_fenced_before = first.record.is_some_and(|it| {
+        it.phase == Phase::Promoted && matches!(it.handover, Handover::Fenced | Handover::Complete)
+    });
     let mut promotion = Promotion {
         options,
         promoting,
-        begun_ms: ledger.read()?.now_ms,
+        begun_ms: first.now_ms,
         begun: Instant::now(),
         site,
         ledger,
@@ -68,6 +72,10 @@ pub(super) fn promote(options: &Options, promoting: Promoting) -> Result<(), Fai
     let source = &promoted.source;
     let of_source = match promotion.await_fence(promoted.clone())? {
         Handover::None => format!("This is a drill, which has not fenced its source {source}."),
+        // The fence may have been lifted on purpose, so it is not renewed.
+        _ if has_fenced_before => format!(
+            "Its source {source} was fenced at that time. INFO on the source shows whether that still holds."
+        ),
         Handover::Fenced | Handover::Complete => {
             format!("Its source {source} is fenced, and rejects writes.")
         }
