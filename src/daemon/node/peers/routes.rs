@@ -151,6 +151,8 @@ pub struct Routes<T> {
     serial: u32,
     /// Position of the last added request.
     last_position: u64,
+    /// The time of the last tick.
+    prolonged_at: Nanos,
     routes: BTreeMap<u16, Route>,
 }
 
@@ -160,6 +162,7 @@ impl<T> Default for Routes<T> {
             all: Slab::new(),
             serial: 0,
             last_position: 0,
+            prolonged_at: 0,
             routes: BTreeMap::new(),
         }
     }
@@ -554,11 +557,13 @@ impl<T> Routes<T> {
         }
     }
 
-    /// Restarts the timeouts of the sent requests whose receiver ends them by a time of their own.
+    /// At every tick: suspends the timeouts of the sent requests whose receiver ends them by a time of their own. The
+    /// time without a leader still adds up, as for other requests.
     pub fn prolong(&mut self, now: Nanos, has_own_time: impl Fn(&T) -> bool) {
+        let elapsed = now - std::mem::replace(&mut self.prolonged_at, now);
         let sent = self.all.iter_mut().map(|it| it.1).filter(|it| it.node != 0);
         sent.filter(|it| it.request.as_ref().is_some_and(&has_own_time))
-            .for_each(|it| it.added = now);
+            .for_each(|it| it.added = (it.added + elapsed).min(now));
     }
 
     /// Removes requests that have waited for a leader or for an answer for too long.

@@ -265,6 +265,29 @@ fn a_request_is_sent_again_after_any_number_of_silent_links() {
 }
 
 #[test]
+fn a_query_waits_ten_seconds_for_leaders_in_all_and_any_time_on_a_leader() {
+    const SECOND: Nanos = 1_000_000_000;
+    let mut routes = Routes::default();
+    routes.add(0, Kind::Read, 0, "query");
+    let mut now = 0;
+    let mut pass = |routes: &mut Routes<&'static str>, seconds| {
+        let mut undone = Vec::new();
+        for _ in 0..seconds {
+            now += SECOND;
+            routes.prolong(now, |_| true);
+            undone.extend(routes.expire(now).undone);
+        }
+        undone
+    };
+    assert!(pass(&mut routes, 6).is_empty());
+    routes.send(0, 1, false, |_, _, _| {});
+    assert!(pass(&mut routes, 100).is_empty());
+    assert!(routes.on_link_lost(1, false).is_empty());
+    assert!(pass(&mut routes, 4).is_empty());
+    assert_eq!(pass(&mut routes, 1), ["query"]);
+}
+
+#[test]
 fn a_request_is_sent_again_in_its_order_if_one_of_two_lost_nodes_has_survived() {
     let mut routes = Routes::default();
     routes.add(0, Kind::Read, 0, "first");
