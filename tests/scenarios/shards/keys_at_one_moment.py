@@ -43,6 +43,8 @@ def check_keys(reader, writer):
                 counts = collections.Counter(key.rsplit(b":", 1)[0].decode() for key in keys)
                 check(counts.pop("k:replaced:0", 0) in (1, 2), f"the replaced key in {keys}")
                 equal(dict(counts), {f"k:renamed:{it}": 1 for it in range(TOKENS)}, "the renamed keys")
+                _, _, [count] = client.pipeline([("MULTI",), ("DBSIZE",), ("EXEC",)])
+                check(count - FILLERS - TOKENS in (1, 2), f"DBSIZE in MULTI counts {count} keys")
         check(len(seen) > 2 * TOKENS, "no key was renamed meanwhile")
         keys = client.call("KEYS", "*")
         equal([len(keys), len(set(keys))], [FILLERS + TOKENS + 1] * 2)
