@@ -150,10 +150,13 @@ impl<'n> Limits<'n> {
             .or((kept > LONG_BYTES.max(self.spare_of_others())).then_some(REPLICAS_LACK_MEMORY))
     }
 
-    /// The error of RESTORE for a filter or a sketch that would exceed a limit on memory once it is decompressed.
+    /// The error of RESTORE for a bitmap, filter or sketch that would exceed a limit on memory once it is decompressed.
     fn payload_error(self, (db, key): (u8, &[u8]), payload: &[u8]) -> Option<&'static str> {
-        ModuleType::named(&write::module_name(payload)?).filter(|it| it.is_probabilistic())?;
-        let len = match checked_len(write::module_bytes(payload)?.into()) {
+        let bytes = write::bitmap_bytes(payload).or_else(|| {
+            ModuleType::named(&write::module_name(payload)?).filter(|it| it.is_probabilistic())?;
+            write::module_bytes(payload)
+        })?;
+        let len = match checked_len(bytes.into()) {
             Ok(len) => len,
             Err(text) => return Some(text),
         };

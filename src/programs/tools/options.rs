@@ -108,6 +108,8 @@ pub(super) enum Mode {
     Import(Import, Copying),
     /// Import from a running server.
     Migrate(Migration, Copying),
+    /// Set the expiries that a killed import has left postponed.
+    FinishImport,
     /// Export keys.
     Export(Export, Copying),
     /// Keep or promote a standby.
@@ -173,6 +175,8 @@ pub(super) struct Copying {
     pub(super) replace: bool,
     /// Existing keys are not overwritten.
     pub(super) keep_existing: bool,
+    /// The copy fails at an existing key or function library that has another value.
+    pub(super) refuses_conflicts: bool,
     /// The checks against a wrong address are skipped.
     pub(super) force: bool,
     /// Keys that the target loses, indexes that it lacks, and a failover of Redis, cause only a warning.
@@ -201,8 +205,8 @@ pub(super) struct Import {
 pub(super) struct Migration {
     /// How to connect to the source.
     pub(super) source: Box<Options>,
-    /// All masters of its cluster are imported.
-    pub(super) is_cluster: bool,
+    /// The import fails unless the source is in a Redis Cluster.
+    pub(super) requires_cluster: bool,
 }
 
 /// What to export, and where to.
@@ -245,6 +249,15 @@ pub(super) fn parse(
     }
     let (node, mode) = match (tool, matches.free.as_slice()) {
         (Tool::Cli, _) => (None, cli_mode(&matches)?),
+        (Tool::Import, nodes @ ([] | [_])) if matches.opt_present("finish") => {
+            let names = "follow verify replace overwrite no-overwrite lost-keys incomplete force allow-loss catalog \
+                encryption-keys source-cluster source-password-file source-tls-ca source-tls-cert source-tls-key";
+            reject(&matches, names, "has no effect with --finish")?;
+            (nodes.first(), Mode::FinishImport)
+        }
+        (Tool::Import, _) if matches.opt_present("finish") => {
+            return Err("--finish takes no SOURCE".to_owned());
+        }
         (Tool::Import, [path]) => (None, import_mode(&matches, path)?),
         (Tool::Import, [node, path]) => (Some(node), import_mode(&matches, path)?),
         (Tool::Import, _) => return Err("expected arguments: [HOST:PORT] SOURCE".to_owned()),
@@ -302,11 +315,14 @@ pub(super) fn parse(
 }
 
 fn copying(matches: &Matches) -> Result<Copying, String> {
-    let keep_existing = matches.opt_defined("no-overwrite") && matches.opt_present("no-overwrite");
+    let is_import = matches.opt_defined("no-overwrite");
+    let keep_existing = is_import && matches.opt_present("no-overwrite");
+    let existing_options = ["overwrite", "no-overwrite", "replace", "lost-keys"];
+    let refuses_conflicts = is_import && !existing_options.iter().any(|it| matches.opt_present(it));
     if keep_existing {
         reject(
             matches,
-            "follow replace",
+            "follow overwrite replace",
             "changes existing keys: it cannot be combined with --no-overwrite",
         )?;
         reject(
@@ -320,6 +336,7 @@ fn copying(matches: &Matches) -> Result<Copying, String> {
         verify: matches.opt_present("verify"),
         replace: matches.opt_present("replace"),
         keep_existing,
+        refuses_conflicts,
         force: matches.opt_present("force"),
         allows_loss: matches.opt_present("allow-loss"),
         undoes_flush: false,
@@ -398,7 +415,7 @@ fn import_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
     )?;
     let migration = Migration {
         source: server(matches, path, "source")?,
-        is_cluster: matches.opt_present("source-cluster"),
+        requires_cluster: matches.opt_present("source-cluster"),
     };
     match migration.source.nodes.len() {
         1 => Ok(Mode::Migrate(migration, copying(matches)?)),

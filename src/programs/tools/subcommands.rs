@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use crate::config::environment;
 
 use super::cli::{cluster, once, pipe, scan, script, shell};
-use super::import::{importer, migrate};
+use super::import::{followers, importer, migrate};
 use super::options::{Mode, Parsed};
 use super::output::{only_report, print, print_error};
 use super::{
@@ -82,6 +82,7 @@ fn run_parsed(tool: Tool, parsed: Result<Parsed, String>) -> i32 {
         Mode::Scan(keys) => scan::run(&options, keys),
         Mode::Import(import, copying) => importer::run(&options, import, *copying),
         Mode::Migrate(migration, copying) => migrate::run(&options, migration, *copying),
+        Mode::FinishImport => followers::finish(&options),
         Mode::Export(export, copying) => export::run(&options, export, *copying),
         Mode::Standby(request) => standby::run(&options, request),
         Mode::Backup(backups) => backup::schedule::run(&options, backups),

@@ -67,6 +67,7 @@ pub(super) fn run(options: &Options, request: &Unflush) -> Result<i32, Failure> 
         verify: false,
         replace: false,
         keep_existing: true,
+        refuses_conflicts: false,
         force: false,
         allows_loss: request.allows_loss,
         undoes_flush: true,

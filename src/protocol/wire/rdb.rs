@@ -11,18 +11,18 @@
 //!   string   length bytes | 11000000 i8 | 11000001 i16 | 11000010 i32 | 11000011 packed-length length LZF
 //! ```
 //!
-//! Versions up to 14 (Redis 8.8) are supported, and 80 and 81 (Valkey 9), in which type 22 has another format. Arrays
-//! and the values of unwanted modules are skipped and reported. Sources: `src/rdb.c` and `src/rdb.h` of Redis
-//! (7.0 and 7.4, as described in their comments) and of Valkey, dumps of Redis 8.8, and the LZF format (liblzf by Marc
-//! Lehmann).
+//! Versions up to 17 (Redis 8.12) are supported, and 80 and 81 (Valkey 9), in which the types from 22 on have other
+//! formats. Types that Marline lacks and the values of unwanted modules are skipped and reported. Sources: `src/rdb.c`
+//! and `src/rdb.h` of Redis and of Valkey, their dumps, and the LZF format (liblzf by Marc Lehmann).
 //!
-//! Invariants: no input causes a panic. Memory is never allocated for a length in the file; it grows with the input,
-//! by up to the factor 88 of LZF. The checksum is at the end, so a program that must not act on a damaged file reads
-//! it twice.
+//! Invariants: no input causes a panic. Memory grows with the input, by up to the factor 88 of LZF. Only for a
+//! [bitmap](write::bitmap_bytes) is it allocated by a length in the file. The checksum is at the end, so a program that
+//! must not act on a damaged file reads it twice.
 //!
 //! Deliberately absent: the state of modules, except [search indexes](index); module values from before Redis 4.0 GA
 //! and functions from before 7.0 GA, whose length cannot be determined.
 
+mod bitmap;
 pub mod error;
 pub mod file;
 pub mod index;
@@ -32,6 +32,7 @@ mod output;
 mod packed;
 mod read;
 mod stream;
+mod template;
 pub mod value;
 pub mod write;
 
@@ -46,7 +47,9 @@ use input::Input;
 use value::Value;
 
 /// The latest supported version.
-const VERSION_MAX: u32 = 14;
+const VERSION_MAX: u32 = 17;
+/// The version of Redis 8.10, the first one with templates of hashes.
+const VERSION_WITH_TEMPLATES: u32 = 15;
 /// The versions of Valkey 9, which Redis does not write.
 const VALKEY_VERSIONS: RangeInclusive<u32> = 80..=81;
 /// Opcode of a library of functions: its code follows.
@@ -69,6 +72,8 @@ pub enum Event {
     Index(Index),
     /// Search indexes that cannot be converted, as a text for messages.
     UnknownIndexes(String),
+    /// The next key is protected from eviction, which Marline cannot do.
+    Protection,
     /// A key and its value.
     Key(Key),
     /// The code of a library of functions.
@@ -109,6 +114,8 @@ pub struct Rdb<R> {
     stream_db: u64,
     is_aof_base: bool,
     is_ended: bool,
+    /// The expiry of the next key.
+    expires_ms: Option<i64>,
     /// Indexes that are read, and not returned yet.
     indexes: std::vec::IntoIter<Index>,
 }
@@ -142,6 +149,7 @@ impl<R: Read> Rdb<R> {
             stream_db: 0,
             is_aof_base: false,
             is_ended: false,
+            expires_ms: None,
             indexes: Default::default(),
         })
     }
@@ -171,6 +179,10 @@ impl<R: Read> Rdb<R> {
         VALKEY_VERSIONS.contains(&self.version)
     }
 
+    fn is_of_redis_8_10(&self) -> bool {
+        self.version >= VERSION_WITH_TEMPLATES && !self.is_of_valkey()
+    }
+
     /// Number of bytes read.
     pub fn offset(&self) -> u64 {
         self.input.offset()
@@ -181,7 +193,6 @@ impl<R: Read> Rdb<R> {
     /// # Errors
     /// The dump is incomplete or damaged, or contains an item that cannot be skipped. Reading cannot continue.
     pub fn next_event(&mut self) -> Result<Option<Event>, RdbError> {
-        let mut expires_ms = None;
         while !self.is_ended {
             if let Some(index) = self.indexes.next() {
                 return Ok(Some(Event::Index(index)));
@@ -192,9 +203,9 @@ impl<R: Read> Rdb<R> {
                 254 => self.db = self.input.length()?,
                 253 => {
                     let seconds = i32::from_le_bytes(self.input.array()?);
-                    expires_ms = Some(i64::from(seconds) * 1000);
+                    self.expires_ms = Some(i64::from(seconds) * 1000);
                 }
-                252 => expires_ms = Some(i64::from_le_bytes(self.input.array()?)),
+                252 => self.expires_ms = Some(i64::from_le_bytes(self.input.array()?)),
                 251 => self.lengths(2)?,
                 250 => {
                     let (name, value) = (self.input.string()?, self.input.string()?);
@@ -231,7 +242,9 @@ impl<R: Read> Rdb<R> {
                         module::skip(&mut self.input)?;
                     }
                 }
-                kind => return self.key(kind, expires_ms).map(Event::Key).map(Some),
+                242 if self.is_of_redis_8_10() => template::define(&mut self.input)?,
+                241 if self.is_of_redis_8_10() => return Ok(Some(Event::Protection)),
+                kind => return self.key(kind).map(Event::Key).map(Some),
             }
         }
         Ok(None)
@@ -265,15 +278,14 @@ impl<R: Read> Rdb<R> {
         Ok(())
     }
 
-    fn key(&mut self, kind: u8, expires_ms: Option<i64>) -> Result<Key, RdbError> {
-        let is_valkey = self.is_of_valkey();
-        read::require_known(kind, is_valkey, &self.input)?;
+    fn key(&mut self, kind: u8) -> Result<Key, RdbError> {
+        read::require_known(kind, self.version, &self.input)?;
         let name = self.input.string()?;
-        let value = read::read(kind, is_valkey, &mut self.input)?;
+        let value = read::read(kind, self.is_of_valkey(), &mut self.input)?;
         Ok(Key {
             db: self.db,
             name,
-            expires_ms,
+            expires_ms: self.expires_ms.take(),
             value,
         })
     }

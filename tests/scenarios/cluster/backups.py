@@ -292,7 +292,7 @@ def import_continues_while_leaders_change(_server):
             with other.connect() as client:
                 equal(client.call("SET", "key:1", "overwritten"), "OK")
                 equal(client.call("SET", "own", "kept"), "OK")
-                importing = subprocess.Popen([marline_binary(), "import", other.address, files / "old"],
+                importing = subprocess.Popen([marline_binary(), "import", "--overwrite", other.address, files / "old"],
                                              stdout=subprocess.PIPE, text=True)
                 eventually(lambda: client.call("DBSIZE") > 5000, "the import does not start", 60, 0.001)
                 leader.kill()

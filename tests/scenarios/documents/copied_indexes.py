@@ -55,7 +55,8 @@ def documents_of_each_dump_version_are_imported_verified_and_indexed(server):
     expect(server, ("FT.SEARCH a * NOCONTENT SORTBY n DESC", [3, b"k:4", b"k:3", b"k:2"]))
     with Tunnel(server) as tunnel:
         tunnel.on_request = b"DUMP", lambda: server.call("JSON.SET", "k:4", "n", 5)
-        contains(tool("import", "--verify", tunnel.address, server.home / "dump.rdb", code=1), "different: 1")
+        output = tool("import", "--overwrite", "--verify", tunnel.address, server.home / "dump.rdb", code=1)
+        contains(output, "different: 1")
 
 
 @scenario()

@@ -100,7 +100,7 @@ def follow_into_a_target_with_keys_keeps_those_that_the_source_lacks(server):
     with peer(REDIS_8) as source:
         send(server, "MSET own 1 later old session old", "RPUSH both old")
         send(source, "RPUSH both a")
-        with follow(server, source) as running:
+        with follow(server, source, "--overwrite") as running:
             running.wait_for()
             send(source, "RPUSH both b", "SET later 1", "INCR later", "SET session new EX 1000")
             send(source, "SELECT 1", "INCR own", "SWAPDB 1 2", "SELECT 2", "FLUSHDB")

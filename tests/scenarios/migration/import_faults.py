@@ -195,7 +195,7 @@ def empty_collections_in_a_dump_are_left_out(server):
 
 @scenario(only_marline=True)
 def each_master_of_a_redis_cluster_changes_only_its_slots(server):
-    """With one import for all masters, and with one for each. Moving a slot fails the import."""
+    """Whichever master is named. Moving a slot fails the import."""
     with redis_cluster() as (first, second), first.connect() as one, second.connect() as other:
 
         def write():
@@ -215,12 +215,10 @@ def each_master_of_a_redis_cluster_changes_only_its_slots(server):
             equal(running.interrupt().count("different: 0"), 2, "verified masters")
         compare(server, first, second)
         check(server.call("DBSIZE") > 10, "FLUSHALL of one master has removed the keys of the other")
-        with follow(server, first, "--replace") as running, follow(server, second, "--replace") as parallel:
+        with follow(server, second, "--replace") as running:
             running.wait_for()
-            parallel.wait_for()
             write_and_flush()
             running.interrupt()
-            parallel.interrupt()
         compare(server, first, second)
         with follow(server, first, "--source-cluster", "--replace") as running:
             running.wait_for()

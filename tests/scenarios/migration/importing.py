@@ -59,8 +59,7 @@ def import_restores_strings_and_functions(server):
 
 
 @scenario(only_marline=True)
-def import_skips_expired_keys_and_overwrites_existing_ones(server):
-    """With --no-overwrite, existing keys keep their values."""
+def import_skips_expired_keys_and_keeps_or_overwrites_existing_ones(server):
     with Server(REDIS) as source, source.connect() as redis, server.connect() as marline:
         for name in ("a", "b"):
             equal(redis.call("SET", name, "of the dump"), "OK")
@@ -71,7 +70,7 @@ def import_skips_expired_keys_and_overwrites_existing_ones(server):
         equal(marline.call("SET", "a", "own"), "OK")
         equal(run_import(server, dump, "--no-overwrite"), SUMMARY.format(1, 1, 1, 0))
         equal(marline.call("MGET", "a", "b", "short"), [b"own", b"of the dump", None])
-        equal(run_import(server, dump), SUMMARY.format(2, 1, 0, 0))
+        equal(run_import(server, dump, "--overwrite"), SUMMARY.format(2, 1, 0, 0))
         equal(marline.call("MGET", "a", "b", "short"), [b"of the dump", b"of the dump", None])
 
 

@@ -10,11 +10,13 @@ use std::net::IpAddr;
 use super::connection::{Connection, Target};
 use super::failure::ConnectionError;
 use super::failure::Failure;
+use super::import::{followers, marker};
 use super::members::{self, text};
 use super::options::Options;
 use super::output::print;
 use super::recover::survey::{self, Survey};
 use super::spread::report;
+use super::transfer::link::Link;
 use super::{EXIT_OK, command_line};
 use crate::compact::{CollectMap, CompactSort};
 use crate::config::shell::{self, word};
@@ -69,6 +71,7 @@ pub(super) fn run(options: &Options) -> Result<i32, Failure> {
     }
     let mut findings = examine(&state);
     findings.extend(examine_prefixes(&mut connection, &state));
+    findings.extend(examine_imports(&target, &state));
     let mut out = String::new();
     for Finding { level, text, fix } in &findings {
         let word = match level {
@@ -152,6 +155,28 @@ fn examine_prefixes(connection: &mut Connection, state: &State) -> Vec<Finding> 
     // Earlier releases lack the report, and the health names a shard that does not answer.
     let rows = report::read(connection, "CLUSTER PREFIXES").unwrap_or_default();
     rows.iter().filter_map(finding).collect()
+}
+
+/// An import that has followed a server of Redis, and has neither ended nor still runs.
+fn examine_imports(target: &Target<'_>, state: &State) -> Option<Finding> {
+    let serves_keys = state.has_majority() && state.info("loading") != "1";
+    let mut link = serves_keys.then(|| Link::open(target))?.ok()?;
+    // The user may lack the permissions for these questions.
+    let sources = marker::sources(&mut link).ok()?;
+    if sources.is_empty() || !followers::followed(&mut link).ok()??.is_empty() {
+        return None;
+    }
+    Some(Finding {
+        level: Level::Danger,
+        text: format!(
+            "the import from {} has not ended: keys may lack writes, and may expire 1,115 years late",
+            sources.join(", ")
+        ),
+        fix: format!(
+            "repeat it with --replace, or keep these keys: marline import --finish {}",
+            state.connection
+        ),
+    })
 }
 
 /// Compares the last entries of the members that remain, and names those that `marline recover` needs.

@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use indicatif::ProgressBar;
+
 use crate::command::modules::{json, suggestions};
 use crate::config::shell::word;
 use crate::tools::backup::{fetch, source};
@@ -34,6 +36,10 @@ const FIELD_EXPIRY: &str = "hash fields with an expiry have no common format: Re
     --format valkey writes one for Valkey 9";
 const NEW_STREAMS: &str = "streams have idempotent producers or released entries: Redis 8.8 and later load this file; \
     --format redis7 and --format valkey leave that state out";
+const SHORT_LENGTHS: &str = "servers store streams with a value of 16,378 or 2,097,146 bytes in two ways: Redis 8.8 \
+    and later load this file; --format redis7 and --format valkey write one for other servers";
+const PADDED_LENGTHS: &str = "streams have a value of 16,378 or 2,097,146 bytes, which Valkey 8.0.8 and 9.1.0 to 9.1.2 \
+    and the first releases of Redis 8.8 and 8.10 misread in this file: export to those while they run";
 const DOCUMENTS: &str = "JSON documents need Redis 8, or the JSON module of Redis Stack or Valkey";
 const SUGGESTIONS: &str = "suggestions need Redis 8 or Redis Stack: Valkey does not load this file";
 const FOREIGN_SUGGESTIONS: &str =
@@ -80,7 +86,11 @@ pub(super) fn run(
             Source::of_file(input, keyrings, &bar)?
         }
     };
-    let (mut encoder, mut tally) = (Encoder::new(dialect), Tally::default());
+    let mut encoder = match dialect == Dialect::Redis && has_disputed_length(&source, &bar)? {
+        true => Encoder::for_disputed_lengths(),
+        false => Encoder::new(dialect),
+    };
+    let mut tally = Tally::default();
     let (now_ms, mut notes, mut indexes) = (unix_ms(), BTreeSet::new(), Vec::new());
     source.read(&bar, &mut |event| {
         match event {
@@ -88,15 +98,20 @@ pub(super) fn run(
             Event::Key(key) if key.value.is_empty_collection() => {}
             Event::Module(name) => tally.skip(format!("data of module {name}")),
             Event::Key(key) => match &key.value {
-                Value::Other(what) => tally.skip(what.to_string()),
+                Value::Other(kind) => tally.skip_key(&bar, &key.name, kind),
                 value => {
                     notes.extend(version_note(value, dialect));
+                    notes.extend(value.has_disputed_length().then_some(match dialect {
+                        Dialect::Redis => SHORT_LENGTHS,
+                        _ => PADDED_LENGTHS,
+                    }));
                     encoder.key(&key);
                     tally.written += 1;
                 }
             },
             Event::Index(index) => indexes.push(index),
             Event::UnknownIndexes(what) => tally.skip(what),
+            Event::Protection => tally.skip("protection of a key from eviction".to_owned()),
             Event::Library(code) => encoder.library(&code),
             Event::Skipped(what) => tally.skip(what.into_owned()),
         }
@@ -116,6 +131,16 @@ pub(super) fn run(
     }
     print_summary(path, &tally.summary("exported"));
     Ok(tally.is_complete())
+}
+
+/// Reads the whole source: such a value decides the version of the file, which precedes all keys.
+fn has_disputed_length(source: &Source, bar: &ProgressBar) -> Result<bool, Failure> {
+    let mut is_found = false;
+    source.examine(bar, &mut |event| {
+        is_found |= matches!(event, Event::Key(key) if key.value.has_disputed_length());
+        Ok(())
+    })?;
+    Ok(is_found)
 }
 
 /// Writes the commands that create these indexes beside the dump at `path`; to stderr, if that is stdout.

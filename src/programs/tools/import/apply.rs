@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::expiries::Expiries;
 use super::extra_keys::ExtraKeys;
 use super::fetch::PERMISSIONS;
+use super::foreign;
 use super::marker::Marker;
 use super::masters::SLOTS_MOVE;
 use super::modules::Modules;
@@ -31,8 +32,8 @@ use crate::tools::transfer::writer::Writer;
 use crate::wire::decode::Value;
 use crate::wire::number::parse_u64;
 use crate::wire::quote::double_quoted;
-use crate::wire::rdb::Key;
 use crate::wire::rdb::value::Value as Content;
+use crate::wire::rdb::{Event, Key};
 use crate::wire::request::{Args, OwnedArgs};
 
 const WHOLE_SCRIPT: &str = "the source has sent a script with an expiry instead of its effects, which would let keys \
@@ -66,7 +67,7 @@ fn error_of<'a>(name: &[u8], reply: &'a Value) -> Option<&'a [u8]> {
 
 /// Whether the arguments of a command name all keys that it changes.
 fn has_known_keys(args: Args<'_>) -> bool {
-    resolve::command(args).is_some_and(|spec| !spec.is_script())
+    resolve::command(args).is_some_and(|spec| !spec.is_script()) || foreign::keys(args).is_some()
 }
 
 /// Why an import has ended early.
@@ -217,6 +218,9 @@ impl<'o> Applier<'o> {
         if is_script_with_expiry(command.args()) {
             return Err(Failure::error(WHOLE_SCRIPT).into());
         }
+        if name == b"bless" {
+            return Ok(self.writer.handle(Event::Protection)?);
+        }
         if name == b"cf.loadchunk" {
             return self.count(command.args(), &Value::Error(MISSING_CHUNKS.into()));
         }
@@ -225,7 +229,7 @@ impl<'o> Applier<'o> {
             return self.define(db, command.args());
         }
         self.extra_keys
-            .check(&mut self.writer.link, &name, db, command.args())?;
+            .check(&mut self.writer, &name, db, command.args())?;
         let mut commands = rewrite(command, &mut self.expiries).into_iter();
         commands.try_for_each(|command| self.add_rewritten((&name, has_db), db, command))
     }
@@ -250,6 +254,14 @@ impl<'o> Applier<'o> {
             return self.execute_alone(name, db, args);
         }
         if let Some(reason) = self.repair.inherited(db, args) {
+            return self.drop_command(db, args, reason);
+        }
+        if foreign::is_foreign(args) && self.can_replace(args) {
+            // Until both keys of a move are copied, its elements may be in none of them.
+            let reason = match keys_of(db, args).len() {
+                1 => Reason::Module,
+                _ => Reason::Transfer,
+            };
             return self.drop_command(db, args, reason);
         }
         if self.modules.may_differ(name, args) {
@@ -434,7 +446,7 @@ impl<'o> Applier<'o> {
         } in self.repair.take(offset)
         {
             if let Some(Content::Other(kind)) = stored.as_ref().map(|it| &it.value) {
-                if self.tally.unsupported.is_empty() {
+                if !self.tally.unsupported.contains(&name) {
                     let text = format!("left out: the key \"{}\", {kind}", name.1.escape_ascii());
                     self.writer.bar.suspend(|| print_warning(&text));
                 }

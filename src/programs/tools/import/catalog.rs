@@ -10,6 +10,7 @@ use crate::config::DATABASES;
 use crate::script::library::table_code;
 use crate::tools::failure::Failure;
 use crate::tools::output::print;
+use crate::tools::transfer::conflicts;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::wire::decode::Value;
 
@@ -40,6 +41,26 @@ impl CatalogImport {
             skipped.settings = std::mem::take(&mut catalog.settings);
         }
         Ok(CatalogImport { catalog, skipped })
+    }
+
+    /// Fails if the target has one of the tables with another definition.
+    pub(super) fn require_no_conflict(&self, link: &mut Link<'_>) -> Result<(), Failure> {
+        if self.catalog.tables.is_empty() {
+            return Ok(());
+        }
+        // Without the permission for this list, existing tables are kept and named.
+        let Value::Array(words) = link.call(0, &[b"REPL", b"STANDBY", b"TABLES"])? else {
+            return Ok(());
+        };
+        for [name, definition] in words.as_chunks().0 {
+            let name = name.text().unwrap_or_default();
+            let wanted = self.catalog.tables.get(name);
+            if wanted.is_some_and(|it| Some(it.as_str()) != definition.text()) {
+                let what = format!("the table \"{name}\" with another definition");
+                return Err(conflicts::failure(link.target(), &what));
+            }
+        }
+        Ok(())
     }
 
     /// Whether there is nothing to import or to list.

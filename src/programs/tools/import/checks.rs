@@ -1,7 +1,7 @@
 //! What an import from a running server checks before it requests a snapshot.
 
-use super::marker;
 use super::replication::{self, Report, Status};
+use super::{followers, marker};
 use crate::config::file::quoted;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
@@ -18,21 +18,29 @@ const SETTINGS: &str = "maxmemory maxmemory-policy lfu-log-factor lfu-decay-time
     stream-node-max-entries stream-node-max-bytes search-default-dialect";
 
 /// Checks that the import destroys no data of the target, and that the target can become equal to the sources.
-/// `slots` are those of all sources.
 pub(super) fn before_import(
     target: &mut Link<'_>,
     sources: &[(Target<'_>, Slots)],
-    slots: &Slots,
     copying: Copying,
 ) -> Result<(), Failure> {
     guards::refuse_standby(target)?;
     let mut reports = Vec::new();
-    for (source, _) in sources.iter().filter(|_| copying.follow || copying.replace) {
-        let report = Status::new(source).report();
-        reports.push(report.map_err(|error| replication::failure(source, &error))?);
+    let needs_reports = copying.follow || copying.replace;
+    for (source, _) in sources {
+        let report = match Status::new(source).report() {
+            Ok(report) => report,
+            Err(error) if needs_reports => return Err(replication::failure(source, &error)),
+            // The oldest servers lack INFO.
+            Err(_) => continue,
+        };
+        if let Some(id) = &report.id {
+            followers::require_no_other(target, source, id, 0)?;
+        }
+        reports.push(report);
     }
     let info = target.info()?;
     if let Some(id) = info_field(&info, "master_replid")
+        && needs_reports
         && reports.iter().any(|report| report.has_id(id))
     {
         return Err(Failure::error(
@@ -50,26 +58,19 @@ pub(super) fn before_import(
     }
     match copying.replace {
         true if reports.iter().any(Report::may_have_keys) => Ok(()),
-        true => guards::refuse_emptying(target, slots),
-        false => require_no_remains(target, slots, copying),
+        true => guards::refuse_emptying(target, &Slots::All),
+        false => require_no_remains(target, copying),
     }
 }
 
 /// Fails after an unfinished import, and warns of other keys: without `--replace`, they stay in the target.
-fn require_no_remains(
-    target: &mut Link<'_>,
-    slots: &Slots,
-    copying: Copying,
-) -> Result<(), Failure> {
-    // The imports of other masters of a cluster may be running.
-    if *slots == Slots::All
-        && let Some(source) = marker::sources(target).unwrap_or_default().first()
-    {
+fn require_no_remains(target: &mut Link<'_>, copying: Copying) -> Result<(), Failure> {
+    if let Some(source) = marker::sources(target).unwrap_or_default().first() {
         return Err(marker::unfinished(source));
     }
     let server = target.target().to_string();
     // The user may lack the permission for SCAN.
-    if !copying.keep_existing && slots.has_keys(target).unwrap_or(false) {
+    if !copying.keep_existing && Slots::All.has_keys(target).unwrap_or(false) {
         print_warning(&format!(
             "{server} has keys. Those that the source does not have remain; --replace deletes them"
         ));

@@ -14,15 +14,13 @@ use std::collections::BTreeSet;
 
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
+use crate::tools::transfer::conflicts::DELAY_MS;
 use crate::tools::transfer::link::{Batch, Link};
 use crate::tools::transfer::reader::{self, Name, Scan, Stored};
 use crate::tools::transfer::slots::Slots;
 use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::Value;
-
-/// Twice this time is beyond the latest expiry that a hash field can have.
-const DELAY_MS: i64 = 1 << 45;
 
 /// What the end of the import has to restore.
 #[derive(Debug, Default)]
@@ -36,6 +34,15 @@ pub(super) struct Expiries {
 }
 
 impl Expiries {
+    /// Those of an import that was killed: any key or field may be postponed.
+    pub(super) fn unknown() -> Expiries {
+        Expiries {
+            has_keys: true,
+            has_fields: true,
+            ..Expiries::default()
+        }
+    }
+
     /// The expiry to send for a key.
     pub(super) fn of_key(&mut self, at_ms: i64) -> i64 {
         self.has_keys = true;
@@ -78,14 +85,12 @@ impl Expiries {
     /// Sets the exact expiry of all keys and fields in `slots` that have a postponed one.
     pub(super) fn restore(
         &self,
-        source: &Target<'_>,
+        source: Option<&Target<'_>>,
         target: &mut Link<'_>,
         slots: &Slots,
     ) -> Result<(), Failure> {
-        let mut source = self
-            .has_estimates
-            .then(|| Link::open(source).ok())
-            .flatten();
+        let source = source.filter(|_| self.has_estimates);
+        let mut source = source.and_then(|it| Link::open(it).ok());
         let mut scan = Scan::of_type("hash");
         while self.has_fields
             && let Some(keys) = slots.next_keys(&mut scan, target)?

@@ -8,9 +8,11 @@ use std::hash::{DefaultHasher, Hasher};
 
 use super::repair::keys_of;
 use crate::tools::failure::Failure;
+use crate::tools::transfer::conflicts;
 use crate::tools::transfer::link::Link;
 use crate::tools::transfer::reader::Scan;
 use crate::tools::transfer::slots::Slots;
+use crate::tools::transfer::writer::Writer;
 use crate::wire::decode::Value;
 use crate::wire::number::parse_u64;
 use crate::wire::request::Args;
@@ -38,7 +40,7 @@ impl ExtraKeys {
     /// lower case.
     pub(super) fn check(
         &mut self,
-        target: &mut Link<'_>,
+        target: &mut Writer<'_>,
         name: &[u8],
         db: u8,
         args: Args<'_>,
@@ -64,11 +66,17 @@ impl ExtraKeys {
         }
         for (db, key) in keys_of(db, args) {
             // The key may have expired or been deleted since the scan.
+            let is_permitted = overwrites(name, args) && !target.copying.refuses_conflicts;
             if self.remove(db.into(), &key)
-                && !overwrites(name, args)
-                && target.call(db, &[b"EXISTS", &key])? != Value::Int(0)
+                && !is_permitted
+                && target.link.call(db, &[b"EXISTS", &key])? != Value::Int(0)
             {
-                return conflict(&format!("the key \"{}\"", key.escape_ascii()));
+                let key = format!("the key \"{}\"", key.escape_ascii());
+                if overwrites(name, args) {
+                    let what = format!("{key}, which a command of the source would replace");
+                    return Err(conflicts::failure(target.link.target(), &what));
+                }
+                return conflict(&key);
             }
         }
         Ok(())

@@ -15,20 +15,21 @@ use crate::directory::recover::lost_keys::LostKeys;
 use crate::directory::recover::plan::Plan;
 use crate::directory::recover::report;
 use crate::tools::connection::Target;
-use crate::tools::exit_code;
 use crate::tools::failure::Failure;
 use crate::tools::offline::open_keyrings;
 use crate::tools::options::{Copying, Import, Options};
 use crate::tools::output::progress_bar;
 use crate::tools::streams::Input;
-use crate::tools::transfer::guards;
 use crate::tools::transfer::link::Link;
 use crate::tools::transfer::losses::Losses;
-use crate::tools::transfer::reader::{BATCH_BYTES, BATCH_KEYS, Stored};
+use crate::tools::transfer::reader::{self, BATCH_BYTES, BATCH_KEYS, Stored};
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::verify::Verifier;
 use crate::tools::transfer::writer::Writer;
-use crate::wire::rdb::Event;
+use crate::tools::transfer::{conflicts, guards};
+use crate::tools::{EXIT_ERROR, exit_code, unix_ms};
+use crate::wire::rdb::value::Value;
+use crate::wire::rdb::{Event, Key};
 
 /// Imports a source. The exit code is 1 if any of its keys is not in the node afterwards, except expired ones.
 pub(in crate::tools) fn run(
@@ -61,11 +62,66 @@ pub(in crate::tools) fn run(
         require_recovered(&mut link, lost.cluster)?;
     }
     let catalog = CatalogImport::begin(&mut link, &source.catalog, import.has_catalog)?;
+    if copying.refuses_conflicts {
+        let checked = catalog.require_no_conflict(&mut link);
+        let checked = checked.and_then(|()| require_no_conflict(&source, &mut link, &bar));
+        checked.map_err(|it| it.followed_by("Nothing was changed."))?;
+    }
     let has_keys = copy(&source, link, copying, "imported", &bar)?;
+    let keeps_tables = copying.keep_existing || copying.refuses_conflicts;
     let has_catalog =
-        catalog.is_empty() || catalog.finish(&mut Link::open(&target)?, copying.keep_existing)?;
+        catalog.is_empty() || catalog.finish(&mut Link::open(&target)?, keeps_tables)?;
     let is_complete = has_catalog && has_keys;
     Ok(exit_code(is_complete))
+}
+
+/// Fails if the import would overwrite a key or a function library with another value.
+fn require_no_conflict(
+    source: &Source,
+    target: &mut Link<'_>,
+    bar: &ProgressBar,
+) -> Result<(), Failure> {
+    // The user may lack the permissions for these questions. Each key is compared again when it is written.
+    let has_keys = unless_rejected(Slots::All.has_keys(target))?;
+    let has_libraries = unless_rejected(reader::libraries(target).map(|it| !it.is_empty()))?;
+    if !has_keys && !has_libraries {
+        return Ok(());
+    }
+    let now_ms = unix_ms();
+    let is_written = |key: &Key| {
+        key.db < DATABASES.into()
+            && key.expires_ms.is_none_or(|at_ms| at_ms > now_ms)
+            && !matches!(key.value, Value::Other(_))
+            && !key.value.is_empty_collection()
+    };
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    source.examine(bar, &mut |event| {
+        match event {
+            Event::Key(key) if is_written(&key) => {
+                let (value, expires_ms) = (key.value, key.expires_ms);
+                bytes += value.bytes();
+                keys.push(((key.db as u8, key.name), Stored { value, expires_ms }));
+            }
+            Event::Library(code) if has_libraries => conflicts::check_library(target, &code)?,
+            _ => {}
+        }
+        if keys.len() >= BATCH_KEYS || bytes >= BATCH_BYTES {
+            conflicts::check_keys(target, &keys)?;
+            keys.clear();
+            bytes = 0;
+        }
+        Ok(())
+    })?;
+    conflicts::check_keys(target, &keys).map(drop)
+}
+
+/// The answer to a question; false if the server has replied with an error.
+fn unless_rejected(answer: Result<bool, Failure>) -> Result<bool, Failure> {
+    match answer {
+        Err(Failure::Exit(EXIT_ERROR, _)) => Ok(false),
+        answer => answer,
+    }
 }
 
 /// The keys that the recovery with the reports in this file has lost.
@@ -146,6 +202,7 @@ fn verify(
             Event::Key(_)
             | Event::Skipped(_)
             | Event::Module(_)
+            | Event::Protection
             | Event::Index(_)
             | Event::UnknownIndexes(_) => {}
         }

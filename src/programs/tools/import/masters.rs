@@ -9,8 +9,9 @@ use std::ops::RangeInclusive;
 use crate::compact::CompactSort;
 use crate::config::address::Address;
 use crate::slot::SLOTS;
-use crate::tools::connection::Target;
-use crate::tools::failure::Failure;
+use crate::tools::connection::{Connection, Target};
+use crate::tools::failure::{ConnectionError, Failure};
+use crate::tools::members;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::slots::Slots;
 
@@ -56,26 +57,18 @@ impl Node {
     }
 }
 
-/// The nodes of the cluster; `None` if the server is not in one.
-fn nodes(source: &mut Link<'_>) -> Result<Option<Vec<Node>>, Failure> {
-    let info = source.execute(0, "INFO", &[b"cluster"])?;
-    if info_field(info.text().unwrap_or_default(), "cluster_enabled") != Some("1") {
-        return Ok(None);
-    }
+/// The nodes of the cluster of a server.
+fn nodes(source: &mut Link<'_>) -> Result<Vec<Node>, Failure> {
     let reply = source.execute(0, "CLUSTER NODES", &[])?;
     let nodes = reply
         .text()
         .and_then(|text| text.lines().map(Node::parse).collect());
-    nodes
-        .map(Some)
-        .ok_or_else(|| source.unexpected("CLUSTER NODES"))
+    nodes.ok_or_else(|| source.unexpected("CLUSTER NODES"))
 }
 
-/// The slots whose keys a server has.
+/// The slots whose keys a node of a cluster has.
 pub(super) fn slots(source: &mut Link<'_>) -> Result<Slots, Failure> {
-    let Some(nodes) = nodes(source)? else {
-        return Ok(Slots::All);
-    };
+    let nodes = nodes(source)?;
     let myself = nodes.iter().find(|node| node.is_myself);
     let master = myself.map(|myself| {
         nodes
@@ -90,16 +83,26 @@ pub(super) fn slots(source: &mut Link<'_>) -> Result<Slots, Failure> {
     }
 }
 
+/// Whether a server is in a Redis Cluster. One that lacks `INFO` is older than those.
+pub(super) fn is_in_cluster(source: &Target<'_>) -> Result<bool, ConnectionError> {
+    match members::text(&mut Connection::open(source, None)?, "INFO cluster") {
+        Ok(info) => Ok(info_field(&info, "cluster_enabled") == Some("1")),
+        Err(ConnectionError::Rejected(_, text)) if text.starts_with(b"ERR unknown command") => {
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}
+
 /// The masters of the cluster of `source`, with their slots.
 pub(super) fn all<'o>(
     source: &Target<'o>,
     link: &mut Link<'_>,
 ) -> Result<Vec<(Target<'o>, Slots)>, Failure> {
-    let Some(mut nodes) = nodes(link)? else {
-        return Err(Failure::error(format!(
-            "{source} is not in a cluster: leave out --source-cluster"
-        )));
-    };
+    let mut nodes = nodes(link)?;
+    if nodes.iter().any(|node| node.is_migrating) {
+        return Err(Failure::error(SLOTS_MOVE));
+    }
     nodes.retain(|node| !node.slots.is_empty());
     let count: usize = nodes
         .iter()

@@ -15,6 +15,7 @@ use super::apply::{Applier, Stop};
 use super::checks;
 use super::extra_keys::ExtraKeys;
 use super::follow::{Control, End, Follower, interrupted};
+use super::followers;
 use super::marker::{self, Marker};
 use super::masters::{self, SLOTS_MOVE};
 use super::modules::Modules;
@@ -25,6 +26,7 @@ use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Migration, Options};
 use crate::tools::output::{Progress, counted, print_error, print_warning, progress_bar};
+use crate::tools::transfer::conflicts::is_conflict;
 use crate::tools::transfer::indexes;
 use crate::tools::transfer::link::{Link, REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::losses::{self, Losses};
@@ -38,24 +40,32 @@ use crate::wire::rdb::{Event, Rdb};
 
 const START_AGAIN: &str = "The import is incomplete. If the source is intact, start again with --replace, which \
     deletes the keys of the target.";
-const ONE_MASTER: &str =
-    "the source is in a cluster: only its own slots are imported; --source-cluster imports all";
 
 /// Imports from a running server. The exit code is 1 if anything was left out.
 pub(in crate::tools) fn run(
     options: &Options,
     migration: &Migration,
-    copying: Copying,
+    mut copying: Copying,
 ) -> Result<i32, Failure> {
     let source = Target::new(&migration.source)?.with_default_timeout(REPLY_TIMEOUT);
     let target = Target::new(options)?;
     let bar = progress_bar(None, "{spinner} {msg}");
-    let sources = sources(source, migration.is_cluster, copying)?;
-    let slots = match sources.as_slice() {
-        [(_, slots)] if !migration.is_cluster => slots.clone(),
-        _ => Slots::All,
-    };
-    checks::before_import(&mut Link::open(&target)?, &sources, &slots, copying)?;
+    let sources = sources(&source, migration.requires_cluster, copying)?;
+    let is_cluster = sources.iter().any(|(_, slots)| *slots != Slots::All);
+    let mut link = Link::open(&target)?;
+    checks::before_import(&mut link, &sources, copying)?;
+    let begun = Marker::of_snapshot(&source, &mut link);
+    if copying.refuses_conflicts && begun.exists(&mut link)? {
+        let message =
+            format!("an import from {source} was interrupted: this one replaces its keys");
+        print_error(Tool::Import, &message);
+        copying.refuses_conflicts = false;
+    }
+    // Keys that the target had before must stay protected in a repetition. The user may lack the permission for SCAN.
+    let marks_snapshot = copying.refuses_conflicts
+        && !copying.follow
+        && !Slots::All.has_keys(&mut link).unwrap_or(true);
+    drop(link);
     let terminated = Arc::new(AtomicBool::new(false));
     let flags: Vec<_> = sources.iter().map(|_| interrupt_flag()).collect();
     if copying.follow {
@@ -67,7 +77,8 @@ pub(in crate::tools) fn run(
     let behind = AtomicUsize::new(sources.len());
     let shared = Shared {
         running: AtomicUsize::new(sources.len()),
-        has_old_libraries: Mutex::new(migration.is_cluster),
+        has_old_libraries: Mutex::new(is_cluster),
+        marked_source: marks_snapshot.then(|| source.to_string()),
     };
     let copy = |(source, slots): &(Target<'_>, Slots), interrupt| {
         let control = Control {
@@ -104,8 +115,17 @@ pub(in crate::tools) fn run(
     });
     bar.finish_and_clear();
     let is_complete = results.iter().all(|result| matches!(result, Ok(true)));
-    if is_complete && copying.replace && migration.is_cluster {
+    if is_complete && copying.replace && is_cluster {
         marker::remove_all(&mut Link::open(&target)?)?;
+    } else if results.iter().any(|it| it.as_ref().is_err_and(is_conflict)) {
+        // A marker would let a plain repetition overwrite the key, or refuse the option that the error names.
+        let link = &mut Link::open(&target)?;
+        begun.remove(link)?;
+        for (source, _) in &sources {
+            Marker::new(source, link, true).remove(link)?;
+        }
+    } else if results.iter().all(Result::is_ok) {
+        begun.remove(&mut Link::open(&target)?)?;
     }
     let failures = results.into_iter().filter_map(Result::err);
     let codes = failures.map(|failure| failure.report(Tool::Import, options));
@@ -117,26 +137,25 @@ fn open<'o>(source: &Target<'o>) -> Result<Link<'o>, Failure> {
 }
 
 /// The servers to import from, with their slots.
-fn sources(
-    source: Target<'_>,
-    is_cluster: bool,
+fn sources<'o>(
+    source: &Target<'o>,
+    requires_cluster: bool,
     copying: Copying,
-) -> Result<Vec<(Target<'_>, Slots)>, Failure> {
-    if !(is_cluster || copying.follow || copying.replace || copying.verify) {
-        return Ok(vec![(source, Slots::All)]);
+) -> Result<Vec<(Target<'o>, Slots)>, Failure> {
+    if copying.follow || copying.replace || copying.verify {
+        // Fails now, and not after the snapshot, if the user lacks the permission.
+        let report = Status::new(source).report();
+        report.map_err(|error| replication::failure(source, &error))?;
     }
-    // Fails now, and not after the snapshot, if the user lacks the permission.
-    let report = Status::new(&source).report();
-    report.map_err(|error| replication::failure(&source, &error))?;
-    let mut link = open(&source)?;
-    if is_cluster {
-        return masters::all(&source, &mut link);
+    let is_in_cluster =
+        masters::is_in_cluster(source).map_err(|error| replication::failure(source, &error))?;
+    match is_in_cluster {
+        true => masters::all(source, &mut open(source)?),
+        false if requires_cluster => Err(Failure::error(format!(
+            "{source} is not in a cluster: leave out --source-cluster"
+        ))),
+        false => Ok(vec![(source.clone(), Slots::All)]),
     }
-    let slots = masters::slots(&mut link)?;
-    if slots != Slots::All {
-        print_error(Tool::Import, ONE_MASTER);
-    }
-    Ok(vec![(source, slots)])
 }
 
 /// What the imports from the masters of a cluster share.
@@ -145,6 +164,8 @@ struct Shared {
     running: AtomicUsize,
     /// Whether `--replace` has yet to delete the function libraries, before the first master loads its own.
     has_old_libraries: Mutex<bool>,
+    /// The server that the user has named, if a repetition of this import may overwrite its keys.
+    marked_source: Option<String>,
 }
 
 /// The import from one server.
@@ -169,7 +190,7 @@ impl<'o> Migrator<'_, 'o> {
     /// Returns whether nothing was left out.
     fn run(&mut self, target: &Target<'o>, slots: &Slots) -> Result<bool, Failure> {
         let mut link = Link::open(target)?;
-        link.fence()?;
+        self.announce(&mut link)?;
         let marker = Marker::new(self.source, &mut link, self.copying.allows_loss);
         if !self.copying.replace && marker.exists(&mut link)? {
             return Err(marker::unfinished(self.source));
@@ -181,9 +202,6 @@ impl<'o> Migrator<'_, 'o> {
             applier.extra_keys = ExtraKeys::scan(&mut applier.writer.link, slots)?;
         }
         if self.copying.follow {
-            // Notes the replicas, because one may be promoted during the snapshot.
-            let report = self.status.report();
-            report.map_err(|error| replication::failure(self.source, &error))?;
             applier.modules = Modules::of(self.source, slots)?;
             if let Some(text) = applier.modules.warning(self.source) {
                 self.bar.suspend(|| print_warning(&text));
@@ -197,8 +215,11 @@ impl<'o> Migrator<'_, 'o> {
         self.bar.set_message("setting the expiry of keys");
         let restored = applier
             .expiries
-            .restore(self.source, &mut applier.writer.link, slots);
-        copied.map_err(|failure| failure.followed_by(START_AGAIN))?;
+            .restore(Some(self.source), &mut applier.writer.link, slots);
+        copied.map_err(|failure| match is_conflict(&failure) {
+            true => failure.followed_by("The import is incomplete."),
+            false => failure.followed_by(START_AGAIN),
+        })?;
         restored?;
         let checked = applier.check_target();
         let checked = checked.and_then(|()| applier.losses.finish(&mut applier.writer.link));
@@ -215,6 +236,21 @@ impl<'o> Migrator<'_, 'o> {
             is_complete &= verifier.finish()?;
         }
         Ok(is_complete)
+    }
+
+    /// Names the connection to the target. Fails if another import has begun to follow the source at the same time.
+    fn announce(&mut self, target: &mut Link<'o>) -> Result<(), Failure> {
+        if !self.copying.follow {
+            return target.fence();
+        }
+        // This also notes the replicas, because one may be promoted during the snapshot.
+        let report = self.status.report();
+        let report = report.map_err(|error| replication::failure(self.source, &error))?;
+        let Some(id) = report.id else {
+            return target.fence();
+        };
+        target.fence_with_suffix(&followers::name_suffix(&id))?;
+        followers::require_no_other(target, self.source, &id, 1)
     }
 
     fn leave(&mut self) {
@@ -331,6 +367,10 @@ impl<'o> Migrator<'_, 'o> {
         }
         if self.copying.follow {
             applier.marker.set(&mut applier.writer.link)?;
+        }
+        if let Some(source) = &self.shared.marked_source {
+            let link = &mut applier.writer.link;
+            Marker::of_snapshot(source, link).set_for_a_day(link)?;
         }
         let read = self.read_snapshot(rdb, applier);
         let read = read.and_then(|db| Ok(applier.writer.flush().map(|()| db)?));

@@ -7,11 +7,11 @@
 //!   Redis Cluster.
 //! - `checks`: refuses such an import if it would destroy data, or could not become exact.
 //! - `follow`: receives the writes of such a server; `apply` executes them, after `rewrite` has adapted them.
-//! - `modules`: decides which commands of modules have the same effect in the target.
+//! - `modules`: decides which commands of modules have the same effect in the target; `foreign`: those that it lacks.
 //! - `repair`: copies the keys of the others, and of writes whose outcome is unknown; `fetch` reads them.
 //! - `expiries`: postpones the expiry of keys meanwhile.
 //! - `extra_keys`: protects the keys that only the target has.
-//! - `marker`: detects the remains of an interrupted import.
+//! - `marker`: detects the remains of an interrupted import; `followers`: the imports that still run.
 
 mod apply;
 mod catalog;
@@ -20,8 +20,10 @@ mod expiries;
 mod extra_keys;
 mod fetch;
 mod follow;
+pub(super) mod followers;
+mod foreign;
 pub(super) mod importer;
-mod marker;
+pub(super) mod marker;
 mod masters;
 pub(super) mod migrate;
 mod modules;

@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::fetch::Fetched;
+use super::foreign;
 use crate::command::resolve;
 use crate::compact::CollectMap;
 use crate::tools::transfer::reader::{BATCH_KEYS, Name, Stored};
@@ -59,7 +60,8 @@ pub(super) struct Repair {
 /// The keys that a command reads or writes; none if the command is unknown.
 pub(super) fn keys_of(db: u8, args: Args<'_>) -> Vec<Name> {
     let Some(spec) = resolve::command(args) else {
-        return Vec::new();
+        let keys = foreign::keys(args).into_iter().flat_map(Args::iter);
+        return keys.map(|key| (db, key.to_vec())).collect();
     };
     let positions = spec.keys.positions(args);
     let mut keys: Vec<Name> = positions.map(|at| (db, args.at(at).to_vec())).collect();

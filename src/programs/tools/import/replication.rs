@@ -98,8 +98,8 @@ impl<'o> Replication<'o> {
         // Port 0: no server can be reached at this address.
         let port = ["REPLCONF", "listening-port", "0"].as_slice();
         let abilities = ["REPLCONF", "capa", "eof", "capa", "psync2"].as_slice();
-        // Valkey sends hash fields that expire only to a replica of version 9.
-        let version = ["REPLCONF", "version", "9.1.0"].as_slice();
+        // Valkey sends no snapshot to a replica whose version lacks one of its types.
+        let version = ["REPLCONF", "version", "9.2.0"].as_slice();
         for words in [["PING"].as_slice(), port, abilities, version] {
             let reply = connection.call_words(words)?;
             // Servers do not know all of REPLCONF, which they do not need.
@@ -469,8 +469,8 @@ impl<'o> Status<'o> {
 
 /// The position of a source in its stream of commands, from `INFO`.
 pub(super) struct Report {
-    /// `None` before Redis 4.0.
-    id: Option<String>,
+    /// The id of its stream of commands; `None` before Redis 4.0.
+    pub(super) id: Option<String>,
     /// The offset of its last write; `None` if it is a replica that has lost its master.
     offset: Option<u64>,
     /// It is a master that accepts no more writes, and exits when its replicas have all of them.

@@ -98,6 +98,9 @@ pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Vec<OwnedA
         b"hpexpireat" => expire_fields(args, Form::UNIX_MILLISECONDS, expiries),
         b"hsetex" | b"hgetex" => with_field_expiry(args, expiries),
         b"restore" => restore(args, expiries),
+        // The bitmaps of Redis 8.12 are strings in the target.
+        b"bitconvert" => return Vec::new(),
+        b"bitroarop" => Some(with_word(args, 0, b"BITOP")),
         b"xadd" | b"xtrim" => return stream_commands(args),
         // Each master of a cluster sends the same library, and the command may be repeated.
         b"function" if is(args, 1, "LOAD") && args.len() == 3 => {
@@ -337,6 +340,8 @@ mod tests {
             ("XADD s IDMP p 1 * a b", ""),
             ("XADD s IDMPAUTO p MAXLEN ~ 5 * a b", ""),
             ("XTRIM s MAXLEN = 0 LIMIT 500", "XTRIM s MAXLEN = 0"),
+            ("BITCONVERT k", ""),
+            ("BITROAROP XOR a b c", "BITOP XOR a b c"),
             ("FUNCTION LOAD code", "FUNCTION LOAD REPLACE code"),
         ] {
             let words = |line: &str| {

@@ -160,6 +160,24 @@ impl Source {
         bar: &ProgressBar,
         handle: Handler<'_>,
     ) -> Result<(), Failure> {
+        self.read_for("copying", bar, handle)
+    }
+
+    /// As [`Source::read`], before the copy.
+    pub(in crate::tools) fn examine(
+        &self,
+        bar: &ProgressBar,
+        handle: Handler<'_>,
+    ) -> Result<(), Failure> {
+        self.read_for("examining", bar, handle)
+    }
+
+    fn read_for(
+        &self,
+        task: &'static str,
+        bar: &ProgressBar,
+        handle: Handler<'_>,
+    ) -> Result<(), Failure> {
         let mut codes = self.catalog.libraries.values();
         codes.try_for_each(|code| handle(Event::Library(code.to_vec())))?;
         let mut handle = |mut event| {
@@ -181,7 +199,7 @@ impl Source {
                 event => handle(event),
             }
         };
-        self.pass("copying", bar, &mut handle).map(drop)
+        self.pass(task, bar, &mut handle).map(drop)
     }
 
     /// Reads the source once. Returns the time of the last write, 0 if it is unknown, and the catalog of a backup.

@@ -76,18 +76,19 @@ Examples:
 
 const IMPORT_USAGE: &str = "\
 Usage: marline import [options] [HOST:PORT] SOURCE
+       marline import --finish [options] [HOST:PORT]
 
 Writes the keys of SOURCE into a running node or cluster, with their expiry. SOURCE is a backup, the
 data directory of a node that is not running, a dump of Redis or Valkey (dump.rdb), or a running server
 of these: redis://HOST:PORT, or with TLS rediss://HOST:PORT.";
 
 const IMPORT_NOTES: &str = "
-Files are verified completely before anything is sent. Existing keys are overwritten unless --no-overwrite
-is given. Expired keys are left out. The tool continues after a change of leaders; if it was
-interrupted, run it again. The number of shards does not matter.
+Files are verified completely before anything is sent. If a key exists with another value, the import
+fails: --overwrite replaces that value, and --no-overwrite keeps it. Expired keys are left out. The tool
+continues after a change of leaders; if it was interrupted, run it again.
 
 JSON documents, filters, sketches, search indexes and their aliases are imported, too. Arrays, vector
-sets, values of other modules and indexes that cannot be created are skipped and counted, and the exit
+sets, values of other modules and indexes that cannot be created are named and skipped, and the exit
 code is then 1.
 
 From a running server, the tool imports a snapshot of all databases, as a replica does. With --follow it
@@ -95,7 +96,7 @@ then applies every write of the server, and reports how far it is behind, until 
 shuts down. Ctrl-C first waits for the writes before it. So an application moves without losing a write:
 stop it, press Ctrl-C, wait for the end of the import, and start it with the new address.
 
---source-cluster imports every master of a Redis Cluster; without it, only the slots of the named node.
+If the server is in a Redis Cluster, all masters are imported.
 --replace deletes the keys and function libraries of the target when the snapshot arrives. With it, --follow
 also starts again by itself if the server no longer has the writes after a lost connection. --verify
 compares all keys at the end; the source must have no writes meanwhile.

@@ -135,7 +135,12 @@ impl<'o> Link<'o> {
     /// Prevents commands of a lost connection from being executed after those of the next one: the server may not have
     /// read them yet. A single server needs the permission for `CLIENT`; without it, only a pause does that.
     pub(in crate::tools) fn fence(&mut self) -> Result<(), Failure> {
-        let name = format!("{COPY_PREFIX}{:016x}", fastrand::u64(..));
+        self.fence_with_suffix("")
+    }
+
+    /// As [`Link::fence`], with the end of the name that its connections have.
+    pub(in crate::tools) fn fence_with_suffix(&mut self, suffix: &str) -> Result<(), Failure> {
+        let name = format!("{COPY_PREFIX}{:016x}{suffix}", fastrand::u64(..));
         self.name = Some(name.clone());
         self.call(0, &[b"CLIENT", b"SETNAME", name.as_bytes()])?;
         self.number_connections();

@@ -7,11 +7,14 @@
 //! - `slots`: the hash slots of one master of a Redis Cluster.
 //! - `guards`: checks before the first write; `losses`: detects keys that the target loses afterwards.
 //! - `data_id`, `replicas`: detect that a server has started again without its data, or was replaced by a replica.
-//! - `verify`: compares two servers.
+//! - `verify`: compares two servers, by the `elements` that commands return.
+//! - `conflicts`: finds the values that an import would overwrite.
 //!
 //! Memory is bounded by a batch of keys and by the largest value, not by the number of keys.
 
+pub(super) mod conflicts;
 pub(super) mod data_id;
+mod elements;
 pub(super) mod guards;
 pub(super) mod indexes;
 pub(super) mod late_writes;

@@ -33,21 +33,21 @@ pub(super) fn cursor_and_strings(reply: Reply) -> Option<(Vec<u8>, Vec<Vec<u8>>)
     Some((string(cursor)?, strings(found)?))
 }
 
-fn array(reply: Reply) -> Option<Vec<Reply>> {
+pub(super) fn array(reply: Reply) -> Option<Vec<Reply>> {
     match reply {
         Reply::Array(elements) => Some(elements),
         _ => None,
     }
 }
 
-fn string(reply: Reply) -> Option<Vec<u8>> {
+pub(super) fn string(reply: Reply) -> Option<Vec<u8>> {
     match reply {
         Reply::Bulk(text) => Some(text),
         _ => None,
     }
 }
 
-fn strings(reply: Reply) -> Option<Vec<Vec<u8>>> {
+pub(super) fn strings(reply: Reply) -> Option<Vec<Vec<u8>>> {
     array(reply)?.into_iter().map(string).collect()
 }
 
@@ -63,6 +63,12 @@ fn id(reply: &Reply) -> Option<Id> {
     Some((ms.parse().ok()?, number.parse().ok()?))
 }
 
+/// An element of a reply to `XRANGE`.
+pub(super) fn stream_entry(reply: Reply) -> Option<(Id, OwnedArgs)> {
+    let [first, fields] = array(reply)?.try_into().ok()?;
+    Some((id(&first)?, joined(&strings(fields)?)))
+}
+
 /// A field in a reply to `XINFO`.
 fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
     let Reply::Array(words) = reply else {
@@ -74,7 +80,7 @@ fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
         .map(|pair| &pair[1])
 }
 
-fn joined<'w>(words: impl IntoIterator<Item = &'w Vec<u8>>) -> OwnedArgs {
+pub(super) fn joined<'w>(words: impl IntoIterator<Item = &'w Vec<u8>>) -> OwnedArgs {
     let mut all = OwnedArgs::default();
     words.into_iter().for_each(|word| all.push(word));
     all
@@ -138,10 +144,12 @@ impl Pages<'_, '_> {
                 Some(value) => value,
                 None => Value::Stream(Box::new(self.stream()?)),
             },
-            // No command that all module types have reads a part of a value.
-            name if ModuleType::exists(name) => self.call("DUMP", &[], |reply| {
-                read_payload_with(&string(reply)?, ModuleType::exists).ok()
-            })?,
+            // No command that all these types have reads a part of a value.
+            name if ModuleType::exists(name) || name == "bitmap" => {
+                self.call("DUMP", &[], |reply| {
+                    read_payload_with(&string(reply)?, ModuleType::exists).ok()
+                })?
+            }
             _ => Value::Other(kind.into()),
         })
     }
@@ -238,15 +246,11 @@ impl Pages<'_, '_> {
 
     fn stream(&mut self) -> Result<Stream, Stop> {
         let (mut entries, count) = (Vec::<(Id, OwnedArgs)>::new(), PAGE_ELEMENTS.to_string());
-        let entry = |reply| {
-            let [first, fields] = array(reply)?.try_into().ok()?;
-            Some((id(&first)?, joined(&strings(fields)?)))
-        };
         loop {
             let start = after(entries.last().map(|(id, _)| *id));
             let args = [start.as_bytes(), b"+", b"COUNT", count.as_bytes()];
             let page: Vec<_> = self.call("XRANGE", &args, |page| {
-                array(page)?.into_iter().map(entry).collect()
+                array(page)?.into_iter().map(stream_entry).collect()
             })?;
             let is_last = page.len() < PAGE_ELEMENTS;
             entries.extend(page);

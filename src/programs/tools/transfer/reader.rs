@@ -1,7 +1,7 @@
 //! Lists the keys of a server with `SCAN`, and reads their values with `DUMP`.
 
 use super::link::{Batch, Link};
-use super::pages;
+use super::{elements, pages};
 use crate::command::modules::ModuleType;
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
@@ -122,6 +122,24 @@ pub(in crate::tools) fn read(
     keys: &[Name],
     handle: Handler<'_>,
 ) -> Result<(), Failure> {
+    read_from(Origin::Payloads, link, keys, handle)
+}
+
+/// Where the elements of values come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Payloads,
+    /// The [commands of applications](elements), which takes twice as long.
+    Commands,
+}
+
+/// As [`read`], with the origin of the elements.
+pub(super) fn read_from(
+    origin: Origin,
+    link: &mut Link<'_>,
+    keys: &[Name],
+    handle: Handler<'_>,
+) -> Result<(), Failure> {
     for keys in keys.chunks(BATCH_KEYS) {
         let sizes = for_each_key(link, "MEMORY USAGE", keys)?;
         let size = |at: usize| match sizes.get(at) {
@@ -137,10 +155,14 @@ pub(in crate::tools) fn read(
             let keys = &keys[begin..end];
             let values = match bytes > BATCH_BYTES {
                 true => vec![pages::read(link, keys[0].0, &keys[0].1)?],
-                false => for_each_key(link, "DUMP", keys)?
-                    .into_iter()
-                    .map(dumped)
-                    .collect(),
+                false => {
+                    let payloads = for_each_key(link, "DUMP", keys)?;
+                    let mut values = Vec::from_iter(payloads.into_iter().map(dumped));
+                    if origin == Origin::Commands {
+                        elements::read_again(link, keys, &mut values)?;
+                    }
+                    values
+                }
             };
             let times = match link.has_relative_times {
                 true => estimated_times(link, keys)?,

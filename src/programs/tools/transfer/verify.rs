@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use indicatif::ProgressBar;
 
 use super::link::Link;
-use super::reader::{self, Name, Scan, Stored};
+use super::reader::{self, Name, Origin, Scan, Stored};
 use super::slots::Slots;
 use crate::command::modules::{tdigest, topk};
 use crate::compact::CompactSort;
@@ -25,7 +25,7 @@ use crate::wire::rdb::value::{Id, Part, Stream, Value};
 use crate::wire::request::OwnedArgs;
 
 /// Allows for the time between two reads, and for the clocks of the servers.
-const EXPIRY_MARGIN_MS: i64 = 1000;
+pub(super) const EXPIRY_MARGIN_MS: i64 = 1000;
 
 /// Compares keys with a target.
 pub(in crate::tools) struct Verifier<'v, 'o> {
@@ -71,7 +71,7 @@ impl<'v, 'o> Verifier<'v, 'o> {
         let mut scan = Scan::default();
         while let Some(keys) = slots.next_keys(&mut scan, source)? {
             proceed()?;
-            reader::read(source, &keys, &mut |keys, values| {
+            reader::read_from(Origin::Commands, source, &keys, &mut |keys, values| {
                 self.compare(keys, &values)
             })?;
             self.bar
@@ -119,7 +119,7 @@ impl<'v, 'o> Verifier<'v, 'o> {
     ) -> Result<(), Failure> {
         let (bar, differences, mut expected) = (&self.bar, &mut self.differences, expected.iter());
         self.keys += keys.len() as u64;
-        reader::read(self.target, keys, &mut |keys, found| {
+        reader::read_from(Origin::Commands, self.target, keys, &mut |keys, found| {
             let now_ms = unix_ms() + EXPIRY_MARGIN_MS;
             for (((db, key), found), expected) in keys.iter().zip(&found).zip(expected.by_ref()) {
                 if let Some(text) = difference(
@@ -149,7 +149,7 @@ impl<'v, 'o> Verifier<'v, 'o> {
 }
 
 /// How two states of a key differ at this time.
-fn difference(
+pub(super) fn difference(
     source: Option<&Stored>,
     target: Option<&Stored>,
     now_ms: i64,

@@ -8,17 +8,19 @@
 //!
 //! These commands can be repeated. So they are sent again if a leader has changed or the connection was lost, and a
 //! copy that was interrupted can be started again. A batch must not have the same key with two values.
+//!
+//! If [conflicts] are refused, each key is first written only if it is absent. Those that exist are compared, so a
+//! client that writes meanwhile loses no value either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::indexes;
 use super::link::{Batch, Link, info_field};
-use super::losses;
 use super::parts::{self, Existing};
 use super::reader::{self, Name, Stored};
+use super::{conflicts, indexes, losses};
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
 use crate::tools::options::Copying;
@@ -38,6 +40,7 @@ const SMALL_BYTES: usize = 256 * 1024;
 const WHOLE_BYTES_MAX: usize = 32 << 20;
 /// Age at which a batch is sent although it is not full, because the source is slow.
 const BATCH_AGE_MAX: Duration = Duration::from_millis(200);
+const LIBRARY_LABEL: &[u8] = b"library of functions";
 /// Existing keys that are named.
 const NAMED_KEYS_MAX: u64 = 20;
 /// The warning about a target that is older than Redis 8.8, or is Valkey.
@@ -55,15 +58,27 @@ pub(in crate::tools) enum Memory {
     Unlimited,
 }
 
+/// How far the write of a key has got.
+enum Written {
+    /// The target lacks its type.
+    Skipped,
+    /// Its command is the last one of the batch.
+    Queued,
+    /// It was written in parts, with this result.
+    Answered(Reply),
+}
+
 /// Writes keys into the target.
 pub(in crate::tools) struct Writer<'o> {
     pub(in crate::tools) link: Link<'o>,
     pub(in crate::tools) tally: Tally,
     pub(in crate::tools) bar: ProgressBar,
-    copying: Copying,
+    pub(in crate::tools) copying: Copying,
     /// Commands that are not sent yet, and what their errors name.
     batch: Batch,
     labels: Vec<Vec<u8>>,
+    /// The keys among them that may be in conflict with existing ones, by the position of their commands.
+    tentative: BTreeMap<usize, (Name, Stored)>,
     /// When the first of them was added.
     begun: Option<Instant>,
     /// Properties of the target, once they were needed.
@@ -85,6 +100,7 @@ impl<'o> Writer<'o> {
             copying,
             batch: Batch::default(),
             labels: Vec::new(),
+            tentative: BTreeMap::new(),
             begun: None,
             dialect: None,
             whole_bytes_max: None,
@@ -102,14 +118,25 @@ impl<'o> Writer<'o> {
             }
             Event::Index(index) => return self.define(&index).map(drop),
             Event::UnknownIndexes(what) => self.lose(what),
+            Event::Protection => self.lose("the protection of keys from eviction".to_owned()),
+            Event::Library(code) if self.copying.refuses_conflicts => {
+                let reply = self.link.call(0, &[b"FUNCTION", b"LOAD", &code])?;
+                if is_existing(&reply) {
+                    conflicts::check_library(&mut self.link, &code)?;
+                    self.tally.written += 1;
+                } else {
+                    self.count(LIBRARY_LABEL, &reply);
+                }
+            }
             Event::Library(code) => {
                 let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
                 words.extend((!self.copying.keep_existing).then_some(b"REPLACE".as_slice()));
                 words.push(&code);
-                return self.add(0, &words, b"library of functions");
+                return self.add(0, &words, LIBRARY_LABEL);
             }
-            Event::Key(Key { db, .. }) if db >= DATABASES.into() => {
-                self.tally.skip(format!("key of database {db}"));
+            Event::Key(Key { db, name, .. }) if db >= DATABASES.into() => {
+                let kind = format!("key of database {db}");
+                self.tally.skip_key(&self.bar, &name, &kind);
             }
             // Old versions of Redis have left such keys, and later ones do not load them.
             Event::Key(key) if key.value.is_empty_collection() => {}
@@ -117,7 +144,38 @@ impl<'o> Writer<'o> {
                 self.tally.expired += 1;
             }
             Event::Key(key) => {
-                return self.write(key.db as u8, &key.name, &key.value, key.expires_ms);
+                let name = (key.db as u8, key.name);
+                let (value, expires_ms) = (key.value, key.expires_ms);
+                let stored = Stored { value, expires_ms };
+                return match self.copying.refuses_conflicts {
+                    true => self.write_tentatively(name, stored),
+                    false => self.write(&name, &stored),
+                };
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a key unless it exists. If it does, it is compared when its reply has arrived.
+    fn write_tentatively(&mut self, name: Name, stored: Stored) -> Result<(), Failure> {
+        let position = self.labels.len();
+        match self.begin_write(&name, &stored, Existing::Keep)? {
+            Written::Skipped => {}
+            Written::Queued => _ = self.tentative.insert(position, (name, stored)),
+            Written::Answered(reply) if is_existing(&reply) => self.compare(&[(name, stored)])?,
+            Written::Answered(reply) => self.count(&name.1, &reply),
+        }
+        self.flush_if_due()
+    }
+
+    /// Fails unless the target has these existing keys with the same values.
+    fn compare(&mut self, keys: &[(Name, Stored)]) -> Result<(), Failure> {
+        let found = conflicts::check_keys(&mut self.link, keys)?;
+        for ((name, stored), exists) in keys.iter().zip(found) {
+            // An import that follows its source must postpone their expiry.
+            match exists && !self.copying.follow {
+                true => self.tally.written += 1,
+                false => self.write(name, stored)?,
             }
         }
         Ok(())
@@ -246,12 +304,12 @@ impl<'o> Writer<'o> {
     /// Gives a key this value, or deletes it.
     pub(in crate::tools) fn mirror(
         &mut self,
-        (db, key): &Name,
+        name: &Name,
         stored: Option<&Stored>,
     ) -> Result<(), Failure> {
         match stored.filter(|stored| !stored.value.is_empty_collection()) {
-            Some(stored) => self.write(*db, key, &stored.value, stored.expires_ms),
-            None => self.add(*db, &[b"UNLINK", key], key),
+            Some(stored) => self.write(name, stored),
+            None => self.add(name.0, &[b"UNLINK", &name.1], &name.1),
         }
     }
 
@@ -270,6 +328,11 @@ impl<'o> Writer<'o> {
         if largest > SMALL_BYTES && largest > self.whole_bytes_max()? {
             return Ok(Err("a value is too large for a transaction".to_owned()));
         }
+        for stored in keys.values().flatten() {
+            if self.needs_entries(&stored.value)? {
+                return Ok(Err("a stream has to be written entry by entry".to_owned()));
+            }
+        }
         self.flush()?;
         self.together = Some(memory);
         keys.iter()
@@ -282,54 +345,76 @@ impl<'o> Writer<'o> {
             .map_err(|error| error.message(self.link.target())))
     }
 
-    fn write(
+    fn write(&mut self, name: &Name, stored: &Stored) -> Result<(), Failure> {
+        let existing = match stored.value {
+            Value::Stream(_)
+                if self.copying.undoes_flush && self.is_unused_stream(name.0, &name.1)? =>
+            {
+                Existing::KeepUsed
+            }
+            _ if self.copying.keep_existing => Existing::Keep,
+            _ => Existing::Replace,
+        };
+        if let Written::Answered(reply) = self.begin_write(name, stored, existing)? {
+            self.count(&name.1, &reply);
+        }
+        self.flush_if_due()
+    }
+
+    /// Adds the command for a key to the batch, or writes that key in parts.
+    fn begin_write(
         &mut self,
-        db: u8,
-        key: &[u8],
-        value: &Value,
-        expires_ms: Option<i64>,
-    ) -> Result<(), Failure> {
+        (db, key): &Name,
+        Stored { value, expires_ms }: &Stored,
+        existing: Existing,
+    ) -> Result<Written, Failure> {
         let time = expires_ms.map(|at| at.to_string());
         let time = time.as_ref().map(String::as_bytes);
+        let replaces = existing == Existing::Replace;
         let dialect = match value {
-            Value::Other(name) => {
-                self.tally.skip(name.to_string());
-                return Ok(());
+            Value::Other(kind) => {
+                self.tally.skip_key(&self.bar, key, kind);
+                return Ok(Written::Skipped);
             }
             Value::String(value) => {
                 let mut words = vec![b"SET".as_slice(), key, value];
                 words.extend(time.into_iter().flat_map(|at| [b"PXAT", at]));
-                words.extend(self.copying.keep_existing.then_some(b"NX".as_slice()));
-                return self.add(db, &words, key);
+                words.extend((!replaces).then_some(b"NX".as_slice()));
+                self.queue(*db, &words, key);
+                return Ok(Written::Queued);
             }
             Value::ExpiringHash(..) => self.dialect()?,
             Value::Stream(stream) if stream.needs_redis_8_8() => self.dialect_of_streams()?,
             Value::Stream(stream) if stream.has_two_times() => self.dialect()?,
+            _ if value.has_disputed_length() => self.dialect()?,
             _ => Dialect::Redis,
         };
         if value.has_foreign_suggestions() && self.dialect()? != Dialect::Marline {
             self.lose(format!("some suggestions of \"{}\"", key.escape_ascii()));
         }
         let bytes = value.bytes();
-        let existing = match value {
-            Value::Stream(_) if self.copying.undoes_flush && self.is_unused_stream(db, key)? => {
-                Existing::KeepUsed
-            }
-            _ if self.copying.keep_existing => Existing::Keep,
-            _ => Existing::Replace,
-        };
         let has_parts = !matches!(value, Value::Module(_));
-        if existing == Existing::KeepUsed
-            || has_parts && bytes > SMALL_BYTES && bytes > self.whole_bytes_max()?
-        {
-            let reply = parts::write(&mut self.link, (db, key), (value, dialect), time, existing)?;
-            self.count(key, &reply);
-            return Ok(());
+        let is_large = has_parts && bytes > SMALL_BYTES && bytes > self.whole_bytes_max()?;
+        if existing == Existing::KeepUsed || is_large || self.needs_entries(value)? {
+            let reply = parts::write(&mut self.link, (*db, key), (value, dialect), time, existing)?;
+            return Ok(Written::Answered(reply));
         }
         let payload = payload_in(value, dialect);
-        let mut words = vec![b"RESTORE", key, time.unwrap_or(b"0"), &payload, b"ABSTTL"];
-        words.extend((!self.copying.keep_existing).then_some(b"REPLACE".as_slice()));
-        self.add(db, &words, key)
+        let mut words = vec![
+            b"RESTORE".as_slice(),
+            key,
+            time.unwrap_or(b"0"),
+            &payload,
+            b"ABSTTL",
+        ];
+        words.extend(replaces.then_some(b"REPLACE".as_slice()));
+        self.queue(*db, &words, key);
+        Ok(Written::Queued)
+    }
+
+    /// Whether the target might misread the payload of a stream, so that only `XADD` is safe.
+    fn needs_entries(&mut self, value: &Value) -> Result<bool, Failure> {
+        Ok(value.has_disputed_length() && self.dialect()? != Dialect::Marline)
     }
 
     /// Whether the target has this stream, and has never added an entry to it.
@@ -404,8 +489,13 @@ impl<'o> Writer<'o> {
         Ok(*self.whole_bytes_max.insert(bytes))
     }
 
-    /// Adds a command to the batch. `label`: what errors name.
+    /// Adds a command to the batch, which may then be sent. `label`: what errors name.
     fn add(&mut self, db: u8, words: &[&[u8]], label: &[u8]) -> Result<(), Failure> {
+        self.queue(db, words, label);
+        self.flush_if_due()
+    }
+
+    fn queue(&mut self, db: u8, words: &[&[u8]], label: &[u8]) {
         match *words {
             [name @ (b"SET" | b"RESTORE"), key, ref rest @ ..]
                 if self.together == Some(Memory::Unlimited) =>
@@ -416,8 +506,12 @@ impl<'o> Writer<'o> {
             _ => self.batch.push(db, words),
         }
         self.labels.push(label.to_vec());
-        let age = self.begun.get_or_insert_with(Instant::now).elapsed();
-        match self.together.is_none() && (self.batch.is_full() || age >= BATCH_AGE_MAX) {
+        self.begun.get_or_insert_with(Instant::now);
+    }
+
+    fn flush_if_due(&mut self) -> Result<(), Failure> {
+        let is_old = self.begun.is_some_and(|it| it.elapsed() >= BATCH_AGE_MAX);
+        match self.together.is_none() && (self.batch.is_full() || is_old) {
             true => self.flush(),
             false => Ok(()),
         }
@@ -425,32 +519,40 @@ impl<'o> Writer<'o> {
 
     /// Sends the batch, and receives its replies.
     pub(in crate::tools) fn flush(&mut self) -> Result<(), Failure> {
-        self.begun = None;
-        let labels = std::mem::take(&mut self.labels);
-        let replies = self.link.write(&std::mem::take(&mut self.batch))?;
-        self.count_all(&labels, &replies);
+        // A comparison may add commands.
+        while self.begun.take().is_some() {
+            let labels = std::mem::take(&mut self.labels);
+            let mut tentative = std::mem::take(&mut self.tentative);
+            let replies = self.link.write(&std::mem::take(&mut self.batch))?;
+            let mut existing = Vec::new();
+            for (position, (label, reply)) in labels.iter().zip(&replies).enumerate() {
+                match tentative.remove(&position) {
+                    Some(key) if is_existing(reply) => existing.push(key),
+                    _ => self.count_of_batch(label, reply),
+                }
+            }
+            self.compare(&existing)?;
+        }
         Ok(())
     }
 
     fn count_all(&mut self, labels: &[Vec<u8>], replies: &[Reply]) {
         for (label, reply) in labels.iter().zip(replies) {
-            match reply {
-                // Only UNLINK has such a reply.
-                Reply::Int(count) => self.tally.deleted += count.unsigned_abs(),
-                reply => self.count(label, reply),
-            }
+            self.count_of_batch(label, reply);
+        }
+    }
+
+    fn count_of_batch(&mut self, label: &[u8], reply: &Reply) {
+        match reply {
+            // Only UNLINK has such a reply.
+            Reply::Int(count) => self.tally.deleted += count.unsigned_abs(),
+            reply => self.count(label, reply),
         }
     }
 
     fn count(&mut self, key: &[u8], reply: &Reply) {
-        let exists = |text: &[u8]| {
-            let is_library =
-                text.starts_with(b"ERR Library ") && text.ends_with(b" already exists");
-            is_library || text.starts_with(b"BUSYKEY ")
-        };
         match reply {
-            Reply::Nil => self.count_existing(key),
-            Reply::Error(text) if exists(text) => self.count_existing(key),
+            _ if is_existing(reply) => self.count_existing(key),
             Reply::Error(text) => {
                 let mut label = Vec::new();
                 double_quoted(key, &mut label);
@@ -469,6 +571,15 @@ impl<'o> Writer<'o> {
             (self.bar).suspend(|| print_report(&format!("kept the later value of {label}\n")));
         }
     }
+}
+
+/// Whether a key or library was not written because it exists.
+fn is_existing(reply: &Reply) -> bool {
+    let Reply::Error(text) = reply else {
+        return *reply == Reply::Nil;
+    };
+    let is_library = text.starts_with(b"ERR Library ") && text.ends_with(b" already exists");
+    is_library || text.starts_with(b"BUSYKEY ")
 }
 
 /// The number of keys by result.
@@ -494,6 +605,15 @@ pub(in crate::tools) struct Tally {
 impl Tally {
     pub(in crate::tools) fn skip(&mut self, what: String) {
         *self.skipped.entry(what).or_default() += 1;
+    }
+
+    /// Names and counts a key whose kind of value the target lacks.
+    pub(in crate::tools) fn skip_key(&mut self, bar: &ProgressBar, key: &[u8], kind: &str) {
+        let mut line = Vec::new();
+        double_quoted(key, &mut line);
+        line.extend(format!(": left out: {kind}").bytes());
+        bar.suspend(|| print_error_line(&line));
+        self.skip(kind.to_owned());
     }
 
     /// Whether nothing was left out.

@@ -8,6 +8,7 @@ use crc::{Digest, Table};
 
 use super::input::CRC64;
 use super::output::{length, string};
+use super::packed::TrailingLength;
 use super::value::{Id, Stream, Value};
 use super::write::{Dialect, encoded, stream_kind};
 use super::{Key, LIBRARY, read, stream};
@@ -20,6 +21,7 @@ const EXPIRY_MS: u8 = 252;
 /// Encodes a dump piece by piece.
 pub struct Encoder {
     dialect: Dialect,
+    form: TrailingLength,
     /// Bytes that were not taken yet.
     out: Vec<u8>,
     /// Of the bytes that were taken.
@@ -48,15 +50,26 @@ impl Encoder {
         };
         Encoder {
             dialect,
+            form: TrailingLength::Padded,
             out: header.to_vec(),
             digest: CRC64.digest(),
             db: None,
         }
     }
 
+    /// Begins a dump of Redis 8.8, for values with a [disputed length](Value::has_disputed_length). All later releases
+    /// read these correctly, and earlier ones refuse the file.
+    pub fn for_disputed_lengths() -> Encoder {
+        Encoder {
+            form: TrailingLength::Short,
+            out: b"REDIS0014".to_vec(),
+            ..Encoder::new(Dialect::Redis)
+        }
+    }
+
     /// Adds a key, unless its value was skipped. The databases may be in any order.
     pub fn key(&mut self, key: &Key) {
-        let value = encoded(&key.value, self.dialect);
+        let value = encoded(&key.value, self.dialect, self.form);
         let Some((&kind, value)) = value.split_first() else {
             return;
         };
@@ -118,7 +131,7 @@ impl Encoder {
         entries.push((id, fields));
         open.left -= 1;
         if entries.len() == open.node_entries || open.left == 0 {
-            stream::write_node(entries, &mut self.out);
+            stream::write_node(entries, self.form, &mut self.out);
             entries.clear();
         }
         if open.left == 0 {

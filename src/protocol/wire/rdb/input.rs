@@ -1,5 +1,6 @@
 //! Reads the primitives of a dump: bytes, lengths and strings. Computes the checksum of all bytes.
 
+use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
@@ -41,6 +42,8 @@ pub(super) struct Input<R> {
     begin: u64,
     /// Whether the values of the module type with a name are read instead of skipped.
     pub(super) is_module_wanted: fn(&str) -> bool,
+    /// The field names of the [templates](super::template) that were read, by their ids.
+    pub(super) templates: BTreeMap<u64, OwnedArgs>,
 }
 
 impl<R: Read> Input<R> {
@@ -53,6 +56,7 @@ impl<R: Read> Input<R> {
             digest: CRC64.digest(),
             begin: 0,
             is_module_wanted: |_| false,
+            templates: BTreeMap::new(),
         }
     }
 

@@ -21,6 +21,11 @@ const ZIPLIST_HEADER_BYTES: usize = 10;
 /// Precedes a length that does not fit into one byte.
 const LONG: u8 = 0xfe;
 
+/// The encoding and the length before a string of 4 KiB or more in a listpack.
+const LONG_STRING_HEADER_BYTES: usize = 5;
+/// The largest sizes that two, three and four groups of seven bits hold.
+const DISPUTED_ENTRY_BYTES: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
+
 /// Appends the elements of a packed collection to a list. `None`: the bytes are invalid.
 pub(super) type Unpack = fn(&[u8], &mut OwnedArgs) -> Option<()>;
 
@@ -51,15 +56,32 @@ fn push_integer(value: i64, out: &mut OwnedArgs) {
     out.push(value.to_string().as_bytes());
 }
 
-/// Bytes of the length that follows an entry of `count` bytes.
-fn back_length_bytes(count: usize) -> usize {
-    match count {
-        0..=127 => 1,
-        128..=16_382 => 2,
-        16_383..=2_097_150 => 3,
-        2_097_151..=268_435_454 => 4,
-        _ => 5,
+/// The form of the length that follows an entry of a listpack, in groups of seven bits. Servers disagree on it for
+/// three [sizes](is_disputed), and each misreads the entries after the other form.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TrailingLength {
+    /// With a first group of zeros, as in most releases.
+    Padded,
+    /// Without it, as in the first releases of Redis 8.8 and 8.10 and of Valkey 9.1, and in Valkey 8.0.8. Later
+    /// releases of Redis convert it in dumps of version 14 and 15.
+    Short,
+}
+
+impl TrailingLength {
+    /// Its bytes after an entry of `count` bytes.
+    fn bytes(self, count: usize) -> impl ExactSizeIterator<Item = u8> {
+        let is_padded = self == TrailingLength::Padded && DISPUTED_ENTRY_BYTES.contains(&count);
+        let groups = count.ilog2() / 7 + 1 + u32::from(is_padded);
+        (0..groups).rev().map(move |at| {
+            let continues = if at + 1 < groups { 0x80 } else { 0 };
+            (count >> (7 * at)) as u8 & 0x7f | continues
+        })
     }
+}
+
+/// Whether the two forms differ for this string.
+pub(super) fn is_disputed(word: &[u8]) -> bool {
+    DISPUTED_ENTRY_BYTES.contains(&(LONG_STRING_HEADER_BYTES + word.len()))
 }
 
 pub(super) fn listpack(bytes: &[u8], out: &mut OwnedArgs) -> Option<()> {
@@ -100,7 +122,15 @@ pub(super) fn listpack(bytes: &[u8], out: &mut OwnedArgs) -> Option<()> {
             }
         }
         let count = before - rest.len();
-        take(&mut rest, back_length_bytes(count))?;
+        let form = match rest.first()? {
+            0 => TrailingLength::Padded,
+            _ => TrailingLength::Short,
+        };
+        let expected = form.bytes(count);
+        let found = take(&mut rest, expected.len())?;
+        if !found.iter().copied().eq(expected) {
+            return None;
+        }
     }
 }
 
@@ -177,7 +207,7 @@ pub(super) fn zipmap(bytes: &[u8], out: &mut OwnedArgs) -> Option<()> {
 }
 
 /// Words as a listpack. Integers are stored as such, which streams require.
-pub(super) fn to_listpack(words: Args<'_>) -> Vec<u8> {
+pub(super) fn to_listpack(words: Args<'_>, form: TrailingLength) -> Vec<u8> {
     let mut out = vec![0; LISTPACK_HEADER_BYTES];
     for word in words.iter() {
         let before = out.len();
@@ -194,11 +224,7 @@ pub(super) fn to_listpack(words: Args<'_>) -> Vec<u8> {
             }
         }
         let count = out.len() - before;
-        let bytes = back_length_bytes(count);
-        for at in (0..bytes).rev() {
-            let more = if at + 1 < bytes { 0x80 } else { 0 };
-            out.push((count >> (7 * at)) as u8 & 0x7f | more);
-        }
+        out.extend(form.bytes(count));
     }
     out.push(END);
     let count = u16::try_from(words.len()).unwrap_or(u16::MAX);
@@ -224,6 +250,31 @@ mod tests {
         assert_eq!(unpack(function, bytes), Some(expected));
         for end in 0..bytes.len() {
             assert_eq!(unpack(function, &bytes[..end]), None, "{end} bytes");
+        }
+    }
+
+    #[test]
+    fn both_forms_of_a_trailing_length_are_read_and_a_wrong_one_is_not() {
+        let padded = Vec::from_iter(TrailingLength::Padded.bytes(16_383));
+        let short = Vec::from_iter(TrailingLength::Short.bytes(16_383));
+        assert_eq!((padded, short), (vec![0, 0xff, 0xff], vec![0x7f, 0xff]));
+        for boundary in [127, 16_383, 2_097_151] {
+            for len in boundary - 8..boundary + 3 {
+                let long = vec![b'x'; len];
+                let words = OwnedArgs::from_iter([long.as_slice(), b"300"]);
+                let forms = [TrailingLength::Padded, TrailingLength::Short];
+                let [padded, short] = forms.map(|it| to_listpack(words.args(), it));
+                assert_eq!(padded != short, is_disputed(&long), "{len}");
+                for mut bytes in [padded, short] {
+                    let mut found = OwnedArgs::default();
+                    assert!(
+                        listpack(&bytes, &mut found).is_some() && found == words,
+                        "{len}"
+                    );
+                    bytes[LISTPACK_HEADER_BYTES + LONG_STRING_HEADER_BYTES + len] ^= 1;
+                    assert_eq!(listpack(&bytes, &mut found), None, "{len}");
+                }
+            }
         }
     }
 

@@ -2,11 +2,12 @@
 
 use std::io::Read;
 
+use super::bitmap::{self, BITMAP};
 use super::error::RdbError;
 use super::input::Input;
 use super::packed::{self, Unpack};
 use super::value::Value;
-use super::{module, stream};
+use super::{VALKEY_VERSIONS, VERSION_WITH_TEMPLATES, module, stream, template};
 use crate::wire::number::parse_i64;
 use crate::wire::request::OwnedArgs;
 
@@ -22,6 +23,11 @@ pub(super) const VALKEY_HASH: u8 = 22;
 pub(super) const EXPIRING_HASH: u8 = 24;
 /// A sparse array of Redis 8.8.
 const ARRAY: u8 = 28;
+/// A path hash of Valkey 9.2; Redis uses the number for another type.
+const PATH_HASH: u8 = 23;
+/// Sets of Redis 8.12 whose members may expire: as a listpack, and as single members.
+const EXPIRING_SET_PACKED: u8 = 34;
+const EXPIRING_SET: u8 = 35;
 /// The container of an element that is not in a listpack.
 const PLAIN_NODE: u64 = 1;
 const NOT_A_NUMBER: &str = "a score is not a number";
@@ -29,15 +35,19 @@ const NOT_A_NUMBER: &str = "a score is not a number";
 /// Fails if values of this type cannot be read, or the type is unknown.
 pub(super) fn require_known<R: Read>(
     kind: u8,
-    is_valkey: bool,
+    version: u32,
     input: &Input<R>,
 ) -> Result<(), RdbError> {
+    let is_valkey = VALKEY_VERSIONS.contains(&version);
     match kind {
         MODULE_BEFORE_GA => Err(input.error(
             "a module value in the format before Redis 4.0 cannot be skipped, so the rest of the file cannot be read",
         )),
-        0..=5 | 7 | 9..=VALKEY_HASH => Ok(()),
-        23..=ARRAY if !is_valkey => Ok(()),
+        0..=5 | 7 | 9..=PATH_HASH => Ok(()),
+        EXPIRING_HASH..=ARRAY if !is_valkey => Ok(()),
+        // Experimental builds of earlier versions have used the next number for another type.
+        template::INLINE_PACKED..=template::SHARED if !is_valkey && version >= VERSION_WITH_TEMPLATES => Ok(()),
+        BITMAP..=EXPIRING_SET if !is_valkey && version > VERSION_WITH_TEMPLATES => Ok(()),
         _ => Err(input.error(format!("unknown type {kind}"))),
     }
 }
@@ -68,6 +78,16 @@ pub(super) fn read<R: Read>(
         VALKEY_HASH if is_valkey => hash(input, Expiry::After)?,
         VALKEY_HASH => hash(input, Expiry::Before)?,
         EXPIRING_HASH => hash(input, Expiry::BeforeFromEarliest)?,
+        template::INLINE_PACKED..=template::SHARED => template::read(kind, input)?,
+        BITMAP => bitmap::read(input)?,
+        EXPIRING_SET_PACKED | EXPIRING_SET => expiring_set(kind, input)?,
+        PATH_HASH if is_valkey => {
+            for _ in 0..input.length()? {
+                input.skip_string()?;
+                strings(input, 2)?;
+            }
+            Value::Other("path hash".into())
+        }
         ARRAY => {
             skip_array(input)?;
             Value::Other("array".into())
@@ -78,6 +98,31 @@ pub(super) fn read<R: Read>(
             }
             triples(input)?
         }
+    })
+}
+
+/// A set whose members may expire. It is skipped if one does: without that time, the member would stay for ever.
+fn expiring_set<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Value, RdbError> {
+    // The earliest expiry.
+    input.skip(8)?;
+    let mut members = OwnedArgs::default();
+    let mut has_expiry = false;
+    if kind == EXPIRING_SET {
+        for _ in 0..input.length()? {
+            has_expiry |= input.length()? > 0;
+            input.push_string(&mut members)?;
+        }
+    } else {
+        let words = unpacked(input, packed::listpack)?;
+        let mut words = words.args().iter();
+        while let Some(member) = words.next() {
+            has_expiry |= words.next() != Some(b"0");
+            members.push(member);
+        }
+    }
+    Ok(match has_expiry {
+        true => Value::Other("set with expiring members".into()),
+        false => Value::Set(members),
     })
 }
 
@@ -99,7 +144,7 @@ fn skip_array<R: Read>(input: &mut Input<R>) -> Result<(), RdbError> {
 }
 
 /// A number of elements of `width` strings each.
-fn strings<R: Read>(input: &mut Input<R>, width: u64) -> Result<OwnedArgs, RdbError> {
+pub(super) fn strings<R: Read>(input: &mut Input<R>, width: u64) -> Result<OwnedArgs, RdbError> {
     let count = input.length()?;
     // The count may be wrong.
     let expected = (count.min(128) * width) as usize;
@@ -121,7 +166,11 @@ fn unpack<R: Read>(
     unpack(&bytes, out).ok_or_else(|| input.error("a collection is invalid"))
 }
 
-fn unpacked<R: Read>(input: &mut Input<R>, function: Unpack) -> Result<OwnedArgs, RdbError> {
+/// The elements of a packed collection.
+pub(super) fn unpacked<R: Read>(
+    input: &mut Input<R>,
+    function: Unpack,
+) -> Result<OwnedArgs, RdbError> {
     let mut all = OwnedArgs::default();
     unpack(input, function, &mut all)?;
     Ok(all)

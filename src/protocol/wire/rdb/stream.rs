@@ -23,7 +23,7 @@ use std::ops::RangeInclusive;
 use super::error::RdbError;
 use super::input::Input;
 use super::output::{length, string};
-use super::packed::{self, to_listpack};
+use super::packed::{self, TrailingLength, to_listpack};
 use super::value::{Group, Id, Message, Pending, Producers, Stream, Times};
 use crate::wire::number::parse_i64;
 use crate::wire::request::{Args, OwnedArgs};
@@ -282,7 +282,7 @@ fn node(entries: &[(Id, OwnedArgs)]) -> OwnedArgs {
 }
 
 /// Appends a stream in the format `kind`, without the state that this cannot hold.
-pub(super) fn write(kind: u8, stream: &Stream, out: &mut Vec<u8>) {
+pub(super) fn write(kind: u8, stream: &Stream, form: TrailingLength, out: &mut Vec<u8>) {
     let (mut nodes, mut bytes, mut begin) = (Vec::new(), 0, 0);
     for (at, (_, fields)) in stream.entries.iter().enumerate() {
         if at - begin >= NODE_ENTRIES || bytes > NODE_BYTES {
@@ -293,7 +293,7 @@ pub(super) fn write(kind: u8, stream: &Stream, out: &mut Vec<u8>) {
     }
     nodes.extend(Some(&stream.entries[begin..]).filter(|last| !last.is_empty()));
     length(nodes.len() as u64, out);
-    nodes.into_iter().for_each(|it| write_node(it, out));
+    nodes.into_iter().for_each(|it| write_node(it, form, out));
     let first = stream.entries.first().map_or((0, 0), |(id, _)| *id);
     write_state(kind, stream, stream.entries.len(), first, out);
 }
@@ -304,11 +304,11 @@ pub(super) fn entries_per_node(entry_bytes: usize) -> usize {
 }
 
 /// Appends a node with at least one entry.
-pub(super) fn write_node(entries: &[(Id, OwnedArgs)], out: &mut Vec<u8>) {
+pub(super) fn write_node(entries: &[(Id, OwnedArgs)], form: TrailingLength, out: &mut Vec<u8>) {
     let mut first = Vec::new();
     put_raw_id(entries[0].0, &mut first);
     string(&first, out);
-    string(&to_listpack(node(entries).args()), out);
+    string(&to_listpack(node(entries).args(), form), out);
 }
 
 /// Appends what follows the nodes, which have `len` entries from the id `first` on.

@@ -429,8 +429,81 @@ fn the_types_of_redis_8_8_are_read_or_skipped() {
 }
 
 #[test]
-fn versions_1_to_14_are_supported() {
-    for version in 1..=14 {
+fn the_types_of_redis_8_12_are_converted_or_skipped() {
+    let events = read(include_bytes!("../../../../tests/golden/redis-8.12.rdb")).unwrap();
+    let key = |name: &str| {
+        let mut keys = events.iter().filter_map(|event| match event {
+            Event::Key(key) => Some(key),
+            _ => None,
+        });
+        keys.find(|it| it.name == name.as_bytes()).unwrap()
+    };
+    let long = "x".repeat(100);
+    assert_eq!(
+        key("short").value,
+        Value::Hash(words(&["a", "1", "b", "two"]))
+    );
+    assert_eq!(
+        key("long").value,
+        Value::Hash(words(&["a", "1", "b", &long]))
+    );
+    let mut bits = vec![0; 20_001];
+    bits[0] = 0x40;
+    bits[100..10_000].fill(0xff);
+    bits[10_000] = 0xe0;
+    assert_eq!(key("bits").value, Value::String(bits));
+    assert_eq!(
+        key("huge").value,
+        Value::Other("bitmap of more than 512 MiB".into())
+    );
+    for (lasting, expiring, len) in [("few", "few:expiring", 2), ("many", "many:expiring", 200)] {
+        assert!(matches!(&key(lasting).value, Value::Set(it) if it.args().len() == len));
+        assert_eq!(
+            key(expiring).value,
+            Value::Other("set with expiring members".into())
+        );
+    }
+    assert!(events.contains(&Event::Protection));
+    assert_eq!(key("blessed").expires_ms, Some(4_102_444_800_000));
+}
+
+#[test]
+fn payloads_of_redis_8_10_have_their_templates_and_may_lack_the_checksum() {
+    let listpack = |all: &[&str]| {
+        let bytes = packed::to_listpack(words(all).args(), packed::TrailingLength::Padded);
+        [&[bytes.len() as u8][..], &bytes].concat()
+    };
+    let fields = [
+        [&[0][..], &listpack(&["a", "b"])].concat(),
+        b"\x01\x02\x01a\x01b".to_vec(),
+    ];
+    let values = [
+        (29, listpack(&["7", "1", "2"])),
+        (31, b"\x011\x012".to_vec()),
+    ];
+    for fields in &fields {
+        for (kind, values) in &values {
+            let payload = |version| [&[*kind][..], fields, values, &[version, 0], &[0; 8]].concat();
+            assert_eq!(
+                read_payload(&payload(15)),
+                Ok(Value::Hash(words(&["a", "1", "b", "2"])))
+            );
+            assert_eq!(read_payload(&payload(14)), Err(PayloadError::Footer));
+        }
+    }
+}
+
+#[test]
+fn a_path_hash_of_valkey_9_2_is_skipped() {
+    let body = b"\x17\x01p\x02\x02/a\x01\x01f\x01v\x02/b\x01\x01g\x01w\x00\x01k\x01v";
+    let events = read(&of_valkey(&dump(body))).unwrap();
+    assert!(matches!(&events[0], Event::Key(it) if it.value == Value::Other("path hash".into())));
+    assert_eq!(events[1..], [string(0, b"k", None, b"v")]);
+}
+
+#[test]
+fn versions_1_to_17_are_supported() {
+    for version in 1..=17 {
         let mut old = format!("REDIS{version:04}").into_bytes();
         old.extend(b"\x00\x01k\x01v\xff");
         if version >= 5 {
@@ -444,7 +517,7 @@ fn versions_1_to_14_are_supported() {
     }
     for other in [
         "REDIS0000",
-        "REDIS0015",
+        "REDIS0018",
         "REDIS0080",
         "VALKEY011",
         "VALKEY082",

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::packed;
 use crate::wire::request::OwnedArgs;
 
 /// Bytes for each element in addition to its own, at most, in a payload or a request.
@@ -63,6 +64,16 @@ impl Value {
                 if !is_suggestion_of_redis(text.strip_suffix(&[0]).unwrap_or(text), *score))
         };
         matches!(self, Value::Module(it) if it.name == SUGGESTIONS && it.parts.windows(2).any(is_foreign))
+    }
+
+    /// Whether it is a stream with a field or value of 16,378, 2,097,146 or 268,435,450 bytes, for which no payload
+    /// exists that all servers read. They disagree on the length after such an entry of a listpack.
+    pub fn has_disputed_length(&self) -> bool {
+        let Value::Stream(stream) = self else {
+            return false;
+        };
+        let mut words = stream.entries.iter().flat_map(|(_, it)| it.args().iter());
+        words.any(packed::is_disputed)
     }
 
     /// The approximate size of its payload.

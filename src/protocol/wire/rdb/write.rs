@@ -4,8 +4,10 @@
 use super::error::RdbError;
 use super::input::{Input, crc64};
 use super::output::{length, string};
+use super::packed::TrailingLength;
 use super::value::{Stream, Value};
-use super::{LIBRARY, VALKEY_VERSIONS, VERSION_MAX, module, read, stream};
+use super::{LIBRARY, VALKEY_VERSIONS, VERSION_MAX, VERSION_WITH_TEMPLATES};
+use super::{bitmap, module, read, stream};
 use crate::wire::request::Args;
 
 /// The version of Redis 7.0.
@@ -20,8 +22,8 @@ const VERSION_WITH_RELEASED: u16 = 14;
 const VALKEY_VERSION: u16 = 80;
 const FOOTER_BYTES: usize = 10;
 
-/// The servers that a value is written for. Only hashes with fields that expire, and streams that
-/// [need Redis 8.8](Stream::needs_redis_8_8), differ.
+/// The servers that a value is written for. Only hashes with fields that expire differ, and streams that
+/// [need Redis 8.8](Stream::needs_redis_8_8) or have a [disputed length](Value::has_disputed_length).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// The same as Redis, and consumers always keep both of their times.
@@ -65,30 +67,33 @@ pub fn read_payload_with(
     payload: &[u8],
     is_wanted: fn(&str) -> bool,
 ) -> Result<Value, PayloadError> {
-    let (bytes, is_valkey) = without_footer(payload)?;
+    let (bytes, version) = without_footer(payload)?;
     let mut input = Input::new(bytes);
     input.is_module_wanted = is_wanted;
     let kind = input.byte()?;
-    read::require_known(kind, is_valkey, &input)?;
-    let value = read::read(kind, is_valkey, &mut input)?;
+    read::require_known(kind, version, &input)?;
+    let value = read::read(kind, VALKEY_VERSIONS.contains(&version), &mut input)?;
     match input.offset() == bytes.len() as u64 {
         true => Ok(value),
         false => Err(PayloadError::Value),
     }
 }
 
-/// The payload without its version and checksum, and whether Valkey has written it.
-fn without_footer(payload: &[u8]) -> Result<(&[u8], bool), PayloadError> {
+/// The payload without its version and checksum, and that version.
+fn without_footer(payload: &[u8]) -> Result<(&[u8], u32), PayloadError> {
     let footer = payload.len().checked_sub(FOOTER_BYTES);
     let (bytes, footer) = payload.split_at(footer.ok_or(PayloadError::Footer)?);
     let (version, sum) = footer.split_at(2);
     let version = u32::from(u16::from_le_bytes([version[0], version[1]]));
     let is_valkey = VALKEY_VERSIONS.contains(&version);
     let is_known = version <= VERSION_MAX || is_valkey;
-    if !is_known || crc64(&payload[..payload.len() - sum.len()]).to_le_bytes() != *sum {
+    // Since 8.10, Redis omits the checksum of the payloads that it sends to replicas.
+    let has_no_sum = sum == [0; 8] && version >= VERSION_WITH_TEMPLATES && !is_valkey;
+    let is_intact = || crc64(&payload[..payload.len() - sum.len()]).to_le_bytes() == *sum;
+    if !is_known || !(has_no_sum || is_intact()) {
         return Err(PayloadError::Footer);
     }
-    Ok((bytes, is_valkey))
+    Ok((bytes, version))
 }
 
 fn push_footer(version: u16, out: &mut Vec<u8>) {
@@ -136,21 +141,33 @@ pub fn module_bytes(payload: &[u8]) -> Option<u64> {
     Some(module::skip(&mut input).ok()?.string_bytes)
 }
 
+/// The bytes of its string, if a payload is a bitmap. A short payload may stand for the longest string.
+pub fn bitmap_bytes(payload: &[u8]) -> Option<u64> {
+    let mut input = Input::new(payload.strip_prefix(&[bitmap::BITMAP])?);
+    input.length().ok()
+}
+
 /// Whether a payload is a hash in a format with the expiry of its fields.
 pub fn has_field_expiry(payload: &[u8]) -> bool {
     matches!(payload.first(), Some(22..=25))
 }
 
 /// A value as DUMP returns it. Redis 7.0 and later can read it, but a hash with fields that expire needs Redis 7.4,
-/// and a stream with idempotent producers or released entries 8.8.
+/// and a stream with idempotent producers, released entries or a disputed length 8.8.
 pub fn payload(value: &Value) -> Vec<u8> {
     payload_in(value, Dialect::Redis)
 }
 
 /// As [`payload`], in a dialect.
 pub fn payload_in(value: &Value, dialect: Dialect) -> Vec<u8> {
-    let mut out = encoded(value, dialect);
+    // With the version of Redis 8.8, each server either reads the short form or refuses the payload.
+    let form = match dialect == Dialect::Redis && value.has_disputed_length() {
+        true => TrailingLength::Short,
+        false => TrailingLength::Padded,
+    };
+    let mut out = encoded(value, dialect, form);
     let version = match (value, dialect) {
+        _ if form == TrailingLength::Short => VERSION_WITH_RELEASED,
         (Value::ExpiringHash(..), Dialect::Valkey) => VALKEY_VERSION,
         (Value::ExpiringHash(..), _) => VERSION_WITH_FIELD_EXPIRY,
         _ if out.first() == Some(&stream::WITH_TWO_TIMES) => VERSION_WITH_TWO_TIMES,
@@ -171,7 +188,7 @@ pub(super) fn stream_kind(stream: &Stream, dialect: Dialect) -> u8 {
 }
 
 /// The type of a value and its bytes; nothing for one that was skipped.
-pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
+pub(super) fn encoded(value: &Value, dialect: Dialect, form: TrailingLength) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     let mut strings = |kind, width, all: Args<'_>| {
         out.push(kind);
@@ -215,7 +232,7 @@ pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
         Value::Stream(stream) => {
             let kind = stream_kind(stream, dialect);
             out.push(kind);
-            stream::write(kind, stream, &mut out);
+            stream::write(kind, stream, form, &mut out);
         }
         Value::String(text) => {
             out.push(read::STRING);

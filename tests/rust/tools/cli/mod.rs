@@ -446,7 +446,7 @@ fn import_writes_keys_and_counts_what_it_skips() {
     });
     let dump = Dump::new("import", DUMP);
     let skipped = "skipped 1: key of database 20\n";
-    dump.import(port, &[]).expect(
+    dump.import(port, &["--overwrite"]).expect(
         1,
         &format!("{skipped}imported: 5, expired: 1, existing: 0, failed: 1, skipped: 1\n"),
         "\"refused\": OOM no memory\n",
@@ -506,6 +506,7 @@ fn import_fails_if_the_node_does_not_reply() {
     let failing = |reply: Option<Vec<u8>>| {
         server(move |args| match args[0].as_str() {
             "INFO" | "CLUSTER" | "DBSIZE" | "SENTINEL" | "REPL" => redis(args),
+            "SCAN" | "FUNCTION" => Some(b"-NOPERM no permission\r\n".to_vec()),
             _ => reply.clone(),
         })
     };

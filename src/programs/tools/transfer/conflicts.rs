@@ -1,0 +1,98 @@
+//! Finds the keys and function libraries that an import would overwrite with other values.
+
+use std::fmt::Display;
+
+use super::link::Link;
+use super::reader::{self, Name, Stored};
+use super::verify::{EXPIRY_MARGIN_MS, difference};
+use crate::tools::failure::Failure;
+use crate::tools::unix_ms;
+use crate::wire::rdb::value::Value;
+
+/// By how much an import postpones each expiry while it follows its source. Twice this time is beyond the latest expiry
+/// that a hash field can have.
+pub(in crate::tools) const DELAY_MS: i64 = 1 << 45;
+
+const ADVICE: &str = "--overwrite replaces such values, and --no-overwrite keeps them";
+
+/// The failure for something that a server has in another form, such as `the table "sales" with another definition`.
+pub(in crate::tools) fn failure(server: &dyn Display, what: &str) -> Failure {
+    Failure::error(format!("{server} has {what}: {ADVICE}"))
+}
+
+/// Whether an import has failed for a conflict, which an option settles.
+pub(in crate::tools) fn is_conflict(failure: &Failure) -> bool {
+    matches!(failure, Failure::Exit(_, message) if message.contains(ADVICE))
+}
+
+/// Fails if the target has one of these keys with another value or expiry. Returns for each whether the target has it.
+pub(in crate::tools) fn check_keys(
+    target: &mut Link<'_>,
+    keys: &[(Name, Stored)],
+) -> Result<Vec<bool>, Failure> {
+    let names = Vec::from_iter(keys.iter().map(|(name, _)| name.clone()));
+    let server = target.target().to_string();
+    let mut exists = Vec::new();
+    reader::read(target, &names, &mut |_, values| {
+        for found in values {
+            let ((db, key), expected) = &keys[exists.len()];
+            exists.push(found.is_some());
+            if found.is_some_and(|it| !is_same(expected.clone(), it)) {
+                let key = key.escape_ascii();
+                let what =
+                    format!("the key \"{key}\" in database {db} with another value or expiry");
+                return Err(failure(&server, &what));
+            }
+        }
+        Ok(())
+    })?;
+    Ok(exists)
+}
+
+/// Fails if the target has a library with the name of this one, and other code.
+pub(in crate::tools) fn check_library(target: &mut Link<'_>, code: &[u8]) -> Result<(), Failure> {
+    let name = library_name(code);
+    let is_other = |found: &Vec<u8>| library_name(found) == name && found != code;
+    if !reader::libraries(target)?.iter().any(is_other) {
+        return Ok(());
+    }
+    let name = name.unwrap_or_default().escape_ascii();
+    let what = format!("the function library \"{name}\" with other code");
+    Err(failure(target.target(), &what))
+}
+
+/// The name in a first line such as `#!lua name=sessions`.
+fn library_name(code: &[u8]) -> Option<&[u8]> {
+    let first_line = code.split(|&byte| byte == b'\n').next()?;
+    let mut words = first_line.split(u8::is_ascii_whitespace);
+    words.find_map(|word| word.strip_prefix(b"name="))
+}
+
+fn is_same(expected: Stored, found: Stored) -> bool {
+    let [expected, found] = [expected, found].map(without_delay);
+    let tolerance_ms = EXPIRY_MARGIN_MS.unsigned_abs();
+    // The target has the key, so it counts even if one of the times has passed.
+    let now_ms = 0;
+    difference(Some(&expected), Some(&found), now_ms, tolerance_ms, false).is_none()
+}
+
+/// A key without the delay of its expiry, and without the fields that have expired.
+fn without_delay(mut stored: Stored) -> Stored {
+    let exact = |at_ms: i64| match (DELAY_MS..2 * DELAY_MS).contains(&at_ms) {
+        true => at_ms - DELAY_MS,
+        false => at_ms,
+    };
+    stored.expires_ms = stored.expires_ms.map(|at_ms| exact(at_ms).max(1));
+    if let Value::ExpiringHash(_, times) = &mut stored.value {
+        let soon_ms = unix_ms() + EXPIRY_MARGIN_MS;
+        for at_ms in times.iter_mut().flatten() {
+            let exact_ms = exact(at_ms.cast_signed());
+            *at_ms = if exact_ms > soon_ms {
+                exact_ms.cast_unsigned()
+            } else {
+                0
+            };
+        }
+    }
+    stored
+}
