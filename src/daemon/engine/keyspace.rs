@@ -162,6 +162,8 @@ struct Writes {
     mark: Mark,
     /// Bytes of all entries so far, also of those that were undone.
     logged: u64,
+    /// Bytes of all entries that other nodes have sent.
+    received: u64,
     /// Bytes of uncommitted entries and their undo records; too many after an undo.
     bytes: usize,
     /// Whether a read has depended on one of them.
@@ -256,6 +258,7 @@ impl Keyspace {
                 open: ShardSet::empty(shards.len()),
                 mark: COMMITTED + 1,
                 logged: 0,
+                received: 0,
                 bytes: 0,
                 was_seen: Cell::new(false),
                 rewound: Vec::new(),
@@ -379,6 +382,12 @@ impl Keyspace {
     #[inline]
     pub fn logged(&self) -> u64 {
         self.writes.logged
+    }
+
+    /// Bytes of all entries so far, whether this node has executed or received them.
+    #[inline]
+    pub fn written_bytes(&self) -> u64 {
+        self.writes.logged + self.writes.received
     }
 
     /// Whether anything was executed since the last batch.

@@ -11,6 +11,8 @@ use crate::store::memory::usage::Tracking;
 use crate::wire::reply::{Reply, ReplyFormat};
 
 use super::Node;
+use super::clients::client_memory;
+use super::overhead::Turn;
 
 /// Keys are evicted, and values spilled, for memory that is not theirs up to this part of `maxmemory`: more would not
 /// free it.
@@ -99,7 +101,7 @@ impl Node {
             let budget = self.log_budget();
             self.engine.keyspace.divide_log_budget(budget);
         }
-        self.measure_overhead();
+        self.follow_overhead(net);
     }
 
     /// Derives the limits that are not configured again, also for the clients that are connected.
@@ -145,21 +147,35 @@ impl Node {
             .with_copied_max(copied_max)
     }
 
-    /// Measures the memory that keys and values do not take. Once a turn, because it takes longer than a command.
-    fn measure_overhead(&mut self) {
+    /// Updates the [overhead](super::overhead). Once a turn, because measuring takes longer than a command.
+    fn follow_overhead(&mut self, net: &Net<'_, Node>) {
+        let Some(turn) = self.measure_overhead(net.now()) else {
+            return;
+        };
+        if self.is_loading() {
+            return self.memory.overhead.reset(turn);
+        }
+        let overhead = std::mem::take(&mut self.memory.overhead);
+        self.memory.overhead = overhead.after(turn, || client_memory::of_readers(self, net));
+    }
+
+    /// Measures the memory that keys and values do not take; `None` without `maxmemory`.
+    fn measure_overhead(&self, now: Nanos) -> Option<Turn> {
         let limit = &self.config.options.memory;
         if limit.bytes_max == 0 {
-            return;
+            return None;
         }
-        let (last, now) = (
-            self.memory.overhead,
-            self.used_bytes() - self.engine.keyspace.dataset_bytes(),
-        );
+        let last = self.memory.overhead.bytes();
         // Buffers fill and empty from turn to turn: eviction leaves room for their recent peak.
-        let peak = limit.eviction.map_or(0, |_| {
+        let peak_bytes = limit.eviction.map_or(0, |_| {
             (last - last.div_ceil(PEAK_TURNS)).min(limit.bytes_max / OVERHEAD_DIVISOR)
         });
-        self.memory.overhead = now.max(peak);
+        Some(Turn {
+            now,
+            measured_bytes: self.used_bytes() - self.engine.keyspace.dataset_bytes(),
+            peak_bytes,
+            written_bytes: self.engine.keyspace.written_bytes(),
+        })
     }
 
     /// Bytes by which the node exceeds `maxmemory`, or its keys what the hard limit leaves to a cache.
@@ -198,9 +214,10 @@ impl Node {
     #[inline]
     fn counted_overhead(&self) -> usize {
         let limit = &self.config.options.memory;
+        let bytes = self.memory.overhead.bytes();
         match limit.eviction.is_some() || limit.cold_bytes_max > 0 {
-            true => self.memory.overhead.min(limit.bytes_max / OVERHEAD_DIVISOR),
-            false => self.memory.overhead,
+            true => bytes.min(limit.bytes_max / OVERHEAD_DIVISOR),
+            false => bytes,
         }
     }
 
@@ -230,7 +247,9 @@ impl Node {
         (self.memory.evictions).set_policy(self.config.options.memory.eviction, self.config.seed);
         (self.memory.account).set_target(self.config.options.memory.bytes_max);
         self.engine.hot_bytes_max = self.hot_bytes_max().filter(|_| self.has_tiering());
-        self.measure_overhead();
+        if let Some(turn) = self.measure_overhead(0) {
+            self.memory.overhead.reset(turn);
+        }
     }
 
     /// Lets all shards record what the policy needs; also those that were received since the last call.

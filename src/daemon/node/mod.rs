@@ -31,6 +31,7 @@ pub mod long_script;
 pub mod memory;
 pub mod migrating;
 pub mod moves;
+mod overhead;
 pub mod pause;
 pub mod peers;
 pub mod prefetch;
@@ -695,8 +696,8 @@ pub struct Memory {
     pub(super) divided_at: Nanos,
     /// The state of eviction.
     pub evictions: eviction::Evictions,
-    /// Bytes that counted at the end of the last turn, besides keys and values.
-    pub(super) overhead: usize,
+    /// The memory that counted at the end of the last turn, besides keys and values.
+    overhead: overhead::Overhead,
     /// Whether writes that need memory are rejected, as of the start of the last unit that may write.
     pub is_exhausted: bool,
     /// The state near the hard limit.

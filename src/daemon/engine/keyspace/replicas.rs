@@ -122,6 +122,8 @@ impl Keyspace {
         if index >= self.shards().len() {
             return Err(Rejection::Receiver);
         }
+        let entry_bytes: usize = message.entries.iter().map(|it| it.data.len()).sum();
+        self.writes.received += entry_bytes as u64;
         self.shard_mut(number).step(now, message, from)?;
         self.mark_dirty(index);
         Ok(())

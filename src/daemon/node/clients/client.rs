@@ -375,7 +375,7 @@ impl Client {
                 .pending
                 .unconverted
                 .as_ref()
-                .map_or(0, |it| it.bytes.len())
+                .map_or(0, |it| it.bytes.len() + it.decoded_bytes)
             + self
                 .transaction
                 .as_ref()

@@ -38,6 +38,14 @@ pub fn total(node: &Node, net: &Net<'_, Node>) -> usize {
     clients(node, net).map(|(_, bytes)| bytes).sum::<usize>() + node.waiting.indexes.cursor_bytes()
 }
 
+/// The memory of cursors, and the buffers of the clients that wait for no write, in bytes.
+pub fn of_readers(node: &Node, net: &Net<'_, Node>) -> usize {
+    let is_writing = |client: &Client| client.pending.count > 0 && client.pending.has_writes;
+    let readers = clients(node, net).filter(|(client, _)| !is_writing(client));
+    let buffers = readers.map(|(_, bytes)| bytes - size_of::<Client>());
+    buffers.sum::<usize>() + node.waiting.indexes.cursor_bytes()
+}
+
 /// Closes the clients that take the most memory, until all together take no more than the limit.
 pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
     let bytes_max = Some(node.config.options.client_memory_max).filter(|&it| it > 0);

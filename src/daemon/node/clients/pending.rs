@@ -71,7 +71,9 @@ pub struct PendingReplies {
 pub struct Unconverted {
     /// The replies.
     pub bytes: Vec<u8>,
-    /// The length at which the client is closed.
+    /// The length of the replies that it has decoded, and keeps until its response is complete.
+    pub decoded_bytes: usize,
+    /// The length of `bytes` at which the client is closed.
     pub bytes_max: usize,
 }
 

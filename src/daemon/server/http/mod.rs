@@ -125,8 +125,8 @@ impl HttpSession {
                 local.set_port(cx.app.lifecycle.http_port);
             }
             client.pending.unconverted = Some(Unconverted {
-                bytes: Vec::new(),
                 bytes_max,
+                ..Unconverted::default()
             });
         }
         Box::new(HttpSession {
@@ -336,6 +336,7 @@ impl HttpSession {
             return false;
         };
         if !unconverted.bytes.is_empty() {
+            unconverted.decoded_bytes += unconverted.bytes.len();
             self.decoder.feed(&std::mem::take(&mut unconverted.bytes));
         }
         while !exchange.has_all_replies() {
@@ -348,6 +349,11 @@ impl HttpSession {
                     return false;
                 }
             }
+        }
+        unconverted.decoded_bytes = 0;
+        // An idle connection must not keep a buffer as long as its longest reply.
+        if self.decoder.is_between_values() {
+            self.decoder = Decoder::new(Limits::default());
         }
         true
     }
