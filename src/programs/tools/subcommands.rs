@@ -29,9 +29,8 @@ pub fn run_cli(raw: &[OsString]) -> i32 {
             && let Mode::Once(once) = &mut options.mode
         {
             let words;
-            (others, words) = raw.split_at(raw.len() - once.typed);
-            let words = words.iter().map(|word| word.as_bytes().to_vec());
-            once.args = words.take(once.args.len()).collect();
+            (others, words) = raw.split_at(raw.len() - once.args.len());
+            once.args = words.iter().map(|word| word.as_bytes().to_vec()).collect();
         }
         as_text(others).map(|_| parsed)
     });

@@ -46,7 +46,7 @@ def encrypted_clients(server):
     equal(run(*cli, "set", "a", "1").strip(), "OK")
     equal(run(*cli, input="incr a\nget a\n").split(), ["2", "2"])
     # The replies are longer than all buffers: the tool must read while it sends.
-    equal(run(*cli, "set", "b", "-", input="b" * 100_000).strip(), "OK")
+    equal(run(*cli, "-x", "set", "b", input="b" * 100_000).strip(), "OK")
     contains(run(*cli, "--pipe", input="get b\r\n" * 2000), "errors: 0, replies: 2000")
     backup = server.home / "backup"
     run(server.binary, "backup", "--tls-ca", authority, server.address, backup)

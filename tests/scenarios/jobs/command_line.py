@@ -123,15 +123,15 @@ def feed_fails_if_it_is_stopped_within_a_line(server):
 
 
 @scenario(only_marline=True, quick=True)
-def a_dash_is_stdin_unless_it_is_a_bound_or_follows_two_dashes(server):
+def only_the_option_x_reads_an_argument_from_stdin(server):
     def cli(*words):
         return marline("cli", "-p", server.port, *words, input=b"input")[0]
 
     expect(server, ("XADD s 1 f v", b"1-0"), ("ZADD z 0 a", 1))
     equal([cli("xrevrange", "s", "+", "-"), cli("ZREVRANGEBYLEX", "z", "+", "-")], [b"1-0\nf\nv\n", b"a\n"])
-    cli("set", "piped", "-")
+    cli("-x", "set", "piped")
     cli("--", "set", "literal", "-")
-    cli("-x", "--", "mset", "both", "-", "-")
+    cli("-x", "mset", "both", "-", "-")
     cli("set", "dashes", "--")
     cli("set", b"\xff", b"\xfe\n")
     values = server.call("MGET", "piped", "literal", "both", "-", "dashes", b"\xff")
@@ -139,18 +139,23 @@ def a_dash_is_stdin_unless_it_is_a_bound_or_follows_two_dashes(server):
 
 
 @scenario(only_marline=True, quick=True)
-def a_literal_dash_causes_a_warning_if_stdin_is_a_file_or_a_pipe(server, tmp_path):
-    def warns(*words, **options):
-        return b"warning: stdin is not read" in marline("cli", "-p", server.port, *words, **options)[1]
+def a_last_dash_is_refused_if_stdin_is_a_file_or_a_pipe(server, tmp_path):
+    def cli(*words, **options):
+        return marline("cli", "-p", server.port, *words, **options)[1].decode()
 
     (tmp_path / "value").write_text("input")
-    literal = "--", "set", "k", "-"
     with open(tmp_path / "value") as file:
-        equal([warns(*literal, input=b"input"), warns(*literal, input=None, stdin=file)], [True, True])
-    expect(server, ("GET k", b"-"))
-    equal(warns(*literal, input=None, stdin=subprocess.DEVNULL), False)
-    others = "set k -", "-x -- mset a - -", "-- xrevrange s + -", "-- set - v"
-    equal([warns(*words.split(), input=b"input") for words in others], [False] * 4)
+        for stdin in ({"input": b"input"}, {"input": None, "stdin": file}):
+            message = cli("set", "k", "-", code=2, **stdin)
+            contains(message, "marline cli -x set")
+            contains(message, "marline cli -- set")
+    expect(server, ("EXISTS k", 0))
+    equal(cli("set", "k", "-", input=None, stdin=subprocess.DEVNULL), "")
+    equal(cli("set", "-", "v", input=b"input"), "")
+    loop = f'while read -r k v; do "$0" cli -p {server.port} -- set "$k" "$v"; done'
+    done = subprocess.run(["sh", "-c", loop, marline_binary()], input=b"a 1\nb -\nc 3\n", capture_output=True)
+    equal([done.returncode, done.stderr], [0, b""])
+    equal(server.call("MGET", "k", "-", "a", "b", "c"), [b"-", b"v", b"1", b"-", b"3"])
 
 
 @scenario(only_marline=True, quick=True)

@@ -14,15 +14,15 @@ use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::options::Options;
 use crate::tools::options::command::Once;
-use crate::tools::output::{Style, print, print_error_line, print_warning, write_reply};
+use crate::tools::output::{Style, print, print_error_line, write_reply};
 use crate::tools::{EXIT_ERROR, EXIT_NIL, EXIT_OK, EXIT_USAGE};
 use crate::wire::decode::Value;
 
 /// Maximum length of a string in Marline and Redis.
 const ARGUMENT_BYTES_MAX: u64 = 512 << 20;
-/// Earlier releases read stdin for such a dash.
-const DASH_WARNING: &str = "stdin is not read: after --, the last argument is the text '-'. \
-    For stdin, use -x and omit the dash; < /dev/null silences this warning";
+const AMBIGUOUS_DASH: &str = "the last argument '-' is ambiguous, because stdin is a file or a pipe. To send stdin, \
+    omit the dash and add -x: marline cli -x set KEY. To send a dash, put -- before the command: \
+    marline cli -- set KEY -";
 
 /// Runs the command as often as requested. Returns the first exit code that is not 0.
 pub(in crate::tools) fn run(options: &Options, command: &Once) -> Result<i32, Failure> {
@@ -54,8 +54,8 @@ fn arguments(command: &Once) -> Result<Vec<Vec<u8>>, Failure> {
             Ok(FileType::RegularFile | FileType::Fifo | FileType::Socket)
         )
     };
-    if command.has_escaped_dash && has_input() {
-        print_warning(DASH_WARNING);
+    if command.has_ambiguous_dash && has_input() {
+        return Err(Failure::Exit(EXIT_USAGE, AMBIGUOUS_DASH.to_owned()));
     }
     if command.stdin_last {
         let mut last = Vec::new();

@@ -22,12 +22,10 @@ const BOUNDS: [(&str, usize); 8] = [
 #[derive(Debug)]
 pub(in crate::tools) struct Once {
     pub(in crate::tools) args: Vec<Vec<u8>>,
-    /// Number of the last words of the command line that stand for it.
-    pub(in crate::tools) typed: usize,
     /// stdin is the last argument.
     pub(in crate::tools) stdin_last: bool,
-    /// The last argument is `-` only because it follows `--`.
-    pub(in crate::tools) has_escaped_dash: bool,
+    /// The last argument is `-`, which may be meant as a value or as stdin.
+    pub(in crate::tools) has_ambiguous_dash: bool,
     /// Number of runs; `None`: until interrupted.
     pub(in crate::tools) times: Option<u64>,
     /// Time between two runs.
@@ -36,11 +34,10 @@ pub(in crate::tools) struct Once {
 
 /// The command in the free arguments, of which there is at least one.
 pub(super) fn parse(matches: &Matches, interval: Duration) -> Result<Once, String> {
-    let mut args = matches.free.as_slice();
+    let args = matches.free.as_slice();
     let ends_with_dash = args.len() > 1 && args[args.len() - 1] == "-" && !ends_with_bound(args);
     let is_escaped = matches.free_trailing_start() == Some(0);
-    let has_dash = ends_with_dash && !is_escaped;
-    args = &args[..args.len() - usize::from(has_dash)];
+    let stdin_last = matches.opt_present("x");
     if has_password(args) {
         return Err(format!(
             "{}: every user of this machine can read a password on the command line; send the command through stdin: \
@@ -58,9 +55,8 @@ pub(super) fn parse(matches: &Matches, interval: Duration) -> Result<Once, Strin
     };
     Ok(Once {
         args: args.iter().map(|arg| arg.as_bytes().to_vec()).collect(),
-        typed: matches.free.len(),
-        stdin_last: has_dash || matches.opt_present("x"),
-        has_escaped_dash: ends_with_dash && is_escaped && !matches.opt_present("x"),
+        stdin_last,
+        has_ambiguous_dash: ends_with_dash && !is_escaped && !stdin_last,
         times,
         interval,
     })

@@ -60,7 +60,7 @@ fn a_command_begins_at_the_first_word_that_is_no_option() {
         ["incrby", "k", "-5", "--json"].map(str::as_bytes)
     );
     assert_eq!((once.times, once.stdin_last), (Some(1), false));
-    let Mode::Once(once) = options(Tool::Cli, "-r -1 -i 0.5 set k -", &[]).mode else {
+    let Mode::Once(once) = options(Tool::Cli, "-r -1 -i 0.5 -x set k", &[]).mode else {
         panic!("one command");
     };
     assert_eq!(

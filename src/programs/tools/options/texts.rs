@@ -33,9 +33,9 @@ newline, so that `marline cli get k > file` creates a copy. --raw and --no-raw o
 prints each reply as a line of JSON, including errors and nil. Error replies are otherwise printed
 to stderr.
 
-Last argument from stdin: -x, or - as the last argument:  marline cli set photo - < photo.jpg
-The bound of a range, as in xrevrange s + -, is literal, and so is every word after --:
-marline cli -- set sign -
+-x reads the last argument from stdin:  marline cli -x set photo < photo.jpg
+If stdin is a file or a pipe, - as the last argument is refused, unless it is the bound of a range or
+-- precedes the command:  marline cli -- set \"$key\" \"$value\"
 
 The shell restores the user, the database and other settings on a new connection. If that fails, or
 a transaction was lost, it does not send the next command.

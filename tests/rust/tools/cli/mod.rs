@@ -209,7 +209,7 @@ fn one_command_has_an_exit_code_for_its_reply() {
 #[test]
 fn the_last_argument_is_read_from_stdin() {
     let port = server(redis);
-    tool(port, &["echo", "-"], b"from stdin\n").expect(0, "from stdin\n\n", "");
+    tool(port, &["-x", "echo"], b"from stdin\n").expect(0, "from stdin\n\n", "");
     tool(port, &["-x", "echo"], b"").expect(0, "\n", "");
 }
 
