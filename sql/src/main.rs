@@ -15,7 +15,7 @@
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
 //! - [`typing`], [`zone`]: dialects and time zones. [`definitions`], [`columns`]: tables that users declare.
 //! - [`postgres`]: PostgreSQL's protocol.
-//! - [`cluster`], [`workers`]: the engines of the other nodes. [`output`]: formats of results.
+//! - [`cluster`], [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`hashes`]: `INTO key:`.
 //! - [`guard`]: which files a query may use. [`temporary`], [`spills`]: what exceeds the memory.
 //! - [`limits`]: of this process. [`depth`]: of a statement.
 
@@ -35,6 +35,7 @@ mod files;
 mod functions;
 mod gathered;
 mod guard;
+mod hashes;
 mod instants;
 mod keys;
 mod laterals;

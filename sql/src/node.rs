@@ -46,7 +46,8 @@ impl Connection {
             .ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// Runs several commands and returns their replies.
+    /// Runs several commands and returns their replies. An array, such as the reply to `EXEC`, is returned as one
+    /// reply for each element.
     ///
     /// # Errors
     /// The connection is lost.
@@ -61,10 +62,22 @@ impl Connection {
         self.0.get_mut().write_all(&bytes).await?;
         let mut replies = Vec::with_capacity(commands.len());
         for _ in commands {
-            let mut value = Vec::new();
-            replies.push(self.receive(&mut value).await?.map(|()| value));
+            for _ in 0..self.count_elements().await? {
+                let mut value = Vec::new();
+                replies.push(self.receive(&mut value).await?.map(|()| value));
+            }
         }
         Ok(replies)
+    }
+
+    /// If the next reply is an array, reads its header and returns its length. Otherwise returns 1.
+    async fn count_elements(&mut self) -> io::Result<usize> {
+        if !self.0.fill_buf().await?.starts_with(b"*") {
+            return Ok(1);
+        }
+        let mut header = String::new();
+        self.0.read_line(&mut header).await?;
+        header[1..].trim_end().parse().map_err(io::Error::other)
     }
 
     /// Sends bytes. If the node has closed the connection, [`receive`](Self::receive) returns the reason.

@@ -22,6 +22,7 @@ use crate::cluster::Cluster;
 use crate::engine::Engine;
 use crate::files::InputFile;
 use crate::guard::Guard;
+use crate::hashes::Hashes;
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
 use crate::postgres::planner;
@@ -44,8 +45,6 @@ pub const PAUSE: Duration = Duration::from_millis(300);
 const NOTICE_TIME: Duration = Duration::from_millis(200);
 /// Bytes of a result that are held back while the types of its files follow from a sample.
 const HELD_BYTES_MAX: usize = 4 << 20;
-/// Keys that are written at a time.
-const KEYS_AT_ONCE: usize = 500;
 
 /// Runs a query. While the client has received nothing, it is repeated if an engine or a leader is lost, or if
 /// another [`Strategy`] may succeed.
@@ -158,9 +157,15 @@ async fn execute(
         }
         Target::File(name) => write_file(engine, &plan, name, statement.rows).await?,
         Target::Keys(prefix) => {
-            let count = write_keys(&plan, prefix, steps, has_sent).await?;
+            let schema = plan.schema(true);
+            let mut hashes = Hashes::new(engine, prefix, &schema, steps)?;
+            let mut batches = start(&plan, &schema, false).await?;
+            while let Some(batch) = batches.next().await {
+                hashes.add(&batch?).await?;
+            }
             plan.files.iter().try_for_each(InputFile::check)?;
-            count
+            *has_sent = true;
+            hashes.store().await?
         }
     };
     steps
@@ -278,57 +283,4 @@ async fn write_file(engine: &Engine, plan: &Plan, name: &str, rows: Option<Rows>
     }
     plan.files.iter().try_for_each(InputFile::check)?;
     writer.finish()
-}
-
-/// Writes each row to a hash: the first column is the name after the prefix, the others are fields.
-async fn write_keys(
-    plan: &Plan,
-    prefix: &str,
-    steps: &Sender<Step>,
-    has_sent: &mut bool,
-) -> Result<usize> {
-    let schema = plan.schema(true);
-    let names: Vec<String> = schema
-        .fields()
-        .iter()
-        .map(|field| field.name().clone())
-        .collect();
-    if names.len() < 2 {
-        return plan_err!("INTO key:{prefix} needs two columns: the name of the key, and a field");
-    }
-    let (mut batches, mut count) = (start(plan, &schema, true).await?, 0);
-    while let Some(batch) = batches.next().await {
-        let commands = commands(&batch?, &names, prefix)?;
-        count += commands.len();
-        for some in commands.chunks(KEYS_AT_ONCE) {
-            *has_sent = true;
-            let sent = steps.send(Step::Commands(some.to_vec())).await;
-            sent.map_err(|_| exec_datafusion_err!("the client has left"))?;
-        }
-    }
-    Ok(count)
-}
-
-fn commands(batch: &RecordBatch, names: &[String], prefix: &str) -> Result<Vec<Vec<Vec<u8>>>> {
-    let columns = output::formatters(batch)?;
-    let nulls = output::nulls(batch);
-    let text =
-        |column: usize, row| (!nulls(column, row)).then(|| columns[column].value(row).to_string());
-    let mut commands = Vec::new();
-    for row in 0..batch.num_rows() {
-        let Some(name) = text(0, row) else {
-            return exec_err!(
-                "INTO key:{prefix}: {} is NULL in a row, so its key has no name",
-                names[0]
-            );
-        };
-        let mut words = vec![b"HSET".to_vec(), format!("{prefix}{name}").into_bytes()];
-        for (column, name) in names.iter().enumerate().skip(1) {
-            words.extend(
-                [name.clone(), text(column, row).unwrap_or_default()].map(String::into_bytes),
-            );
-        }
-        commands.push(words);
-    }
-    Ok(commands)
 }

@@ -427,6 +427,29 @@ def a_query_ends_when_its_client_leaves(tmp_path):
         equal(node.call("EXISTS", "left:1"), 0, "keys that a cancelled query has written")
 
 
+@scenario(only_marline=True, seconds=240)
+def into_key_replaces_whole_hashes_or_stores_nothing(tmp_path):
+    with sql_cluster(tmp_path) as cluster:
+        node = cluster.nodes[1]
+        equal(ask(node, "SELECT value, 1 AS old, 2 AS n FROM range(1200) INTO key:n:"), 1200)
+        equal(ask(node, "SELECT value, value AS n FROM range(1200) INTO key:n:"), 1200)
+        for number in (0, 700, 1199):
+            equal(node.call("HGETALL", f"n:{number}"), [b"n", b"%d" % number])
+        late = "FROM range(20000) ORDER BY value INTO key:m:"
+        fails(node, f"SELECT value % 19999 AS id, value {late}", "id is '0' in several rows")
+        fails(node, f"SELECT nullif(value, 19999) AS id, value {late}", "id is NULL")
+        equal(node.call("RPUSH", "m:900", "kept"), 1)
+        fails(node, f"SELECT value AS id, value {late}", "WRONGTYPE")
+        equal([node.call("KEYS", "m:*"), node.call("LRANGE", "m:900", 0, -1)], [[b"m:900"], [b"kept"]])
+        for command in ("hlen", "multi", "del", "hset", "exec"):
+            equal(node.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", f"-{command}"), "OK")
+            with node.connect() as client:
+                equal(client.call("AUTH", "app", "secret"), "OK")
+                contains(str(client.call("SQL", "SELECT 7 AS id, 1 AS new INTO key:n:")), f"'{command}'")
+            equal(node.call("HGETALL", "n:7"), [b"n", b"7"], command)
+            equal(rows(ask(node, "SELECT 2")), [[2]], command)
+
+
 @scenario(only_marline=True, seconds=120)
 def malformed_rows_are_counted_and_reported_with_file_and_line(tmp_path):
     """Also in a part of a file that begins in its middle."""
