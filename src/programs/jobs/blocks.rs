@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use super::files::Decoding;
+use super::files::{self, BINARY_INPUT, Decoding};
 use super::records::{RECORD_BYTES_MAX, Records};
 use crate::text;
 use crate::tools::compression;
@@ -10,7 +10,7 @@ use crate::tools::compression;
 /// Passes blocks of at least one line or record, and about `split` bytes, to `pass` until that returns false.
 ///
 /// # Errors
-/// The source cannot be read, or a line or record is longer than [`RECORD_BYTES_MAX`].
+/// The source cannot be read or is binary, or a line or record is longer than [`RECORD_BYTES_MAX`].
 pub(super) fn cut(
     source: impl Read,
     split: u64,
@@ -23,6 +23,9 @@ pub(super) fn cut(
             Box::new(text::lines(compression::content(source)?))
         }
     });
+    if decoding != Decoding::Raw && files::is_binary(source.fill_buf()?) {
+        return Err(io::Error::other(BINARY_INPUT));
+    }
     let Decoding::WithHeader(rows) = decoding else {
         loop {
             let block = read_lines(&mut source, split)?;

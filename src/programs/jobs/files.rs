@@ -11,19 +11,17 @@ use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom}
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use marline_reader::protected;
+
 use super::records::Records;
 use crate::text::{self, Encoding, LINE_END_BYTES, LineEnd};
 use crate::tools::compression::Compression;
 
 /// Extensions of files that are neither cut nor decoded.
 const ARCHIVES: [&str; 8] = ["7z", "lz4", "parquet", "rar", "tar", "tgz", "xlsx", "zip"];
-/// The first bytes of such files.
-const ARCHIVE_MAGICS: [&[u8]; 4] = [
-    b"7z\xbc\xaf",
-    b"\x04\x22\x4d\x18",
-    b"Rar!\x1a",
-    b"PK\x03\x04",
-];
+/// Why an input that [is binary](is_binary) is refused without [`Decoding::Raw`].
+pub(super) const BINARY_INPUT: &str = "an archive or other binary data, which has no lines of text: unpack it, or add \
+    --raw to give the program its bytes";
 const BUFFER_BYTES: usize = 1 << 20;
 /// What Hadoop, Spark and Delta Lake write beside their data: names, and beginnings of names.
 const MARKERS: [&str; 6] = [
@@ -77,26 +75,39 @@ fn is_omitted(name: &OsStr) -> bool {
     is_hidden(name) || is_marker
 }
 
-/// The files of a pattern, in the order of their names; with all files in a directory and below it. As in a shell, a
-/// hidden file must be named. A file with symbolic links to it is returned once.
+/// Whether a wildcard of a pattern has matched a name that it [omits](is_omitted), at any depth of a path.
+fn has_omitted_match(path: &Path, pattern: &str) -> bool {
+    let is_named = |name: &str| {
+        let matches = |part: &str| glob::Pattern::new(part).is_ok_and(|it| it.matches(name));
+        // `.*` also matches the directory itself and its parent.
+        let is_directory_link = matches!(name, "." | "..");
+        let mut parts = pattern.split('/').filter(|it| is_omitted(it.as_ref()));
+        parts.any(|part| part == name || !is_directory_link && matches(part))
+    };
+    let path = path.to_string_lossy();
+    path.split('/')
+        .any(|name| is_omitted(name.as_ref()) && !is_named(name))
+}
+
+/// The canonical paths of the files of a pattern, in the order of their names; with all files in a directory and below
+/// it. As in a shell, a hidden file or directory must be named.
 pub(super) fn find(pattern: &str) -> Result<Vec<PathBuf>, String> {
     let (mut files, mut seen) = (Vec::new(), BTreeSet::new());
     // A file whose name has the characters of patterns is found by its name.
     if fs::exists(pattern).unwrap_or_default() {
         add_files(Path::new(pattern), &mut files, &mut seen)?;
-        return Ok(files);
-    }
-    let has_omitted_name = |path: &Path| path.file_name().is_some_and(is_omitted);
-    let paths = glob::glob(pattern).map_err(|error| format!("{pattern}: {error}"))?;
-    for path in paths {
-        let path = path.map_err(|error| error.to_string())?;
-        if !has_omitted_name(&path) || has_omitted_name(Path::new(pattern)) {
-            add_files(&path, &mut files, &mut seen)?;
+    } else {
+        for path in glob::glob(pattern).map_err(|error| format!("{pattern}: {error}"))? {
+            let path = path.map_err(|error| error.to_string())?;
+            if !has_omitted_match(&path, pattern) {
+                add_files(&path, &mut files, &mut seen)?;
+            }
         }
     }
-    match files.is_empty() {
-        true => Err(format!("{pattern}: there is no such file")),
-        false => Ok(files),
+    match (files.is_empty(), seen.is_empty()) {
+        (true, true) => Err(format!("{pattern}: there is no such file")),
+        (true, false) => Err(format!("{pattern}: there is no input")),
+        (false, _) => Ok(files),
     }
 }
 
@@ -124,6 +135,11 @@ fn add_files(
         .try_for_each(|entry| add_files(entry, files, seen))
 }
 
+/// Whether an input that begins with `head`, after its decompression and decoding, is not text.
+pub(super) fn is_binary(head: &[u8]) -> bool {
+    head.contains(&0) || protected::is_archive(head) || Compression::detect(head).is_some()
+}
+
 /// How the text of a file is stored.
 #[derive(Debug, Clone, Copy)]
 struct Form {
@@ -148,7 +164,10 @@ impl Form {
                 && file.rewind().is_ok()
             {
                 let mut content = content(file, compression).take(LINE_END_BYTES as u64);
-                let _ = content.read_to_end(&mut head);
+                // The bytes before the error of a damaged file may look like binary data.
+                if content.read_to_end(&mut head).is_err() {
+                    head.clear();
+                }
             }
             head
         };
@@ -163,8 +182,8 @@ impl Form {
             mark_bytes: mark_bytes as u64,
             line_end: LineEnd::detect(&text),
             is_archive: ARCHIVES.iter().any(|it| has_extension(path, it))
-                || compression.is_none() && ARCHIVE_MAGICS.iter().any(|it| head.starts_with(it)),
-            is_binary: text.contains(&0),
+                || compression.is_none() && protected::is_archive(&head),
+            is_binary: is_binary(&text),
             is_legacy: str::from_utf8(&text).is_err_and(|it| it.error_len().is_some()),
         }
     }
@@ -211,12 +230,9 @@ pub(super) fn cut(path: &Path, split: u64, decoding: Decoding) -> io::Result<Vec
     let form = Form::of(path, File::open(path).ok().as_ref());
     let length = file.len();
     if decoding != Decoding::Raw && (form.is_archive || form.is_binary) {
-        log::warn!(
-            "{}: an archive or another binary file, whose content is not extracted for the program; with --raw there \
-             is no warning",
-            path.display()
-        );
-    } else if decoding != Decoding::Raw && form.is_legacy {
+        return Err(io::Error::other(BINARY_INPUT));
+    }
+    if decoding != Decoding::Raw && form.is_legacy {
         log::warn!(
             "{}: the text is not UTF-8, and the program gets its bytes as they are; with --raw there is no warning",
             path.display()
@@ -237,8 +253,7 @@ pub(super) fn cut(path: &Path, split: u64, decoding: Decoding) -> io::Result<Vec
         }
     };
     ends.push(length);
-    let is_raw =
-        decoding == Decoding::Raw || form.is_archive || header_end == 0 && form.is_raw(path);
+    let is_raw = decoding == Decoding::Raw || header_end == 0 && form.is_raw(path);
     let begins = [0].into_iter().chain(ends.iter().copied());
     let range = |(from, &to)| FileRange {
         path: path.to_owned(),

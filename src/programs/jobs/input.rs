@@ -1,5 +1,6 @@
 //! The inputs of tasks: how sources become inputs, and how an input is stored in its task.
 
+use std::collections::BTreeSet;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
@@ -140,27 +141,32 @@ pub(super) fn plan(
     decoding: Decoding,
     queue: &mut Queue,
 ) -> Result<Vec<Input>, String> {
-    let mut inputs = Vec::new();
+    let (mut inputs, mut seen) = (Vec::new(), BTreeSet::new());
     for source in sources {
-        let before = inputs.len();
+        let no_input = || format!("{source}: there is no input");
         if let Some(prefix) = source.strip_prefix("keys:") {
-            inputs.extend(keys(prefix, queue)?);
+            let tasks = keys(prefix, queue)?;
+            if tasks.is_empty() {
+                return Err(no_input());
+            }
+            inputs.extend(tasks);
         } else if let Some(key) = source.strip_prefix("stream:") {
-            inputs.extend(stream(key, queue)?);
+            inputs.push(stream(key, queue)?.ok_or_else(no_input)?);
         } else {
-            for path in files::find(source)? {
+            let mut paths = files::find(source)?;
+            // A shell replaces `logs/*` by a source for each name, also for a link to one of the others.
+            paths.retain(|path| seen.insert(path.clone()));
+            for path in paths {
                 let ranges = files::cut(&path, split, decoding);
                 let ranges = ranges.map_err(|error| format!("{}: {error}", path.display()))?;
                 inputs.extend(ranges.into_iter().map(Input::File));
             }
         }
-        if inputs.len() == before {
-            return Err(format!("{source}: there is no input"));
-        }
     }
     Ok(inputs)
 }
 
+/// The strings whose keys begin with `prefix`.
 fn keys(prefix: &str, queue: &mut Queue) -> Result<Vec<Input>, String> {
     let special = |c: char| {
         if "*?[]\\".contains(c) {
@@ -170,9 +176,11 @@ fn keys(prefix: &str, queue: &mut Queue) -> Result<Vec<Input>, String> {
         }
     };
     let pattern = prefix.chars().map(special).collect::<String>() + "*";
-    let (mut cursor, mut keys) = ("0".to_owned(), std::collections::BTreeSet::new());
+    let (mut cursor, mut keys) = ("0".to_owned(), BTreeSet::new());
     loop {
-        let reply = queue.call(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", "1000"]);
+        let reply = queue.call(&[
+            "SCAN", &cursor, "MATCH", &pattern, "COUNT", "1000", "TYPE", "string",
+        ]);
         let reply = reply.map_err(|error| error.to_string())?;
         if let Value::Array(reply) = reply
             && let [next, Value::Array(found)] = &reply[..]

@@ -1,5 +1,6 @@
 //! Stores lines `key TAB value` as keys.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -17,11 +18,16 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Stores each complete line that is written to it: the key after a prefix, and the value. A single word is a key
 /// with an empty value, a blank line is skipped, and a line may end in CRLF. Storing the same lines again changes
 /// nothing.
+///
+/// All lines are written twice. Until [`KeyWriter::begin_storing`] they are only checked, so that a line that is
+/// refused leaves no keys.
 #[derive(Debug)]
 pub(super) struct KeyWriter {
     prefix: Vec<u8>,
     queue: Queue,
     line: Vec<u8>,
+    /// The keys that were checked, and whether each has a value; `None` while the lines are stored.
+    checked: Option<BTreeMap<Box<[u8]>, bool>>,
     pairs: Vec<Vec<u8>>,
 }
 
@@ -31,8 +37,14 @@ impl KeyWriter {
             prefix: prefix.as_bytes().to_vec(),
             queue: Queue::open(config, &Arc::new(AtomicBool::new(false)), PATIENCE)?,
             line: Vec::new(),
+            checked: Some(BTreeMap::new()),
             pairs: Vec::new(),
         })
+    }
+
+    /// Ends the check: the lines that follow are stored.
+    pub(super) fn begin_storing(&mut self) {
+        self.checked = None;
     }
 
     fn add_line(&mut self) -> io::Result<()> {
@@ -52,9 +64,22 @@ impl KeyWriter {
                  value, where the value may be empty",
             ));
         }
-        let value = line.get(tab + 1..).unwrap_or_default();
-        self.pairs.push([&self.prefix, &line[..tab]].concat());
-        self.pairs.push(value.to_vec());
+        let (key, value) = (&line[..tab], line.get(tab + 1..).unwrap_or_default());
+        let Some(checked) = &mut self.checked else {
+            self.pairs.push([&self.prefix, key].concat());
+            self.pairs.push(value.to_vec());
+            return Ok(());
+        };
+        // Equal values are refused too: they may be counts that have to be added.
+        let has_value = !value.is_empty();
+        let earlier = checked.insert(key.into(), has_value);
+        if earlier.is_some_and(|had_value| had_value || has_value) {
+            return Err(io::Error::other(format!(
+                "several lines for --into have the key '{}', so no key was stored: name a program with --reduce \
+                 that prints one line for each key",
+                String::from_utf8_lossy(key)
+            )));
+        }
         Ok(())
     }
 }

@@ -251,9 +251,11 @@ impl Map {
                 .set_message(format!("{} is running", reduce.as_str()));
         }
         let source = reduce.unwrap_or_else(|| self.job.clone());
-        if matches!(target, Target::Keys(_)) {
+        if let Target::Keys(keys) = target {
             // Either all results become keys or none.
             self.wait(&source)?;
+            self.deliver(&source, keys)?;
+            keys.begin_storing();
         }
         self.deliver(&source, target)
     }
@@ -297,7 +299,7 @@ impl Map {
     }
 
     /// Writes the results of a job in the order of its tasks, as they arrive.
-    fn deliver(&mut self, job: &JobId, target: &mut Target) -> Result<(), Failure> {
+    fn deliver(&mut self, job: &JobId, target: &mut impl Write) -> Result<(), Failure> {
         let mut results = Results::new(job);
         let (mut state, mut failed) = (Job::default(), 0);
         loop {

@@ -59,10 +59,10 @@ pub(super) const MAP: Help = Help {
         ("split", "BYTES", "length of a task (default 64mb, of stdin 1mb)"),
         ("header", "", "the input is CSV: each task begins with its first record"),
         ("header-rows", "N", "as --header, with the first N records, such as a title and the names"),
-        ("raw", "", "do not decode the input; only .gz files are decompressed"),
+        ("raw", "", "pass any bytes, also archives, without decoding; only .gz files are decompressed"),
         ("reduce", "NAME", "offered program that gets all results as its input"),
         ("output", "FILE", "file for the results (default: stdout)"),
-        ("into", "PREFIX", "store each line `key TAB value` of the results as a key"),
+        ("into", "PREFIX", "store each line `key TAB value` of the results as a key; keys must not repeat"),
         ("resume", "ID", "wait for the results of a job that was started before"),
     ],
     usage: "\
@@ -78,7 +78,7 @@ a line of each entry. Files are cut at line ends into tasks of about --split byt
 --header are cut between records.
 
 Programs get UTF-8 without a byte order mark, in lines that end in LF. gzip, bzip2, xz and zstd are
-decompressed. Files that are compressed or in UTF-16 are not cut.
+decompressed. Files that are compressed or in UTF-16 are not cut. Archives and other binary files need --raw.
 
 --reduce NAME: another offered program gets all results, in order, as one input, and its result is printed.
 

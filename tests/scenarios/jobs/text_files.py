@@ -151,25 +151,87 @@ def map_decodes_files_and_stdin(server):
 
 
 @scenario(only_marline=True, quick=True)
-def map_names_damaged_files_and_archives(server):
+def map_names_damaged_files(server):
     noise = random.randbytes(20_000).hex().encode()
     damaged = {}
     for extension, compress in COMPRESSORS.items():
         data = compress(noise)
         damaged[f"short-{extension}"] = data[:-9]
         damaged[f"changed-{extension}"] = data[:9000] + bytes([data[9000] ^ 1]) + data[9001:]
-    archive = io.BytesIO()
-    with zipfile.ZipFile(archive, "w") as files:
-        files.writestr("a.txt", "line\n" * 1000)
-    with directory(damaged) as path, Worker([server], "count", "wc", "-c", options=["--private-files"]):
+    with directory(damaged) as path, Worker([server], "count", "wc", "-c"):
         output, messages = finish(start([server], "count", "--input", path), code=1)
         equal(output, "")
         for name in damaged:
             contains(messages, f"{name}: damaged ")
-        unnamed = save(path / "download", archive.getvalue())
-        output, messages = finish(start([server], "count", "--input", unnamed, "--split", "1kb"))
-        equal(output, f"{len(archive.getvalue())}\n")
-        contains(messages, "download: an archive")
+
+
+@scenario(only_marline=True, quick=True)
+def map_refuses_archives_and_binary_data_without_raw(server):
+    archive = io.BytesIO()
+    with zipfile.ZipFile(archive, "w") as files:
+        files.writestr("a.txt", "line\n" * 1000)
+    inputs = {
+        "zip": archive.getvalue(),
+        "packed-zip": bz2.compress(archive.getvalue()),
+        "packed-twice": gzip.compress(lzma.compress(b"line\n")),
+        "image": b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR",
+    }
+    with directory(inputs) as path, Worker([server], "count", "wc", "-c", options=["--private-files"]):
+        for name, data in inputs.items():
+            for source, label in ((path / name, name), ("-", "stdin")):
+                with open(path / name, "rb") as stdin:
+                    output, messages = finish(start([server], "count", "--input", source, stdin=stdin), code=1)
+                equal(output, "", name)
+                contains(messages, f"{label}: an archive or other binary data")
+                contains(messages, "--raw")
+            equal(finish(start([server], "count", "--raw", "--input", path / name))[0], f"{len(data)}\n", name)
+        output, _ = finish(start([server], "count", "--raw", "--input", path / "zip", "--split", "1kb"))
+        equal(output, f"{len(inputs['zip'])}\n")
+
+
+@scenario(only_marline=True, quick=True)
+def map_reads_no_hidden_copy_and_no_file_twice(server):
+    files = {"day/a.txt": "a\n", "day/.a.txt": "copy\n", ".checkpoints/a.txt": "old\n", "_temporary/a.txt": "half\n"}
+    with directory(files) as path, Worker([server], "cat", "cat", options=["--private-files"]):
+        (path / "current").symlink_to("day/a.txt")
+        for sources, expected in (
+            (["."], "a\n"),
+            (["*/*.txt"], "a\n"),
+            (["./**/*.txt"], "a\n"),
+            (["day/../d*/*"], "a\n"),
+            (["current", "day", "day/a.txt"], "a\n"),
+            (["day/.*"], "copy\n"),
+            ([".check*/*"], "old\n"),
+            (["_temporary/*"], "half\n"),
+        ):
+            equal(finish(start([server], "cat", "--input", *sources, cwd=path))[0], expected, sources)
+
+
+@scenario(only_marline=True, quick=True)
+def map_refuses_a_prefix_without_strings(server):
+    server.call("HSET", "user:1", "name", "Ann")
+    contains(finish(start([server], "cat", "--input", "keys:user:"), code=1)[1], "there is no input")
+
+
+@scenario(only_marline=True, quick=True)
+def map_stores_no_key_if_a_key_repeats_or_a_late_line_is_refused(server):
+    first = "".join(f"{number}\t1\n" for number in range(1000))
+    files = {"first": first, "other": "7\t2\n", "equal": "7\t1\n", "empty": "7\n", "blank": "a 1\n", "set": "a\na\n"}
+    total = "awk", '{n[$1] += $2} END {for (it in n) print it "\\t" n[it]}'
+    with directory(files) as path, Worker([server], "cat", "cat"), Worker([server], "total", *total):
+
+        def store(*arguments, code=0):
+            return finish(start([server], "cat", "--into", "n:", "--input", *arguments, cwd=path), code=code)[1]
+
+        for name in ("other", "equal", "empty"):
+            messages = store("first", name, code=1)
+            contains(messages, "have the key '7'")
+            contains(messages, "--reduce")
+        contains(store("first", "blank", code=1), "but no TAB")
+        equal(server.call("KEYS", "n:*"), [])
+        store("first", "other", "--reduce", "total")
+        store("set")
+        equal(server.call("MGET", "n:7", "n:999", "n:a"), [b"3", b"1", b""])
 
 
 @scenario(only_marline=True, quick=True)
