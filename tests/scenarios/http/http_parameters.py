@@ -56,6 +56,21 @@ def an_expiry_is_obeyed_or_rejected_under_any_name(server):
     equal([client.send("POST", "/v1/k?ttl=", '{"value": 1}')[0], server.call("TTL", "k")], [400, -2])
 
 
+@scenario(only_marline=True, quick=True)
+def tagged_maps_differ_from_errors_and_binary_strings(server):
+    client = Client(server)
+    server.call("HSET", "a", "error", "none")
+    server.call("HSET", "b", "base64", b"\xff")
+    commands = ["HGETALL a", "MULTI", "HGETALL b", "HGETALL missing", "EXEC"]
+    queued = ["OK", "QUEUED", "QUEUED"]
+    binary = {"base64": "/w=="}
+    objects = [{"error": "none"}, *queued, [{"base64": binary}, {}]]
+    tagged = [{"map": [["error", "none"]]}, *queued, [{"map": [["base64", binary]]}, {"map": []}]]
+    for query, expected in (("", objects), ("maps=objects", objects), ("maps=tagged", tagged)):
+        equal(client.json("POST", f"/v1/commands?{query}", commands), (200, expected), query)
+    equal(client.json("POST", "/v1/commands?maps=pairs", commands)[0], 400)
+
+
 # Each request, and the parameters that it honours beside `readonly`.
 REQUESTS = [
     ("GET", "/v1/kv/lock", None, "db"),
@@ -67,12 +82,21 @@ REQUESTS = [
     ("POST", "/v1/lock", '{"value": 1}', "db ttl type"),
     ("DELETE", "/v1/lock", None, "db"),
     ("GET", "/v1/keys", None, "db prefix cursor limit"),
-    ("POST", "/v1/commands", '["DEL lock"]', "db"),
-    ("POST", "/v1/watch", '["DEL lock"]', "db every"),
+    ("POST", "/v1/commands", '["DEL lock"]', "db maps"),
+    ("POST", "/v1/watch", '["DEL lock"]', "db every maps"),
     ("GET", "/v1/cluster", None, ""),
     ("GET", "/v1/nodes", None, ""),
 ]
-VALUES = {"db": "0", "ttl": "5", "type": "string", "prefix": "a", "cursor": "0", "limit": "1", "every": "1"}
+VALUES = {
+    "db": "0",
+    "ttl": "5",
+    "type": "string",
+    "prefix": "a",
+    "cursor": "0",
+    "limit": "1",
+    "every": "1",
+    "maps": "tagged",
+}
 
 
 def check_refusals(server, client):

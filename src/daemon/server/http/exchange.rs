@@ -192,6 +192,8 @@ pub struct Exchange {
     pub authorization: Option<String>,
     /// The database, unless it is 0.
     pub db: Option<u64>,
+    /// Whether the maps in the replies are [tagged](json::tag_maps).
+    pub tags_maps: bool,
     action: Action,
     stage: Stage,
 }
@@ -214,6 +216,7 @@ impl Exchange {
             is_old: request.is_old,
             authorization: request.headers.authorization.clone(),
             db: None,
+            tags_maps: false,
             action: found.unwrap_or_else(Action::Respond),
             stage: Stage::Run,
         }
@@ -300,7 +303,10 @@ impl Exchange {
 
     /// The next step, after all replies have arrived.
     pub fn advance(&mut self) -> Step {
-        let replies = std::mem::take(&mut self.replies);
+        let mut replies = std::mem::take(&mut self.replies);
+        if self.tags_maps {
+            replies.iter_mut().for_each(json::tag_maps);
+        }
         let failed = replies.iter().find_map(|reply| match reply {
             Value::Error(text) => Some(&text[..]),
             _ => None,

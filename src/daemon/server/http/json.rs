@@ -36,6 +36,23 @@ pub fn write(value: &Value, reply: &mut Reply<'_>) {
     }
 }
 
+/// Turns each map into `{"map": [[key, value], …]}`. No user chooses the name of a member then, so a map cannot be
+/// taken for an error or a binary string.
+pub fn tag_maps(value: &mut Value) {
+    match value {
+        Value::Array(elements) | Value::Set(elements) | Value::Push(elements) => {
+            elements.iter_mut().for_each(tag_maps);
+        }
+        Value::Map(pairs) => {
+            let as_array = |(key, value)| Value::Array(vec![key, value]);
+            let mut all = Value::Array(pairs.drain(..).map(as_array).collect());
+            tag_maps(&mut all);
+            pairs.push((Value::Bulk(b"map".to_vec()), all));
+        }
+        _ => {}
+    }
+}
+
 /// A response with the JSON value that `fill` writes.
 pub fn response(fill: impl FnOnce(&mut Reply<'_>)) -> Response {
     let mut body = Vec::new();

@@ -230,10 +230,14 @@ impl HttpSession {
             client.connection.guard = RequestId::parse(guard.as_bytes());
         }
         let mut db = None;
+        let mut tags_maps = false;
         let found = self.admit(cx.app, request).and_then(|()| {
             let mut query = Query::of(request)?;
             let action = routes::route(request, &mut query, cx.app, self.is_on_main_port)?;
             db = query.database(request)?;
+            if matches!(action, Action::Commands(_) | Action::Stream(..)) {
+                tags_maps = query.tags_maps()?;
+            }
             let action = read_only::check(request, &mut query, action)?;
             query.finish()?;
             parameters::check_unused_body(request)?;
@@ -242,6 +246,7 @@ impl HttpSession {
         request.body = Vec::new();
         let mut exchange = Exchange::new(request, found);
         exchange.db = db;
+        exchange.tags_maps = tags_maps;
         self.start(cx, exchange);
     }
 

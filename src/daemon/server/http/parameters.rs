@@ -110,6 +110,15 @@ impl Query {
         }
     }
 
+    /// Takes `?maps=`, and returns whether it asks for [tagged maps](super::json::tag_maps).
+    pub(super) fn tags_maps(&mut self) -> Result<bool, Response> {
+        match self.take("maps").as_deref() {
+            None | Some(b"objects") => Ok(false),
+            Some(b"tagged") => Ok(true),
+            Some(_) => Err(problem(400, "'maps' must be objects or tagged")),
+        }
+    }
+
     /// Takes the seconds after which a key expires, also from the `fields` of a JSON body.
     pub(super) fn ttl(
         &mut self,
