@@ -166,7 +166,7 @@ macro_rules! generic_commands {
             "Returns the number of references to a value.",
         MemoryUsage(generic::memory_usage) "memory|usage" -3 [READONLY] SECOND Server "4.0.0"
             {Read Leader Movable Base [RO] []} "O(1), because each value counts its bytes"
-            "key [SAMPLES count]"
+            "key [SAMPLES count] [WITHCOLD]"
             "Returns the bytes that a key and its value take.",
         DebugObject(generic::debug_object) "debug|object" 3 [ADMIN NOSCRIPT LOADING] NONE Server "1.0.0"
             {Read OwnNode Movable Base [] [Varying]} "O(1)"
@@ -204,8 +204,9 @@ macro_rules! generic_operations {
             Any RefCount,
             /// Redis's error without an LFU policy; nil without the key.
             Any Frequency,
-            /// Bytes of memory that the key takes; nil without the key. Does not update the access time.
-            Any MemoryUsage,
+            /// Bytes of memory that the key takes, and of its cold value or chunks if `with_cold` is set; nil without
+            /// the key. Does not update the access time.
+            Any MemoryUsage { with_cold: bool },
             /// Redis's DEBUG OBJECT line as a status; an error without the key. Does not update the access time.
             Any DebugObject,
             /// What a [module type](super::modules) replies.
@@ -619,12 +620,15 @@ pub(super) fn ref_count(call: Call<'_>) -> Parsed<'_> {
 
 pub(super) fn memory_usage(call: Call<'_>) -> Parsed<'_> {
     let args = call.args;
-    match (args.get(3), args.get(4), args.len()) {
-        (None, ..) => {}
+    let last = args.get(args.len() - 1);
+    let with_cold = matches!(args.len(), 4 | 6) && last.is_some_and(|word| is(word, "WITHCOLD"));
+    let len = args.len() - usize::from(with_cold);
+    match (args.get(3), args.get(4), len) {
+        (_, _, 3) => {}
         (Some(word), Some(samples), 5) if is(word, "SAMPLES") && integer(samples)? >= 0 => {}
         _ => return Err(SYNTAX),
     }
-    call.one(Action::MemoryUsage)
+    call.one(Action::MemoryUsage { with_cold })
 }
 
 /// Redis declares no key for DEBUG OBJECT, so that the table has none either.

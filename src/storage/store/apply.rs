@@ -236,7 +236,7 @@ fn apply_to_any(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Repl
         Action::Dump { ahead_ms } => dump(visit, *ahead_ms, reply),
         Action::IdleTime | Action::Frequency => usage(visit, action, reply),
         Action::RefCount => int_or_nil(visit.stored().map(references), reply),
-        Action::MemoryUsage => int_or_nil(visit.bytes().map(|bytes| bytes as i64), reply),
+        Action::MemoryUsage { with_cold } => memory_usage(visit, *with_cold, reply),
         Action::DebugObject => debug_object(visit, reply),
 
         Action::Set(set) => self::set(visit, set, reply),
@@ -362,6 +362,15 @@ fn debug_object(visit: &Visit<'_, '_>, reply: &mut Reply<'_>) {
     reply.simple(&format!(
         "Value at:0x0 refcount:{references} encoding:{encoding} serializedlength:{saved} lru:{access} lru_seconds_idle:{idle}"
     ));
+}
+
+fn memory_usage(visit: &Visit<'_, '_>, with_cold: bool, reply: &mut Reply<'_>) {
+    let cold_bytes = match visit.stored() {
+        Some(stored) if with_cold => stored.cold_bytes(),
+        _ => 0,
+    };
+    let bytes = visit.bytes().map(|bytes| (bytes + cold_bytes) as i64);
+    int_or_nil(bytes, reply);
 }
 
 /// Bytes that the value takes in Redis's dump without compression.

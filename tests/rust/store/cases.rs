@@ -293,7 +293,7 @@ fn put_and_remove_write_no_reply() {
     let (line, _) = apply(Action::DebugObject);
     let want = "Value at:0x0 refcount:2147483647 encoding:int serializedlength:2 lru:";
     assert!(line.contains(want), "{line}");
-    let (bytes, _) = apply(Action::MemoryUsage);
+    let (bytes, _) = apply(Action::MemoryUsage { with_cold: false });
     let bytes: u32 = bytes.trim().parse().expect("a number");
     assert!((8..200).contains(&bytes), "{bytes}");
 }

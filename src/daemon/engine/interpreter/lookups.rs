@@ -31,7 +31,7 @@ impl Interpreter<'_> {
             Action::Set(set) => set.answer == SetAnswer::OldValue,
             Action::BitField { ops } => ops.iter().all(|op| op.verb == BitFieldVerb::Get),
             Action::XRevised { action, .. } => counts_as_write(action),
-            Action::MemoryUsage | Action::DebugObject => false,
+            Action::MemoryUsage { .. } | Action::DebugObject => false,
             Action::Encoding | Action::Frequency | Action::IdleTime | Action::RefCount => {
                 self.count_silent_miss(op.key);
                 true

@@ -169,7 +169,7 @@ pub fn needs_value(action: &Action<'_>) -> bool {
         | Action::IdleTime
         | Action::Frequency
         | Action::RefCount
-        | Action::MemoryUsage => false,
+        | Action::MemoryUsage { .. } => false,
         _ => true,
     }
 }
