@@ -7,6 +7,7 @@ import subprocess
 from support import moves
 from support.balancer import Balancer
 from support.cluster import Cluster
+from support.deployment import info
 from support.harness import PROGRAMS, check, equal, run, scenario
 from support.jobs import Worker, start
 from support.monitoring import MONITOR, add_monitor
@@ -88,9 +89,62 @@ def page_finds_keys_formats_json_and_names_the_next_step(server):
 @scenario(only_marline=True, seconds=180)
 def page_shows_the_values_on_disk():
     with Server(data="data", options=["--maxmemory", "12mb", "--tiering-size", "1gb"]) as node:
+        equal(node.call("SET", "string", "x" * (1 << 20)), "OK")
+        equal(node.call("HSET", "hash", "field", "x" * (1 << 20)), 1)
         for number in range(200):
             equal(node.call("SET", number, "x" * 100_000), "OK")
+        for key in ("string", "hash"):
+            eventually(lambda key=key: node.call("MEMORY", "USAGE", key) < 1000, f"the {key} stays in memory")
+            check(node.call("MEMORY", "USAGE", key, "SAMPLES", 0, "WITHCOLD") > 1 << 20, f"the size of the {key}")
         run(*browser(node, "cold"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_evicts_no_key_of_a_full_cache():
+    with Server(options=["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]) as node:
+        for first in range(0, 40_000, 500):
+            words = (word for number in range(first, first + 500) for word in (number, "x" * 400))
+            equal(node.call("MSET", *words), "OK")
+        evicted = info(node, "stats")["evicted_keys"]
+        check(evicted != "0", "the cache is not full")
+        run(*browser(node, "largest"), timeout=150)
+        equal(info(node, "stats")["evicted_keys"], evicted)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_overwrites_no_write_of_another_client_and_keeps_expiries(server):
+    run(*browser(server, "conflicts"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_makes_one_change_for_a_double_click(server):
+    server.call("RPUSH", "list", "a", "b", "c")
+    run(*browser(server, "doubleClicks"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_shows_values_as_they_are(server):
+    server.call("HSET", "failure", "error", "none")
+    server.call("HSET", "encoded", "base64", "QQ==")
+    server.call("HSET", "ordered", 9, "a", 1, "b", "map", "c", b"\xff", "é".encode() + b"\xff")
+    server.call("XADD", "stream", "*", "text", "x" * 400 + " end")
+    server.call("SET", "accents", "Zoë\r\n€ 😀\u0085")
+    run(*browser(server, "values"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_shows_the_match_of_a_query_and_offers_its_right_form(server):
+    schema = [word for name in "abcdef" for word in (name, "TEXT")]
+    schema += ["year", "NUMERIC", "genre", "TAG", "plot", "TEXT"]
+    equal(server.call("FT.CREATE", "films", "SCHEMA", *schema), "OK")
+    server.call("HSET", "film", "year", 1999, "genre", "sci-fi,web2.0", "plot", f"{'hay ' * 200}needle {MARKUP}")
+    run(*browser(server, "queries"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_cancels_blocking_commands_keeps_a_selection_and_shows_a_value_on_a_phone(server):
+    server.call("MSET", *(word for number in range(30) for word in (f"key{number}", "value")))
+    run(*browser(server, "handling"), timeout=150)
 
 
 @scenario(only_marline=True, seconds=180)

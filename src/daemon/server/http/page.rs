@@ -19,8 +19,9 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 const INDEX: &str = include_str!("page/index.html");
 /// Path, media type and content.
 #[rustfmt::skip]
-const FILES: [(&str, &str, &str); 17] = [
+const FILES: [(&str, &str, &str); 19] = [
     ("/page/census.js", SCRIPT, include_str!("page/census.js")),
+    ("/page/changes.js", SCRIPT, include_str!("page/changes.js")),
     ("/page/charts.js", SCRIPT, include_str!("page/charts.js")),
     ("/page/common.js", SCRIPT, include_str!("page/common.js")),
     ("/page/console.js", SCRIPT, include_str!("page/console.js")),
@@ -33,6 +34,7 @@ const FILES: [(&str, &str, &str); 17] = [
     ("/page/nodes.js", SCRIPT, include_str!("page/nodes.js")),
     ("/page/page.js", SCRIPT, include_str!("page/page.js")),
     ("/page/page.css", "text/css", include_str!("page/page.css")),
+    ("/page/queries.js", SCRIPT, include_str!("page/queries.js")),
     ("/page/ranges.js", SCRIPT, include_str!("page/ranges.js")),
     ("/page/sketches.js", SCRIPT, include_str!("page/sketches.js")),
     ("/page/uplot.js", SCRIPT, include_str!("page/uplot.js")),

@@ -1,6 +1,6 @@
 // node page.mjs PORT PART [FOLDER]: uses the page of a node in Chromium, with the keys of dashboard.py. A failed
 // assertion exits with 1. A part prints "kill" when a node is to be killed. Screenshots are stored in FOLDER.
-/* global document, innerWidth, window */
+/* global document, getSelection, innerHeight, innerWidth, window */
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { chromium } from "playwright-core";
@@ -381,12 +381,12 @@ async function editDocuments(page) {
   assert.equal(await replyTo(page, "JSON.ARRAPPEND made . 2"), "2");
   await text.fill("[3]");
   await click(editor, "Save");
-  await error.getByText("The document has changed").waitFor();
+  await error.getByText("The key has changed").waitFor();
   assert.equal(await text.inputValue(), "[3]");
   await change("Reload");
   await change("Save");
   await openKey(page, "..");
-  assert.equal(await editor.locator("pre").textContent(), "7");
+  assert.equal(await text.inputValue(), "7");
   await openKey(page, "large");
   await change('$["long"]');
   await editor.getByText("too much to show").waitFor();
@@ -426,7 +426,9 @@ async function documents() {
   // A real build ends too soon for the page.
   await page.route("**/v1/commands*", async route => {
     const response = await route.fetch();
-    await route.fulfill({ response, body: (await response.text()).replace(/"indexing":0,"percent_indexed":[\d.]+/, '"indexing":1,"percent_indexed":0.42') });
+    const building = '"indexing",1],["percent_indexed",0.42';
+    const body = (await response.text()).replace(/"indexing",0\],\["percent_indexed",[\d.]+/, building);
+    await route.fulfill({ response, body });
   });
   await indexes.getByText("42 %").waitFor();
   await shoot(page, "documents");
@@ -509,10 +511,208 @@ async function failover() {
 async function cold() {
   const page = await open(DESKTOP);
   await eventually(async () => assert.match((await column(page, "memory"))[0] ?? "", /iB of .*, and [\d.]+ MiB on disk$/));
+  for (const name of ["string", "hash"]) {
+    await page.getByLabel("key, prefix or pattern").fill(name);
+    await click(page, "List");
+    await page.locator("#count").getByText("1 key", { exact: true }).waitFor();
+    await page.locator("#keys").getByTitle(name).getByText("1 MiB").waitFor();
+    await openKey(page, name);
+    await page.locator("#editor").getByText(/ \d+ B in memory · 1 MiB on disk/).waitFor();
+  }
 }
 
+// The reply to a command of another client.
+async function call(...command) {
+  const response = await fetch(`${url}v1/commands`, { method: "POST", body: JSON.stringify([command]) });
+  return (await response.json())[0];
+}
+
+async function largest() {
+  const page = await open(DESKTOP);
+  await click(page, "Largest");
+  await page.locator("#count").getByText("the largest of").waitFor();
+}
+
+// The editor of a page on which changes are allowed.
+async function openEditor() {
+  const page = await open(DESKTOP);
+  const editor = page.locator("#editor");
+  await page.getByLabel("allow changes").check();
+  return {
+    page,
+    editor,
+    field: name => editor.getByLabel(name, { exact: true }),
+    row: text => editor.getByRole("row").filter({ has: page.getByRole("cell", { name: text, exact: true }) }),
+    // Opens a key, or waits until an action has shown it again.
+    async shown(action) {
+      const first = await editor.locator("> *").first().elementHandle();
+      await action();
+      await first.waitForElementState("hidden");
+    },
+  };
+}
+
+async function conflicts() {
+  const { page, editor, field, row, shown } = await openEditor();
+  const begin = async (...command) => {
+    await call("DEL", "k");
+    await call(...command);
+    await page.getByLabel("key, prefix or pattern").fill("k");
+    await shown(() => click(page, "Open"));
+  };
+  const refused = async (name, problem, place = editor) => {
+    const before = await call("DUMP", "k");
+    await click(place, name);
+    await page.locator("#key-error").getByText(problem).waitFor();
+    assert.deepEqual(await call("DUMP", "k"), before);
+  };
+  // The command that creates a key, the row to edit, and the write of another client to that row.
+  const kinds = [
+    [["SET", "k", "old"], null, ["SET", "k", "newer"]],
+    [["JSON.SET", "k", "$", "1"], null, ["JSON.SET", "k", "$", "2"]],
+    [["HSET", "k", "a", "old", "b", "2"], "a", ["HSET", "k", "a", "newer"]],
+    [["RPUSH", "k", "a", "b"], "a", ["LPOP", "k"]],
+    [["SADD", "k", "a", "b"], "a", ["SREM", "k", "a"]],
+    [["ZADD", "k", 0.1, "a", 2, "b"], "a", ["ZINCRBY", "k", 1, "a"]],
+  ];
+  for (const [create, name, write] of kinds) {
+    for (const others of [[write], [["PEXPIREAT", "k", 1]], [["DEL", "k"], ["XADD", "k", "*", "f", "v"]]]) {
+      await begin(...create);
+      if (name) await click(row(name), "Edit");
+      for (const command of others) await call(...command);
+      await refused("Save", /has changed or expired|WRONGTYPE/);
+      if (name) await refused("Remove", "has changed or expired", row(name));
+    }
+  }
+  for (const [create] of [...kinds.slice(2), [["XADD", "k", "*", "f", "v"]]]) {
+    await begin(...create);
+    await call("PEXPIREAT", "k", 1);
+    await refused("Add", "has changed or expired");
+  }
+  for (const [create] of [kinds[2], kinds[4], kinds[5]]) {
+    await begin(...create);
+    await editor.locator("textarea").first().fill("b");
+    await refused("Add", "An element with this name exists");
+    await click(row("a"), "Edit");
+    await editor.locator("textarea").first().fill("b");
+    await refused("Save", "An element with this name exists");
+  }
+  await begin("HSETEX", "k", "PXAT", 4e12, "FIELDS", 1, "a", "old");
+  for (const [name, next] of [["a", "a"], ["a", "renamed"]]) {
+    await click(row(name), "Edit");
+    await field("field").fill(next);
+    await field("value").fill(`of ${next}`);
+    await shown(() => click(editor, "Save"));
+    assert.deepEqual(await call("HGETALL", "k"), { [next]: `of ${next}` });
+    assert.deepEqual(await call("HPEXPIRETIME", "k", "FIELDS", 1, next), [4e12]);
+  }
+  await click(page, "New key");
+  await field("key").fill("k");
+  await refused("Create", "A key with this name exists");
+}
+
+async function doubleClicks() {
+  const { page, editor, field, shown } = await openEditor();
+  const button = name => editor.getByRole("button", { name, exact: true }).first();
+  await openKey(page, "list");
+  // Both clicks precede the reply.
+  await field("element").fill("d");
+  await shown(() => button("Add").evaluate(it => {
+    it.click();
+    it.click();
+  }));
+  // The second click follows the reply, and hits the next row.
+  await button("Remove").hover();
+  for (const clickCount of [1, 2]) {
+    await page.mouse.down({ clickCount });
+    await page.mouse.up({ clickCount });
+    await editor.getByText("length 3").waitFor();
+  }
+  await shown(() => click(editor, "Reload"));
+  assert.deepEqual(await call("LRANGE", "list", 0, -1), ["b", "c", "d"]);
+}
+
+async function values() {
+  const { page, editor, field, shown } = await openEditor();
+  assert.equal(await replyTo(page, "HGETALL failure"), "error: none");
+  assert.equal(await replyTo(page, "HGETALL encoded"), "base64: QQ==");
+  assert.equal(await replyTo(page, "HGETALL ordered"), "9: a\n1: b\nmap: c\n\\xff: é\\xff");
+  await openKey(page, "stream");
+  await click(editor, "Show all");
+  await editor.getByRole("cell", { name: `text: ${"x".repeat(400)} end`, exact: true }).waitFor();
+  await openKey(page, "accents");
+  assert.equal(await field("value").inputValue(), String.raw`Zoë\x0d\x0a€ 😀\xc2\x85`);
+  await shown(() => click(editor, "Save"));
+  assert.equal(await call("GET", "accents"), "Zoë\r\n€ 😀\u0085");
+}
+
+async function queries() {
+  const page = await open(DESKTOP);
+  const matches = page.locator("#matches");
+  const query = async text => {
+    await page.getByLabel("query").fill(text);
+    await click(page, "Search");
+  };
+  await query("needle");
+  await matches.getByText("1 to 1 of 1 document").waitFor();
+  assert.deepEqual(await matches.locator("th").allTextContents(), ["key", "plot", "a", "b", "c", "d", "e"]);
+  assert.match(await matches.locator("td:has(mark)").textContent(), /^…[hay ]{60}needle <img/);
+  for (const [typed, right] of [
+    ["@year:1999", "@year:[1999 1999]"],
+    ["@year:1990-2000", "@year:[1990 2000]"],
+    ["@year:>=1999", "@year>=1999"],
+    ["@genre:{sci-fi}", String.raw`@genre:{sci\-fi}`],
+    ["@genre:{web2.0}", String.raw`@genre:{web2\.0}`],
+    ["@genre:sci-fi @plot:{needle}", String.raw`@genre:{sci\-fi} @plot:(needle)`],
+  ]) {
+    await query(typed);
+    await click(matches, right);
+    await matches.getByText("1 to 1 of 1 document").waitFor();
+    assert.equal(await matches.locator("th").nth(1).textContent(), /\w+/.exec(typed)[0]);
+  }
+  assert.equal(await page.locator("img").count(), 0, "a text has become markup");
+}
+
+async function handling() {
+  const page = await open(DESKTOP);
+  const output = page.locator("#output");
+  await page.getByLabel("allow changes").check();
+  for (let count = 0; count < 7; count++) {
+    await page.getByLabel("command", { exact: true }).fill("BLPOP nothing 0");
+    await click(page, "Run");
+  }
+  assert.equal(await output.getByText("Not sent").count(), 5);
+  await openKey(page, "key0");
+  for (const left of [1, 0]) {
+    await output.getByRole("button", { name: "Cancel" }).first().click();
+    await eventually(async () => assert.match(await call("INFO", "CLIENTS"), new RegExp(`blocked_clients:${left}`)));
+  }
+  assert.equal(await replyTo(page, "PING"), "PONG");
+  for (const id of ["#verdict", "#note", "#totals", "#nodes td", "#clients", "#slow", "#log", "#jobs"]) {
+    const select = it => {
+      getSelection().selectAllChildren(it);
+      return String(getSelection());
+    };
+    const selected = await page.locator(id).first().evaluate(select);
+    await page.waitForTimeout(2200);
+    assert.ok(selected, id);
+    assert.equal(await page.evaluate(() => String(getSelection())), selected, id);
+  }
+  const phone = await open(PHONE);
+  await phone.locator("#keys").getByTitle("key0", { exact: true }).waitFor();
+  await phone.locator("#keys").evaluate(it => it.scrollIntoView({ block: "end" }));
+  await openKey(phone, "key0");
+  const isOnScreen = it => it.getBoundingClientRect().top > 0 && it.getBoundingClientRect().bottom < innerHeight;
+  assert.ok(await phone.locator("#editor textarea").evaluate(isOnScreen), "the value is off the screen");
+}
+
+const PARTS = {
+  cluster, cold, conflicts, counts, documents, doubleClicks, failover, fifty, handling, keys, largest, login, move,
+  queries, search, sketches, spread, sql, values,
+};
+
 try {
-  await { cold, keys, search, cluster, move, sql, login, counts, spread, fifty, documents, sketches, failover }[part]();
+  await PARTS[part]();
 } finally {
   await browser.close();
 }

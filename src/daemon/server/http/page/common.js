@@ -1,7 +1,7 @@
 // Requests, formats and elements for all parts of the page. Text of users only ever becomes text nodes.
 
 export const SECOND = 1000;
-const CELL_CHARS = 300;
+export const CELL_CHARS = 300;
 export const $ = id => document.getElementById(id);
 
 export function element(name, content, className) {
@@ -19,8 +19,18 @@ export const handler = (place, action) => async event => {
     await action();
   } catch (error) {
     $(place).textContent = error.message;
+    if (event) $(place).scrollIntoView({ block: "nearest" });
   }
 };
+
+// Refreshes the content of an element, unless it is the same, or the user has selected a part of it.
+export function update(place, content) {
+  const selection = getSelection();
+  const isSelected = !selection.isCollapsed && selection.getRangeAt(0).intersectsNode(place);
+  const copy = place.cloneNode();
+  copy.append(...[content].flat());
+  if (!isSelected && !copy.isEqualNode(place)) place.replaceChildren(...copy.childNodes);
+}
 
 // Cells are texts or elements.
 export function table(titles, rows) {
@@ -38,15 +48,19 @@ export const isDenied = text => Boolean(text?.includes("NOPERM"));
 
 export const sleep = ms => new Promise(resolve => setTimeout(resolve, ms));
 
-// Integers that a number cannot hold keep their digits.
-const exact = (_, value, context) =>
-  Number.isInteger(value) && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source) ? BigInt(context.source) : value;
+// A map becomes a Map, so the only objects are {error} and {base64}. Large integers keep their digits.
+function revived(_, value, context) {
+  if (Array.isArray(value?.map)) return new Map(value.map);
+  const isRounded = Number.isInteger(value) && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source);
+  return isRounded ? BigInt(context.source) : value;
+}
 
 // The replies to commands: arrays of values, or lines. The server rejects changes unless they are allowed.
-export async function send(commands, database = 0) {
+export async function send(commands, database = 0, signal) {
   const select = database ? [["SELECT", database]] : [];
-  const response = await post(`/v1/commands?readonly=${!$("unlock").checked}`, [...select, ...commands]);
-  const replies = JSON.parse(await response.text(), exact);
+  const path = `/v1/commands?maps=tagged&readonly=${!$("unlock").checked}`;
+  const response = await post(path, [...select, ...commands], signal);
+  const replies = JSON.parse(await response.text(), revived);
   if (!response.ok) throw new Error(replies.detail + (replies.detail.endsWith("read-only") ? ': select "allow changes" first' : ""));
   if (database && replies[0].error) throw new Error(replies[0].error);
   return replies.slice(select.length);
@@ -59,6 +73,15 @@ export async function run(commands, database = 0) {
   if (failed) throw new Error(failed.error);
   return replies;
 }
+
+// A reply with objects in place of its maps. This is for maps whose names are Marline's, and not those of users.
+export function record(reply) {
+  if (reply instanceof Map) return Object.fromEntries([...reply].map(([name, value]) => [name, record(value)]));
+  return Array.isArray(reply) ? reply.map(record) : reply;
+}
+
+// The replies to commands such as FT.INFO, as records.
+export const report = async (commands, database) => record(await run(commands, database));
 
 // Continues a SCAN until it has found so many keys, or has examined `most`. The cursor "0" is the end. While matches
 // are rare, each request examines twice as many keys, up to what delays other clients by a few milliseconds.
@@ -83,32 +106,53 @@ const binary = value => value.base64 === undefined
 // Whether a text field returns the value unchanged, and shows all of it.
 export const isPlain = value => typeof value === "string" && !/[^\P{Cc}\n\t]/u.test(value);
 
-const hex = byte => byte.charCodeAt(0).toString(16).padStart(2, "0");
-export const percentEncoded = value => binary(value).replace(/[^\w:-]/g, byte => `%${hex(byte)}`);
+const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-// The value with \xHH for unusual bytes, and \\ for a backslash.
-export const escaped = value => binary(value).replace(/[^ -[\]-~]/g, byte =>
-  byte === "\\" ? "\\\\" : `\\x${hex(byte)}`);
+// The text of bytes; null if they are not UTF-8.
+function decoded(bytes) {
+  try {
+    return UTF8.decode(Uint8Array.from(bytes, byte => byte.charCodeAt(0)));
+  } catch {
+    return null;
+  }
+}
+
+const hex = bytes => Array.from(bytes, byte => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`).join("");
+// What may be a character of several bytes, or else a backslash or a byte that is not printable ASCII.
+const UNUSUAL = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -[\]-~]/g;
+
+// The value with \xHH for control characters and bytes that are not UTF-8, and \\ for a backslash.
+export const escaped = value => binary(value).replace(UNUSUAL, bytes => {
+  if (bytes === "\\") return "\\\\";
+  const character = bytes.length > 1 && decoded(bytes);
+  return character && isPlain(character) ? character : hex(bytes);
+});
 
 export function unescaped(text) {
   const bytes = binary(text).replace(/\\(\\|x[0-9a-fA-F]{2})?/g, (_, code) => {
     if (!code) throw new Error("A backslash must begin \\\\ or \\xHH.");
     return code === "\\" ? code : String.fromCharCode(parseInt(code.slice(1), 16));
   });
-  try {
-    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(Uint8Array.from(bytes, byte => byte.charCodeAt(0)));
-  } catch {
-    return { base64: btoa(bytes) };
-  }
+  return decoded(bytes) ?? { base64: btoa(bytes) };
 }
 
 // A value or number for reading.
 export const label = value => isPlain(value) || !(typeof value === "string" || value?.base64) ? String(value) : escaped(value);
 export const shortened = value => label(value).length > CELL_CHARS ? `${label(value).slice(0, CELL_CHARS)}…` : label(value);
 
-// The values in a result of a search or an aggregation, by their labels. They are pairs if a name is not UTF-8.
-export const columnsOf = ({ extra_attributes: values = {} }) =>
-  new Map((Array.isArray(values) ? values : Object.entries(values)).map(([name, value]) => [label(name), value]));
+// A shortened value, with a button that shows all of it.
+export function expandable(value) {
+  const text = label(value);
+  if (text.length <= CELL_CHARS) return text;
+  const button = element("button", "Show all", "path");
+  const made = element("span", [shortened(text), " ", button]);
+  button.onclick = () => made.replaceChildren(text);
+  return made;
+}
+
+// The values in a result of a search or an aggregation, by their labels.
+export const columnsOf = result =>
+  new Map([...result.get("extra_attributes") ?? []].map(([name, value]) => [label(name), value]));
 
 const MODULE_TYPES = { "ReJSON-RL": "json", "MBbloom--": "bloom", MBbloomCF: "cuckoo", "CMSk-TYPE": "cms", "TopK-TYPE": "topk", "TDIS-TYPE": "tdigest" };
 

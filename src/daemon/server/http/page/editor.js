@@ -1,13 +1,13 @@
 // One key: its elements page by page, forms that change them, its TTL, and the consumer groups of a stream.
-import { $, bytes, duration, element, escaped, handler, isPlain, label, number, run, send, shortened, table, typeName, unescaped } from "./common.js";
-import { DOCUMENT_BYTES, loadDocument, loadPart, saveDocument } from "./documents.js";
+import { rename, write } from "./changes.js";
+import {
+  $, bytes, duration, element, escaped, expandable, handler, isPlain, label, number, report, run, send, shortened,
+  table, typeName, unescaped,
+} from "./common.js";
+import { DOCUMENT_BYTES, loadPart } from "./documents.js";
 import { SKETCHES, sketchParts } from "./sketches.js";
 
 const PAGE = 100, STRING_BYTES = 256 << 10;
-// Sets or removes an element of a list, unless another one has taken its place. ARGV: index, old value, new value.
-const CHANGE_ELEMENT = `if redis.call('LINDEX', KEYS[1], ARGV[1]) ~= ARGV[2] then return {err = 'The list has changed: reload it.'} end
-redis.call('LSET', KEYS[1], ARGV[1], ARGV[3])
-if ARGV[4] then redis.call('LREM', KEYS[1], 1, ARGV[3]) end`;
 
 const pairs = items => items.flatMap((item, at) => at % 2 ? [] : [[item, items[at + 1]]]);
 const scanned = (name, rows) => ({
@@ -16,34 +16,25 @@ const scanned = (name, rows) => ({
   page: ([cursor, items]) => ({ rows: rows(items), next: cursor === "0" ? null : cursor }),
 });
 
-// For each type: the columns of a row, the inputs of a new one, and its commands. `page` turns the reply to `read`
-// into rows and the position of the next page. Without `change`, `add` and `remove` replace a row.
+// For each type: the columns of a row, the inputs of a new one, and the commands that read it. `page` turns the
+// reply to `read` into rows and the position of the next page.
 const TYPES = {
-  string: { length: "STRLEN", inputs: ["value"], add: (key, [value]) => ["SET", key, value, "KEEPTTL"] },
+  string: { length: "STRLEN", inputs: ["value"] },
   hash: {
     length: "HLEN", columns: ["field", "value"], inputs: ["field", "value"], ...scanned("HSCAN", pairs),
-    add: (key, row) => ["HSET", key, ...row],
-    remove: (key, [field]) => ["HDEL", key, field],
   },
   list: {
     length: "LLEN", columns: ["index", "element"], inputs: ["element"], first: 0,
     read: (key, from) => ["LRANGE", key, from, from + PAGE],
     page: (items, from) => ({ rows: items.slice(0, PAGE).map((item, at) => [from + at, item]), next: items.length > PAGE ? from + PAGE : null }),
-    add: (key, [value]) => ["RPUSH", key, value],
-    change: (key, row, [value]) => ["EVAL", CHANGE_ELEMENT, 1, key, ...row, value],
-    remove: (key, row) => ["EVAL", CHANGE_ELEMENT, 1, key, ...row, `removed ${crypto.getRandomValues(new Uint32Array(4))}`, "remove"],
   },
   set: {
     length: "SCARD", columns: ["member"], inputs: ["member"], ...scanned("SSCAN", items => items.map(item => [item])),
-    add: (key, [member]) => ["SADD", key, member],
-    remove: (key, [member]) => ["SREM", key, member],
   },
   zset: {
     length: "ZCARD", columns: ["member", "score"], inputs: ["member", "score"], first: 0,
     read: (key, from) => ["ZRANGE", key, from, from + PAGE, "WITHSCORES"],
     page: (rows, from) => ({ rows: rows.slice(0, PAGE).map(([member, score]) => [member, String(score)]), next: rows.length > PAGE ? from + PAGE : null }),
-    add: (key, [member, score]) => ["ZADD", key, score, member],
-    remove: (key, [member]) => ["ZREM", key, member],
   },
   stream: {
     length: "XLEN", columns: ["id", "fields"], inputs: ["field", "value"], first: "+", isAppendOnly: true,
@@ -52,15 +43,15 @@ const TYPES = {
       rows: entries.slice(0, PAGE).map(([id, items]) => [id, pairs(items).map(pair => pair.map(label).join(": ")).join("\n")]),
       next: entries[PAGE]?.[0] ?? null,
     }),
-    add: (key, row) => ["XADD", key, "*", ...row],
-    remove: (key, [id]) => ["XDEL", key, id],
   },
-  json: { inputs: ["document"], add: (key, [text]) => ["JSON.SET", key, "$", text, "NX"] },
+  json: { inputs: ["document"] },
 };
 
 // The key that is shown: {key, database, onChange, positions}. The positions are those of the pages up to this one.
 // A part of a document also has `paths`: those that have led to it.
 let current = null;
+// Whether a change waits for its reply.
+let isChanging = false;
 
 function button(text, action, className) {
   const made = element("button", text, className);
@@ -110,10 +101,17 @@ function form(names, values, submitText, submit) {
   return made;
 }
 
-// Runs commands one after the other, up to the first error, and shows the result.
-async function change(view, ...commands) {
-  for (const command of commands) await run([command], view.database);
-  await Promise.all([show(view), view.onChange(view.key)]);
+// Runs an action, and shows the key again. Until then, further actions are ignored: they would repeat it.
+async function change(view, action) {
+  if (isChanging) return;
+  isChanging = true;
+  try {
+    await action?.();
+    await show(view);
+  } finally {
+    isChanging = false;
+  }
+  await view.onChange(view.key);
 }
 
 function pager(view, next) {
@@ -128,21 +126,20 @@ async function stringParts(view, length) {
   const from = view.positions.at(-1) ?? 0, to = from + STRING_BYTES;
   if (length <= STRING_BYTES) {
     const [value] = await run([["GET", view.key]], view.database);
-    return [form(["value"], [value ?? ""], "Save", row => change(view, TYPES.string.add(view.key, row))), ...jsonParts([value])];
+    const old = [value ?? ""];
+    const save = row => change(view, () => write(view, "string", "replace", old, row));
+    return [form(["value"], old, "Save", save), ...jsonParts(old)];
   }
   const [part] = await run([["GETRANGE", view.key, from, to - 1]], view.database);
   const note = `Bytes ${number(from)} to ${number(Math.min(to, length))}. Strings of more than ${bytes(STRING_BYTES)} are read-only here.`;
   return [element("p", note, "faint"), element("pre", label(part)), pager(view, to < length ? to : null)];
 }
 
-function documentForm(view, { text, version }) {
+function documentForm(view, text) {
   const value = indented(text) ?? text, rows = Math.min(value.split("\n").length + 1, 18);
   const input = Object.assign(element("textarea"), { value, rows, ariaLabel: "document", spellcheck: false });
   const made = element("form", [input, element("button", "Save", "change")]);
-  made.onsubmit = handler("key-error", async () => {
-    await saveDocument(view, version, input.value);
-    await change(view);
-  });
+  made.onsubmit = handler("key-error", () => change(view, () => write(view, "json", "replace", [text], [input.value])));
   return made;
 }
 
@@ -150,8 +147,7 @@ function documentForm(view, { text, version }) {
 async function documentParts(view, memory) {
   const { paths = [] } = view, path = paths.at(-1) ?? "$", from = view.positions.at(-1) ?? 0;
   const part = await loadPart(view, path, [from, from + PAGE], path === "$" && memory > DOCUMENT_BYTES && memory);
-  const whole = path === "$" && part.text && await loadDocument(view);
-  if (whole) return [documentForm(view, whole)];
+  if (path === "$" && part.text) return [documentForm(view, part.text)];
   const go = to => show({ ...view, paths: to, positions: [] });
   const input = Object.assign(element("input"), { value: path, ariaLabel: "path", pattern: "\\$.*", title: "a path that begins with $", required: true });
   const choice = element("form", [input, element("button", "Show"), ...paths.length ? [button("Back", () => go(paths.slice(0, -1)))] : []]);
@@ -164,30 +160,29 @@ async function documentParts(view, memory) {
   return [...parts, element("div", table([`parts: ${number(part.count)}`], rows), "rows"), pager(view, from + PAGE < part.count ? from + PAGE : null)];
 }
 
-async function collectionParts(view, type) {
-  const { key } = view, from = view.positions.at(-1) ?? type.first;
-  const { rows, next } = type.page((await run([type.read(key, from)], view.database))[0], from);
-  const place = element("div", form(type.inputs, [], "Add", row => change(view, type.add(key, row))));
-  const save = (old, row) => {
-    if (type.change) return change(view, type.change(key, old, row));
-    const isRenamed = JSON.stringify(old[0]) !== JSON.stringify(row[0]);
-    return change(view, type.add(key, row), ...isRenamed ? [type.remove(key, old)] : []);
-  };
+async function collectionParts(view, name) {
+  const type = TYPES[name];
+  const from = view.positions.at(-1) ?? type.first;
+  const { rows, next } = type.page((await run([type.read(view.key, from)], view.database))[0], from);
+  const save = (action, old, row) => change(view, () => write(view, name, action, old, row));
+  const place = element("div", form(type.inputs, [], "Add", row => save("add", [], row)));
   const edit = old => {
-    place.replaceChildren(form(type.inputs, old.slice(-type.inputs.length), "Save", row => save(old, row)), ...jsonParts(old));
+    const values = old.slice(-type.inputs.length);
+    place.replaceChildren(form(type.inputs, values, "Save", row => save("replace", old, row)), ...jsonParts(old));
     showLock();
     place.querySelector("textarea").focus();
   };
   const actions = row => element("span", [
     ...type.isAppendOnly ? [] : [button("Edit", () => edit(row))],
-    button("Remove", () => change(view, type.remove(key, row)), "change"),
+    button("Remove", () => save("remove", row, []), "change"),
   ], "actions");
-  return [element("div", table([...type.columns, ""], rows.map(row => [...row.map(shortened), actions(row)])), "rows"), pager(view, next), place];
+  const cells = rows.map(row => [...row.map(expandable), actions(row)]);
+  return [element("div", table([...type.columns, ""], cells), "rows"), pager(view, next), place];
 }
 
 async function groupParts({ key, database }) {
-  const [groups] = await run([["XINFO", "GROUPS", key]], database);
-  const consumers = await run(groups.map(group => ["XINFO", "CONSUMERS", key, group.name]), database);
+  const [groups] = await report([["XINFO", "GROUPS", key]], database);
+  const consumers = await report(groups.map(group => ["XINFO", "CONSUMERS", key, group.name]), database);
   const names = list => list.map(it => `${label(it.name)}: ${it.pending} pending, idle ${duration(it.idle / 1000)}`).join("\n");
   const rows = groups.map((it, at) => [label(it.name), it.lag === null ? "unknown" : number(it.lag), number(it.pending), it["last-delivered-id"], names(consumers[at])]);
   return [element("h3", "Consumer groups"), element("div", table(["group", "lag", "pending", "last delivered", "consumers"], rows), "rows")];
@@ -196,17 +191,22 @@ async function groupParts({ key, database }) {
 function keyActions(view, ttl) {
   const { key } = view;
   const seconds = Object.assign(element("input"), { value: ttl > 0 ? ttl : "", placeholder: "TTL in seconds", ariaLabel: "TTL in seconds", pattern: "[1-9][0-9]*" });
-  const rename = () => {
-    $("editor").replaceChildren(element("h3", `Rename ${label(key)}`), form(["key"], [key], "Rename", async ([name]) => {
-      if (!(await run([["RENAMENX", key, name]], view.database))[0]) throw new Error("A key with this name exists.");
-      await Promise.all([change({ ...view, key: name }), view.onChange(key)]);
+  const apply = command => change(view, () => run([command], view.database));
+  const askForName = () => {
+    const title = element("h3", `Rename ${label(key)}`);
+    $("editor").replaceChildren(title, form(["key"], [key], "Rename", async ([name]) => {
+      await change({ ...view, key: name }, () => rename(view, name));
+      await view.onChange(key);
     }));
   };
   const made = element("form", [
-    seconds, element("button", "Set TTL", "change"), button("Rename", rename, "change"),
-    button("Delete", () => confirm(`Delete ${label(key)}?`) && change(view, ["DEL", key]), "change"), button("Reload", () => change(view)),
+    seconds,
+    element("button", "Set TTL", "change"),
+    button("Rename", askForName, "change"),
+    button("Delete", () => confirm(`Delete ${label(key)}?`) && apply(["DEL", key]), "change"),
+    button("Reload", () => change(view)),
   ]);
-  made.onsubmit = handler("key-error", () => change(view, seconds.value ? ["EXPIRE", key, seconds.value] : ["PERSIST", key]));
+  made.onsubmit = handler("key-error", () => apply(seconds.value ? ["EXPIRE", key, seconds.value] : ["PERSIST", key]));
   return made;
 }
 
@@ -215,13 +215,20 @@ async function show(view) {
   const { key, database } = view, parts = [element("h3", label(key))];
   const [reply, ttl] = await run([["TYPE", key], ["TTL", key]], database), name = typeName(reply), type = TYPES[name] ?? SKETCHES[name];
   if (type) {
-    const [size, length] = await send([["MEMORY", "USAGE", key, "SAMPLES", 0], ...type.length ? [[type.length, key]] : []], database);
+    const sizes = [["MEMORY", "USAGE", key], ["MEMORY", "USAGE", key, "WITHCOLD"]];
+    const [memory, size, length] = await send([...sizes, ...type.length ? [[type.length, key]] : []], database);
     if (length?.error) throw new Error(length.error);
-    const facts = [name, type.length && `length ${number(length)}`, size > 0 && `${bytes(size)} in memory`, ttl > 0 ? `expires in ${duration(ttl)}` : "no expiry"];
+    const facts = [
+      name,
+      type.length && `length ${number(length)}`,
+      memory > 0 && `${bytes(memory)} in memory`,
+      size > memory && `${bytes(size - memory)} on disk`,
+      ttl > 0 ? `expires in ${duration(ttl)}` : "no expiry",
+    ];
     parts.push(element("p", facts.filter(Boolean).join(" · "), "faint"), keyActions(view, ttl));
     if (name === "json") parts.push(...await documentParts(view, size));
     else if (name in SKETCHES) parts.push(...await sketchParts(view, type));
-    else parts.push(...name === "string" ? await stringParts(view, length) : await collectionParts(view, type));
+    else parts.push(...name === "string" ? await stringParts(view, length) : await collectionParts(view, name));
     if (name === "stream") parts.push(...await groupParts(view));
   } else if (name !== "none") {
     parts.push(element("p", name, "faint"), keyActions(view, ttl));
@@ -234,10 +241,17 @@ async function show(view) {
   showLock();
 }
 
+// On a narrow screen, the editor is below the list of keys.
+function reveal() {
+  const isBelow = $("editor").getBoundingClientRect().top >= $("keys").getBoundingClientRect().bottom;
+  if (isBelow) $("editor").scrollIntoView();
+}
+
 // `onChange` gets each key that the editor has changed.
-export function openKey(key, database, onChange) {
+export async function openKey(key, database, onChange) {
   $("key-error").textContent = "";
-  return show({ key, database, onChange, positions: [] });
+  await show({ key, database, onChange, positions: [] });
+  reveal();
 }
 
 export function newKey(database, onChange) {
@@ -246,20 +260,28 @@ export function newKey(database, onChange) {
   choice.onchange = () => {
     const type = TYPES[choice.value];
     place.replaceChildren(form(["key", ...type.inputs], [], "Create", async ([key, ...row]) => {
-      if ((await run([["EXISTS", key]], database))[0]) throw new Error("A key with this name exists.");
-      await change({ key, database, onChange, positions: [] }, type.add(key, row));
+      const view = { key, database, onChange, positions: [] };
+      await change(view, () => write(view, choice.value, "create", [], row));
     }));
     showLock();
   };
   current = null;
   $("editor").replaceChildren(element("h3", "New key"), element("p", choice), place);
   choice.onchange();
+  reveal();
 }
 
 export function closeKey() {
   current = null;
   $("editor").replaceChildren(element("p", "Select a key.", "faint"));
 }
+
+// The second click of a double click may hit the button of another row, which has taken the place of the first.
+document.addEventListener("click", event => {
+  if (event.detail < 2 || !event.target.closest(".change")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}, { capture: true });
 
 export function showLock() {
   document.querySelectorAll(".change").forEach(button => { button.disabled = !$("unlock").checked; });

@@ -1,21 +1,14 @@
 // The recent events of the cluster, and the state of its backups.
-import { $, SECOND, bytes, duration, element, numbered, parts, table } from "./common.js";
+import { $, SECOND, bytes, duration, element, numbered, parts, table, update } from "./common.js";
 
 const moment = unixSeconds => new Date(unixSeconds * SECOND).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
-
-// Keeps equal content, and with it the selection and the position of the scroll bar.
-function update(id, content) {
-  const copy = $(id).cloneNode();
-  copy.append(...content);
-  if (!copy.isEqualNode($(id))) $(id).replaceChildren(...copy.childNodes);
-}
 
 export function showEvents(info) {
   const rows = numbered(info, "event").reverse().map(([id, text]) => {
     const { time, level } = parts(text);
     return [moment(time), element("span", info[`event${id}_text`], `level${level}`)];
   });
-  update("events", [table(["when", "event"], rows)]);
+  update($("events"), table(["when", "event"], rows));
 }
 
 export function showBackups(info, findings) {
@@ -30,5 +23,5 @@ export function showBackups(info, findings) {
     ["history for restore --until", kept ? [history, ...short] : "none: keep-history is not set"],
     ...findings.filter(it => it.kind === "standby").map(it => ["standby site", element("span", it.text, it.level > 0 && `level${it.level}`)]),
   ];
-  update("backups", rows.flatMap(([name, value]) => [element("dt", name), element("dd", value)]));
+  update($("backups"), rows.flatMap(([name, value]) => [element("dt", name), element("dd", value)]));
 }

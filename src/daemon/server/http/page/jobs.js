@@ -1,5 +1,7 @@
 // Jobs and workers, read from the keys that src/programs/jobs/queue.rs describes.
-import { $, SECOND, duration, element, isDenied, label, number, run, scan, send, sleep, table } from "./common.js";
+import {
+  $, SECOND, duration, element, isDenied, label, number, record, report, scan, send, sleep, table, update,
+} from "./common.js";
 
 const JOBS = 20, INTERVAL = 2 * SECOND, SILENCE = 10 * SECOND, TASKS = "marline:tasks:";
 
@@ -29,15 +31,16 @@ function workerRows(program, consumers) {
 }
 
 async function show(programs) {
-  const [created] = await run([["HGETALL", "marline:jobs"]]);
+  const [created] = await report([["HGETALL", "marline:jobs"]]);
   const ids = Object.keys(created).sort((a, b) => created[b] - created[a]).slice(0, JOBS);
   ids.forEach(id => programs.add(programOf(id)));
-  const jobs = await run(ids.map(id => ["HGETALL", `${prefixOf(id)}job:{${programOf(id)}}:${id}`]));
+  const jobs = await report(ids.map(id => ["HGETALL", `${prefixOf(id)}job:{${programOf(id)}}:${id}`]));
   const names = [...programs].sort();
-  const consumers = await send(names.map(name => ["XINFO", "CONSUMERS", `${TASKS}{${name}}`, "workers"]));
+  const consumers = record(await send(names.map(name => ["XINFO", "CONSUMERS", `${TASKS}{${name}}`, "workers"])));
   const rows = ids.map((id, at) => [id, jobs[at]]).filter(([, job]) => job.state).map(jobRow);
-  $("jobs").replaceChildren(table(["job", "state", "tasks", "failed", "age", "input"], rows));
-  $("workers").replaceChildren(table(["program", "worker", "busy slots"], names.flatMap((name, at) => workerRows(name, consumers[at]))));
+  update($("jobs"), table(["job", "state", "tasks", "failed", "age", "input"], rows));
+  const workers = names.flatMap((name, at) => workerRows(name, consumers[at]));
+  update($("workers"), table(["program", "worker", "busy slots"], workers));
 }
 
 export async function startJobs() {
@@ -48,7 +51,7 @@ export async function startJobs() {
     try {
       if (!document.hidden) await show(programs);
     } catch (error) {
-      $("jobs").replaceChildren(element("p", error.message, "faint"));
+      update($("jobs"), element("p", error.message, "faint"));
       if (isDenied(error.message)) return;
     }
     await sleep(INTERVAL);

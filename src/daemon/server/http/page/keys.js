@@ -6,6 +6,8 @@ import { closeKey, newKey, openKey } from "./editor.js";
 const PAGE = 200, LARGEST = 20, SEARCHED = 2_000_000, DATABASES = 16, SIZES_INTERVAL = 30 * SECOND;
 // Keys that a search examines to count its matches, unless the user asks for all; and those of one step.
 const COUNTED = 250_000, COUNTED_STEP = 50_000;
+// Keys whose types and sizes one request asks for. The node keeps all replies to a request in memory.
+const DESCRIBED_STEP = 500;
 
 export let database = 0;
 // The keys of the current search by their JSON, and where it continues.
@@ -35,12 +37,17 @@ export async function showKey(key, index) {
 
 // Adds the type, size and TTL of keys. Keys that the user may not read have none.
 async function describe(keys) {
-  const replies = await send(keys.flatMap(key => [["TYPE", key], ["MEMORY", "USAGE", key, "SAMPLES", 0], ["TTL", key]]), database);
-  const described = keys.map((key, at) => {
-    const [type, size, ttl] = replies.slice(3 * at, 3 * at + 3).map(reply => reply?.error ? null : reply);
-    return { key, name: label(key), type, size, ttl };
-  });
-  return described.filter(it => it.type !== "none");
+  const described = [];
+  for (let from = 0; from < keys.length; from += DESCRIBED_STEP) {
+    const step = keys.slice(from, from + DESCRIBED_STEP);
+    const commands = step.flatMap(key => [["TYPE", key], ["MEMORY", "USAGE", key, "WITHCOLD"], ["TTL", key]]);
+    const replies = await send(commands, database);
+    step.forEach((key, at) => {
+      const [type, size, ttl] = replies.slice(3 * at, 3 * at + 3).map(reply => reply?.error ? null : reply);
+      if (type !== "none") described.push({ key, name: label(key), type, size, ttl });
+    });
+  }
+  return described;
 }
 
 function keyItem({ key, name, type, size, ttl }, from = 0) {

@@ -1,5 +1,5 @@
 // The table of the nodes, with a filter and an order, and the totals of the cluster.
-import { $, bytes, counted, element, number, time } from "./common.js";
+import { $, bytes, counted, element, number, time, update } from "./common.js";
 
 const isUp = node => node.is_reachable === "1";
 const sum = (nodes, field) => nodes.reduce((all, node) => all + Number(node[field] ?? 0), 0);
@@ -59,15 +59,17 @@ function row(node) {
   return made;
 }
 
-// Replaces only the cells that have changed, so that a selected address stays selected.
+// Updates each cell alone, so that the figures go on while an address is selected.
 function showRows() {
   const wanted = $("filter").value.trim().toLowerCase();
   const matches = node => `${node.address} ${node.zone ?? ""} ${state(node)}`.toLowerCase().includes(wanted);
   const rows = nodes.filter(matches).sort(compare).map(row);
-  if (rows.length !== body.rows.length) return body.replaceChildren(...rows);
+  const addresses = all => String([...all].map(it => it.cells[0].textContent));
+  if (addresses(rows) !== addresses(body.rows)) return update(body, rows);
   rows.forEach((it, at) => [...it.cells].forEach((cell, column) => {
     const old = body.rows[at].cells[column];
-    if (!old.isEqualNode(cell)) old.replaceWith(cell);
+    old.title = cell.title;
+    update(old, [...cell.childNodes]);
   }));
 }
 
@@ -100,7 +102,8 @@ export function showNodes(members, findings, shards) {
   nodes = members.map(([id, node]) => ({ ...node, id, findings: byNode.get(id) ?? [] }));
   const reachable = nodes.filter(isUp), down = nodes.length - reachable.length;
   const size = `${counted(nodes.length, "node")}${down ? `, ${down} not reachable` : ""}`;
-  $("totals").textContent = [size, keysText(reachable, shards), `${counted(sum(reachable, "commands"), "command")} per second`].join(" · ");
+  const load = `${counted(sum(reachable, "commands"), "command")} per second`;
+  update($("totals"), [size, keysText(reachable, shards), load].join(" · "));
   $("filter").hidden = nodes.length === 1;
   if (!body.isConnected) showHead();
   showRows();

@@ -1,6 +1,8 @@
 // The page of a node. Everything comes from commands, so it shows what the user may see.
 import { addSamples, showCharts } from "./charts.js";
-import { $, SECOND, bytes, counted, element, fields, isDenied, label, numbered, parts, post, send, sleep, table, time } from "./common.js";
+import {
+  $, SECOND, bytes, counted, element, fields, isDenied, label, numbered, parts, post, send, sleep, table, time, update,
+} from "./common.js";
 import { startConsole } from "./console.js";
 import { closeKey, showLock } from "./editor.js";
 import { showBackups, showEvents } from "./events.js";
@@ -47,13 +49,13 @@ function showVerdict(verdict, note, findings = []) {
   // Notices are folded as well if they do not all fit.
   const shown = items.length <= FINDINGS ? items.length : Math.min(FINDINGS, findings.filter(it => it.level > 0).length);
   const [title, further] = $("further").children;
-  $("findings").replaceChildren(...items.slice(0, shown));
-  further.replaceChildren(...items.slice(shown));
-  title.textContent = counted(items.length - shown, shown ? "further finding" : "notice");
+  update($("findings"), items.slice(0, shown));
+  update(further, items.slice(shown));
+  update(title, counted(items.length - shown, shown ? "further finding" : "notice"));
   $("further").hidden = shown === items.length;
-  $("verdict").textContent = verdict;
+  update($("verdict"), verdict);
   $("header").className = verdict.split(":")[0].toLowerCase();
-  $("note").textContent = note;
+  update($("note"), note);
   document.title = `${verdict.split(":")[0]} – Marline`;
 }
 
@@ -77,20 +79,20 @@ function showState(text) {
 }
 
 function showSlow(commands) {
-  $("slow").replaceChildren(table(["duration", "when", "command"], commands.map(([, at, us, args]) =>
+  update($("slow"), table(["duration", "when", "command"], commands.map(([, at, us, args]) =>
     [time(us), new Date(at * SECOND).toLocaleTimeString(), args.map(label).join(" ").slice(0, 200)])));
 }
 
 function showClients(text) {
   const clients = (text.base64 ? atob(text.base64) : text).split("\n").filter(Boolean).map(line => parts(line, " ")).filter(client => !client.cmd?.startsWith("repl|"));
   clients.sort((a, b) => b["tot-mem"] - a["tot-mem"]);
-  $("clients").replaceChildren(table(["address", "user", "memory", "last command"],
+  update($("clients"), table(["address", "user", "memory", "last command"],
     clients.slice(0, 8).map(client => [client.addr, client.user, bytes(client["tot-mem"]), client.cmd])));
 }
 
 function showLog(text) {
   const lines = numbered(fields(text), "line").map(([, line]) => line);
-  $("log").textContent = lines.filter(line => !line.includes("audit:")).slice(-30).reverse().join("\n");
+  update($("log"), lines.filter(line => !line.includes("audit:")).slice(-30).reverse().join("\n"));
 }
 
 // The commands of each second. `place` is the element for the error of a part that the page can do without.
@@ -107,7 +109,7 @@ async function follow() {
     panels = panels.filter(({ show, place }, at) => {
       const { error } = replies[at];
       if (error && !place) throw new Error(error);
-      if (error) $(place).replaceChildren(element("span", error, "faint"));
+      if (error) update($(place), element("span", error, "faint"));
       else show(replies[at]);
       return !isDenied(error);
     });

@@ -1,5 +1,5 @@
 // Where the keys of a cluster are: in which ranges, and which writes cross shards.
-import { $, SECOND, bytes, element, isDenied, label, number, run, sleep, table } from "./common.js";
+import { $, SECOND, bytes, element, isDenied, label, number, report, sleep, table, update } from "./common.js";
 
 // Each report samples keys, so they are frequent only during a move.
 const INTERVAL = 10 * SECOND, MOVING_INTERVAL = 2 * SECOND;
@@ -15,12 +15,12 @@ function state(range) {
 
 // Returns whether a move is pending.
 async function showReports() {
-  const [ranges, prefixes, crossings] = await run(["RANGES", "PREFIXES", "CROSSINGS"].map(it => ["CLUSTER", it]));
+  const [ranges, prefixes, crossings] = await report(["RANGES", "PREFIXES", "CROSSINGS"].map(it => ["CLUSTER", it]));
   const titles = ["prefix", "placement", "keys", "size"];
-  $("ranges").replaceChildren(table([...titles, "state"], ranges.map(it => [...size(it), state(it)])));
-  $("prefixes").replaceChildren(table([...titles, "crossings per second if spread", "advice"],
+  update($("ranges"), table([...titles, "state"], ranges.map(it => [...size(it), state(it)])));
+  update($("prefixes"), table([...titles, "crossings per second if spread", "advice"],
     prefixes.map(it => [...size(it), number(it.crossings_per_second), `${it.advice}: ${it.reason}`])));
-  $("crossings").replaceChildren(table(["prefix", "command or script", "per second"],
+  update($("crossings"), table(["prefix", "command or script", "per second"],
     crossings.map(it => [quoted(it.prefix), label(it.command), number(it.per_second)])));
   $("placement").hidden = false;
   return ranges.some(it => it.state !== "stable");

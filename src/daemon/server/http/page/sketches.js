@@ -1,5 +1,5 @@
 // Filters and sketches. They store no elements, so the page shows their parameters and estimates, and asks for items.
-import { element, handler, label, number, run, shortened, table } from "./common.js";
+import { element, expandable, handler, label, number, report, table } from "./common.js";
 
 const ROWS = 100;
 const QUANTILES = [[0, "minimum"], [0.25, "p25"], [0.5, "median"], [0.75, "p75"], [0.9, "p90"], [0.99, "p99"], [0.999, "p99.9"], [1, "maximum"]];
@@ -10,7 +10,8 @@ const rows = (titles, cells) => element("div", table(titles, cells), "rows");
 
 async function topItems(ask) {
   const items = await ask("TOPK.LIST", "WITHCOUNT"), count = items.length / 2;
-  const cells = Array.from({ length: Math.min(count, ROWS) }, (_, at) => [shortened(items[2 * at]), number(items[2 * at + 1])]);
+  const cells = Array.from({ length: Math.min(count, ROWS) }, (_, at) =>
+    [expandable(items[2 * at]), number(items[2 * at + 1])]);
   return [rows(["item", "estimated count"], cells), ...count > ROWS ? [element("p", `the first ${ROWS} of ${number(count)} items`, "faint")] : []];
 }
 
@@ -46,7 +47,7 @@ function queryForm(ask, { query, answer, input: name = "item" }) {
 }
 
 export async function sketchParts({ key, database }, sketch) {
-  const ask = async (name, ...words) => (await run([[name, key, ...words]], database))[0];
+  const ask = async (name, ...words) => (await report([[name, key, ...words]], database))[0];
   const info = await ask(sketch.info);
   const parameters = Object.entries(info).map(([name, value]) => [name.toLowerCase(), value === null ? "none" : figure(value)]);
   return [queryForm(ask, sketch), ...await sketch.content?.(ask, info) ?? [], rows(["parameter", "value"], parameters)];
