@@ -1,9 +1,8 @@
-//! Programs that buffer their output in a pipe, while a stream worker must not acknowledge a line before its result is
-//! stored.
+//! Programs that buffer their output in a pipe, which delays their results until the end of a batch.
 //!
-//! A program is [asked](line_buffered) to write each line at once. Not all do, so the worker also holds lines back for
-//! two [rounds](Rounds), or [notes](super::notes) them if it is silent for too long. A [terminal](super::terminal) is
-//! only an option: many programs print other bytes to it. The worker [warns](Silence) if results seem to be held back.
+//! A program is [asked](line_buffered) to write each line at once. Not all do, so the worker [warns](Silence) if
+//! results seem to be held back. A [terminal](super::terminal) is only an option: many programs print other bytes to
+//! it.
 
 use std::process::{Command, Stdio};
 use std::sync::{LazyLock, Once};
@@ -17,10 +16,6 @@ const PERL_AUTOFLUSH: &str = "-M5;$|=1";
 const SHORT_BYTES: usize = 1024;
 /// Short outputs that show that a program flushes its lines. One may be a greeting.
 const SHORT_OUTPUTS_MIN: u32 = 2;
-/// Input that ends a round of a program that flushes its lines, in bytes: as much as `mawk` reads ahead.
-const ROUND_BYTES: u64 = 4096;
-/// Lines that end a round of any program. They bound the pending entries of one that prints nothing.
-const ROUND_LINES_MAX: usize = 5000;
 /// Time without output after which a program seems to hold its results back.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
@@ -127,113 +122,16 @@ pub(super) fn warn_of_silence(has_terminal: bool) {
     };
     WARNING.call_once(|| {
         log::warn!(
-            "the program has read lines, but has been silent for {} s. If it holds results back, it must flush each line \
-             (python -u, rg --line-buffered, awk -W interactive, $stdout.sync = true in Ruby){alternative}",
+            "the program has read lines, but has been silent for {} s. If it holds results back, it must flush \
+             each line (python -u, rg --line-buffered, awk -W interactive, $stdout.sync = true in Ruby){alternative}",
             SILENCE_MAX.as_secs()
         );
     });
 }
 
-/// How far a program has processed its input: a position that it has read beyond.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Position {
-    pub(super) bytes: u64,
-    pub(super) lines: usize,
-}
-
-/// Determines the lines whose results have left the buffers of a program.
-///
-/// A round ends when the program has printed something and reads on. A buffer is written as a whole, so each round
-/// moves earlier results on by one buffer; Python has two. Much input without any output ends a silent round, which
-/// shows nothing about the buffers.
-#[derive(Debug, Default)]
-pub(super) struct Rounds {
-    /// The positions at which the last three rounds have ended, the oldest first.
-    ends: [Position; 3],
-    /// The same in bytes, without the silent rounds.
-    flushed_ends: [u64; 3],
-    has_warned: bool,
-}
-
-impl Rounds {
-    /// The program has read on beyond `position`. `has_printed`: since the current round has begun. Returns whether the
-    /// next round begins.
-    pub(super) fn advance(&mut self, position: Position, has_printed: bool, flushes: bool) -> bool {
-        let [_, previous, last] = self.ends;
-        let is_flushed = has_printed || flushes && position.bytes - last.bytes >= ROUND_BYTES;
-        if !is_flushed && position.lines - last.lines < ROUND_LINES_MAX {
-            return false;
-        }
-        if !is_flushed && !std::mem::replace(&mut self.has_warned, true) {
-            log::warn!(
-                "the program has printed nothing for {ROUND_LINES_MAX} lines; it may buffer results, so all these lines \
-                 are repeated after a failure: let it flush each line"
-            );
-        }
-        self.ends = [previous, last, position];
-        if is_flushed {
-            self.flushed_ends = [self.flushed_ends[1], self.flushed_ends[2], position.bytes];
-        }
-        true
-    }
-
-    /// The bytes of input whose results the program has written.
-    pub(super) fn flushed_bytes(&self) -> u64 {
-        self.flushed_ends[0]
-    }
-
-    /// The bytes of input that need not stay pending. Those beyond the flushed ones need a note.
-    pub(super) fn released_bytes(&self) -> u64 {
-        self.ends[0].bytes
-    }
-
-    /// A number that changes with each round that is not silent.
-    pub(super) fn output_round(&self) -> u64 {
-        self.flushed_ends[2]
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// The released bytes after each of these numbers of lines, of 10 bytes each.
-    fn flushed(steps: &[(usize, bool)], flushes: bool) -> Vec<u64> {
-        let mut rounds = Rounds::default();
-        let step = |&(lines, has_printed): &(usize, bool)| {
-            let bytes = 10 * lines as u64;
-            rounds.advance(Position { bytes, lines }, has_printed, flushes);
-            rounds.released_bytes()
-        };
-        steps.iter().map(step).collect()
-    }
-
-    #[test]
-    fn a_line_is_flushed_after_two_further_outputs() {
-        let steps = [(1, true), (900, false), (901, true), (902, true)];
-        assert_eq!(flushed(&steps, false), [0, 0, 0, 10]);
-    }
-
-    #[test]
-    fn silence_holds_back_fewer_lines_of_a_program_that_flushes() {
-        let steps = [500, 1000, 1500, 5000, 10_000, 15_000].map(|lines| (lines, false));
-        assert_eq!(flushed(&steps, false), [0, 0, 0, 0, 0, 50_000]);
-        assert_eq!(flushed(&steps, true), [0, 0, 5000, 10_000, 15_000, 50_000]);
-    }
-
-    #[test]
-    fn silence_releases_lines_but_flushes_none() {
-        let mut rounds = Rounds::default();
-        let mut step = |lines: usize, has_printed| {
-            let bytes = lines as u64;
-            rounds.advance(Position { bytes, lines }, has_printed, false);
-            (rounds.released_bytes(), rounds.flushed_bytes())
-        };
-        let silent = [5000, 10_000, 15_000].map(|lines| step(lines, false));
-        assert_eq!(silent[2], (5000, 0));
-        let printed = [15_001, 15_002, 15_003].map(|lines| step(lines, true));
-        assert_eq!(printed, [(10_000, 0), (15_000, 0), (15_001, 15_001)]);
-    }
 
     #[test]
     fn only_repeated_short_outputs_between_pauses_show_that_a_program_flushes() {

@@ -27,6 +27,23 @@ pub(super) fn delivered(reply: Value) -> Vec<Entry> {
     last(reply).and_then(last).map(entries).unwrap_or_default()
 }
 
+/// The ids in such a reply whose entries were deleted while they were pending.
+pub(super) fn deleted_ids(reply: &Value) -> Vec<&str> {
+    fn elements(value: &Value) -> &[Value] {
+        match value {
+            Value::Array(elements) => elements,
+            _ => &[],
+        }
+    }
+    let of_stream = elements(reply).last().map(elements).unwrap_or_default();
+    let all = of_stream.last().map(elements).unwrap_or_default();
+    let ids = all.iter().filter_map(|entry| match elements(entry) {
+        [id, Value::Nil] => id.text(),
+        _ => None,
+    });
+    ids.collect()
+}
+
 /// `None` for an entry that was deleted while it was pending.
 fn entry(value: Value) -> Option<Entry> {
     let Value::Array(mut parts) = value else {

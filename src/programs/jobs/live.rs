@@ -1,27 +1,25 @@
-//! Live data: a program that runs until it is stopped receives the entries of a stream as they arrive.
+//! Live data: a program receives the entries of a stream as they arrive.
 //!
-//! The workers of a name are consumers of one group, so each entry goes to one of them. A program that reads lines
-//! gives no receipt. But it usually reads on when it has processed what it has read: an entry is acknowledged when the
-//! program has read its line and, later, more input, and its output until then is stored; or when it has ended
-//! successfully. All other entries are pending and are repeated: at once if the program is started again, after
-//! [`SILENCE_MS`] by another worker if this one has died.
+//! The workers of a name are consumers of one group, so each entry goes to one of them. That a program has read a line
+//! does not show that it has processed it: the line may be in a buffer, or in a pipe between two of its processes. Only
+//! its exit code does. So the worker ends the input after a [`Batch`] of entries, acknowledges them when the program
+//! has succeeded and its output is stored, and starts the program again.
 //!
-//! If the output goes to a stream, an entry also stays pending while its result may be in a [buffer](super::buffering).
+//! Until then the entries are pending. After a failure they are repeated: by the next program of this worker, or after
+//! [`SILENCE_MS`] by another worker.
 
-use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::Failure;
 use super::appender::{Appender, Target};
-use super::buffering::{Position, Rounds, Silence, warn_of_silence};
-use super::entries::{Entry, delivered, entries};
+use super::buffering::{Silence, warn_of_silence};
+use super::entries::{Entry, deleted_ids, delivered, entries};
 use super::lines::{Splitter, print_lines};
-use super::notes::{Names, Notes, require_permissions};
-use super::program::{Input, Outcome, OutputMark};
+use super::program::{Input, Outcome};
 use super::retry::RetryingClient;
 use super::stream_worker::{Pause, StreamWorker};
 use super::terminal;
@@ -29,54 +27,56 @@ use crate::client::error::Error;
 use crate::wire::decode::Value;
 
 /// Entries that were pending for this time, in ms, without a sign of life from their worker are taken over.
-const SILENCE_MS: u64 = 10_000;
+const SILENCE_MS: &str = "10000";
 /// Time between two signs of life, and between two searches for entries of silent workers.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a request waits for entries, in ms.
 const BLOCK_MS: &str = "500";
-/// Entries that are received or renewed at once, unless they are large.
+/// Entries that are received, renewed or acknowledged at once, unless they are large.
 const ENTRIES_MAX: usize = 1000;
+/// Entries that are taken over at once.
+const TAKEN_ENTRIES_MAX: usize = 100;
 /// Length of a write. A pipe has space for it if no more than [`UNREAD_BYTES_MAX`] are unread.
 const WRITE_BYTES: usize = 16 << 10;
 const UNREAD_BYTES_MAX: u64 = 32 << 10;
-/// Longest pause between two checks whether the program has read on.
+/// Longest pause between two checks whether the program has read on or has ended.
 const PIPE_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Time after the end of its input at which a program that still runs causes a warning.
+const EXIT_WARNING_TIME: Duration = Duration::from_secs(60);
+
+/// The limits of the input of one run of a program.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Batch {
+    pub(super) lines_max: usize,
+    /// Time from the first line to the end of the input.
+    pub(super) time_max: Duration,
+}
 
 /// Runs the program until the worker is stopped. `consumer`: the name of the slot in the cluster.
-pub(super) fn run(worker: &StreamWorker, consumer: &str) -> Result<(), Failure> {
-    let (key, name) = (&worker.stream, &worker.name);
+pub(super) fn run(worker: &StreamWorker, consumer: &str, batch: Batch) -> Result<(), Failure> {
+    let (key, name) = (worker.stream.as_str(), worker.name.as_str());
     let (mut client, mut pause) = (worker.client(), Pause::default());
-    let names = [key.as_str(), name, consumer].map(str::to_owned);
-    if worker.into.is_some() {
-        require_permissions(&mut client, &names)?;
-    }
+    let mut lines_max = batch.lines_max;
     while !worker.is_stopping() {
         // The stream may have been deleted since the last run.
         match client.call(&["XGROUP", "CREATE", key, name, "0", "MKSTREAM"]) {
             Err(Error::Rejected { text, .. }) if text.starts_with(b"BUSYGROUP") => {}
             result => drop(result?),
         }
-        let mut notes = Notes::default();
-        if worker.into.is_some() {
-            notes.rewind(&mut client, &names, SILENCE_MS);
-        }
-        let (mut progress, outcome) = run_program(worker, Feeder::new(worker, &names, notes))?;
-        (progress.notes).remove_stored(&mut client, &names, outcome == Outcome::Success)?;
-        let has_read = !progress.processed.is_empty() || !progress.read.is_empty();
-        let mut processed = take_stored(&mut progress.processed);
-        let problem = match outcome {
-            Outcome::Success => {
-                processed.extend(progress.read);
-                (!has_read).then(|| "it has ended without reading a line".to_owned())
+        let feeder = Feeder::new(worker, consumer, Batch { lines_max, ..batch });
+        match run_program(worker, feeder)? {
+            Ok(ids) => {
+                let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
+                for ids in ids.chunks(ENTRIES_MAX) {
+                    client.call(&[&["XACK", key, name], ids].concat())?;
+                }
+                pause = Pause::default();
+                lines_max = batch.lines_max.min(2 * lines_max);
             }
-            Outcome::Failed(reason) => Some(reason),
-            Outcome::Stopped => None,
-        };
-        (progress.notes).acknowledge(&mut client, &names, &processed)?;
-        match problem {
-            None => pause = Pause::default(),
-            Some(reason) => {
-                log::warn!("the program will be started again: {reason}");
+            Err(reason) => {
+                log::warn!("the program will be started again with the same lines: {reason}");
+                // Otherwise the lines before one that always fails would be repeated, with their output, for ever.
+                lines_max = lines_max.div_ceil(2);
                 pause.wait(|| worker.is_stopping());
             }
         }
@@ -88,16 +88,16 @@ pub(super) fn run(worker: &StreamWorker, consumer: &str) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Runs the program once. Returns also which entries it has read.
-fn run_program(worker: &StreamWorker, mut feeder: Feeder) -> Result<(Progress, Outcome), Failure> {
-    let progress = Arc::new(Mutex::new(Progress::default()));
-    let shared = Arc::clone(&progress);
+/// Runs the program for one batch. Returns the ids of the entries that it has processed, or why it has failed.
+fn run_program(
+    worker: &StreamWorker,
+    mut feeder: Feeder,
+) -> Result<Result<Vec<String>, String>, Failure> {
+    let (sender, complete_batch) = mpsc::channel();
     let input = move |stdin: &mut Input| {
-        let result = feeder.feed(stdin);
-        // The program may have read on since.
-        let _ = feeder.measure(stdin);
-        *lock(&shared) = feeder.progress();
-        result
+        feeder.feed(stdin)?;
+        let _ = sender.send(feeder.ids.clone());
+        feeder.finish(stdin)
     };
     let mut output = Output::new(worker)?;
     let environment = [("MARLINE_STREAM", worker.stream.clone())];
@@ -105,100 +105,101 @@ fn run_program(worker: &StreamWorker, mut feeder: Feeder) -> Result<(Progress, O
     let finished = worker
         .program
         .run(&environment, input, add, &AtomicBool::new(false));
-    output.finish(finished.outcome == Outcome::Success)?;
-    let progress = std::mem::take(&mut *lock(&progress));
-    Ok((progress, finished.outcome))
+    let processed = match finished.outcome {
+        Outcome::Failed(reason) => Err(reason),
+        Outcome::Stopped => Err("it was stopped".to_owned()),
+        // A pipeline has the exit code of its last stage, which also ends if an earlier one has crashed.
+        Outcome::Success => complete_batch
+            .try_recv()
+            .map_err(|_| "it has exited before the end of its input".to_owned()),
+    };
+    output.finish(processed.is_ok())?;
+    Ok(processed)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Entries that a program has processed, each with the end of its output by then.
-type Processed = VecDeque<(OutputMark, String)>;
-
-/// Removes the entries whose output is stored, and returns their ids.
-fn take_stored(processed: &mut Processed) -> Vec<String> {
-    let count = processed
-        .iter()
-        .take_while(|it| it.0.is_delivered())
-        .count();
-    processed.drain(..count).map(|it| it.1).collect()
-}
-
-/// The entries of a program that has ended, unless they are acknowledged already.
-#[derive(Default)]
-struct Progress {
-    /// The program has read on after them.
-    processed: Processed,
-    /// The program has read them last, or may have buffered their results.
-    read: Vec<String>,
-    notes: Notes,
-}
-
-/// Writes entries to a program.
+/// Writes a batch of entries to a program.
 struct Feeder {
     client: RetryingClient,
-    names: Names,
+    /// The key of the stream, the group, and the consumer.
+    names: [String; 3],
     stop: Arc<AtomicBool>,
-    /// The entries that the program may not have processed, each with the number of bytes up to its end.
-    pending: VecDeque<(u64, String)>,
-    processed: Processed,
-    /// Bytes that were written, and those that the program has read.
+    batch: Batch,
+    /// The entries of the batch so far.
+    ids: Vec<String>,
+    /// When the first of them has arrived.
+    begun: Option<Instant>,
+    /// Bytes that were written to the program.
     written: u64,
-    read: u64,
-    /// Number of entries that have left `pending`.
-    removed: usize,
-    /// `None`: the output does not go to a stream.
-    rounds: Option<Rounds>,
     silence: Silence,
     has_terminal: bool,
-    notes: Notes,
-    /// The output at the beginning of the current round, unless that is the first one.
-    round_mark: Option<OutputMark>,
     /// The last entry that was repeated because the program was started again; `None` when there are no more of them.
     repeated: Option<String>,
     /// Where the search for entries of silent workers continues.
     cursor: String,
-    /// Whether that search precedes the next request: after each sign of life, and as long as it finds entries.
+    /// Whether that search precedes the next request for new entries: at the beginning of a batch, after each sign of
+    /// life, and as long as it finds entries.
     is_search_due: bool,
     /// The last sign of life.
     renewed: Instant,
 }
 
 impl Feeder {
-    fn new(worker: &StreamWorker, names: &Names, notes: Notes) -> Feeder {
+    fn new(worker: &StreamWorker, consumer: &str, batch: Batch) -> Feeder {
         Feeder {
             client: worker.client(),
-            names: names.clone(),
+            names: [worker.stream.as_str(), &worker.name, consumer].map(str::to_owned),
             stop: Arc::clone(&worker.stop),
-            pending: VecDeque::new(),
-            processed: Processed::new(),
+            batch,
+            ids: Vec::new(),
+            begun: None,
             written: 0,
-            read: 0,
-            removed: 0,
-            rounds: worker.into.is_some().then(Rounds::default),
             silence: Silence::default(),
             has_terminal: worker.program.has_terminal,
-            notes,
-            round_mark: None,
             repeated: Some("0".to_owned()),
             cursor: "0-0".to_owned(),
-            is_search_due: false,
+            is_search_due: true,
             renewed: Instant::now(),
         }
     }
 
-    /// Writes entries until the program ends or the worker is stopped, and then waits until the program has read all of
-    /// them.
+    /// Writes entries until the batch is complete, and waits until the program has read them.
+    ///
+    /// # Errors
+    /// [`ErrorKind::BrokenPipe`] if the program ends before that.
     fn feed(&mut self, stdin: &mut Input) -> io::Result<()> {
-        while !self.stop.load(Ordering::Relaxed) && !stdin.is_closed() {
+        while !self.is_complete() && !stdin.is_closed() {
             let entries = self.receive().map_err(io::Error::other)?;
             self.check_silence(stdin)?;
             self.silence.on_input(Instant::now(), entries.len());
             self.write(entries, stdin)?;
         }
         self.wait_until_read(0, stdin)
+    }
+
+    fn is_complete(&self) -> bool {
+        let is_full = self.ids.len() >= self.batch.lines_max;
+        let is_due = self
+            .begun
+            .is_some_and(|it| it.elapsed() >= self.batch.time_max);
+        is_full || is_due || self.stop.load(Ordering::Relaxed)
+    }
+
+    /// Ends the input, and keeps the entries from other workers until the program has ended.
+    fn finish(&mut self, stdin: &mut Input) -> io::Result<()> {
+        stdin.end();
+        let (ended, mut has_warned) = (Instant::now(), false);
+        while !stdin.is_closed() {
+            self.renew().map_err(io::Error::other)?;
+            if !has_warned && ended.elapsed() >= EXIT_WARNING_TIME {
+                has_warned = true;
+                log::warn!(
+                    "the program still runs {} s after the end of its input; further lines wait until it exits",
+                    EXIT_WARNING_TIME.as_secs()
+                );
+            }
+            pause_after(ended);
+        }
+        Ok(())
     }
 
     /// Warns if the program seems to hold results back.
@@ -213,18 +214,18 @@ impl Feeder {
     /// Returns the next entries, or none after half a second.
     fn receive(&mut self) -> Result<Vec<Entry>, Error> {
         self.renew()?;
-        if self.is_search_due {
-            let taken = self.take_over()?;
+        let missing = self.batch.lines_max.saturating_sub(self.ids.len());
+        // The search would also find the entries that are yet to be repeated, and the batch would have them twice.
+        if self.is_search_due && self.repeated.is_none() {
+            let taken = self.take_over(missing.min(TAKEN_ENTRIES_MAX))?;
             self.is_search_due = !taken.is_empty();
             if self.is_search_due {
                 return Ok(taken);
             }
         }
         let [key, group, consumer] = &self.names;
-        let (count, after) = (
-            ENTRIES_MAX.to_string(),
-            self.repeated.as_deref().unwrap_or(">"),
-        );
+        let count = missing.min(ENTRIES_MAX).to_string();
+        let after = self.repeated.as_deref().unwrap_or(">");
         let words = [
             "XREADGROUP",
             "GROUP",
@@ -238,50 +239,53 @@ impl Feeder {
             key,
             after,
         ];
-        let entries = delivered(self.client.call(&words)?);
+        let reply = self.client.call(&words)?;
+        let deleted = deleted_ids(&reply);
+        if !deleted.is_empty() {
+            log::warn!(
+                "lines that were removed from {key} before they were processed: {}",
+                deleted.len()
+            );
+            self.client
+                .call(&[&["XACK", key, group], &deleted[..]].concat())?;
+            // The next request returns the other entries again.
+            return Ok(Vec::new());
+        }
+        let entries = delivered(reply);
         if self.repeated.is_some() {
             self.repeated = entries.last().map(|entry| entry.id.clone());
         }
         Ok(entries)
     }
 
-    /// Every two seconds: acknowledges what the program has processed, and resets the idle time of the other entries.
+    /// Every two seconds: resets the idle time of the entries of the batch.
     fn renew(&mut self) -> Result<(), Error> {
-        if self.renewed.elapsed() < RENEW_INTERVAL && self.processed.len() < ENTRIES_MAX {
-            return Ok(());
-        }
-        let [key, group, consumer] = &self.names;
-        let stored = take_stored(&mut self.processed);
-        (self.notes).acknowledge(&mut self.client, &self.names, &stored)?;
         if self.renewed.elapsed() < RENEW_INTERVAL {
             return Ok(());
         }
-        let ids = self.pending.iter().map(|(_, id)| id.as_str());
-        let ids = ids.chain(self.processed.iter().map(|(_, id)| id.as_str()));
-        for ids in ids.collect::<Vec<_>>().chunks(ENTRIES_MAX) {
+        let [key, group, consumer] = &self.names;
+        let ids: Vec<&str> = self.ids.iter().map(String::as_str).collect();
+        for ids in ids.chunks(ENTRIES_MAX) {
             let words = ["XCLAIM", key, group, consumer, "0"];
             self.client.call(&[&words[..], ids, &["JUSTID"]].concat())?;
         }
-        (self.renewed, self.is_search_due) = (Instant::now(), true);
-        if self.rounds.is_some() {
-            (self.notes).remove_stored(&mut self.client, &self.names, false)?;
-            (self.notes).rewind(&mut self.client, &self.names, SILENCE_MS);
-        }
+        self.renewed = Instant::now();
+        self.is_search_due = true;
         Ok(())
     }
 
-    /// Returns some entries of silent workers, which then belong to this one.
-    fn take_over(&mut self) -> Result<Vec<Entry>, Error> {
+    /// Returns up to `count` entries of silent workers, which then belong to this one.
+    fn take_over(&mut self, count: usize) -> Result<Vec<Entry>, Error> {
         let [key, group, consumer] = &self.names;
         let words = [
             "XAUTOCLAIM",
             key,
             group,
             consumer,
-            &SILENCE_MS.to_string(),
+            SILENCE_MS,
             &self.cursor,
             "COUNT",
-            "100",
+            &count.to_string(),
         ];
         let Value::Array(mut reply) = self.client.call(&words)? else {
             return Ok(Vec::new());
@@ -297,9 +301,9 @@ impl Feeder {
     fn write(&mut self, entries: Vec<Entry>, stdin: &mut Input) -> io::Result<()> {
         let mut lines = Vec::new();
         for Entry { id, line } in entries {
+            self.begun.get_or_insert_with(Instant::now);
+            self.ids.push(id);
             lines.extend(line);
-            self.pending
-                .push_back((self.written + lines.len() as u64, id));
         }
         for part in lines.chunks(WRITE_BYTES) {
             self.wait_until_read(UNREAD_BYTES_MAX, stdin)?;
@@ -311,70 +315,23 @@ impl Feeder {
 
     /// Waits until at most `unread_max` bytes are unread. Meanwhile the entries are kept.
     fn wait_until_read(&mut self, unread_max: u64, stdin: &Input) -> io::Result<()> {
-        let mut pause = Duration::from_millis(1);
-        loop {
-            self.measure(stdin)?;
-            if self.written - self.read <= unread_max {
+        let begun = Instant::now();
+        while !stdin.is_closed() {
+            if stdin.unread()? <= unread_max {
                 return Ok(());
-            }
-            if stdin.is_closed() {
-                return Err(ErrorKind::BrokenPipe.into());
             }
             self.renew().map_err(io::Error::other)?;
             self.check_silence(stdin)?;
-            thread::sleep(pause);
-            pause = (pause * 2).min(PIPE_PAUSE_MAX);
+            pause_after(begun);
         }
+        Err(ErrorKind::BrokenPipe.into())
     }
+}
 
-    /// Finds out how much the program has read. If it has read more, it has processed what it had read before.
-    fn measure(&mut self, stdin: &Input) -> io::Result<()> {
-        let read = self.written - stdin.unread()?;
-        if read > self.read {
-            let released = self.release(stdin);
-            let count = self.pending.partition_point(|(end, _)| *end <= released);
-            self.removed += count;
-            self.processed.extend(
-                self.pending
-                    .drain(..count)
-                    .map(|(_, id)| (stdin.mark_output(), id)),
-            );
-            self.read = read;
-        }
-        Ok(())
-    }
-
-    /// The program has read on. Returns the bytes of input whose results it has written, or that a note covers.
-    fn release(&mut self, stdin: &Input) -> u64 {
-        let Some(rounds) = &mut self.rounds else {
-            return self.read;
-        };
-        let position = Position {
-            bytes: self.read,
-            lines: self.removed + self.pending.partition_point(|(end, _)| *end <= self.read),
-        };
-        let has_printed = self.round_mark.as_ref().is_none_or(OutputMark::is_followed);
-        if rounds.advance(position, has_printed, stdin.flushes_lines()) {
-            self.round_mark = Some(stdin.mark_output());
-        }
-        let (flushed, released) = (rounds.flushed_bytes(), rounds.released_bytes());
-        let [first, end] =
-            [flushed, released].map(|bytes| self.pending.partition_point(|it| it.0 <= bytes));
-        let (round, unflushed) = (rounds.output_round(), self.pending.range(first..end));
-        self.notes.cover(&self.names[2], round, unflushed);
-        self.notes.on_flushed(flushed, || stdin.mark_output());
-        released
-    }
-
-    /// The entries that are not acknowledged and that the program has read.
-    fn progress(&mut self) -> Progress {
-        let count = self.pending.partition_point(|(end, _)| *end <= self.read);
-        Progress {
-            processed: std::mem::take(&mut self.processed),
-            notes: std::mem::take(&mut self.notes),
-            read: self.pending.drain(..count).map(|(_, id)| id).collect(),
-        }
-    }
+/// Sleeps between two checks of a wait that has `begun` then. The pauses grow, so that a fast program is not delayed.
+fn pause_after(begun: Instant) {
+    let pause = begun.elapsed() / 2;
+    thread::sleep(pause.clamp(Duration::from_millis(1), PIPE_PAUSE_MAX));
 }
 
 /// Passes on the complete lines that a program prints.

@@ -12,8 +12,8 @@
 //! - `results`: the results of a job in the order of its tasks. `keys` stores them as keys.
 //! - `feed`: the lines of stdin, of connections, or of a `log_file` with its `rotation` and `copies`. `appender`
 //!   stores `lines` exactly once.
-//! - `streams`: programs on a stream. `live` runs one program for all `entries`, `windows` one for each period of time;
-//!   both have a `stream_worker`.
+//! - `streams`: programs on a stream. `live` runs one for each batch of `entries` while they arrive, `windows` one for
+//!   each period of time; both have a `stream_worker`.
 //! - `retry`: a client that repeats commands until the cluster has executed them.
 //! - `submit` creates jobs and adds their tasks.
 //! - `work`, `map`, `manage`: the other commands. `arguments` and `texts`: their options and help.
@@ -40,7 +40,6 @@ mod live;
 mod log_file;
 mod manage;
 mod map;
-mod notes;
 pub mod program;
 mod queue;
 mod records;

@@ -95,7 +95,8 @@ pub struct Finished {
 /// function that provides the input returns that error, and it is not a failure.
 #[derive(Debug)]
 pub struct Input {
-    pipe: ChildStdin,
+    /// `None` after [`Input::end`].
+    pipe: Option<ChildStdin>,
     state: Arc<State>,
 }
 
@@ -105,12 +106,9 @@ impl Input {
         self.state.has_ended.load(Ordering::Relaxed)
     }
 
-    /// A mark for all that the program has printed so far.
-    pub fn mark_output(&self) -> OutputMark {
-        OutputMark(
-            Arc::clone(&self.state),
-            self.state.reads_begun.load(Ordering::SeqCst),
-        )
+    /// Closes the pipe, so that the program reads the end of its input.
+    pub fn end(&mut self) {
+        self.pipe = None;
     }
 
     /// Whether the output so far shows that the program flushes its lines.
@@ -128,29 +126,15 @@ impl Input {
     /// # Errors
     /// The system does not report it.
     pub fn unread(&self) -> io::Result<u64> {
-        Ok(rustix::io::ioctl_fionread(&self.pipe)?)
-    }
-}
-
-/// A position in the output of a program.
-#[derive(Debug)]
-pub struct OutputMark(Arc<State>, u64);
-
-impl OutputMark {
-    /// Whether the function that receives the output has accepted all of it up to here.
-    pub fn is_delivered(&self) -> bool {
-        self.0.reads_delivered.load(Ordering::SeqCst) > self.1
-    }
-
-    /// Whether the program has certainly printed more since. The first read after the mark may have earlier output.
-    pub fn is_followed(&self) -> bool {
-        self.0.last_read_with_output.load(Ordering::SeqCst) > self.1 + 1
+        let pipe = self.pipe.as_ref().ok_or(ErrorKind::BrokenPipe)?;
+        Ok(rustix::io::ioctl_fionread(pipe)?)
     }
 }
 
 impl Write for Input {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        let count = self.pipe.write(data)?;
+        let pipe = self.pipe.as_mut().ok_or(ErrorKind::BrokenPipe)?;
+        let count = pipe.write(data)?;
         self.state.progress.fetch_add(1, Ordering::Relaxed);
         Ok(count)
     }
@@ -166,11 +150,6 @@ struct State {
     /// Changes with each successful read and write.
     progress: AtomicU64,
     has_ended: AtomicBool,
-    /// The calls of [`read_waiting`] that have begun, and those whose output is delivered.
-    reads_begun: AtomicU64,
-    reads_delivered: AtomicU64,
-    /// The number of the last of those calls that has returned output, counted from 1.
-    last_read_with_output: AtomicU64,
     flushes_lines: AtomicBool,
     printed: Mutex<Printed>,
     stderr: Mutex<Vec<u8>>,
@@ -178,7 +157,7 @@ struct State {
 
 /// What the threads of a run report.
 enum Event {
-    /// The result of [`read_waiting`].
+    /// A part of stdout.
     Output(Vec<u8>),
     /// stdout is closed.
     OutputEnd,
@@ -330,22 +309,12 @@ impl Run {
         while !has_exited || !is_complete {
             match events.recv_timeout(CHECK_INTERVAL) {
                 Ok(Event::Output(bytes)) if self.failure.is_none() => {
-                    if !bytes.is_empty() {
-                        if let Err(reason) = output(&bytes) {
-                            self.end(Outcome::Failed(reason));
-                        }
-                        moved_at = Instant::now();
+                    if let Err(reason) = output(&bytes) {
+                        self.end(Outcome::Failed(reason));
                     }
-                    self.state
-                        .reads_delivered
-                        .fetch_add(self.failure.is_none().into(), Ordering::SeqCst);
+                    moved_at = Instant::now();
                 }
-                Ok(Event::OutputEnd) => {
-                    is_complete = true;
-                    if self.failure.is_none() {
-                        self.state.reads_delivered.store(u64::MAX, Ordering::SeqCst);
-                    }
-                }
+                Ok(Event::OutputEnd) => is_complete = true,
                 Ok(Event::Exit) => has_exited = true,
                 Ok(Event::InputEnd(result)) => self.on_input_end(result),
                 Ok(Event::Output(_) | Event::MessagesEnd) | Err(RecvTimeoutError::Timeout) => {}
@@ -415,7 +384,7 @@ fn serve(
     let (sender, events) = sync_channel(EVENTS_MAX);
     if let Some(pipe) = child.stdin.take() {
         let mut stdin = Input {
-            pipe,
+            pipe: Some(pipe),
             state: Arc::clone(state),
         };
         report(&sender, move |events| {
@@ -427,11 +396,11 @@ fn serve(
     let shared = Arc::clone(state);
     report(&sender, move |events| {
         let (mut buffer, mut bursts) = (vec![0; READ_BYTES], Bursts::default());
-        while let Some(bytes) = read_waiting(&mut stdout, &shared, &mut buffer) {
+        while let Some(bytes) = read_waiting(&mut stdout, &mut buffer) {
             let flushes_lines = bursts.add(bytes.len());
             shared.flushes_lines.store(flushes_lines, Ordering::Relaxed);
             lock(&shared.printed).add(bytes);
-            if events.send(Event::Output(bytes.to_vec())).is_err() {
+            if !bytes.is_empty() && events.send(Event::Output(bytes.to_vec())).is_err() {
                 return;
             }
         }
@@ -470,8 +439,7 @@ fn report(events: &SyncSender<Event>, task: impl FnOnce(&SyncSender<Event>) + Se
 
 /// Reads at least all output that was printed before the call; none if there is none within [`CHECK_INTERVAL`].
 /// `None` at its end.
-fn read_waiting<'a>(stdout: &mut File, state: &State, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
-    let number = state.reads_begun.fetch_add(1, Ordering::SeqCst) + 1;
+fn read_waiting<'a>(stdout: &mut File, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
     let (mut len, mut patience) = (0, Timespec::try_from(CHECK_INTERVAL).unwrap_or_default());
     while len < buffer.len() {
         let wait = || poll(&mut [PollFd::new(&*stdout, PollFlags::IN)], Some(&patience));
@@ -484,9 +452,6 @@ fn read_waiting<'a>(stdout: &mut File, state: &State, buffer: &'a mut [u8]) -> O
             // A terminal ends with an error.
             _ => return (len > 0).then_some(&buffer[..len]),
         }
-    }
-    if len > 0 {
-        state.last_read_with_output.store(number, Ordering::SeqCst);
     }
     Some(&buffer[..len])
 }

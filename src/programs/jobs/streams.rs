@@ -8,57 +8,82 @@ use std::time::Duration;
 use getopts::Matches;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use super::live::Batch;
 use super::program::Program;
 use super::stream_worker::StreamWorker;
-use super::{Failure, host_name, live, windows};
+use super::{Failure, arguments, host_name, live, windows};
 use crate::client::builder::Builder;
 use crate::machine::systemd;
+
+/// The options for a stream without windows.
+const LIVE_OPTIONS: [&str; 3] = ["terminal", "batch-lines", "batch-time"];
+/// Default limits of a batch. They bound the lines that a failure repeats.
+const BATCH_LINES: u64 = 10_000;
+const BATCH_TIME: Duration = Duration::from_secs(60);
+/// Most lines of a batch. All of them are renewed every two seconds.
+const BATCH_LINES_MAX: u64 = 100_000;
 
 /// Which stream to read, and how.
 pub(super) struct Source {
     stream: String,
     into: Option<String>,
-    /// Length of the windows; `None`: one program for all entries.
+    /// Length of the windows; `None`: the program gets batches of entries while they arrive.
     window: Option<Duration>,
+    batch: Batch,
     has_terminal: bool,
 }
 
 /// The options for streams, if `--stream` is given.
 pub(super) fn options(matches: &Matches) -> Result<Option<Source>, Failure> {
     let Some(stream) = matches.opt_str("stream") else {
-        let name = ["window", "into", "terminal"]
+        let name = ["window", "into"]
             .into_iter()
+            .chain(LIVE_OPTIONS)
             .find(|name| matches.opt_present(name));
         return match name {
             Some(name) => Err(Failure::usage(format!("--{name} requires --stream"))),
             None => Ok(None),
         };
     };
-    let window = matches.opt_str("window").map(|text| {
-        let window = duration(&text);
-        window.ok_or_else(|| {
-            Failure::usage(format!(
-                "--window: '{text}' is not a time such as 60s, 5m or 1h"
-            ))
-        })
-    });
+    let window = time(matches, "window")?;
     if matches.opt_str("into").as_ref() == Some(&stream) {
         return Err(Failure::usage(
             "--into: the output needs another stream than --stream",
         ));
     }
-    let has_terminal = matches.opt_present("terminal");
-    if has_terminal && window.is_some() {
-        return Err(Failure::usage(
-            "--terminal cannot be combined with --window",
-        ));
+    let live_option = LIVE_OPTIONS.iter().find(|it| matches.opt_present(it));
+    if let Some(name) = live_option
+        && window.is_some()
+    {
+        return Err(Failure::usage(format!(
+            "--{name} cannot be combined with --window"
+        )));
+    }
+    let lines_max = arguments::number(matches, "batch-lines")?.unwrap_or(BATCH_LINES);
+    if !(1..=BATCH_LINES_MAX).contains(&lines_max) {
+        return Err(Failure::usage(format!(
+            "--batch-lines: a batch has 1 to {BATCH_LINES_MAX} lines"
+        )));
     }
     Ok(Some(Source {
         stream,
         into: matches.opt_str("into"),
-        window: window.transpose()?,
-        has_terminal,
+        window,
+        batch: Batch {
+            lines_max: lines_max as usize,
+            time_max: time(matches, "batch-time")?.unwrap_or(BATCH_TIME),
+        },
+        has_terminal: matches.opt_present("terminal"),
     }))
+}
+
+/// The value of an option that is a [`duration`].
+fn time(matches: &Matches, option: &str) -> Result<Option<Duration>, Failure> {
+    let parse = |text: String| {
+        let reason = format!("--{option}: '{text}' is not a time such as 60s, 5m or 1h");
+        duration(&text).ok_or_else(|| Failure::usage(reason))
+    };
+    matches.opt_str(option).map(parse).transpose()
 }
 
 /// Whole seconds, minutes, hours or days, up to a year.
@@ -117,7 +142,7 @@ pub(super) fn run(
         let consumer = format!("{}:{}:{number}", host_name(), std::process::id());
         let result = match source.window {
             Some(size) => windows::Slot::new(&worker, consumer, size).and_then(|slot| slot.run()),
-            None => live::run(&worker, &consumer),
+            None => live::run(&worker, &consumer, source.batch),
         };
         if result.is_err() {
             worker.stop.store(true, Ordering::Relaxed);

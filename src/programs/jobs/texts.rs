@@ -15,6 +15,8 @@ pub(super) const WORK: Help = Help {
         ("stream", "KEY", "run the program on the entries of this stream"),
         ("window", "TIME", "start a program for the entries of each period, such as 60s, 5m or 1h"),
         ("into", "KEY", "append the output to this stream (default: stdout)"),
+        ("batch-lines", "N", "start the program of a stream again after this many lines (default 10000)"),
+        ("batch-time", "TIME", "start it again at the latest this long after its first line (default 60s)"),
         ("terminal", "", "give the program of a stream a terminal as stdout, so that it prints each line at once"),
     ],
     usage: "\
@@ -34,6 +36,7 @@ MARLINE_JOB, MARLINE_TASK, MARLINE_ATTEMPT and, for files, MARLINE_FILE describe
 input, output and messages for --stall-limit, a program is ended.
 
 --stream KEY: the program gets the entries of a stream instead, as they arrive; several workers share them.
+After a batch of lines its input ends, and it is started again; if it fails, the batch is repeated.
 With --window, it is started for each period of time, and its output is stored in --into exactly once.
 See docs/live-data.md.
 

@@ -1,12 +1,11 @@
-"""Filters that buffer their output lose no result when their stream worker is killed."""
+"""Filters, pipelines and programs that buffer lose no line when they or their stream worker are killed."""
 
 import os
 import re
-import signal
 import subprocess
 import sys
 
-from support.harness import contains, equal, scenario
+from support.harness import check, contains, equal, scenario
 from support.live_data import Tool, lines
 from support.server import eventually, patience
 
@@ -30,33 +29,80 @@ FILTERS = {
 }
 
 
-def worker(server, name, *program):
-    return Tool(server, "work", name, "--stream", "in", "--into", name, "--", *program)
+def worker(server, name, *program, options=()):
+    return Tool(server, "work", name, "--stream", "in", "--into", name, *options, "--", *program)
 
 
-def wait_for_acknowledgement(server, name):
-    """Adds lines until the group has acknowledged one."""
+def add(server, texts):
+    with server.connect() as client:
+        list(client.pipeline([["XADD", "in", "*", "line", it] for it in texts]))
 
-    def is_acknowledged():
-        server.call("XADD", "in", "*", "line", f"line {server.call('XLEN', 'in')} {'x' * 200}")
-        return server.call("XPENDING", "in", name)[1] not in (None, server.call("XRANGE", "in", "-", "+")[0][0])
 
-    eventually(is_acknowledged, "no line is acknowledged", 30)
+def group(server):
+    """The fields of the only group, once a worker has created it."""
+    groups = server.call("XINFO", "GROUPS", "in")
+    return dict(zip(groups[0][::2], groups[0][1::2], strict=True)) if groups else {}
+
+
+def wait_for_group(server, **expected):
+    def has_fields():
+        fields = group(server)
+        return all(fields.get(name.encode()) == value for name, value in expected.items())
+
+    eventually(has_fields, f"the group has not reached {expected}", 40)
+
+
+def wait_for_searches(server, count):
+    """Waits until the workers have searched for the lines of silent ones, which each does every two seconds."""
+
+    def searches():
+        found = re.search(rb"cmdstat_xautoclaim:calls=(\d+)", server.call("INFO", "commandstats"))
+        return int(found[1]) if found else 0
+
+    before = searches()
+    eventually(lambda: searches() >= before + count, "the workers do not search", 40, 0.2)
 
 
 @scenario(only_marline=True, counts_writes=True, seconds=240)
 def acknowledged_lines_have_their_results_after_a_kill(server):
-    for name, program in FILTERS.items():
+    sent = [b"line %03d" % number for number in range(100)]
+    for name, program in {**FILTERS, "sort": ["sort"]}.items():
         server.call("DEL", "in")
-        server.call("XGROUP", "CREATE", "in", name, "0", "MKSTREAM")
-        for number in range(100):
-            server.call("XADD", "in", "*", "line", f"line {number}")
-        with worker(server, name, *program):
-            wait_for_acknowledgement(server, name)
-        first_pending = server.call("XPENDING", "in", name)[1]
-        acknowledged = [it[1][1] for it in server.call("XRANGE", "in", "-", b"(" + first_pending)]
+        add(server, sent)
+        with worker(server, name, *program, options=["--batch-lines", 40]):
+            wait_for_group(server, lag=0, pending=20)
         results = [line for line in lines(server, name) if line != b"hello"]
-        equal(results[: len(acknowledged)], acknowledged, name)
+        equal(results[:80], sent[:80], name)
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=120)
+def a_pipeline_loses_no_line_when_its_worker_is_killed(server, tmp_path):
+    """Its first stage reads every line at once, and the second one stalls after ten of them."""
+    done, gate = tmp_path / "done", tmp_path / "gate"
+    done.touch()
+    stage = f'while read -r it; do echo "$it" >> {done}; [ "$it" != 9 ] || [ -e {gate} ] || sleep 1000; done'
+    arguments = "work", "copy", "--stream", "in", "--", "sh", "-c", f"cat | {stage}"
+    add(server, range(100))
+    with Tool(server, *arguments):
+        for first in range(100, 600, 100):
+            wait_for_group(server, lag=0)
+            add(server, range(first, first + 100))
+        eventually(lambda: "9" in done.read_text().split(), "the pipeline does not run")
+        wait_for_searches(server, 2)
+    gate.touch()
+    with Tool(server, *arguments) as tool:
+        eventually(lambda: set(map(int, done.read_text().split())) == set(range(600)), "lines are missing", 40)
+        tool.stop()
+    equal(group(server)[b"pending"], 0, "pending lines")
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_pipeline_that_succeeds_after_a_crash_of_its_first_stage_gets_its_lines_again(server, tmp_path):
+    first_stage = f"if mkdir {tmp_path}/crashed; then head -c 6 > /dev/null; exit 1; else cat; fi"
+    add(server, "abc")
+    with worker(server, "copy", "sh", "-c", f"{first_stage} | cat") as tool:
+        eventually(lambda: lines(server, "copy") == [b"a", b"b", b"c"], "lines are missing", 20)
+        contains(tool.messages, "it has exited before the end of its input")
 
 
 @scenario(only_marline=True)
@@ -80,77 +126,69 @@ def the_line_of_a_rare_result_stays_pending_while_that_is_buffered(server):
 
 
 @scenario(only_marline=True)
-def a_program_without_output_keeps_running_with_a_limited_number_of_pending_lines(server):
-    with server.connect() as client:
-        list(client.pipeline([["XADD", "in", "*", "line", "x" * 100]] * 22_000))
+def a_batch_ends_after_its_number_of_lines(server):
+    add(server, ["x" * 100] * 22_000)
     with worker(server, "count", "wc", "-l") as tool:
-
-        def is_limited():
-            groups = [dict(zip(it[::2], it[1::2], strict=True)) for it in server.call("XINFO", "GROUPS", "in")]
-            return groups and groups[0][b"lag"] == 0 and groups[0][b"pending"] < 17_000
-
-        eventually(is_limited, "too many lines are pending", 30)
-        contains(tool.messages, "the program has printed nothing for 5000 lines")
+        wait_for_group(server, lag=0, pending=2000)
         tool.stop()
-    equal(lines(server, "count"), [b"22000"])
+    equal([lines(server, "count"), group(server)[b"pending"]], [[b"10000", b"10000", b"2000"], 0])
 
 
-def add_rare_line(server, line):
-    """Adds the line, and so many others that it cannot stay pending."""
-    with server.connect() as client:
-        list(client.pipeline([["XADD", "in", "*", "line", it] for it in [line, *["x" * 100] * 22_000]]))
+@scenario(only_marline=True)
+def a_batch_ends_after_its_time(server):
+    add(server, "ba")
+    with worker(server, "sorted", "sort", options=["--batch-time", "1s"]):
+        wait_for_group(server, lag=0, pending=0)
+        equal(lines(server, "sorted"), [b"a", b"b"])
 
 
-def consumers(server, name):
-    return [it[1].decode() for it in server.call("XINFO", "CONSUMERS", "in", name)]
-
-
-def wait_for_note(server, name):
-    """Waits until the group has received all lines, and has acknowledged the first of them."""
-
-    def is_noted():
-        groups = [dict(zip(it[::2], it[1::2], strict=True)) for it in server.call("XINFO", "GROUPS", "in")]
-        last = server.call("XREVRANGE", "in", "+", "-", "COUNT", 1)[0][0]
-        return groups and groups[0][b"last-delivered-id"] == last and 0 < groups[0][b"pending"] < 17_000
-
-    eventually(is_noted, "too many lines are pending", 30)
-    equal(sum(" unflushed " in it for it in consumers(server, name)), 1, "notes")
+@scenario(only_marline=True, quick=True)
+def invalid_limits_of_a_batch_are_refused(server):
+    for options, text in (
+        (["--batch-lines", 0], "1 to 100000 lines"),
+        (["--batch-time", 5], "is not a time"),
+        (["--batch-time", "5s", "--window", "1s"], "cannot be combined"),
+    ):
+        with worker(server, "copy", "cat", options=options) as tool:
+            equal(tool.process.wait(patience(10)), 2, options)
+            contains(tool.messages, text)
 
 
 @scenario(only_marline=True, counts_writes=True)
 def a_result_that_is_buffered_for_long_survives_a_kill_of_the_worker_and_a_trimmed_stream(server):
-    program = ["env", "-i", "grep", "rare"]
-    server.call("XADD", "in", "*", "line", "trimmed")
-    add_rare_line(server, "rare line")
-    with worker(server, "rare", *program):
-        wait_for_note(server, "rare")
-    equal([lines(server, "rare"), server.call("XTRIM", "in", "MAXLEN", 22_001)], [[], 1])
-    with worker(server, "rare", *program) as tool:
-        eventually(lambda: "repeating the lines after" in tool.messages, "the group is not rewound", 30)
-        wait_for_note(server, "rare")
-        tool.stop()
-    equal([lines(server, "rare"), consumers(server, "rare")[1:]], [[b"rare line"], []])
+    program, options = ["env", "-i", "grep", "rare"], ["--ok-exit", "0,1"]
+    add(server, ["trimmed", "rare line", *["x" * 100] * 5000])
+    with worker(server, "rare", *program, options=options):
+        wait_for_group(server, lag=0)
+    equal([lines(server, "rare"), server.call("XTRIM", "in", "MAXLEN", 5001)], [[], 1])
+    with worker(server, "rare", *program, options=[*options, "--batch-time", "1s"]):
+        wait_for_group(server, pending=0)
+    equal(lines(server, "rare"), [b"rare line"])
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=120)
+def a_program_keeps_its_lines_while_it_runs_after_the_end_of_its_input(server, tmp_path):
+    add(server, "a")
+    script = f"cat; until [ -e {tmp_path}/gate ]; do sleep 0.1; done"
+    with worker(server, "copy", "sh", "-c", script, options=["--batch-lines", 1]):
+        eventually(lambda: lines(server, "copy"), "there is no result")
+        with worker(server, "copy", "cat"):
+            wait_for_searches(server, 8)
+            (tmp_path / "gate").touch()
+            wait_for_group(server, pending=0)
+    equal(lines(server, "copy"), [b"a"])
 
 
 @scenario(only_marline=True, counts_writes=True)
-def a_worker_notes_its_lines_again_after_another_one_has_removed_its_note(server):
-    program = ["--ok-exit", "0,1", "--", "env", "-i", "grep", "rare"]
-    arguments = ["work", "rare", "--stream", "in", "--into", "rare", *program]
-    add_rare_line(server, "no result")
-    with Tool(server, *arguments) as paused:
-        wait_for_note(server, "rare")
-        paused.process.send_signal(signal.SIGSTOP)
-        with Tool(server, *arguments) as other:
-            eventually(lambda: "repeating the lines after" in other.messages, "the group is not rewound", 30)
-            other.stop()
-        paused.process.send_signal(signal.SIGCONT)
-        add_rare_line(server, "rare line")
-        wait_for_note(server, "rare")
-    with Tool(server, *arguments) as last:
-        eventually(lambda: "repeating the lines after" in last.messages, "the group is not rewound", 30)
-        wait_for_note(server, "rare")
-        last.stop()
-    equal(lines(server, "rare"), [b"rare line"])
+def a_worker_with_short_batches_takes_over_the_lines_of_a_dead_one(server):
+    add(server, ["left"])
+    server.call("XGROUP", "CREATE", "in", "copy", 0)
+    entry = server.call("XREADGROUP", "GROUP", "copy", "dead", "STREAMS", "in", ">")[0][1][0][0]
+    server.call("XCLAIM", "in", "copy", "dead", 0, entry, "IDLE", 10_001, "JUSTID")
+    add(server, range(20))
+    with worker(server, "copy", "cat", options=["--batch-lines", 1]):
+        wait_for_group(server, lag=0, pending=0)
+    check(b"left" in lines(server, "copy")[:20], "new lines have kept the worker from the search")
 
 
 @scenario(only_marline=True, counts_writes=True)
@@ -166,22 +204,6 @@ def many_lines_of_a_dead_worker_are_taken_over_without_pauses(server):
     equal(sorted(map(int, lines(server, "copy"))), list(range(15_000)))
 
 
-@scenario(only_marline=True)
-def a_worker_without_the_permissions_for_notes_exits_before_it_reads_a_line(server):
-    add_rare_line(server, "rare line")
-    for command in ("xgroup|createconsumer", "xgroup|setid", "xinfo|consumers", "xrange"):
-        equal(server.call("ACL", "SETUSER", "default", f"-{command}"), "OK")
-        with worker(server, "count", "wc", "-l") as tool:
-            equal(tool.process.wait(patience(20)), 1, command)
-            contains(tool.messages, f"may not run {command.upper().replace('|', ' ')}")
-        equal(server.call("ACL", "SETUSER", "default", f"+{command}"), "OK")
-    with worker(server, "count", "wc", "-l") as tool:
-        eventually(lambda: server.call("XINFO", "GROUPS", "in"), "there is no group")
-        eventually(lambda: server.call("XINFO", "GROUPS", "in")[0][-1] == 0, "the worker stalls", 30)
-        tool.stop()
-    equal(lines(server, "count"), [b"22001"])
-
-
 @scenario(only_marline=True, counts_writes=True)
 def a_result_that_is_buffered_for_long_survives_a_crash_of_the_program(server, tmp_path):
     script = f"""import os, sys
@@ -192,33 +214,10 @@ for line in sys.stdin:
     if line.startswith('rare'):
         print(line, end='', flush=line == 'rare end\\n')
 """
-    add_rare_line(server, "rare line")
-    for line in ("crash", "rare end"):
-        server.call("XADD", "in", "*", "line", line)
+    add(server, ["rare line", *["x" * 100] * 5000, "crash", "rare end"])
     with worker(server, "rare", sys.executable, "-I", "-c", script):
         eventually(lambda: lines(server, "rare"), "no result", 30)
     equal(lines(server, "rare"), [b"rare line", b"rare end"])
-
-
-@scenario(only_marline=True, counts_writes=True)
-def the_note_of_a_running_worker_repeats_nothing_and_ends_when_its_program_prints(server):
-    program = [sys.executable, "-I", "-c", "import sys\nfor it in sys.stdin: it[0] == 'x' or print(it, end='')"]
-    add_rare_line(server, "first")
-    with worker(server, "rare", *program):
-        wait_for_note(server, "rare")
-        with worker(server, "rare", *program) as other:
-            # Each worker looks for silent ones every two seconds.
-            calls = rb"cmdstat_xautoclaim:calls=(?!1?\d,)"
-            eventually(lambda: re.search(calls, server.call("INFO", "commandstats")), "no search", 40, 0.5)
-            equal("repeating" in other.messages, False, "whether the other worker has repeated lines")
-            other.stop()
-
-        def has_no_note():
-            server.call("XADD", "in", "*", "line", "y" * 20_000)
-            return not any(" unflushed " in it for it in consumers(server, "rare"))
-
-        eventually(has_no_note, "the note stays", 30, 0.2)
-    equal(lines(server, "rare").count(b"first"), 1)
 
 
 @scenario(only_marline=True, counts_writes=True, seconds=120)
@@ -250,3 +249,19 @@ def the_stored_bytes_are_those_of_a_pipe(server):
         with worker(server, name, *program):
             eventually(lambda name=name, expected=expected: len(lines(server, name)) == len(expected), "no output")
         equal(lines(server, name), expected)
+
+
+@scenario(only_marline=True)
+def a_line_that_always_fails_is_soon_repeated_alone_until_it_is_deleted(server):
+    add(server, ["a", "b", "c", "bad", "d"])
+    with worker(server, "copy", "sed", "/bad/Q1", options=("--batch-lines", 4)) as tool:
+
+        def first_pending():
+            pending = server.call("XPENDING", "in", "copy")
+            return isinstance(pending, list) and pending[1]
+
+        [bad] = [number for number, fields in server.call("XRANGE", "in", "-", "+") if b"bad" in fields]
+        eventually(lambda: first_pending() == bad, "the lines before the bad one stay pending", 30)
+        equal(server.call("XDEL", "in", bad), 1)
+        eventually(lambda: b"d" in lines(server, "copy"), "the later line does not arrive", 30)
+        contains(tool.messages, "removed from in before they were processed: 1")
