@@ -87,6 +87,14 @@ impl Slice {
     /// # Errors
     /// A value is damaged or cannot be read, or the stubs cannot be written.
     pub fn expand(self) -> io::Result<Expanded> {
+        self.expand_only(&|_| true)
+    }
+
+    /// As [`expand`](Self::expand), but leaves out the cold values of unwanted keys, and never reads them.
+    ///
+    /// # Errors
+    /// A wanted value is damaged or cannot be read, or the stubs cannot be written.
+    pub fn expand_only(self, is_wanted: &dyn Fn(&[u8]) -> bool) -> io::Result<Expanded> {
         let Some(mut expansion) = self.expansion else {
             return Ok(Expanded {
                 blocks: self.blocks,
@@ -96,7 +104,7 @@ impl Slice {
         };
         let mut lengths = Vec::new();
         let blocks = match expansion.is_gathered {
-            false => expansion.set_aside(&self.blocks, self.is_last)?,
+            false => expansion.set_aside(&self.blocks, self.is_last, is_wanted)?,
             true if expansion.stubs.is_empty() => {
                 let bytes = STEP_BYTES.min(file_bytes_max());
                 vec![
@@ -141,10 +149,16 @@ impl Expansion {
         self.reader.is_cancelled()
     }
 
-    fn set_aside(&mut self, blocks: &[Vec<u8>], is_last: bool) -> io::Result<Vec<Vec<u8>>> {
+    fn set_aside(
+        &mut self,
+        blocks: &[Vec<u8>],
+        is_last: bool,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> io::Result<Vec<Vec<u8>>> {
         let mut others = Vec::new();
         for block in blocks {
             let rest = take_cold(block, &mut |cold| match cold {
+                _ if !is_wanted(cold.key()) => {}
                 Cold::Entry(entry) => self.stubs.add(entry),
                 Cold::Part(part) => self.parts.add(part),
             });

@@ -9,6 +9,7 @@ from support.copying import tool
 from support.deployment import pipeline
 from support.harness import check, contains, equal, scenario
 from support.server import Server, eventually
+from support.sql import ask, engine, fails, rows
 
 SPILLS = {"BUGGIFY": "HotBytes=1"}
 KEYS = 40
@@ -106,3 +107,16 @@ def a_follower_restarts_by_itself_and_is_repaired_when_a_write_needs_a_damaged_v
         check(node.is_running, "the process has ended")
         cluster.wait_until_fully_replicated()
         cluster.wait_until_equal()
+
+
+@scenario(only_marline=True)
+def a_query_reads_only_the_cold_values_of_its_keys():
+    require_spills()
+    with Server(data="data", options=["--shards", 1, "--sql-engine", engine()], environment=SPILLS) as node:
+        equal(node.call("HSET", "account:1", "balance", 7, "note", "x" * 5000), 2)
+        fill(node)
+        eventually(lambda: isinstance(node.call("SQL", "SELECT 1"), list), "no engine", 30)
+        damage(node, 7)
+        equal(rows(ask(node, "SELECT count(*), sum(balance) FROM 'hash:account:*'")), [[1, 7]])
+        equal(rows(ask(node, "SELECT key FROM keys WHERE key LIKE 'absent%'")), [])
+        fails(node, "SELECT max(length(value)) FROM keys", "cannot read the values on its disk")

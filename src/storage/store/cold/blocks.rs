@@ -166,6 +166,19 @@ pub enum Cold<'a> {
     Part(ChunkedPart<'a>),
 }
 
+impl<'a> Cold<'a> {
+    /// The name of its key.
+    pub fn key(self) -> &'a [u8] {
+        match self {
+            Cold::Entry(entry) => {
+                let record = read_record(&mut Reader::new(entry.bytes));
+                record.expect("it was read before").key
+            }
+            Cold::Part(part) => part.record.key,
+        }
+    }
+}
+
 /// Passes the entries with stubs and the parts of collections with chunks to `found`, and returns the block without
 /// them. It may be empty.
 ///

@@ -47,9 +47,10 @@ impl Converter {
         slice: Slice,
         is_gathered: bool,
     ) -> io::Result<Converted> {
+        let is_selected = |key: &[u8]| self.parts.iter().any(|(_, it)| it.contains(key));
         let Expanded {
             blocks, expansion, ..
-        } = slice.expand()?;
+        } = slice.expand_only(&is_selected)?;
         let mut batches = Vec::new();
         for (nth, block) in (1..).zip(&blocks) {
             let is_last = is_gathered && expansion.is_none() && nth == blocks.len();
