@@ -1,6 +1,7 @@
 """Dumps with the values and the state of modules, and a master that sends one to its replica."""
 
 import contextlib
+import secrets
 import socketserver
 import string
 import struct
@@ -9,7 +10,6 @@ import threading
 from support.resp import encode
 
 LETTERS = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
-STREAM_ID = "a" * 40
 
 
 def length(number):
@@ -57,10 +57,11 @@ def master(snapshot, commands=(), indexes=(), more=None):
     """
     more = {} if more is None else more
     stream = b"".join(encode(command.split()) for command in commands)
-    info = f"role:master\r\nmaster_replid:{STREAM_ID}\r\nmaster_repl_offset:{len(stream)}\r\n"
+    stream_id = secrets.token_hex(20)
+    info = f"role:master\r\nmaster_replid:{stream_id}\r\nmaster_repl_offset:{len(stream)}\r\n"
     info += "module:name=ReJSON,ver=80800,api=1\r\nmodule:name=bf,ver=80800,api=1\r\n"
     replies = {
-        b"PSYNC": f"+FULLRESYNC {STREAM_ID} 0\r\n${len(snapshot)}\r\n".encode() + snapshot + stream,
+        b"PSYNC": f"+FULLRESYNC {stream_id} 0\r\n${len(snapshot)}\r\n".encode() + snapshot + stream,
         b"INFO": f"${len(info)}\r\n{info}\r\n".encode(),
         b"FT._LIST": encode(indexes),
         b"PING": b"+PONG\r\n",

@@ -216,7 +216,7 @@ for line in sys.stdin:
 """
     add(server, ["rare line", *["x" * 100] * 5000, "crash", "rare end"])
     with worker(server, "rare", sys.executable, "-I", "-c", script):
-        eventually(lambda: lines(server, "rare"), "no result", 30)
+        eventually(lambda: b"rare end" in lines(server, "rare"), "no result", 30)
     equal(lines(server, "rare"), [b"rare line", b"rare end"])
 
 
