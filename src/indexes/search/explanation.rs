@@ -14,10 +14,7 @@ use super::text::STEM;
 /// Whether a node is the union of a word with its stems and synonyms.
 pub(super) fn is_expansion(node: &Node) -> bool {
     let is_added = |it: &Node| match &it.kind {
-        Kind::Term { pattern, .. } => match pattern {
-            Pattern::Exact(term) => term.first() == Some(&STEM),
-            other => matches!(other, Pattern::Synonyms(_)),
-        },
+        Kind::Term { pattern, .. } => pattern.is_stem() || matches!(pattern, Pattern::Synonyms(_)),
         _ => false,
     };
     matches!(&node.kind, Kind::Or(all) if all.iter().any(is_added))
@@ -40,6 +37,7 @@ fn term(pattern: &Pattern) -> String {
         Pattern::Infix(word) => format!("INFIX{{*{}*}}", text(word)),
         Pattern::Wildcards(word) => format!("WILDCARD{{{}}}", String::from_iter(word)),
         Pattern::Fuzzy(word, _) => format!("FUZZY{{{}}}", String::from_iter(word)),
+        Pattern::Unaccented(plain) => format!("IGNOREACCENTS{{{}}}", term(plain)),
     }
 }
 

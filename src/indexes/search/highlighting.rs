@@ -12,8 +12,8 @@ use super::error::{Result, at_most};
 use super::limits::{Allowance, FIELDS_MAX, PATTERN_BYTES_MAX};
 use super::loading::bare;
 use super::pattern::Pattern;
-use super::query::{Kind, Node};
-use super::text::{self, STEM, STEMMED_BYTES};
+use super::query::{Closeness, Kind, Node};
+use super::text::{self, STEMMED_BYTES};
 use super::words::Words;
 use crate::json::answer::Answer;
 use crate::json::print;
@@ -113,8 +113,48 @@ struct Word {
     place: Range<usize>,
     /// The number of the words up to it, without the stop words.
     position: usize,
+    /// False for a stop word.
+    is_indexed: bool,
     /// If it matches: the number of the query's term.
     term: Option<usize>,
+    /// If a phrase of the query begins with it: the position of the last word of that phrase.
+    phrase_end: Option<usize>,
+}
+
+/// For each word of a phrase, the patterns that it may match. The first one is the word of the query.
+type Phrase<'q> = Vec<Vec<&'q Pattern>>;
+
+/// The words of a phrase that a text has had so far.
+struct PartialPhrase {
+    /// The number of the phrase.
+    phrase: usize,
+    /// The index of its first word among those of the text.
+    first: usize,
+    len: usize,
+}
+
+/// The phrase of a node, if it is one.
+fn phrase_of(node: &Node) -> Option<Phrase<'_>> {
+    let Kind::And(words, Closeness::PHRASE) = &node.kind else {
+        return None;
+    };
+    let mut phrase = Phrase::new();
+    for word in words {
+        let mut patterns = Vec::new();
+        for node in word.walk() {
+            match &node.kind {
+                Kind::Term {
+                    tags: None,
+                    pattern,
+                    ..
+                } => patterns.push(pattern),
+                Kind::Or(all) if !all.is_empty() => {}
+                _ => return None,
+            }
+        }
+        phrase.push(patterns);
+    }
+    Some(phrase)
 }
 
 /// Finds the words that a query searches for.
@@ -124,6 +164,8 @@ pub(super) struct Marker<'q> {
     /// Sorted.
     exact: Vec<&'q [u8]>,
     patterns: Vec<&'q Pattern>,
+    phrases: Vec<Phrase<'q>>,
+    has_stems: bool,
 }
 
 impl<'q> Marker<'q> {
@@ -132,14 +174,28 @@ impl<'q> Marker<'q> {
         root: &'q Node,
         allowance: &'q Allowance<'q>,
     ) -> Marker<'q> {
-        let (mut exact, mut patterns, mut stack) = (BTreeSet::new(), Vec::new(), vec![root]);
+        let (mut exact, mut patterns, mut phrases) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let mut has_stems = false;
+        let mut stack = vec![root];
         while let Some(node) = stack.pop() {
+            if let Some(phrase) = phrase_of(node) {
+                // As in Redis, the words of a phrase are also marked elsewhere. The letters of a Chinese word are not.
+                let words = node.children().iter().zip(&phrase);
+                let whole =
+                    words.filter(|it| !definition.tokenizer.is_single_letter(it.1[0].text()));
+                stack.extend(whole.map(|it| it.0));
+                phrases.push(phrase);
+                continue;
+            }
             match &node.kind {
                 Kind::Not(_) | Kind::Term { tags: Some(_), .. } => {}
-                Kind::Term { pattern, .. } => match pattern {
-                    Pattern::Exact(term) => _ = exact.insert(&term[..]),
-                    _ => patterns.push(pattern),
-                },
+                Kind::Term { pattern, .. } => {
+                    has_stems |= pattern.is_stem();
+                    match pattern {
+                        Pattern::Exact(term) => _ = exact.insert(&term[..]),
+                        _ => patterns.push(pattern),
+                    }
+                }
                 _ => stack.extend(node.children()),
             }
         }
@@ -148,28 +204,59 @@ impl<'q> Marker<'q> {
             allowance,
             exact: exact.into_iter().collect(),
             patterns,
+            phrases,
+            has_stems,
         }
     }
 
-    /// The number of the term that matches a word.
-    fn term(&self, word: &[u8], language: Option<Algorithm>) -> Option<usize> {
-        let has_stems = self
-            .exact
-            .iter()
-            .take(2)
-            .any(|it| it.first() == Some(&STEM));
-        let language = language.filter(|_| has_stems && STEMMED_BYTES.contains(&word.len()));
-        let find = |term: &[u8]| self.exact.binary_search(&term).ok();
+    /// Whether a pattern matches a word or its stem.
+    fn matches(&self, pattern: &Pattern, word: &[u8], stem: Option<&[u8]>) -> bool {
         // One test of a long word may take long. The caller reports the end of the allowance.
-        let may_go_on = |_: &_| word.len() <= PATTERN_BYTES_MAX || self.allowance.check(0).is_ok();
-        let of_pattern =
-            || (self.patterns.iter().take_while(may_go_on)).position(|it| it.matches(word));
-        (language.and_then(|it| find(&text::stem(it, word))))
+        let may_go_on = word.len() <= PATTERN_BYTES_MAX || self.allowance.check(0).is_ok();
+        may_go_on && (pattern.matches(word) || stem.is_some_and(|it| pattern.matches(it)))
+    }
+
+    /// The number of the term that matches a word.
+    fn term(&self, word: &[u8], stem: Option<&[u8]>) -> Option<usize> {
+        let find = |term: &[u8]| self.exact.binary_search(&term).ok();
+        let of_pattern = || (self.patterns.iter()).position(|it| self.matches(it, word, stem));
+        stem.and_then(find)
             .or_else(|| find(word))
             .or_else(|| Some(self.exact.len() + of_pattern()?))
     }
 
-    /// The matches of a text, and with `has_context` its other words too.
+    /// Continues the phrases with the last of the `words`, and marks those that it completes.
+    fn continue_phrases(
+        &self,
+        partial: &mut Vec<PartialPhrase>,
+        words: &mut [Word],
+        is_match: impl Fn(&Pattern) -> bool,
+    ) {
+        let last = words.len() - 1;
+        partial.extend((0..self.phrases.len()).map(|phrase| PartialPhrase {
+            phrase,
+            first: last,
+            len: 0,
+        }));
+        partial.retain_mut(|own| {
+            let phrase = &self.phrases[own.phrase];
+            if !phrase[own.len].iter().any(|it| is_match(it)) {
+                return false;
+            }
+            own.len += 1;
+            if own.len < phrase.len() {
+                return true;
+            }
+            words[own.first].phrase_end = Some(words[last].position);
+            let term = self.exact.len() + self.patterns.len() + own.phrase;
+            for word in words[own.first..].iter_mut().filter(|it| it.is_indexed) {
+                word.term = word.term.or(Some(term));
+            }
+            false
+        });
+    }
+
+    /// The matches of a text. With `has_context`, or if the query has a phrase, also its other words.
     fn words(
         &self,
         text: &[u8],
@@ -177,20 +264,35 @@ impl<'q> Marker<'q> {
         has_context: bool,
     ) -> Result<Vec<Word>> {
         let (mut all, mut position, mut count) = (Ok(Vec::new()), 0, 0_usize);
+        let mut partial = Vec::new();
+        let has_phrases = !self.phrases.is_empty();
         self.definition.tokenizer.each_word(text, |word, place| {
             let Ok(words) = &mut all else {
                 return;
             };
             let is_indexed = !self.definition.stop_words.contains(word);
-            let term = is_indexed.then(|| self.term(word, language)).flatten();
-            (position, count) = (position + usize::from(is_indexed), count + 1);
-            words.extend((has_context || term.is_some()).then_some(Word {
-                place,
-                position,
-                term,
-            }));
-            if (count.is_multiple_of(CHECKED_WORDS) || self.patterns.len() > CHECKED_WORDS)
-                && let Err(error) = self.allowance.check(3 * size_of_val(&words[..]))
+            let is_stemmed = is_indexed && self.has_stems && STEMMED_BYTES.contains(&word.len());
+            let stem = (language.filter(|_| is_stemmed)).map(|it| text::stem(it, word));
+            let stem = stem.as_deref();
+            let term = is_indexed.then(|| self.term(word, stem)).flatten();
+            position += usize::from(is_indexed);
+            count += 1;
+            if has_context || has_phrases || term.is_some() {
+                words.push(Word {
+                    place,
+                    position,
+                    is_indexed,
+                    term,
+                    phrase_end: None,
+                });
+            }
+            if has_phrases && is_indexed {
+                self.continue_phrases(&mut partial, words, |it| self.matches(it, word, stem));
+            }
+            let tests = self.patterns.len() + self.phrases.len() + partial.len();
+            let bytes = size_of_val(&words[..]) + size_of_val(&partial[..]);
+            if (count.is_multiple_of(CHECKED_WORDS) || tests > CHECKED_WORDS)
+                && let Err(error) = self.allowance.check(3 * bytes)
             {
                 all = Err(error);
             }
@@ -325,7 +427,17 @@ fn put_squeezed(out: &mut Vec<u8>, text: &[u8]) {
     }
 }
 
-/// The best fragments in their order, each with its context. The best ones match the most different terms.
+/// The number of the different phrases, and of the different terms, that the words of a fragment match.
+fn rank(words: &[Word], fragment: &[usize]) -> (usize, usize) {
+    let own = || fragment.iter().map(|&at| &words[at]);
+    let end = words[fragment[fragment.len() - 1]].position;
+    let phrases = own().filter(|word| word.phrase_end.is_some_and(|it| it <= end));
+    let phrases = BTreeSet::from_iter(phrases.map(|it| it.term));
+    let terms = BTreeSet::from_iter(own().map(|it| it.term));
+    (phrases.len(), terms.len())
+}
+
+/// The fragments with the highest [`rank`] in their order, each with its context.
 fn excerpts<'w>(words: &'w [Word], summary: Summary<'_>) -> Vec<&'w [Word]> {
     let matches = Vec::from_iter((0..words.len()).filter(|&at| words[at].term.is_some()));
     let are_near =
@@ -333,13 +445,16 @@ fn excerpts<'w>(words: &'w [Word], summary: Summary<'_>) -> Vec<&'w [Word]> {
     let mut fragments = Vec::new();
     for mut run in matches.chunk_by(are_near) {
         while let Some(&first) = run.first() {
-            let end = words[first].position + summary.context.max(DISTANCE_MAX);
+            let limit = words[first].position + summary.context.max(DISTANCE_MAX);
+            // A phrase that begins before the limit is not cut.
+            let within = (run.iter().map(|&at| &words[at])).take_while(|it| it.position <= limit);
+            let end = within
+                .filter_map(|it| it.phrase_end)
+                .fold(limit, usize::max);
             fragments.extend(run.split_off(..run.partition_point(|&at| words[at].position <= end)));
         }
     }
-    fragments.sort_by_cached_key(|all| {
-        std::cmp::Reverse(BTreeSet::from_iter(all.iter().map(|&at| words[at].term)).len())
-    });
+    fragments.sort_by_cached_key(|it| std::cmp::Reverse(rank(words, it)));
     fragments.truncate(summary.fragments);
     fragments.sort_by_key(|it| it[0]);
     let (mut all, mut taken) = (Vec::new(), 0);

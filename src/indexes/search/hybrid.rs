@@ -107,7 +107,8 @@ impl<'a> Hybrid<'a> {
                 "COMBINE" => own.parse_fusion(&mut words)?,
                 "NOSORT" => is_limited = false,
                 option if own.paging.parse(option, &mut words)? => {}
-                "PARAMS" | "TIMEOUT" | "ALLOWPARTIAL" | "FORMAT" | "EXPLAINSCORE" => {
+                "PARAMS" | "TIMEOUT" | "ALLOWPARTIAL" | "IGNOREACCENTS" | "FORMAT"
+                | "EXPLAINSCORE" => {
                     options.parse(word, &mut words)?;
                 }
                 option if own.steps.parse(option, &mut words)? => {}

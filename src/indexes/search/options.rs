@@ -20,6 +20,25 @@ use crate::command::codec::Key;
 /// The keys of one reply that count as used.
 const RETURNED_MAX: usize = 10_000;
 
+/// `EXPANDER`: the terms that a word of a query finds besides itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expander {
+    SynonymsAndStems,
+    Synonyms,
+    Stems,
+}
+
+impl Expander {
+    fn parse(option: &str, words: &mut Words<'_>) -> Result<Expander> {
+        match words.one_of(option, &["DEFAULT", "SYNONYM", "SBSTEM", "PHONETIC"])? {
+            "DEFAULT" => Ok(Expander::SynonymsAndStems),
+            "SYNONYM" => Ok(Expander::Synonyms),
+            "SBSTEM" => Ok(Expander::Stems),
+            _ => Err(Error::unsupported("EXPANDER PHONETIC")),
+        }
+    }
+}
+
 pub(super) struct Options<'a> {
     pub(super) definition: &'a Definition,
     pub(super) is_resp3: bool,
@@ -27,6 +46,8 @@ pub(super) struct Options<'a> {
     pub(super) parameters: BTreeMap<&'a [u8], &'a [u8]>,
     /// The language of stems; `None` with VERBATIM.
     pub(super) language: Option<Algorithm>,
+    pub(super) expander: Expander,
+    pub(super) ignores_accents: bool,
     pub(super) drops_stop_words: bool,
     pub(super) closeness: Closeness,
     /// INFIELDS.
@@ -55,6 +76,8 @@ impl<'a> Options<'a> {
             dialect: 1,
             parameters: BTreeMap::new(),
             language: Some(definition.language),
+            expander: Expander::SynonymsAndStems,
+            ignores_accents: false,
             drops_stop_words: true,
             closeness: Closeness::default(),
             fields: Mask::MAX,
@@ -84,6 +107,8 @@ impl<'a> Options<'a> {
                     .language
                     .and(Some(text::language(words.word(option)?)?));
             }
+            "EXPANDER" => self.expander = Expander::parse(option, words)?,
+            "IGNOREACCENTS" => self.ignores_accents = true,
             "NOSTOPWORDS" => self.drops_stop_words = false,
             "INORDER" => self.closeness.is_ordered = true,
             "SLOP" => self.closeness.slop = words.within(option, -1i32..)?.try_into().ok(),
@@ -117,7 +142,7 @@ impl<'a> Options<'a> {
             "HIGHLIGHT" | "SUMMARIZE" => {
                 return Err(Error::arguments(format_args!("{option} needs FT.SEARCH")));
             }
-            "EXPLAINSCORE" | "EXPANDER" => return Err(Error::unsupported(option)),
+            "EXPLAINSCORE" => return Err(Error::unsupported(option)),
             _ => return Err(Error::unknown(word)),
         }
         match self.is_expanded && !(self.is_resp3 && self.definition.is_json) {

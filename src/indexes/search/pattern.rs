@@ -4,7 +4,7 @@ use super::columns::Lists;
 use super::error::Result;
 use super::limits::Allowance;
 use super::synonyms::Group;
-use super::text::STEM;
+use super::text::{STEM, push_unaccented, unaccented};
 
 #[derive(Debug, Clone)]
 pub(super) enum Pattern {
@@ -18,6 +18,8 @@ pub(super) enum Pattern {
     Wildcards(Vec<char>),
     /// With at most so many inserted, removed or replaced characters.
     Fuzzy(Vec<char>, usize),
+    /// The terms that match a pattern after their accents are removed. That pattern has none.
+    Unaccented(Box<Pattern>),
 }
 
 /// Whether the Levenshtein distance is at most `edits`.
@@ -56,9 +58,69 @@ fn fits(mut pattern: &[char], term: &str) -> bool {
 }
 
 impl Pattern {
+    /// The pattern that matches the same terms with any accents.
+    pub(super) fn with_any_accents(mut self) -> Pattern {
+        match &mut self {
+            Pattern::Synonyms(_) | Pattern::Unaccented(_) => return self,
+            Pattern::Exact(text)
+            | Pattern::Prefix(text)
+            | Pattern::Suffix(text)
+            | Pattern::Infix(text) => {
+                *text = unaccented(text).into_owned();
+            }
+            Pattern::Wildcards(letters) | Pattern::Fuzzy(letters, _) => {
+                let text = String::from_iter(letters.iter());
+                let plain = unaccented(text.as_bytes());
+                *letters = String::from_utf8_lossy(&plain).chars().collect();
+            }
+        }
+        Pattern::Unaccented(Box::new(self))
+    }
+
+    /// The text that its terms contain; empty if there is no such text.
+    pub(super) fn text(&self) -> &[u8] {
+        match self {
+            Pattern::Exact(text)
+            | Pattern::Prefix(text)
+            | Pattern::Suffix(text)
+            | Pattern::Infix(text) => text,
+            Pattern::Unaccented(plain) => plain.text(),
+            Pattern::Synonyms(_) | Pattern::Wildcards(_) | Pattern::Fuzzy(..) => &[],
+        }
+    }
+
+    /// Whether it matches a stem instead of a word.
+    pub(super) fn is_stem(&self) -> bool {
+        self.text().first() == Some(&STEM)
+    }
+
+    /// The shortest prefix of a term with which no match begins, if the pattern is a word or a prefix with any accents.
+    fn mismatch<'t>(&self, term: &'t [u8]) -> Option<&'t [u8]> {
+        let Pattern::Unaccented(plain) = self else {
+            return None;
+        };
+        let (mut rest, is_prefix) = match &**plain {
+            Pattern::Exact(text) => (&text[..], false),
+            Pattern::Prefix(text) => (&text[..], true),
+            _ => return None,
+        };
+        let mut plain_letter = Vec::new();
+        for (at, letter) in term.utf8_chunks().next()?.valid().char_indices() {
+            plain_letter.clear();
+            push_unaccented(letter, &mut plain_letter);
+            match rest.strip_prefix(&plain_letter[..]) {
+                Some(after) => rest = after,
+                None if is_prefix && plain_letter.starts_with(rest) => break,
+                None => return Some(&term[..at + letter.len_utf8()]),
+            }
+        }
+        None
+    }
+
     pub(super) fn matches(&self, term: &[u8]) -> bool {
         match self {
             Pattern::Exact(text) => term == text,
+            Pattern::Unaccented(plain) => plain.matches(&unaccented(term)),
             _ if term.first() == Some(&STEM) => false,
             Pattern::Synonyms(group) => group.terms.contains(term),
             Pattern::Prefix(text) => term.starts_with(text),
@@ -73,7 +135,7 @@ impl Pattern {
 
     /// The positions of its matches among sorted terms.
     pub(super) fn find(&self, terms: &Lists<u8>, allowance: &Allowance<'_>) -> Result<Vec<usize>> {
-        let candidates = match self {
+        let mut candidates = match self {
             Pattern::Exact(text) => return Ok(Vec::from_iter(terms.find(text))),
             Pattern::Synonyms(group) => {
                 allowance.check(0)?;
@@ -84,9 +146,14 @@ impl Pattern {
             _ => 0..terms.count(),
         };
         let mut found = Vec::new();
-        for at in candidates {
+        while let Some(at) = candidates.next() {
             allowance.check(0)?;
-            found.extend(self.matches(terms.get(at)).then_some(at));
+            let term = terms.get(at);
+            match self.mismatch(term) {
+                // Without these jumps, each word of a query would read the whole dictionary.
+                Some(prefix) => candidates.start = terms.with_prefix(prefix).end,
+                None => found.extend(self.matches(term).then_some(at)),
+            }
         }
         Ok(found)
     }

@@ -4,6 +4,7 @@ use super::clauses::{NO_EMPTY, Parser, letters, pattern};
 use super::error::{Error, Result, at_most};
 use super::lexer::{Class, Token};
 use super::limits::{SPLIT_WORDS_MAX, TOKENS_MAX};
+use super::options::Expander;
 use super::pattern::Pattern;
 use super::query::{Closeness, Kind, Node};
 use super::schema::{Flag, Mask};
@@ -33,20 +34,24 @@ impl Splitting {
     }
 }
 
-fn term(fields: Mask, pattern: Pattern) -> Node {
-    Kind::Term {
-        tags: None,
-        fields,
-        pattern,
-    }
-    .into()
-}
-
 fn phrase(all: Vec<Node>) -> Option<Node> {
     Node::joined(all, |all| Kind::And(all, Closeness::PHRASE))
 }
 
 impl<'a> Parser<'a, '_> {
+    fn term(&self, fields: Mask, pattern: Pattern) -> Node {
+        let pattern = match self.options.ignores_accents {
+            true => pattern.with_any_accents(),
+            false => pattern,
+        };
+        Kind::Term {
+            tags: None,
+            fields,
+            pattern,
+        }
+        .into()
+    }
+
     fn is_stop_word(&self, word: &[u8]) -> bool {
         self.options.drops_stop_words && self.options.definition.stop_words.contains(word)
     }
@@ -57,13 +62,30 @@ impl<'a> Parser<'a, '_> {
         Ok(())
     }
 
-    /// The terms of a text that pass a test, up to one more than the `most`.
-    fn terms(&self, text: &[u8], most: usize, test: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
+    /// The terms of a text that pass a test, up to one more than the limit.
+    fn terms(&self, text: &[u8], test: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
         let mut all = Vec::new();
         (self.options.definition.tokenizer).each_word(text, |word, _| {
-            if all.len() <= most && test(word) {
+            if all.len() <= TOKENS_MAX && test(word) {
                 all.push(word.to_vec());
             }
+        });
+        all
+    }
+
+    /// The terms of a user's text, up to one more than the limit. Terms without a separator between them, such as the
+    /// letters of a Chinese or Thai word, are in one run.
+    fn runs(&self, text: &[u8]) -> Vec<Vec<Vec<u8>>> {
+        let mut all: Vec<Vec<Vec<u8>>> = Vec::new();
+        let (mut count, mut previous_end) = (0, 0);
+        (self.options.definition.tokenizer).each_word(text, |word, place| {
+            match all.last_mut() {
+                _ if count > SPLIT_WORDS_MAX => return,
+                Some(run) if place.start == previous_end => run.push(word.to_vec()),
+                _ => all.push(vec![word.to_vec()]),
+            }
+            count += 1;
+            previous_end = place.end;
         });
         all
     }
@@ -73,7 +95,7 @@ impl<'a> Parser<'a, '_> {
         if let edits @ 1.. = (0..EDITS_MAX).take_while(|_| self.tokens.has("%")).count() {
             let word = letters(&self.options.definition.tokenizer.fold(&self.value()?))?;
             (0..edits).try_for_each(|_| self.tokens.expect("%"))?;
-            return Ok(Some(term(fields, Pattern::Fuzzy(word, edits))));
+            return Ok(Some(self.term(fields, Pattern::Fuzzy(word, edits))));
         }
         let token = self.tokens.take();
         self.word(token, fields)
@@ -85,7 +107,7 @@ impl<'a> Parser<'a, '_> {
         let word = definition.tokenizer.fold(&text);
         Ok(Some(match token.class {
             Class::Quoted if token.is_value() && !word.is_empty() => {
-                let all = self.terms(token.text, TOKENS_MAX, |it| !self.is_stop_word(it));
+                let all = self.terms(token.text, |it| !self.is_stop_word(it));
                 phrase(self.exact(fields, all)?).unwrap_or_else(Node::nothing)
             }
             class
@@ -95,7 +117,7 @@ impl<'a> Parser<'a, '_> {
             {
                 return self.unicode_word(token, fields, &text);
             }
-            _ if !token.is_value() => term(fields, pattern(token, word)?),
+            _ if !token.is_value() => self.term(fields, pattern(token, word)?),
             _ if word.is_empty()
                 && fields != Mask::MAX
                 && fields & definition.mask(|it| it.is(Flag::Empty)) == 0 =>
@@ -109,7 +131,9 @@ impl<'a> Parser<'a, '_> {
 
     fn exact(&mut self, fields: Mask, terms: Vec<Vec<u8>>) -> Result<Vec<Node>> {
         self.count_added(terms.len())?;
-        let all = terms.into_iter().map(|it| term(fields, Pattern::Exact(it)));
+        let all = terms
+            .into_iter()
+            .map(|it| self.term(fields, Pattern::Exact(it)));
         Ok(all.collect())
     }
 
@@ -120,7 +144,7 @@ impl<'a> Parser<'a, '_> {
         fields: Mask,
         text: &[u8],
     ) -> Result<Option<Node>> {
-        let words = self.terms(text, TOKENS_MAX, |_| true);
+        let words = self.terms(text, |_| true);
         let (count, mut all) = (words.len(), Vec::new());
         self.count_added(count.saturating_sub(1))?;
         for (at, word) in words.into_iter().enumerate() {
@@ -129,7 +153,7 @@ impl<'a> Parser<'a, '_> {
             match own.is_value() {
                 true if self.is_stop_word(&word) => {}
                 true => all.push(self.expanded(fields, word)?),
-                false => all.push(term(fields, pattern(own, word)?)),
+                false => all.push(self.term(fields, pattern(own, word)?)),
             }
         }
         // A user's text must not remove its condition from the query.
@@ -144,22 +168,29 @@ impl<'a> Parser<'a, '_> {
         splitting: Splitting,
     ) -> Result<Node> {
         let text = self.raw(token)?;
-        let mut words = self.terms(text, SPLIT_WORDS_MAX, |_| true);
-        let count = self.split_words + words.len();
+        let runs = self.runs(text);
+        let mut words_left: usize = runs.iter().map(Vec::len).sum();
+        let count = self.split_words + words_left;
         self.split_words = at_most("The number of words in parameters", count, SPLIT_WORDS_MAX)?;
         let is_typing = splitting == Splitting::Prefix && !text.ends_with(b" ");
-        let last = words.last().filter(|_| is_typing).cloned();
-        words.retain(|it| !self.is_stop_word(it));
-        // Beside other words, a stop word is probably complete.
-        let prefix = last.filter(|it| words.is_empty() || !self.is_stop_word(it));
-        let all = words.into_iter().map(|it| self.expanded(fields, it));
-        let mut all = all.collect::<Result<Vec<_>>>()?;
-        if let Some(prefix) = prefix {
-            let ways = all
-                .pop()
-                .into_iter()
-                .chain([term(fields, Pattern::Prefix(prefix))]);
-            all.extend(Node::joined(ways.collect(), Kind::Or));
+        let has_only_stop_words = runs.iter().flatten().all(|it| self.is_stop_word(it));
+        let mut all = Vec::new();
+        for run in runs {
+            let mut parts = Vec::new();
+            for word in run {
+                words_left -= 1;
+                let is_indexed = !self.is_stop_word(&word);
+                let mut ways = Vec::new();
+                if is_indexed {
+                    ways.push(self.expanded(fields, word.clone())?);
+                }
+                // Beside other words, a stop word is probably complete.
+                if is_typing && words_left == 0 && (is_indexed || has_only_stop_words) {
+                    ways.push(self.term(fields, Pattern::Prefix(word)));
+                }
+                parts.extend(Node::joined(ways, Kind::Or));
+            }
+            all.extend(phrase(parts));
         }
         let node = Node::joined(all, |all| match splitting {
             Splitting::Any => Kind::Or(all),
@@ -171,22 +202,23 @@ impl<'a> Parser<'a, '_> {
     /// A word, its synonyms, the words with its stem, and that stem.
     fn expanded(&mut self, fields: Mask, word: Vec<u8>) -> Result<Node> {
         let (definition, Some(language)) = (self.options.definition, self.options.language) else {
-            return Ok(term(fields, Pattern::Exact(word)));
+            return Ok(self.term(fields, Pattern::Exact(word)));
         };
-        let groups = definition.synonyms.of(&word);
-        let mut all = Vec::from_iter(groups.map(|it| term(fields, Pattern::Synonyms(it))));
+        let expander = self.options.expander;
+        let groups = (definition.synonyms.of(&word)).filter(|_| expander != Expander::Stems);
+        let mut all = Vec::from_iter(groups.map(|it| self.term(fields, Pattern::Synonyms(it))));
         self.count_added(all.len())?;
         let stemmed = match fields {
             Mask::MAX => fields,
             _ => fields & definition.mask(|it| !it.is(Flag::NoStem)),
         };
-        if stemmed != 0 {
+        if stemmed != 0 && expander != Expander::Synonyms {
             let stem = text::stem(language, &word);
             let bare = (stem[1..] != word).then(|| stem[1..].to_vec());
             let stems = [stem].into_iter().chain(bare);
-            all.extend(stems.map(|it| term(stemmed, Pattern::Exact(it))));
+            all.extend(stems.map(|it| self.term(stemmed, Pattern::Exact(it))));
         }
-        all.insert(0, term(fields, Pattern::Exact(word)));
+        all.insert(0, self.term(fields, Pattern::Exact(word)));
         Ok(Node::joined(all, Kind::Or).expect("it has the word"))
     }
 }

@@ -1,6 +1,9 @@
-//! Stems, letter case, escapes and tags, by the rules of Redis.
+//! Stems, letter case, escapes and tags, by the rules of Redis; and accents.
+
+use std::borrow::Cow;
 
 use frostem::{Algorithm, Stemmer};
+use unicode_normalization::char::decompose_canonical;
 
 use super::error::{Error, Result};
 use super::words::keyword;
@@ -48,6 +51,44 @@ pub(super) fn lower(text: &[u8]) -> Vec<u8> {
         out.extend_from_slice(chunk.invalid());
     }
     out
+}
+
+/// Appends a letter in lower case without its accents.
+///
+/// The marks of Thai, Japanese and the Indian scripts stay, because they are never left out in writing.
+pub(super) fn push_unaccented(letter: char, out: &mut Vec<u8>) {
+    decompose_canonical(letter, |part| {
+        let mut buffer = [0; 4];
+        let plain: &str = match part {
+            // The accents of Latin, Greek and Cyrillic, and the vowel signs of Hebrew and Arabic.
+            '\u{300}'..='\u{36F}' | '\u{5B0}'..='\u{5C2}' | '\u{64B}'..='\u{652}' => "",
+            // Unicode does not decompose these letters.
+            'æ' => "ae",
+            'đ' | 'ð' => "d",
+            'ħ' => "h",
+            'ı' => "i",
+            'ł' => "l",
+            'ø' => "o",
+            'œ' => "oe",
+            _ => part.encode_utf8(&mut buffer),
+        };
+        out.extend_from_slice(plain.as_bytes());
+    });
+}
+
+/// A term without its accents. Bytes that are not UTF-8 stay.
+pub(super) fn unaccented(term: &[u8]) -> Cow<'_, [u8]> {
+    if term.is_ascii() {
+        return term.into();
+    }
+    let mut out = Vec::with_capacity(term.len());
+    for chunk in term.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            push_unaccented(letter, &mut out);
+        }
+        out.extend_from_slice(chunk.invalid());
+    }
+    out.into()
 }
 
 /// Whether a backslash before this byte is an escape in a query.

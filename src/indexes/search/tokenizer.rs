@@ -34,6 +34,13 @@ impl Tokenizer {
         }
     }
 
+    /// Whether a term is one letter of a script without blanks, such as Chinese or Thai. Such a letter does not join
+    /// its neighbours, so a word of that script is a phrase of terms.
+    pub(super) fn is_single_letter(self, term: &[u8]) -> bool {
+        let joins_itself = |term: &str| term.repeat(2).split_word_bounds().nth(1).is_none();
+        self == Tokenizer::Unicode && str::from_utf8(term).is_ok_and(|it| !joins_itself(it))
+    }
+
     /// Calls `visit` with the term and the place of each word of a text.
     #[inline]
     pub(super) fn each_word(self, text: &[u8], visit: impl FnMut(&[u8], Range<usize>)) {

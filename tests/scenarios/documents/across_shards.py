@@ -45,6 +45,7 @@ SEARCHES = [
     ("apple", "WITHSCORES SCORER BM25STD.NORM NOCONTENT"),
     ("@tag:{t1|t2} @n:[20 (150]", "SORTBY size DESC WITHSORTKEYS RETURN 1 n LIMIT 3 30"),
     ("ismissing(@tag)|@place:[5 5 200 km]", "SORTBY tag NOCONTENT LIMIT 0 99"),
+    ("swím appl*", "IGNOREACCENTS EXPANDER SBSTEM WITHSCORES NOCONTENT"),
     ("swim apple", "RETURN 1 text HIGHLIGHT SUMMARIZE LEN 2 LIMIT 0 30"),
     ("*", "INKEYS 4 k:h1 k:h2 k:j1 k:j2"),
     ("*=>[KNN 15 @v $v AS d]", "SORTBY d RETURN 1 d LIMIT 2 99"),
