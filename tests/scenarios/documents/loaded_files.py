@@ -378,7 +378,9 @@ def an_index_has_nested_fields_and_every_key(server):
     ]
     rows[-1]["late"] = "unknown"
     out = load(server, json.dumps(rows), *BY_ID, "--index", "i", name="-").out
-    contains(out, "Not indexed: late (values of several types), v (an array of numbers)")
+    contains(out, "Not indexed: v (an array of numbers)")
+    for query, count in (("@late:[0 +inf]", 1999), ("@late_text:{unknown}", 1)):
+        equal(server.call("FT.SEARCH", "i", query, "LIMIT", 0, 0), [count], query)
     equal(server.call("FT.SEARCH", "i", "@who_name:person @tags:{b} @cast_age:[0 +inf]", "LIMIT", 0, 0), [2000])
     more = load(server, '{"id":"x"}', *BY_ID, "--index", "i", name="-")
     contains(more.out, "The index i exists")

@@ -1,6 +1,7 @@
 """Suggestions, synonyms, dictionaries and the default dialect: durable, permitted, and equal on all shards."""
 
 import json
+import random
 import re
 import sys
 
@@ -13,7 +14,7 @@ from support import caps, moves
 from support.balancer import balanced_cluster
 from support.cluster import Cluster
 from support.deployment import OOM, Error, expect, pipeline, script, transaction
-from support.harness import contains, equal, run, scenario
+from support.harness import check, contains, equal, run, scenario
 from support.loading import load
 from support.server import ROOT, Server, eventually
 from support.terminal import code_blocks
@@ -191,7 +192,7 @@ def the_guide_builds_a_search_box_from_a_loaded_file(server):
     table, _ = code_blocks("docs/loading.md")
     load(
         server,
-        table.text + "0,,1990\n4,<i>Matrix</i> & sons,2002\n",
+        table.text + "0,,1990\n4,<i>Matrix</i> & sons,2002\n5,It,2017\n6,Zürich by the Sea,2015\n",
         "--prefix",
         "movie:",
         "--key",
@@ -205,5 +206,101 @@ def the_guide_builds_a_search_box_from_a_loaded_file(server):
         "AMÉ": "['Amélie']\n<b>Amélie</b>",
         "ocean's el": '["Ocean\'s Eleven"]\n<b>Ocean</b>&#x27;<b>s</b> <b>Eleven</b>',
         "sons) mat": "[]\n&lt;i&gt;<b>Matrix</b>&lt;/i&gt; &amp; <b>sons</b>",
+        "It": "['It', 'The Matrix']\n<b>It</b>",
+        "zurich by th": "['Zürich by the Sea']\n<b>Zürich</b> <b>by</b> <b>the</b> Sea",
     }.items():
         equal(run(sys.executable, "-c", program, typed).strip(), output)
+
+
+def typed_query(text, words="prefix"):
+    return (f"@title:($q=>{{$words: {words}}})", "PARAMS", 2, "q", text, "DIALECT", 2)
+
+
+def found(client, *query):
+    """The ids of the matches in the index `i`."""
+    keys = client.call("FT.SEARCH", "i", *query, "NOCONTENT", "LIMIT", 0, 100)[1:]
+    return sorted(int(key.split(b":")[1]) for key in keys)
+
+
+def shown(client, *query):
+    """The titles of the matches, with brackets around the marks."""
+    reply = client.call("FT.SEARCH", "i", *query, "RETURN", 1, "title", "HIGHLIGHT", "TAGS", "[", "]")
+    return sorted(title.decode() for _, title in reply[2::2])
+
+
+def index_titles(client, *titles):
+    expect(client, ("FT.CREATE i TOKENIZER UNICODE STOPWORDS 0 SCHEMA title TEXT", "OK"))
+    expect(client, *((("HSET", f"k:{number}", "title", title), 1) for number, title in enumerate(titles)))
+
+
+@scenario(only_marline=True, quick=True)
+def a_loaded_title_is_found_after_each_typed_letter(server):
+    titles = ["It", "To Be or Not to Be", "The Lord of the Rings", "Into the Wild", "Their Finest", "As It Is"]
+    titles += ["Ocean's Eleven", "Die Straße", "Amélie", "北京的夏天", "รักแห่งสยาม", "流浪地球2"]
+    rows = "".join(f"{number},{title}\n" for number, title in enumerate(titles))
+    load(server, "id,title\n" + rows, "--prefix", "k:", "--key", "id", "--index", "i")
+    with server.connect() as client:
+        for number, title in enumerate(titles):
+            for text in (title[:end] for end in range(1, len(title) + 1)):
+                for options in ((), ("IGNOREACCENTS",)):
+                    check(number in found(client, *typed_query(text), *options), f"{text} does not find {title}")
+
+
+@scenario(only_marline=True, quick=True)
+def accents_count_unless_the_query_ignores_them(server):
+    index_titles(server, "Zürich", "Zurich", "Zug", "Łódź", "Two cafés", "Œuvre", "Ελλάδα", "ไม้", "ไม่", "Zürichsee")
+    for query, exact, ignoring in [
+        ("zurich", [1], [0, 1]),
+        ("ZÜRICH", [0], [0, 1]),
+        ("zur*", [1], [0, 1, 9]),
+        ("*urich", [1], [0, 1]),
+        ("%lods%", [], [3]),
+        ("lodz", [], [3]),
+        ("cafe", [], [4]),
+        ('"two cafes"', [], [4]),
+        ("o*", [], [5]),
+        ("ελλαδα", [], [6]),
+        ("ไม้", [7], [7]),
+    ]:
+        equal([found(server, query), found(server, query, "IGNOREACCENTS")], [exact, ignoring], query)
+    equal(shown(server, "cafe | lodz", "IGNOREACCENTS"), ["Two [cafés]", "[Łódź]"])
+
+
+@scenario(only_marline=True, quick=True)
+def words_and_prefixes_without_accents_find_what_a_scan_finds(server):
+    draw, plain = random.Random(1), str.maketrans({"ä": "a", "é": "e", "æ": "ae", "ø": "o"})
+    words = ["".join(draw.choices("aäeéæoøz", k=draw.randint(1, 4))) for _ in range(100)]
+    with server.connect() as client:
+        index_titles(client, *words)
+        for word in words:
+            for star, matches in (("", str.__eq__), ("*", str.startswith)):
+                expected = [at for at, it in enumerate(words) if matches(it.translate(plain), word.translate(plain))]
+                equal(found(client, word + star, "IGNOREACCENTS", "VERBATIM"), expected, word + star)
+
+
+@scenario(only_marline=True, quick=True)
+def a_chinese_or_thai_word_matches_only_its_letters_in_a_row(server):
+    index_titles(server, "北京在北方", "东京以北", "ไปตลาด", "ตาลด")
+    for words in ("all", "any", "prefix"):
+        for text, expected in (("北京", [0]), ("北 京", [0, 1]), ("ตลาด", [2])):
+            equal(found(server, *typed_query(text, words)), expected, f"{words} of {text}")
+    equal(shown(server, *typed_query("北京")), ["[北][京]在北方"])
+    equal(shown(server, "北京"), ["[北][京]在北方"])
+
+
+@scenario(only_marline=True, quick=True)
+def the_excerpt_of_a_phrase_query_has_the_phrase(server):
+    filler = "word " * 30
+    index_titles(server, f"tea is not green. {filler}" * 4 + f"green tea {filler}")
+    expect(server, (("HSET", "k:1", "title", "green x x x x x x x green tea"), 1))
+    excerpts = shown(server, '"green tea"', "SUMMARIZE", "FRAGS", 1, "LEN", 2)
+    equal(excerpts, ["[green] x x x x x x x [green] [tea]... ", "word [green] [tea] word... "])
+
+
+@scenario(only_marline=True, quick=True)
+def an_expander_chooses_between_synonyms_and_stems(server):
+    index_titles(server, "boy", "child", "boys")
+    expect(server, ("FT.SYNUPDATE i g boy child", "OK"))
+    for name, expected in (("SYNONYM", [0, 1]), ("SBSTEM", [0, 2]), ("DEFAULT", [0, 1, 2])):
+        equal(found(server, "boy", "EXPANDER", name), expected, name)
+    expect(server, *((f"FT.SEARCH i boy EXPANDER {name}", Error()) for name in ("PHONETIC", "other")))

@@ -1,5 +1,7 @@
 //! Creates the index of `--index`, unless it exists.
 
+use std::collections::BTreeSet;
+
 use super::request::Request;
 use super::schema::{self, Schema};
 use crate::tools::failure::Failure;
@@ -24,13 +26,33 @@ fn info(link: &mut Link<'_>, request: &Request, name: &str) -> Result<Option<Val
     }
 }
 
-/// Whether the index exists.
+/// The paths of the `TEXT` and `TAG` fields in a reply to `FT.INFO`.
+fn string_paths(info: &Value) -> BTreeSet<String> {
+    let Some(Value::Array(attributes)) = field(info, "attributes") else {
+        return BTreeSet::new();
+    };
+    let has_strings = |it: &&Value| {
+        matches!(
+            field(it, "type").and_then(Value::text),
+            Some("TEXT" | "TAG")
+        )
+    };
+    let of_strings = attributes.iter().filter(has_strings);
+    let paths = of_strings.filter_map(|it| field(it, "identifier")?.text());
+    paths.map(str::to_owned).collect()
+}
+
+/// If the index exists, the paths of its `TEXT` and `TAG` fields.
 ///
 /// # Errors
-/// It does, and would not have the keys of the request.
-pub(super) fn exists(link: &mut Link<'_>, request: &Request, name: &str) -> Result<bool, Failure> {
+/// It exists, and would not have the keys of the request.
+pub(super) fn existing(
+    link: &mut Link<'_>,
+    request: &Request,
+    name: &str,
+) -> Result<Option<BTreeSet<String>>, Failure> {
     let Some(info) = info(link, request, name)? else {
-        return Ok(false);
+        return Ok(None);
     };
     let definition = field(&info, "index_definition");
     let part = |name: &str| definition.and_then(|it| field(it, name));
@@ -43,7 +65,7 @@ pub(super) fn exists(link: &mut Link<'_>, request: &Request, name: &str) -> Resu
         matches!(part("prefixes"), Some(Value::Array(all)) if all.iter().any(is_start));
     let has_type = part("key_type").and_then(Value::text) == Some(schema::on(request.key_type));
     match has_prefix && has_type {
-        true => Ok(true),
+        true => Ok(Some(string_paths(&info))),
         false => Err(Failure::error(format!(
             "the index {name} exists, for another prefix or type of keys: choose another name, or drop it with \
              FT.DROPINDEX. Nothing was stored"

@@ -10,6 +10,7 @@
 //! The plan reads it again if ids are converted, or if lines were skipped that may repeat the header.
 //! The second pass has a thread of its own, which is at most two batches ahead of the node.
 
+mod cells;
 mod columns;
 mod ids;
 mod index;
@@ -23,6 +24,7 @@ mod schema;
 mod source;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::mpsc::sync_channel;
@@ -47,7 +49,7 @@ use crate::config::environment;
 use ids::Repeats;
 use plan::Plan;
 use report::Report;
-use request::Request;
+use request::{KeyType, Request};
 use rows::{Entry, Row};
 use schema::Schema;
 use source::Source;
@@ -98,10 +100,10 @@ fn load(
         link => Some(link?),
     };
     link.as_mut().map(guards::refuse_standby).transpose()?;
-    let (plan, repeats) = examine(matches, request, bar)?;
+    let (mut plan, repeats) = examine(matches, request, bar)?;
     report.describe(&plan);
     let index = request.index.as_deref().filter(|_| plan.rows > 0);
-    let query = index.map(|name| prepare_index(link.as_mut(), request, name, &plan, &report));
+    let query = index.map(|name| prepare_index(link.as_mut(), request, name, &mut plan, &report));
     let query = query.transpose()?;
     let mut links = Vec::from_iter(link);
     if !links.is_empty() && plan.rows > SINGLE_LINK_ROWS_MAX {
@@ -192,18 +194,19 @@ fn prepare_index(
     mut link: Option<&mut Link<'_>>,
     request: &Request,
     name: &str,
-    plan: &Plan,
+    plan: &mut Plan,
     report: &Report<'_>,
 ) -> Result<String, Failure> {
     if let Some(link) = &mut link
-        && index::exists(link, request, name)?
+        && let Some(string_paths) = index::existing(link, request, name)?
     {
         report.print(&format!("The index {name} exists, and keeps its fields."));
+        fit_to_index(plan, request, &string_paths, report);
         return Ok("*".to_owned());
     }
-    let mut schema = Schema::new(name, request, &plan.outline);
+    let mut schema = Schema::new(name, request, &plan.outline)?;
     if schema.is_empty() {
-        let reason = "--index: the rows have no field with only strings or only numbers";
+        let reason = "--index: the rows have no field with strings, numbers or booleans";
         return Err(Failure::error(reason));
     }
     match link {
@@ -226,7 +229,27 @@ fn prepare_index(
     if !schema.omitted.is_empty() {
         report.print(&format!("  Not indexed: {}", schema.omitted.join(", ")));
     }
+    fit_to_index(plan, request, &schema.string_paths, report);
     Ok(schema.example.unwrap_or_else(|| "*".to_owned()))
+}
+
+/// Stores numbers as strings where the index needs strings. Otherwise no query would find their documents.
+fn fit_to_index(
+    plan: &mut Plan,
+    request: &Request,
+    string_paths: &BTreeSet<String>,
+    report: &Report<'_>,
+) {
+    if request.key_type != KeyType::Document {
+        return;
+    }
+    let paths = schema::store_as_strings(plan, string_paths);
+    if !paths.is_empty() {
+        report.print(&format!(
+            "  Stored as strings, as the index needs: {}",
+            paths.join(", ")
+        ));
+    }
 }
 
 /// The second pass.

@@ -14,7 +14,8 @@ fn significant_digits(number: &str) -> String {
     digits.trim_matches('0').to_owned()
 }
 
-fn is_integer(number: &str) -> bool {
+/// Whether a number has neither a fraction nor an exponent.
+pub(super) fn is_integer(number: &str) -> bool {
     let digits = number.strip_prefix('-').unwrap_or(number);
     digits.bytes().all(|it| it.is_ascii_digit())
 }

@@ -7,9 +7,10 @@ use marline_reader::json;
 use marline_reader::options::Format;
 use marline_reader::records::{Problem, Record};
 
+use super::cells::{self, Cells};
 use super::columns::{self, Column, ColumnType, Evidence};
 use super::ids::{Defect, IdFilter, IdSource, Repeats, push_stored_id};
-use super::outline::{JsonOutline, Outline, Texts};
+use super::outline::{JsonOutline, Outline};
 use super::request::Request;
 use super::source::{Omissions, Source};
 
@@ -24,7 +25,7 @@ pub(super) struct Plan {
     pub(super) ids: IdSource,
     /// The columns of CSV.
     pub(super) columns: Vec<Column>,
-    /// The fields of the rows. For JSON, it is empty without `--index`.
+    /// The fields of the rows. It is empty without `--index`.
     pub(super) outline: Outline,
     /// Remarks on the file as a whole.
     pub(super) notes: Vec<String>,
@@ -47,7 +48,8 @@ struct Pass<'p> {
     /// By position: whether a column of the id has had only digits.
     has_only_digits: Vec<bool>,
     evidence: Vec<Evidence>,
-    texts: Vec<Texts>,
+    /// Empty without `--index`.
+    cells: Vec<Cells>,
     outline: Option<JsonOutline>,
 }
 
@@ -85,10 +87,11 @@ impl Pass<'_> {
         }
         match (record, &mut self.outline) {
             (Record::Cells(text, cells), _) => {
-                let columns = self.evidence.iter_mut().zip(&mut self.texts);
-                for ((evidence, texts), cell) in columns.zip(cells) {
+                for (evidence, cell) in self.evidence.iter_mut().zip(cells) {
                     evidence.add(&self.source.options, line, &text[cell.clone()]);
-                    texts.add(&text[cell.clone()]);
+                }
+                for (column, cell) in self.cells.iter_mut().zip(cells) {
+                    column.add(&self.source.options, line, &text[cell.clone()]);
                 }
             }
             (Record::Json(row), Some(outline)) => outline.add(row),
@@ -122,7 +125,10 @@ impl Plan {
             filter: IdFilter::new(),
             has_only_digits: vec![true; source.columns.len()],
             evidence: source.columns.iter().map(|_| Evidence::default()).collect(),
-            texts: source.columns.iter().map(|_| Texts::default()).collect(),
+            cells: (source.columns.iter())
+                .filter(|_| request.index.is_some())
+                .map(|_| Cells::default())
+                .collect(),
             outline: request.index.is_some().then(JsonOutline::default),
         };
         let omissions = source.for_each_row(&mut |line, record| {
@@ -137,7 +143,7 @@ impl Plan {
         if let (false, Some(row), Some(key)) = (pass.has_ids, &pass.without_id, &request.key) {
             return Err(lacks_field(key, row, pass.wrapper_note));
         }
-        let columns = columns::decide(&source, pass.evidence, &id_positions, &text_positions);
+        let mut columns = columns::decide(&source, pass.evidence, &id_positions, &text_positions);
         check_date_format(&source, &columns)?;
         let json = pass.outline.unwrap_or_default();
         let rows = pass.rows;
@@ -148,7 +154,13 @@ impl Plan {
         let mut notes = notes(&source, omissions, &json, &repeats)?;
         notes.extend(pass.wrapper_note.filter(|_| request.key.is_none()));
         let outline = match source.format {
-            Format::Csv => outline_of(&columns, pass.texts),
+            Format::Csv if request.index.is_some() => cells::outline(
+                &source,
+                &mut columns,
+                pass.cells,
+                &id_positions,
+                &text_positions,
+            ),
             _ => json.root,
         };
         let plan = Plan {
@@ -229,23 +241,6 @@ fn notes(
             .push("too many ids to compare: a repeated id may count as an existing key".to_owned());
     }
     Ok(notes)
-}
-
-fn outline_of(columns: &[Column], mut texts: Vec<Texts>) -> Outline {
-    let field = |column: &Column| {
-        let texts = std::mem::take(&mut texts[column.position]);
-        let mut outline = match column.column_type {
-            ColumnType::Text => Outline::of_texts(texts),
-            _ => Outline::default(),
-        };
-        match column.column_type {
-            ColumnType::Text | ColumnType::Date(_) => outline.has_strings = true,
-            ColumnType::Boolean => outline.has_booleans = true,
-            ColumnType::Number(_) => outline.has_numbers = true,
-        }
-        (column.name.clone(), outline)
-    };
-    Outline::of_fields(columns.iter().map(field).collect())
 }
 
 /// The positions of the columns of CSV that an option names. The letter case matters only between similar names.

@@ -146,7 +146,8 @@ impl Converter<'_> {
             }
             (Record::Cells(text, cells), KeyType::Hash) => self.push_cells(text, cells, &mut row),
             (Record::Json(json), KeyType::Document) => {
-                row.text.push_str(&numbers::with_exact_numbers(json));
+                let json = plan.outline.with_quotes(json);
+                row.text.push_str(&numbers::with_exact_numbers(&json));
                 row.end_word();
             }
             (Record::Json(json), KeyType::Hash) => {
