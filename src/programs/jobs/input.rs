@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use super::files::{self, Decoding, FileRange};
@@ -141,33 +142,40 @@ pub(super) fn plan(
     decoding: Decoding,
     queue: &mut Queue,
 ) -> Result<Vec<Input>, String> {
-    let (mut inputs, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut inputs = Vec::new();
+    // Sources may overlap, and a shell replaces `logs/*` by a source for each name, also for a link to another one.
+    let mut seen_keys = BTreeSet::new();
+    let mut seen_streams = BTreeSet::new();
+    let mut seen_files = BTreeSet::new();
     for source in sources {
         let no_input = || format!("{source}: there is no input");
         if let Some(prefix) = source.strip_prefix("keys:") {
-            let tasks = keys(prefix, queue)?;
-            if tasks.is_empty() {
+            let mut keys = keys(prefix, queue)?;
+            if keys.is_empty() {
                 return Err(no_input());
             }
-            inputs.extend(tasks);
+            keys.retain(|key| seen_keys.insert(key.clone()));
+            inputs.extend(keys.chunks(KEYS_MAX).map(|it| Input::Keys(it.to_vec())));
         } else if let Some(key) = source.strip_prefix("stream:") {
-            inputs.push(stream(key, queue)?.ok_or_else(no_input)?);
+            if seen_streams.insert(key) {
+                inputs.push(stream(key, queue)?.ok_or_else(no_input)?);
+            }
         } else {
-            let mut paths = files::find(source)?;
-            // A shell replaces `logs/*` by a source for each name, also for a link to one of the others.
-            paths.retain(|path| seen.insert(path.clone()));
-            for path in paths {
-                let ranges = files::cut(&path, split, decoding);
-                let ranges = ranges.map_err(|error| format!("{}: {error}", path.display()))?;
-                inputs.extend(ranges.into_iter().map(Input::File));
+            for path in files::find(source)? {
+                let failed = |error| format!("{}: {error}", path.display());
+                let file = path.metadata().map_err(failed)?;
+                if seen_files.insert((file.dev(), file.ino())) {
+                    let ranges = files::cut(&path, split, decoding).map_err(failed)?;
+                    inputs.extend(ranges.into_iter().map(Input::File));
+                }
             }
         }
     }
     Ok(inputs)
 }
 
-/// The strings whose keys begin with `prefix`.
-fn keys(prefix: &str, queue: &mut Queue) -> Result<Vec<Input>, String> {
+/// The keys of the strings that begin with `prefix`.
+fn keys(prefix: &str, queue: &mut Queue) -> Result<Vec<Vec<u8>>, String> {
     let special = |c: char| {
         if "*?[]\\".contains(c) {
             format!("\\{c}")
@@ -192,11 +200,7 @@ fn keys(prefix: &str, queue: &mut Queue) -> Result<Vec<Input>, String> {
             }));
         }
         if cursor == "0" {
-            let keys: Vec<Vec<u8>> = keys.into_iter().collect();
-            return Ok(keys
-                .chunks(KEYS_MAX)
-                .map(|keys| Input::Keys(keys.to_vec()))
-                .collect());
+            return Ok(keys.into_iter().collect());
         }
     }
 }

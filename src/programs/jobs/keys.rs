@@ -43,8 +43,26 @@ impl KeyWriter {
     }
 
     /// Ends the check: the lines that follow are stored.
-    pub(super) fn begin_storing(&mut self) {
-        self.checked = None;
+    ///
+    /// # Errors
+    /// One of the keys has a value that is not a string.
+    pub(super) fn begin_storing(&mut self) -> Result<(), Failure> {
+        let checked = self.checked.take().unwrap_or_default();
+        let mut keys = checked
+            .keys()
+            .map(|key| [&self.prefix[..], key].concat())
+            .peekable();
+        while keys.peek().is_some() {
+            let keys = Vec::from_iter(keys.by_ref().take(KEYS_MAX));
+            if let Some(at) = self.queue.find_other_type(&keys)? {
+                return Err(Failure::error(format!(
+                    "--into would replace the key '{}', which is not a string, so no key was stored: delete it, or \
+                     choose another prefix",
+                    String::from_utf8_lossy(&keys[at])
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn add_line(&mut self) -> io::Result<()> {

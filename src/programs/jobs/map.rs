@@ -255,7 +255,7 @@ impl Map {
             // Either all results become keys or none.
             self.wait(&source)?;
             self.deliver(&source, keys)?;
-            keys.begin_storing();
+            keys.begin_storing()?;
         }
         self.deliver(&source, target)
     }

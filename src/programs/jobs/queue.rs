@@ -208,6 +208,18 @@ impl Queue {
         }
     }
 
+    /// The position of the first of these keys that has another type than a string, as far as the user may read them.
+    pub(super) fn find_other_type(&mut self, keys: &[Vec<u8>]) -> Result<Option<usize>, Error> {
+        self.repeat(|client| {
+            let mut pipeline = client.pipeline();
+            for key in keys {
+                pipeline.add(&[b"STRLEN", &key[..]]);
+            }
+            let is_other_type = |reply: &Value| matches!(reply, Value::Error(text) if text.starts_with(b"WRONGTYPE"));
+            Ok(pipeline.run()?.iter().position(is_other_type))
+        })
+    }
+
     /// Sets keys: pairs of name and value.
     pub(super) fn set_all(&mut self, pairs: &[Vec<u8>]) -> Result<(), Error> {
         self.repeat(|client| {

@@ -284,3 +284,21 @@ def workers_and_jobs_authenticate(server):
         (path / "password").write_text("other\n")
         _, messages = finish(start([server], "cat", "--input", path / "a", *options), code=4)
         contains(messages, "WRONGPASS")
+
+
+@scenario(only_marline=True, seconds=60)
+def overlapping_sources_are_read_once_and_into_replaces_no_other_type(server):
+    equal([server.call("MSET", "u:1", "a", "u:10", "b"), server.call("HSET", "p:k", "f", "kept")], ["OK", 1])
+    server.call("XADD", "events", "*", "line", "event")
+    with directory({"a": "first\t1\nk\t2\n"}) as path, Worker([server], "cat", "cat"):
+        (path / "b").hardlink_to(path / "a")
+        for once, twice in (
+            (["keys:u:1"], ["keys:u:1", "keys:u:10"]),
+            (["stream:events"], ["stream:events"] * 2),
+            ([path / "a"], [path / "a", path / "b"]),
+        ):
+            expected, found = (finish(start([server], "cat", "--input", *it))[0] for it in (once, twice))
+            equal(found, expected)
+        _, messages = finish(start([server], "cat", "--input", path / "a", "--into", "p:"), code=1)
+        contains(messages, "'p:k', which is not a string")
+    equal([server.call("HGET", "p:k", "f"), server.call("EXISTS", "p:first")], [b"kept", 0])
