@@ -209,6 +209,11 @@ def doctor_finds_a_killed_import_and_finish_sets_its_expiries(server):
             contains(tool("import", "--finish", server.address, code=1), "still running")
             running.process.send_signal(signal.SIGKILL)
         eventually(lambda: "marline import --finish" in findings(), "doctor is silent")
+        equal(source.call("SAVE"), "OK")
+        dump = source.home / "dump.rdb"
+        contains(tool("import", server.address, dump, code=1), "has not ended")
+        contains(tool("import", "--force", server.address, dump, code=1), CONFLICT)
+        contains(tool("export", "--replace", server.address, url(source), code=1), "1,115 years late")
     contains(tool("import", "--finish", server.address), "exact expiries")
     equal(content(server), expected)
     check("has not ended" not in findings(), "the finding stays")
@@ -228,3 +233,26 @@ def one_import_copies_all_masters_and_a_second_one_is_refused(server):
             equal([first.call("INCR", "{b}n"), second.call("INCR", "{a}n")], [2, 2])
             running.interrupt()
         compare(server, first, second)
+
+
+@scenario(only_marline=True)
+def a_second_follower_of_a_server_that_had_no_replica_is_refused(server):
+    with peer(REDIS_8) as source:
+        equal(source.call("SET", "n", 0), "OK")
+        with Tool("import", "--follow", server.address, url(source)) as running:
+            running.wait_for()
+            output = tool("import", "--follow", "--replace", server.address, url(source), code=1)
+            contains(output, "another import follows")
+            equal(source.call("INCR", "n"), 1)
+            running.interrupt()
+    equal(server.call("GET", "n"), b"1")
+
+
+@scenario(only_marline=True)
+def follow_replaces_no_library_that_only_the_target_has(server):
+    equal(server.call("FUNCTION", "LOAD", LIBRARY.format(1, 1).replace("name=lib1", 'NAME="lib1"')), b"lib1")
+    with peer(REDIS_8) as source, Tool("import", "--follow", server.address, url(source)) as running:
+        running.wait_for()
+        equal(source.call("FUNCTION", "LOAD", LIBRARY.format(1, 2)), b"lib1")
+        contains(running.finish(1), CONFLICT)
+    equal(server.call("FCALL", "f1", 0), 1)

@@ -24,8 +24,8 @@ mod witnesses;
 use super::connection::Target;
 use super::exit_code;
 use super::failure::Failure;
-use super::import::importer;
 use super::import::source::Source;
+use super::import::{importer, marker};
 use super::options::{Copying, Destination, Export, Options};
 use super::output::progress_bar;
 use super::transfer::guards;
@@ -34,6 +34,9 @@ use super::transfer::slots::Slots;
 
 /// Exports. The exit code is 1 if anything was left out.
 pub(super) fn run(options: &Options, export: &Export, copying: Copying) -> Result<i32, Failure> {
+    if export.stored.is_none() {
+        require_no_import(options)?;
+    }
     let server = match &export.destination {
         Destination::File(path, dialect) => {
             return file::run(options, export, path, *dialect).map(exit_code);
@@ -61,4 +64,15 @@ pub(super) fn run(options: &Options, export: &Export, copying: Copying) -> Resul
         &bar,
     )
     .map(exit_code)
+}
+
+/// Fails if the keys of the source may have the postponed expiries of an import.
+fn require_no_import(source: &Options) -> Result<(), Failure> {
+    match marker::first_source(&mut Link::open(&Target::new(source)?)?)? {
+        Some(server) => Err(Failure::error(format!(
+            "the import from {server} into {source} has not ended, so keys may expire 1,115 years late. End it, or \
+             run marline import --finish {source}"
+        ))),
+        None => Ok(()),
+    }
 }

@@ -23,12 +23,12 @@ use crate::config::DATABASES;
 use crate::tools::Tool;
 use crate::tools::failure::Failure;
 use crate::tools::output::{print, print_error, print_error_line, print_warning};
-use crate::tools::transfer::indexes;
 use crate::tools::transfer::link::{Batch, Outcome};
 use crate::tools::transfer::losses::Losses;
 use crate::tools::transfer::reader::Name;
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::writer::Writer;
+use crate::tools::transfer::{conflicts, indexes};
 use crate::wire::decode::Value;
 use crate::wire::number::parse_u64;
 use crate::wire::quote::double_quoted;
@@ -227,6 +227,12 @@ impl<'o> Applier<'o> {
         if let Some(command) = definition(command.args()) {
             self.execute()?;
             return self.define(db, command.args());
+        }
+        let args = command.args();
+        let adds_library =
+            name == b"function" && args.len() == 3 && args.at(1).eq_ignore_ascii_case(b"LOAD");
+        if adds_library && self.writer.copying.refuses_conflicts {
+            conflicts::check_library(&mut self.writer.link, args.at(2))?;
         }
         self.extra_keys
             .check(&mut self.writer, &name, db, command.args())?;

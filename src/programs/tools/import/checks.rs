@@ -65,9 +65,7 @@ pub(super) fn before_import(
 
 /// Fails after an unfinished import, and warns of other keys: without `--replace`, they stay in the target.
 fn require_no_remains(target: &mut Link<'_>, copying: Copying) -> Result<(), Failure> {
-    if let Some(source) = marker::sources(target).unwrap_or_default().first() {
-        return Err(marker::unfinished(source));
-    }
+    marker::require_none(target)?;
     let server = target.target().to_string();
     // The user may lack the permission for SCAN.
     if !copying.keep_existing && Slots::All.has_keys(target).unwrap_or(false) {

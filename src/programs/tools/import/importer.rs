@@ -8,6 +8,7 @@ use std::path::Path;
 use indicatif::ProgressBar;
 
 use super::catalog::CatalogImport;
+use super::marker;
 use super::source::Source;
 use crate::catalog::Catalog;
 use crate::config::DATABASES;
@@ -61,6 +62,10 @@ pub(in crate::tools) fn run(
     if let Some(lost) = &source.only_lost {
         require_recovered(&mut link, lost.cluster)?;
     }
+    let is_recovery = copying.keep_existing || source.only_lost.is_some();
+    if !is_recovery && !copying.replace && !copying.force {
+        marker::require_none(&mut link)?;
+    }
     let catalog = CatalogImport::begin(&mut link, &source.catalog, import.has_catalog)?;
     if copying.refuses_conflicts {
         let checked = catalog.require_no_conflict(&mut link);
@@ -107,13 +112,13 @@ fn require_no_conflict(
             _ => {}
         }
         if keys.len() >= BATCH_KEYS || bytes >= BATCH_BYTES {
-            conflicts::check_keys(target, &keys)?;
+            conflicts::check_keys(target, &keys, false)?;
             keys.clear();
             bytes = 0;
         }
         Ok(())
     })?;
-    conflicts::check_keys(target, &keys).map(drop)
+    conflicts::check_keys(target, &keys, false).map(drop)
 }
 
 /// The answer to a question; false if the server has replied with an error.

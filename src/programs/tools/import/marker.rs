@@ -12,6 +12,7 @@
 use std::fmt::Display;
 
 use crate::config::DATABASES;
+use crate::tools::EXIT_ERROR;
 use crate::tools::failure::Failure;
 use crate::tools::transfer::link::Link;
 use crate::tools::transfer::losses;
@@ -50,6 +51,22 @@ pub(super) fn remove_all(target: &mut Link<'_>) -> Result<(), Failure> {
         target.call(DB, &[b"DEL", format!("{MARKER_PREFIX}{source}").as_bytes()])?;
     }
     Ok(())
+}
+
+/// Fails if the target has the marker of an import that has followed its source.
+pub(super) fn require_none(target: &mut Link<'_>) -> Result<(), Failure> {
+    match first_source(target)? {
+        Some(source) => Err(unfinished(&source)),
+        None => Ok(()),
+    }
+}
+
+/// The address in one such marker. A user without the permission for their database sees none.
+pub(in crate::tools) fn first_source(target: &mut Link<'_>) -> Result<Option<String>, Failure> {
+    match sources(target) {
+        Err(Failure::Exit(EXIT_ERROR, _)) => Ok(None),
+        sources => Ok(sources?.into_iter().next()),
+    }
 }
 
 /// The failure of an import that finds the marker of `source`.

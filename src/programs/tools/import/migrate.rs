@@ -40,6 +40,8 @@ use crate::wire::rdb::{Event, Rdb};
 
 const START_AGAIN: &str = "The import is incomplete. If the source is intact, start again with --replace, which \
     deletes the keys of the target.";
+const KEYS_STAY: &str = "The import is incomplete. With these options, the keys that it has written count as those \
+    of the target, and stay if the source deletes them. --replace makes the target equal to the source.";
 
 /// Imports from a running server. The exit code is 1 if anything was left out.
 pub(in crate::tools) fn run(
@@ -190,7 +192,7 @@ impl<'o> Migrator<'_, 'o> {
     /// Returns whether nothing was left out.
     fn run(&mut self, target: &Target<'o>, slots: &Slots) -> Result<bool, Failure> {
         let mut link = Link::open(target)?;
-        self.announce(&mut link)?;
+        link.fence()?;
         let marker = Marker::new(self.source, &mut link, self.copying.allows_loss);
         if !self.copying.replace && marker.exists(&mut link)? {
             return Err(marker::unfinished(self.source));
@@ -202,12 +204,19 @@ impl<'o> Migrator<'_, 'o> {
             applier.extra_keys = ExtraKeys::scan(&mut applier.writer.link, slots)?;
         }
         if self.copying.follow {
+            // Notes the replicas, because one may be promoted during the snapshot.
+            let report = self.status.report();
+            report.map_err(|error| replication::failure(self.source, &error))?;
             applier.modules = Modules::of(self.source, slots)?;
             if let Some(text) = applier.modules.warning(self.source) {
                 self.bar.suspend(|| print_warning(&text));
             }
         }
         let replication = Replication::open(self.source)?;
+        // Only now: a server draws a new id for its first replica.
+        if let Some(id) = replication.id().filter(|_| self.copying.follow) {
+            self.announce(id, &mut applier.writer.link)?;
+        }
         let copied = self.copy_until_complete(replication, &mut applier);
         self.leave();
         let copied = copied.and_then(|end| self.confirm_master(end, slots));
@@ -217,7 +226,7 @@ impl<'o> Migrator<'_, 'o> {
             .expiries
             .restore(Some(self.source), &mut applier.writer.link, slots);
         copied.map_err(|failure| match is_conflict(&failure) {
-            true => failure.followed_by("The import is incomplete."),
+            true => failure.followed_by(KEYS_STAY),
             false => failure.followed_by(START_AGAIN),
         })?;
         restored?;
@@ -238,19 +247,10 @@ impl<'o> Migrator<'_, 'o> {
         Ok(is_complete)
     }
 
-    /// Names the connection to the target. Fails if another import has begun to follow the source at the same time.
-    fn announce(&mut self, target: &mut Link<'o>) -> Result<(), Failure> {
-        if !self.copying.follow {
-            return target.fence();
-        }
-        // This also notes the replicas, because one may be promoted during the snapshot.
-        let report = self.status.report();
-        let report = report.map_err(|error| replication::failure(self.source, &error))?;
-        let Some(id) = report.id else {
-            return target.fence();
-        };
-        target.fence_with_suffix(&followers::name_suffix(&id))?;
-        followers::require_no_other(target, self.source, &id, 1)
+    /// Names the connection to the target after the stream that it follows. Fails if another import follows that too.
+    fn announce(&self, id: &str, target: &mut Link<'o>) -> Result<(), Failure> {
+        target.fence_with_suffix(&followers::name_suffix(id))?;
+        followers::require_no_other(target, self.source, id, 1)
     }
 
     fn leave(&mut self) {

@@ -26,9 +26,11 @@ pub(in crate::tools) fn is_conflict(failure: &Failure) -> bool {
 }
 
 /// Fails if the target has one of these keys with another value or expiry. Returns for each whether the target has it.
+/// `postpones`: whether the import will write them with a postponed expiry, which is then equal to the exact one.
 pub(in crate::tools) fn check_keys(
     target: &mut Link<'_>,
     keys: &[(Name, Stored)],
+    postpones: bool,
 ) -> Result<Vec<bool>, Failure> {
     let names = Vec::from_iter(keys.iter().map(|(name, _)| name.clone()));
     let server = target.target().to_string();
@@ -37,7 +39,7 @@ pub(in crate::tools) fn check_keys(
         for found in values {
             let ((db, key), expected) = &keys[exists.len()];
             exists.push(found.is_some());
-            if found.is_some_and(|it| !is_same(expected.clone(), it)) {
+            if found.is_some_and(|it| !is_same([expected.clone(), it], postpones)) {
                 let key = key.escape_ascii();
                 let what =
                     format!("the key \"{key}\" in database {db} with another value or expiry");
@@ -65,20 +67,27 @@ pub(in crate::tools) fn check_library(target: &mut Link<'_>, code: &[u8]) -> Res
 fn library_name(code: &[u8]) -> Option<&[u8]> {
     let first_line = code.split(|&byte| byte == b'\n').next()?;
     let mut words = first_line.split(u8::is_ascii_whitespace);
-    words.find_map(|word| word.strip_prefix(b"name="))
+    words.find_map(|word| {
+        let (option, name) = word.split_at_checked(b"name=".len())?;
+        let unquoted = match name {
+            [b'"' | b'\'', inner @ .., _] => inner,
+            _ => name,
+        };
+        option.eq_ignore_ascii_case(b"name=").then_some(unquoted)
+    })
 }
 
-fn is_same(expected: Stored, found: Stored) -> bool {
-    let [expected, found] = [expected, found].map(without_delay);
+fn is_same(both: [Stored; 2], postpones: bool) -> bool {
+    let [expected, found] = both.map(|it| comparable(it, postpones));
     let tolerance_ms = EXPIRY_MARGIN_MS.unsigned_abs();
     // The target has the key, so it counts even if one of the times has passed.
     let now_ms = 0;
     difference(Some(&expected), Some(&found), now_ms, tolerance_ms, false).is_none()
 }
 
-/// A key without the delay of its expiry, and without the fields that have expired.
-fn without_delay(mut stored: Stored) -> Stored {
-    let exact = |at_ms: i64| match (DELAY_MS..2 * DELAY_MS).contains(&at_ms) {
+/// A key without the delay of its expiry, and in which the fields that are about to expire have expired.
+fn comparable(mut stored: Stored, postpones: bool) -> Stored {
+    let exact = |at_ms: i64| match postpones && (DELAY_MS..2 * DELAY_MS).contains(&at_ms) {
         true => at_ms - DELAY_MS,
         false => at_ms,
     };

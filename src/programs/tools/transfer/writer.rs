@@ -170,7 +170,7 @@ impl<'o> Writer<'o> {
 
     /// Fails unless the target has these existing keys with the same values.
     fn compare(&mut self, keys: &[(Name, Stored)]) -> Result<(), Failure> {
-        let found = conflicts::check_keys(&mut self.link, keys)?;
+        let found = conflicts::check_keys(&mut self.link, keys, self.copying.follow)?;
         for ((name, stored), exists) in keys.iter().zip(found) {
             // An import that follows its source must postpone their expiry.
             match exists && !self.copying.follow {
