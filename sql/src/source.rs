@@ -4,15 +4,15 @@
 
 use datafusion::common::{Result, plan_datafusion_err, plan_err};
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, FunctionArg, FunctionArgExpr, Ident};
-use encoding_rs::Encoding;
+use marline_reader::input;
 use marline_reader::options::{Format, Options, Shape, Treatment};
 use marline_reader::values::Notation;
 
 const FILE_OPTIONS: &str = "columns, filename, hive_partitioning, union_by_name";
 const TEXT_OPTIONS: &str = "types, all_varchar, encoding, nullstr, decimal_separator, dateformat, \
     timestampformat, ignore_errors, sample_size";
-const CSV_OPTIONS: &str = "delim, quote, escape, comment, header, names, skip, units, totals, null_padding, \
-    skip_empty_rows";
+const CSV_OPTIONS: &str = "delim, quote, escape, comment, header, names, row_names, skip, units, totals, \
+    null_padding, skip_empty_rows";
 
 /// See the module. `None`: detected.
 #[derive(Debug, Clone, Default)]
@@ -164,6 +164,7 @@ impl Source {
             "escape" => byte.map(|it| options.escape = Some(it)),
             "comment" => byte.map(|it| options.comment = Some(it).filter(|it| *it != 0)),
             "header" => flag.map(|it| options.header = Some(it)),
+            "row_names" => flag.map(|it| options.has_row_names = Some(it)),
             "names" | "column_names" => list.map(|it| options.names = it),
             "skip" => integer(value)
                 .and_then(|it| u64::try_from(it).ok())
@@ -248,15 +249,7 @@ fn choice<T: Copy>(value: &Expr, choices: &[(&str, T)]) -> Option<T> {
 }
 
 fn encoding(value: &Expr) -> Option<String> {
-    let label = text(value)?
-        .to_ascii_lowercase()
-        .replace("latin-", "latin")
-        .replace("cp932", "shift_jis");
-    Some(
-        Encoding::for_label_no_replacement(label.as_bytes())?
-            .name()
-            .to_owned(),
-    )
+    input::encoding_for_label(&text(value)?).map(|it| it.name().to_owned())
 }
 
 /// `{'name': 'TYPE', ...}` as `("name" TYPE, ...)`.

@@ -28,6 +28,8 @@ pub struct Chooser<'a> {
     /// The notation and the order that other columns reveal.
     notation: Option<Notation>,
     order: Option<Order>,
+    /// Whether a column has numbers such as `1,5`, and none has numbers such as `1.5`.
+    has_decimal_commas: bool,
     /// Whether columns are named as latitudes and longitudes are.
     has_coordinates: bool,
 }
@@ -99,10 +101,12 @@ impl<'a> Chooser<'a> {
             _ => None,
         });
         let has = |is_named: fn(&str) -> bool| columns.iter().any(|it| is_named(&it.0));
+        let notation = evidence(notations);
         Chooser {
             options,
+            has_decimal_commas: notation == Some(Notation::Comma),
             // Elsewhere `1,2` may be a list.
-            notation: evidence(notations)
+            notation: notation
                 .filter(|it| *it != Notation::Comma || files.delimiters.contains(&b';')),
             files,
             order: evidence(orders),
@@ -139,6 +143,7 @@ impl<'a> Chooser<'a> {
         };
         let has_semicolons = self.files.delimiters.contains(&b';');
         let are_mixed = has_semicolons && self.files.delimiters.iter().any(|it| *it != b';');
+        let may_have_thousands = has_semicolons || self.has_decimal_commas && !self.has_lists();
         let may_be_degrees = profile.fractions & 1 == 0
             && (naming::has_latitudes(name)
                 || self.has_coordinates && naming::has_longitudes(name));
@@ -169,7 +174,7 @@ impl<'a> Chooser<'a> {
             _ if !profile.is_doubtful() => Ok(with_point),
             _ if may_be_degrees && self.has_coordinates => Ok(with_fraction),
             Some(notation) if !may_be_degrees || notation == with_fraction => Ok(notation),
-            None if is_plain && !has_semicolons => Ok(Notation::Plain),
+            None if is_plain && !may_have_thousands => Ok(Notation::Plain),
             _ => doubt("use"),
         })
     }

@@ -1,22 +1,25 @@
-//! From the bytes of a file to UTF-8: encodings, and files that are not text.
+//! From the bytes of a file to UTF-8, and files that are not text.
+//!
+//! A file is UTF-8 unless its byte order mark or an option names another encoding. An encoding is never guessed.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::ops::Range;
 
-use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
-use encoding_rs_io::DecodeReaderBytesBuilder;
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 use crate::buffer::{BUFFER_BYTES, Input};
 use crate::file::File;
-use crate::options::Format;
+use crate::options::Options;
+use crate::records::{Problem, excerpt};
 
 /// The longest line, row of CSV, or value of JSON.
 pub const ROW_BYTES_MAX: usize = 32 << 20;
 /// Bytes that decide whether a file is text.
 const HEAD_BYTES: u64 = 4096;
-/// Bytes outside of ASCII from which a guessed encoding is trusted.
-const EVIDENCE_BYTES_MIN: usize = 32;
+/// A byte that is never valid in UTF-8.
+const INVALID_BYTE: u8 = 0xff;
+/// Characters before an invalid byte that a message shows.
+const CONTEXT_CHARS: usize = 20;
 /// That of UTF-8.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Offset, bytes there, and what the file is.
@@ -46,6 +49,34 @@ const BINARY_FORMATS: [(usize, &[u8], &str); 15] = [
     (0, b"\xff\xd8\xff", "a JPEG image"),
 ];
 
+/// Converts another encoding to UTF-8. Invalid bytes stay invalid, so that their row is reported with its line.
+struct Decoded {
+    input: Input,
+    decoder: Decoder,
+    text: Cursor<Vec<u8>>,
+    has_ended: bool,
+}
+
+impl Read for Decoded {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.text.fill_buf()?.is_empty() && !self.has_ended {
+            let bytes = self.input.fill_buf()?;
+            let is_last = bytes.is_empty();
+            let mut text = vec![0; BUFFER_BYTES];
+            let (result, read, written) =
+                (self.decoder).decode_to_utf8_without_replacement(bytes, &mut text, is_last);
+            text.truncate(written);
+            if let DecoderResult::Malformed(..) = result {
+                text.push(INVALID_BYTE);
+            }
+            self.input.consume(read);
+            self.text = Cursor::new(text);
+            self.has_ended = is_last && result == DecoderResult::InputEmpty;
+        }
+        self.text.read(out)
+    }
+}
+
 /// Reads the lines that begin in `range`, which is all of the file if it is compressed or in UTF-16. Also returns
 /// whether the last line of the file is among them.
 ///
@@ -66,11 +97,12 @@ pub fn open(
     let (start, end) = (next_line(range.start)?, next_line(range.end)?);
     let mut bytes = file.read(start..end.max(start))?;
     if encoding != UTF_8 {
-        bytes = Box::new(
-            DecodeReaderBytesBuilder::new()
-                .encoding(Some(encoding))
-                .build(bytes),
-        );
+        bytes = Box::new(Decoded {
+            input: Input::new(bytes),
+            decoder: encoding.new_decoder_without_bom_handling(),
+            text: Cursor::default(),
+            has_ended: false,
+        });
     }
     let mut input = Input::new(bytes);
     if start == 0
@@ -83,14 +115,27 @@ pub fn open(
     Ok((input, end >= file.bytes()))
 }
 
-/// The encoding of a file, according to its first `bytes` bytes. A file of lines is UTF-8 or UTF-16.
+/// The encoding with a label of the Encoding Standard, or with Python's name `latin-1` or `cp932`.
+pub fn encoding_for_label(label: &str) -> Option<&'static Encoding> {
+    let label = label
+        .to_ascii_lowercase()
+        .replace("latin-", "latin")
+        .replace("cp932", "shift_jis");
+    Encoding::for_label_no_replacement(label.as_bytes())
+}
+
+/// The encoding of a file: that of its byte order mark, else that of the options, else UTF-8.
 ///
 /// # Errors
-/// The file is not text, or has too little text to reveal its encoding.
-pub fn detect_encoding(file: &File, format: Format, bytes: u64) -> io::Result<&'static Encoding> {
+/// The file is not text, or the options name an unknown encoding.
+pub fn encoding(file: &File, options: &Options) -> io::Result<&'static Encoding> {
+    let parse = |label: &str| {
+        let reason = format!("'{label}' is not an encoding such as windows-1252");
+        encoding_for_label(label).ok_or_else(|| io::Error::other(reason))
+    };
+    let given = options.encoding.as_deref().map(parse).transpose()?;
     let mut head = Vec::new();
-    open(file, UTF_8, 0..file.bytes())?
-        .0
+    file.read(0..file.bytes())?
         .take(HEAD_BYTES)
         .read_to_end(&mut head)?;
     let has =
@@ -106,7 +151,8 @@ pub fn detect_encoding(file: &File, format: Format, bytes: u64) -> io::Result<&'
             "UTF-32 is not supported: save the file as UTF-8",
         ));
     }
-    if let Some(encoding) = utf_16(&head) {
+    let named = Encoding::for_bom(&head).map(|it| it.0).or(given);
+    if let Some(encoding) = named.filter(|it| !it.is_ascii_compatible()) {
         return Ok(encoding);
     }
     // Logs contain NUL after a crash, colours and bells; Hive separates cells by 0x01.
@@ -117,71 +163,36 @@ pub fn detect_encoding(file: &File, format: Format, bytes: u64) -> io::Result<&'
     if controls > 2 && controls * 50 > head.len() {
         return Err(io::Error::other("this is not text, but a binary file"));
     }
-    match format {
-        Format::Lines => Ok(UTF_8),
-        _ => guess_encoding(open(file, UTF_8, 0..file.bytes())?.0.take(bytes)),
+    // Latin letters in UTF-16 are valid UTF-8. A log that was truncated while it was open begins with NUL.
+    let mut first_line = head
+        .iter()
+        .skip_while(|it| **it == 0 || it.is_ascii_whitespace())
+        .take_while(|it| **it != b'\n');
+    if named.is_none() && first_line.any(|it| *it == 0) {
+        return Err(io::Error::other(
+            "the first line has a zero byte, as UTF-16 does: use the option encoding='utf-16le', 'utf-16be' or \
+             'utf-8' of read_csv, read_json or read_lines",
+        ));
     }
+    Ok(named.unwrap_or(UTF_8))
 }
 
-/// UTF-16 has a byte order mark, or else NUL in every second byte of digits and Latin letters.
-fn utf_16(head: &[u8]) -> Option<&'static Encoding> {
-    let count = |first| {
-        head.iter()
-            .skip(first)
-            .step_by(2)
-            .filter(|it| **it == 0)
-            .count()
-    };
-    let is_mostly = |many: usize, few: usize| many * 4 > head.len() && few * 10 < many;
-    match Encoding::for_bom(head) {
-        Some((encoding, _)) => Some(encoding),
-        None if is_mostly(count(1), count(0)) => Some(UTF_16LE),
-        None if is_mostly(count(0), count(1)) => Some(UTF_16BE),
-        None => None,
+/// The problem of a row that is not valid UTF-8. Its reason shows the text around the first invalid byte.
+pub fn invalid_byte(row: &[u8], options: &Options) -> Problem {
+    let valid = row.utf8_chunks().next().map_or("", |it| it.valid());
+    let before = valid.char_indices().rev().take(CONTEXT_CHARS);
+    let first = before.take_while(|it| it.1 != '\n').last();
+    let text = String::from_utf8_lossy(&row[first.map_or(valid.len(), |it| it.0)..]);
+    let line = text.lines().next().unwrap_or_default();
+    let reason = format!("{} has an invalid byte", excerpt(line.trim()));
+    if options.confirms_utf8() {
+        return Problem::Malformed(reason);
     }
-}
-
-fn guess_encoding(mut input: impl BufRead) -> io::Result<&'static Encoding> {
-    let mut text = Vec::new();
-    while text.len() < BUFFER_BYTES {
-        let start = text.len();
-        if input
-            .by_ref()
-            .take(BUFFER_BYTES as u64)
-            .read_until(b'\n', &mut text)?
-            == 0
-        {
-            break;
-        }
-        if text[start..].is_ascii() {
-            text.truncate(start);
-        }
-    }
-    // Other encodings rarely form a valid sequence of UTF-8. A few damaged rows are reported as such.
-    let (mut valid, mut invalid) = (0, 0);
-    for chunk in text.utf8_chunks() {
-        valid += chunk.valid().chars().filter(|it| !it.is_ascii()).count();
-        invalid += chunk.invalid().len();
-    }
-    let is_cut = str::from_utf8(&text)
-        .is_err_and(|it| it.error_len().is_none() && text.len() >= BUFFER_BYTES);
-    if valid >= invalid || is_cut {
-        return Ok(UTF_8);
-    }
-    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    detector.feed(&text, false);
-    let guess = detector.guess(None, Utf8Detection::Deny);
-    if guess.decode(&text).0 == WINDOWS_1252.decode(&text).0 {
-        return Ok(WINDOWS_1252);
-    }
-    if invalid < EVIDENCE_BYTES_MIN {
-        let name = guess.name();
-        return Err(io::Error::other(format!(
-            "the file is not UTF-8, and its encoding is uncertain: use the option encoding='{name}' or \
-             encoding='windows-1252' of read_csv or read_json"
-        )));
-    }
-    Ok(guess)
+    Problem::Encoding(format!(
+        "{reason}: use the option encoding='windows-1252' (Western Europe, America), 'windows-1250' (Central \
+         Europe), 'windows-1251' (Cyrillic), 'shift_jis', 'gbk' or 'macintosh' of read_csv, read_json or read_lines; \
+         for damaged UTF-8, use encoding='utf-8'"
+    ))
 }
 
 /// The error for a row that exceeds [`ROW_BYTES_MAX`]. `what`: its name in the format.

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! The layout of a file and the types of its columns follow from its bytes and the [`options`], never from a query.
+//! [`raw`] divides CSV for jobs, which get its rows as they are written.
 //! [`protected`] recognises the files that are no input, because they have stored data or secrets.
 
 mod buffer;
@@ -22,6 +23,7 @@ pub mod naming;
 pub mod options;
 pub mod profile;
 pub mod protected;
+pub mod raw;
 pub mod reading;
 pub mod records;
 mod sniff;

@@ -27,6 +27,17 @@ const PLACEHOLDERS: [&str; 7] = [
     "blank", "none", "empty", "unknown", "other", "not set", "leer",
 ];
 
+/// Whether a cell is a word for a missing value, such as `unknown` or `(blank)`.
+pub fn is_placeholder(text: &str) -> bool {
+    let word = text.trim_matches([' ', '(', ')', '[', ']']);
+    PLACEHOLDERS.iter().any(|it| word.eq_ignore_ascii_case(it))
+}
+
+/// Whether a cell is a size of clothes that is also a unit.
+pub fn is_size(text: &str) -> bool {
+    matches!(text.trim(), "S" | "M" | "L")
+}
+
 /// Whether a cell is a unit such as `kg`, `m/s` or `EUR`, or anything in brackets but a placeholder or an amount.
 pub fn is_unit(text: &str) -> bool {
     let text = text.trim().to_lowercase();
@@ -34,7 +45,7 @@ pub fn is_unit(text: &str) -> bool {
         let inner = text.trim_matches(['(', ')', '[', ']']);
         // Accountants write (500) for a loss. (000) stands for thousands.
         let is_amount = text.starts_with('(') && inner.parse::<u64>().is_ok_and(|it| it > 0);
-        return !is_amount && !PLACEHOLDERS.contains(&inner);
+        return !is_amount && !is_placeholder(inner);
     }
     let is_listed = |word: &str| UNITS.split(' ').any(|it| it == word);
     let is_simple = |word: &str| {

@@ -1,7 +1,9 @@
 //! What a query specifies about text files, instead of having it detected.
 
+use encoding_rs::UTF_8;
 use serde::{Deserialize, Serialize};
 
+use crate::input;
 use crate::values::{self, Notation};
 
 /// The format of a text file.
@@ -11,7 +13,7 @@ pub enum Format {
     Csv,
     /// Values in JSON.
     Json,
-    /// Each line is a row with one column. Bytes that are not UTF-8 become `U+FFFD`.
+    /// Each line is a row with one column.
     Lines,
 }
 
@@ -72,6 +74,8 @@ pub struct Options {
     /// Lines before the header.
     pub skip: Option<u64>,
     pub header: Option<bool>,
+    /// If the header lacks one name: whether it is that of the first column, as in R, or that of the last.
+    pub has_row_names: Option<bool>,
     /// Names of the first columns, instead of those in the header.
     pub names: Vec<String>,
     /// A row without numbers and dates below the header.
@@ -95,6 +99,11 @@ pub struct Options {
 }
 
 impl Options {
+    /// Whether the query has specified UTF-8. Then an invalid byte is damage, and no sign of another encoding.
+    pub fn confirms_utf8(&self) -> bool {
+        self.encoding.as_deref().and_then(input::encoding_for_label) == Some(UTF_8)
+    }
+
     /// Whether the query has specified that a value is NULL.
     #[inline]
     pub fn is_null(&self, text: &str) -> bool {

@@ -33,7 +33,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Returns the layout of a file, and the cells of its header. `bytes`: how many decide the encoding.
+    /// Returns the layout of a file, and the cells of its header.
     ///
     /// # Errors
     /// The file cannot be read, is not text, or is ambiguous.
@@ -41,16 +41,8 @@ impl Layout {
         file: &File,
         format: Format,
         options: &Options,
-        bytes: u64,
     ) -> io::Result<(Layout, Vec<String>)> {
-        let given = options
-            .encoding
-            .as_ref()
-            .and_then(|label| Encoding::for_label(label.as_bytes()));
-        let encoding = match given {
-            Some(encoding) => input::detect_encoding(file, Format::Lines, 0).map(|_| encoding)?,
-            None => input::detect_encoding(file, format, bytes)?,
-        };
+        let encoding = input::encoding(file, options)?;
         let (input, _) = input::open(file, encoding, 0..file.bytes())?;
         let (structure, names) = match format {
             Format::Csv => {
@@ -104,10 +96,11 @@ impl Layout {
 
 /// A row.
 pub enum Record<'a> {
-    /// A text and its cells, which may be fewer than the columns.
+    /// A text, and a cell for each column.
     Cells(&'a str, &'a [Range<usize>]),
     /// An object, which is not validated yet, or another valid value.
     Json(&'a str),
+    /// If the options confirm UTF-8, invalid bytes are `U+FFFD`.
     Line(Cow<'a, str>),
 }
 
@@ -116,8 +109,26 @@ pub enum Record<'a> {
 pub enum Problem {
     /// It is invalid.
     Malformed(String),
-    /// It contradicts the detected types or encoding, which the whole file may correct.
+    /// It contradicts the detected types, which the whole file may correct.
     Misfit(String),
+    /// It is invalid in the encoding of the file, so the other rows may be garbled too.
+    Encoding(String),
+}
+
+impl Problem {
+    /// The reason, for a message.
+    pub fn into_reason(self) -> String {
+        match self {
+            Problem::Malformed(reason) | Problem::Misfit(reason) | Problem::Encoding(reason) => {
+                reason
+            }
+        }
+    }
+
+    /// Whether the options skip such a row.
+    pub fn is_ignored(&self, options: &Options) -> bool {
+        options.ignores_errors && !matches!(self, Problem::Encoding(_))
+    }
 }
 
 impl From<String> for Problem {
@@ -182,6 +193,9 @@ impl Records {
                             .as_mut()
                             .map_or(Ok(false), |end| totals::skip(splitter, table, options, end))?;
                     if !is_skipped {
+                        if options.pads_rows && splitter.cells.len() < table.width {
+                            splitter.cells.resize(table.width, 0..0);
+                        }
                         return Ok(Some(splitter.text.len()));
                     }
                 }
@@ -205,6 +219,15 @@ impl Records {
         }
     }
 
+    /// The number of cells in the current row, if its only defect is that they are fewer than the columns.
+    pub fn short_row(&self) -> Option<usize> {
+        let Records::Csv(row, table, _) = self else {
+            return None;
+        };
+        let is_short = row.cells.len() < table.width && !row.is_unclosed && !row.is_misquoted;
+        is_short.then_some(row.cells.len())
+    }
+
     /// The first line of the current row, from 1 at the start of the part.
     pub fn line(&self) -> u64 {
         match self {
@@ -219,15 +242,10 @@ impl Records {
     /// # Errors
     /// It is malformed, or not in the encoding of the file.
     pub fn current(&self, options: &Options) -> Result<Record<'_>, Problem> {
-        let text = |bytes| {
-            str::from_utf8(bytes).map_err(|_| {
-                Problem::Misfit(
-                    "the row is not UTF-8: the option encoding names another one".to_owned(),
-                )
-            })
-        };
+        let text = |bytes| str::from_utf8(bytes).map_err(|_| input::invalid_byte(bytes, options));
         match self {
             Records::Csv(splitter, table, _) => {
+                let row = text(&splitter.text)?;
                 let (count, width) = (splitter.cells.len(), table.width);
                 if splitter.is_unclosed {
                     return Err("a quote is not closed".to_owned().into());
@@ -245,7 +263,7 @@ impl Records {
                     );
                     return Err(reason.into());
                 }
-                if count > width || count < width && !options.pads_rows {
+                if count != width {
                     let cells = if count == 1 { "cell" } else { "cells" };
                     let delimiter = char::from(table.dialect.delimiter);
                     let reason = format!(
@@ -254,7 +272,7 @@ impl Records {
                     );
                     return Err(reason.into());
                 }
-                Ok(Record::Cells(text(&splitter.text)?, &splitter.cells))
+                Ok(Record::Cells(row, &splitter.cells))
             }
             Records::Json(splitter) => {
                 let json = text(splitter.text.trim_ascii())?;
@@ -266,9 +284,10 @@ impl Records {
             Records::Lines(_, line, _) => {
                 let line = line.strip_suffix(b"\n").unwrap_or(line);
                 let line = line.strip_suffix(b"\r").unwrap_or(line);
-                Ok(Record::Line(
-                    str::from_utf8(line).map_or_else(|_| String::from_utf8_lossy(line), Cow::from),
-                ))
+                match text(line) {
+                    Err(Problem::Malformed(_)) => Ok(Record::Line(String::from_utf8_lossy(line))),
+                    line => Ok(Record::Line(line?.into())),
+                }
             }
         }
     }
@@ -288,13 +307,9 @@ impl Malformed {
     const LISTED_MAX: usize = 10;
 
     /// Adds a row. Returns false if the search should end.
-    pub fn add(
-        &mut self,
-        line: u64,
-        (Problem::Malformed(reason) | Problem::Misfit(reason)): Problem,
-    ) -> bool {
+    pub fn add(&mut self, line: u64, problem: Problem) -> bool {
         if self.lines.is_empty() {
-            self.first_reason = reason;
+            self.first_reason = problem.into_reason();
         }
         self.lines.push(line);
         self.lines.len() < Self::COUNTED_MAX

@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, BufRead};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::buffer::Input;
 use crate::csv::{Dialect, Splitter};
-use crate::input::BYTE_ORDER_MARK;
+use crate::input::{self, BYTE_ORDER_MARK};
 use crate::margins;
 use crate::options::{Options, Treatment};
 use crate::values::{self, Notation, Order};
@@ -23,6 +23,10 @@ const BYTES_MAX: usize = 256 << 10;
 const LINES_MIN: usize = 3;
 /// Rows that may precede the header.
 const TITLE_ROWS_MAX: usize = 50;
+/// Digits from which a word is a code such as `AB123`, and no name such as `address2`.
+const CODE_DIGITS_MIN: usize = 3;
+/// Evenly spaced integers from which a first row may have names, such as months.
+const SERIES_MIN: usize = 3;
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The fence of a code block, which is copied with a table from a web page.
 pub const FENCE: &str = "```";
@@ -79,7 +83,10 @@ struct Row {
     /// Lines and bytes up to its end.
     end: (u64, u64),
     quoted: usize,
+    begins_quoted: bool,
     is_irregular: bool,
+    /// Its bytes, if they are not valid UTF-8.
+    invalid_text: Option<Vec<u8>>,
     /// Whether it has a comma with a blank after it, and no quotes.
     has_blank: bool,
     /// Whether an empty row precedes it.
@@ -93,6 +100,32 @@ impl Row {
 
     fn typed(&self) -> usize {
         self.is_typed.iter().filter(|it| **it == Some(true)).count()
+    }
+
+    /// The cell in a column, unless it is blank.
+    fn cell(&self, column: usize) -> Option<&str> {
+        Some(self.cells.get(column)?.trim()).filter(|it| !it.is_empty())
+    }
+
+    fn integer(&self, column: usize) -> Option<i64> {
+        self.cell(column)?.parse().ok()
+    }
+
+    /// The number of its typed cells if they are a series such as `1,2` or `10,20,30`; otherwise 0.
+    fn series_len(&self) -> usize {
+        let typed = (0..self.cells.len()).filter(|it| self.is_typed[*it] == Some(true));
+        let numbers: Option<Vec<i64>> = typed.map(|it| self.integer(it)).collect();
+        let numbers = numbers.unwrap_or_default();
+        let steps: Vec<i64> = numbers
+            .windows(2)
+            .map(|it| it[1].saturating_sub(it[0]))
+            .collect();
+        let is_series = match steps[..] {
+            [] => false,
+            [step] => step == 1,
+            [step, ..] => step > 0 && steps.iter().all(|it| *it == step),
+        };
+        if is_series { numbers.len() } else { 0 }
     }
 
     fn is_comment(&self) -> bool {
@@ -111,7 +144,7 @@ struct Sample {
     delimiter: Option<u8>,
 }
 
-fn read_sample(input: Input, usual: u8, options: &Options) -> io::Result<Sample> {
+fn read_sample(input: impl BufRead, usual: u8, options: &Options) -> io::Result<Sample> {
     let plain = Dialect {
         delimiter: usual,
         quote: None,
@@ -150,15 +183,15 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
         start,
         delimiter,
     } = read_sample(input, usual, options)?;
-    let (dialect, rows) = choose_dialect(&sample, usual, delimiter, options)?;
+    let (dialect, mut rows) = choose_dialect(&sample, usual, delimiter, options)?;
     let first = if options.skip.is_some() {
         0
     } else {
         first_row(&rows)
     };
-    let (titles, rows) = rows.split_at(first);
-    check_start(titles, rows, start.0, options)?;
-    let has_header = !rows.is_empty() && options.header.unwrap_or_else(|| is_header(rows));
+    let (titles, rows) = rows.split_at_mut(first);
+    check_title(titles, rows, start.0, options)?;
+    let has_header = !rows.is_empty() && find_header(rows, start.0, options)?;
     let mut body = usize::from(has_header);
     if has_header && has_units(rows, start.0, options)? {
         body += 1;
@@ -178,7 +211,7 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
         skipped_lines: start.0 + end.0,
         skipped_bytes: start.1 + end.1,
         header: has_header.then(|| start.0 + rows[0].line),
-        width: align(&mut names, &rows[body..]),
+        width: align(&mut names, &rows[body..], options),
         totals: options
             .totals
             .unwrap_or_else(|| treat_totals(&rows[body..])),
@@ -191,6 +224,25 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
         has_comments: titles.iter().any(|it| it.cells[0].starts_with('#')),
     };
     Ok((table, names))
+}
+
+/// The dialect of a text with double quotes that begins with `head`. Its table begins in the first line with a
+/// delimiter after `skip` lines.
+///
+/// # Errors
+/// A row is too long.
+pub fn detect_dialect(head: &[u8], skip: usize) -> io::Result<Dialect> {
+    let has_delimiter =
+        |line: &[u8]| line.starts_with(b"sep=") || line.iter().any(|it| DELIMITERS.contains(it));
+    let mut lines = head.split(|it| *it == b'\n').skip(skip);
+    let titles = skip.saturating_add(lines.position(has_delimiter).unwrap_or(0));
+    let options = Options {
+        skip: Some(titles as u64),
+        quote: Some(b'"'),
+        ..Options::default()
+    };
+    let sample = read_sample(head, b',', &options)?;
+    Ok(choose_dialect(&sample.text, b',', sample.delimiter, &options)?.0)
 }
 
 fn is_date(text: &str) -> bool {
@@ -231,6 +283,10 @@ fn split(sample: &[u8], dialect: Dialect) -> io::Result<Vec<Row>> {
             line: splitter.line,
             end: (splitter.lines, splitter.bytes),
             quoted: splitter.quoted,
+            begins_quoted: splitter.text.starts_with(b"\""),
+            invalid_text: str::from_utf8(&splitter.text)
+                .is_err()
+                .then(|| splitter.text.clone()),
             is_irregular: splitter.is_irregular,
             has_blank: splitter.quoted == 0
                 && memchr::memmem::find(&splitter.text, b", ").is_some(),
@@ -260,9 +316,14 @@ fn choose_dialect(
     given: Option<u8>,
     options: &Options,
 ) -> io::Result<(Dialect, Vec<Row>)> {
+    // By default, R separates cells by blanks, and puts the names in quotes.
+    let first_line = sample.split(|it| *it == b'\n').next().unwrap_or_default();
+    let has_blanks =
+        first_line.starts_with(b"\"") && memchr::memmem::find(first_line, b"\" \"").is_some();
     let others = DELIMITERS
         .into_iter()
-        .filter(|it| *it != usual && sample.contains(it));
+        .filter(|it| *it != usual && sample.contains(it))
+        .chain(has_blanks.then_some(b' '));
     let delimiters: Vec<u8> = given.map_or_else(
         || [usual].into_iter().chain(others).collect(),
         |it| vec![it],
@@ -276,9 +337,10 @@ fn choose_dialect(
             first_row(&rows)
         }..];
         let width = table.first().map_or(0, |row| row.cells.len());
+        let has_row_names = is_from_r(table);
         let fitting = table
             .iter()
-            .filter(|row| row.cells.len() == width && !row.is_irregular)
+            .filter(|row| has_row_names || row.cells.len() == width && !row.is_irregular)
             .count();
         let typed =
             table.iter().map(Row::typed).sum::<usize>() * 100 / (width * table.len()).max(1);
@@ -361,7 +423,8 @@ fn choose_quotes(
             ..best.0
         };
         let rows = split(sample, escaped)?;
-        if regular(&rows) > regular(&best.1) {
+        let score = |rows: &[Row]| (regular(rows), Reverse(rows.len()));
+        if score(&rows) > score(&best.1) {
             best = (escaped, rows);
         }
     }
@@ -404,7 +467,6 @@ fn is_evident_header(rows: &[Row]) -> bool {
 
 /// Whether columns of numbers are named by dates, by years, or by their positions as pandas does.
 fn has_numbered_names(rows: &[Row]) -> bool {
-    let integer = |row: &Row, column: usize| row.cells.get(column)?.trim().parse::<i64>().ok();
     let (first, body) = (&rows[0], &rows[1..]);
     let columns: Vec<usize> = (0..first.cells.len())
         .filter(|it| first.is_typed[*it] == Some(true))
@@ -418,14 +480,14 @@ fn has_numbered_names(rows: &[Row]) -> bool {
     }
     let Some(names) = columns
         .iter()
-        .map(|it| integer(first, *it))
+        .map(|it| first.integer(*it))
         .collect::<Option<Vec<i64>>>()
     else {
         return false;
     };
     let below = || {
         body.iter()
-            .flat_map(|row| columns.iter().map(move |it| integer(row, *it)))
+            .flat_map(|row| columns.iter().map(move |it| row.integer(*it)))
     };
     let is_year = |value: i64| (1900..=2100).contains(&value);
     let is_sorted = names.is_sorted_by(|a, b| a < b) || names.is_sorted_by(|a, b| a > b);
@@ -509,35 +571,152 @@ fn follows_lines(rows: &[Row], at: usize) -> bool {
         && is_evident_header(table)
 }
 
-/// Whether the first row has values in these typed columns, apart from one word. `id,1,2,3` has names instead.
-fn has_odd_word(rows: &[Row], typed: &[usize]) -> bool {
-    let cells = |is_typed| {
-        typed
-            .iter()
-            .filter(move |it| rows[0].is_typed[**it] == Some(is_typed))
+/// Whether all later rows have one cell more than the first, and do not just end with a delimiter.
+fn lacks_one_name(rows: &[Row]) -> bool {
+    let [first, body @ ..] = rows else {
+        return false;
     };
-    let numbers: Vec<_> = cells(true)
-        .map(|at| rows[0].cells[*at].trim().parse::<u32>().ok())
-        .collect();
-    let are_counted = numbers.len() > 1
-        && numbers.is_sorted_by(|a, b| a.is_some() && *a == b.and_then(|it| it.checked_sub(1)));
-    cells(false).count() == 1 && !numbers.is_empty() && !are_counted && !has_numbered_names(rows)
+    let names = first.cells.len();
+    body.iter().all(|row| row.cells.len() == names + 1)
+        && body.iter().any(|row| row.cell(names).is_some())
+}
+
+/// Whether the rows are as R's `write.table` saves them: all names in quotes, and none above the row names.
+fn is_from_r(rows: &[Row]) -> bool {
+    lacks_one_name(rows)
+        && rows[0].quoted == rows[0].cells.len()
+        && rows
+            .iter()
+            .all(|row| row.begins_quoted && !row.is_irregular)
+}
+
+/// Returns whether the first row is a header, and adds an empty name to one that lacks it. `lines`: those before the
+/// sample.
+fn find_header(rows: &mut [Row], lines: u64, options: &Options) -> io::Result<bool> {
+    if options.header == Some(false) {
+        return Ok(false);
+    }
+    let line = lines + rows[0].line;
+    if let Some(text) = &rows[0].invalid_text {
+        let reason = input::invalid_byte(text, options).into_reason();
+        return Err(io::Error::other(format!("line {line}: {reason}")));
+    }
+    let has_row_names = options.has_row_names.or(is_from_r(rows).then_some(true));
+    let may_be_header = has_row_names.or(options.header).is_some() || rows[0].typed() == 0;
+    if may_be_header && lacks_one_name(rows) {
+        let Some(has_row_names) = has_row_names else {
+            return Err(io::Error::other(format!(
+                "line {line} has one cell less than the rows below it: use the option row_names=true of read_csv if \
+                 these begin with row names, row_names=false if the last name is missing, or skip={line} for a title"
+            )));
+        };
+        let header = &mut rows[0];
+        let at = if has_row_names { 0 } else { header.cells.len() };
+        header.cells.insert(at, String::new());
+        header.is_typed.insert(at, None);
+        return Ok(true);
+    }
+    let result = options.header.map_or_else(|| is_header(rows), Ok);
+    result.map_err(|reason| {
+        io::Error::other(format!(
+            "line {line} may be a header or data, because {reason}: use the option header=true or header=false of \
+             read_csv, or skip={line} for a title"
+        ))
+    })
 }
 
 /// Whether the first row is a header. It is data if its numbers and dates are where the other rows have theirs.
-fn is_header(rows: &[Row]) -> bool {
+///
+/// # Errors
+/// The reason why it may be either.
+fn is_header(rows: &[Row]) -> Result<bool, &'static str> {
     let (first, body) = (&rows[0], &rows[1..]);
-    if body.is_empty() {
-        return first.typed() < first.filled();
-    }
     let typed = typed_columns(body, first.cells.len());
-    let count = |is_typed| {
+    let above = |is_typed| {
         typed
             .iter()
-            .filter(|it| first.is_typed[**it] == Some(is_typed))
-            .count()
+            .filter(move |it| first.is_typed[**it] == Some(is_typed))
     };
-    count(true) == 0 || count(false) > 0 || has_numbered_names(rows)
+    let (values, words) = (above(true).count(), above(false).count());
+    if has_numbered_names(rows) {
+        let has_only_integers = |column: &usize| {
+            let mut filled = rows.iter().filter(|row| row.cell(*column).is_some());
+            filled.all(|row| row.integer(*column).is_some())
+        };
+        return match (values, words) {
+            (1, 0) if above(true).all(has_only_integers) => Err("it has a year above integers"),
+            _ => Ok(true),
+        };
+    }
+    match (values, words) {
+        _ if body.is_empty() && first.typed() == first.filled() => Ok(false),
+        (0, 0) => check_names(rows, &typed).map(|()| true),
+        (0, _) => Ok(true),
+        (_, 0) if first.series_len() >= SERIES_MIN && body[0].series_len() == 0 => {
+            Err("its numbers are a series")
+        }
+        (_, 0) => Ok(false),
+        (_, 1) if first.series_len() == 0 => Err("it has a word among numbers or dates"),
+        _ => Ok(true),
+    }
+}
+
+/// The character that distinguishes an address, a path or a file name from a plain name; `0` for a code or an amount.
+fn value_sign(cell: &str) -> Option<char> {
+    let digits = cell.bytes().filter(u8::is_ascii_digit).count();
+    let is_code = digits >= CODE_DIGITS_MIN || digits > 0 && !cell.starts_with(char::is_alphabetic);
+    let is_dotted = cell.trim_end_matches('.').contains('.') && !cell.contains(' ');
+    let sign = ['@', '/'].into_iter().find(|it| cell.contains(*it));
+    sign.or(is_code.then_some('0')).or(is_dotted.then_some('.'))
+}
+
+/// Checks that the first row has plain names. It has neither a word nor a value above the `typed` columns.
+///
+/// # Errors
+/// The reason why it may be data.
+fn check_names(rows: &[Row], typed: &[usize]) -> Result<(), &'static str> {
+    let (first, body) = (&rows[0], &rows[1..]);
+    let columns = || 0..first.cells.len();
+    let below = |column: usize| body.iter().filter_map(move |row| row.cell(column));
+    let mostly_has = |column: usize, sign: char| {
+        let count = below(column)
+            .filter(|it| value_sign(it) == Some(sign))
+            .count();
+        count * 2 > below(column).count()
+    };
+    let is_name = |column: usize| {
+        let is_plain = first
+            .cell(column)
+            .is_some_and(|it| value_sign(it).is_none());
+        is_plain && "@/0.".chars().any(|sign| mostly_has(column, sign)) && !typed.contains(&column)
+    };
+    let is_value = |column: usize| {
+        first.cell(column).is_some_and(|cell| {
+            // Above numbers, this can only be a mark such as `NA`.
+            typed.contains(&column)
+                || below(column).any(|it| it == cell)
+                || value_sign(cell).is_some_and(|sign| mostly_has(column, sign))
+        })
+    };
+    let is_unnamed = |column: usize| {
+        let has_values = match typed.contains(&column) {
+            true => first.filled() == 1 && first.cell(0).is_some(),
+            false => body.first().is_some_and(|row| row.cell(column).is_some()),
+        };
+        has_values && first.cell(column).is_none()
+    };
+    // Several numbers or dates above texts are names, as in a timetable.
+    let has_number = first.typed() == 1 || first.typed() > 1 && body.is_empty();
+    if columns().any(is_name) {
+        Ok(())
+    } else if has_number || columns().any(is_value) {
+        Err("it has values instead of plain names")
+    } else if columns().skip(1).any(is_unnamed) {
+        // pandas and R write no name above the first column.
+        Err("it is empty above a column")
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether the row below the header has units and is skipped. `lines`: those before the sample.
@@ -553,11 +732,17 @@ fn has_units(rows: &[Row], lines: u64, options: &Options) -> io::Result<bool> {
         body.iter()
             .all(|it| it.is_typed.get(**column) != Some(&Some(false)))
     };
+    // A dash is the unit of plain numbers. In a row with other texts, it is a missing value.
+    let has_only_dashes =
+        row.cell(0).is_none() && row.cells.iter().all(|it| matches!(it.trim(), "" | "-"));
+    let is_label = |column: &usize| {
+        row.is_typed[*column] == Some(false) || has_only_dashes && row.cell(*column).is_some()
+    };
     let labels: Vec<usize> = typed
         .iter()
         .filter(is_clean)
         .copied()
-        .filter(|it| row.is_typed[*it] == Some(false))
+        .filter(is_label)
         .collect();
     if row.typed() > 0 || labels.is_empty() || row.cells.len() != header.cells.len() {
         return Ok(false);
@@ -568,16 +753,26 @@ fn has_units(rows: &[Row], lines: u64, options: &Options) -> io::Result<bool> {
         .collect();
     let is_alone = typed.len() < row.cells.len() && labels == texts;
     let is_bracketed = |column: &usize| row.cells[*column].trim().starts_with(['(', '[']);
-    if texts.iter().all(is_unit) && (is_alone && texts.len() > 1 || texts.iter().all(is_bracketed))
-    {
+    let is_size = |column: &usize| margins::is_size(&row.cells[*column]);
+    let are_evident =
+        is_alone && texts.len() > 1 && !texts.iter().all(is_size) || texts.iter().all(is_bracketed);
+    if !has_only_dashes && are_evident && texts.iter().all(is_unit) {
         return Ok(true);
     }
-    // A single word is an odd value, unless it is a unit beside other texts.
-    let is_known = is_unit(&labels[0])
-        && !row.cells[labels[0]]
-            .trim_matches([' ', '(', '['])
-            .starts_with(|it: char| it.is_ascii_digit());
-    if labels.len() < 2 && (!is_known || texts.len() == 1) {
+    // A single word is an odd value, unless it is a unit, or the row has nothing else, not even a first cell.
+    let word = &row.cells[labels[0]];
+    let is_amount = word
+        .trim_matches([' ', '(', '['])
+        .starts_with(|it: char| it.is_ascii_digit());
+    let is_known = margins::is_unit(word) && !is_amount;
+    let is_doubtful = match texts.len() {
+        0 => has_only_dashes,
+        1 => {
+            (is_known || labels[0] > 0) && !margins::is_placeholder(word) && !margins::is_size(word)
+        }
+        _ => is_known || labels.len() > 1,
+    };
+    if !is_doubtful {
         return Ok(false);
     }
     Err(io::Error::other(format!(
@@ -589,11 +784,17 @@ fn has_units(rows: &[Row], lines: u64, options: &Options) -> io::Result<bool> {
 }
 
 /// Returns the number of cells in a row, and adapts the header if only it or only the rows end with a delimiter.
-fn align(names: &mut Vec<String>, body: &[Row]) -> usize {
+fn align(names: &mut Vec<String>, body: &[Row], options: &Options) -> usize {
     let is_blank = |cells: &[String]| cells.iter().all(|it| it.trim().is_empty());
     let width = usual_width(body);
     if names.is_empty() {
-        return body.first().map_or(0, |row| row.cells.len());
+        let mut widths = body.iter().map(|row| row.cells.len());
+        let width = if options.pads_rows {
+            widths.max()
+        } else {
+            widths.next()
+        };
+        return width.unwrap_or(0);
     }
     let ends_blank = |row: &Row| row.cells.len() == width && is_blank(&row.cells[width - 1..]);
     if width == names.len() + 1 && body.iter().all(ends_blank)
@@ -616,26 +817,12 @@ fn treat_totals(body: &[Row]) -> Treatment {
     }
 }
 
-/// Checks that the first row of the table has only one meaning. `lines`: those before the sample.
-fn check_start(titles: &[Row], rows: &[Row], lines: u64, options: &Options) -> io::Result<()> {
-    let [first, body @ ..] = rows else {
+/// Checks that a title is not the header of a single column. `lines`: those before the sample.
+fn check_title(titles: &[Row], rows: &[Row], lines: u64, options: &Options) -> io::Result<()> {
+    let Some(first) = rows.first() else {
         return Ok(());
     };
-    let typed = typed_columns(body, first.cells.len());
-    let is_bare =
-        first.filled() == 1 && !first.cells[0].trim().is_empty() && typed.first() > Some(&0);
     let line = lines + first.line;
-    if is_bare && options.header.is_none() && options.names.is_empty() {
-        return Err(io::Error::other(format!(
-            "line {line} is empty above all numbers and dates: use the option header=true or header=false of read_csv"
-        )));
-    }
-    if options.header.is_none() && has_odd_word(rows, &typed) {
-        return Err(io::Error::other(format!(
-            "line {line} is a header with numbers or dates, or data with a word among them: use the option \
-             header=true or header=false of read_csv"
-        )));
-    }
     let is_pair = |row: &Row| row.cells.len() == 2 && row.typed() == 0 && row.has_blank;
     if let [title] = titles
         && options.delimiter.is_none()

@@ -9,8 +9,6 @@ use crate::options::{Format, Options};
 use crate::profile::{Fields, Profile};
 use crate::records::{Layout, Malformed, Problem, Record, Records, Structure};
 
-/// Bytes that decide the encoding, unless a later row contradicts it.
-const ENCODING_BYTES: u64 = 256 << 10;
 /// Bytes after which a sample ends, however few rows it has.
 const SAMPLE_BYTES_MAX: u64 = 16 << 20;
 /// Shorter files are read in one piece, which also keeps their rows in order.
@@ -32,7 +30,7 @@ pub struct Survey {
     pub is_divisible: bool,
 }
 
-/// Examines the first `rows` rows of a file. `is_cancelled` is called for each.
+/// Examines the first `rows_max` rows of a file. `is_cancelled` is called for each.
 ///
 /// # Errors
 /// The file cannot be read, one of these rows is malformed, or the survey is cancelled.
@@ -40,26 +38,10 @@ pub fn survey(
     file: &File,
     format: Format,
     options: &Options,
-    rows: u64,
+    rows_max: u64,
     is_cancelled: &dyn Fn() -> bool,
 ) -> io::Result<Survey> {
-    let examine = |bytes| examine(file, format, options, rows, bytes, is_cancelled);
-    match examine(ENCODING_BYTES)? {
-        Some(found) => Ok(found),
-        None => Ok(examine(u64::MAX)?.expect("all bytes have decided the encoding")),
-    }
-}
-
-/// `None`: a row after the first `encoding_bytes` bytes has another encoding.
-fn examine(
-    file: &File,
-    format: Format,
-    options: &Options,
-    rows_max: u64,
-    encoding_bytes: u64,
-    is_cancelled: &dyn Fn() -> bool,
-) -> io::Result<Option<Survey>> {
-    let (layout, header) = Layout::detect(file, format, options, encoding_bytes)?;
+    let (layout, header) = Layout::detect(file, format, options)?;
     let mut profile = Profile::default();
     if let Structure::Csv(table) = &layout.structure {
         profile.fields = Some(name_columns(&header, table.width, options));
@@ -86,8 +68,7 @@ fn examine(
             .current(options)
             .and_then(|record| add(&mut profile, options, line, &record))
         {
-            Err(Problem::Misfit(_)) if encoding_bytes < u64::MAX => return Ok(None),
-            Err(problem) if !options.ignores_errors => {
+            Err(problem) if !problem.is_ignored(options) => {
                 is_valid = false;
                 if !malformed.add(line, problem) {
                     break;
@@ -106,7 +87,7 @@ fn examine(
     }
     let is_compressed = file.is_compressed();
     let is_divisible = !is_compressed && is_divisible(file, &layout)?;
-    Ok(Some(Survey {
+    Ok(Survey {
         layout,
         profile,
         rows,
@@ -114,7 +95,7 @@ fn examine(
         is_complete,
         is_compressed,
         is_divisible,
-    }))
+    })
 }
 
 /// Removes the last columns if they have neither names nor values.

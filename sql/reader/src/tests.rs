@@ -9,6 +9,7 @@ use crate::chooser::{Chooser, Circumstances, Detected};
 use crate::file::File;
 use crate::kind::Kind;
 use crate::options::{Format, Options};
+use crate::raw::RawRows;
 use crate::reading::Rank;
 use crate::records::{Record, Records};
 use crate::survey::survey;
@@ -97,6 +98,137 @@ fn doubtful_rows_are_refused() {
         ("a,b\n1,2\n3,\"4\n", "a quote is not closed"),
     ] {
         assert!(rows(text).unwrap_err().to_string().contains(part), "{text}");
+    }
+}
+
+#[test]
+fn a_first_row_that_may_be_data_is_refused() {
+    for text in [
+        "ann@example.com\nbob.lee@example.org\n",
+        "https://example.com/a\nhttps://example.com/b/c\n",
+        "SKU-001,chair\nSKU-002,table\n",
+        "a.jpg,cat\nb.jpg,dog\n",
+        "Ada,$5\nBob,$7\n",
+        "Ada,Oslo\nBob,Rome\nCy,Oslo\n",
+        "Ada,NA\nBob,3\n",
+        "Ada,2000\nBob,1500\nCy,300\n",
+        "12,Ada\nA7,Bob\nB8,Cy\n",
+        "1,Ada,3\n",
+        "Values,\nname,city\nAda,Oslo\n",
+        "product,1,2,3,4\nchair,5,9,2,7\n",
+        "shoe,36,38,40\nboot,5,9,2\n",
+    ] {
+        let error = rows(text).unwrap_err().to_string();
+        assert!(error.contains("header=true or header=false"), "{text}");
+    }
+}
+
+#[test]
+fn plain_names_are_a_header_and_ordinary_numbers_are_data() {
+    for text in [
+        "email\nann@example.com\nbob@example.org\n",
+        "col1,col2\nval1,val2\nval3,val4\n",
+        "path,sha256\n/a,9f86d081\n/b,60303ae2\n",
+        "Country/Region,E-mail,user.name\nNorway,none,ada\nItaly,ask,bob\n",
+        ",name\na,Ada\nb,Bob\n",
+        "name,2026-01-01,2026-01-02\nAda,here,ill\nBob,ill,here\n",
+        "land,2024\nNorway,5.5\nItaly,59\n",
+        "Ada,1,2,3\nBob,4,5,6\n",
+        "Ada,1,2\nBob,9,5\n",
+    ] {
+        assert_eq!(rows(text).unwrap().len(), 2, "{text}");
+    }
+}
+
+#[test]
+fn a_row_that_may_have_units_is_refused() {
+    for units in [",kg,", ",,$", ",mg/dL,", ",S,M", ",,-"] {
+        let error = rows(&format!("a,b,c\n{units}\nd,1,2\ne,3,4\n")).unwrap_err();
+        assert!(error.to_string().contains("units='skip'"), "{units}");
+    }
+}
+
+#[test]
+fn row_names_are_read_in_the_form_of_r_and_refused_in_others() {
+    for delimiter in [" ", ",", ";", "\t"] {
+        let text = "\"x\"_\"y\"\n\"a, b\"_1_\"c\"\n\"d, e\"_2_\"f\"\n".replace('_', delimiter);
+        assert_eq!(
+            rows(&text).unwrap(),
+            [["a, b", "1", "c"], ["d, e", "2", "f"]]
+        );
+    }
+    let error = rows("name,price\nAda,3,5\nBob,4,25\n").unwrap_err();
+    assert!(error.to_string().contains("row_names=true"));
+}
+
+/// The first cell of the first row, or the error of the survey.
+fn first_cell(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
+    let file: File = Arc::new(bytes.to_vec());
+    let options = Options {
+        encoding: encoding.map(str::to_owned),
+        ignores_errors: true,
+        ..Options::default()
+    };
+    let found = survey(&file, Format::Csv, &options, u64::MAX, &|| false);
+    let columns = found.map_err(|it| it.to_string())?.profile.fields.unwrap();
+    Ok(columns.all[0].1.first.clone().unwrap())
+}
+
+#[test]
+fn an_encoding_follows_from_the_byte_order_mark_or_the_option() {
+    for (bytes, encoding, expected) in [
+        (&b"x\n\xa312\n"[..], Some("latin-1"), "'£12'"),
+        (b"x\n25 \xb5g\n", Some("windows-1252"), "'25 µg'"),
+        (b"\xef\xbb\xbfx\n\xc3\xa9\n", Some("windows-1252"), "'é'"),
+        (b"\xff\xfex\0\n\0\xfd\xff", None, "'\u{fffd}'"),
+        (b"\0x\0\n\0\xe9", Some("utf-16be"), "'é'"),
+        (b"x\n\xc3\n\xc3\xa9\n", Some("utf-8"), "'é'"),
+    ] {
+        assert_eq!(first_cell(bytes, encoding).as_deref(), Ok(expected));
+    }
+}
+
+#[test]
+fn an_invalid_byte_is_an_error_even_if_malformed_rows_are_skipped() {
+    for (bytes, encoding, part) in [
+        (&b"x\na\n\xa312\n"[..], None, "line 3: '\u{fffd}12'"),
+        (b"caf\xe9\na\n", None, "line 1: 'caf\u{fffd}'"),
+        (b"x\na\x93\nb\n", Some("shift_jis"), "line 2: 'a\u{fffd}'"),
+        (b"\xff\xfex\0\n\0a\0\x34\xd8", None, "line 2: 'a\u{fffd}'"),
+        (b"x\0\n\0a\0", None, "utf-16le"),
+    ] {
+        let error = first_cell(bytes, encoding).unwrap_err();
+        assert!(
+            error.contains(part) && error.contains("encoding="),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn raw_rows_end_outside_of_quotes() {
+    let many = vec!["1,a\n"; 300];
+    for expected in [
+        &["n,x\n", "\"a \\\"\nq\",1\n", "b,2\n"][..],
+        &["n,x\n", "1,\"a \\\"b\\\"\nc\"\n", "2,d\n"],
+        &["n,x\n", "\"C:\\\",\"D:\\\"\n", "b,2\n"],
+        &[
+            "Title\n",
+            "n;x\r\n",
+            "5\" disk;\"a\r\n\"\"b\"\r\n",
+            "c\r\"d\";e\n",
+            "f",
+        ],
+        &[&many[..], &["1,\"a \\\"b\\\"\nc\"\n", "2,d\n"]].concat(),
+    ] {
+        let text = expected.concat();
+        let mut rows = RawRows::open(text.as_bytes(), 0).unwrap();
+        for row in expected {
+            let mut found = Vec::new();
+            rows.read(&mut found).unwrap();
+            assert_eq!(String::from_utf8_lossy(&found), *row);
+        }
+        assert!(rows.has_ended().unwrap());
     }
 }
 

@@ -155,7 +155,7 @@ fn values(texts: &StringArray, reading: &Reading, data_type: &DataType) -> Resul
                 continue;
             }
         };
-        if let Err(Problem::Misfit(reason) | Problem::Malformed(reason)) = pushed {
+        if let Err(reason) = pushed.map_err(Problem::into_reason) {
             return exec_err!("{}", misfit::text(reading.sampled, &reason));
         }
     }

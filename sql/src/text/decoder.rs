@@ -164,7 +164,8 @@ impl Decoder {
             }
             bytes += len;
             let push = |builders| self.push(builders, file, &records.current(&self.options)?);
-            if trial.as_mut().is_some_and(|trial| push(trial).is_err()) {
+            let problem = trial.as_mut().and_then(|trial| push(trial).err());
+            if problem.is_some_and(|it| it.is_ignored(&self.options)) {
                 trial = Some(self.builders());
                 continue;
             }
@@ -173,7 +174,8 @@ impl Decoder {
                 Err(Problem::Misfit(reason)) if self.may_widen() => {
                     return Err(fail(&misfit::text(self.sampled, &reason)));
                 }
-                Err(Problem::Misfit(reason) | Problem::Malformed(reason)) => {
+                Err(problem) => {
+                    let reason = problem.into_reason();
                     let found = tokio::task::block_in_place(|| self.check_rows(file));
                     return Err(found
                         .err()
@@ -206,6 +208,7 @@ impl Decoder {
                 .and_then(|record| self.push(&mut builders, file, &record))
             {
                 Err(Problem::Misfit(_)) if self.may_widen() => {}
+                Err(problem) if problem.is_ignored(&self.options) => {}
                 Err(problem) => {
                     if !malformed.add(records.line(), problem) {
                         break;

@@ -8,6 +8,7 @@ import lzma
 import os
 import pty
 import re
+import shlex
 import subprocess
 
 from support.cluster import encrypt
@@ -78,7 +79,7 @@ def files_of_spreadsheets_give_the_same_documents(server):
     american = (
         MOVIES.replace("1234.5", '"1,234.50"').replace("2025-12-31", "12/31/2025").replace("2026-01-15", "1/15/2026")
     )
-    check_movies(server, german.encode("cp1252"))
+    check_movies(server, german.encode("cp1252"), "--encoding", "windows-1252")
     check_movies(server, ("sep=;\r\n" + german.replace("\r\n", ";\r\n") + ";;;;;;\r\n").encode("utf-8-sig"))
     check_movies(server, german.replace(";", "\t").encode("utf-16"))
     check_movies(server, "Movies of the year,,,,,\n,,,,,\n" + american)
@@ -86,12 +87,12 @@ def files_of_spreadsheets_give_the_same_documents(server):
 
 
 @scenario(only_marline=True, quick=True)
-def the_last_row_decides_types_and_encoding(server):
+def the_last_row_decides_types(server):
     names = ["zeros", "word", "long", "digits", "fraction", "mark", "code", "version"]
     last = ["007", "ëa", "12345678901234567890123", "0.12345678901234567891", "-.5", "n/a", "+49", "1.10"]
     text = f"id,{','.join(names)}\n" + "".join(f"{n}{',7' * 8}\n" for n in range(15_000)) + f"15000,{','.join(last)}\n"
     contains(
-        load(server, text.encode("cp1252"), *BY_ID).out,
+        load(server, text, *BY_ID).out,
         "word: text, because it has 'ëa' in line 15002",
     )
     equal(
@@ -99,8 +100,38 @@ def the_last_row_decides_types_and_encoding(server):
         dict(zip(["id", *names], [0, "7", "7", "7", "7", 7, 7, "7", "7"], strict=True)),
     )
     equal(list(json.loads(server.call("JSON.GET", "m:15000")).values()), [15000, *last[:4], -0.5, None, *last[6:]])
-    load(server, ("id,a\n" + f"1,{'x' * 300_000}\n2,Zoë café\n").encode("cp1252"), "--prefix", "e:", "--key", "id")
-    equal(documents(server, "e:")["2"]["a"], "Zoë café")
+
+
+@scenario(only_marline=True, quick=True)
+def an_invalid_byte_stores_nothing_until_the_encoding_is_named(server):
+    for cell, encoding in [("£12", "cp1252"), ("25 µg", "latin-1"), ("東京", "shift_jis"), ("Москва " * 9, "cp1251")]:
+        for name, text in {
+            "a.csv": f"id,a\n1,{'x' * 300_000}\n2,{cell}\n",
+            "a.jsonl": f'{{"id":0}}\n{{"id":1}}\n{{"id":2,"a":"{cell}"}}\n',
+        }.items():
+            errors = load(server, text.encode(encoding), *BY_ID, name=name, code=1).errors
+            check("line 3: " in errors and "--encoding 'windows-1252'" in errors and "read_" not in errors, errors)
+            equal(server.call("DBSIZE"), 0)
+            load(server, text.encode(encoding), *BY_ID, "--encoding", encoding, name=name)
+            equal(documents(server, "m:")["2"]["a"], cell)
+            server.call("FLUSHALL")
+    for data, options, message in [
+        ("id,café\n1,2\n".encode("cp1252"), (), "line 1: 'id,caf\ufffd' has an invalid byte"),
+        (b"id,a\n1,b\n2,c\x93\n", ("--encoding", "shift_jis"), "line 3: '2,c\ufffd' has an invalid byte"),
+        (MOVIES.encode("utf-16-le"), (), "--encoding 'utf-16le'"),
+    ]:
+        contains(load(server, data, *BY_ID, *options, code=1).errors, message)
+    equal(server.call("DBSIZE"), 0)
+    check_movies(server, MOVIES.encode("utf-16-le"), "--encoding", "utf-16le")
+
+
+@scenario(only_marline=True, quick=True)
+def cut_characters_do_not_garble_the_other_rows(server):
+    data = b'{"id":1,"a":"Zo\xc3\xab"}\n{"id":2,"a":"caf\xc3"}\n{"id":3,"a":"\xe6\x9d"}\n'
+    contains(load(server, data, *BY_ID, name="-", code=1).errors, "for damaged UTF-8, use --encoding 'utf-8'")
+    equal(server.call("DBSIZE"), 0)
+    equal(list(load(server, data, *BY_ID, "--encoding", "utf-8", name="-", code=1).lines()), [2, 3])
+    equal(documents(server, "m:"), {"1": {"id": 1, "a": "Zoë"}})
 
 
 @scenario(only_marline=True, quick=True)
@@ -133,11 +164,94 @@ def ids_and_numbers_keep_their_digits(server):
 
 
 @scenario(only_marline=True, quick=True)
-def a_guessed_century_is_reported(server):
-    text = "id,born,seen\n1,12/31/69,12/31/1950\n2,NA,NA\n3,1/14/68,1/14/2026\n"
-    out = load(server, text, *BY_ID).out
-    equal(re.findall(r"(\w+): dates.*1969 to 2068", out), ["born"], out)
-    equal([documents(server, "m:")[key]["born"] for key in "13"], ["1969-12-31", "2068-01-14"])
+def a_date_without_a_century_stays_as_it_is_written(server):
+    text = "id,born,seen\n1,25/03/65,31/12/1950\n2,NA,NA\n3,14/01/71,14/01/2026\n"
+    contains(load(server, text, *BY_ID).out, "born: text, because its years have no century")
+    equal(documents(server, "m:")["1"], {"id": 1, "born": "25/03/65", "seen": "1950-12-31"})
+    out = load(server, text, *BY_ID, "--replace", "--date-format", "%d/%m/%y").out
+    equal(re.findall(r"(\w+): dates.*1970 to 2069", out), ["born"], out)
+    equal([documents(server, "m:")[key]["born"] for key in "13"], ["2065-03-25", "1971-01-14"])
+
+
+@scenario(only_marline=True, quick=True)
+def three_digits_after_a_point_are_a_fraction_only_with_evidence(server):
+    for text, options, expected in [
+        ("id\tx\n1\t1.299\n2\t950\n", (), "1.299"),
+        ("id|x\n1|1.299\n", (), "1.299"),
+        ("id\tx\n1\t1.299\n", ("--decimal-separator", ","), 1299),
+        ("id\tx\ty\n1\t1.299\t2,5\n", (), 1299),
+        ("id\tx\ty\n1\t1.299\t2.5\n", (), 1.299),
+        ("id,x\n1,1.299\n", (), 1.299),
+    ]:
+        load(server, text, *BY_ID, "--replace", *options)
+        equal(documents(server, "m:")["1"]["x"], expected, text)
+
+
+@scenario(only_marline=True, quick=True)
+def an_ambiguous_layout_stores_nothing_until_an_option_decides(server):
+    months = [str(it) for it in range(1, 13)]
+    for text, option, first in [
+        ("ann@example.com\nbob@example.org\n", "--header no", {"column0": "ann@example.com"}),
+        ("Ada,Oslo\nBob,Oslo\n", "--header no", {"column0": "Ada", "column1": "Oslo"}),
+        ("Ada,2000\nBob,150\n", "--header no", {"column0": "Ada", "column1": 2000}),
+        ("Ada\n", "--header no", {"column0": "Ada"}),
+        (
+            f"product,{','.join(months)}\nchair{',7' * 12}\n",
+            "--header yes",
+            {"product": "chair", **dict.fromkeys(months, 7)},
+        ),
+        ("Person,\nname,town\nAda,Oslo\n", "--skip 1", {"name": "Ada", "town": "Oslo"}),
+        ("name,weight\n,kg\nAda,60\n", "--units 'skip'", {"name": "Ada", "weight": 60}),
+        ("a,b,c\n1,x\n2,y,3\n", "--short-rows keep", {"a": 1, "b": "x", "c": None}),
+        ("a,b,c\n1,x,2\n" + "3,y\n" * 5, "--short-rows keep", {"a": 1, "b": "x", "c": 2}),
+        ("x\ty\ngene\t1\t2\n", "--row-names yes", {"column0": "gene", "x": 1, "y": 2}),
+        ("x,y\n1,2,late\n", "--row-names no", {"x": 1, "y": 2, "column2": "late"}),
+    ]:
+        contains(load(server, text, "--prefix", "m:", code=1).errors, option)
+        equal(server.call("DBSIZE"), 0, text)
+        load(server, text, "--prefix", "m:", *shlex.split(option))
+        equal(documents(server, "m:")["1"], first, text)
+        server.call("FLUSHALL")
+
+
+@scenario(only_marline=True, quick=True)
+def short_rows_are_filled_or_reported(server):
+    text = "id,name,note\n1,Ada,late\n2,Bob\n3\n"
+    equal(list(load(server, text, *BY_ID, "--short-rows", "skip", code=1).lines()), [3, 4])
+    equal(list(documents(server, "m:")), ["1"])
+    load(server, text, "--prefix", "h:", "--key", "id", "--short-rows", "keep", "--type", "hash")
+    equal([hashes(server, "h:")[key] for key in "23"], [{"id": "2", "name": "Bob"}, {"id": "3"}])
+    contains(load(server, "a,b\n1,x\n2\n", "--prefix", "two:", code=1).lines()[3], "--short-rows keep")
+
+
+@scenario(only_marline=True, quick=True)
+def tables_of_r_are_loaded_with_their_row_names(server):
+    for delimiter in " ,\t":
+        text = '"mpg"_"kind"\n"Mazda RX4"_21_"a, b"\n"Valiant"_18.1_"c"\n'.replace("_", delimiter)
+        load(server, text, "--prefix", "m:", "--key", "column0", "--replace")
+        equal(documents(server, "m:")["Valiant"], {"column0": "Valiant", "mpg": 18.1, "kind": "c"})
+        equal(server.call("DBSIZE"), 2)
+
+
+@scenario(only_marline=True, quick=True)
+def a_file_without_rows_is_an_error_unless_it_is_an_empty_table(server):
+    for name in ("a.csv", "a.json", "-"):
+        for data in ("", "\n \n", "\ufeff", gzip.compress(b"")):
+            contains(load(server, data, *BY_ID, name=name, code=1).errors, "the file is empty")
+    contains(load(server, "id,name\n", *BY_ID, code=1).errors, "--header yes")
+    contains(load(server, "id,name\n", *BY_ID, "--header", "yes").out, "Stored 0 documents")
+    contains(load(server, "[]", *BY_ID, name="-").out, "Stored 0 documents")
+
+
+@scenario(only_marline=True, quick=True)
+def objects_under_their_ids_get_advice_that_works(server):
+    users = {"u1": {"name": "Ada"}, "u2": {"name": "Bob"}}
+    for text in (json.dumps(users, indent=2), json.dumps({"count": 2, "users": users})):
+        contains(load(server, text, *BY_ID, name="-", code=1).errors, "to_entries")
+        advice = re.search("(jq .*) FILE", load(server, text, "--prefix", "one:", name="-").out)[1]
+        load(server, run(*shlex.split(advice), input=text), *BY_ID, name="-")
+        equal(documents(server, "m:"), {key: {"id": key, **it} for key, it in users.items()})
+        server.call("FLUSHALL")
 
 
 @scenario(only_marline=True, quick=True)
@@ -402,7 +516,8 @@ def a_wrong_file_or_option_stores_nothing(server):
         ('[{"id":1},{"id":2},', BY_ID, 1, "incomplete"),
         (gzip.compress(numbered(30_000).encode())[:-100], BY_ID, 1, "damaged gzip file"),
         (b"PK\x03\x04" + bytes(100), BY_ID, 1, "Excel workbook"),
-        ("", (*BY_ID, "--index", "i"), 0, ""),
+        ("", (*BY_ID, "--index", "i"), 1, "the file is empty"),
+        ("[]", (*BY_ID, "--index", "i"), 0, ""),
     ]:
         contains(load(server, data, *options, name="-", code=code).errors, message)
     equal([server.call("DBSIZE"), server.call("FT._LIST")], [0, []])

@@ -489,7 +489,9 @@ def no_line_or_value_of_a_file_is_dropped(tmp_path):
         (home / f"web.log.{number}.gz").write_bytes(gzip.compress(lines, 1))
     with sql_cluster(home) as cluster:
         node = cluster.nodes[0]
-        equal(rows(ask(node, "SELECT * FROM 'odd.log'")), [["a"], [""], ["\x01\x02\ufffd"], ["last"]], "lines")
+        fails(node, "SELECT * FROM 'odd.log'", "in line 3")
+        found = rows(ask(node, "SELECT * FROM read_lines('odd.log', encoding='utf-8')"))
+        equal(found, [["a"], [""], ["\x01\x02\ufffd"], ["last"]], "lines")
         equal(rows(ask(node, "SELECT sum(a), max(b) FROM 'late.csv'")), [[2002, "x"]], "a late value")
         query = "SELECT count(*), count(DISTINCT line) FROM 'web.log*'"
         equal(rows(ask(node, query)), [[400_000, 50_000]], "rotated logs")

@@ -148,10 +148,47 @@ DATES = [
 TABLE = {"SELECT name, x FROM F": [["Zoë", 3], ["Bob", 4]]}
 LAYOUTS = [
     *((f"delimiter-{ord(it)}.csv", f"name{it}x\nZoë{it}3\nBob{it}4\n", TABLE) for it in ";\t|"),
+    *((f"{it}.tsv", "name\tx\r\nZoë\t3\r\nBob\t4\r\n".encode(it), TABLE) for it in ("utf-16", "utf-8-sig")),
     *(
-        (f"{it}.tsv", "name\tx\r\nZoë\t3\r\nBob\t4\r\n".encode(it), TABLE)
-        for it in ("utf-16", "utf-16-be", "utf-8-sig", "cp1252")
+        (
+            f"{it}.tsv",
+            "name\tx\r\nZoë\t£3\r\nBob\t4 µg\r\n".encode(it),
+            {
+                "SELECT name FROM F": Error("encoding="),
+                "SELECT name FROM read_csv(F, ignore_errors=true)": Error("encoding="),
+                "SELECT * FROM read_lines(F)": Error("encoding="),
+                f"SELECT name, x FROM read_csv(F, encoding='{it}')": [["Zoë", "£3"], ["Bob", "4 µg"]],
+            },
+        )
+        for it in ("utf-16be", "cp1252")
     ),
+    ("name.csv", b"caf\xe9\n1\n", {"SELECT * FROM F": Error("line 1: 'caf")}),
+    (
+        "damaged.jsonl",
+        b'{"a":"Zo\xc3\xab"}\n{"a":"caf\xc3"}\n{"a":"\xe6\x9d"}\n',
+        {
+            "SELECT a FROM F": Error("in lines 2, 3"),
+            "SELECT a FROM read_json(F, encoding='utf-8', ignore_errors=true)": [["Zoë"]],
+        },
+    ),
+    ("r.csv", '"name" "x"\n"1" "Zoë" 3\n"2" "Bob" 4\n', TABLE),
+    (
+        "row-names.tsv",
+        "name\tx\n1\tZoë\t3\n",
+        {"FROM F": Error("row_names=true"), "FROM read_csv(F, row_names=true)": [[1, "Zoë", 3]]},
+    ),
+    (
+        "addresses.tsv",
+        "ann@example.com\nbob@example.org\n",
+        {"FROM F": Error("header=false"), "SELECT count(*) FROM read_csv(F, header=false)": [[2]]},
+    ),
+    (
+        "months.tsv",
+        "product\t1\t2\t3\nchair\t5\t9\t2\n",
+        {"FROM F": Error("header=true"), 'SELECT "2" FROM read_csv(F, header=true)': [[9]]},
+    ),
+    ("german.tsv", "x\ty\n1.299\t2,5\n", {"SELECT sum(x) FROM F": Error("decimal_separator")}),
+    ("fractions.tsv", "x\ty\n1.299\t2\n", {"SELECT sum(x) FROM F": [[1.299]]}),
     ("cr.csv", "name,x\rZoë,3\rBob,4", TABLE),
     ("blanks.csv", 'name, x\n"Zoë", 3\nBob, "4"\n', TABLE),
     ("title.csv", "Sales report\n\nname,x\nZoë,3\nBob,4\n", TABLE),
@@ -163,7 +200,11 @@ LAYOUTS = [
     (
         "one-unit.csv",
         "name,x\n,kg\nZoë,3\nBob,4\n",
-        {"SELECT sum(x) FROM F": Error("it has 'kg' in line 2"), "SELECT sum(x) FROM read_csv(F, units='skip')": [[7]]},
+        {
+            "SELECT sum(x) FROM F": Error("units='skip'"),
+            "SELECT sum(x) FROM read_csv(F, units='keep')": Error("it has 'kg' in line 2"),
+            "SELECT sum(x) FROM read_csv(F, units='skip')": [[7]],
+        },
     ),
     ("single-quotes.csv", "'name','x'\n'Zoë','3'\n'Bob','4'\n", TABLE),
     ("unnamed.csv", gzip.compress("name,x\nZoë,3\nBob,4\n".encode()), TABLE),
@@ -175,7 +216,10 @@ LAYOUTS = [
     (
         "russian.csv",
         ("город,x\n" + "Москва это столица,1\n" * 5).encode("cp1251"),
-        {"SELECT max(город) FROM F": [["Москва это столица"]]},
+        {
+            "SELECT max(город) FROM F": Error("'windows-1251'"),
+            "SELECT max(город) FROM read_csv(F, encoding='windows-1251')": [["Москва это столица"]],
+        },
     ),
     (
         "short.csv",
@@ -594,7 +638,15 @@ def a_late_row_widens_the_type_of_its_column(tmp_path):
             {"SELECT max(date_part('hour', CAST(t AS TIMESTAMP))) FROM F": [[15]]},
         ),
         late("order.csv", "d,p\n", "01/02/2026,P\n", "13/01/2026,\n", {"SELECT max(d) FROM F": [["2026-02-01"]]}),
-        ("latin.csv", late("", "x,p\n", "a,P\n", "é,\n", {})[1].encode("cp1252"), {"SELECT max(x) FROM F": [["é"]]}),
+        (
+            "latin.csv",
+            late("", "x,p\n", "a,P\n", "é,\n", {})[1].encode("cp1252"),
+            {
+                "SELECT max(x) FROM F": Error("in line 1012: "),
+                "SELECT max(x) FROM read_csv(F, ignore_errors=true)": Error("in line 1012: "),
+                "SELECT max(x) FROM read_csv(F, encoding='latin-1')": [["é"]],
+            },
+        ),
         late("hours.csv", "t,p\n", "10:00,P\n", "9:30,\n", {"SELECT min(t) FROM F": [["9:30"]]}),
         late("comma.csv", "x,y,p\n", "1.234,1,P\n", '2.000,"1,5",\n', {"SELECT max(x) FROM F": [[2]]}),
         late("header.csv", "x,p\n", "9,P\n", "x,p\n10,\n", {"SELECT max(x) FROM F": [[10]]}),

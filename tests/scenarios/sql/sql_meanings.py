@@ -109,7 +109,11 @@ ENDS = [
         "n,x\na,9\nn,x\nb,10\n\ufeffn,x\nn,1\n",
         {"SELECT count(*), max(x) FROM F": [[3, 10]], "SELECT sum(x::INT) FROM F WHERE x <> 'x'": [[20]]},
     ),
-    ("logins.csv", "ada,login\nbob,login\nada,login\n", {"SELECT count(*) FROM F": [[2]]}),
+    (
+        "logins.csv",
+        "ada,login\nbob,login\nada,login\n",
+        {"SELECT count(*) FROM F": Error("header=false"), "SELECT count(*) FROM read_csv(F, header=true)": [[2]]},
+    ),
     *(
         (f"ranks-{number}.csv", f"school,rank,x\nOak,1,500\nElm,2,310\n{end}\n", {"SELECT sum(x) FROM F": [[total]]})
         for number, (end, total) in enumerate([("All Saints,3,810", 1620), (",3,420", 1230)])

@@ -16,6 +16,8 @@ use super::source::{Source, with_own_options};
 
 /// Cells of a column that are examined in full. Of later ones, only those that may change its type.
 const SAMPLE_CELLS: u64 = 1000;
+const NO_CENTURY: &str =
+    "text, because its years have no century; --date-format with %y reads them as 1970 to 2069";
 
 /// How the cells of a column are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,10 +167,12 @@ pub(super) fn decide(
         .iter_mut()
         .map(|it| std::mem::take(&mut it.profile));
     let profiles: Vec<(String, Profile)> = source.columns.iter().cloned().zip(profiles).collect();
+    // Only commas between the cells suggest that `1.299` is a fraction. Other delimiters count as semicolons.
+    let has_commas = source.delimiter() == Some(b',');
     let circumstances = Circumstances {
         name: source.name.clone(),
         format: Format::Csv,
-        delimiters: source.delimiter().into_iter().collect(),
+        delimiters: vec![if has_commas { b',' } else { b';' }],
         sampled: 0,
     };
     let chooser = Chooser::new(&source.options, circumstances, &profiles);
@@ -182,8 +186,9 @@ pub(super) fn decide(
         let detected = chooser.detect(name, profile);
         let is_label =
             ids.contains(&position) && evidence.has_fractions || naming::has_versions(name);
+        let is_century_unknown = evidence.has_short_years && source.options.date_formats.is_empty();
         let century = match evidence.has_short_years {
-            true => "; years of two digits are taken as 1969 to 2068",
+            true => "; years of two digits are taken as 1970 to 2069",
             false => "",
         };
         let (column_type, note) = match (detected.kind, evidence.inexact) {
@@ -198,6 +203,9 @@ pub(super) fn decide(
             }
             (Kind::Number { notation, .. }, _) => (ColumnType::Number(notation), detected.note),
             (Kind::Boolean, _) => (ColumnType::Boolean, detected.note),
+            (Kind::Moment(..), _) if is_century_unknown => {
+                (ColumnType::Text, NO_CENTURY.to_owned())
+            }
             (Kind::Moment(order, _), _) if profile.has_local_dates => (
                 ColumnType::Date(order),
                 format!(

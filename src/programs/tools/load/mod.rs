@@ -177,7 +177,7 @@ fn examine(
     let input = Input::open(&request.path).map_err(Failure::error)?;
     let name = input.name.clone();
     bar.set_message("detecting the columns");
-    let source = Source::open(input, &request.path, &request.reading, bar);
+    let source = Source::open(input, request, bar);
     let source = source.map_err(|error| unreadable(&name, &error))?;
     if source.format != Format::Csv
         && let Some(option) = request::OF_CSV.iter().find(|it| matches.opt_present(it))

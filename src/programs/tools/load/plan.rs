@@ -4,8 +4,8 @@ use std::io;
 use std::ops::ControlFlow;
 
 use marline_reader::json;
-use marline_reader::options::Format;
-use marline_reader::records::{Problem, Record};
+use marline_reader::options::{Format, Shape};
+use marline_reader::records::{Record, Structure};
 
 use super::cells::{self, Cells};
 use super::columns::{self, Column, ColumnType, Evidence};
@@ -39,10 +39,8 @@ struct Pass<'p> {
     /// Whether a row has an id, and else the first one that lacks it.
     has_ids: bool,
     without_id: Option<String>,
-    /// The advice for a file whose only row so far wraps an array of objects.
+    /// The advice for a file whose only row so far wraps several objects.
     wrapper_note: Option<String>,
-    /// Whether a row is not in the encoding of the first ones.
-    has_misfits: bool,
     id: String,
     filter: IdFilter,
     /// By position: whether a column of the id has had only digits.
@@ -54,18 +52,14 @@ struct Pass<'p> {
 }
 
 impl Pass<'_> {
-    fn add(&mut self, line: u64, record: Result<Record<'_>, Problem>) {
+    fn add(&mut self, line: u64, record: Result<Record<'_>, String>) {
         self.rows += 1;
         self.wrapper_note = match &record {
             Ok(Record::Json(row)) if self.rows == 1 => wrapper_note(row),
             _ => None,
         };
-        let record = match record {
-            Ok(record) => record,
-            Err(problem) => {
-                self.has_misfits |= matches!(problem, Problem::Misfit(_));
-                return;
-            }
+        let Ok(record) = record else {
+            return;
         };
         let id = (self.ids).read(&record, self.rows, &self.source.columns, &mut self.id);
         match (id, &record) {
@@ -104,7 +98,7 @@ impl Plan {
     /// Reads all rows. Also returns the ids that may be repeated.
     ///
     /// # Errors
-    /// The file cannot be read to its end, or lacks a column of the request.
+    /// The file cannot be read to its end, is empty or ambiguous, or lacks a column of the request.
     pub(super) fn make(source: Source, request: &Request) -> io::Result<(Plan, Repeats)> {
         let id_positions = positions(&source, "--key", request.key.as_deref())?;
         let text_positions = positions(&source, "--text", request.text.as_deref())?;
@@ -120,7 +114,6 @@ impl Plan {
             has_ids: false,
             without_id: None,
             wrapper_note: None,
-            has_misfits: false,
             id: String::new(),
             filter: IdFilter::new(),
             has_only_digits: vec![true; source.columns.len()],
@@ -135,10 +128,8 @@ impl Plan {
             pass.add(line, record);
             ControlFlow::Continue(())
         })?;
-        if pass.has_misfits
-            && let Some(source) = source.with_other_encoding()?
-        {
-            return Plan::make(source, request);
+        if pass.rows == 0 {
+            check_empty(&source)?;
         }
         if let (false, Some(row), Some(key)) = (pass.has_ids, &pass.without_id, &request.key) {
             return Err(lacks_field(key, row, pass.wrapper_note));
@@ -173,6 +164,21 @@ impl Plan {
         };
         Ok((plan, repeats))
     }
+}
+
+/// Checks that a file without rows is an empty table, and not the result of a failed export or a list of one row.
+fn check_empty(source: &Source) -> io::Result<()> {
+    let reason = match &source.layout.structure {
+        Structure::Json(Shape::Array) => return Ok(()),
+        Structure::Csv(table) if table.header.is_some() => match source.options.header {
+            Some(_) => return Ok(()),
+            None => {
+                "the file has no rows below its header: use --header yes for an empty table, or --header no"
+            }
+        },
+        _ => "the file is empty: it has no rows",
+    };
+    Err(io::Error::other(reason))
 }
 
 /// Whether an id may have another form in its key than in the file.
@@ -268,28 +274,49 @@ fn positions(source: &Source, option: &str, names: Option<&str>) -> io::Result<V
     names.split(',').map(position).collect()
 }
 
-/// The advice for a row that has an array of objects in a field, as the responses of many APIs do.
+/// Whether a value of JSON is an object of several objects, whose names are probably their ids.
+fn is_keyed(value: &str) -> bool {
+    let mut count = 0;
+    let mut are_objects = true;
+    let result = json::for_each_field(value, |_, field| {
+        count += 1;
+        are_objects &= field.starts_with('{');
+    });
+    result.is_ok() && are_objects && count > 1
+}
+
+/// The advice for a row that wraps several objects: under their ids, or in a field, as the responses of many APIs do.
 fn wrapper_note(row: &str) -> Option<String> {
-    let mut longest: Option<(String, usize)> = None;
+    const ENTRIES: &str = "to_entries[] | {id: .key} + .value";
+    if is_keyed(row) {
+        return Some(format!(
+            "the only row is an object of objects; for a key per object, load the output of: jq '{ENTRIES}' FILE"
+        ));
+    }
+    let mut longest: Option<(String, &str)> = None;
     json::for_each_field(row, |name, value| {
         let elements = value.strip_prefix('[').map(str::trim_start);
-        let is_longer = longest.as_ref().is_none_or(|it| it.1 < value.len());
-        if is_longer && elements.is_some_and(|it| it.starts_with('{')) {
-            longest = Some((name.to_owned(), value.len()));
+        let is_longer = longest.as_ref().is_none_or(|it| it.1.len() < value.len());
+        if is_longer && (elements.is_some_and(|it| it.starts_with('{')) || is_keyed(value)) {
+            longest = Some((name.to_owned(), value));
         }
     })
     .ok()?;
-    let (name, _) = longest?;
+    let (name, value) = longest?;
+    let (container, filter) = match value.starts_with('[') {
+        true => ("array", format!(".{name}")),
+        false => ("object", format!("'.{name} | {ENTRIES}'")),
+    };
     let is_identifier = name.starts_with(|it: char| !it.is_ascii_digit())
         && name
             .chars()
             .all(|it| it.is_ascii_alphanumeric() || it == '_');
     let remedy = match is_identifier {
-        true => format!("load the output of: jq .{name} FILE"),
-        false => "extract the array first".to_owned(),
+        true => format!("load the output of: jq {filter} FILE"),
+        false => format!("extract the {container} first"),
     };
     Some(format!(
-        "the only row has an array of objects in '{name}'; for a key per object, {remedy}"
+        "the only row has an {container} of objects in '{name}'; for a key per object, {remedy}"
     ))
 }
 
@@ -310,9 +337,9 @@ fn lacks_field(key: &str, row: &str, wrapper_note: Option<String>) -> io::Error 
         Ok(()) => format!("the first one has the fields {}", listed(&names)),
         Err(_) => "the first one is not an object".to_owned(),
     };
-    let found = wrapper_note.unwrap_or(found);
+    let advice = wrapper_note.map_or(String::new(), |note| format!("; {note}"));
     io::Error::other(format!(
-        "--key: no row has a string or a number in '{key}'; {found}"
+        "--key: no row has a string or a number in '{key}'; {found}{advice}"
     ))
 }
 

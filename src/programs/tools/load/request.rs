@@ -16,13 +16,15 @@ the value of COLUMN, or without --key the number of the row. FILE may be compres
 or zstd; - stands for stdin. The layout of the file and the types of its columns are detected.
 
 A malformed row, a missing or repeated id and an existing key are reported with their line, and the other
-rows are stored. The tool continues through a failover.
+rows are stored. An ambiguous file is refused before anything is stored. The tool continues through a failover.
 
 Examples:
   marline load movies.csv --prefix movie: --key id --index movies
   marline load orders.jsonl.gz --prefix order: --key shop,number --type hash --dry-run
 
-Exit codes: 0 all rows are stored · 1 some are not · 2 usage · 4 no connection";
+Exit codes: 0 all rows are stored · 1 some are not, or the file is empty · 2 usage · 4 no connection";
+
+const TREATMENTS: [(&str, Treatment); 2] = [("keep", Treatment::Keep), ("skip", Treatment::Skip)];
 
 /// The type of the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +47,8 @@ pub(super) struct Request {
     pub(super) db: u8,
     pub(super) replaces: bool,
     pub(super) is_dry_run: bool,
+    /// Whether rows with too few cells are malformed: `--short-rows skip`.
+    pub(super) skips_short_rows: bool,
     /// What is not detected about the file.
     pub(super) reading: Options,
 }
@@ -76,19 +80,22 @@ impl Request {
             db,
             replaces: matches.opt_present("replace"),
             is_dry_run: matches.opt_present("dry-run"),
+            skips_short_rows: choice(matches, "short-rows", &TREATMENTS)? == Some(Treatment::Skip),
             reading: reading(matches)?,
         })
     }
 }
 
 /// The options that only a CSV file can have.
-pub(super) const OF_CSV: [&str; 11] = [
+pub(super) const OF_CSV: [&str; 13] = [
     "delimiter",
     "quote",
     "escape",
     "comment",
     "skip",
     "header",
+    "row-names",
+    "short-rows",
     "units",
     "totals",
     "decimal-separator",
@@ -98,7 +105,7 @@ pub(super) const OF_CSV: [&str; 11] = [
 
 fn reading(matches: &Matches) -> Result<Options, String> {
     let formats = [("csv", Format::Csv), ("json", Format::Json)];
-    let treatments = [("keep", Treatment::Keep), ("skip", Treatment::Skip)];
+    let answers = [("yes", true), ("no", false)];
     let notations = [(".", Notation::Point), (",", Notation::Comma)];
     let skip = matches.opt_get("skip");
     Ok(Options {
@@ -113,9 +120,11 @@ fn reading(matches: &Matches) -> Result<Options, String> {
         escape: character(matches, "escape")?,
         comment: character(matches, "comment")?,
         skip: skip.map_err(|_| "--skip: expected a number of lines")?,
-        header: choice(matches, "header", &[("yes", true), ("no", false)])?,
-        units: choice(matches, "units", &treatments)?,
-        totals: choice(matches, "totals", &treatments)?,
+        header: choice(matches, "header", &answers)?,
+        has_row_names: choice(matches, "row-names", &answers)?,
+        pads_rows: choice(matches, "short-rows", &TREATMENTS)? == Some(Treatment::Keep),
+        units: choice(matches, "units", &TREATMENTS)?,
+        totals: choice(matches, "totals", &TREATMENTS)?,
         notation: choice(matches, "decimal-separator", &notations)?,
         date_formats: matches.opt_strs("date-format"),
         ..Options::default()

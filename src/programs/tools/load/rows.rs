@@ -5,14 +5,13 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 
 use marline_reader::json::{self, Value};
-use marline_reader::records::{Problem, Record};
+use marline_reader::records::Record;
 
 use super::columns::Cell;
 use super::ids::{Defect, IdSource, Repeats, push_stored_id};
 use super::numbers;
 use super::plan::Plan;
 use super::request::{KeyType, Request};
-use super::source::with_own_options;
 
 /// Rows and bytes at which a batch is full.
 const BATCH_ROWS: usize = 16_000;
@@ -121,10 +120,8 @@ pub(super) fn read(
 }
 
 impl Converter<'_> {
-    fn convert(&mut self, record: Result<Record<'_>, Problem>, number: u64) -> Result<Row, Defect> {
-        let record = record.map_err(|(Problem::Malformed(reason) | Problem::Misfit(reason))| {
-            Defect::Malformed(with_own_options(&reason))
-        })?;
+    fn convert(&mut self, record: Result<Record<'_>, String>, number: u64) -> Result<Row, Defect> {
+        let record = record.map_err(Defect::Malformed)?;
         let plan = self.plan;
         (plan.ids).read(&record, number, &plan.source.columns, &mut self.id)?;
         let mut row = Row {

@@ -11,6 +11,7 @@ use marline_reader::options::{Format, Options, Shape};
 use marline_reader::records::{Layout, Problem, Record, Records, Structure};
 use marline_reader::{input, json, survey};
 
+use super::request::Request;
 use crate::disk::ReadOnly;
 use crate::tools::compression::{Compression, MAGIC_BYTES};
 use crate::tools::streams::Input;
@@ -20,17 +21,19 @@ const HEAD_BYTES: u64 = 64 << 10;
 
 /// The reader's messages name the options of SQL's `read_csv`. In this order, these replacements yield our own.
 #[rustfmt::skip]
-const OWN_OPTIONS: [(&str, &str); 21] = [
+const OWN_OPTIONS: [(&str, &str); 23] = [
     ("; read_csv has the options delim, skip, comment, null_padding and ignore_errors", ""),
     ("read_csv has the options escape='\\' and quote=''", "try --escape '\\' or --quote ''"),
     ("read_csv skips it with the option", "skip it with"),
     (", and reads it with", ", or read it with"),
     (": read_parquet reads it", ""),
+    (" of read_csv, read_json or read_lines", ""),
     (" of read_csv or read_json", ""),
     (" of read_csv", ""),
     ("use the option ", "use "),
     ("use an option such as ", "use, for example, "),
-    ("the option encoding names", "--encoding names"),
+    ("row_names=true", "--row-names yes"),
+    ("row_names=false", "--row-names no"),
     ("header=true", "--header yes"),
     ("header=false", "--header no"),
     ("skip=", "--skip "),
@@ -44,8 +47,8 @@ const OWN_OPTIONS: [(&str, &str); 21] = [
     ("a quote is not closed", "a quote is not closed until the end of the file"),
 ];
 
-/// Gets the line and the content of a row, and returns whether to continue.
-type RowVisitor<'v> = dyn FnMut(u64, Result<Record<'_>, Problem>) -> ControlFlow<()> + 'v;
+/// Gets the line of a row, and its content or why it is malformed. Returns whether to continue.
+type RowVisitor<'v> = dyn FnMut(u64, Result<Record<'_>, String>) -> ControlFlow<()> + 'v;
 
 /// A message of the reader, with the options of this tool.
 pub(super) fn with_own_options(message: &str) -> String {
@@ -126,23 +129,21 @@ pub(super) struct Source {
     /// The names of the columns of CSV.
     pub(super) columns: Vec<String>,
     pub(super) options: Options,
+    /// Whether rows with too few cells are reported as malformed, instead of making the file ambiguous.
+    skips_short_rows: bool,
     file: File,
 }
 
 impl Source {
-    /// Detects the layout of `input`, whose name is `path`.
+    /// Detects the layout of `input`, the file of the request.
     ///
     /// # Errors
     /// It cannot be read, is not text, or its first rows are ambiguous.
-    pub(super) fn open(
-        input: Input,
-        path: &Path,
-        options: &Options,
-        bar: &ProgressBar,
-    ) -> io::Result<Source> {
+    pub(super) fn open(input: Input, request: &Request, bar: &ProgressBar) -> io::Result<Source> {
+        let options = &request.reading;
         let mut magic = [0; MAGIC_BYTES];
         let count = input.read_at("", 0, &mut magic)?;
-        let extension = extension(path);
+        let extension = extension(&request.path);
         let name = input.name.clone();
         bar.set_length(input.bytes());
         let file: File = Arc::new(Stored {
@@ -152,7 +153,7 @@ impl Source {
             usual_delimiter: if extension == "tsv" { b'\t' } else { b',' },
             bar: bar.clone(),
         });
-        let head = head(&file)?;
+        let head = head(&file, options)?;
         let format = options.format.unwrap_or(match extension.as_str() {
             "json" | "jsonl" | "ndjson" => Format::Json,
             _ if is_json(&head) => Format::Json,
@@ -162,18 +163,7 @@ impl Source {
             shape: has_object_per_line(&head).then_some(Shape::Lines),
             ..options.clone()
         };
-        Source::detect(name, file, format, options)
-    }
-
-    fn detect(name: String, file: File, format: Format, options: Options) -> io::Result<Source> {
         let found = survey::survey(&file, format, &options, 0, &|| false)?;
-        // The reader ignores a name that it does not know.
-        if let Some(label) = &options.encoding
-            && encoding_rs::Encoding::for_label(label.as_bytes()).is_none()
-        {
-            let reason = format!("--encoding: '{label}' is not an encoding such as windows-1252");
-            return Err(io::Error::other(reason));
-        }
         let columns = found.profile.fields.into_iter().flat_map(|it| it.all);
         Ok(Source {
             name,
@@ -181,27 +171,9 @@ impl Source {
             layout: found.layout,
             columns: columns.map(|(name, _)| name).collect(),
             options,
+            skips_short_rows: request.skips_short_rows,
             file,
         })
-    }
-
-    /// The same file, if all of its bytes reveal another encoding than the first ones.
-    ///
-    /// # Errors
-    /// As [`Source::open`].
-    pub(super) fn with_other_encoding(&self) -> io::Result<Option<Source>> {
-        if self.options.encoding.is_some() {
-            return Ok(None);
-        }
-        let encoding = input::detect_encoding(&self.file, self.format, u64::MAX)?;
-        if encoding == self.layout.encoding() {
-            return Ok(None);
-        }
-        let options = Options {
-            encoding: Some(encoding.name().to_owned()),
-            ..self.options.clone()
-        };
-        Source::detect(self.name.clone(), self.file.clone(), self.format, options).map(Some)
     }
 
     /// The delimiter of CSV.
@@ -215,7 +187,7 @@ impl Source {
     /// Calls `visit` with the line and the content of each row, until it breaks.
     ///
     /// # Errors
-    /// The file cannot be read, is incomplete, or has a row that is too long.
+    /// The file cannot be read, is incomplete, or has a row that is too long or ambiguous.
     pub(super) fn for_each_row(&self, visit: &mut RowVisitor<'_>) -> io::Result<Omissions> {
         let mut records = Records::open(&self.file, &self.layout, 0..self.file.bytes())?;
         let mut omissions = Omissions::default();
@@ -228,19 +200,43 @@ impl Source {
                 return Ok(omissions);
             }
             last_line = lines_read(&records);
-            let mut record = records.current(&self.options);
-            // A stray quote joins all lines up to the next quote.
-            if let Err(Problem::Malformed(reason) | Problem::Misfit(reason)) = &mut record
-                && let Some(last) = last_line.filter(|it| *it > line)
-            {
-                *reason = format!("a quote makes lines {line} to {last} one row: {reason}");
-            }
+            let record = match records.current(&self.options) {
+                Ok(record) => Ok(record),
+                Err(problem) => Err(self.malformed_reason(&records, problem)?),
+            };
             if visit(line, record).is_break() {
                 break;
             }
         }
         omissions.has_skipped_lines |= lines_read(&records) != last_line;
         Ok(omissions)
+    }
+
+    /// Why the current row is malformed.
+    ///
+    /// # Errors
+    /// It may be valid with another option, so nothing must be stored.
+    fn malformed_reason(&self, records: &Records, problem: Problem) -> io::Result<String> {
+        let line = records.line();
+        let mut reason = match problem {
+            Problem::Encoding(reason) => {
+                return Err(io::Error::other(format!("line {line}: {reason}")));
+            }
+            problem => with_own_options(&problem.into_reason()),
+        };
+        // A stray quote joins all lines up to the next quote.
+        if let Some(last) = lines_read(records).filter(|it| *it > line) {
+            reason = format!("a quote makes lines {line} to {last} one row: {reason}");
+        }
+        let hint = "if rows omit their last empty cells, use --short-rows keep";
+        match records.short_row().filter(|_| !self.skips_short_rows) {
+            None => Ok(reason),
+            // A line without any delimiter is more often a remark.
+            Some(1) => Ok(format!("{reason}; {hint}")),
+            Some(_) => Err(io::Error::other(format!(
+                "line {line}: {reason}; {hint}, and if they are damaged, --short-rows skip"
+            ))),
+        }
     }
 
     /// A note on the lines of CSV that repeat its header, if there are any. The reader skips them.
@@ -288,8 +284,8 @@ fn extension(path: &Path) -> String {
 }
 
 /// The first lines of a file, without empty ones, comments of JSON and the fence of a code block.
-fn head(file: &File) -> io::Result<Vec<String>> {
-    let encoding = input::detect_encoding(file, Format::Lines, 0)?;
+fn head(file: &File, options: &Options) -> io::Result<Vec<String>> {
+    let encoding = input::encoding(file, options)?;
     let mut head = Vec::new();
     let (text, _) = input::open(file, encoding, 0..file.bytes())?;
     text.take(HEAD_BYTES).read_to_end(&mut head)?;
