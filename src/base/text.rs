@@ -3,10 +3,10 @@
 //! | saved as | read as |
 //! |---|---|
 //! | UTF-8 with a byte order mark | UTF-8 without it |
-//! | UTF-16 with a byte order mark, or with two Latin characters first | UTF-8; half of a surrogate pair is `U+FFFD` |
+//! | UTF-16 with a byte order mark | UTF-8; half of a surrogate pair is `U+FFFD` |
 //! | lines that end in CRLF, or all in CR | lines that end in LF |
 //!
-//! All other bytes stay as they are. Legacy code pages are not guessed: [`read`] rejects them.
+//! All other bytes stay as they are. Other encodings are not guessed: [`read`] rejects them.
 
 use std::borrow::Cow;
 use std::io::{self, Read};
@@ -16,8 +16,6 @@ use zeroize::Zeroizing;
 
 /// The byte order mark in UTF-8.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// Bytes at the beginning of a text that determine its encoding.
-pub const ENCODING_BYTES: usize = 4;
 /// Bytes at the beginning of a text that determine its line ends.
 pub const LINE_END_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 64 << 10;
@@ -34,15 +32,12 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// The encoding of a text that begins with `head`, and the length of its byte order mark.
-    pub fn detect(head: &[u8]) -> (Encoding, usize) {
-        let is_text = |byte: &u8| *byte >= b' ' || b"\t\n\r".contains(byte);
+    /// The encoding that the byte order mark at the start of `head` names, and the length of that mark.
+    pub fn from_mark(head: &[u8]) -> (Encoding, usize) {
         match head {
             [0xef, 0xbb, 0xbf, ..] => (Encoding::Utf8, 3),
             [0xff, 0xfe, ..] => (Encoding::Utf16Le, 2),
             [0xfe, 0xff, ..] => (Encoding::Utf16Be, 2),
-            [b' '..=0xff, 0, second, 0, ..] if is_text(second) => (Encoding::Utf16Le, 0),
-            [0, b' '..=0xff, 0, second, ..] if is_text(second) => (Encoding::Utf16Be, 0),
             _ => (Encoding::Utf8, 0),
         }
     }
@@ -133,7 +128,7 @@ impl LineEnd {
 
 /// A whole text as UTF-8 without a byte order mark.
 pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let (encoding, mark) = Encoding::detect(bytes);
+    let (encoding, mark) = Encoding::from_mark(bytes);
     encoding.decode(&bytes[mark..])
 }
 
@@ -162,11 +157,17 @@ pub fn read_bytes(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
 /// It cannot be read, or has another encoding. The text begins with the path.
 pub fn read(path: &Path) -> Result<String, String> {
     let bytes = read_bytes(path)?;
-    str::from_utf8(&bytes).map(str::to_owned).map_err(|error| {
-        let line = memchr::memchr_iter(b'\n', &bytes[..error.valid_up_to()]).count() + 1;
-        let path = path.display();
-        format!("{path}: line {line} is neither UTF-8 nor UTF-16; save the file as UTF-8")
-    })
+    let valid = bytes.utf8_chunks().next().map_or("", |it| it.valid());
+    // Latin letters in UTF-16 without a byte order mark are valid UTF-8, apart from their zero bytes.
+    let text = valid.split('\0').next().unwrap_or_default();
+    if text.len() == bytes.len() {
+        return Ok(text.to_owned());
+    }
+    let line = text.matches('\n').count() + 1;
+    let path = path.display();
+    Err(format!(
+        "{path}: line {line} is neither UTF-8 nor UTF-16 with a byte order mark; save the file as UTF-8"
+    ))
 }
 
 /// A stream as UTF-8 without a byte order mark; line ends stay as they are.
@@ -226,8 +227,8 @@ impl<R: Read> Reader<R> {
         let pending = &mut self.pending;
         let has_head = |bytes| self.has_ended || pending.len() >= bytes || pending.contains(&b'\n');
         match self.conversion {
-            Conversion::Encoding(None) if has_head(ENCODING_BYTES) => {
-                let (encoding, mark) = Encoding::detect(pending);
+            Conversion::Encoding(None) if has_head(BYTE_ORDER_MARK.len()) => {
+                let (encoding, mark) = Encoding::from_mark(pending);
                 pending.drain(..mark);
                 self.conversion = Conversion::Encoding(Some(encoding));
                 self.convert()
@@ -303,15 +304,14 @@ mod tests {
     fn every_encoding_and_line_end_gives_the_same_text() {
         let expected = "name\tcity\nZoë\t𝄞 \u{10a}\u{a0d}\n\nlast";
         for end in ["\n", "\r\n", "\r"] {
-            for mark in ["", "\u{feff}"] {
-                let text = format!("{mark}{}", expected.replace('\n', end));
-                let low: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-                let high: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-                for bytes in [text.as_bytes(), &low, &high] {
-                    assert_eq!(normalize(bytes), expected.as_bytes(), "{bytes:?}");
-                    for size in 1..10 {
-                        assert_eq!(streamed(bytes, size), expected.as_bytes(), "{bytes:?}");
-                    }
+            let plain = expected.replace('\n', end);
+            let text = format!("\u{feff}{plain}");
+            let low: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let high: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for bytes in [plain.as_bytes(), text.as_bytes(), &low, &high] {
+                assert_eq!(normalize(bytes), expected.as_bytes(), "{bytes:?}");
+                for size in 1..10 {
+                    assert_eq!(streamed(bytes, size), expected.as_bytes(), "{bytes:?}");
                 }
             }
         }
@@ -322,6 +322,7 @@ mod tests {
         for bytes in [
             &b""[..],
             b"\xef\xbb",
+            b"a\0b\0\n\0",
             b"a\nb\r\nc\r",
             b"\0\r\n\xff\r\n",
             b"caf\xe9\n\xef\xbb\xbf",

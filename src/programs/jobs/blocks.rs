@@ -3,14 +3,16 @@
 use std::io::{self, BufRead, BufReader, Read};
 
 use super::files::{self, BINARY_INPUT, Decoding};
-use super::records::{RECORD_BYTES_MAX, Records};
 use crate::text;
 use crate::tools::compression;
+
+/// Longest line of a stream.
+const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// Passes blocks of at least one line or record, and about `split` bytes, to `pass` until that returns false.
 ///
 /// # Errors
-/// The source cannot be read or is binary, or a line or record is longer than [`RECORD_BYTES_MAX`].
+/// The source cannot be read or is binary, or a line or record is too long.
 pub(super) fn cut(
     source: impl Read,
     split: u64,
@@ -34,8 +36,8 @@ pub(super) fn cut(
             }
         }
     };
-    let mut records = Records::new(source);
-    let header = records.header(rows)?;
+    let mut records = files::open_records(source, rows)?;
+    let header = records.header.clone();
     loop {
         let mut block = header.clone();
         while ((block.len() - header.len()) as u64) < split && records.read(&mut block)? > 0 {}
@@ -52,15 +54,15 @@ fn read_lines(input: &mut impl BufRead, split: u64) -> io::Result<Vec<u8>> {
     if !block.is_empty() && block.last() != Some(&b'\n') {
         input
             .by_ref()
-            .take(RECORD_BYTES_MAX as u64)
+            .take(LINE_BYTES_MAX as u64)
             .read_until(b'\n', &mut block)?;
     }
     let last =
         memchr::memrchr(b'\n', &block[..block.len().saturating_sub(1)]).map_or(0, |at| at + 1);
-    match block.len() - last > RECORD_BYTES_MAX {
+    match block.len() - last > LINE_BYTES_MAX {
         true => Err(io::Error::other(format!(
             "a line is longer than {} MiB",
-            RECORD_BYTES_MAX >> 20
+            LINE_BYTES_MAX >> 20
         ))),
         false => Ok(block),
     }

@@ -12,16 +12,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use marline_reader::protected;
+use marline_reader::raw::RawRows;
 
-use super::records::Records;
 use crate::text::{self, Encoding, LINE_END_BYTES, LineEnd};
 use crate::tools::compression::Compression;
 
 /// Extensions of files that are neither cut nor decoded.
 const ARCHIVES: [&str; 8] = ["7z", "lz4", "parquet", "rar", "tar", "tgz", "xlsx", "zip"];
 /// Why an input that [is binary](is_binary) is refused without [`Decoding::Raw`].
-pub(super) const BINARY_INPUT: &str = "an archive or other binary data, which has no lines of text: unpack it, or add \
-    --raw to give the program its bytes";
+pub(super) const BINARY_INPUT: &str = "an archive or other binary data, or UTF-16 without a byte order mark: unpack \
+    or convert it, or add --raw to give the program its bytes";
 const BUFFER_BYTES: usize = 1 << 20;
 /// What Hadoop, Spark and Delta Lake write beside their data: names, and beginnings of names.
 const MARKERS: [&str; 6] = [
@@ -174,7 +174,7 @@ impl Form {
         let stored = head(None);
         let compression = Compression::detect(&stored).or(Compression::of_name(path));
         let head = compression.map_or(stored, |it| head(Some(it)));
-        let (encoding, mark_bytes) = Encoding::detect(&head);
+        let (encoding, mark_bytes) = Encoding::from_mark(&head);
         let text = text::to_utf8(&head);
         Form {
             compression,
@@ -265,6 +265,18 @@ pub(super) fn cut(path: &Path, split: u64, decoding: Decoding) -> io::Result<Vec
     Ok(begins.zip(&ends).map(range).collect())
 }
 
+/// Reads the header of CSV, which has `rows` records.
+pub(super) fn open_records<R: BufRead>(input: R, rows: u64) -> io::Result<RawRows<R>> {
+    let records = RawRows::open(input, rows)?;
+    if records.lacks_names {
+        log::warn!(
+            "the header has at most one name, but records have several fields; if it is a title, count all rows up \
+             to the names in --header-rows"
+        );
+    }
+    Ok(records)
+}
+
 /// The end of the header of a CSV file, or 0 if it is not repeated, and the positions between the parts.
 fn cut_records(
     path: &Path,
@@ -274,10 +286,14 @@ fn cut_records(
 ) -> io::Result<(u64, Vec<u64>)> {
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(start))?;
-    let mut records = Records::new(BufReader::with_capacity(BUFFER_BYTES, file));
-    let header_end = match decoding {
-        Decoding::WithHeader(rows) => start + records.header(rows)?.len() as u64,
+    let rows = match decoding {
+        Decoding::WithHeader(rows) => rows,
         Decoding::Text | Decoding::Raw => 0,
+    };
+    let mut records = open_records(BufReader::with_capacity(BUFFER_BYTES, file), rows)?;
+    let header_end = match rows {
+        0 => 0,
+        _ => start + records.header.len() as u64,
     };
     let (mut position, mut part_bytes) = (start.max(header_end), 0);
     let (mut ends, mut record) = (Vec::new(), Vec::new());

@@ -207,7 +207,7 @@ impl LogFile {
                 format!("it is compressed with {name}; pass it on stdin instead of with --file");
             return Err(io::Error::new(ErrorKind::InvalidData, reason));
         }
-        let (encoding, _) = Encoding::detect(&head);
+        let (encoding, _) = Encoding::from_mark(&head);
         if self.position.offset == 0 && encoding == Encoding::Utf8 && head.first() == Some(&0) {
             self.position.skip_hole(file)?;
         }

@@ -6,7 +6,7 @@
 //! - [`program`]: runs a program with an input and an output, within limits.
 //! - `job`: names, owners and states. `queue`: tasks and jobs as keys of a cluster, and `scripts` that change them.
 //!   `replies` reads what the cluster returns.
-//! - `input`: the inputs of tasks. `files` and the `blocks` of stdin are cut between lines or CSV `records`, after
+//! - `input`: the inputs of tasks. `files` and the `blocks` of stdin are cut between lines or CSV records, after
 //!   they are decompressed. `directories` decides which files a worker opens. `source` writes the input of a task to
 //!   its program.
 //! - `results`: the results of a job in the order of its tasks. `keys` stores them as keys.
@@ -42,7 +42,6 @@ mod manage;
 mod map;
 pub mod program;
 mod queue;
-mod records;
 mod replies;
 mod results;
 mod retry;

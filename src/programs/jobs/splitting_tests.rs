@@ -63,10 +63,12 @@ fn table(random: &mut Rng, has_quotes: bool) -> Vec<String> {
 /// The text with any line end, encoding and compression.
 fn save(random: &mut Rng, text: &str) -> Vec<u8> {
     let text = text.replace('\n', ["\n", "\n", "\r\n", "\r\n", "\r"][random.usize(..5)]);
-    let text = format!("{}{text}", ["", "\u{feff}"][random.usize(..2)]);
+    let marked = format!("\u{feff}{text}");
+    let has_mark = random.usize(..2) == 1;
     let bytes: Vec<u8> = match random.u8(..8) {
-        0 => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        1 => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        0 => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        1 => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        _ if has_mark => marked.into_bytes(),
         _ => text.into_bytes(),
     };
     if random.u8(..8) > 0 {

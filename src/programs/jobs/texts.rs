@@ -80,8 +80,9 @@ workers must see under the same paths; - for stdin; keys:PREFIX for lines `key T
 a line of each entry. Files are cut at line ends into tasks of about --split bytes; .csv files and inputs with
 --header are cut between records.
 
-Programs get UTF-8 without a byte order mark, in lines that end in LF. gzip, bzip2, xz and zstd are
-decompressed. Files that are compressed or in UTF-16 are not cut. Archives and other binary files need --raw.
+Programs get lines that end in LF, without a byte order mark. UTF-16 with such a mark becomes UTF-8; other
+bytes are unchanged. gzip, bzip2, xz and zstd are decompressed. Files that are compressed or in UTF-16 are
+not cut. Archives and other binary files need --raw.
 
 --reduce NAME: another offered program gets all results, in order, as one input, and its result is printed.
 

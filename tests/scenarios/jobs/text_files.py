@@ -24,7 +24,7 @@ FORMS = {
     "crlf": lambda text: text.replace("\n", "\r\n").encode(),
     "cr": lambda text: text.replace("\n", "\r").encode(),
     "powershell": lambda text: (MARK + text).replace("\n", "\r\n").encode("utf-16-le"),
-    "big-endian": lambda text: text.encode("utf-16-be"),
+    "big-endian": lambda text: (MARK + text).encode("utf-16-be"),
 }
 SECRET = "a-cluster-secret-of-32-characters"
 
@@ -95,11 +95,12 @@ def nodes_and_the_balancer_agree_on_secrets_in_different_forms(_server):
 
 
 @scenario(only_marline=True, quick=True)
-def a_file_in_a_legacy_code_page_is_rejected_with_its_line(server):
-    path = save(server.home / "marline.conf", "port 1\ndata café\n".encode("cp1252"))
-    done = subprocess.run([server.binary, "--config", path, "--check-config"], capture_output=True, text=True)
-    equal(done.returncode, 78)
-    contains(done.stderr, "marline.conf: line 2 is neither UTF-8 nor UTF-16")
+def a_file_in_another_encoding_is_rejected_with_its_line(server):
+    for encoding, line in (("cp1252", 2), ("utf-16-le", 1)):
+        path = save(server.home / "marline.conf", "port 1\ndata café\n".encode(encoding))
+        done = subprocess.run([server.binary, "--config", path, "--check-config"], capture_output=True, text=True)
+        equal(done.returncode, 78)
+        contains(done.stderr, f"marline.conf: line {line} is neither UTF-8 nor UTF-16 with a byte order mark")
 
 
 @scenario(only_marline=True, quick=True)
@@ -174,6 +175,7 @@ def map_refuses_archives_and_binary_data_without_raw(server):
         "zip": archive.getvalue(),
         "packed-zip": bz2.compress(archive.getvalue()),
         "packed-twice": gzip.compress(lzma.compress(b"line\n")),
+        "unmarked": "line\n".encode("utf-16-le"),
         "image": b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR",
     }
     with directory(inputs) as path, Worker([server], "count", "wc", "-c", options=["--private-files"]):
@@ -289,6 +291,20 @@ def map_repeats_a_csv_header_for_each_task(server):
             contains(finish(start([server], "cat", "--header", "--split", 1, "--input", titled))[1], "--header-rows")
         for options in (("--header", "--input", "keys:a"), ("--header", "--raw", "--input", "-")):
             contains(finish(start([server], "rows", *options), code=2)[1], "--header")
+
+
+@scenario(only_marline=True, quick=True)
+def jobs_and_feeds_pass_other_encodings_on_unchanged(server):
+    header, rows = b"id;caf\xe9\n", [b'1;"\xa312\n25 \xb5g"\n', b"2;\xc3\n"]
+    data = header + b"".join(rows)
+    with directory({"a.csv": data}) as path, Worker([server], "cat", "cat"):
+        for source in (path / "a.csv", "-"):
+            options = ("--header", "--split", 1, "--input", source, "--output", server.home / "out")
+            run(server.binary, "map", "-p", server.port, "cat", *options, input=data)
+            equal((server.home / "out").read_bytes(), b"".join(header + row for row in rows))
+    for key, fed in {"legacy": data, "zeros": b"a\0b\0\n"}.items():
+        run(server.binary, "feed", "-p", server.port, key, input=fed)
+        equal(lines(server, key), fed.splitlines())
 
 
 @scenario(only_marline=True, quick=True)
