@@ -28,8 +28,8 @@ pub struct Chooser<'a> {
     /// The notation and the order that other columns reveal.
     notation: Option<Notation>,
     order: Option<Order>,
-    /// Whether a column has numbers such as `1,5`, and none has numbers such as `1.5`.
-    has_decimal_commas: bool,
+    /// Whether `1.299` may have thousands, as when a column has numbers such as `1,5`, and none such as `1.5`.
+    doubts_points: bool,
     /// Whether columns are named as latitudes and longitudes are.
     has_coordinates: bool,
 }
@@ -104,7 +104,7 @@ impl<'a> Chooser<'a> {
         let notation = evidence(notations);
         Chooser {
             options,
-            has_decimal_commas: notation == Some(Notation::Comma),
+            doubts_points: notation == Some(Notation::Comma),
             // Elsewhere `1,2` may be a list.
             notation: notation
                 .filter(|it| *it != Notation::Comma || files.delimiters.contains(&b';')),
@@ -112,6 +112,13 @@ impl<'a> Chooser<'a> {
             order: evidence(orders),
             has_coordinates: has(naming::has_latitudes) && has(naming::has_longitudes),
         }
+    }
+
+    /// Requires evidence that `1.299` is a fraction, except between commas and in JSON.
+    #[must_use]
+    pub fn doubting_points(mut self) -> Chooser<'a> {
+        self.doubts_points = true;
+        self
     }
 
     /// The notation of a column that is declared as numbers.
@@ -143,7 +150,7 @@ impl<'a> Chooser<'a> {
         };
         let has_semicolons = self.files.delimiters.contains(&b';');
         let are_mixed = has_semicolons && self.files.delimiters.iter().any(|it| *it != b';');
-        let may_have_thousands = has_semicolons || self.has_decimal_commas && !self.has_lists();
+        let may_have_thousands = has_semicolons || self.doubts_points && !self.has_lists();
         let may_be_degrees = profile.fractions & 1 == 0
             && (naming::has_latitudes(name)
                 || self.has_coordinates && naming::has_longitudes(name));

@@ -3,7 +3,7 @@
 //! A line is skipped only if there is evidence that it is not data. Otherwise it is reported as a malformed row.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -318,8 +318,9 @@ fn choose_dialect(
 ) -> io::Result<(Dialect, Vec<Row>)> {
     // By default, R separates cells by blanks, and puts the names in quotes.
     let first_line = sample.split(|it| *it == b'\n').next().unwrap_or_default();
-    let has_blanks =
-        first_line.starts_with(b"\"") && memchr::memmem::find(first_line, b"\" \"").is_some();
+    let has_several_names = memchr::memmem::find(first_line, b"\" \"").is_some();
+    let has_numbered_row = sample[first_line.len()..].starts_with(b"\n\"1\" ");
+    let has_blanks = first_line.starts_with(b"\"") && (has_several_names || has_numbered_row);
     let others = DELIMITERS
         .into_iter()
         .filter(|it| *it != usual && sample.contains(it))
@@ -346,7 +347,7 @@ fn choose_dialect(
             table.iter().map(Row::typed).sum::<usize>() * 100 / (width * table.len()).max(1);
         // Cells of a single column may contain another delimiter. Its header then looks like a title.
         let is_column = rows.len() == table.len() + 1 && !table[0].follows_gap && typed == 0;
-        let is_table = width > 1 && (delimiter == usual || !is_column);
+        let is_table = has_row_names || width > 1 && (delimiter == usual || !is_column);
         let score = is_table.then(|| (fitting * 10 / table.len(), fitting, typed, width));
         candidates.push((score, dialect, rows));
     }
@@ -502,6 +503,9 @@ fn has_numbered_names(rows: &[Row]) -> bool {
 
 /// The index of the row after the titles.
 fn first_row(rows: &[Row]) -> usize {
+    if is_from_r(rows) && rows[1].cells[0] == "1" {
+        return 0;
+    }
     let width = usual_width(rows);
     let fits = |row: &Row| {
         row.cells.len() == width || row.cells.len().abs_diff(width) == 1 && row.filled() > 2
@@ -581,9 +585,11 @@ fn lacks_one_name(rows: &[Row]) -> bool {
         && body.iter().any(|row| row.cell(names).is_some())
 }
 
-/// Whether the rows are as R's `write.table` saves them: all names in quotes, and none above the row names.
+/// Whether the rows are as R's `write.table` saves them: all names in quotes, and none above the distinct row names.
 fn is_from_r(rows: &[Row]) -> bool {
+    let mut row_names = BTreeSet::new();
     lacks_one_name(rows)
+        && rows[1..].iter().all(|row| row_names.insert(&row.cells[0]))
         && rows[0].quoted == rows[0].cells.len()
         && rows
             .iter()
@@ -648,11 +654,12 @@ fn is_header(rows: &[Row]) -> Result<bool, &'static str> {
             _ => Ok(true),
         };
     }
+    let are_series_usual = body.iter().filter(|row| row.series_len() > 0).count() * 2 > body.len();
     match (values, words) {
         _ if body.is_empty() && first.typed() == first.filled() => Ok(false),
         (0, 0) => check_names(rows, &typed).map(|()| true),
         (0, _) => Ok(true),
-        (_, 0) if first.series_len() >= SERIES_MIN && body[0].series_len() == 0 => {
+        (_, 0) if first.series_len() >= SERIES_MIN && !are_series_usual => {
             Err("its numbers are a series")
         }
         (_, 0) => Ok(false),
@@ -707,7 +714,11 @@ fn check_names(rows: &[Row], typed: &[usize]) -> Result<(), &'static str> {
     };
     // Several numbers or dates above texts are names, as in a timetable.
     let has_number = first.typed() == 1 || first.typed() > 1 && body.is_empty();
-    if columns().any(is_name) {
+    let is_address = |column: usize| {
+        let has_sign = |cell: &str| cell.contains('@') || cell.contains("://");
+        first.cell(column).is_some_and(has_sign) && is_value(column)
+    };
+    if columns().any(is_name) && !columns().any(is_address) {
         Ok(())
     } else if has_number || columns().any(is_value) {
         Err("it has values instead of plain names")

@@ -168,6 +168,8 @@ def a_date_without_a_century_stays_as_it_is_written(server):
     text = "id,born,seen\n1,25/03/65,31/12/1950\n2,NA,NA\n3,14/01/71,14/01/2026\n"
     contains(load(server, text, *BY_ID).out, "born: text, because its years have no century")
     equal(documents(server, "m:")["1"], {"id": 1, "born": "25/03/65", "seen": "1950-12-31"})
+    load(server, "id,born,day\n1,25/03/65,20240131\n", *BY_ID, "--replace", "--date-format", "%Y%m%d")
+    equal(documents(server, "m:")["1"], {"id": 1, "born": "25/03/65", "day": "2024-01-31"})
     out = load(server, text, *BY_ID, "--replace", "--date-format", "%d/%m/%y").out
     equal(re.findall(r"(\w+): dates.*1970 to 2069", out), ["born"], out)
     equal([documents(server, "m:")[key]["born"] for key in "13"], ["2065-03-25", "1971-01-14"])
@@ -179,7 +181,8 @@ def three_digits_after_a_point_are_a_fraction_only_with_evidence(server):
         ("id\tx\n1\t1.299\n2\t950\n", (), "1.299"),
         ("id|x\n1|1.299\n", (), "1.299"),
         ("id\tx\n1\t1.299\n", ("--decimal-separator", ","), 1299),
-        ("id\tx\ty\n1\t1.299\t2,5\n", (), 1299),
+        ("id\tx\ty\n1\t1.299\t1,2\n", (), "1.299"),
+        ("id;x;y\n1;1.299;2,5\n", (), 1299),
         ("id\tx\ty\n1\t1.299\t2.5\n", (), 1.299),
         ("id,x\n1,1.299\n", (), 1.299),
     ]:
@@ -194,6 +197,13 @@ def an_ambiguous_layout_stores_nothing_until_an_option_decides(server):
         ("ann@example.com\nbob@example.org\n", "--header no", {"column0": "ann@example.com"}),
         ("Ada,Oslo\nBob,Oslo\n", "--header no", {"column0": "Ada", "column1": "Oslo"}),
         ("Ada,2000\nBob,150\n", "--header no", {"column0": "Ada", "column1": 2000}),
+        (
+            "ada,ada@example.com\nb.ob,bob@example.com\n",
+            "--header no",
+            {"column0": "ada", "column1": "ada@example.com"},
+        ),
+        ("p,1,2,3\na,4,5,6\nb,9,1,7\nc,2,2,8\n", "--header yes", {"p": "a", "1": 4, "2": 5, "3": 6}),
+        ('"a"\t"b"\n"x"\t1\t2\n"x"\t3\t4\n', "--row-names no", {"a": "x", "b": 1, "column2": 2}),
         ("Ada\n", "--header no", {"column0": "Ada"}),
         (
             f"product,{','.join(months)}\nchair{',7' * 12}\n",
@@ -231,6 +241,8 @@ def tables_of_r_are_loaded_with_their_row_names(server):
         load(server, text, "--prefix", "m:", "--key", "column0", "--replace")
         equal(documents(server, "m:")["Valiant"], {"column0": "Valiant", "mpg": 18.1, "kind": "c"})
         equal(server.call("DBSIZE"), 2)
+    load(server, '"x"\n"1" 5\n"2" 7\n', "--prefix", "one:")
+    equal(documents(server, "one:")["2"], {"column0": 2, "x": 7})
 
 
 @scenario(only_marline=True, quick=True)

@@ -167,15 +167,15 @@ pub(super) fn decide(
         .iter_mut()
         .map(|it| std::mem::take(&mut it.profile));
     let profiles: Vec<(String, Profile)> = source.columns.iter().cloned().zip(profiles).collect();
-    // Only commas between the cells suggest that `1.299` is a fraction. Other delimiters count as semicolons.
-    let has_commas = source.delimiter() == Some(b',');
     let circumstances = Circumstances {
         name: source.name.clone(),
         format: Format::Csv,
-        delimiters: vec![if has_commas { b',' } else { b';' }],
+        delimiters: source.delimiter().into_iter().collect(),
         sampled: 0,
     };
-    let chooser = Chooser::new(&source.options, circumstances, &profiles);
+    let chooser = Chooser::new(&source.options, circumstances, &profiles).doubting_points();
+    let has_short_year = |format: &String| format.contains("%y") || format.contains("%D");
+    let accepts_short_years = source.options.date_formats.iter().any(has_short_year);
     let mut columns = Vec::new();
     for (position, ((name, profile), evidence)) in profiles.iter().zip(evidence).enumerate() {
         // Spreadsheets add columns without a name and without values.
@@ -186,7 +186,7 @@ pub(super) fn decide(
         let detected = chooser.detect(name, profile);
         let is_label =
             ids.contains(&position) && evidence.has_fractions || naming::has_versions(name);
-        let is_century_unknown = evidence.has_short_years && source.options.date_formats.is_empty();
+        let is_century_unknown = evidence.has_short_years && !accepts_short_years;
         let century = match evidence.has_short_years {
             true => "; years of two digits are taken as 1970 to 2069",
             false => "",
