@@ -506,6 +506,7 @@ fn import_fails_if_the_node_does_not_reply() {
     let failing = |reply: Option<Vec<u8>>| {
         server(move |args| match args[0].as_str() {
             "INFO" | "CLUSTER" | "DBSIZE" | "SENTINEL" | "REPL" => redis(args),
+            "SELECT" if args[1] != "3" => Some(b"+OK\r\n".to_vec()),
             "SCAN" | "FUNCTION" => Some(b"-NOPERM no permission\r\n".to_vec()),
             _ => reply.clone(),
         })

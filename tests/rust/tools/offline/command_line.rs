@@ -142,7 +142,12 @@ fn node() -> (String, mpsc::Receiver<u64>) {
         let mut lines = BufReader::new(stream.try_clone().unwrap()).lines();
         while let Some(Ok(line)) = lines.next() {
             if line.starts_with('*') {
-                stream.write_all(b"+OK\r\n").unwrap();
+                let reply = match lines.nth(1).unwrap().unwrap().as_str() {
+                    "SCAN" => "*2\r\n$1\r\n0\r\n*0\r\n",
+                    "FUNCTION" => "-NOPERM no permission\r\n",
+                    _ => "+OK\r\n",
+                };
+                stream.write_all(reply.as_bytes()).unwrap();
             } else if line == "PXAT" {
                 let expiry = lines.nth(1).unwrap().unwrap();
                 sender.send(expiry.parse().unwrap()).unwrap();
