@@ -367,6 +367,17 @@ impl Index {
         parts.flat_map(|part| part.omitted().map(|doc| part.segment.key(doc)))
     }
 
+    /// Whether it has such a key, or may get one: for a long document in the backlog, only its build can tell.
+    pub fn may_omit(&self) -> bool {
+        if self.omitted().next().is_some() {
+            return true;
+        }
+        let backlog = self.build.iter().map(|it| &it.frozen).chain([&self.tail]);
+        backlog
+            .flat_map(|changes| changes.iter())
+            .any(|(key, change)| is_long(Load::of(&self.definition, key, change).build_bytes))
+    }
+
     /// The keys that need another build, and for it a new [`Reader`]: the unreadable ones, and the cold ones that are
     /// left out and have room now. None are due while a build runs.
     pub fn cold_retries(&self, room: &Room) -> impl Iterator<Item = &[u8]> {

@@ -7,7 +7,7 @@ import resource
 
 from support import caps, moves
 from support.cluster import Cluster
-from support.deployment import Error, expect, script, transaction
+from support.deployment import Error, expect, pipeline, script, transaction
 from support.harness import check, contains, equal, scenario
 from support.server import Server, eventually
 
@@ -198,6 +198,16 @@ def check_drop_with_oversized(node, short_documents):
         expect(client, ("DBSIZE", short_documents + 2))
         equal(node.call("FT.DROPINDEX", "texts", "DD", timeout=120), "OK")
         expect(client, ("KEYS *", [b"d:invalid"]), ("FT._LIST", []), ("DEL d:invalid", 1))
+    # The index does not know yet that it omits the document: during its first scan, and during its first build.
+    create, drop = f"FT.CREATE texts PREFIX 1 d: SCHEMA {schema}", "FT.DROPINDEX texts DD"
+    for is_pipelined in (True, False):
+        equal(node.call("HSET", "d:long", "t", "x" * (8 << 20), timeout=120), 1)
+        with node.connect(120) as client:
+            if is_pipelined:
+                equal(pipeline(client, create, drop), ["OK", "OK"])
+            else:
+                expect(client, (create, "OK"), (drop, "OK"))
+            expect(client, ("KEYS *", []), ("FT._LIST", []))
 
 
 @scenario(only_marline=True, seconds=300)

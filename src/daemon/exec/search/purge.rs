@@ -220,10 +220,12 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
         .shard_mut(shard)
         .store_mut()
         .is_starved(ctx.db, name, may_scan);
-    let (store, now) = (ctx.node.engine.keyspace.shard(shard).store(), ctx.net.now());
-    let Ok(definition) = store.catalog(ctx.db).find(name) else {
+    let now = ctx.net.now();
+    let store = ctx.node.engine.keyspace.shard_mut(shard).store_mut();
+    let Ok(definition) = store.catalog(ctx.db).find(name).cloned() else {
         return 0;
     };
+    let definition = &definition;
     let (purges, place) = (
         &mut ctx.node.waiting.indexes.purges,
         (shard, ctx.db, name.into()),
@@ -233,8 +235,8 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
         .filter(|it| Arc::ptr_eq(&it.definition, definition));
     let (count, is_scanned) = store.documents_max(ctx.db, definition);
     // The query of the last unit would fail for an omitted document, so the purge has to delete it.
-    let query_would_fail = is_starved || store.has_omitted(ctx.db, definition);
-    if count <= LEFT_MAX && !query_would_fail && known.as_ref().is_none_or(|it| it.cursor == 0) {
+    let query_may_fail = is_starved || store.may_omit(ctx.db, definition);
+    if count <= LEFT_MAX && !query_may_fail && known.as_ref().is_none_or(|it| it.cursor == 0) {
         return 0;
     }
     let mut purge = known.unwrap_or_else(|| Purge {
@@ -258,7 +260,7 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
     // Without the index, the last unit would scan all keys at once.
     let awaits_scan = !is_scanned && may_scan;
     // It would also fail for documents whose deletion the index has not seen yet.
-    let awaits_commit = query_would_fail && store.has_unseen_writes(ctx.db, definition);
+    let awaits_commit = query_may_fail && store.has_unseen_writes(ctx.db, definition);
     if has_passes || awaits_scan || awaits_commit {
         token
     } else {

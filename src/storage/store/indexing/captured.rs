@@ -6,6 +6,7 @@ use marline_documents::json::value::Value;
 use marline_indexes::search::definition::Definition;
 use marline_indexes::search::document::{Cold, Document};
 use marline_indexes::search::error::{Error, Result};
+use marline_indexes::search::limits::LONG_BYTES;
 
 use crate::command::modules::json;
 use crate::command::op::{Encoding, ValueType};
@@ -60,6 +61,11 @@ impl Captured {
             }),
         };
         Some(Captured { document, is_json })
+    }
+
+    /// Whether it has enough bytes to be a long document of some index.
+    pub(super) fn is_long(&self) -> bool {
+        self.document.bytes() > LONG_BYTES
     }
 
     /// The document for an index, if that has its type.
