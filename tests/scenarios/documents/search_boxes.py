@@ -136,7 +136,10 @@ def synonyms_and_words_that_the_replicas_cannot_hold_are_refused():
             changed = ["FT.SYNUPDATE i h w1 other", "FT.SEARCH i other NOCONTENT"]
             equal(transaction(client, *changed), ["OK", [1, b"k"]])
             expect(client, *((("SET", f"value:{it}", bytes(500_000)), "OK") for it in range(130)))
-            expect(client, (("FT.DICTADD", "d", *words), OOM), (("FT.DICTADD", "d", *words[:50_000]), 50_000))
+            # Two of the nodes have to forward it.
+            for node in cluster.nodes:
+                equal(node.call("FT.DICTADD", "d", *words, timeout=60), OOM)
+            expect(client, (("FT.DICTADD", "d", *words[:50_000]), 50_000))
         cluster.wait_until_equal()
 
 

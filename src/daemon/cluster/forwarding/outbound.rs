@@ -81,10 +81,7 @@ fn wrapped(message: Box<[u8]>, way: Way<'_>) -> Box<[u8]> {
     let Way::Across(crossing) = way else {
         return message;
     };
-    messages::with_crossing(
-        crossing,
-        messages::arguments(&message).unwrap_or_default().args(),
-    )
+    messages::with_crossing(crossing, message)
 }
 
 /// As [`send`], in another way.

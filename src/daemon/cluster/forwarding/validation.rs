@@ -188,8 +188,7 @@ fn start(cx: &mut Cx<'_, Node>, reads: &mut Reads) {
             it.failures >= ATTEMPTS_MAX || it.is_crossing && it.reading.is_transaction()
         };
         while let Some(read) = reads.waiting.pop_front_if(borrows) {
-            let whole = messages::arguments(&whole(&read.reading)).unwrap_or_default();
-            let message = messages::with_crossing(&Crossing::default(), whole.args());
+            let message = messages::with_crossing(&Crossing::default(), whole(&read.reading));
             send_alone(cx, &read, MAIN, message);
         }
         return;

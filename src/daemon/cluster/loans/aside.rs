@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::node::clients::ticket::Requester;
 use crate::node::loans::{Aside, Progress};
 use crate::node::peers::forwarded::{Lane, ParkedCommand, Turn};
-use crate::node::peers::frames::{NO_TOUCH, Request};
+use crate::node::peers::frames::{self, NO_TOUCH, Request};
 use crate::node::peers::gathering::Gathering;
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
@@ -24,7 +24,6 @@ use crate::node::peers::routes::Kind;
 use crate::node::sharing::{AsideKey, Open};
 use crate::node::waits::Reason;
 use crate::reactor::net::Net;
-use crate::wire::request::OwnedArgs;
 
 /// Runs or rejects a request. Returns what it has to wait for.
 pub(in crate::cluster) type Run<'r> = &'r dyn Fn(
@@ -144,17 +143,9 @@ fn refer(node: &mut Node, net: &Net<'_, Node>, request: &Request<'_>, progress: 
     else {
         return;
     };
-    let other = progress
-        .referred
-        .take()
-        .and_then(|it| messages::arguments(&it));
-    let (head, message) = (
-        request.head,
-        messages::with_crossing(
-            &crossing,
-            other.as_ref().map_or(request.args, OwnedArgs::args),
-        ),
-    );
+    let head = request.head;
+    let unit = (progress.referred.take()).unwrap_or_else(|| frames::encode_args(request.args));
+    let message = messages::with_crossing(&crossing, unit);
     let referred = ForwardedRequest {
         guard: sharing::guard(request),
         client: token,

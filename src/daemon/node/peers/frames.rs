@@ -192,19 +192,42 @@ pub fn put_head(out: &mut Vec<u8>, head: Head, pipeline: &[u8]) {
 
 /// Encodes arguments as in a request.
 pub fn encode_args(args: Args<'_>) -> Box<[u8]> {
-    let len: usize = args.iter().map(|argument| 4 + argument.len()).sum();
-    let mut out = Vec::with_capacity(4 + len);
-    put_args(&mut out, args);
+    encode_joined(&[], args)
+}
+
+/// Encodes the arguments `first`, followed by `rest`. It allocates only the result: a request can be very long.
+pub fn encode_joined(first: &[&[u8]], rest: Args<'_>) -> Box<[u8]> {
+    let first_len: usize = first.iter().map(|argument| 4 + argument.len()).sum();
+    let rest_len: usize = rest.iter().map(|argument| 4 + argument.len()).sum();
+    let mut out = Vec::with_capacity(4 + first_len + rest_len);
+    out.extend_from_slice(&((first.len() + rest.len()) as u32).to_le_bytes());
+    first.iter().for_each(|it| put_argument(&mut out, it));
+    rest.iter().for_each(|it| put_argument(&mut out, it));
+    out.into()
+}
+
+/// Puts further arguments before [encoded](encode_args) ones, within the same allocation if that can grow.
+pub fn prefixed(first: &[&[u8]], encoded: Box<[u8]>) -> Box<[u8]> {
+    let count = encoded.first_chunk().expect("the count comes first");
+    let count = u32::from_le_bytes(*count) + first.len() as u32;
+    let mut beginning = count.to_le_bytes().to_vec();
+    first.iter().for_each(|it| put_argument(&mut beginning, it));
+    let mut out = Vec::from(encoded);
+    out.reserve_exact(beginning.len() - 4);
+    out.splice(..4, beginning);
     out.into()
 }
 
 /// Appends arguments as in a request.
 pub fn put_args(out: &mut Vec<u8>, args: Args<'_>) {
     out.extend_from_slice(&(args.len() as u32).to_le_bytes());
-    for argument in args.iter() {
-        out.extend_from_slice(&(argument.len() as u32).to_le_bytes());
-        out.extend_from_slice(argument);
-    }
+    args.iter().for_each(|it| put_argument(out, it));
+}
+
+#[inline]
+fn put_argument(out: &mut Vec<u8>, argument: &[u8]) {
+    out.extend_from_slice(&(argument.len() as u32).to_le_bytes());
+    out.extend_from_slice(argument);
 }
 
 /// Appends a response.

@@ -161,12 +161,6 @@ pub enum Message<'a> {
     Pause(&'a [u8]),
 }
 
-fn joined(head: &[&[u8]], rest: Args<'_>) -> OwnedArgs {
-    let mut args = frames::command(head);
-    rest.iter().for_each(|argument| args.push(argument));
-    args
-}
-
 fn fixed(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_le_bytes)
 }
@@ -175,8 +169,10 @@ impl<'a> Message<'a> {
     /// Its arguments, [encoded](frames::encode_args) for members that all speak this version.
     pub fn encode(&self, version: u32) -> Box<[u8]> {
         let args = match *self {
-            Message::Return(args) if version >= ORDER_VERSION => joined(&[b"RETURN"], args),
-            Message::Part(args) => joined(&[b"PART"], args),
+            Message::Return(args) if version >= ORDER_VERSION => {
+                return frames::encode_joined(&[b"RETURN"], args);
+            }
+            Message::Part(args) => return frames::encode_joined(&[b"PART"], args),
             Message::Ask(id, guard, numbers) => {
                 frames::command(&[b"ASK", &(id, guard).encode(), numbers])
             }
@@ -194,11 +190,13 @@ impl<'a> Message<'a> {
             Message::Grow(shards, weight) => {
                 frames::command(&[b"GROW", &(shards, weight).encode()])
             }
-            Message::Search(ref permit, args) => joined(&[b"PERMIT", &permit.encode()], args),
+            Message::Search(ref permit, args) => {
+                return frames::encode_joined(&[b"PERMIT", &permit.encode()], args);
+            }
             Message::Purge(token, index) => {
                 frames::command(&[b"PURGE", &token.to_le_bytes(), index])
             }
-            Message::Revoke(args) => joined(&[b"REVOKE"], args),
+            Message::Revoke(args) => return frames::encode_joined(&[b"REVOKE"], args),
             Message::Command(args) | Message::Return(args) => return frames::encode_args(args),
             Message::Script(Ok(ref call)) => call.encode(version),
             Message::Script(Err(ref text)) => frames::command(&[b"EVAL", b"e", text.as_bytes()]),
@@ -222,9 +220,11 @@ impl<'a> Message<'a> {
                 let bytes =
                     |id: Option<u64>| id.map_or_else(Vec::new, |id| id.to_le_bytes().into());
                 let numbers = [&watched.to_le_bytes()[..], &bytes(token)].concat();
-                joined(&[b"EXEC", &bytes(client), &numbers], parts)
+                return frames::encode_joined(&[b"EXEC", &bytes(client), &numbers], parts);
             }
-            Message::Watch(client, keys) => joined(&[b"WATCH", &client.to_le_bytes()], keys),
+            Message::Watch(client, keys) => {
+                return frames::encode_joined(&[b"WATCH", &client.to_le_bytes()], keys);
+            }
             Message::Unwatch(client) => frames::command(&[b"UNWATCH", &client.to_le_bytes()]),
             Message::Unblock(client) => frames::command(&[b"UNWATCH", &client.to_le_bytes(), b"B"]),
             Message::Fence(session, numbers) => {
@@ -407,8 +407,8 @@ impl ScriptCall<'_> {
 }
 
 /// The [encoded](Message::encode) message of a unit for which `main` borrows keys.
-pub fn with_crossing(crossing: &Crossing, message: Args<'_>) -> Box<[u8]> {
-    frames::encode_args(joined(&[b"BORROW", &crossing.encode()], message).args())
+pub fn with_crossing(crossing: &Crossing, message: Box<[u8]>) -> Box<[u8]> {
+    frames::prefixed(&[b"BORROW", &crossing.encode()], message)
 }
 
 /// The inverse of [`with_crossing`]; `None` if the arguments are those of another message.
