@@ -39,8 +39,9 @@ const MARKER_PREFIXES: [&str; 2] = ["_started_", "_committed_"];
 pub(super) enum Decoding {
     /// Decompressed UTF-8 with lines that end in LF.
     Text,
-    /// The same, in whole CSV records after this number of records from the beginning of the input.
-    WithHeader(u64),
+    /// The same, in whole CSV records after this number of records from the beginning of the input. `None`: after the
+    /// first one, which must not look like a title.
+    WithHeader(Option<u64>),
     /// The bytes as they are; only `.gz` files are decompressed.
     Raw,
 }
@@ -265,14 +266,15 @@ pub(super) fn cut(path: &Path, split: u64, decoding: Decoding) -> io::Result<Vec
     Ok(begins.zip(&ends).map(range).collect())
 }
 
-/// Reads the header of CSV, which has `rows` records.
-pub(super) fn open_records<R: BufRead>(input: R, rows: u64) -> io::Result<RawRows<R>> {
-    let records = RawRows::open(input, rows)?;
-    if records.lacks_names {
-        log::warn!(
-            "the header has at most one name, but records have several fields; if it is a title, count all rows up \
-             to the names in --header-rows"
-        );
+/// Reads the header of CSV; `rows` is as in [`Decoding::WithHeader`].
+pub(super) fn open_records<R: BufRead>(input: R, rows: Option<u64>) -> io::Result<RawRows<R>> {
+    let records = RawRows::open(input, rows.unwrap_or(1))?;
+    // Below a title, only the first task would get the names, and the others would take a record for them.
+    if rows.is_none() && records.lacks_names {
+        return Err(io::Error::other(
+            "the first row may be a title, since it has at most one name and later rows have several fields: use \
+             --header-rows with the number of rows up to the names, or 1 if it is the header",
+        ));
     }
     Ok(records)
 }
@@ -288,11 +290,11 @@ fn cut_records(
     file.seek(SeekFrom::Start(start))?;
     let rows = match decoding {
         Decoding::WithHeader(rows) => rows,
-        Decoding::Text | Decoding::Raw => 0,
+        Decoding::Text | Decoding::Raw => Some(0),
     };
     let mut records = open_records(BufReader::with_capacity(BUFFER_BYTES, file), rows)?;
     let header_end = match rows {
-        0 => 0,
+        Some(0) => 0,
         _ => start + records.header.len() as u64,
     };
     let (mut position, mut part_bytes) = (start.max(header_end), 0);

@@ -206,18 +206,18 @@ fn decoding(matches: &Matches, sources: &[String]) -> Result<Decoding, Failure> 
     let is_in_cluster =
         |source: &String| source.starts_with("keys:") || source.starts_with("stream:");
     let rows = arguments::number(matches, "header-rows")?;
-    let rows = rows.or(matches.opt_present("header").then_some(1));
-    match (rows, matches.opt_present("raw")) {
-        (None, false) => Ok(Decoding::Text),
+    let has_header = rows.is_some() || matches.opt_present("header");
+    match (has_header, matches.opt_present("raw")) {
+        (false, false) => Ok(Decoding::Text),
         _ if sources.iter().any(is_in_cluster) => Err(Failure::usage(
             "--header and --raw are for files and stdin, not for keys: and stream:",
         )),
-        (None, true) => Ok(Decoding::Raw),
-        (Some(_), true) => Err(Failure::usage("--header cannot be combined with --raw")),
-        (Some(0), false) => Err(Failure::usage(
+        (false, true) => Ok(Decoding::Raw),
+        (true, true) => Err(Failure::usage("--header cannot be combined with --raw")),
+        (true, false) if rows == Some(0) => Err(Failure::usage(
             "--header-rows: a header has at least one row",
         )),
-        (Some(rows), false) => Ok(Decoding::WithHeader(rows)),
+        (true, false) => Ok(Decoding::WithHeader(rows)),
     }
 }
 

@@ -128,8 +128,8 @@ fn each_record_is_in_exactly_one_task() {
         check(&parts, "", &records, &case);
         cut_files += u64::from(parts.len() > 1);
         for parts in [
-            parts_of_file(&file.0, split, Decoding::WithHeader(1)),
-            parts_of_stream(&bytes, split, Decoding::WithHeader(1)),
+            parts_of_file(&file.0, split, Decoding::WithHeader(Some(1))),
+            parts_of_stream(&bytes, split, Decoding::WithHeader(Some(1))),
         ] {
             check(&parts, &records[0], &records[1..], &case);
             assert!(!parts.is_empty(), "{case}");
@@ -185,6 +185,6 @@ fn only_files_that_need_decoding_have_tasks_that_older_workers_reject() {
         ranges.iter().all(|range| range.header_end.is_none())
     };
     assert!(is_raw(b"a\nb\nc\n", Decoding::Text));
-    assert!(!is_raw(b"a\nb\nc\n", Decoding::WithHeader(1)));
+    assert!(!is_raw(b"a\nb\nc\n", Decoding::WithHeader(Some(1))));
     assert!(!is_raw(b"a\r\nb\r\n", Decoding::Text));
 }

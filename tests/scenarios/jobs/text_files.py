@@ -288,7 +288,15 @@ def map_repeats_a_csv_header_for_each_task(server):
             equal(output, 'Report, 2026\n\na;b\n1;"x\ny"\nReport, 2026\n\na;b\n2;z\n')
             check("WARN" not in messages, messages)
             titled = save(path / "titled.csv", b"Report,\na,b\n1,2\n")
-            contains(finish(start([server], "cat", "--header", "--split", 1, "--input", titled))[1], "--header-rows")
+            for source in (titled, "-"):
+                with open(titled) as stdin:
+                    process = start([server], "cat", "--header", "--split", 1, "--input", source, stdin=stdin)
+                    output, messages = finish(process, code=1)
+                equal(output, "")
+                contains(messages, "may be a title")
+                contains(messages, "--header-rows")
+            output, _ = finish(start([server], "cat", "--header-rows", 1, "--split", 1, "--input", titled))
+            equal(output, "Report,\na,b\nReport,\n1,2\n")
         for options in (("--header", "--input", "keys:a"), ("--header", "--raw", "--input", "-")):
             contains(finish(start([server], "rows", *options), code=2)[1], "--header")
 
