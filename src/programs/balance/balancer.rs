@@ -274,6 +274,8 @@ pub enum Message {
     Confirm(ConnId),
     /// To that of an HTTP client: its request was answered.
     Answered,
+    /// To that of a client with an incomplete request: the limits have changed.
+    Limits,
 }
 
 impl App for Balancer {

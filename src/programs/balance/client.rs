@@ -40,6 +40,53 @@ struct ClientProtocol {
 }
 
 impl ClientProtocol {
+    /// Parses the kept input and further `data`, and forwards the requests that are complete.
+    fn add_input(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
+        let id = cx.net.id();
+        let Some(client) = cx.app.clients.get_mut(&id) else {
+            return;
+        };
+        let mut kept = std::mem::take(&mut self.input);
+        let continues_request = !kept.is_empty();
+        if !data.is_empty() {
+            (client.conversation).on_input(self.received_at, continues_request, data.len());
+        }
+        if continues_request {
+            kept.extend_from_slice(data);
+        }
+        let input = if kept.is_empty() { data } else { &kept };
+        let router = Router {
+            routes: cx.app.nodes.routes.as_ref(),
+            version: cx.app.nodes.routes_version,
+            rules: &cx.app.sharing.rules,
+        };
+        let (count, used) = self.parse(client, &cx.app.limits, router, input);
+        client.placement.requests += count;
+        let (limits, conversation) = (&cx.app.limits, &client.conversation);
+        if conversation.bytes() > limits.kept_bytes()
+            || conversation.blocked_bytes() > limits.request_bytes
+        {
+            log::warn!(
+                "closing client {}: too many requests without a reply",
+                cx.net.peer()
+            );
+            return cx.net.abort_connection();
+        }
+        cx.app.metrics.counters.requests.inc_by(count);
+        match (kept.is_empty(), used == kept.len()) {
+            (true, _) => kept.extend_from_slice(&data[used..]),
+            (false, true) => kept = Vec::new(),
+            (false, false) => drop(kept.drain(..used)),
+        }
+        client.input_bytes = kept.len();
+        self.input = kept;
+        match client.conversation.last_reply() {
+            Some(_) => relay::settle(cx, id),
+            None => forward(cx, id),
+        }
+        eviction::evict(cx);
+    }
+
     /// Adds the requests at the beginning of `input` to the conversation. Returns how many there are, and their length.
     fn parse(
         &mut self,
@@ -190,53 +237,16 @@ impl Protocol<Balancer> for ClientProtocol {
         if let Some(http) = &mut self.http {
             return http.data_received(cx, data);
         }
-        let id = cx.net.id();
         self.received_at = cx.net.now();
-        let Some(client) = cx.app.clients.get_mut(&id) else {
-            return;
-        };
-        let mut kept = std::mem::take(&mut self.input);
-        let continues_request = !kept.is_empty();
-        (client.conversation).on_input(self.received_at, continues_request, data.len());
-        if !kept.is_empty() {
-            kept.extend_from_slice(data);
-        }
-        let input = if kept.is_empty() { data } else { &kept };
-        let router = Router {
-            routes: cx.app.nodes.routes.as_ref(),
-            version: cx.app.nodes.routes_version,
-            rules: &cx.app.sharing.rules,
-        };
-        let (count, used) = self.parse(client, &cx.app.limits, router, input);
-        client.placement.requests += count;
-        let (limits, conversation) = (&cx.app.limits, &client.conversation);
-        if conversation.bytes() > limits.kept_bytes()
-            || conversation.blocked_bytes() > limits.request_bytes
-        {
-            log::warn!(
-                "closing client {}: too many requests without a reply",
-                cx.net.peer()
-            );
-            return cx.net.abort_connection();
-        }
-        cx.app.metrics.counters.requests.inc_by(count);
-        match (kept.is_empty(), used == kept.len()) {
-            (true, _) => kept.extend_from_slice(&data[used..]),
-            (false, true) => kept = Vec::new(),
-            (false, false) => drop(kept.drain(..used)),
-        }
-        client.input_bytes = kept.len();
-        self.input = kept;
-        match client.conversation.last_reply() {
-            Some(_) => relay::settle(cx, id),
-            None => forward(cx, id),
-        }
-        eviction::evict(cx);
+        self.add_input(cx, data);
     }
 
     fn message(&mut self, cx: &mut Cx<'_, Balancer>, message: Message) {
         if let Some(http) = &mut self.http {
             http.message(cx, message);
+        } else if message == Message::Limits && !self.input.is_empty() {
+            self.parser = Parser::default();
+            self.add_input(cx, &[]);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::reactor::timer::Nanos;
 use crate::wire::opening::proxy_header;
 
-use super::balancer::{Balancer, Scanner, Upstream};
+use super::balancer::{Balancer, Message, Scanner, Upstream};
 use super::connections::{self, HANDSHAKE_GRACE, answer_in_reply, retire};
 use super::conversation::closure::Closure;
 use super::conversation::marks::Received;
@@ -186,8 +186,14 @@ impl UpstreamProtocol {
             Setting::Commands if has_login => self.next = Setting::Relogin,
             Setting::Commands | Setting::Relogin => self.next = Setting::Guard,
             Setting::Guard => {
+                let former_limits = app.limits;
                 if is_accepted {
                     app.limits.learn(reply);
+                }
+                // A client that has announced too long a request may send nothing more until it has its error.
+                if app.limits != former_limits {
+                    let waiting = app.clients.iter().filter(|(_, it)| it.input_bytes > 0);
+                    waiting.for_each(|(&id, _)| cx.net.post(id, Message::Limits));
                 }
                 (self.next, upstream.is_guarded) = (Setting::OfClient, is_accepted);
                 // It has connected before a password was required.

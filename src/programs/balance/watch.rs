@@ -260,7 +260,7 @@ impl Protocol<Balancer> for Watch {
                 cx.net.write(&cx.app.fence.probe());
                 self.questions.push_back(Question::Confirm(client));
             }
-            Message::Ask | Message::Answered => self.ask(cx),
+            Message::Ask | Message::Answered | Message::Limits => self.ask(cx),
         }
     }
 

@@ -110,7 +110,7 @@ def requests(name, group, syntax):
     for form in forms(syntax):
         protected = set() if name == "cluster|keyslot" else set(KEYS)
         protected |= {"pattern"} if name.startswith(("sort", "psub")) else set()
-        protected |= {"channel", "shardchannel"} if re.fullmatch("s?(publish|subscribe)", name) else set()
+        protected |= {"channel", "shardchannel"} if re.fullmatch(r"s?(publish|subscribe)|repl\|lost", name) else set()
         places = [at for at, word in enumerate(form) if word in protected]
         keys = [at for at in places if at > form.index("numkeys")] if "numkeys" in form else places
         if name.startswith("xread"):

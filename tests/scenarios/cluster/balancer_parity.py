@@ -228,6 +228,19 @@ def a_request_beyond_the_memory_of_the_balancer_is_refused(server):
         expect(balancer.connect(), (("SET", "k", "x" * (20 << 20)), "OK"))
 
 
+@scenario(only_marline=True, quick=True)
+def a_request_that_precedes_the_limits_of_the_node_is_refused_too(server):
+    expect(server, ("CONFIG SET proto-max-bulk-len 2mb", "OK"))
+    with Balancer([server]) as balancer:
+        # The balancer learns the limits from its first connection for a client.
+        server.process.send_signal(signal.SIGSTOP)
+        with balancer.connect() as client:
+            client.send(b"*2\r\n$4\r\nECHO\r\n$3000000\r\n")
+            time.sleep(0.1)
+            server.process.send_signal(signal.SIGCONT)
+            equal(client.read_to_end(), b"-ERR Protocol error: invalid bulk length\r\n")
+
+
 @scenario(only_marline=True)
 def the_limits_of_a_node_hold_through_the_balancer(server):
     admin = server.connect()
