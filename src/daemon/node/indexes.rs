@@ -45,6 +45,8 @@ pub struct Purge {
     pub deleted: usize,
     /// The passes that it has left.
     pub passes_left: u8,
+    /// When a request has last found it with passes left.
+    pub busy_at: Nanos,
 }
 
 /// A request that waits for the purges of an index.

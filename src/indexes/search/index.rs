@@ -367,10 +367,10 @@ impl Index {
         parts.flat_map(|part| part.omitted().map(|doc| part.segment.key(doc)))
     }
 
-    /// Whether it has such a key, or may get one: for a long document in the backlog, only its build can tell.
-    pub fn may_omit(&self) -> bool {
-        if self.omitted().next().is_some() {
-            return true;
+    /// Whether its backlog has a long document. Only the build can tell whether that is [omitted](Self::omitted).
+    pub fn has_long_backlog(&self) -> bool {
+        if !is_long(self.backlog_bytes()) {
+            return false;
         }
         let backlog = self.build.iter().map(|it| &it.frozen).chain([&self.tail]);
         backlog

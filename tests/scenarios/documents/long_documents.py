@@ -221,6 +221,18 @@ def dropping_an_index_deletes_a_document_beyond_the_limit_of_values(server):
         check_drop_with_oversized(server, short_documents)
 
 
+@scenario(only_marline=True, seconds=120)
+def dropping_an_index_ends_beside_writers_of_long_documents(server):
+    expect(server, (CREATE, "OK"))
+
+    def write(number):
+        equal(type(server.call("HSET", f"d:{number % 5}", "t", f"{number} " + "x" * 300_000)), int)
+
+    with moves.repeating(write, write, write):
+        eventually(lambda: server.call("DBSIZE") == 5, "the writers have not begun")
+        equal(server.call("FT.DROPINDEX", "texts", "DD", timeout=60), "OK")
+
+
 @scenario(only_marline=True, seconds=400)
 def dropping_an_index_deletes_a_document_beyond_the_limit_of_values_in_any_shard():
     with Cluster() as cluster:

@@ -45,6 +45,8 @@ const PASSES_MAX: u8 = 8;
 const RUN_NANOS: Nanos = 500_000_000;
 /// The time without a request after which a purge is forgotten.
 const KEPT_NANOS: Nanos = 5_000_000_000;
+/// The time after the last pass in which a request waits for the builds of long documents.
+const BUILD_NANOS: Nanos = 10_000_000_000;
 /// The first byte of the response to PURGE. The token follows, or 0 if few documents are left.
 const ANSWERED: u8 = b'P';
 
@@ -235,8 +237,10 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
         .filter(|it| Arc::ptr_eq(&it.definition, definition));
     let (count, is_scanned) = store.documents_max(ctx.db, definition);
     // The query of the last unit would fail for an omitted document, so the purge has to delete it.
-    let query_may_fail = is_starved || store.may_omit(ctx.db, definition);
-    if count <= LEFT_MAX && !query_may_fail && known.as_ref().is_none_or(|it| it.cursor == 0) {
+    let query_would_fail = is_starved || store.has_omitted(ctx.db, definition);
+    let may_build_long = store.may_build_long(ctx.db, definition);
+    let suits_last_unit = count <= LEFT_MAX && !query_would_fail && !may_build_long;
+    if suits_last_unit && known.as_ref().is_none_or(|it| it.cursor == 0) {
         return 0;
     }
     let mut purge = known.unwrap_or_else(|| Purge {
@@ -247,6 +251,7 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
         cursor: 0,
         deleted: 0,
         passes_left: PASSES_MAX,
+        busy_at: now,
     });
     purge.asked_at = now;
     match token {
@@ -256,12 +261,17 @@ fn request(ctx: &mut Context<'_, '_, '_>, shard: u16, name: &[u8], token: Option
         Some(_) => {}
     }
     let (token, has_passes) = (purge.token, purge.passes_left > 0);
+    if has_passes {
+        purge.busy_at = now;
+    }
+    // The query would build a deleted document too. Other clients may keep writing long ones, so this wait has an end.
+    let awaits_build = is_scanned && may_build_long && now < purge.busy_at + BUILD_NANOS;
     purges.insert(place, purge);
     // Without the index, the last unit would scan all keys at once.
     let awaits_scan = !is_scanned && may_scan;
     // It would also fail for documents whose deletion the index has not seen yet.
-    let awaits_commit = query_may_fail && store.has_unseen_writes(ctx.db, definition);
-    if has_passes || awaits_scan || awaits_commit {
+    let awaits_commit = query_would_fail && store.has_unseen_writes(ctx.db, definition);
+    if has_passes || awaits_build || awaits_scan || awaits_commit {
         token
     } else {
         0

@@ -46,22 +46,30 @@ impl Databases {
         (count.unwrap_or(dict.keys()), count.is_some())
     }
 
-    /// Whether the queries of an index may fail, because a document lacks memory or exceeds a limit. Before the end of
-    /// its first scan, this looks for a long document in one slice of the keys.
-    pub fn may_omit(&mut self, db: u8, definition: &Definition) -> bool {
+    /// Whether the queries of an index fail, because a document lacks memory or exceeds a limit.
+    pub fn has_omitted(&self, db: u8, definition: &Definition) -> bool {
+        let indexing = self.get(db).and_then(|it| it.dict.indexing.as_ref());
+        let index = indexing.and_then(|it| it.scanned(definition));
+        index.is_some_and(|it| it.omitted().next().is_some())
+    }
+
+    /// Whether an index may still have to build a long document, for which its queries could fail in the same way.
+    pub fn may_build_long(&mut self, db: u8, definition: &Definition) -> bool {
         let Some(indexing) = self.get(db).map(|it| it.dict.indexing.as_ref()) else {
             return false;
         };
         if let Some(index) = indexing.and_then(|it| it.scanned(definition)) {
-            return index.may_omit();
+            return index.has_long_backlog();
         }
         let store = self.get_mut(db);
         let mut keys = Vec::<Box<[u8]>>::new();
-        store.scan(0, SLICE_KEYS, 0, &mut |key| {
+        let cursor = store.scan(0, SLICE_KEYS, 0, &mut |key| {
             keys.extend(definition.covers(key).then(|| key.into()));
         });
-        keys.iter()
-            .any(|key| Captured::of(&mut store.dict, key).is_some_and(|it| it.is_long()))
+        let is_long =
+            |key: &[u8]| Captured::of(&mut store.dict, key).is_some_and(|it| it.is_long());
+        // One slice may not reach all keys, even if they are few.
+        cursor != 0 || keys.iter().map(AsRef::as_ref).any(is_long)
     }
 
     /// Whether a key of an index has a write that is not committed, or not captured.
