@@ -270,10 +270,11 @@ pub(super) fn cut(path: &Path, split: u64, decoding: Decoding) -> io::Result<Vec
 pub(super) fn open_records<R: BufRead>(input: R, rows: Option<u64>) -> io::Result<RawRows<R>> {
     let records = RawRows::open(input, rows.unwrap_or(1))?;
     // Below a title, only the first task would get the names, and the others would take a record for them.
-    if rows.is_none() && records.lacks_names {
+    // Only `--header-rows 1` states that a header has a single name.
+    if records.lacks_names && rows != Some(1) {
         return Err(io::Error::other(
-            "the first row may be a title, since it has at most one name and later rows have several fields: use \
-             --header-rows with the number of rows up to the names, or 1 if it is the header",
+            "the header may be a title, since its last row has at most one name and later rows have several fields: \
+             use --header-rows with the number of rows up to the names, or 1 if the first row is the header",
         ));
     }
     Ok(records)

@@ -175,11 +175,8 @@ fn log(id: &JobId, task: Option<u64>, queue: &mut Queue) -> Result<Vec<u8>, Fail
 }
 
 fn cancel(id: &JobId, queue: &mut Queue) -> Result<Vec<u8>, Failure> {
-    let job = find(id, queue)?;
+    find(id, queue)?;
     queue.cancel(id)?;
-    if let Some(reduce) = id.reduce(&job) {
-        queue.cancel(&reduce)?;
-    }
     Ok(format!("{} was cancelled\n", id.as_str()).into_bytes())
 }
 

@@ -653,12 +653,16 @@ impl Queue {
             .collect())
     }
 
-    /// Deletes the inputs and results of a job. Workers then end its programs and remove its entries, which the owner
-    /// may not do: the stream has those of other users too.
+    /// Deletes the inputs and results of a job, and of the one that reduces it. Workers then end their programs and
+    /// remove their entries, which the owner may not do: the stream has those of other users too.
     pub(super) fn cancel(&mut self, job: &JobId) -> Result<(), Error> {
-        self.set(job, "state", "cancelled")?;
-        self.call(&["DEL", &job.key("inputs")])?;
-        self.delete_results(job)
+        let reduce = self.job(job)?.and_then(|state| job.reduce(&state));
+        for job in std::iter::once(job).chain(&reduce) {
+            self.set(job, "state", "cancelled")?;
+            self.call(&["DEL", &job.key("inputs")])?;
+            self.delete_results(job)?;
+        }
+        Ok(())
     }
 
     /// Removes the entries of a job that has ended.

@@ -7,6 +7,7 @@ import io
 import json
 import lzma
 import random
+import re
 import socket
 import subprocess
 import zipfile
@@ -290,11 +291,13 @@ def map_repeats_a_csv_header_for_each_task(server):
             titled = save(path / "titled.csv", b"Report,\na,b\n1,2\n")
             for source in (titled, "-"):
                 with open(titled) as stdin:
-                    process = start([server], "cat", "--header", "--split", 1, "--input", source, stdin=stdin)
+                    options = ("--header", "--split", 1, "--reduce", "cat", "--input", source)
+                    process = start([server], "cat", *options, stdin=stdin)
                     output, messages = finish(process, code=1)
                 equal(output, "")
                 contains(messages, "may be a title")
                 contains(messages, "--header-rows")
+            equal(re.findall("running|starting", run(server.binary, "jobs", "-p", server.port)), [])
             output, _ = finish(start([server], "cat", "--header-rows", 1, "--split", 1, "--input", titled))
             equal(output, "Report,\na,b\nReport,\n1,2\n")
         for options in (("--header", "--input", "keys:a"), ("--header", "--raw", "--input", "-")):
