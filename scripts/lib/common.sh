@@ -17,6 +17,7 @@ SLOW_RUST_TESTS=(
     date::tests::every_day_round_trips
     loan_model::unit_that_gives_up_a_shared_loan
     node::cluster::
+    releases::interrupted::
     script::tests::a_script_that_takes_too_much
     scripted::bundles::
     scripted::clocks::a_cluster_works_while_monotonic_clocks_drift

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use super::interrupted;
 use super::sandbox::{RELEASES, Sandbox, golden};
 
 /// The recordings of the formats for module types, indexes and cold values; what an import of each reports.
@@ -26,7 +27,8 @@ fn every_recording_is_tested() {
         assert!(
             entry.path().is_file()
                 || RELEASES.contains(&&*name)
-                || MODULES.iter().any(|it| it.0 == name),
+                || MODULES.iter().any(|it| it.0 == name)
+                || interrupted::has_recording(&name),
             "add {name} to RELEASES"
         );
     }

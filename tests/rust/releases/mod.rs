@@ -13,6 +13,7 @@ mod catalog;
 mod data;
 mod formats;
 mod hash_seed;
+mod interrupted;
 mod names;
 mod restore;
 mod sandbox;
