@@ -152,7 +152,8 @@ def a_unit_does_not_wait_for_a_ready_index_that_it_has_swapped(deployment):
     equal([client.call("EVAL", script, 0) for _ in range(2)], [[1], [0]])
 
 
-@scenario(only_marline=True, seconds=300)
+# Builds have a low priority. Beside other scenarios, one can outlast the 30 s that a follower waits for a reply.
+@scenario(only_marline=True, seconds=300, alone=True)
 def units_wait_for_their_index_while_other_clients_go_on(deployment):
     check_waiting_units(deployment.connect(), deployment.connect())
 
