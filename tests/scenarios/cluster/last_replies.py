@@ -46,7 +46,8 @@ def redis_py_does_not_repeat_a_write_while_both_followers_stall(_server):
             for node in followers:
                 node.process.send_signal(signal.SIGCONT)
         eventually(lambda: leader.call("SET", "k", "v") == "OK", "the cluster does not recover", 60)
-        equal({int(leader.call("GET", key) or 0) for key in cases} - {0, 1}, set())
+        # After UNKNOWN, each INCR may have been executed, but none twice.
+        equal([key for key, (_, count) in cases.items() if int(leader.call("GET", key) or 0) > count], [])
 
 
 @scenario(only_marline=True, counts_writes=True, seconds=60, loopback=LOOPBACK)
