@@ -2,6 +2,7 @@
 
 import contextlib
 import pathlib
+import signal
 import time
 
 from support.balancer import Balancer
@@ -60,8 +61,26 @@ def a_file_of_redis_and_the_balancer_have_the_option():
 @scenario(only_marline=True, options=THREADS, quick=True)
 def a_blocked_client_that_has_left_gets_no_element(server):
     leave_and_push(server)
-    with Balancer([server], threads=4) as balancer:
+    with Balancer([server], ["--loops", 1], threads=4) as balancer:
         leave_and_push(balancer)
+
+
+@scenario(only_marline=True, options=THREADS)
+def an_element_returns_that_a_client_of_another_loop_has_left_behind(server):
+    """The loops find the hang-up and the push at the same moment, so either may reach the node first."""
+    with Balancer([server], ["--loops", 2], threads=4) as balancer, threaded(balancer.connect()) as producer:
+        for number in range(300):
+            with threaded(balancer.connect()) as worker:
+                worker.send(encode(("BLPOP", "jobs", 0)))
+                eventually(lambda: b"blocked_clients:1" in producer.call("INFO", "clients"), "not blocked", interval=0)
+                balancer.process.send_signal(signal.SIGSTOP)
+            try:
+                producer.send(encode(("RPUSH", "jobs", number)))
+            finally:
+                balancer.process.send_signal(signal.SIGCONT)
+            equal(producer.read_reply(), 1)
+            equal(producer.call("BLPOP", "jobs", 10), [b"jobs", b"%d" % number])
+        equal(producer.call("BLPOP", "jobs", 0.5), None, "a further element")
 
 
 def leave_and_push(server):

@@ -139,6 +139,41 @@ fn no_leader_is_elected_during_a_lease_while_the_timeout_gets_shorter() {
     }
 }
 
+/// Only a distant leader has a lease that outlasts the restart of its followers and their short timeout.
+#[test]
+fn no_leader_is_elected_during_a_long_lease_after_the_followers_have_restarted() {
+    for seed in seed()..seed() + 4 {
+        let mut world = cluster(seed, 1_000);
+        let old = world.leader(0).unwrap();
+        let client = world.connect(old);
+        world.set_round_trips(Duration::from_millis(150));
+        for _ in 0..50 {
+            world.send(client, "GET a");
+            world.run_for(Duration::from_millis(20));
+        }
+        // The lease is renewed when half of it is over, so the seeds isolate the leader at different ages of it.
+        world.set_round_trips(Duration::ZERO);
+        for _ in 0..seed % 4 * 5 {
+            world.send(client, "GET a");
+            world.run_for(Duration::from_millis(20));
+        }
+        world.isolate(old);
+        for node in world.nodes().filter(|&node| node != old) {
+            world.kill(node);
+            world.start(node);
+        }
+        world.run_for(Duration::from_millis(50));
+        for node in world.nodes().filter(|&node| node != old) {
+            world.set_election_timeout(node, 300);
+        }
+        assert!(world.readers().any(|reader| reader == (old, 0)));
+        world.run_until("another node leads", |world| {
+            world.leader(0).is_some_and(|it| it != old)
+        });
+        assert!(!world.readers().any(|reader| reader == (old, 0)));
+    }
+}
+
 /// One follower is cut off and votes for any candidate. The other one stalls within the turn of a tick, renews the
 /// lease in that turn, and then receives nothing more.
 #[test]
