@@ -3,11 +3,14 @@
 //! A definition is `'files or keys' [(column type, ...)]`, a call such as `read_csv(…)`, or a view, which the parser has
 //! replaced already. The node keeps definitions in its catalog, so that all nodes and backups have them.
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
-use datafusion::common::{Result, TableReference, plan_datafusion_err, plan_err};
+use datafusion::common::{DataFusionError, Result, TableReference, plan_datafusion_err, plan_err};
+use marline_reader::copies;
 use marline_reader::options::Format;
 use tokio::task::block_in_place;
 
@@ -126,7 +129,18 @@ async fn of_files(
     for pattern in &source.patterns {
         files.extend(block_in_place(|| files::find(config, pattern))?);
     }
+    // Links and overlapping patterns lead to the same file several times.
+    let mut paths = BTreeSet::new();
+    files.retain(|it| paths.insert(it.file.path.clone()));
     let format = choose_format(source, &mut files)?;
+    let is_named = |path: &Path| {
+        source
+            .patterns
+            .iter()
+            .any(|it| Path::new(it).ends_with(path))
+    };
+    let names = files.iter().map(|it| Path::new(&it.name));
+    copies::check(names, is_named).map_err(DataFusionError::Plan)?;
     // Only now: a directory may have a key beside its tables.
     files.iter().try_for_each(Found::check_secrets)?;
     let context = &session.context;

@@ -3,7 +3,7 @@
 //! | saved as | read as |
 //! |---|---|
 //! | UTF-8 with a byte order mark | UTF-8 without it |
-//! | UTF-16 with a byte order mark | UTF-8; half of a surrogate pair is `U+FFFD` |
+//! | UTF-16 with a byte order mark | UTF-8; half of a character is an error in a stream, and otherwise `U+FFFD` |
 //! | lines that end in CRLF, or all in CR | lines that end in LF |
 //!
 //! All other bytes stay as they are. Other encodings are not guessed: [`read`] rejects them.
@@ -19,6 +19,8 @@ pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Bytes at the beginning of a text that determine its line ends.
 pub const LINE_END_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 64 << 10;
+/// Bytes of the longest character of UTF-16.
+const PAIR_BYTES: usize = 4;
 
 /// How characters are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,11 +74,12 @@ impl Encoding {
         }
     }
 
-    /// The length of the complete characters at the beginning of UTF-16 text.
-    fn complete(self, bytes: &[u8]) -> usize {
+    /// The length of the whole characters at the beginning of UTF-16 text.
+    fn valid(self, bytes: &[u8]) -> usize {
         let (units, _) = bytes.as_chunks();
-        let is_high_surrogate = |unit: &[u8; 2]| (0xd800..0xdc00).contains(&self.unit(*unit));
-        2 * (units.len() - usize::from(units.last().is_some_and(is_high_surrogate)))
+        let characters = char::decode_utf16(units.iter().map(|unit| self.unit(*unit)));
+        let valid = characters.map_while(Result::ok);
+        valid.map(|it| 2 * it.len_utf16()).sum()
     }
 }
 
@@ -209,6 +212,8 @@ pub struct Reader<R> {
     pending: Vec<u8>,
     converted: io::Cursor<Vec<u8>>,
     has_ended: bool,
+    /// The lines of UTF-16 that are converted.
+    lines: usize,
 }
 
 impl<R: Read> Reader<R> {
@@ -219,7 +224,18 @@ impl<R: Read> Reader<R> {
             pending: Vec::new(),
             converted: io::Cursor::default(),
             has_ended: false,
+            lines: 0,
         }
+    }
+
+    /// Whether the pending bytes begin with half of a character of UTF-16.
+    fn is_damaged(&self) -> bool {
+        let is_utf16 = matches!(
+            self.conversion,
+            Conversion::Encoding(Some(Encoding::Utf16Le | Encoding::Utf16Be))
+        );
+        let may_be_completed = !self.has_ended && self.pending.len() < PAIR_BYTES;
+        is_utf16 && !self.pending.is_empty() && !may_be_completed
     }
 
     /// Converts as many pending bytes as possible.
@@ -242,11 +258,10 @@ impl<R: Read> Reader<R> {
                 std::mem::take(pending)
             }
             Conversion::Encoding(Some(encoding)) => {
-                let count = match self.has_ended {
-                    true => pending.len(),
-                    false => encoding.complete(pending),
-                };
-                encoding.decode(pending.drain(..count).as_slice()).into()
+                let valid = pending.drain(..encoding.valid(pending));
+                let text = encoding.decode(valid.as_slice()).into_owned();
+                self.lines += memchr::memchr_iter(b'\n', &text).count();
+                text
             }
             Conversion::LineEnd(end) => {
                 let undecided = usize::from(!self.has_ended && pending.ends_with(b"\r"));
@@ -263,8 +278,16 @@ impl<R: Read> Read for Reader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         loop {
             let count = self.converted.read(out)?;
-            if count > 0 || out.is_empty() || self.has_ended {
+            if count > 0 || out.is_empty() {
                 return Ok(count);
+            }
+            if self.is_damaged() {
+                let line = self.lines + 1;
+                let reason = format!("line {line} is damaged UTF-16: it has half of a character");
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            }
+            if self.has_ended {
+                return Ok(0);
             }
             if let Conversion::Encoding(Some(Encoding::Utf8)) | Conversion::LineEnd(LineEnd::Lf) =
                 self.conversion
@@ -346,8 +369,15 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_utf16_becomes_replacement_characters() {
-        let text = streamed(b"\xff\xfea\0\x34\xd8b\0c", 1);
-        assert_eq!(text, "a\u{fffd}b\u{fffd}".as_bytes());
+    fn damaged_utf16_is_an_error_after_the_lines_before_it() {
+        for damage in [&b"\x34\xd8b\0\n\0"[..], b"\x1e\xdd\n\0", b"\x34\xd8", b"c"] {
+            let bytes = [b"\xff\xfea\0\n\0", damage].concat();
+            for size in 1..8 {
+                let mut text = Vec::new();
+                let read = lines(Trickle(&bytes, size)).read_to_end(&mut text);
+                assert!(read.unwrap_err().to_string().starts_with("line 2 "));
+                assert_eq!(text, b"a\n");
+            }
+        }
     }
 }

@@ -11,6 +11,7 @@
 
 mod buffer;
 pub mod chooser;
+pub mod copies;
 mod csv;
 pub mod file;
 mod form;

@@ -263,6 +263,11 @@ impl Records {
                     );
                     return Err(reason.into());
                 }
+                if table.is_other_header(splitter) {
+                    let reason =
+                        "it looks like the header of another table: save each table as a file";
+                    return Err(reason.to_owned().into());
+                }
                 if count != width {
                     let cells = if count == 1 { "cell" } else { "cells" };
                     let delimiter = char::from(table.dialect.delimiter);

@@ -72,6 +72,29 @@ impl Table {
             && self.names.len() == row.cells.len()
             && self.names.iter().zip(&row.cells).all(is_name)
     }
+
+    /// Whether the current row is the header of an appended file whose columns are renamed or in another order. It has
+    /// only words, and its first cell and at least half of all are names of the header.
+    #[inline]
+    pub fn is_other_header<R>(&self, row: &Splitter<R>) -> bool {
+        // The header is above numbers or dates, so nearly all rows end this check at once.
+        if self.names.len() < 2 || row.text.iter().any(u8::is_ascii_digit) {
+            return false;
+        }
+        let cells = || {
+            let cells = row.cells.iter().map(|it| &row.text[it.clone()]);
+            cells.map(|it| {
+                str::from_utf8(it)
+                    .unwrap_or_default()
+                    .trim_start_matches('\u{feff}')
+            })
+        };
+        let is_name = |cell: &str| self.names.iter().any(|name| name == cell);
+        let is_word = |cell: &str| !values::is_missing(cell) && values::boolean(cell).is_none();
+        cells().next().is_some_and(is_name)
+            && cells().all(is_word)
+            && cells().filter(|it| is_name(it)).count() * 2 >= self.names.len()
+    }
 }
 
 /// A row of the sample.
@@ -189,7 +212,11 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
     } else {
         first_row(&rows)
     };
+    if delimiter.is_none() {
+        check_delimiter(&sample, dialect, &rows[first..])?;
+    }
     let (titles, rows) = rows.split_at_mut(first);
+    check_single_table(titles, rows, start.0)?;
     check_title(titles, rows, start.0, options)?;
     let has_header = !rows.is_empty() && find_header(rows, start.0, options)?;
     let mut body = usize::from(has_header);
@@ -848,6 +875,80 @@ fn check_title(titles: &[Row], rows: &[Row], lines: u64, options: &Options) -> i
             lines + title.line,
             line - 1
         )));
+    }
+    Ok(())
+}
+
+/// Checks that no other delimiter divides all rows of the table as well. Tabs hardly occur within cells, and quotes
+/// show where cells end.
+fn check_delimiter(sample: &[u8], dialect: Dialect, rows: &[Row]) -> io::Result<()> {
+    let is_table = |rows: &[Row]| {
+        let width = rows.first().map_or(0, |row| row.cells.len());
+        let fits = |row: &Row| row.cells.len() == width && !row.is_irregular;
+        rows.len() > 1 && width > 1 && rows.iter().all(fits)
+    };
+    let typed_percent = |rows: &[Row]| {
+        let cells = rows.len() * rows[0].cells.len();
+        rows.iter().map(Row::typed).sum::<usize>() * 100 / cells
+    };
+    let has_quotes = rows.iter().any(|row| row.quoted > 0);
+    if dialect.delimiter == b'\t' || has_quotes || !is_table(rows) {
+        return Ok(());
+    }
+    for delimiter in DELIMITERS {
+        let has_it = |cell: &String| cell.contains(char::from(delimiter));
+        if delimiter == dialect.delimiter || !rows[0].cells.iter().any(has_it) {
+            continue;
+        }
+        let mut others = split(
+            sample,
+            Dialect {
+                delimiter,
+                ..dialect
+            },
+        )?;
+        others.retain(|row| row.line >= rows[0].line);
+        if !is_table(&others) {
+            continue;
+        }
+        // Without a header, the reading with more numbers is evident, as in `1,5;2,5`.
+        let has_header = rows[0].typed() + others[0].typed() == 0;
+        if has_header || typed_percent(&others) >= typed_percent(rows) {
+            let [one, other] = [dialect.delimiter, delimiter].map(|it| it.escape_ascii());
+            return Err(io::Error::other(format!(
+                "both '{one}' and '{other}' divide every row: use the option delim='{one}' or delim='{other}' of \
+                 read_csv"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the titles are not a table themselves, as in files that were concatenated after a column was added.
+/// Pairs of a label and a value are titles. `lines`: those before the sample.
+fn check_single_table(titles: &[Row], rows: &[Row], lines: u64) -> io::Result<()> {
+    let Some(header) = rows.first() else {
+        return Ok(());
+    };
+    let is_name = |cell: &&String| !cell.trim().is_empty() && header.cells.contains(cell);
+    for (at, pair) in titles.windows(2).enumerate() {
+        let (upper, lower) = (&pair[0], &pair[1]);
+        let are_rows = upper.filled() > 1
+            && upper.cells.len() == lower.cells.len()
+            && !upper.is_comment()
+            && !lower.is_comment();
+        let repeats_names = upper.cells.iter().filter(is_name).count() > 1;
+        let lacks_label = lower.is_typed[0] == Some(true) && lower.filled() > 1;
+        let is_wide = lower.filled() > 2 && is_evident_header(&titles[at..]);
+        if are_rows && (repeats_names || lacks_label || is_wide) {
+            let line = lines + header.line;
+            return Err(io::Error::other(format!(
+                "line {} may begin a table, and line {line} another one: save each as a file, or use the option \
+                 skip={} of read_csv to read only the last one",
+                lines + upper.line,
+                line - 1
+            )));
+        }
     }
     Ok(())
 }

@@ -84,6 +84,10 @@ fn only_blank_rows_headers_and_units_are_skipped() {
         "a,b\n,[kg]\nc,1\nd,2\n",
         "a,b,c\n,kg,m\nd,1,2\ne,3,4\n",
         "id,1,2\n7,8,9\n4,5,6\n",
+        "id,\"tags|labels\"\n1,\"a|b\"\n2,\"c|d\"\n",
+        "name;\"price, EUR\"\nx;\"1,2\"\ny;\"3,4\"\n",
+        "1,5;2,5\n3,5;4,5\n",
+        "name,age\nAda,36\nname,NA\n",
     ] {
         assert_eq!(rows(text).unwrap().len(), 2, "{text}");
     }
@@ -94,6 +98,16 @@ fn doubtful_rows_are_refused() {
     for (text, part) in [
         ("a,b,c\nd,1,5\ne,2,5\nTotal,3,10\n", "totals"),
         ("# a\nb,c\nd,1\n# e,2\n", "comment='#'"),
+        (
+            "id,v\n1,5\n2,6\nid,v,w\n3,7,1\n4,8,2\n5,9,3\n6,1,1\n",
+            "skip=3",
+        ),
+        ("a,b\nc,d\n\na,b,e\nf,g,1\nh,i,2\nj,k,3\n", "skip=3"),
+        ("x,y\n1,5\n\na,b,c\nd,1,2\ne,3,4\nf,5,6\n", "skip=3"),
+        ("name;price, EUR\nx;1,2\ny;3,4\n", "delim=';'"),
+        ("Ada;1,5\nBob;2,5\nCy;3,5\n", "delim=';'"),
+        ("Report 2024\nname;price, EUR\nx;1,2\ny;3,4\n", "delim=';'"),
+        ("a|b,c\n1|2,3\n4|5,6\n", "delim='|'"),
         ("1,unknown\n2,3\n4,5\n", "header=false"),
         ("a,b\n1,2\n3,\"4\n", "a quote is not closed"),
     ] {

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub const DIGITS_MAX: u8 = 38;
 /// Digits that every floating-point number holds exactly.
 const EXACT_DIGITS: usize = 15;
+/// Digits that distinguish all floating-point numbers. Programs round to so many, so the last one may be lost.
+const PRINTED_DIGITS: usize = 17;
 /// Digits from which an integer with a plus sign is a telephone number.
 const TELEPHONE_DIGITS: usize = 7;
 /// Values that mean NULL in a column of numbers, dates or booleans, in any letter case.
@@ -160,10 +162,10 @@ fn plain_number(text: &str) -> Option<Number<'_>> {
             (width, value as f64 as i128 != value)
         }
         [b'.', rest @ ..] if whole > 0 && rest.iter().all(u8::is_ascii_digit) => {
-            (Width::Float, false)
+            (Width::Float, is_too_precise(text))
         }
         b"NaN" | b"nan" | b"inf" | b"Inf" | b"Infinity" if whole == 0 => (Width::Float, false),
-        _ if text.parse::<f64>().is_ok_and(f64::is_finite) => (Width::Float, false),
+        _ if text.parse::<f64>().is_ok_and(f64::is_finite) => (Width::Float, is_too_precise(text)),
         _ => return None,
     };
     let has_exponent = digits.get(whole) == Some(&b'E');
@@ -176,6 +178,35 @@ fn plain_number(text: &str) -> Option<Number<'_>> {
             && digits[whole + 1..].iter().all(u8::is_ascii_digit),
         is_rounded: is_padded || is_rounded,
     })
+}
+
+/// Whether a fraction has more digits than any double needs, and would lose them.
+fn is_too_precise(number: &str) -> bool {
+    number.len() > PRINTED_DIGITS
+        && significant_digits(number).len() > PRINTED_DIGITS
+        && !fits_double(number)
+}
+
+/// The digits of a number without its exponent, and without zeros at both ends.
+fn significant_digits(number: &str) -> String {
+    let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
+    let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
+    digits.trim_matches('0').to_owned()
+}
+
+/// Whether the nearest double has the digits of `number`. Programs print the fewest digits, or a fixed number of them.
+pub fn fits_double(number: &str) -> bool {
+    if number.len() <= EXACT_DIGITS && !number.bytes().any(|it| it.is_ascii_alphabetic()) {
+        return true;
+    }
+    let Some(value) = number.parse::<f64>().ok().filter(|it| it.is_finite()) else {
+        return false;
+    };
+    let digits = significant_digits(number);
+    // No double has more digits, and the formatter limits their number.
+    let places = digits.len().saturating_sub(1).min(800);
+    digits == significant_digits(&format!("{value:e}"))
+        || digits == significant_digits(&format!("{value:.places$e}"))
 }
 
 /// Parses `true` and `false`, in any letter case.

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use marline_reader::protected;
 use marline_reader::raw::RawRows;
+use marline_reader::{copies, protected};
 
 use crate::text::{self, Encoding, LINE_END_BYTES, LineEnd};
 use crate::tools::compression::Compression;
@@ -22,6 +22,7 @@ const ARCHIVES: [&str; 8] = ["7z", "lz4", "parquet", "rar", "tar", "tgz", "xlsx"
 /// Why an input that [is binary](is_binary) is refused without [`Decoding::Raw`].
 pub(super) const BINARY_INPUT: &str = "an archive or other binary data, or UTF-16 without a byte order mark: unpack \
     or convert it, or add --raw to give the program its bytes";
+const NOT_REGULAR: &str = "it is not a regular file; --input - reads stdin";
 const BUFFER_BYTES: usize = 1 << 20;
 /// What Hadoop, Spark and Delta Lake write beside their data: names, and beginnings of names.
 const MARKERS: [&str; 6] = [
@@ -105,6 +106,8 @@ pub(super) fn find(pattern: &str) -> Result<Vec<PathBuf>, String> {
             }
         }
     }
+    // One pattern cannot name two files.
+    copies::check(files.iter().map(PathBuf::as_path), |_| false)?;
     match (files.is_empty(), seen.is_empty()) {
         (true, true) => Err(format!("{pattern}: there is no such file")),
         (true, false) => Err(format!("{pattern}: there is no input")),
@@ -118,6 +121,10 @@ fn add_files(
     seen: &mut BTreeSet<PathBuf>,
 ) -> Result<(), String> {
     let failed = |error: io::Error| format!("{}: {error}", path.display());
+    // The pipe of a shell's `<(…)` has no canonical path.
+    if fs::metadata(path).is_ok_and(|it| it.file_type().is_fifo()) {
+        return Err(failed(io::Error::other(NOT_REGULAR)));
+    }
     let real = path.canonicalize().map_err(failed)?;
     if !seen.insert(real.clone()) {
         return Ok(());
@@ -224,9 +231,7 @@ fn content<'f>(file: impl Read + 'f, compression: Option<Compression>) -> Box<dy
 pub(super) fn cut(path: &Path, split: u64, decoding: Decoding) -> io::Result<Vec<FileRange>> {
     let file = fs::metadata(path)?;
     if !file.is_file() {
-        return Err(io::Error::other(
-            "it is not a regular file; --input - reads stdin",
-        ));
+        return Err(io::Error::other(NOT_REGULAR));
     }
     let form = Form::of(path, File::open(path).ok().as_ref());
     let length = file.len();

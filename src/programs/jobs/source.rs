@@ -85,13 +85,18 @@ fn write_values(keys: &[Vec<u8>], queue: &mut Queue, out: &mut impl Write) -> io
             let Value::Bulk(value) = value else {
                 continue;
             };
-            if memchr::memchr(b'\n', key)
-                .or(memchr::memchr(b'\n', &value))
-                .is_some()
-            {
-                let key = String::from_utf8_lossy(key);
+            // A CR before the end of the line would be read as a part of that end.
+            let has_lines =
+                key.contains(&b'\n') || value.contains(&b'\n') || value.ends_with(b"\r");
+            let shown = String::from_utf8_lossy(key);
+            if has_lines {
                 return Err(invalid(format!(
-                    "the key or value of '{key}' has several lines"
+                    "the key or value of '{shown}' has several lines"
+                )));
+            }
+            if key.contains(&b'\t') {
+                return Err(invalid(format!(
+                    "the key '{shown}' has a TAB, which would separate it from its value"
                 )));
             }
             out.write_all(&[key, b"\t".as_slice(), &value, b"\n"].concat())?;

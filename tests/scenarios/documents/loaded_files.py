@@ -119,6 +119,9 @@ def an_invalid_byte_stores_nothing_until_the_encoding_is_named(server):
         ("id,café\n1,2\n".encode("cp1252"), (), "line 1: 'id,caf\ufffd' has an invalid byte"),
         (b"id,a\n1,b\n2,c\x93\n", ("--encoding", "shift_jis"), "line 3: '2,c\ufffd' has an invalid byte"),
         (MOVIES.encode("utf-16-le"), (), "--encoding 'utf-16le'"),
+        (b"id,a\n1,b\n", ("--skip", "10"), "no rows after the lines of --skip"),
+        (b"id,v\n1,5\n2,6\nid,v,w\n3,7,1\n4,8,2\n5,9,3\n6,1,1\n", (), "--skip 3"),
+        (b"id;a,b\nx;1,2\ny;3,4\n", (), "--delimiter ';'"),
     ]:
         contains(load(server, data, *BY_ID, *options, code=1).errors, message)
     equal(server.call("DBSIZE"), 0)

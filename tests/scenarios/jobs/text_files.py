@@ -6,6 +6,7 @@ import http.client
 import io
 import json
 import lzma
+import os
 import random
 import re
 import socket
@@ -375,3 +376,26 @@ def feed_decodes_stdin_connections_and_files(server):
     with Tool(server, "feed", "old", "--file", save(server.home / "old.log", gzip.compress(b"a\n"))) as tool:
         equal(tool.process.wait(), 1, "exit code")
         contains(tool.messages, "old.log: it is compressed with gzip")
+
+
+@scenario(only_marline=True, quick=True)
+def map_refuses_input_that_it_would_repeat_or_change(server):
+    def refusal(source):
+        process = start([server], "cat", "--input", source)
+        messages = process.communicate(timeout=60)[1].decode()
+        check(process.returncode != 0, f"{source} is accepted")
+        return messages
+
+    with Worker([server], "cat", "cat"), directory({"logs/a.log": "a\n"}) as path:
+        (path / "logs/a.log.gz").write_bytes(gzip.compress(b"a\n"))
+        for source in ("logs", "logs/a*"):
+            contains(refusal(path / source), "a.log.gz may be a copy of")
+        both = "--input", path / "logs/a.log", "--input", path / "logs/a.log.gz"
+        equal(finish(start([server], "cat", *both))[0], "a\na\n")
+        (path / "damaged.txt").write_bytes(b"\xff\xfea\0\n\0\0\xd8b\0\n\0")
+        contains(refusal(path / "damaged.txt"), "line 2 is damaged UTF-16")
+        os.mkfifo(path / "pipe")
+        contains(refusal(path / "pipe"), "--input - reads stdin")
+        equal(server.call("MSET", "tab:a\tb", "v", "cr:a", "v\r"), "OK")
+        contains(refusal("keys:tab:"), "has a TAB")
+        contains(refusal("keys:cr:"), "has several lines")

@@ -1,5 +1,6 @@
 """`marline import` and `marline export` destroy no data by a wrong address, and do not exit with 0 if data is lost."""
 
+import gzip
 import shutil
 import signal
 
@@ -427,3 +428,25 @@ def report_limits(server):
         with follow(server, source, "--replace") as running:
             running.wait_for()
             contains(running.interrupt(), "the source has stream-idmp-duration 3600")
+
+
+@scenario(only_marline=True, quick=True)
+def export_deletes_no_library_of_the_target_without_replace(server):
+    fill(server)
+    equal(server.call("FUNCTION", "LOAD", LIBRARY.format(1, 1)), b"lib1")
+    with peer(REDIS_8) as redis:
+        for own in (LIBRARY.format(2, 2), LIBRARY.format(1, 2)):
+            send(redis, ("FUNCTION", "FLUSH"), ("FUNCTION", "LOAD", own))
+            before = redis.call("FUNCTION", "DUMP")
+            contains(tool("export", server.address, url(redis), code=1), own.splitlines()[0])
+            equal([redis.call("DBSIZE"), redis.call("FUNCTION", "DUMP")], [0, before])
+        tool("export", "--replace", server.address, url(redis))
+        equal(redis.call("FCALL", "f1", 0), 1)
+        equal(redis.call("FLUSHALL"), "OK")
+        tool("export", server.address, url(redis))
+
+
+@scenario(only_marline=True, quick=True)
+def import_names_the_compression_of_a_dump(server, tmp_path):
+    (tmp_path / "dump.rdb.gz").write_bytes(gzip.compress(b"REDIS0011\xff" + bytes(8)))
+    contains(tool("import", server.address, tmp_path / "dump.rdb.gz", code=1), "is compressed with gzip")

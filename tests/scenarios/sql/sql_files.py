@@ -41,6 +41,21 @@ NUMBERS = [
             "SELECT city FROM F WHERE zip = '02134'": [["Boston"]],
         },
     ),
+    (
+        "decimals.csv",
+        "a,b\n12345678901234567.89,0.10000000000000000555\n12345678901234567.88,3.3333333333333333\n",
+        {
+            "SELECT count(DISTINCT a), min(a) FROM F": [[2, "12345678901234567.88"]],
+            "SELECT DISTINCT arrow_typeof(b) FROM F": [["Float64"]],
+        },
+    ),
+    (
+        "exponents.csv",
+        "a,b\n1.23456789012345678901e5,1.000000000000000056e-01\n1.23456789012345678902e5,2.5e0\n",
+        {"SELECT count(DISTINCT a), arrow_typeof(max(b)) FROM F": [[2, "Float64"]]},
+    ),
+    ("reordered.csv", "id,v,w\n1,5,1\n2,6,1\n3,7,1\nid,w,v\n3,7,1\n", {"SELECT sum(v) FROM F": Error("another table")}),
+    ("renamed.csv", "id,v\n1,5\n2,6\n3,7\nid,w\n3,7\n", {"SELECT count(*) FROM F": Error("another table")}),
     ("phones.csv", "n\n+4930123456\n+15551234567\n", {"SELECT min(n) FROM F": [["+15551234567"]]}),
     ("addresses.csv", "ip\n192.168.100.101\n", {"SELECT max(ip) FROM F": [["192.168.100.101"]]}),
     (
@@ -843,3 +858,22 @@ def the_shell_takes_several_lines_and_prints_tables_and_progress(tmp_path):
             shell.wait()
             os.close(terminal)
             os.close(other)
+
+
+@scenario(only_marline=True)
+def no_file_of_a_directory_counts_twice(tmp_path):
+    text = b"id,v\n1,5\n"
+    (tmp_path / "logs").mkdir()
+    (tmp_path / "logs/a.csv").write_bytes(text)
+    (tmp_path / "logs/latest.csv").symlink_to("a.csv")
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        [node] = cluster.nodes
+        for table in ("'logs/'", "'logs/*.csv'", "read_csv(['logs/a.csv', 'logs/*'])"):
+            equal(rows(ask(node, f"SELECT sum(v) FROM {table}")), [[5]], table)
+        (tmp_path / "logs/a.csv.gz").write_bytes(gzip.compress(text))
+        for table in ("'logs/'", "'logs/a*'", "read_csv(['logs/a.csv', 'logs/*'])"):
+            fails(node, f"SELECT sum(v) FROM {table}", "logs/a.csv.gz may be a copy of logs/a.csv")
+        equal(rows(ask(node, "SELECT sum(v) FROM 'logs/*.csv'")), [[5]])
+        equal(rows(ask(node, "SELECT sum(v) FROM read_csv(['logs/a.csv', 'logs/a.csv.gz'])")), [[10]])
+        (tmp_path / "logs/a.csv.xz").write_bytes(lzma.compress(text))
+        fails(node, "SELECT sum(v) FROM 'logs/*z'", "logs/a.csv.xz may be a copy of logs/a.csv.gz")

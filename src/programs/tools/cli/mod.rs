@@ -11,6 +11,7 @@
 
 pub(super) mod cluster;
 mod escapes;
+mod framing;
 mod hints;
 mod history;
 pub(super) mod once;

@@ -5,8 +5,7 @@
 //! fill up, and memory does not depend on the amount of data. An ECHO of a random marker follows the data: its reply
 //! marks the end of the replies, on any Redis. An empty line before it completes a last line without a newline.
 //!
-//! Two errors in the data cannot be detected: an incomplete RESP command at the end consumes the marker as its
-//! argument, and after a MULTI without EXEC the marker is queued. In both cases the tool reports a timeout.
+//! After a MULTI without EXEC the marker is queued, so the tool reports a timeout.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -19,6 +18,7 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use super::escapes::{REFUSAL, UnicodeEscapes};
+use super::framing::WholeRequests;
 use super::script;
 use crate::client::error::Cause;
 use crate::client::stream::Stream;
@@ -32,6 +32,8 @@ use crate::tools::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool};
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
 
+const CUT: &str =
+    "the input ends within a command, which was not sent: it is incomplete, or has a wrong length";
 const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// Default timeout for the next reply after everything is sent.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -90,44 +92,32 @@ fn send(input: File, mut stream: Stream, sent: &Sent, marker: Vec<u8>, bar: &Pro
     let mut escapes = UnicodeEscapes::default();
     let mut input = lines_by(line_end, input);
     let mut buffer = vec![0; SEND_BUFFER_BYTES];
-    let mut is_amid_line = false;
-    loop {
-        match input.read(&mut buffer) {
-            Ok(0) => break,
-            Ok(count) => {
-                let escape = escapes.find(&buffer[..count]);
-                let mut accepted = count;
-                if let Some(at) = escape {
-                    let message = format!("line {}: {REFUSAL}", escapes.line());
-                    bar.suspend(|| print_error(Tool::Cli, &message));
-                    sent.is_broken.store(true, Ordering::Release);
-                    accepted = match memchr::memrchr(b'\n', &buffer[..at]) {
-                        Some(end) => end + 1,
-                        // The node has the beginning of the line, and rejects it only if it ends within its quotes.
-                        None if is_amid_line => at,
-                        None => 0,
-                    };
-                }
-                if stream.write_all(&buffer[..accepted]).is_err() {
-                    // The receiving thread reports the lost connection.
-                    return;
-                }
-                sent.bytes.fetch_add(accepted as u64, Ordering::Relaxed);
-                if escape.is_some() {
-                    break;
-                }
-                is_amid_line = buffer[count - 1] != b'\n';
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => {
-                print_error(Tool::Cli, &format!("cannot read stdin: {error}"));
-                sent.is_broken.store(true, Ordering::Release);
-                break;
-            }
+    let mut requests = WholeRequests::default();
+    let last_line: Result<&[u8], String> = loop {
+        let count = match input.read(&mut buffer) {
+            Ok(0) => break requests.last_line().ok_or_else(|| CUT.to_owned()),
+            Ok(count) => count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) => break Err(format!("cannot read stdin: {error}")),
+        };
+        let escape = escapes.find(&buffer[..count]);
+        let accepted = &buffer[..escape.unwrap_or(count)];
+        if requests.write(accepted, &mut stream).is_err() {
+            // The receiving thread reports the lost connection.
+            return;
         }
+        sent.bytes.fetch_add(count as u64, Ordering::Relaxed);
+        if escape.is_some() {
+            break Err(format!("line {}: {REFUSAL}", escapes.line()));
+        }
+    };
+    if let Err(message) = &last_line {
+        bar.suspend(|| print_error(Tool::Cli, message));
+        sent.is_broken.store(true, Ordering::Release);
     }
+    let mut last = last_line.unwrap_or_default().to_vec();
     // The second line end makes an HTTP server reply.
-    let mut last = b"\r\n\r\n".to_vec();
+    last.extend_from_slice(b"\r\n\r\n");
     encode_request(&[b"ECHO".to_vec(), marker], &mut last);
     if stream.write_all(&last).is_ok() {
         sent.is_complete.store(true, Ordering::Release);
@@ -201,9 +191,11 @@ impl Tally {
         let (seconds, rate) = (self.begun.elapsed().as_secs_f64(), self.rate());
         self.bar.finish_and_clear();
         self.errors.finish();
+        let is_broken = sent.is_broken.load(Ordering::Acquire);
         let mut code = EXIT_OK;
         let mut summary = String::new();
         match result {
+            Ok(()) if is_broken => {}
             Ok(()) => summary.push_str(&format!(
                 "All data transferred. Last reply received after {seconds:.2} s, {rate} commands/s.\n"
             )),
@@ -211,7 +203,7 @@ impl Tally {
                 code = EXIT_CONNECT;
                 print_error(Tool::Cli, &error.message_with_hint(options));
                 if matches!(error, ConnectionError::Cause(Cause::Timeout(_))) {
-                    let hint = "is the last command complete, and every MULTI followed by EXEC?";
+                    let hint = "is every MULTI followed by EXEC?";
                     print_error(Tool::Cli, hint);
                 }
             }
@@ -219,7 +211,7 @@ impl Tally {
         let (replies, errors) = (self.replies, self.errors.count);
         summary.push_str(&format!("errors: {errors}, replies: {replies}\n"));
         print(summary.as_bytes())?;
-        let is_failed = errors > 0 || sent.is_broken.load(Ordering::Acquire);
+        let is_failed = errors > 0 || is_broken;
         Ok(if is_failed { EXIT_ERROR } else { code })
     }
 }

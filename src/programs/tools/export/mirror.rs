@@ -77,6 +77,9 @@ pub(super) fn run(
     if copying.replace && !copying.force && !Slots::All.has_keys(&mut link)? {
         guards::refuse_emptying(&mut target, &Slots::All)?;
     }
+    if !copying.replace {
+        refuse_own_libraries(&mut link, &mut target)?;
+    }
     let bar = progress_bar(None, "{spinner} {msg}");
     let mut mirror = Mirror::new(None, &changes, link, target, copying, &bar)?;
     let interrupt = interrupt_flag();
@@ -98,6 +101,21 @@ pub(super) fn run(
     }
     bar.finish_and_clear();
     Ok(is_complete)
+}
+
+/// Fails if the target has a function library that the export would delete or change.
+fn refuse_own_libraries(source: &mut Link<'_>, target: &mut Link<'_>) -> Result<(), Failure> {
+    let exported = reader::libraries(source)?;
+    let existing = reader::libraries(target)?;
+    let Some(own) = existing.iter().find(|it| !exported.contains(it)) else {
+        return Ok(());
+    };
+    // The first line of a library has its name.
+    let own = String::from_utf8_lossy(own);
+    let name = own.lines().next().unwrap_or_default();
+    Err(Failure::error(format!(
+        "the export would delete or change the function library '{name}' of the target; --replace allows that"
+    )))
 }
 
 /// Keeps a standby equal to its source until a failure. The caller collects the `changes`.

@@ -24,6 +24,7 @@ use crate::disk::{Damage, Disk, FileInfo};
 use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
 use crate::store::gatherer::{Gatherer, key_of};
+use crate::tools::compression::{Compression, MAGIC_BYTES};
 use crate::tools::failure::Failure;
 use crate::tools::offline::open_keyrings;
 use crate::tools::options::Import;
@@ -259,11 +260,16 @@ fn refuse_append_only(import: &Import, input: Option<&Input>) -> Result<(), Fail
 
 /// Whether Marline has written a file.
 fn is_backup(input: &Input) -> Result<bool, Failure> {
-    let mut magic = Vec::new();
+    Ok(head(input, MAGIC.len())? == MAGIC)
+}
+
+/// The first bytes of a file.
+fn head(input: &Input, bytes_max: usize) -> Result<Vec<u8>, Failure> {
+    let mut head = Vec::new();
     let file = input.rewound();
-    let read = file.and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut magic));
+    let read = file.and_then(|file| file.take(bytes_max as u64).read_to_end(&mut head));
     read.map_err(|error| Failure::error(format!("cannot read {}: {error}", input.name)))?;
-    Ok(magic == MAGIC)
+    Ok(head)
 }
 
 /// How far a time is ahead of the clock.
@@ -275,6 +281,11 @@ fn ahead_ms(at_ms: u64) -> u64 {
 fn read_dump(input: &Input, bar: &ProgressBar, handle: Handler<'_>) -> Result<(), Failure> {
     let shown = &input.name;
     let invalid = |error: RdbError| Failure::error(format!("{shown} {error}"));
+    if let Some(compression) = Compression::detect(&head(input, MAGIC_BYTES)?) {
+        let name = compression.name();
+        let reason = format!("{shown} is compressed with {name}: decompress it first");
+        return Err(Failure::error(reason));
+    }
     let file = input
         .rewound()
         .map_err(|error| Failure::error(format!("cannot open {shown}: {error}")))?;

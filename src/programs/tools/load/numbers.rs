@@ -2,37 +2,15 @@
 
 use std::borrow::Cow;
 
-/// Digits that every double holds.
-const EXACT_DIGITS: usize = 15;
+use marline_reader::values::fits_double;
+
 /// The greatest integer that programs read correctly if all their numbers are doubles, as in JavaScript and an index.
 const SAFE_INTEGER_MAX: u64 = 1 << 53;
-
-/// The digits of a number without its exponent, and without zeros at both ends.
-fn significant_digits(number: &str) -> String {
-    let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
-    let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
-    digits.trim_matches('0').to_owned()
-}
 
 /// Whether a number has neither a fraction nor an exponent.
 pub(super) fn is_integer(number: &str) -> bool {
     let digits = number.strip_prefix('-').unwrap_or(number);
     digits.bytes().all(|it| it.is_ascii_digit())
-}
-
-/// Whether the nearest double has the digits of `number`. Programs print the fewest digits, or a fixed number of them.
-fn fits_double(number: &str) -> bool {
-    if number.len() <= EXACT_DIGITS && !number.bytes().any(|it| it.is_ascii_alphabetic()) {
-        return true;
-    }
-    let Some(value) = number.parse::<f64>().ok().filter(|it| it.is_finite()) else {
-        return false;
-    };
-    let digits = significant_digits(number);
-    // No double has more digits, and the formatter limits their number.
-    let places = digits.len().saturating_sub(1).min(800);
-    digits == significant_digits(&format!("{value:e}"))
-        || digits == significant_digits(&format!("{value:.places$e}"))
 }
 
 /// Whether a cell loses nothing as a number. Long integers are ids, and `+49` is a code.

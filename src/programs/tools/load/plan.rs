@@ -176,6 +176,9 @@ fn check_empty(source: &Source) -> io::Result<()> {
                 "the file has no rows below its header: use --header yes for an empty table, or --header no"
             }
         },
+        _ if source.options.skip.is_some_and(|it| it > 0) => {
+            "the file has no rows after the lines of --skip"
+        }
         _ => "the file is empty: it has no rows",
     };
     Err(io::Error::other(reason))

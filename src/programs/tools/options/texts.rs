@@ -142,8 +142,8 @@ needs a data directory on the nodes, and --encryption-keys if they encrypt it. R
 Valkey load the file. If hash fields expire, it needs Redis 7.4, or --format valkey and Valkey 9.
 If streams have idempotent producers or released entries, it needs Redis 8.8; other formats leave these out.
 
-A server must have no keys, unless --replace is given. --replace from a source without keys also requires
---force. The function libraries of the server are replaced.
+A server must have no keys, and no function libraries that the export would change, unless --replace is
+given. --replace from a source without keys also requires --force.
 
 With --follow the tool then copies every key that changes, until Ctrl-C, which first waits for the writes
 before it. So an application moves without losing a write: stop it, press Ctrl-C, wait for the end of the

@@ -390,12 +390,34 @@ fn pipe_fails_if_replies_are_missing() {
     assert_eq!(outcome.code, Some(4));
     assert_eq!(summary(&outcome), "errors: 0, replies: 1");
     assert!(!outcome.stdout.contains("All data"), "{outcome:?}");
+}
 
-    let cut = b"*2\r\n$4\r\nincr\r\n$100\r\nab";
-    let outcome = tool(port, &["--timeout", "0.3", "--pipe"], cut);
-    assert_eq!(outcome.code, Some(4), "{outcome:?}");
-    assert_eq!(summary(&outcome), "errors: 0, replies: 0");
-    assert!(outcome.stderr.contains("is the last command complete"));
+#[test]
+fn pipe_sends_no_part_of_a_command() {
+    let input = b"*2\r\n$4\r\nincr\r\n$1\r\na\r\n*2\r\n$4\r\nincr\r\n$8\r\nabcdefgh\r\n";
+    let first = b"*2\r\n$4\r\nincr\r\n$1\r\na\r\n".len();
+    let port = server(redis);
+    for len in first + 1..input.len() {
+        let outcome = tool(port, &["--pipe"], &input[..len]);
+        assert_eq!(outcome.code, Some(1), "{len}: {outcome:?}");
+        assert_eq!(outcome.stdout, "errors: 0, replies: 1\n", "{len}");
+        assert!(outcome.stderr.contains("the input ends within a command"));
+    }
+}
+
+#[test]
+fn damaged_utf16_ends_the_input_before_its_line() {
+    let units = "\u{feff}incr a\nincr caf".encode_utf16();
+    let text = Vec::from_iter(units.flat_map(u16::to_le_bytes).chain([0xe9]));
+    let port = server(redis);
+    let piped = tool(port, &["--pipe"], &text);
+    assert_eq!(summary(&piped), "errors: 0, replies: 1");
+    let typed = tool(port, &[], &text);
+    assert_eq!(typed.stdout.lines().count(), 1, "{typed:?}");
+    for outcome in [piped, typed] {
+        assert_eq!(outcome.code, Some(1), "{outcome:?}");
+        assert!(outcome.stderr.contains("line 2 is damaged UTF-16"));
+    }
 }
 
 /// A temporary file with a dump.
