@@ -38,7 +38,7 @@ pub struct Mover {
     pub is_copied: bool,
     /// Whether the leader of another shard was busy at the last step.
     pub is_lender_busy: bool,
-    /// When the last one has begun, and its bytes.
+    /// When the last one has asked for its locks, and its bytes.
     pub last: (Nanos, u64),
     /// Steps in a row that have lacked the space for a copy.
     pub copy_failures: u32,

@@ -101,14 +101,12 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
         loans.borrower.end_reservation();
     } else if mover.step.is_none() && loans.borrower.reserve() && is_due {
         let positions = layout.next_positions(width(mover, &layout));
-        (mover.step, mover.last) = (
-            Some(NextStep {
-                version,
-                positions,
-                unit: None,
-            }),
-            (net.now(), 0),
-        );
+        mover.step = Some(NextStep {
+            version,
+            positions,
+            unit: None,
+        });
+        mover.last.1 = 0;
     }
     let Some(NextStep {
         positions, unit, ..
@@ -124,6 +122,8 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     }
     let unit = *unit.get_or_insert_with(|| {
+        // A wait for a cut holds no lock. So it counts neither for the timeout of the step, nor for the pause after it.
+        mover.last.0 = net.now();
         let claim = Claim {
             extent: Extent::Step(positions.start, positions.end),
             ..Claim::default()
@@ -194,7 +194,9 @@ fn give_way(node: &mut Node, net: &mut Net<'_, Node>) {
     if mover.last.1 < LIGHT_BYTES || node.config.values.number("move-rate") > 0 {
         return;
     }
-    mover.last.1 = 0;
+    let bytes = std::mem::take(&mut mover.last.1);
+    let took_ms = (net.now() - mover.last.0) / 1_000_000;
+    log::debug!("a step has moved {bytes} bytes in {took_ms} ms");
     if mover.is_lender_busy || node.moves.writes.in_last_second() >= BUSY_WRITES {
         let rest = (REST_FACTOR * (net.now() - mover.last.0)).min(PAUSE_NANOS);
         mover.rests_until = mover.rests_until.max(net.now() + rest);
