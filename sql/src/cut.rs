@@ -1,7 +1,7 @@
 //! Begins the scans of all shards at one moment, so that a query sees no half of a transaction.
 //!
 //! ```text
-//!   until no leader takes another snapshot ─▶ REPL SQL CUT ─▶ Begin on all leaders ─▶ REPL SQL CUT token
+//!   until no leader scans for another query ─▶ REPL SQL CUT ─▶ Begin on all leaders ─▶ REPL SQL CUT token
 //! ```
 //!
 //! Clients wait during a cut, so nothing is waited for within it. The engines record their scans like
@@ -41,7 +41,7 @@ pub async fn begin(
     homes: &[(Url, Vec<u64>)],
     request: &Json,
 ) -> Result<Vec<Streaming<Json>>> {
-    // A shard has one snapshot at a time, so further cuts would be in vain.
+    // A shard has one scan at a time, so further cuts would be in vain.
     static TURN: Mutex<()> = Mutex::const_new(());
     let _turn = TURN.lock().await;
     let (mut pause, mut transfers) = (PAUSE_MIN, 0);

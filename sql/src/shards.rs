@@ -4,7 +4,7 @@
 //!   node ─▶ snapshot of a shard ─▶ columns ─▶ chunks, in memory or on disk ─▶ the scans of the query
 //! ```
 //!
-//! The node takes no other snapshot of the shard meanwhile. So it never waits for the query: chunks have no limit. If a
+//! No other query can read the shard meanwhile. So the node never waits for this one: chunks have no limit. If a
 //! query has several scans, the first that runs requests the columns of all, which are kept until the query ends.
 
 use std::collections::HashMap;
@@ -273,7 +273,7 @@ async fn begin(local: &Local, request: &Json) -> Result<Connection> {
         .call(&[b"REPL", b"SQL", b"SCAN", text.as_bytes()])
         .await?
     {
-        // While the shard is being saved, there is no limit.
+        // While another query reads the shard, there is no limit.
         attempts += usize::from(!text.starts_with("TRYAGAIN a snapshot"));
         if !text.starts_with("TRYAGAIN") || attempts > LEADER_ATTEMPTS {
             return exec_err!("shard {shard}: {text}");

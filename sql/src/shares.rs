@@ -147,7 +147,7 @@ pub async fn read(
     Ok(())
 }
 
-/// Whether the node beside this process could begin its scans now. It delays its other snapshots.
+/// Whether the node beside this process could begin its scans now.
 async fn is_idle(local: &Local) -> Result<bool> {
     let reply = Connection::open(&local.0)
         .await?

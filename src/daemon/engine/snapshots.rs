@@ -192,8 +192,6 @@ pub struct Snapshots {
     paused_until: Nanos,
     /// The time during which queued snapshots wait for cuts, unless one has begun since.
     held: Option<Range<Nanos>>,
-    /// Until then, the next cut is that of a backup.
-    reserved_until: Nanos,
     /// The name of the last backup that has begun.
     last_begun: String,
     /// Whether a snapshot was finished since `saved_ms` was set.
@@ -227,7 +225,6 @@ impl Snapshots {
             receiving: BTreeSet::new(),
             paused_until: 0,
             held: None,
-            reserved_until: 0,
             last_begun: String::new(),
             has_finished: false,
             begun: 0,

@@ -54,16 +54,16 @@ impl<T: Default + 'static> Engine<T> {
         Slice::of(expansion, || self.keyspace.next_snapshot_blocks(shard))
     }
 
-    /// As [`next_slice`](Self::next_slice), with one short block of a scan.
+    /// As [`next_slice`](Self::next_slice), with one short block of a scan. Its expansion has begun with the scan.
     pub fn next_scan_slice(&mut self, shard: u16, expansion: Option<Box<Expansion>>) -> Slice {
-        let expansion = expansion.or_else(|| self.begin_expansion(shard));
         Slice::of(expansion, || {
             let (block, is_last) = self.keyspace.next_scan_block(shard);
             (vec![block], is_last)
         })
     }
 
-    fn begin_expansion(&self, shard: u16) -> Option<Box<Expansion>> {
+    /// Begins the expansion of a snapshot in progress; `None` if the shard has no cold values.
+    pub fn begin_expansion(&self, shard: u16) -> Option<Box<Expansion>> {
         Expansion::begin(self.keyspace.shard(shard).store(), self.snapshots.files()?)
     }
 

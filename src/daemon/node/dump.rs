@@ -21,6 +21,7 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::store::Entry;
+use crate::store::Taker;
 use crate::store::cold::blocks::ChunkedLength;
 use crate::store::databases;
 use crate::store::gatherer::{Gatherer, key_of};
@@ -120,7 +121,7 @@ pub fn check_replicas(node: &Node) -> Result<(), String> {
 pub fn can_begin(node: &Node) -> bool {
     let keyspace = &node.engine.keyspace;
     node.waiting.dump.is_none()
-        && !(0..keyspace.count()).any(|shard| keyspace.is_snapshotting(shard))
+        && !(0..keyspace.count()).any(|shard| keyspace.is_snapshotting(shard, Taker::Saver))
 }
 
 /// Begins the snapshots of all shards for a client, which [`can_begin`] must allow. [`send`] or [`cancel`] follows.
@@ -185,7 +186,12 @@ fn failure(cx: &Cx<'_, Node>, transfer: &Transfer) -> Option<String> {
         return Some(error.to_string());
     }
     let shards = shards_of(cx.app, transfer.conn);
-    let has_failed = |&shard: &u16| cx.app.engine.keyspace.has_snapshot_failed(shard);
+    let has_failed = |&shard: &u16| {
+        cx.app
+            .engine
+            .keyspace
+            .has_snapshot_failed(shard, Taker::Saver)
+    };
     let reason = if transfer.converter.is_some() && shards.is_none() {
         Some("a replica was replaced")
     } else if shards.into_iter().flatten().any(has_failed) {
@@ -291,7 +297,7 @@ fn abandon(node: &mut Node, replaced: Option<u16>) {
         .into_iter()
         .flat_map(|(_, shards)| shards);
     for shard in shards.filter(|&shard| Some(shard) != replaced) {
-        node.engine.keyspace.abandon_snapshot(shard);
+        node.engine.keyspace.abandon_snapshot(shard, Taker::Saver);
     }
 }
 

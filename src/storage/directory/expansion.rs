@@ -7,7 +7,8 @@
 //! ```
 //!
 //! So the value files are read from front to back, and the store is free for its next snapshot meanwhile. Compaction
-//! waits for the end of an expansion before it trusts such a later snapshot.
+//! waits for the end of an expansion before it trusts such a later snapshot. A snapshot may also begin while a scan
+//! for SQL is running, so the expansion of a scan has to begin together with it.
 
 mod parts;
 mod sorter;

@@ -23,6 +23,7 @@ use crate::shard::meta::{CONTINUES, Meta, Part, split_block};
 use crate::shard::recovery::Recovery;
 use crate::shard::section::HardState;
 use crate::shard::state::SOLE_REPLICA;
+use crate::store::Taker;
 use crate::store::databases::Databases;
 
 use super::backup::{self, Backup};
@@ -234,10 +235,12 @@ pub(super) fn write_blocks(
 
 /// The next blocks of the snapshot of a store, and whether they are the last ones.
 pub(super) fn next_blocks(store: &mut Databases) -> (Vec<Vec<u8>>, bool) {
-    let is_done = store.advance_snapshot(SLICE_ENTRIES);
+    let is_done = store.advance_snapshot(Taker::Saver, SLICE_ENTRIES);
     let mut blocks = store.take_session_blocks();
-    while store.snapshot_bytes() >= BLOCK_BYTES || is_done && store.snapshot_bytes() > 0 {
-        blocks.push(store.take_snapshot_block(BLOCK_BYTES));
+    while store.snapshot_bytes(Taker::Saver) >= BLOCK_BYTES
+        || is_done && store.snapshot_bytes(Taker::Saver) > 0
+    {
+        blocks.push(store.take_snapshot_block(Taker::Saver, BLOCK_BYTES));
     }
     (blocks, is_done)
 }

@@ -16,7 +16,7 @@ use crate::wire::reply::Reply;
 
 use super::memory::long::Long;
 use super::memory::usage::{Tracking, Usage};
-use super::snapshot::{Budget, Snapshot};
+use super::snapshot::{Budget, Snapshot, Taker};
 use super::stored_key::StoredKey;
 use super::structures::dict::Dict;
 use super::structures::table::KeyTest;
@@ -47,9 +47,9 @@ pub struct Store {
     random: Rng,
     /// Reads may remove keys that had expired at this time.
     settled_ms: u64,
-    /// The dictionary from before [`Store::clear`], while its snapshot is still being taken.
-    cleared: Option<Dict>,
-    /// The same after that snapshot has ended.
+    /// The dictionaries from before [`Store::clear`], while their snapshots are still being taken.
+    cleared: Vec<Dict>,
+    /// The same after these snapshots have ended.
     deferred: Option<DeferredFree>,
     /// Dictionaries that uncommitted writes have cleared, with their marks, the oldest first.
     pub(super) replaced: VecDeque<(Mark, Dict)>,
@@ -123,7 +123,7 @@ impl Store {
             tracking: Tracking::default(),
             random: Rng::with_seed(0),
             settled_ms: u64::MAX,
-            cleared: None,
+            cleared: Vec::new(),
             deferred: None,
             replaced: VecDeque::new(),
             fields: None,
@@ -303,12 +303,12 @@ impl Store {
 
     /// Bytes allocated for keys, values and the index, including unused capacity.
     pub fn memory_bytes(&self) -> usize {
-        self.dict.bytes() + self.cleared.as_ref().map_or(0, Dict::bytes)
+        self.dict.bytes() + self.cleared.iter().map(Dict::bytes).sum::<usize>()
     }
 
     /// Bytes that a snapshot has copied and not handed over yet, including unused capacity.
     pub fn snapshot_memory(&self) -> usize {
-        self.dict.snapshot_memory() + self.cleared.as_ref().map_or(0, Dict::snapshot_memory)
+        self.dicts().map(Dict::snapshot_memory).sum()
     }
 
     /// Length of the longest string if it has megabytes; otherwise it may be 0.
@@ -479,104 +479,112 @@ impl Store {
     /// The memory of a former dictionary, unless a snapshot still reads it.
     pub(super) fn discard(&mut self, old: Dict) -> DeferredFree {
         self.flushes += 1;
-        if !old.is_snapshotting() {
+        if !old.has_snapshots() {
             return DeferredFree::dict(old);
         }
-        self.cleared = Some(old);
+        self.cleared.push(old);
         DeferredFree::default()
     }
 
-    /// Starts a snapshot of the current content, including expired keys that are not yet removed. It is in progress
-    /// until [`Store::advance_snapshot`] has returned true and all gathered bytes are taken.
+    /// Starts the snapshot of the [`Taker::Saver`]: the current content, including expired keys that are not yet
+    /// removed. It is in progress until [`Store::advance_snapshot`] has returned true and all gathered bytes are taken.
     ///
     /// # Panics
-    /// A snapshot is in progress.
+    /// That taker has a snapshot in progress.
     pub fn begin_snapshot(&mut self) {
-        self.begin_scan(b"");
+        self.begin(Taker::Saver, b"");
     }
 
-    /// Starts a snapshot of the keys that begin with `prefix`; see [`begin_snapshot`](Self::begin_snapshot).
+    /// Starts the snapshot of the [`Taker::Query`], with only the keys that begin with `prefix`.
     ///
     /// # Panics
-    /// A snapshot is in progress.
+    /// That taker has a snapshot in progress.
     pub fn begin_scan(&mut self, prefix: &[u8]) {
-        assert!(self.cleared.is_none(), "a snapshot is in progress");
-        self.dict.begin_snapshot(prefix);
+        self.begin(Taker::Query, prefix);
     }
 
-    /// Whether a snapshot is in progress.
-    pub fn is_snapshotting(&self) -> bool {
-        self.snapshotted_ref().is_snapshotting()
+    fn begin(&mut self, taker: Taker, prefix: &[u8]) {
+        assert!(!self.is_snapshotting(taker), "a snapshot is in progress");
+        self.dict.begin_snapshot(taker, prefix);
     }
 
-    /// The dictionary whose snapshot is in progress, if any is. A snapshot begins on the committed one.
-    fn snapshotted_ref(&self) -> &Dict {
-        let committed = self.replaced.front().map_or(&self.dict, |(_, dict)| dict);
-        self.cleared.as_ref().unwrap_or(committed)
+    /// Whether a taker has a snapshot in progress.
+    pub fn is_snapshotting(&self, taker: Taker) -> bool {
+        self.snapshot(taker).is_some()
     }
 
-    fn snapshotted(&mut self) -> &mut Dict {
-        let committed = self
-            .replaced
-            .front_mut()
-            .map_or(&mut self.dict, |(_, dict)| dict);
-        self.cleared.as_mut().unwrap_or(committed)
+    /// Whether any snapshot is in progress.
+    pub fn has_snapshots(&self) -> bool {
+        self.dicts().any(Dict::has_snapshots)
+    }
+
+    /// The current dictionary and the former ones. A snapshot stays with the one on which it has begun.
+    fn dicts(&self) -> impl Iterator<Item = &Dict> {
+        let replaced = self.replaced.iter().map(|(_, dict)| dict);
+        replaced.chain(&self.cleared).chain([&self.dict])
+    }
+
+    fn snapshot(&self, taker: Taker) -> Option<&Snapshot> {
+        self.dicts().find_map(|it| it.snapshot(taker))
+    }
+
+    /// The dictionary of which a taker has a snapshot in progress.
+    fn snapshotted(&mut self, taker: Taker) -> Option<&mut Dict> {
+        let replaced = self.replaced.iter_mut().map(|(_, dict)| dict);
+        let mut dicts = replaced.chain(&mut self.cleared).chain([&mut self.dict]);
+        dicts.find(|it| it.snapshot(taker).is_some())
     }
 
     /// Gathers up to `steps_max` entries (a table counts as one as well) or one mebibyte. Returns true if the snapshot
     /// is complete, or if none is in progress.
-    pub fn advance_snapshot(&mut self, steps_max: usize) -> bool {
-        if !self.is_snapshotting() {
+    pub fn advance_snapshot(&mut self, taker: Taker, steps_max: usize) -> bool {
+        let Some(dict) = self.snapshotted(taker) else {
             return true;
-        }
-        let is_complete = self.snapshotted().advance_snapshot(Budget::new(steps_max));
-        if is_complete && self.snapshot_bytes() == 0 {
-            self.end_snapshot();
+        };
+        let is_complete = dict.advance_snapshot(taker, Budget::new(steps_max));
+        if is_complete && self.snapshot_bytes(taker) == 0 {
+            self.abandon_snapshot(taker);
         }
         is_complete
     }
 
     /// Whether the snapshot in progress, if there is one, has gathered all entries.
-    pub fn is_gathered(&self) -> bool {
-        let dict = self.snapshotted_ref();
-        !dict.is_snapshotting() || dict.is_snapshot_complete()
+    pub fn is_gathered(&self, taker: Taker) -> bool {
+        self.snapshot(taker).is_none_or(Snapshot::is_complete)
     }
 
     /// Whether the snapshot in progress has failed for lack of memory. It never completes.
-    pub fn has_snapshot_failed(&self) -> bool {
-        (self.snapshotted_ref().snapshot()).is_some_and(Snapshot::has_failed)
+    pub fn has_snapshot_failed(&self, taker: Taker) -> bool {
+        self.snapshot(taker).is_some_and(Snapshot::has_failed)
     }
 
     /// Bytes of the snapshot that are gathered and not yet taken.
-    pub fn snapshot_bytes(&self) -> usize {
-        let dict = self.snapshotted_ref();
-        dict.snapshot().map_or(0, Snapshot::bytes)
+    pub fn snapshot_bytes(&self, taker: Taker) -> usize {
+        self.snapshot(taker).map_or(0, Snapshot::bytes)
     }
 
     /// Returns a block of the snapshot: whole entries of `block_bytes` in total or up to one entry more, or all that is
     /// gathered if that is less. Blocks can be loaded in any order.
-    pub fn take_snapshot_block(&mut self, block_bytes: usize) -> Vec<u8> {
-        let dict = self.snapshotted();
-        let block = dict
-            .snapshot_mut()
-            .map(|snapshot| snapshot.take(block_bytes));
-        if dict.is_snapshot_complete() && self.snapshot_bytes() == 0 {
-            self.end_snapshot();
+    pub fn take_snapshot_block(&mut self, taker: Taker, block_bytes: usize) -> Vec<u8> {
+        let dict = self.snapshotted(taker);
+        let Some(snapshot) = dict.and_then(|it| it.snapshot_mut(taker)) else {
+            return Vec::new();
+        };
+        let block = snapshot.take(block_bytes);
+        if snapshot.is_complete() && snapshot.bytes() == 0 {
+            self.abandon_snapshot(taker);
         }
-        block.unwrap_or_default()
+        block
     }
 
-    /// Abandons the snapshot in progress, if any, with all gathered bytes. The next one may start immediately.
-    pub fn abandon_snapshot(&mut self) {
-        if self.is_snapshotting() {
-            self.end_snapshot();
+    /// Ends the snapshot in progress, if any, and drops its gathered bytes. The next one may start immediately.
+    pub fn abandon_snapshot(&mut self, taker: Taker) {
+        if let Some(dict) = self.snapshotted(taker) {
+            dict.end_snapshot(taker);
         }
-    }
-
-    fn end_snapshot(&mut self) {
-        match self.cleared.take() {
-            Some(dict) => self.defer(DeferredFree::dict(dict)),
-            None => self.snapshotted().end_snapshot(),
+        if let Some(unused) = self.cleared.iter().position(|it| !it.has_snapshots()) {
+            let dict = self.cleared.remove(unused);
+            self.defer(DeferredFree::dict(dict));
         }
     }
 

@@ -11,7 +11,7 @@
 //! 84 | number              the end of the ids of its stubs; see `cold::blocks`
 //! ```
 //!
-//! SWAPDB exchanges the stores, and with them what a snapshot in progress still has to gather: `labels` are the numbers
+//! SWAPDB exchanges the stores, and with them what a snapshot in progress still has to gather: it keeps the numbers
 //! that they had when it began.
 
 mod changes;
@@ -37,19 +37,27 @@ use super::moving::sender::Sender;
 use super::sessions::transaction::OpenTransaction;
 use super::sessions::{self, Sessions};
 use super::undo::undo_log::{COMMITTED, Mark};
-use super::{Entry, HashSeed, KeyHash, Source, Stamp};
+use super::{Entry, HashSeed, KeyHash, Source, Stamp, Taker};
 use marks::{begin_block, split_block};
 
 /// First byte of a block with the definition of an index.
 pub(super) const INDEX_MARK: u8 = 0x83;
+
+/// What a snapshot keeps of the moment at which it began, beside the keys.
+struct Beginning {
+    /// The number that each store had then.
+    labels: Vec<u8>,
+    /// The hidden bundle, which it omits, unless it is one of the whole replica.
+    omitted: Option<Bundle>,
+}
 
 /// See the module.
 pub struct Databases {
     seed: HashSeed,
     /// By number; at least one.
     pub(super) stores: Vec<Store>,
-    /// The numbers for the snapshot in progress.
-    labels: Vec<u8>,
+    /// The beginning of the latest snapshot of each [`Taker`].
+    beginnings: [Beginning; 2],
     touching: bool,
     tracking: Tracking,
     settled_ms: u64,
@@ -57,10 +65,8 @@ pub struct Databases {
     pub(super) ledger: Ledger,
     /// Set while this replica leads, and a move takes keys from it.
     pub(super) sender: Option<Box<Sender>>,
-    /// The hidden bundle that the snapshot in progress omits, unless that is one of the whole replica.
-    omitted: Option<Bundle>,
     transaction: OpenTransaction,
-    /// The sessions of the snapshot in progress, until they are taken.
+    /// The sessions of the snapshot of the saver, until they are taken.
     session_blocks: Vec<Vec<u8>>,
     /// Uncommitted exchanges of databases, the oldest first.
     pub(super) swaps: VecDeque<(Mark, u8, u8)>,
@@ -120,14 +126,16 @@ impl Databases {
         Databases {
             seed,
             stores: vec![Store::new(seed)],
-            labels: vec![0],
+            beginnings: [Taker::Saver, Taker::Query].map(|_| Beginning {
+                labels: vec![0],
+                omitted: None,
+            }),
             touching: true,
             tracking: Tracking::default(),
             settled_ms: u64::MAX,
             sessions: Sessions::default(),
             ledger: Ledger::default(),
             sender: None,
-            omitted: None,
             transaction: OpenTransaction::default(),
             session_blocks: Vec::new(),
             swaps: VecDeque::new(),
@@ -188,7 +196,9 @@ impl Databases {
             store.dict.marked = (self.stores[0].dict.marked.as_ref()).map(|it| it.without_keys());
             store.dict.cold = self.stores[0].dict.cold.as_ref().map(|it| it.sibling());
             self.stores.push(store);
-            self.labels.push(label as u8);
+            for beginning in &mut self.beginnings {
+                beginning.labels.push(label as u8);
+            }
         }
     }
 
@@ -541,29 +551,39 @@ impl Databases {
         if let Ok([one, other]) = self.stores.get_disjoint_mut([one, other]) {
             std::mem::swap(&mut one.fields, &mut other.fields);
         }
-        self.labels.swap(one, other);
+        for beginning in &mut self.beginnings {
+            beginning.labels.swap(one, other);
+        }
     }
 
     /// Starts a snapshot of the committed state of all databases; see [`Store::begin_snapshot`].
     ///
     /// # Panics
-    /// A snapshot is in progress.
+    /// The saver has a snapshot in progress.
     pub fn begin_snapshot(&mut self) {
-        self.omitted = self.committed_hidden();
         self.session_blocks = self.ledger.layout_block().into_iter().collect();
         for block in self.index_blocks() {
             self.session_blocks.push(block);
         }
+        self.begin(Taker::Saver, |stores| {
+            stores.iter_mut().for_each(Store::begin_snapshot);
+        });
+    }
+
+    /// Calls `begin` with the committed state of the stores.
+    fn begin(&mut self, taker: Taker, begin: impl FnOnce(&mut [Store])) {
+        let omitted = self.committed_hidden();
         self.with_committed(|all| {
-            all.labels = (0..all.stores.len() as u8).collect();
-            all.stores.iter_mut().for_each(Store::begin_snapshot);
+            let labels = (0..all.stores.len() as u8).collect();
+            all.beginnings[taker as usize] = Beginning { labels, omitted };
+            begin(&mut all.stores);
         });
     }
 
     /// Adds the client sessions, the loans and the hidden keys to the snapshot that has just begun. Returns false if
     /// there are none.
     pub fn snapshot_sessions(&mut self) -> bool {
-        self.omitted = None;
+        self.beginnings[Taker::Saver as usize].omitted = None;
         self.session_blocks.extend(self.sessions.blocks());
         self.session_blocks.extend(self.ledger.blocks());
         !self.session_blocks.is_empty()
@@ -577,53 +597,57 @@ impl Databases {
     /// Starts a snapshot of the committed keys of one database that begin with `prefix`.
     ///
     /// # Panics
-    /// A snapshot is in progress.
+    /// A query has a snapshot in progress.
     pub fn begin_scan(&mut self, db: u8, prefix: &[u8]) {
-        self.omitted = self.committed_hidden();
-        self.with_committed(|all| {
-            all.labels = (0..all.stores.len() as u8).collect();
-            if let Some(store) = all.stores.get_mut(usize::from(db)) {
-                store.begin_scan(prefix);
-            }
+        // Without a store there would be no snapshot, and this query would take the blocks of the next one.
+        self.get_mut(db);
+        self.begin(Taker::Query, |stores| {
+            stores[usize::from(db)].begin_scan(prefix);
         });
     }
 
-    /// Whether a snapshot is in progress.
-    pub fn is_snapshotting(&self) -> bool {
-        self.stores.iter().any(Store::is_snapshotting)
+    /// Whether a taker has a snapshot in progress.
+    pub fn is_snapshotting(&self, taker: Taker) -> bool {
+        self.stores.iter().any(|it| it.is_snapshotting(taker))
+    }
+
+    /// Whether any snapshot is in progress.
+    pub fn has_snapshots(&self) -> bool {
+        self.stores.iter().any(Store::has_snapshots)
     }
 
     /// Gathers more entries of the snapshot. Returns true if it is complete, or if none is in progress.
-    pub fn advance_snapshot(&mut self, steps_max: usize) -> bool {
+    pub fn advance_snapshot(&mut self, taker: Taker, steps_max: usize) -> bool {
         let mut stores = self.stores.iter_mut();
-        if let Some(store) = stores.find(|store| !store.is_gathered()) {
-            store.advance_snapshot(steps_max);
+        if let Some(store) = stores.find(|store| !store.is_gathered(taker)) {
+            store.advance_snapshot(taker, steps_max);
         }
-        self.stores.iter().all(Store::is_gathered)
+        self.stores.iter().all(|it| it.is_gathered(taker))
     }
 
     /// See [`Store::has_snapshot_failed`].
-    pub fn has_snapshot_failed(&self) -> bool {
-        self.stores.iter().any(Store::has_snapshot_failed)
+    pub fn has_snapshot_failed(&self, taker: Taker) -> bool {
+        self.stores.iter().any(|it| it.has_snapshot_failed(taker))
     }
 
     /// Bytes of the snapshot that are gathered and not yet taken.
-    pub fn snapshot_bytes(&self) -> usize {
-        self.stores.iter().map(Store::snapshot_bytes).sum()
+    pub fn snapshot_bytes(&self, taker: Taker) -> usize {
+        self.stores.iter().map(|it| it.snapshot_bytes(taker)).sum()
     }
 
     /// Returns a block of the snapshot, with entries of one database; see [`Store::take_snapshot_block`].
-    pub fn take_snapshot_block(&mut self, block_bytes: usize) -> Vec<u8> {
-        let mut stores = self.stores.iter_mut().zip(&self.labels);
-        let first = stores.find(|(store, _)| store.snapshot_bytes() > 0);
+    pub fn take_snapshot_block(&mut self, taker: Taker, block_bytes: usize) -> Vec<u8> {
+        let beginning = &self.beginnings[taker as usize];
+        let mut stores = self.stores.iter_mut().zip(&beginning.labels);
+        let first = stores.find(|(store, _)| store.snapshot_bytes(taker) > 0);
         let Some((store, &label)) = first else {
             // Without entries, the first call ends the snapshot.
             let stores = self.stores.iter_mut();
-            stores.for_each(|store| drop(store.take_snapshot_block(block_bytes)));
+            stores.for_each(|store| drop(store.take_snapshot_block(taker, block_bytes)));
             return Vec::new();
         };
-        let mut block = store.take_snapshot_block(block_bytes);
-        if let Some(bundle) = &self.omitted {
+        let mut block = store.take_snapshot_block(taker, block_bytes);
+        if let Some(bundle) = &beginning.omitted {
             block = hidden::without(bundle, &block);
         }
         if !block.is_empty() {
@@ -633,9 +657,13 @@ impl Databases {
     }
 
     /// See [`Store::abandon_snapshot`].
-    pub fn abandon_snapshot(&mut self) {
-        self.session_blocks = Vec::new();
-        self.stores.iter_mut().for_each(Store::abandon_snapshot);
+    pub fn abandon_snapshot(&mut self, taker: Taker) {
+        if taker == Taker::Saver {
+            self.session_blocks = Vec::new();
+        }
+        for store in &mut self.stores {
+            store.abandon_snapshot(taker);
+        }
     }
 
     /// See [`Store::take_deferred_free`].

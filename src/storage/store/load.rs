@@ -176,7 +176,7 @@ impl Store {
     /// # Panics
     /// The store is not empty.
     pub fn reserve(&mut self, keys: usize) {
-        assert!(self.is_empty() && !self.is_snapshotting());
+        assert!(self.is_empty() && !self.has_snapshots());
         self.dict = Dict::with_capacity(self.dict.seed(), keys);
     }
 }

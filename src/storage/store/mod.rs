@@ -58,6 +58,8 @@ mod visit;
 pub mod working;
 
 use std::fmt;
+
+pub use snapshot::Taker;
 use std::str::FromStr;
 
 use bytes::Bytes;

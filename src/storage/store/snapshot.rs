@@ -5,22 +5,9 @@
 //! first. So each entry that existed at the beginning is emitted once, in no particular order, and the longest pause is
 //! one slice, or one large value that is about to be written.
 //!
-//! Which entries are done:
-//!
-//! ```text
-//! snapshot number n, mark n % 2              table.snapshot == n      all of the table is done
-//! entry's mark == n % 2    it is done        table.snapshot == n - 1  each entry's mark decides
-//! entry's mark != n % 2    it is not done    table.snapshot <  n - 1  the marks have no meaning
-//! ```
-//!
-//! A new entry gets the mark of the latest snapshot: it belongs to the next one, not to this one. After a complete
-//! snapshot, every table has its number and every entry its mark; the next one has the opposite mark, so nothing has to
-//! be reset. An abandoned snapshot leaves tables whose entries have both marks. The number of such a table stays
-//! behind, and its first visitor in a later snapshot (the walk or a write) sets all its marks to "not done", once.
-//!
-//! A split table passes its number to both halves, and the new table comes last in the walk; entries that are moved
-//! keep their marks. If the store is cleared during a snapshot, its dictionary is set aside without further writes, and
-//! the snapshot continues there.
+//! Each snapshot has its own record of its [`progress`], and each [`Taker`] may have one at the same time. A table that
+//! a split adds comes last in the walk. If the store is cleared during a snapshot, its dictionary is set aside without
+//! further writes, and the snapshot continues there.
 //!
 //! A large collection is emitted in parts, from a copy that shares its nodes, so that it may change meanwhile. All but
 //! the first of them add elements to the collection.
@@ -50,21 +37,25 @@
 //!
 //! Not here: compression, checksums, files, which belong to the writer of the blocks.
 
+mod progress;
+
 use std::collections::VecDeque;
 
 use super::Entry;
 use super::cold::chunk::{Chunk, may_have_chunks};
 use super::cold::stub::Stub;
-use super::memory::entry::{self, Head};
+use super::memory::entry::Head;
 use super::memory::heap::Heap;
 use super::memory::long::Long;
 use super::structures::collection::View;
+use super::structures::dict::Place;
 use super::structures::large::Large;
 use super::structures::table::Table;
 use crate::command::binary::{Coded, Malformed, Reader, put_fixed, put_number};
 use crate::command::op::Encoding;
 use crate::machine::account;
 use crate::shared::{SHARED_BYTES_MIN, Shared};
+use progress::Progress;
 
 /// Bytes that one slice gathers, plus the rest of its last entry.
 const SLICE_BYTES: usize = 256 << 10;
@@ -86,13 +77,21 @@ const PART_BYTES: usize = 64 << 10;
 /// Bytes of copies that a snapshot takes however little memory is left.
 const UNCHECKED_BYTES_MAX: usize = 1 << 20;
 
+/// The owner of a snapshot. Each has one at a time, so a query never waits for a backup, nor the reverse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Taker {
+    /// It saves all keys: in a file, on another node, or for a client of `SYNC`.
+    Saver,
+    /// A scan for SQL.
+    Query,
+}
+
 /// A snapshot in progress.
 pub(super) struct Snapshot {
-    number: u32,
+    pub(super) taker: Taker,
+    pub(super) progress: Progress,
     /// Only keys that begin with this are emitted.
     prefix: Box<[u8]>,
-    /// The next table of the walk.
-    next: u32,
     /// The emitted entries.
     gathered: Vec<u8>,
     /// Bytes of `gathered` that are already taken.
@@ -161,11 +160,12 @@ impl Budget {
 }
 
 impl Snapshot {
-    pub(super) fn new(number: u32, prefix: &[u8]) -> Snapshot {
+    /// Begins a snapshot of a dictionary with so many tables.
+    pub(super) fn new(taker: Taker, tables: u32, prefix: &[u8]) -> Snapshot {
         Snapshot {
-            number,
+            taker,
+            progress: Progress::new(tables),
             prefix: prefix.into(),
-            next: 0,
             gathered: Vec::new(),
             taken: 0,
             large: VecDeque::new(),
@@ -207,13 +207,13 @@ impl Snapshot {
     pub(super) fn capacity(&self) -> usize {
         let copy = self.copy.iter().map(|it| &it.block);
         let blocks = copy.chain(&self.long_blocks).chain([&self.gathered]);
-        blocks.map(Vec::capacity).sum()
+        blocks.map(Vec::capacity).sum::<usize>() + self.progress.bytes()
     }
 
-    /// Whether every entry of `tables` tables is gathered.
-    pub(super) fn is_complete(&self, tables: u32) -> bool {
+    /// Whether every entry is gathered.
+    pub(super) fn is_complete(&self) -> bool {
         let has_rest = !self.large.is_empty() || self.has_strings();
-        !self.has_failed && !has_rest && self.next_table(tables).is_none()
+        !self.has_failed && !has_rest && self.progress.next_table().is_none()
     }
 
     fn has_strings(&self) -> bool {
@@ -309,71 +309,57 @@ impl Snapshot {
         }
     }
 
-    /// The next table of the walk, unless it has passed all `tables`.
-    pub(super) fn next_table(&self, tables: u32) -> Option<u32> {
-        Some(self.next).filter(|&next| next < tables)
-    }
-
     /// Emits the entries of the next table. Returns false if the budget is spent before its end.
-    pub(super) fn walk(&mut self, table: &mut Table, heap: &mut Heap, budget: &mut Budget) -> bool {
+    pub(super) fn walk(&mut self, table: &Table, heap: &mut Heap, budget: &mut Budget) -> bool {
         if budget.is_spent() {
             return false;
         }
-        if !self.is_done(table, heap) {
+        let number = self.progress.next_table().expect("the caller has it");
+        if !self.progress.is_table_done(number) {
             // Each entry is a miss of the cache: fetched together, they take half of the time.
             table.addresses().for_each(|at| heap.prefetch(at));
-            for at in table.addresses() {
-                if let Some(bytes) = self.emit(at, heap) {
-                    budget.spend(bytes);
+            for (slot, at) in table.index().slots() {
+                if self.progress.finish(number, slot) {
+                    budget.spend(self.emit(at, heap));
                 }
                 if budget.is_spent() {
                     return false;
                 }
             }
-            table.set_snapshot(self.number);
         }
         budget.spend(0);
-        self.next += 1;
+        self.progress.pass_table();
         true
     }
 
-    /// Emits the entry at `at`, unless it is done, before it changes. Before a new entry is added (`None`), makes sure
-    /// that the marks of the table can distinguish it from the old ones.
-    pub(super) fn preserve(&mut self, table: &mut Table, at: Option<u32>, heap: &mut Heap) {
-        if self.is_done(table, heap) {
+    /// Emits the entry at `at`, unless it is done, before it changes. An entry that is about to be added (`None`) does
+    /// not belong to this snapshot.
+    pub(super) fn preserve(
+        &mut self,
+        table: &Table,
+        place: Place,
+        at: Option<u32>,
+        heap: &mut Heap,
+    ) {
+        if self.progress.is_table_done(place.table) {
             return;
         }
-        if let Some(at) = at {
+        let slot = match at {
+            Some(at) => table.index().slot_of(place.hash, at),
+            None => table.index().free_slot(place.hash),
+        };
+        let was_pending = self.progress.finish(place.table, slot);
+        if was_pending && let Some(at) = at {
             self.emit(at, heap);
         }
     }
 
-    /// Whether all of a table is done. If not, its marks are valid afterwards.
-    fn is_done(&self, table: &mut Table, heap: &mut Heap) -> bool {
-        if table.snapshot() == self.number {
-            return true;
-        }
-        if table.snapshot() != self.number - 1 {
-            let not_done = !heap.mark();
-            for at in table.addresses() {
-                entry::write_mark(heap.get_mut(at), not_done);
-            }
-            table.set_snapshot(self.number - 1);
-        }
-        false
-    }
-
-    /// Appends an entry, unless it is done. Returns how many bytes that are.
-    fn emit(&mut self, at: u32, heap: &mut Heap) -> Option<usize> {
+    /// Appends an entry. Returns how many bytes that are.
+    fn emit(&mut self, at: u32, heap: &mut Heap) -> usize {
         let bytes = heap.get(at);
         let head = Head::read(bytes);
-        let mark = heap.mark();
-        if head.mark() == mark {
-            return None;
-        }
         if !head.key(bytes).starts_with(&self.prefix) {
-            entry::write_mark(heap.get_mut(at), mark);
-            return Some(0);
+            return 0;
         }
         let outside = head.outside().map(|place| heap.outside(place));
         let (expire_at_ms, encoding) = (head.expiry(bytes), head.encoding());
@@ -399,8 +385,7 @@ impl Snapshot {
                     value: heap.share_outside(place),
                 });
             }
-            entry::write_mark(heap.get_mut(at), mark);
-            return Some(len);
+            return len;
         } else if self.admit(len) {
             let value = outside.map_or_else(|| head.inline(bytes), Long::bytes);
             let entry = Entry {
@@ -415,8 +400,7 @@ impl Snapshot {
             }
             put_entry(head.key(bytes), entry, &mut self.gathered);
         }
-        entry::write_mark(heap.get_mut(at), mark);
-        Some(self.gathered.len().saturating_sub(before))
+        self.gathered.len().saturating_sub(before)
     }
 
     /// Returns the block of a long string, one of `block_bytes` or up to one entry more, or all that is gathered.

@@ -152,7 +152,7 @@ impl<'d, 'k> Visit<'d, 'k> {
     #[inline]
     fn save_replaced(&mut self, at: Option<u32>) {
         if at.is_some() {
-            self.dict.preserve(self.place.table, at);
+            self.dict.preserve(self.place, at);
         }
         if let Some(write) = self.begin_change() {
             self.dict.save_image(write, at, true);
@@ -320,7 +320,7 @@ impl<'d, 'k> Visit<'d, 'k> {
         let mut collection = match at {
             None => Collection::empty(kind, flat),
             Some(at) => {
-                self.dict.preserve(self.place.table, Some(at));
+                self.dict.preserve(self.place, Some(at));
                 let entry = self.dict.heap().entry(at);
                 let encoding = entry.encoding;
                 expire_at_ms = entry.expire_at_ms;
@@ -436,7 +436,7 @@ impl<'d, 'k> Visit<'d, 'k> {
         if entry::encoding(self.dict.heap().get(at)) != Encoding::HashFlat {
             return false;
         }
-        self.dict.preserve(self.place.table, Some(at));
+        self.dict.preserve(self.place, Some(at));
         let head = Head::read(self.dict.heap().get(at));
         if head.outside().is_some() {
             return false;
@@ -643,7 +643,7 @@ impl<'d, 'k> Visit<'d, 'k> {
             self.at = self.dict.find(self.place, self.key);
         }
         let at = self.at.expect("the key exists or was just created");
-        self.dict.preserve(self.place.table, Some(at));
+        self.dict.preserve(self.place, Some(at));
         if let Some(write) = self.begin_change() {
             self.dict.save_bytes(write, at, len, ranges.into_iter());
         }
@@ -674,7 +674,7 @@ impl<'d, 'k> Visit<'d, 'k> {
     /// Sets or removes the expiry of the key, which must exist.
     pub(super) fn set_expiry(&mut self, expire_at_ms: Option<u64>, event: Event) {
         let at = self.at.take().expect("only an existing key has an expiry");
-        self.dict.preserve(self.place.table, Some(at));
+        self.dict.preserve(self.place, Some(at));
         if let Some(write) = self.begin_change() {
             self.dict.save_expiry(write, at);
         }

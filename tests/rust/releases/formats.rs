@@ -15,6 +15,7 @@ use marline::disk::snapshot_file::read;
 use marline::node::peers;
 use marline::shard::meta::Meta;
 use marline::store::databases;
+use marline_storage::store::Taker;
 
 use super::sandbox::{Sandbox, golden};
 
@@ -153,9 +154,9 @@ fn written_entries(sandbox: &Sandbox) -> u32 {
         let mut shard = shard.finish();
         let store = shard.store_mut();
         store.begin_snapshot();
-        while store.is_snapshotting() {
-            store.advance_snapshot(1 << 20);
-            sum = sum.wrapping_add(crc32c::crc32c(&store.take_snapshot_block(1)));
+        while store.is_snapshotting(Taker::Saver) {
+            store.advance_snapshot(Taker::Saver, 1 << 20);
+            sum = sum.wrapping_add(crc32c::crc32c(&store.take_snapshot_block(Taker::Saver, 1)));
         }
     }
     sum

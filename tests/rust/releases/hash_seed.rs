@@ -11,6 +11,7 @@ use marline::directory::{identity, opening};
 use marline::store::HashSeed;
 use marline::store::databases::Databases;
 use marline::wire::reply::{Reply, ReplyFormat};
+use marline_storage::store::Taker;
 
 use super::sandbox::{Node, Sandbox, eventually};
 
@@ -102,9 +103,10 @@ fn the_sql_engines_get_one_token() {
 fn saved(store: &mut Databases) -> Databases {
     let mut copy = Databases::new(HashSeed(5, 6));
     store.begin_snapshot();
-    while store.is_snapshotting() {
-        store.advance_snapshot(1000);
-        copy.load(&store.take_snapshot_block(1 << 16), 0).unwrap();
+    while store.is_snapshotting(Taker::Saver) {
+        store.advance_snapshot(Taker::Saver, 1000);
+        copy.load(&store.take_snapshot_block(Taker::Saver, 1 << 16), 0)
+            .unwrap();
     }
     copy
 }
@@ -128,8 +130,8 @@ fn rehashing_keeps_keys_expiries_and_snapshots_complete() {
         if round % 2 == 1 {
             // An abandoned snapshot leaves entries with both marks.
             store.begin_snapshot();
-            store.advance_snapshot(3000);
-            store.abandon_snapshot();
+            store.advance_snapshot(Taker::Saver, 3000);
+            store.abandon_snapshot(Taker::Saver);
         }
         store.rehash(HashSeed(round, 9));
         assert!(keys().all(|(db, key)| store.lookup(db, &key, 0).is_some()));

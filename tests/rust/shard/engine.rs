@@ -18,6 +18,7 @@ use marline::shard::recovery::Recovery;
 use marline::shard::section::HardState;
 use marline::shard::state::NO_REPLICA;
 use marline::store::HashSeed;
+use marline_storage::store::Taker;
 use simulation::disk::SimDisk;
 
 const SHARDS: u16 = 3;
@@ -86,14 +87,14 @@ fn a_backup_that_loses_a_shard_releases_the_others() {
         catalog: None,
     });
     engine.tick(1, &POLICY);
-    assert!(engine.keyspace.is_snapshotting(SHARDS - 1));
+    assert!(engine.keyspace.is_snapshotting(SHARDS - 1, Taker::Saver));
     engine.remove_replica(0);
     let events = run(&mut engine, 1);
     let is_failed = |event: &Event<()>| matches!(event, Event::BackupFinished(_, Err(_)));
     assert!(events.iter().any(is_failed), "the backup is incomplete");
     for shard in 0..SHARDS {
         assert!(
-            !engine.keyspace.is_snapshotting(shard),
+            !engine.keyspace.is_snapshotting(shard, Taker::Saver),
             "shard {shard} cannot be saved any more"
         );
     }

@@ -15,6 +15,7 @@ use marline::shard::section;
 use marline::shard::state::TICK_NANOS;
 use marline::store::{HashSeed, Stamp};
 use marline::wire::reply::Reply;
+use marline_storage::store::Taker;
 
 const SEED: HashSeed = HashSeed(1, 2);
 const NODES: u64 = 3;
@@ -53,10 +54,10 @@ impl Snapshot {
         (part.state.term, part.state.vote) = (part.applied.term, 0);
         let store = shard.store_mut();
         store.begin_snapshot();
-        while !store.advance_snapshot(1_000) {}
+        while !store.advance_snapshot(Taker::Saver, 1_000) {}
         let mut blocks = Vec::new();
-        while store.snapshot_bytes() > 0 {
-            blocks.push(store.take_snapshot_block(64 << 10));
+        while store.snapshot_bytes(Taker::Saver) > 0 {
+            blocks.push(store.take_snapshot_block(Taker::Saver, 64 << 10));
         }
         Snapshot { part, blocks }
     }

@@ -21,6 +21,7 @@ use marline::store::cold::search::SpillSearch;
 use marline::store::cold::spill::Spill;
 use marline::store::databases::Databases;
 use marline::testing::buggify::{self, Size};
+use marline_storage::store::Taker;
 use simulation::disk::SimDisk;
 
 use super::undo::{READS, SEED, WRITES, commit, digest, play_beside, run};
@@ -93,7 +94,7 @@ impl Background {
     }
 
     pub(super) fn step(&mut self, leader: &mut Keyspace, reference: &Keyspace, at_ms: u64) {
-        let is_free = !leader.is_snapshotting(0);
+        let is_free = !leader.is_snapshotting(0, Taker::Saver);
         let moment = || Moment {
             at_ms,
             digest: digest(reference, at_ms),

@@ -9,6 +9,7 @@ use marline_protocol::command::{parse, table};
 use marline_protocol::wire::reply::{Reply, ReplyFormat};
 use marline_protocol::wire::request::OwnedArgs;
 use marline_storage::store::HashSeed;
+use marline_storage::store::Taker;
 use marline_storage::store::database::Store;
 
 use crate::settings::seed;
@@ -202,10 +203,10 @@ fn a_snapshot_keeps_the_expiry_of_fields() {
         }
         let mut restored = Store::new(HashSeed(1, 2));
         store.begin_snapshot();
-        while store.is_snapshotting() {
-            store.advance_snapshot(10);
-            if store.is_gathered() || store.snapshot_bytes() > 0 {
-                let block = store.take_snapshot_block(1 << 16);
+        while store.is_snapshotting(Taker::Saver) {
+            store.advance_snapshot(Taker::Saver, 10);
+            if store.is_gathered(Taker::Saver) || store.snapshot_bytes(Taker::Saver) > 0 {
+                let block = store.take_snapshot_block(Taker::Saver, 1 << 16);
                 // The clock is far ahead of the log, whose next entries may find the fields alive.
                 restored
                     .load(&block, BEGIN_MS + 5_000)

@@ -13,6 +13,7 @@ use marline_protocol::command::encode::{Change, decode, encode_op};
 use marline_protocol::command::op::{Action, Op, Set, SetAnswer, SetExpiry};
 use marline_protocol::wire::reply::{Reply, ReplyFormat};
 use marline_storage::store::HashSeed;
+use marline_storage::store::Taker;
 use marline_storage::store::database::Store;
 
 const KEYS: u64 = 10_000_000;
@@ -221,15 +222,15 @@ fn a_snapshot_of_ten_million_keys() {
 
     let (mut blocks, mut longest, begin) = (Vec::new(), Duration::ZERO, Instant::now());
     store.begin_snapshot();
-    while store.is_snapshotting() {
+    while store.is_snapshotting(Taker::Saver) {
         let begin = Instant::now();
-        store.advance_snapshot(1000);
+        store.advance_snapshot(Taker::Saver, 1000);
         longest = longest.max(begin.elapsed());
-        if store.snapshot_bytes() >= 1 << 18 {
-            blocks.push(store.take_snapshot_block(1 << 18));
+        if store.snapshot_bytes(Taker::Saver) >= 1 << 18 {
+            blocks.push(store.take_snapshot_block(Taker::Saver, 1 << 18));
         }
-        if store.advance_snapshot(0) {
-            blocks.push(store.take_snapshot_block(1 << 18));
+        if store.advance_snapshot(Taker::Saver, 0) {
+            blocks.push(store.take_snapshot_block(Taker::Saver, 1 << 18));
         }
     }
     let ns = begin.elapsed().as_nanos() / u128::from(KEYS);

@@ -8,6 +8,7 @@ use marline_protocol::command::op::{
 };
 use marline_protocol::wire::reply::{Reply, ReplyFormat};
 use marline_storage::store::HashSeed;
+use marline_storage::store::Taker;
 use marline_storage::store::database::Store;
 
 use crate::settings::seed;
@@ -66,10 +67,10 @@ fn loaded(blocks: &[Vec<u8>], seed: HashSeed) -> Store {
 /// The blocks of a snapshot in progress, to its end.
 fn rest_of_snapshot(store: &mut Store, steps: usize, block_bytes: usize) -> Vec<Vec<u8>> {
     let mut blocks = Vec::new();
-    while store.is_snapshotting() {
-        store.advance_snapshot(steps);
-        while store.snapshot_bytes() > 0 {
-            blocks.push(store.take_snapshot_block(block_bytes));
+    while store.is_snapshotting(Taker::Saver) {
+        store.advance_snapshot(Taker::Saver, steps);
+        while store.snapshot_bytes(Taker::Saver) > 0 {
+            blocks.push(store.take_snapshot_block(Taker::Saver, block_bytes));
         }
     }
     blocks
@@ -91,9 +92,9 @@ struct Run {
     twin: Store,
     at_ms: u64,
     keys: u32,
-    /// The expected content of the snapshot in progress, and its blocks so far.
-    wanted: Contents,
-    blocks: Vec<Vec<u8>>,
+    /// By taker: the expected content of its snapshot in progress, and the blocks so far.
+    wanted: [Contents; 2],
+    blocks: [Vec<Vec<u8>>; 2],
     tally: Tally,
 }
 
@@ -105,8 +106,8 @@ impl Run {
             twin: Store::new(HashSeed(seed, 7)),
             at_ms: NOW_MS,
             keys,
-            wanted: Contents::new(),
-            blocks: Vec::new(),
+            wanted: Default::default(),
+            blocks: Default::default(),
             tally: Tally::default(),
         }
     }
@@ -197,23 +198,32 @@ impl Run {
     }
 
     fn clear(&mut self) {
-        self.tally.cleared += u32::from(self.store.is_snapshotting());
+        self.tally.cleared += u32::from(self.store.has_snapshots());
         drop(self.store.clear());
         drop(self.twin.clear());
     }
 
     /// One step of a snapshot: begins, advances, takes a block of or abandons it.
-    fn snapshot(&mut self) {
-        if !self.store.is_snapshotting() {
-            self.wanted = contents(&self.store);
-            self.blocks.clear();
-            self.store.begin_snapshot();
-            assert!(self.store.is_snapshotting());
+    fn snapshot(&mut self, taker: Taker) {
+        if !self.store.is_snapshotting(taker) {
+            self.wanted[taker as usize] = contents(&self.store);
+            self.blocks[taker as usize].clear();
+            match taker {
+                Taker::Saver => self.store.begin_snapshot(),
+                Taker::Query => {
+                    let prefix = self.random.choice(["", "key:1"]).expect("some").as_bytes();
+                    self.wanted[taker as usize].retain(|key, _| key.starts_with(prefix));
+                    self.store.begin_scan(prefix);
+                }
+            }
+            assert!(self.store.is_snapshotting(taker));
         }
         match self.random.u16(..1000) {
             0..3 => {
-                self.store.abandon_snapshot();
-                assert!(!self.store.is_snapshotting() && self.store.snapshot_bytes() == 0);
+                self.store.abandon_snapshot(taker);
+                assert!(
+                    !self.store.is_snapshotting(taker) && self.store.snapshot_bytes(taker) == 0
+                );
                 self.tally.abandoned += 1;
                 return;
             }
@@ -222,33 +232,38 @@ impl Run {
                     0 => self.random.usize(..300),
                     _ => self.random.usize(..20),
                 };
-                self.store.advance_snapshot(steps);
+                self.store.advance_snapshot(taker, steps);
             }
             _ => {
                 let block_bytes = self.random.usize(1..5000);
-                let there = self.store.snapshot_bytes();
-                let block = self.store.take_snapshot_block(block_bytes);
+                let there = self.store.snapshot_bytes(taker);
+                let block = self.store.take_snapshot_block(taker, block_bytes);
                 assert!(block.len() >= block_bytes.min(there));
                 assert!(block.len() < block_bytes + 12_000);
-                assert_eq!(self.store.snapshot_bytes(), there - block.len());
-                self.blocks.push(block);
+                assert_eq!(self.store.snapshot_bytes(taker), there - block.len());
+                self.blocks[taker as usize].push(block);
             }
         }
-        if !self.store.is_snapshotting() {
-            self.check();
+        if !self.store.is_snapshotting(taker) {
+            self.check(taker);
         }
     }
 
     /// Checks the snapshot that has just ended.
-    fn check(&mut self) {
+    fn check(&mut self, taker: Taker) {
         self.tally.complete += 1;
-        let copy = loaded(&self.blocks, HashSeed(self.random.u64(..), 1));
-        assert_eq!(copy.len(), self.wanted.len());
+        let copy = loaded(
+            &self.blocks[taker as usize],
+            HashSeed(self.random.u64(..), 1),
+        );
+        assert_eq!(copy.len(), self.wanted[taker as usize].len());
         assert!(
-            contents(&copy) == self.wanted,
+            contents(&copy) == self.wanted[taker as usize],
             "the snapshot has the content of its beginning"
         );
-        let expiring = self.wanted.values().filter(|held| held.1.is_some());
+        let expiring = self.wanted[taker as usize]
+            .values()
+            .filter(|held| held.1.is_some());
         assert_eq!(copy.expiring(), expiring.count());
     }
 
@@ -259,8 +274,10 @@ impl Run {
             for _ in 0..self.keys / 2 + 200 {
                 self.write(removing);
                 self.at_ms += self.random.u64(..3);
-                if self.random.u8(..8) == 0 {
-                    self.snapshot();
+                for taker in [Taker::Saver, Taker::Query] {
+                    if self.random.u8(..8) == 0 {
+                        self.snapshot(taker);
+                    }
                 }
                 if self.random.u8(..) == 0 {
                     self.sweep();
@@ -327,12 +344,12 @@ fn snapshots_after_abandoned_ones_are_correct() {
                     true => apply(&mut store, &number, set(b"new", SetExpiry::Clear), NOW_MS),
                     false => apply(&mut store, &number, Action::Del, NOW_MS),
                 };
-                store.advance_snapshot(random.usize(..60));
-                if !store.is_snapshotting() {
+                store.advance_snapshot(Taker::Saver, random.usize(..60));
+                if !store.is_snapshotting(Taker::Saver) {
                     break;
                 }
             }
-            store.abandon_snapshot();
+            store.abandon_snapshot(Taker::Saver);
             let number = key(random.u32(..6000));
             apply(&mut store, &number, set(b"x", SetExpiry::Clear), NOW_MS);
         }
@@ -352,7 +369,7 @@ fn each_entry_is_emitted_once_although_tables_split_and_pages_are_emptied() {
     let mut store = many(2000);
     let wanted = contents(&store);
     store.begin_snapshot();
-    store.advance_snapshot(500);
+    store.advance_snapshot(Taker::Saver, 500);
     // Sixteenfold growth splits tables on both sides of the walk.
     for number in 2000..32_000 {
         apply(
@@ -362,7 +379,7 @@ fn each_entry_is_emitted_once_although_tables_split_and_pages_are_emptied() {
             NOW_MS,
         );
     }
-    store.advance_snapshot(1000);
+    store.advance_snapshot(Taker::Saver, 1000);
     // Most keys are deleted, so that sparse pages are emptied.
     let full = store.memory_bytes();
     for number in (0..32_000).filter(|number| number % 16 != 0) {
@@ -383,10 +400,10 @@ fn a_snapshot_continues_after_the_store_is_cleared() {
     let mut store = many(5000);
     let wanted = contents(&store);
     store.begin_snapshot();
-    store.advance_snapshot(1000);
+    store.advance_snapshot(Taker::Saver, 1000);
     let full = store.memory_bytes();
     drop(store.clear());
-    assert!(store.is_empty() && store.is_snapshotting());
+    assert!(store.is_empty() && store.is_snapshotting(Taker::Saver));
     assert!(
         store.memory_bytes() >= full,
         "the old content is not freed yet"
@@ -399,7 +416,7 @@ fn a_snapshot_continues_after_the_store_is_cleared() {
             NOW_MS,
         );
     }
-    store.advance_snapshot(100);
+    store.advance_snapshot(Taker::Saver, 100);
     drop(store.clear());
     apply(&mut store, b"k", set(b"new", SetExpiry::Clear), NOW_MS);
     assert!(
@@ -412,8 +429,8 @@ fn a_snapshot_continues_after_the_store_is_cleared() {
 
     store.begin_snapshot();
     drop(store.clear());
-    store.abandon_snapshot();
-    assert!(store.take_deferred_free().is_some() && !store.is_snapshotting());
+    store.abandon_snapshot(Taker::Saver);
+    assert!(store.take_deferred_free().is_some() && !store.is_snapshotting(Taker::Saver));
     assert!(store.memory_bytes() < 100_000);
     store.begin_snapshot();
     assert!(
@@ -428,12 +445,12 @@ fn a_slice_is_limited_in_entries_and_in_bytes() {
     let mut store = many(1000);
     store.begin_snapshot();
     for _ in 0..50 {
-        let before = store.snapshot_bytes();
-        assert!(!store.advance_snapshot(10));
-        let gathered = store.snapshot_bytes() - before;
+        let before = store.snapshot_bytes(Taker::Saver);
+        assert!(!store.advance_snapshot(Taker::Saver, 10));
+        let gathered = store.snapshot_bytes(Taker::Saver) - before;
         assert!(gathered <= 10 * 40, "{gathered} bytes of ten entries");
     }
-    store.abandon_snapshot();
+    store.abandon_snapshot(Taker::Saver);
     for number in 0..40 {
         let value = vec![b'v'; 300_000];
         apply(
@@ -445,10 +462,10 @@ fn a_slice_is_limited_in_entries_and_in_bytes() {
     }
     store.begin_snapshot();
     let mut slices = 0;
-    while store.is_snapshotting() {
-        store.advance_snapshot(usize::MAX);
-        assert!(store.snapshot_bytes() < (1 << 20) + 300_100);
-        store.take_snapshot_block(usize::MAX);
+    while store.is_snapshotting(Taker::Saver) {
+        store.advance_snapshot(Taker::Saver, usize::MAX);
+        assert!(store.snapshot_bytes(Taker::Saver) < (1 << 20) + 300_100);
+        store.take_snapshot_block(Taker::Saver, usize::MAX);
         slices += 1;
     }
     assert!(slices > 8, "{slices} slices of twelve megabytes");
@@ -586,12 +603,12 @@ fn a_snapshot_copies_one_long_string_at_a_time() {
     for key in 0..3 {
         apply(&mut store, &[key], Action::Del, NOW_MS);
     }
-    while store.is_snapshotting() {
-        store.advance_snapshot(1_000);
+    while store.is_snapshotting(Taker::Saver) {
+        store.advance_snapshot(Taker::Saver, 1_000);
         let bytes = store.snapshot_memory();
         assert!(bytes < value.len() * 3 / 2, "{bytes} bytes");
-        while store.snapshot_bytes() > 0 {
-            blocks.push(store.take_snapshot_block(1 << 20));
+        while store.snapshot_bytes(Taker::Saver) > 0 {
+            blocks.push(store.take_snapshot_block(Taker::Saver, 1 << 20));
         }
     }
     assert!(contents(&loaded(&blocks, HashSeed(3, 4))) == before);
@@ -642,4 +659,27 @@ fn a_second_snapshot_at_the_same_time_panics() {
     store.begin_snapshot();
     drop(store.clear());
     store.begin_snapshot();
+}
+
+#[test]
+fn each_cleared_content_stays_until_its_last_snapshot_has_ended() {
+    for clears_between in [false, true] {
+        let mut store = many(1000);
+        let saved = contents(&store);
+        store.begin_snapshot();
+        if clears_between {
+            drop(store.clear());
+        }
+        apply(&mut store, b"late", set(b"1", SetExpiry::Clear), NOW_MS);
+        let scanned = contents(&store);
+        store.begin_scan(b"");
+        drop(store.clear());
+        let blocks = rest_of_snapshot(&mut store, 100, 1000);
+        assert!(contents(&loaded(&blocks, HashSeed(1, 2))) == saved);
+        assert_eq!(store.take_deferred_free().is_some(), clears_between);
+        while !store.advance_snapshot(Taker::Query, 100) {}
+        let block = store.take_snapshot_block(Taker::Query, usize::MAX);
+        assert!(contents(&loaded(&[block], HashSeed(1, 2))) == scanned);
+        assert!(!store.has_snapshots() && store.take_deferred_free().is_some());
+    }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use marline::store::Taker;
+
 use super::seed;
 use super::world::World;
 use super::world::plan::Plan;
@@ -87,7 +89,7 @@ fn a_snapshot_copies_a_long_string_over_many_turns() {
             .engine
             .keyspace
             .shard(world.shard_of("long"));
-        shard.store().is_snapshotting()
+        shard.store().is_snapshotting(Taker::Saver)
     };
     let client = world.connect(1);
     world.send(client, "SAVE");

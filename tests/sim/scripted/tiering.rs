@@ -5,6 +5,7 @@ use std::time::Duration;
 use marline::directory::loading::LIBRARIES;
 use marline::disk::snapshot_file::read::SnapshotReader;
 use marline::node::peers::snapshot_transfer::Stage;
+use marline::store::Taker;
 use marline::store::databases;
 use marline::testing::buggify::{self, Size};
 
@@ -222,7 +223,14 @@ fn a_snapshot_has_the_values_that_are_loaded_while_it_is_taken() {
     buggify::set(Size::HotBytes, None);
     buggify::set(Size::SnapshotSlice, Some(1));
     world.slow_cpu(1, Duration::from_micros(300));
-    let is_taken = |world: &mut World| world.node(1).unwrap().engine.keyspace.is_snapshotting(0);
+    let is_taken = |world: &mut World| {
+        world
+            .node(1)
+            .unwrap()
+            .engine
+            .keyspace
+            .is_snapshotting(0, Taker::Saver)
+    };
     let client = world.connect(1);
     world.send(client, "BGSAVE");
     world.run_until("the snapshot begins", is_taken);

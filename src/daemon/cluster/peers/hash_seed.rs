@@ -46,8 +46,7 @@ pub fn on_map(ctx: &mut Context<'_, '_, '_>, map: &Map, seed: HashSeed) {
 pub fn tick(node: &mut Node) {
     let (seed, keyspace) = (node.engine.hash_seed(), &mut node.engine.keyspace);
     let mut shards = keyspace.shards().iter();
-    let next =
-        shards.find(|shard| shard.store().seed() != seed && !shard.store().is_snapshotting());
+    let next = shards.find(|shard| shard.store().seed() != seed && !shard.store().has_snapshots());
     if let Some(shard) = next {
         let number = shard.number();
         keyspace.shard_mut(number).rehash(seed);

@@ -150,7 +150,7 @@ fn advance(cx: &mut Cx<'_, Node>, catch_up: &mut CatchUp) -> Result<bool, String
                 let needs_cut = can_ask_leaders(cx.app) && cx.app.has_loans();
                 if needs_cut && catch_up.cut.is_none() {
                     // Also keeps other snapshots from beginning for a while.
-                    if !dump::can_begin(cx.app) || !cx.app.engine.prepare_cut(true) {
+                    if !dump::can_begin(cx.app) || !cx.app.engine.prepare_cut() {
                         return Ok(false);
                     }
                     Stage::Cut(ask_main(cx, &[b"BACKUP", b"CUT", b"BEGIN"]))

@@ -34,6 +34,7 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::meta::Meta;
 use crate::shard::section::HardState;
+use crate::store::Taker;
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{NodeId, ReplicaId, shard_name};
@@ -70,7 +71,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         requests.retain(|&request| request != last);
     }
     let keyspace = &cx.app.engine.keyspace;
-    requests.retain(|&(shard, _)| !keyspace.is_snapshotting(shard));
+    requests.retain(|&(shard, _)| !keyspace.is_snapshotting(shard, Taker::Saver));
     if !requests.is_empty() {
         // At random: a replica may reject its snapshot until another one has caught up.
         let (shard, to) = requests[cx.net.random() as usize % requests.len()];
@@ -167,7 +168,12 @@ fn send_slice(cx: &mut Cx<'_, Node>, id: u64) {
     }
     let (shard, is_reading) = (outgoing.shard, outgoing.stage == Stage::Reading);
     let expansion = outgoing.expansion.take();
-    if is_reading && node.engine.keyspace.has_snapshot_failed(shard) {
+    if is_reading
+        && node
+            .engine
+            .keyspace
+            .has_snapshot_failed(shard, Taker::Saver)
+    {
         return abandon(node, "no memory for the old values of changed keys");
     }
     let slice = node.engine.next_slice(shard, expansion);
@@ -300,7 +306,7 @@ fn end(node: &mut Node, result: &str) -> Option<Outgoing> {
     failpoint::reach(Point::SnapshotSendEnded);
     let keyspace = &mut node.engine.keyspace;
     if outgoing.stage == Stage::Reading {
-        keyspace.abandon_snapshot(outgoing.shard);
+        keyspace.abandon_snapshot(outgoing.shard, Taker::Saver);
     }
     keyspace.shard_mut(outgoing.shard).end_snapshot_send();
     let (shard, receiver) = (shard_name(outgoing.shard), ReplicaId(outgoing.to).node());

@@ -12,6 +12,7 @@ use crate::shard::peer::check::Rejection;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::Clocks;
 use crate::store::HashSeed;
+use crate::store::Taker;
 use crate::store::database::DeferredFree;
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
@@ -256,11 +257,11 @@ impl Keyspace {
     /// The next block of a scan, which may be empty, and whether it is the last one.
     pub fn next_scan_block(&mut self, number: u16) -> (Vec<u8>, bool) {
         let store = self.shard_mut(number).store_mut();
-        if store.snapshot_bytes() < SCAN_BLOCK_BYTES {
-            store.advance_snapshot(SLICE_ENTRIES);
+        if store.snapshot_bytes(Taker::Query) < SCAN_BLOCK_BYTES {
+            store.advance_snapshot(Taker::Query, SLICE_ENTRIES);
         }
-        let block = store.take_snapshot_block(SCAN_BLOCK_BYTES);
-        let is_last = !store.is_snapshotting();
+        let block = store.take_snapshot_block(Taker::Query, SCAN_BLOCK_BYTES);
+        let is_last = !store.is_snapshotting(Taker::Query);
         if is_last {
             let freed = store.take_deferred_free();
             self.defer_free(freed);
@@ -268,21 +269,26 @@ impl Keyspace {
         (block, is_last)
     }
 
-    /// Whether a snapshot of a shard is being taken or loaded, so that no other one can begin.
-    pub fn is_snapshotting(&self, number: u16) -> bool {
+    /// Whether a taker cannot begin a snapshot of a shard: it has one in progress, or one is being loaded.
+    pub fn is_snapshotting(&self, number: u16, taker: Taker) -> bool {
         let replica = self.replica(number);
-        replica.is_some_and(|shard| shard.store().is_snapshotting() || shard.is_loading())
+        replica.is_some_and(|shard| shard.store().is_snapshotting(taker) || shard.is_loading())
     }
 
     /// The next blocks of a snapshot, and whether they are the last ones. Visits a bounded number of entries, so that
     /// commands are served in between.
     pub fn next_snapshot_blocks(&mut self, number: u16) -> (Vec<Vec<u8>>, bool) {
         let store = self.shard_mut(number).store_mut();
-        let is_done = store.advance_snapshot(buggify::size(Size::SnapshotSlice, SLICE_ENTRIES));
+        let is_done = store.advance_snapshot(
+            Taker::Saver,
+            buggify::size(Size::SnapshotSlice, SLICE_ENTRIES),
+        );
         let mut blocks = store.take_session_blocks();
         let block_bytes = buggify::size(Size::SnapshotBlock, BLOCK_BYTES);
-        while store.snapshot_bytes() >= block_bytes || is_done && store.snapshot_bytes() > 0 {
-            blocks.push(store.take_snapshot_block(block_bytes));
+        while store.snapshot_bytes(Taker::Saver) >= block_bytes
+            || is_done && store.snapshot_bytes(Taker::Saver) > 0
+        {
+            blocks.push(store.take_snapshot_block(Taker::Saver, block_bytes));
         }
         if is_done {
             let freed = store.take_deferred_free();
@@ -292,14 +298,14 @@ impl Keyspace {
     }
 
     /// Whether the snapshot or scan of a shard has failed for lack of memory. Its reader has to abandon it.
-    pub fn has_snapshot_failed(&self, number: u16) -> bool {
-        self.shard(number).store().has_snapshot_failed()
+    pub fn has_snapshot_failed(&self, number: u16, taker: Taker) -> bool {
+        self.shard(number).store().has_snapshot_failed(taker)
     }
 
     /// Ends a snapshot of a shard that is not complete.
-    pub fn abandon_snapshot(&mut self, number: u16) {
+    pub fn abandon_snapshot(&mut self, number: u16, taker: Taker) {
         let store = self.shard_mut(number).store_mut();
-        store.abandon_snapshot();
+        store.abandon_snapshot(taker);
         let freed = store.take_deferred_free();
         self.defer_free(freed);
     }

@@ -7,6 +7,7 @@ use crate::directory::expansion::{Expanded, Slice};
 use crate::engine::{Engine, Event, Thread};
 use crate::reactor::timer::Nanos;
 use crate::shard::meta::split_block;
+use crate::store::Taker;
 
 impl<T: Default + 'static> Engine<T> {
     /// Takes the next slice of the snapshot: once a turn, after [`Event::ContinueSnapshot`].
@@ -15,13 +16,13 @@ impl<T: Default + 'static> Engine<T> {
         let Some(active) = self.snapshots.active.as_mut().filter(|it| !it.is_expanding) else {
             return;
         };
-        let has_failed = |&shard: &u16| self.keyspace.has_snapshot_failed(shard);
+        let has_failed = |&shard: &u16| self.keyspace.has_snapshot_failed(shard, Taker::Saver);
         active.lacks_memory |= !active.is_invalid && active.shards.iter().any(has_failed);
         active.is_invalid |= active.lacks_memory;
         if active.is_invalid {
             active.expansion = None;
             for shard in std::mem::take(&mut active.shards) {
-                self.keyspace.abandon_snapshot(shard);
+                self.keyspace.abandon_snapshot(shard, Taker::Saver);
             }
         }
         let expansion = active.expansion.take();

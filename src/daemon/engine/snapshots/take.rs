@@ -17,6 +17,7 @@ use crate::disk::{DIRECTORY, Disk, history};
 use crate::engine::{Engine, Event, Thread};
 use crate::reactor::timer::Nanos;
 use crate::shard::meta::{Meta, split_block};
+use crate::store::Taker;
 use crate::testing::failpoint::{self, Point};
 
 use super::plan::{DiskPlan, SavedSize, ShardSize, Space};
@@ -27,11 +28,10 @@ use super::{
 
 /// For so long after the preparation of a cut, no queued snapshot begins.
 const HELD_NANOS: Nanos = 2_000_000_000;
-/// The same after its scans have begun.
-const FOLLOWING_NANOS: Nanos = 300_000_000;
-/// The longest time by which the cuts of queries delay one snapshot, and those of backups.
-const HELD_NANOS_MAX: Nanos = 10_000_000_000;
-const RESERVED_NANOS_MAX: Nanos = 600_000_000_000;
+/// The longest time by which cuts delay one snapshot.
+const HELD_NANOS_MAX: Nanos = 600_000_000_000;
+/// The longest delay while the log is full: only a snapshot lets writes continue.
+const HELD_NANOS_MAX_IF_FULL: Nanos = 10_000_000_000;
 
 /// How long after a mass deletion its space is returned. It may continue, or be undone from the files.
 const SHRUNK_NANOS: Nanos = 30_000_000_000;
@@ -106,27 +106,20 @@ impl<T: Default + 'static> Engine<T> {
         let is_new = queued.iter().all(|it| it.name != backup.name);
         if is_new {
             queued.push_back(backup);
-            self.snapshots.reserved_until = 0;
             self.begin_next();
         }
         is_new
     }
 
-    /// Delays queued snapshots, so that all nodes become free for those of a cut. Returns whether this one is.
-    /// A backup precedes queries, and so does a snapshot that has waited too long.
-    pub fn prepare_cut(&mut self, is_for_backup: bool) -> bool {
+    /// Delays queued snapshots, so that all nodes become free for the cut of a backup. Returns whether this one is.
+    /// A snapshot that has waited too long precedes the backup.
+    pub fn prepare_cut(&mut self) -> bool {
         let (snapshots, now) = (&mut self.snapshots, self.clock.now);
-        if is_for_backup {
-            snapshots.reserved_until = now + HELD_NANOS;
-        } else if now < snapshots.reserved_until {
-            return false;
-        }
         if !snapshots.queue.shards.is_empty() {
             let held = snapshots.held.get_or_insert(now..now);
-            let longest = if is_for_backup && !self.log.is_full() {
-                RESERVED_NANOS_MAX
-            } else {
-                HELD_NANOS_MAX
+            let longest = match self.log.is_full() {
+                false => HELD_NANOS_MAX,
+                true => HELD_NANOS_MAX_IF_FULL,
             };
             held.end = (now + HELD_NANOS).min(held.start + longest);
             if held.end <= now && snapshots.paused_until <= now {
@@ -135,24 +128,16 @@ impl<T: Default + 'static> Engine<T> {
         }
         snapshots.active.is_none()
             && snapshots.queue.backups.is_empty()
-            && !(0..self.keyspace.count()).any(|it| self.is_scanned(it))
+            && self.are_led_shards_free(Taker::Saver)
     }
 
-    /// The scans of a query's cut have begun. Queued snapshots wait only for a query that follows at once.
-    pub fn on_scans_begun(&mut self) {
-        let (snapshots, now) = (&mut self.snapshots, self.clock.now);
-        if let Some(held) = snapshots
-            .held
-            .as_mut()
-            .filter(|_| snapshots.reserved_until <= now)
-        {
-            held.end = held.end.min(now + FOLLOWING_NANOS);
-        }
+    /// Whether a taker could begin a snapshot of every shard that this node leads.
+    pub fn are_led_shards_free(&self, taker: Taker) -> bool {
+        !(0..self.keyspace.count()).any(|it| self.is_led_and_taken(it, taker))
     }
 
-    /// Whether a shard that this node leads is being read for a query, a file or another node.
-    fn is_scanned(&self, shard: u16) -> bool {
-        self.keyspace.is_leader(shard) && self.keyspace.is_snapshotting(shard)
+    fn is_led_and_taken(&self, shard: u16, taker: Taker) -> bool {
+        self.keyspace.is_leader(shard) && self.keyspace.is_snapshotting(shard, taker)
     }
 
     fn size_of(&self, shard: u16) -> ShardSize {
@@ -293,12 +278,14 @@ impl<T: Default + 'static> Engine<T> {
                 self.snapshots.held = None;
                 return self.finish_queue();
             };
-        // A snapshot that waits for a scan keeps its turn.
-        if matches!(target, Target::Snapshot(shard, _) if !self.is_scanned(shard)) {
+        // A snapshot that waits for a transfer keeps its turn.
+        if matches!(target, Target::Snapshot(shard, _) if !self.is_led_and_taken(shard, Taker::Saver))
+        {
             self.snapshots.held = None;
         }
         let is_in_use = |shard: &u16| {
-            self.keyspace.is_snapshotting(*shard) || self.snapshots.receiving.contains(shard)
+            self.keyspace.is_snapshotting(*shard, Taker::Saver)
+                || self.snapshots.receiving.contains(shard)
         };
         if shards.iter().any(is_in_use) {
             // The shard is being sent to or received from another node: retried at the next tick.
@@ -611,7 +598,7 @@ impl<T: Default + 'static> Engine<T> {
             return;
         };
         for &shard in &active.shards {
-            self.keyspace.abandon_snapshot(shard);
+            self.keyspace.abandon_snapshot(shard, Taker::Saver);
         }
         // An error of another file system does not concern the log.
         let files = self.snapshots.files.as_ref();

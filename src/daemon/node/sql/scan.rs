@@ -5,8 +5,8 @@
 //!   REPL SQL FETCH ◀───────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! It is a snapshot like those for the disk and for other nodes: one at a time per shard, and the others wait for it.
-//! So the engine reads as fast as it can, whatever the query does with the rows.
+//! It is a snapshot beside those for the disk and for other nodes. A shard has one scan at a time, and other queries
+//! wait for it. So the engine reads as fast as it can, whatever the query does with the rows.
 //!
 //! Only long blocks are converted on another thread: a second busy thread would take the processor from clients.
 
@@ -22,6 +22,7 @@ use crate::reactor::net::Net;
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, LateReply};
+use crate::store::Taker;
 use state::{Converted, Scan};
 
 /// Bytes that may wait for the engine before the next slice is taken.
@@ -77,20 +78,16 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
     };
     scan.is_scheduled = false;
     let keyspace = &mut cx.app.engine.keyspace;
-    let is_cancelled = scan.expansion.take_if(|it| it.is_cancelled()).is_some();
-    if is_cancelled || (scan.shards.iter()).any(|&it| keyspace.has_snapshot_failed(it)) {
-        scan.shards
-            .drain(..)
-            .for_each(|it| keyspace.abandon_snapshot(it));
-        scan.loss = Some(if is_cancelled { NO_SPACE } else { NO_MEMORY });
+    let has_failed = |&shard: &u16| keyspace.has_snapshot_failed(shard, Taker::Query);
+    if scan.is_cancelled() {
+        scan.fail(keyspace, NO_SPACE);
+    } else if scan.shards.iter().any(has_failed) {
+        scan.fail(keyspace, NO_MEMORY);
     }
     let Some(mut converter) = scan.converter.take_if(|_| scan.loss.is_none()) else {
         return advance(cx.app, &mut cx.net, conn);
     };
-    let expansion = scan.expansion.take();
-    let shard = expansion
-        .as_ref()
-        .map_or_else(|| scan.shards[0], |it| it.shard());
+    let (shard, expansion) = scan.take_next();
     let slice = cx.app.engine.next_scan_slice(shard, expansion);
     scan.shards.pop_front_if(|_| slice.is_last);
     let is_gathered = scan.shards.is_empty();
@@ -107,9 +104,7 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
                 }
                 Err(error) => {
                     log::warn!("shard {shard}: a scan for SQL has failed: {error}");
-                    let keyspace = &mut cx.app.engine.keyspace;
-                    (scan.shards.drain(..)).for_each(|it| keyspace.abandon_snapshot(it));
-                    scan.loss = Some(UNREADABLE);
+                    scan.fail(&mut cx.app.engine.keyspace, UNREADABLE);
                 }
             }
         }
@@ -124,7 +119,7 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
 /// Ends a scan that may be incomplete.
 pub fn abandon(node: &mut Node, scan: &Scan) {
     for &shard in &scan.shards {
-        node.engine.keyspace.abandon_snapshot(shard);
+        node.engine.keyspace.abandon_snapshot(shard, Taker::Query);
     }
 }
 
@@ -132,8 +127,7 @@ pub fn abandon(node: &mut Node, scan: &Scan) {
 pub fn forget(node: &mut Node, shard: u16) {
     let scans = node.waiting.queries.scans();
     for scan in scans.filter(|scan| scan.shards.contains(&shard)) {
-        let others = scan.shards.drain(..).filter(|&it| it != shard);
-        others.for_each(|it| node.engine.keyspace.abandon_snapshot(it));
-        scan.loss = Some(MOVED);
+        scan.shards.retain(|&it| it != shard);
+        scan.fail(&mut node.engine.keyspace, MOVED);
     }
 }

@@ -105,7 +105,7 @@ fn of_cut(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
         ctx.reply
             .simple(match engine.snapshots.has_begun(args.at(3)) {
                 true => "begun",
-                false if engine.prepare_cut(true) => "idle",
+                false if engine.prepare_cut() => "idle",
                 false => "busy",
             });
         return Some(Flow::Continue);

@@ -1,6 +1,6 @@
 //! SQL and TABLE, which the engine computes, and what the engine requests of its node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use serde_json::{Value as Json, json};
 
@@ -18,13 +18,14 @@ use crate::node::sql::queries::state::Task;
 use crate::node::sql::scan::state::{Scan, Selection};
 use crate::node::sql::scan::{self, MOVED};
 use crate::shard::state::Clocks;
+use crate::store::Taker;
 use crate::store::columns::{ColumnReader, Table};
 use crate::wire::request::Args;
 
 const ONLY_ENGINE: &str =
     "NOPERM only nodes may send this command: it is for the SQL engine of each";
 const USAGE: &str = "ERR usage: REPL SQL <NEXT|ROWS bytes|END [error]|CLUSTER|SCAN json|SHARE json|FETCH|IDLE|CUT [token]>";
-const SAVING: &str = "TRYAGAIN a snapshot of the shard is being taken";
+const SCANNED: &str = "TRYAGAIN a snapshot of the shard is being taken for another query";
 const LAGGING: &str = "TRYAGAIN the replica has not applied the entry of the scan";
 const AHEAD: &str = "ERR the replica has applied entries after that of the scan";
 
@@ -53,7 +54,8 @@ pub fn engine(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             Flow::Continue
         }
         None if is("IDLE") => {
-            ctx.reply.int(ctx.node.engine.prepare_cut(false).into());
+            let is_idle = ctx.node.engine.are_led_shards_free(Taker::Query);
+            ctx.reply.int(is_idle.into());
             Flow::Continue
         }
         token if is("CUT") && ctx.node.has_loans() => cut::request(ctx, token),
@@ -180,10 +182,12 @@ fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64
     for &shard in &shards {
         check_readable(&mut engine.keyspace, shard, moment, clocks)?;
     }
-    engine.on_scans_begun();
     let mut index = 0;
+    let mut expansions = VecDeque::new();
     for &shard in &shards {
         index = engine.keyspace.begin_scan(shard, db, prefix);
+        // It keeps the cold values of the scan readable, also if a snapshot saves their deletion before its turn.
+        expansions.extend(engine.begin_expansion(shard));
         // Followers read their shares at the same index.
         engine.keyspace.announce(shard, index);
         if let Some((number, count)) = share {
@@ -192,6 +196,7 @@ fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64
     }
     let scan = Box::new(Scan::new(
         shards.into_iter().collect(),
+        expansions,
         parts,
         listed.is_some(),
     ));
@@ -214,7 +219,7 @@ fn check_readable(
         None if !keyspace.can_read(shard, clocks) => Err(MOVED),
         Some((index, _)) if applied < index || keyspace.is_absent(shard) => Err(LAGGING),
         Some((index, _)) if applied > index => Err(AHEAD),
-        _ if keyspace.is_snapshotting(shard) => Err(SAVING),
+        _ if keyspace.is_snapshotting(shard, Taker::Query) => Err(SCANNED),
         _ => Ok(()),
     }
 }

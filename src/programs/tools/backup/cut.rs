@@ -61,7 +61,7 @@ pub(super) fn take(
             ask(&mut leaders[..1], &["END", &token])?;
         }
         if timeout.is_some_and(|it| since.elapsed() > it) {
-            let text = b"ERR a leader has not ended its snapshot or query within --timeout";
+            let text = b"ERR a leader has not ended its snapshot within --timeout";
             return Err(ConnectionError::Rejected("BACKUP", text.to_vec()));
         }
         thread::sleep(IDLE_PAUSE);

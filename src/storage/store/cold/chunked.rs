@@ -192,7 +192,7 @@ impl Store {
         if self.is_pending_at(at) {
             self.dict.undo_log.note_spill(chosen.chunks[first].stub.id);
         }
-        self.dict.preserve(place.table, Some(at));
+        self.dict.preserve(place, Some(at));
         let outside = Head::read(self.dict.heap().get(at)).outside();
         let outside = outside.expect("a tree is outside of the pages");
         let mut large = self.dict.heap_mut().take_large(outside);

@@ -125,7 +125,7 @@ impl Store {
             large: None,
             is_stub: true,
         };
-        self.dict.preserve(place.table, Some(at));
+        self.dict.preserve(place, Some(at));
         self.dict
             .change(place, |table, heap| table.replace(hash, at, &item, heap));
         self.dict.note_relocation(&chosen.key, encoding);

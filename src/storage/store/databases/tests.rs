@@ -39,16 +39,28 @@ fn a_snapshot_has_the_databases_of_its_begin() {
     set(&mut databases, 5, b"new");
     drop(databases.clear_one(0));
     let mut restored = Databases::new(seed);
-    while databases.is_snapshotting() {
-        let is_done = databases.advance_snapshot(1);
-        if is_done || databases.snapshot_bytes() > 0 {
-            let block = databases.take_snapshot_block(1);
+    while databases.is_snapshotting(Taker::Saver) {
+        let is_done = databases.advance_snapshot(Taker::Saver, 1);
+        if is_done || databases.snapshot_bytes(Taker::Saver) > 0 {
+            let block = databases.take_snapshot_block(Taker::Saver, 1);
             restored.load(&block, 0).expect("a valid block");
         }
     }
     assert_eq!(restored.digest(0), digest);
     assert_eq!((restored.len(), databases.len()), (3, 3));
     assert!(restored.load(&[MARK, 16], 0).is_err() && restored.load(&[MARK, 0], 0).is_err());
+}
+
+#[test]
+fn a_scan_of_an_unused_database_excludes_other_scans() {
+    let mut databases = Databases::new(HashSeed(1, 2));
+    set(&mut databases, 0, b"a");
+    databases.begin_scan(5, b"");
+    assert!(databases.is_snapshotting(Taker::Query));
+    set(&mut databases, 5, b"late");
+    assert!(databases.advance_snapshot(Taker::Query, 100));
+    assert_eq!(databases.take_snapshot_block(Taker::Query, 100), b"");
+    assert!(!databases.has_snapshots());
 }
 
 #[test]
@@ -101,9 +113,9 @@ fn blocks_under_writes(lists: &[(Vec<u8>, usize)]) -> Vec<Vec<u8>> {
     for (key, _) in lists.iter().cycle() {
         set(&mut databases, 0, key);
         databases.swap(0, 1);
-        let is_done = databases.advance_snapshot(1);
-        while databases.snapshot_bytes() > 0 {
-            blocks.push(databases.take_snapshot_block(1));
+        let is_done = databases.advance_snapshot(Taker::Saver, 1);
+        while databases.snapshot_bytes(Taker::Saver) > 0 {
+            blocks.push(databases.take_snapshot_block(Taker::Saver, 1));
         }
         if is_done {
             break;

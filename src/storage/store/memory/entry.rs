@@ -6,8 +6,7 @@
 //! | u8    | u24         | varint  | varint       | u64, may  |     | unless  |
 //! |       |             |         | or slab slot | be absent |     | outside |
 //! +-------+-------------+---------+--------------+-----------+-----+---------+
-//! flags: bits 0..=1 and 5..=7 the code of the encoding, bit 2 expiry field present, bit 3 value outside,
-//!        bit 4 the mark for snapshots
+//! flags: bits 0..=1 and 5..=7 the code of the encoding, bit 2 expiry field present, bit 3 value outside
 //! ```
 //!
 //! Integers are little-endian, varints LEB128. With key and value under 128 bytes, the header takes six bytes. The
@@ -15,8 +14,6 @@
 //! repeatedly is rewritten in place. A value longer than [`INLINE_BYTES_MAX`] is outside: the entry then has its slot
 //! in the heap's slab instead of a length. If the value is [cold](crate::store::cold), the entry has its stub inline,
 //! and the length has the bit [`STUB`].
-//!
-//! [`snapshot`](crate::store::snapshot) gives the mark its meaning; here it is a bit that stays with its entry.
 //!
 //! [`usage`](super::usage) gives the record of the last access its meaning.
 //!
@@ -39,7 +36,6 @@ const FORM: u8 = 0b11;
 const ENCODING: u8 = 0b1110_0011;
 const EXPIRY: u8 = 0b100;
 const OUTSIDE: u8 = 0b1000;
-const MARK: u8 = 0b1_0000;
 const EXPIRY_BYTES: usize = 8;
 /// Position of the first varint.
 const KEY_LEN_AT: usize = 4;
@@ -195,10 +191,6 @@ impl Head {
         bytes[0] = self.flags & !ENCODING | encoding_bits(encoding);
     }
 
-    pub(in crate::store) fn mark(&self) -> bool {
-        self.flags & MARK != 0
-    }
-
     /// The properties of this entry, for another one like it.
     pub(in crate::store) fn label(&self, bytes: &[u8]) -> Label {
         Label {
@@ -244,11 +236,6 @@ pub(in crate::store) fn write_access(bytes: &mut [u8], access: u32) {
     }
 }
 
-/// Sets the mark of the entry at the start of `bytes`.
-pub(in crate::store) fn write_mark(bytes: &mut [u8], mark: bool) {
-    bytes[0] = bytes[0] & !MARK | mark_bits(mark);
-}
-
 /// Length in bytes of an entry with these parts.
 #[inline]
 pub(in crate::store) fn len(label: Label, key: &[u8], body: Body<'_>) -> usize {
@@ -266,20 +253,14 @@ pub(in crate::store) fn len(label: Label, key: &[u8], body: Body<'_>) -> usize {
 
 /// Writes an entry at the start of `bytes`, which are long enough.
 #[inline]
-pub(in crate::store) fn write(
-    bytes: &mut [u8],
-    mark: bool,
-    label: Label,
-    key: &[u8],
-    body: Body<'_>,
-) {
+pub(in crate::store) fn write(bytes: &mut [u8], label: Label, key: &[u8], body: Body<'_>) {
     let expiry_flag = if label.expiry.is_some() { EXPIRY } else { 0 };
     let outside_flag = if matches!(body, Body::Outside(_)) {
         OUTSIDE
     } else {
         0
     };
-    bytes[0] = encoding_bits(label.encoding) | expiry_flag | outside_flag | mark_bits(mark);
+    bytes[0] = encoding_bits(label.encoding) | expiry_flag | outside_flag;
     bytes[1..4].copy_from_slice(&label.access.to_le_bytes()[..3]);
     let mut at = write_varint(bytes, KEY_LEN_AT, key.len());
     at = write_varint(bytes, at, body.number());
@@ -292,11 +273,6 @@ pub(in crate::store) fn write(
         let at = at + key.len();
         bytes[at..at + value.len()].copy_from_slice(value);
     }
-}
-
-#[inline]
-fn mark_bits(mark: bool) -> u8 {
-    if mark { MARK } else { 0 }
 }
 
 fn encoding_bits(encoding: Encoding) -> u8 {
@@ -367,8 +343,7 @@ mod tests {
                     };
                     let len = len(label, &key, body);
                     let mut bytes = vec![0xEE; len + 3];
-                    let mark = key_len % 2 == 0;
-                    write(&mut bytes, mark, label, &key, body);
+                    write(&mut bytes, label, &key, body);
                     assert_eq!(bytes[len..], [0xEE; 3]);
                     let head = Head::read(&bytes);
                     assert_eq!(head.end(), len);
@@ -384,12 +359,9 @@ mod tests {
                     assert_eq!(head.encoding(), Encoding::Text);
                     write_access(&mut bytes, 0x123456);
                     assert_eq!(access(&bytes), 0x123456);
-                    assert_eq!(head.mark(), mark);
                     head.write_encoding(&mut bytes, Encoding::Raw);
-                    assert_eq!(Head::read(&bytes).mark(), mark);
-                    write_mark(&mut bytes, !mark);
                     let head = Head::read(&bytes);
-                    assert_eq!((head.mark(), head.end()), (!mark, len));
+                    assert_eq!(head.end(), len);
                     assert_eq!(head.encoding(), Encoding::Raw);
                 }
             }

@@ -109,8 +109,6 @@ pub(in crate::store) struct Heap {
     bytes: usize,
     /// Bytes of shared pages that no entry uses.
     free_bytes: usize,
-    /// The mark of all entries that are written.
-    mark: bool,
     /// The entries with stubs, which the tables count, and the chunks of the outside values.
     cold: ColdSize,
 }
@@ -128,7 +126,6 @@ impl Heap {
             freed: Vec::new(),
             bytes: 0,
             free_bytes: 0,
-            mark: false,
             cold: ColdSize::default(),
         }
     }
@@ -251,20 +248,10 @@ impl Heap {
         &mut self.pages[page].bytes[position * UNIT_BYTES..]
     }
 
-    pub(in crate::store) fn mark(&self) -> bool {
-        self.mark
-    }
-
-    /// Sets the mark of all entries that are written from now on.
-    pub(in crate::store) fn set_mark(&mut self, mark: bool) {
-        self.mark = mark;
-    }
-
     /// Adds an entry and returns its address.
     pub(in crate::store) fn add(&mut self, label: Label, key: &[u8], body: Body<'_>) -> u32 {
         let at = self.allocate(entry::len(label, key, body));
-        let mark = self.mark;
-        entry::write(self.get_mut(at), mark, label, key, body);
+        entry::write(self.get_mut(at), label, key, body);
         at
     }
 
@@ -286,8 +273,7 @@ impl Heap {
             self.free(at);
             new_at
         };
-        let mark = self.mark;
-        entry::write(self.get_mut(at), mark, label, key, body);
+        entry::write(self.get_mut(at), label, key, body);
         at
     }
 

@@ -34,6 +34,8 @@ const SLOTS: usize = 12;
 /// Most addresses in an index: one slot in 16 stays free, so that few keys are outside of their home line and searches
 /// are short.
 pub(in crate::store) const ADDRESSES_MAX: usize = LINES * SLOTS / 16 * 15;
+/// Slots of an index.
+pub(in crate::store) const SLOTS_MAX: usize = LINES * SLOTS;
 /// The tag of a free slot.
 const FREE: u8 = 0;
 /// The lowest bit of each tag of a line, the highest bit, and all bits below the highest.
@@ -54,6 +56,10 @@ const _: () = assert!(size_of::<Line>() == 64);
 
 /// The remaining slots of an iteration over a line: the highest bit of the byte of each.
 struct Slots(u128);
+
+/// The place of an address in its index, below [`SLOTS_MAX`]. It stays the same until the address is removed.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Slot(pub(in crate::store) usize);
 
 /// See the module.
 pub(in crate::store) struct Index([Line; LINES]);
@@ -124,6 +130,34 @@ impl Index {
             self.0[on_the_way].overflow -= 1;
             on_the_way = next_line(on_the_way);
         }
+    }
+
+    /// The slot of `at`, which exists under `hash`.
+    pub(in crate::store) fn slot_of(&self, hash: u64, at: u32) -> Slot {
+        let (number, slot) = self.locate(hash, at);
+        Slot(number * SLOTS + slot)
+    }
+
+    /// The slot that [`insert`](Self::insert) would take now. There must be a free one.
+    pub(in crate::store) fn free_slot(&self, hash: u64) -> Slot {
+        let mut number = home(hash);
+        loop {
+            if let Some(slot) = self.0[number].slots(FREE).next() {
+                return Slot(number * SLOTS + slot);
+            }
+            number = next_line(number);
+        }
+    }
+
+    /// All addresses with their slots.
+    pub(in crate::store) fn slots(&self) -> impl Iterator<Item = (Slot, u32)> + '_ {
+        let all = self
+            .0
+            .iter()
+            .flat_map(|it| it.tags.iter().zip(&it.addresses));
+        all.enumerate()
+            .filter(|(_, (tag, _))| **tag != FREE)
+            .map(|(slot, (_, &at))| (Slot(slot), at))
     }
 
     /// The line and the slot of `at`.
@@ -236,7 +270,10 @@ mod tests {
 
         fn insert(&mut self, hash: u64) {
             let at = self.address();
+            let free = self.index.free_slot(hash);
             self.index.insert(hash, at);
+            assert_eq!(self.index.slot_of(hash, at).0, free.0);
+            assert!(self.index.slots().any(|it| (it.0.0, it.1) == (free.0, at)));
             self.held.push((hash, at));
         }
 

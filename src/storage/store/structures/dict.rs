@@ -23,7 +23,7 @@ use crate::store::memory::entry::{self, Head};
 use crate::store::memory::heap::Heap;
 use crate::store::memory::long::Long;
 use crate::store::memory::prefetch::Step;
-use crate::store::snapshot::{Budget, Snapshot};
+use crate::store::snapshot::{Budget, Snapshot, Taker};
 use crate::store::stored_key::StoredKey;
 use crate::store::undo::undo_log::{Mark, UndoLog};
 use crate::store::{Entry, HashSeed};
@@ -58,10 +58,8 @@ pub(in crate::store) struct Dict {
     pub(in crate::store) spare_edits: [Option<Box<Edits>>; 2],
     /// Memory in which a small collection is changed, kept from one change to the next.
     buffer: Vec<u8>,
-    /// Number of the latest snapshot.
-    snapshots: u32,
-    /// The one in progress.
-    snapshot: Option<Box<Snapshot>>,
+    /// Those in progress: at most one for each taker.
+    snapshots: Vec<Snapshot>,
     /// The large bundle of a move.
     pub(in crate::store) marked: Option<Box<MarkedKeys>>,
     /// From the first definition of an index on.
@@ -83,13 +81,12 @@ impl Dict {
             undo_log: UndoLog::default(),
             spare_edits: [None, None],
             buffer: Vec::new(),
-            snapshots: 0,
-            snapshot: None,
+            snapshots: Vec::new(),
             marked: None,
             indexing: None,
             cold: None,
         };
-        dict.add_table(Table::new(0, 0));
+        dict.add_table(Table::new(0));
         dict
     }
 
@@ -105,17 +102,17 @@ impl Dict {
             ..Dict::new(seed)
         };
         for _ in 0..1u32 << bits {
-            dict.add_table(Table::new(bits, 0));
+            dict.add_table(Table::new(bits));
         }
         dict
     }
 
     /// Rebuilds the tables for another seed. The entries stay where they are.
     pub(in crate::store) fn rehash(&mut self, seed: HashSeed) {
-        assert!(self.snapshot.is_none(), "a snapshot is in progress");
+        assert!(!self.has_snapshots(), "a snapshot is in progress");
         let old = std::mem::replace(self, Dict::with_capacity(seed, self.keys()));
-        // The new tables have the snapshot number 0, so the next snapshot ignores the marks of their entries.
-        (self.heap, self.totals, self.snapshots) = (old.heap, old.totals, old.snapshots + 2);
+        self.heap = old.heap;
+        self.totals = old.totals;
         (self.undo_log, self.marked) = (old.undo_log, old.marked);
         self.cold = old.cold;
         self.marked.iter_mut().for_each(|it| it.on_rehash());
@@ -174,9 +171,9 @@ impl Dict {
         self.heap.bytes() + tables + directory + indexes
     }
 
-    /// Bytes of the buffers of its snapshot.
+    /// Bytes of the buffers of its snapshots.
     pub(in crate::store) fn snapshot_memory(&self) -> usize {
-        self.snapshot().map_or(0, Snapshot::capacity)
+        self.snapshots.iter().map(Snapshot::capacity).sum()
     }
 
     pub(in crate::store) fn heap(&self) -> &Heap {
@@ -214,7 +211,7 @@ impl Dict {
 
     #[inline]
     pub(in crate::store) fn table(&self, number: u32) -> &Table {
-        &self.groups[number as usize / GROUP_TABLES][number as usize % GROUP_TABLES]
+        table(&self.groups, number)
     }
 
     /// The address of a key's entry.
@@ -366,7 +363,7 @@ impl Dict {
     #[inline]
     pub(in crate::store) fn insert(&mut self, place: Place, item: &Item<'_>) -> Place {
         let place = self.make_room(place);
-        self.preserve(place.table, None);
+        self.preserve(place, None);
         if let Some(marked) = &mut self.marked {
             marked.count(place.hash, item.key, 1);
         }
@@ -374,72 +371,68 @@ impl Dict {
         place
     }
 
-    /// Must be called before the entry at `at` changes or is removed, and before one is added to the table (`None`), so
-    /// that a snapshot in progress gets the old entry, and no earlier read shares its nodes.
+    /// Must be called before the entry at `at` changes or is removed, and right before one is added (`None`), so that
+    /// snapshots in progress get the old entry, and no earlier read shares its nodes.
     #[inline]
-    pub(in crate::store) fn preserve(&mut self, table: u32, at: Option<u32>) {
+    pub(in crate::store) fn preserve(&mut self, place: Place, at: Option<u32>) {
         if let Some(reader) = &mut self.cold {
             reader.release_clones();
         }
-        if self.snapshot.is_some() {
-            self.preserve_in_snapshot(table, at);
+        if self.has_snapshots() {
+            self.preserve_in_snapshots(place, at);
         }
     }
 
     #[cold]
-    fn preserve_in_snapshot(&mut self, number: u32, at: Option<u32>) {
-        let table = table_mut(&mut self.groups, number);
-        let snapshot = self.snapshot.as_mut().expect("one is in progress");
-        snapshot.preserve(table, at, &mut self.heap);
+    fn preserve_in_snapshots(&mut self, place: Place, at: Option<u32>) {
+        let table = table(&self.groups, place.table);
+        for snapshot in &mut self.snapshots {
+            snapshot.preserve(table, place, at, &mut self.heap);
+        }
     }
 
-    /// The snapshot in progress.
-    pub(in crate::store) fn snapshot(&self) -> Option<&Snapshot> {
-        self.snapshot.as_deref()
+    /// The snapshot that a taker has in progress.
+    pub(in crate::store) fn snapshot(&self, taker: Taker) -> Option<&Snapshot> {
+        self.snapshots.iter().find(|it| it.taker == taker)
     }
 
-    pub(in crate::store) fn snapshot_mut(&mut self) -> Option<&mut Snapshot> {
-        self.snapshot.as_deref_mut()
+    pub(in crate::store) fn snapshot_mut(&mut self, taker: Taker) -> Option<&mut Snapshot> {
+        self.snapshots.iter_mut().find(|it| it.taker == taker)
     }
 
-    pub(in crate::store) fn is_snapshotting(&self) -> bool {
-        self.snapshot.is_some()
+    #[inline]
+    pub(in crate::store) fn has_snapshots(&self) -> bool {
+        !self.snapshots.is_empty()
     }
 
-    /// Whether the snapshot in progress has gathered every entry.
-    pub(in crate::store) fn is_snapshot_complete(&self) -> bool {
-        self.snapshot()
-            .is_some_and(|snapshot| snapshot.is_complete(self.tables))
+    /// Starts a snapshot of the keys that begin with `prefix`. The taker has none in progress.
+    pub(in crate::store) fn begin_snapshot(&mut self, taker: Taker, prefix: &[u8]) {
+        let snapshot = Snapshot::new(taker, self.tables, prefix);
+        self.snapshots.push(snapshot);
     }
 
-    /// Starts a snapshot of the keys that begin with `prefix`.
-    pub(in crate::store) fn begin_snapshot(&mut self, prefix: &[u8]) {
-        assert!(self.snapshot.is_none(), "a snapshot is in progress");
-        self.snapshots += 1;
-        self.heap.set_mark(self.snapshots % 2 == 1);
-        self.snapshot = Some(Box::new(Snapshot::new(self.snapshots, prefix)));
-    }
-
-    /// Continues the snapshot in progress. Returns true if it is complete.
-    pub(in crate::store) fn advance_snapshot(&mut self, mut budget: Budget) -> bool {
-        let snapshot = self.snapshot.as_mut().expect("one is in progress");
+    /// Continues a snapshot in progress. Returns true if it is complete.
+    pub(in crate::store) fn advance_snapshot(&mut self, taker: Taker, mut budget: Budget) -> bool {
+        let snapshot = self.snapshots.iter_mut().find(|it| it.taker == taker);
+        let snapshot = snapshot.expect("one is in progress");
         while snapshot.emit_parts(&mut self.heap, &mut budget) {
-            let Some(number) = snapshot.next_table(self.tables) else {
+            let Some(number) = snapshot.progress.next_table() else {
                 return true;
             };
-            let table = table_mut(&mut self.groups, number);
-            if !snapshot.walk(table, &mut self.heap, &mut budget) {
+            if !snapshot.walk(table(&self.groups, number), &mut self.heap, &mut budget) {
                 return false;
             }
         }
         false
     }
 
-    /// Ends the snapshot in progress, complete or not.
-    pub(in crate::store) fn end_snapshot(&mut self) {
-        if let Some(snapshot) = self.snapshot.take() {
+    /// Ends the snapshot of a taker, complete or not.
+    pub(in crate::store) fn end_snapshot(&mut self, taker: Taker) {
+        for snapshot in self.snapshots.extract_if(.., |it| it.taker == taker) {
             snapshot.abandon(&mut self.heap);
         }
+        // Most dictionaries have no snapshot most of the time.
+        self.snapshots.shrink_to_fit();
     }
 
     /// Moves the entries of a sparse page to other pages.
@@ -468,7 +461,13 @@ impl Dict {
         }
         let table = table_mut(&mut self.groups, place.table);
         let before = table.tally();
+        let snapshots = self.snapshots.iter();
+        let pending = Vec::from_iter(snapshots.map(|it| it.progress.pending(place.table, table)));
         let upper = table.split(&self.heap, self.seed);
+        for (snapshot, pending) in self.snapshots.iter_mut().zip(&pending) {
+            let halves = [&*table, &upper];
+            snapshot.progress.on_split(place.table, halves, pending);
+        }
         self.totals.move_by(before, table.tally());
         self.totals.move_by(Tally::default(), upper.tally());
         let number = self.add_table(upper);
@@ -506,6 +505,11 @@ impl Dict {
 }
 
 /// The table of this number.
+#[inline]
+fn table(groups: &[Vec<Table>], number: u32) -> &Table {
+    &groups[number as usize / GROUP_TABLES][number as usize % GROUP_TABLES]
+}
+
 #[inline]
 fn table_mut(groups: &mut [Vec<Table>], number: u32) -> &mut Table {
     &mut groups[number as usize / GROUP_TABLES][number as usize % GROUP_TABLES]

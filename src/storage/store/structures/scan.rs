@@ -193,15 +193,16 @@ impl Dict {
         (removed_keys, next)
     }
 
-    /// Emits the entries that a sweep is about to remove into a snapshot in progress.
+    /// Emits the entries that a sweep is about to remove into the snapshots in progress.
     fn preserve_expired(&mut self, table: u32, at_ms: u64) {
-        if !self.is_snapshotting() {
+        if !self.has_snapshots() {
             return;
         }
         let expired = |&at: &u32| is_expired(self.expiry(at), at_ms);
         let due: Vec<u32> = self.table(table).addresses().filter(expired).collect();
         for at in due {
-            self.preserve(table, Some(at));
+            let hash = hash_of(at, self.heap(), self.seed());
+            self.preserve(Place { hash, table }, Some(at));
         }
     }
 }

@@ -12,8 +12,7 @@
 //!
 //! Invariants: every address in the index is that of an entry; `keys` counts them; no entry expires before
 //! `earliest_ms`, and no field of a hash; `expiring` counts the entries with an expiry, `expiring_hashes` those whose
-//! fields may expire. [`snapshot`](crate::store::snapshot) explains the number of
-//! the snapshot.
+//! fields may expire.
 
 use super::collection::View;
 use super::large::Large;
@@ -122,21 +121,18 @@ pub(in crate::store) struct Table {
     keys: u32,
     expiring: u32,
     expiring_hashes: u32,
-    /// Number of the latest snapshot that has all of this table.
-    snapshot: u32,
     depth: u8,
 }
 
 impl Table {
-    /// An empty table. There is nothing in it that snapshot number `snapshot` lacks.
-    pub(in crate::store) fn new(depth: u8, snapshot: u32) -> Table {
+    /// An empty table.
+    pub(in crate::store) fn new(depth: u8) -> Table {
         Table {
             index: Index::EMPTY,
             earliest_ms: u64::MAX,
             keys: 0,
             expiring: 0,
             expiring_hashes: 0,
-            snapshot,
             depth,
         }
     }
@@ -144,16 +140,6 @@ impl Table {
     /// Number of leading bits of the hash that all keys of this table share.
     pub(in crate::store) fn depth(&self) -> u8 {
         self.depth
-    }
-
-    /// Number of the latest snapshot that has all of this table.
-    #[inline]
-    pub(in crate::store) fn snapshot(&self) -> u32 {
-        self.snapshot
-    }
-
-    pub(in crate::store) fn set_snapshot(&mut self, snapshot: u32) {
-        self.snapshot = snapshot;
     }
 
     pub(in crate::store) fn len(&self) -> usize {
@@ -430,7 +416,7 @@ impl Table {
     /// then.
     pub(in crate::store) fn split(&mut self, heap: &Heap, seed: HashSeed) -> Table {
         let bit = 1u64 << (63 - self.depth);
-        let mut halves = [0; 2].map(|_| Table::new(self.depth + 1, self.snapshot));
+        let mut halves = [0; 2].map(|_| Table::new(self.depth + 1));
         for at in self.index.addresses() {
             let hash = hash_of(at, heap, seed);
             halves[usize::from(hash & bit != 0)].take_over(self, hash, at, heap);

@@ -66,7 +66,7 @@ impl Visit<'_, '_> {
             is_stub: false,
         };
         let (item, hash) = (item.with_value(&value), self.place.hash);
-        self.dict.preserve(self.place.table, Some(at));
+        self.dict.preserve(self.place, Some(at));
         self.dict.change(self.place, |table, heap| {
             table.replace(hash, at, &item, heap);
         });

@@ -48,7 +48,7 @@ impl Visit<'_, '_> {
     /// The address of the entry and the place of its long value, which is about to be changed.
     fn outside(&mut self) -> (u32, usize) {
         let at = self.at.take().expect("a key with a patch exists");
-        self.dict.preserve(self.place.table, Some(at));
+        self.dict.preserve(self.place, Some(at));
         let place = Head::read(self.dict.heap().get(at)).outside();
         (at, place.expect("only long values have patches"))
     }

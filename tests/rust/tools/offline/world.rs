@@ -19,6 +19,7 @@ use marline::store::{HashSeed, Stamp};
 use marline::tools::check::Check;
 use marline::tools::offline::Verdict;
 use marline::wire::reply::Reply;
+use marline_storage::store::Taker;
 use simulation::disk::SimDisk;
 
 pub(crate) const SHARDS: u16 = 3;
@@ -190,9 +191,9 @@ impl World {
         for &number in numbers {
             let store = self.shards[usize::from(number)].store_mut();
             store.begin_snapshot();
-            while !store.advance_snapshot(10) {}
-            while store.snapshot_bytes() > 0 {
-                let block = store.take_snapshot_block(100);
+            while !store.advance_snapshot(Taker::Saver, 10) {}
+            while store.snapshot_bytes(Taker::Saver) > 0 {
+                let block = store.take_snapshot_block(Taker::Saver, 100);
                 writer.block(u32::from(number), &block).unwrap();
             }
         }

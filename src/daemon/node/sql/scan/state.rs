@@ -5,6 +5,8 @@ use std::io;
 
 use crate::access::user::User;
 use crate::directory::expansion::{Expanded, Expansion, Slice};
+use crate::engine::keyspace::Keyspace;
+use crate::store::Taker;
 use crate::store::columns::ColumnReader;
 
 /// Bytes of columns in one reply, or up to one block more.
@@ -18,6 +20,8 @@ pub struct Scan {
     pub(super) converter: Option<Converter>,
     /// The expansion of the shard that is being read, if it has stubs, unless another thread holds it.
     pub(super) expansion: Option<Box<Expansion>>,
+    /// The expansions of the shards that are read later.
+    pub(super) later_expansions: VecDeque<Box<Expansion>>,
     pub(super) batches: VecDeque<Vec<u8>>,
     pub(super) is_scheduled: bool,
     /// Whether the engine waits for the next columns.
@@ -103,9 +107,10 @@ impl Selection {
 
 impl Scan {
     /// A scan that has begun. It has a part for each table that a query reads. `is_numbered`: each batch begins with
-    /// the index of its part.
+    /// the index of its part. Each shard with cold values has an expansion, in the order of the shards.
     pub fn new(
         shards: VecDeque<u16>,
+        expansions: VecDeque<Box<Expansion>>,
         parts: Vec<(ColumnReader, Selection)>,
         is_numbered: bool,
     ) -> Scan {
@@ -113,10 +118,37 @@ impl Scan {
             shards,
             converter: Some(Converter { parts, is_numbered }),
             expansion: None,
+            later_expansions: expansions,
             batches: VecDeque::new(),
             is_scheduled: false,
             is_awaited: false,
             loss: None,
         }
+    }
+
+    /// Whether a full disk waits for the end of one of its expansions.
+    pub(super) fn is_cancelled(&self) -> bool {
+        let mut expansions = self.expansion.iter().chain(&self.later_expansions);
+        expansions.any(|it| it.is_cancelled())
+    }
+
+    /// The shard of the next slice, and its expansion.
+    pub(super) fn take_next(&mut self) -> (u16, Option<Box<Expansion>>) {
+        if let Some(expansion) = self.expansion.take() {
+            return (expansion.shard(), Some(expansion));
+        }
+        let shard = self.shards[0];
+        let expansion = self.later_expansions.pop_front_if(|it| it.shard() == shard);
+        (shard, expansion)
+    }
+
+    /// Ends its snapshots and expansions. The engine gets this error.
+    pub(super) fn fail(&mut self, keyspace: &mut Keyspace, error: &'static str) {
+        for shard in self.shards.drain(..) {
+            keyspace.abandon_snapshot(shard, Taker::Query);
+        }
+        self.expansion = None;
+        self.later_expansions.clear();
+        self.loss = Some(error);
     }
 }
