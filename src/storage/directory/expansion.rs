@@ -75,7 +75,9 @@ impl Slice {
 
     /// Whether [`expand`](Self::expand) blocks on the disk.
     pub fn needs_disk(&self) -> bool {
-        self.expansion.is_some()
+        let has_entries = self.bytes() > 0 || self.is_last;
+        let expansion = self.expansion.as_ref();
+        expansion.is_some_and(|it| it.is_gathered || has_entries)
     }
 
     /// Bytes of its blocks.

@@ -70,7 +70,10 @@ def a_scan_keeps_its_cold_values_while_snapshots_save_their_replacement(tmp_path
             # Compaction follows each snapshot.
             for number in range(20):
                 equal([node.call("SET", "later", number), node.call("SAVE")], ["OK", "OK"])
-            columns = b"".join(iter(lambda: engine.call("REPL", "SQL", "FETCH"), b""))
-        found = sorted(re.findall(rb"<\d+>[0-9a-f]{%d}" % size, columns))
+            columns = bytearray()
+            while (batch := engine.call("REPL", "SQL", "FETCH")) != b"":
+                check(isinstance(batch, bytes), f"the scan has failed: {batch}")
+                columns += batch
+        found = sorted(re.findall(rb"<\d+>[0-9a-f]{%d}" % size, bytes(columns)))
         check(found == sorted(value(it, size) for it in range(count)), f"{len(found)} values, or wrong ones")
         eventually(lambda: int(info(node)["marline_value_file_bytes"]) == 0, "the values stay on the disk", 60)

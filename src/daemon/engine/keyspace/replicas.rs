@@ -14,6 +14,7 @@ use crate::shard::state::Clocks;
 use crate::store::HashSeed;
 use crate::store::Taker;
 use crate::store::database::DeferredFree;
+use crate::store::databases::Databases;
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
@@ -26,6 +27,8 @@ const SLICE_ENTRIES: usize = 250;
 const BLOCK_BYTES: usize = 256 << 10;
 /// Bytes in a block of a scan, or up to one entry more.
 const SCAN_BLOCK_BYTES: usize = 16 << 10;
+/// Slices that a scan takes in one turn until it has a block. Keys without its prefix cost little.
+const SCAN_SLICES_MAX: usize = 4;
 
 /// How the reply to a numbered request is kept. By default it waits for the next entry.
 #[derive(Debug, Clone, Copy, Default)]
@@ -257,8 +260,17 @@ impl Keyspace {
     /// The next block of a scan, which may be empty, and whether it is the last one.
     pub fn next_scan_block(&mut self, number: u16) -> (Vec<u8>, bool) {
         let store = self.shard_mut(number).store_mut();
-        if store.snapshot_bytes(Taker::Query) < SCAN_BLOCK_BYTES {
-            store.advance_snapshot(Taker::Query, SLICE_ENTRIES);
+        let has_block = |store: &Databases| store.snapshot_bytes(Taker::Query) >= SCAN_BLOCK_BYTES;
+        let mut is_gathered = false;
+        for _ in 0..SCAN_SLICES_MAX {
+            if is_gathered || has_block(store) {
+                break;
+            }
+            is_gathered = store.advance_snapshot(Taker::Query, SLICE_ENTRIES);
+        }
+        // A block may cost a job on another thread, so the few keys of a rare prefix are collected first.
+        if !is_gathered && !has_block(store) {
+            return (Vec::new(), false);
         }
         let block = store.take_snapshot_block(Taker::Query, SCAN_BLOCK_BYTES);
         let is_last = !store.is_snapshotting(Taker::Query);
