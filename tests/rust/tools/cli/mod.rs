@@ -390,6 +390,12 @@ fn pipe_fails_if_replies_are_missing() {
     assert_eq!(outcome.code, Some(4));
     assert_eq!(summary(&outcome), "errors: 0, replies: 1");
     assert!(!outcome.stdout.contains("All data"), "{outcome:?}");
+
+    let queues_all = server(|_| Some(b"+QUEUED\r\n".to_vec()));
+    let outcome = tool(queues_all, &["--timeout", "0.3", "--pipe"], b"multi\n");
+    assert_eq!(outcome.code, Some(4), "{outcome:?}");
+    assert_eq!(summary(&outcome), "errors: 0, replies: 2");
+    assert!(outcome.stderr.contains("is every MULTI followed by EXEC?"));
 }
 
 #[test]
