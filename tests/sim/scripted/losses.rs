@@ -143,6 +143,48 @@ fn follower_that_has_lost_synced_data_does_not_vote_and_the_write_survives() {
     }
 }
 
+/// The link to a paused member stays open for seconds. An admission would take the majority from its shard.
+#[test]
+fn damaged_member_is_not_replaced_while_another_replica_of_its_shard_is_silent() {
+    let mut world = World::bootstrapped(Plan {
+        nodes: 5,
+        replicas: 3,
+        shards: 4,
+        ..Plan::new(seed())
+    });
+    world.run_for(Duration::from_secs(3));
+    let voters = |shard| -> Vec<usize> {
+        let is_voter = |&node: &usize| {
+            let (map, own) = world.node(node).unwrap().place().unwrap();
+            map.voters(shard).iter().any(|it| it.node() == own)
+        };
+        world.nodes().filter(is_voter).collect()
+    };
+    // The meta shard keeps its majority and its leader.
+    let paused = world.nodes().find(|it| !voters(META).contains(it)).unwrap();
+    let mut shared = (0..4).map(voters).find(|it| it.contains(&paused)).unwrap();
+    shared.retain(|&it| it != paused && Some(it) != world.leader(META));
+    let damaged = shared[0];
+    world.kill(damaged);
+    let disk = world.open_files(damaged).disk;
+    for name in world
+        .files(damaged)
+        .keys()
+        .filter(|it| it.starts_with("wal-"))
+    {
+        disk.remove(name).unwrap();
+    }
+    world.pause(paused);
+    world.run_for(Duration::from_millis(1_200));
+    world.start(damaged);
+    world.run_for(Duration::from_secs(3));
+    assert!(repair::pending(world.node(damaged).unwrap()).is_some());
+    world.resume(paused);
+    world.run_until("the damaged node is a member again", |world| {
+        world.node(damaged).is_some_and(|it| it.place().is_some())
+    });
+}
+
 /// The whole directory of the follower is an old copy, which no file shows. It elects the lagging replica, and the
 /// acknowledged writes are lost. Then the former leader returns.
 fn diverged(plan: Plan, before: &str, after: &str) -> (World, usize) {

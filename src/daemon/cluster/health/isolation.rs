@@ -16,6 +16,8 @@ use crate::topology::map::NodeId;
 
 /// Ticks after which a member that sends nothing is silent: three pings.
 const SILENT_TICKS: u64 = 15;
+/// Ticks after which a member is not relied on for a step that takes a replica away: two pings.
+const DOUBTFUL_TICKS: u64 = 10;
 /// Ticks between two times at which waiting clients are disconnected.
 const RELEASE_TICKS: u64 = 20;
 
@@ -23,6 +25,14 @@ const RELEASE_TICKS: u64 = 20;
 pub fn is_silent(peers: &Peers, node: NodeId) -> bool {
     let received = peers.membership.health.received.get(&node);
     received.is_some_and(|&received| peers.ticks - received > SILENT_TICKS)
+}
+
+/// Whether a member is reachable, and has sent something a moment ago. The link to one that stands still stays open
+/// for seconds.
+pub fn is_responsive(peers: &Peers, node: NodeId) -> bool {
+    let received = peers.membership.health.received.get(&node);
+    let is_doubtful = received.is_some_and(|&received| peers.ticks - received > DOUBTFUL_TICKS);
+    peers.is_reachable(node) && !is_doubtful
 }
 
 /// Whether no majority of the replicas of a shard answers.

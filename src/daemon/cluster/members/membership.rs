@@ -56,6 +56,7 @@ use crate::wire::request::Args;
 
 use super::{absences, reconfiguration};
 use crate::cluster::forwarding::forward;
+use crate::cluster::health::isolation;
 use crate::cluster::peers::links;
 use crate::cluster::replicas::leader_transfer;
 
@@ -397,7 +398,7 @@ fn is_outdated(peers: &Peers, map: &Map, request: &MembershipRequest) -> bool {
 pub fn check_replacement(peers: &Peers, map: &Map, former: NodeId) -> Result<(), String> {
     let lacks_majority = |placement: &Placement| {
         let voters = placement.replicas.iter();
-        let reachable = voters.filter(|replica| peers.is_reachable(replica.node()));
+        let reachable = voters.filter(|replica| isolation::is_responsive(peers, replica.node()));
         reachable.count() * 2 <= placement.replicas.len()
     };
     let weak = map.every_placement().find(|(_, it)| lacks_majority(it));

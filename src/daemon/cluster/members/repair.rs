@@ -192,9 +192,8 @@ fn can_do_without(node: &Node, peers: &Peers, map: &Map) -> bool {
     let (own, mut intact) = (peers.own.node, BTreeSet::new());
     for &other in map.nodes.keys().filter(|&&it| it != own) {
         let state = node.state_of(other);
-        let is_up = peers.is_reachable(other)
-            && !isolation::is_silent(peers, other)
-            && !peers.conditions.of(other).is_failing;
+        let is_up =
+            isolation::is_responsive(peers, other) && !peers.conditions.of(other).is_failing;
         let damage = ValueDamage::in_state(&state);
         if !is_up || state.is_empty() || other < own && damage.is_some_and(|it| it.is_corruption) {
             return false;
