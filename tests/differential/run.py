@@ -348,9 +348,9 @@ def run_steps(pair, steps):
     return None
 
 
-def minimize(pair, steps):
+def minimize(pair, steps, seconds):
     """Removes ever smaller parts while the difference remains; returns it with the remaining steps."""
-    deadline = time.monotonic() + MINIMIZE_SECONDS
+    deadline = time.monotonic() + seconds
     units = [(number, at) for number, step in enumerate(steps)
              for at in (range(len(step.commands)) if isinstance(step, (Batch, Notified, Counted)) else (None,))]
 
@@ -379,7 +379,7 @@ def minimize(pair, steps):
     return best, build(units)
 
 
-def run_case(pair, seed, number, kind=Case):
+def run_case(pair, seed, number, kind=Case, seconds=MINIMIZE_SECONDS):
     """(report of a difference, shortest script), or (None, None)."""
     steps = kind(seed, number, pair.grammar).steps()
     pair.reset()
@@ -387,7 +387,7 @@ def run_case(pair, seed, number, kind=Case):
         try:
             pair.run(step)
         except Difference as difference:
-            shortest, remaining = minimize(pair, steps[:at + 1])
+            shortest, remaining = minimize(pair, steps[:at + 1], seconds)
             report = f"difference: {difference}\n"
             if shortest:
                 report += f"shortest script:\n{script(remaining)}\n  {shortest}\n"
@@ -446,7 +446,8 @@ def self_test(seed):
         with Server(REDIS, environment=REDIS_8) as correct, Server(REDIS, environment=REDIS_8) as wrong:
             pair = Pair(correct, wrong, change)
             for number in range(60):
-                report, steps = run_case(pair, seed, number)
+                # The length of the script must not depend on the speed of the machine.
+                report, steps = run_case(pair, seed, number, seconds=float("inf"))
                 if report:
                     break
             else:
