@@ -931,8 +931,7 @@ fn check_single_table(titles: &[Row], rows: &[Row], lines: u64) -> io::Result<()
         return Ok(());
     };
     let is_name = |cell: &&String| !cell.trim().is_empty() && header.cells.contains(cell);
-    for (at, pair) in titles.windows(2).enumerate() {
-        let (upper, lower) = (&pair[0], &pair[1]);
+    for (at, [upper, lower]) in titles.array_windows().enumerate() {
         let are_rows = upper.filled() > 1
             && upper.cells.len() == lower.cells.len()
             && !upper.is_comment()

@@ -16,13 +16,13 @@ use crate::wire::reply::Reply;
 
 use super::memory::long::Long;
 use super::memory::usage::{Tracking, Usage};
-use super::snapshot::{Budget, Snapshot, Taker};
+use super::snapshot::{Budget, Snapshot};
 use super::stored_key::StoredKey;
 use super::structures::dict::Dict;
 use super::structures::table::KeyTest;
 use super::undo::undo_log::{COMMITTED, Mark};
 use super::visit::Visit;
-use super::{Entry, HashSeed, KeyHash, Sample, Source, Stamp};
+use super::{Entry, HashSeed, KeyHash, Sample, Source, Stamp, Taker};
 use super::{apply, memory, snapshot, types};
 
 /// Expired fields of a hash that one sweep removes, in about a millisecond.

@@ -58,8 +58,6 @@ mod visit;
 pub mod working;
 
 use std::fmt;
-
-pub use snapshot::Taker;
 use std::str::FromStr;
 
 use bytes::Bytes;
@@ -188,4 +186,13 @@ pub struct Source<'a> {
 #[inline]
 pub(in crate::store) fn is_expired(expire_at_ms: Option<u64>, at_ms: u64) -> bool {
     expire_at_ms.is_some_and(|expire_at_ms| at_ms > expire_at_ms)
+}
+
+/// The owner of a snapshot. Each has one at a time, so a query never waits for a backup, nor the reverse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Taker {
+    /// It saves all keys: in a file, on another node, or for a client of `SYNC`.
+    Saver,
+    /// A scan for SQL.
+    Query,
 }

@@ -41,7 +41,6 @@ mod progress;
 
 use std::collections::VecDeque;
 
-use super::Entry;
 use super::cold::chunk::{Chunk, may_have_chunks};
 use super::cold::stub::Stub;
 use super::memory::entry::Head;
@@ -51,6 +50,7 @@ use super::structures::collection::View;
 use super::structures::dict::Place;
 use super::structures::large::Large;
 use super::structures::table::Table;
+use super::{Entry, Taker};
 use crate::command::binary::{Coded, Malformed, Reader, put_fixed, put_number};
 use crate::command::op::Encoding;
 use crate::machine::account;
@@ -76,15 +76,6 @@ const PART_ELEMENTS: usize = 64;
 const PART_BYTES: usize = 64 << 10;
 /// Bytes of copies that a snapshot takes however little memory is left.
 const UNCHECKED_BYTES_MAX: usize = 1 << 20;
-
-/// The owner of a snapshot. Each has one at a time, so a query never waits for a backup, nor the reverse.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Taker {
-    /// It saves all keys: in a file, on another node, or for a client of `SYNC`.
-    Saver,
-    /// A scan for SQL.
-    Query,
-}
 
 /// A snapshot in progress.
 pub(super) struct Snapshot {

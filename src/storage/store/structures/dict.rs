@@ -23,10 +23,10 @@ use crate::store::memory::entry::{self, Head};
 use crate::store::memory::heap::Heap;
 use crate::store::memory::long::Long;
 use crate::store::memory::prefetch::Step;
-use crate::store::snapshot::{Budget, Snapshot, Taker};
+use crate::store::snapshot::{Budget, Snapshot};
 use crate::store::stored_key::StoredKey;
 use crate::store::undo::undo_log::{Mark, UndoLog};
-use crate::store::{Entry, HashSeed};
+use crate::store::{Entry, HashSeed, Taker};
 
 /// A directory has at most 2^24 cells (64 MiB), enough for 3.7 billion keys, more than a heap can hold.
 const BITS_MAX: u8 = 24;
