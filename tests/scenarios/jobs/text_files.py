@@ -143,7 +143,7 @@ def map_decodes_files_and_stdin(server):
     for extension, compress in COMPRESSORS.items():
         windows = FORMS["powershell"](text)
         inputs[f"{extension}-windows"] = compress(windows[:1001]) + compress(windows[1001:])
-        inputs[f"plain.{extension.upper()}"] = compress(text.encode())
+        inputs[f"plain-{extension}.{extension.upper()}"] = compress(text.encode())
     with directory(inputs) as path, Worker([server], "cat", "cat"):
         output, _ = finish(start([server], "cat", "--input", path, "--split", "1kb"))
         equal(output, text * len(inputs))
