@@ -237,10 +237,13 @@ impl Client<'_> {
         {
             return plan_err!("the name of a table has only letters, digits and underscores");
         }
+        // A view of the command `SQL` follows `sql-dialect`, like the queries of that command.
+        let definition = match self.request.postgres {
+            Some(_) => views::with_dialect(definition, self.request.dialect),
+            None => definition.to_owned(),
+        };
         let mut request = self.request.clone();
-        request
-            .tables
-            .insert(name.to_owned(), definition.to_owned());
+        request.tables.insert(name.to_owned(), definition.clone());
         // An invalid definition must not replace a valid one.
         let (trial, mut unused) = channel(1);
         tokio::spawn(async move { while unused.recv().await.is_some() {} });

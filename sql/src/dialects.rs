@@ -12,15 +12,15 @@ pub enum Dialect {
 }
 
 impl Dialect {
+    pub const ALL: [Dialect; 2] = [Dialect::DataFusion, Dialect::Postgres];
+
     /// The dialect for a value of the setting.
     pub fn named(name: &str) -> Option<Dialect> {
-        [Dialect::DataFusion, Dialect::Postgres]
-            .into_iter()
-            .find(|it| it.name() == name)
+        Dialect::ALL.into_iter().find(|it| it.name() == name)
     }
 
     /// The value of the setting.
-    fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Dialect::DataFusion => "datafusion",
             Dialect::Postgres => "postgresql",

@@ -74,7 +74,7 @@ pub fn from_utc(zone: &str, time: Expr, unit: TimeUnit) -> Expr {
 }
 
 /// The names of the texts in a query, each with the type of its times if it has some.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct TimeTexts(BTreeMap<String, Option<DataType>>);
 
 impl TimeTexts {

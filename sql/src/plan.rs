@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
 use datafusion::arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef};
 use datafusion::common::{Column, DataFusionError, Result, TableReference, plan_datafusion_err};
+use datafusion::datasource::ViewTable;
 use datafusion::execution::context::{SQLOptions, SessionState};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
@@ -27,10 +28,11 @@ use crate::misfit::{self, Tables};
 use crate::nominal;
 use crate::request::Request;
 use crate::rules::{self, postponed, recursion::Mismatch};
-use crate::session::Session;
+use crate::session::{self, Session};
 use crate::sift;
 use crate::statement::split_word;
 use crate::syntax::names::Spellings;
+use crate::syntax::views::{self, Dialects};
 use crate::syntax::{chains, ordinals, parse, repeated};
 use crate::tables::{self, Table};
 use crate::typing::{json, marks, place::Typing};
@@ -235,10 +237,12 @@ impl Plan {
         request: &Request,
         sql: &str,
     ) -> Result<(Plan, Vec<Table>)> {
-        let (context, query) = (
-            &session.context,
-            parse::parse(sql, &request.tables, request.dialect)?,
-        );
+        let context = &session.context;
+        let dialects = Dialects {
+            of_query: request.dialect,
+            of_command: request.command_dialect,
+        };
+        let query = parse::parse(sql, &request.tables, dialects)?;
         let tables = tables::find(config, session, request, &query).await?;
         let mut spellings = Spellings::default();
         tables
@@ -416,16 +420,16 @@ async fn plan_once(
 ) -> Result<(DataFrame, Traits)> {
     corrections::clauses::correct(&mut statement)?;
     corrections::defaults::correct(&mut statement)?;
-    let (state, references) = (context.state(), References::of(&mut statement));
+    let references = References::of(&mut statement);
     let typing = typing_of(context);
     if orders::has_ignored(&mut statement) {
         typing.differs("ORDER BY has no effect in a subquery without LIMIT");
     }
-    let mut plan = resolve(&state, &statement, typing.dialect).await;
+    let mut plan = resolve_with_views(context, statement.clone()).await;
     for remedy in [repeated::with_marks, ordinals::with_aliases] {
         if let Some(changed) = plan.as_ref().err().and_then(|it| remedy(&statement, it)) {
             statement = changed;
-            plan = resolve(&state, &statement, typing.dialect).await;
+            plan = resolve_with_views(context, statement.clone()).await;
         }
     }
     let plan = plan?;
@@ -448,13 +452,31 @@ async fn plan_once(
     let columns = plan.schema().fields().iter().zip(&meanings);
     let are_instants = columns.map(is_instant).collect();
     Ok((
-        DataFrame::new(state, corrections::apply(plan)?),
+        DataFrame::new(context.state(), corrections::apply(plan)?),
         Traits {
             meanings,
             tagged,
             are_instants,
         },
     ))
+}
+
+/// [Resolves](resolve) a statement, and each of its views in the dialect of that view.
+async fn resolve_with_views(
+    context: &SessionContext,
+    mut statement: Statement,
+) -> Result<LogicalPlan> {
+    let typing = typing_of(context);
+    for view in views::detach(&mut statement, typing.dialect) {
+        let state = session::in_dialect(context, &typing, view.dialect);
+        let plan = resolve(&state, &view.statement, view.dialect).await?;
+        // DataFusion inlines this table, so the later corrections see one plan.
+        let table = Arc::new(ViewTable::new(plan, None));
+        let name = TableReference::bare(view.name);
+        context.deregister_table(name.clone())?;
+        context.register_table(name, table)?;
+    }
+    resolve(&context.state(), &statement, typing.dialect).await
 }
 
 /// Lets DataFusion resolve the names in a statement. Checks of types that fail are [postponed].

@@ -17,6 +17,8 @@ pub struct Request {
     /// What a client of PostgreSQL's protocol needs.
     pub postgres: Option<Wanted>,
     pub dialect: Dialect,
+    /// The setting `sql-dialect`.
+    pub command_dialect: Dialect,
     /// The time zone of the session, as Arrow names it.
     pub zone: String,
     /// The database of the client.
@@ -37,10 +39,12 @@ impl Request {
         let postgres = (json["format"] == "resp2")
             .then(|| Wanted::take(&mut query))
             .flatten();
-        let shared = json["dialect"].as_str().and_then(Dialect::named);
+        let setting = json["dialect"].as_str().and_then(Dialect::named);
+        let command_dialect = setting.unwrap_or_default();
         let own = postgres.as_ref();
         Request {
-            dialect: own.map(|it| it.dialect).or(shared).unwrap_or_default(),
+            dialect: own.map_or(command_dialect, |it| it.dialect),
+            command_dialect,
             zone: own
                 .and_then(|it| it.zone.clone())
                 .unwrap_or(zone::UTC.to_owned()),

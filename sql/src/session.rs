@@ -6,8 +6,8 @@ use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{DataFusionError, Result, exec_err};
 use datafusion::config::ConfigOptions;
-use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::coop::CooperativeExec;
@@ -283,6 +283,16 @@ fn with_typing(mut builder: SessionStateBuilder, typing: &Arc<Typing>) -> Sessio
         .get_or_insert_default()
         .insert(0, Arc::clone(typing) as _);
     builder.with_type_planner(Arc::clone(typing) as _)
+}
+
+/// A state with the tables and functions of `context`, which plans in another dialect than its `typing`.
+pub fn in_dialect(context: &SessionContext, typing: &Typing, dialect: Dialect) -> SessionState {
+    let other = Arc::new(Typing::new(dialect, &typing.zone));
+    *other.time_texts() = typing.time_texts().clone();
+    let mut builder = SessionStateBuilder::new_from_existing(context.state());
+    // `with_typing` has put the planner of the former dialect first.
+    builder.expr_planners().get_or_insert_default().remove(0);
+    with_typing(builder, &other).build()
 }
 
 fn distribute(

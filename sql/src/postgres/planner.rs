@@ -116,6 +116,7 @@ impl Planner<'_> {
             open,
             request.db,
             dialect,
+            request.command_dialect as u8,
             &request.zone,
             &request.tables,
         ));

@@ -14,7 +14,8 @@ use marline_reader::values::DIGITS_MAX;
 
 use super::mentions::Mentions;
 use super::titles::Titles;
-use super::{aggregates, dialect, paths, postgres, tree, views, walk};
+use super::views::{self, Dialects};
+use super::{aggregates, dialect, paths, tree, walk};
 use crate::dialects::Dialect;
 use crate::source::Source;
 
@@ -38,16 +39,15 @@ pub struct Query {
 ///
 /// # Errors
 /// Its syntax is invalid, or an argument of a function that reads files.
-pub fn parse(sql: &str, tables: &BTreeMap<String, String>, dialect: Dialect) -> Result<Query> {
-    let mut statement = dialect::parse(sql, dialect)?;
-    let titles = match dialect {
+pub fn parse(sql: &str, tables: &BTreeMap<String, String>, dialects: Dialects) -> Result<Query> {
+    let mut statement = dialect::parse(sql, dialects.of_query)?;
+    let titles = match dialects.of_query {
         Dialect::Postgres => Titles::of(&statement),
         Dialect::DataFusion => Titles::default(),
     };
-    views::define(&mut statement, tables, dialect)?;
+    views::define(&mut statement, tables, dialects)?;
     let (mut rewriter, mut mentions) = (Rewriter::default(), Mentions::default());
     if let Statement::Statement(tree) = &mut statement {
-        postgres::rewrite(tree, dialect)?;
         walk::change(tree, &mut rewriter);
         walk::change(tree, &mut mentions);
     }

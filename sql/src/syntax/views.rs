@@ -1,6 +1,9 @@
 //! Views: tables that are defined by `AS query`. Those that a query reads become the first entries of its `WITH`.
 //!
 //! These entries have names of their own, because DataFusion lets no other entry of any `WITH` repeat a name.
+//!
+//! A view has the dialect of the client that has defined it. DataFusion plans a statement in one dialect, so if the
+//! query has another one, the entries are [detached](detach) again and planned one by one.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -13,34 +16,84 @@ use datafusion::sql::sqlparser::ast::{
     With,
 };
 
-use super::{dialect, tree, walk};
+use super::{dialect, postgres, tree, walk};
 use crate::dialects::Dialect;
 use crate::statement::split_word;
 
 /// Views that may be defined by one another.
 const DEPTH_MAX: usize = 32;
 
-/// The query in the definition of a view; `None`: it defines another kind of table.
-pub fn query_of(definition: &str) -> Option<&str> {
-    let (word, query) = split_word(definition);
-    word.eq_ignore_ascii_case("AS").then_some(query)
+/// The dialects that a query and its views are read in.
+#[derive(Clone, Copy, Default)]
+pub struct Dialects {
+    pub of_query: Dialect,
+    /// The setting `sql-dialect`, for the views whose definitions name no dialect.
+    pub of_command: Dialect,
 }
 
-/// Adds the views that a statement reads.
+/// The definition of a view.
+struct View<'a> {
+    /// The dialect that a comment before the query names.
+    dialect: Option<Dialect>,
+    query: &'a str,
+}
+
+impl View<'_> {
+    /// Returns `None` for the definition of another kind of table.
+    fn of(definition: &str) -> Option<View<'_>> {
+        let (word, text) = split_word(definition);
+        if !word.eq_ignore_ascii_case("AS") {
+            return None;
+        }
+        for dialect in Dialect::ALL {
+            if let Some(query) = text.strip_prefix(&comment_for(dialect)) {
+                return Some(View {
+                    dialect: Some(dialect),
+                    query: query.trim_start(),
+                });
+            }
+        }
+        Some(View {
+            dialect: None,
+            query: text,
+        })
+    }
+}
+
+fn comment_for(dialect: Dialect) -> String {
+    format!("/* dialect {} */", dialect.name())
+}
+
+/// The query in the definition of a view; `None`: it defines another kind of table.
+pub fn query_of(definition: &str) -> Option<&str> {
+    View::of(definition).map(|view| view.query)
+}
+
+/// Adds a dialect to the definition of a view that names none. Other definitions are returned unchanged.
+pub fn with_dialect(definition: &str, dialect: Dialect) -> String {
+    match View::of(definition) {
+        Some(view) if view.dialect.is_none() => {
+            format!("AS {} {}", comment_for(dialect), view.query)
+        }
+        _ => definition.to_owned(),
+    }
+}
+
+/// Adds the views that a statement reads. [Rewrites](postgres::rewrite) the statement and each view in its dialect.
 ///
 /// # Errors
-/// A view is no query, or reads itself.
+/// A view is no query, or reads itself; or a rewrite fails.
 pub fn define(
     statement: &mut Statement,
     tables: &BTreeMap<String, String>,
-    dialect: Dialect,
+    dialects: Dialects,
 ) -> Result<()> {
     let mut views = Views {
-        dialect,
+        dialects,
         tables,
         found: Vec::new(),
     };
-    views.collect(statement, 0)?;
+    views.collect(statement, dialects.of_query, 0)?;
     if let Some(query) = as_query(statement).filter(|_| !views.found.is_empty()) {
         let empty = With {
             with_token: AttachedToken::empty(),
@@ -56,6 +109,40 @@ pub fn define(
     Ok(())
 }
 
+/// A view that is planned before the query that reads it.
+pub struct Detached {
+    /// The name by which queries refer to it.
+    pub name: String,
+    pub dialect: Dialect,
+    pub statement: Statement,
+}
+
+/// Removes the views from a statement in `dialect`, unless all of them have that dialect. Returns each view after those
+/// that it reads.
+pub fn detach(statement: &mut Statement, dialect: Dialect) -> Vec<Detached> {
+    let Some(query) = as_query(statement) else {
+        return Vec::new();
+    };
+    let Some(with) = &mut query.with else {
+        return Vec::new();
+    };
+    let dialects: Vec<Dialect> = with.cte_tables.iter().map_while(dialect_of_entry).collect();
+    if dialects.iter().all(|it| *it == dialect) {
+        return Vec::new();
+    }
+    let entries = with.cte_tables.drain(..dialects.len());
+    let detached = entries.zip(dialects).map(|(entry, dialect)| Detached {
+        name: entry.alias.name.value,
+        dialect,
+        statement: Statement::Statement(Box::new(ast::Statement::Query(entry.query))),
+    });
+    let detached = detached.collect();
+    if with.cte_tables.is_empty() {
+        query.with = None;
+    }
+    detached
+}
+
 fn as_query(statement: &mut Statement) -> Option<&mut Query> {
     let Statement::Statement(tree) = statement else {
         return None;
@@ -67,7 +154,7 @@ fn as_query(statement: &mut Statement) -> Option<&mut Query> {
 }
 
 struct Views<'a> {
-    dialect: Dialect,
+    dialects: Dialects,
     tables: &'a BTreeMap<String, String>,
     /// Each view after those that it reads.
     found: Vec<Cte>,
@@ -100,26 +187,31 @@ fn in_parentheses(query: &Query) -> Query {
 }
 
 /// The name of a view's entry in `WITH`.
-fn entry_name(view: &str) -> Ident {
-    Ident::with_quote('"', format!("view {view}"))
+fn entry_name(view: &str, dialect: Dialect) -> Ident {
+    Ident::with_quote('"', format!("{} view {view}", dialect.name()))
+}
+
+/// The dialect in the [name](entry_name) of an entry; `None`: the entry is no view.
+fn dialect_of_entry(entry: &Cte) -> Option<Dialect> {
+    let (dialect, _) = entry.alias.name.value.split_once(" view ")?;
+    Dialect::named(dialect)
 }
 
 impl Views<'_> {
-    fn collect(&mut self, statement: &mut Statement, depth: usize) -> Result<()> {
+    fn collect(&mut self, statement: &mut Statement, dialect: Dialect, depth: usize) -> Result<()> {
         let mut references = References {
             tables: self.tables,
+            default_dialect: self.dialects.of_command,
             scopes: Vec::new(),
             found: BTreeMap::new(),
         };
         if let Statement::Statement(tree) = statement {
             walk::change(tree, &mut references);
+            postgres::rewrite(tree, dialect)?;
         }
-        for (name, text) in references.found {
-            if self
-                .found
-                .iter()
-                .any(|it| it.alias.name == entry_name(&name))
-            {
+        for (name, (text, dialect)) in references.found {
+            let entry = entry_name(&name, dialect);
+            if self.found.iter().any(|it| it.alias.name == entry) {
                 continue;
             }
             if depth == DEPTH_MAX {
@@ -127,14 +219,14 @@ impl Views<'_> {
                     "the view {name} reads itself, or more than {DEPTH_MAX} views are nested"
                 );
             }
-            let mut view = dialect::parse(text, self.dialect)?;
-            self.collect(&mut view, depth + 1)?;
+            let mut view = dialect::parse(text, dialect)?;
+            self.collect(&mut view, dialect, depth + 1)?;
             let Some(query) = as_query(&mut view) else {
                 return plan_err!("the view {name} must be a query");
             };
             keep_order(query);
             self.found.push(Cte {
-                alias: tree::alias(entry_name(&name)),
+                alias: tree::alias(entry),
                 query: Box::new(in_parentheses(query)),
                 from: None,
                 materialized: None,
@@ -148,10 +240,12 @@ impl Views<'_> {
 /// Replaces the names of views by those of their entries.
 struct References<'a> {
     tables: &'a BTreeMap<String, String>,
+    /// For the views that name none.
+    default_dialect: Dialect,
     /// The names in `WITH` of each enclosing query, and how many of them are visible.
     scopes: Vec<(Vec<String>, usize)>,
-    /// The query of each view.
-    found: BTreeMap<String, &'a str>,
+    /// The query and the dialect of each view.
+    found: BTreeMap<String, (&'a str, Dialect)>,
 }
 
 impl VisitorMut for References<'_> {
@@ -192,10 +286,11 @@ impl VisitorMut for References<'_> {
             [schema, view] if schema == "public" => view,
             _ => return ControlFlow::Continue(()),
         };
-        if let Some(text) = self.tables.get(view).and_then(|it| query_of(it)) {
+        if let Some(defined) = self.tables.get(view).and_then(|it| View::of(it)) {
+            let dialect = defined.dialect.unwrap_or(self.default_dialect);
             alias.get_or_insert_with(|| tree::alias(Ident::with_quote('"', view)));
-            *name = vec![entry_name(view)].into();
-            self.found.insert(view.clone(), text);
+            *name = vec![entry_name(view, dialect)].into();
+            self.found.insert(view.clone(), (defined.query, dialect));
         }
         ControlFlow::Continue(())
     }

@@ -1,6 +1,7 @@
 """Tables of keys with declared columns, and CREATE and DROP."""
 
 from support.harness import contains, equal, scenario
+from support.postgres import connect
 from support.sql import ask, fails, sql_cluster
 from support.sql_cases import result
 
@@ -96,3 +97,39 @@ def create_and_drop_check_their_definitions_and_permissions(tmp_path):
         equal(result(node, "FROM total"), [[1]])
         ask(node, "DROP VIEW total")
         fails(node, "FROM total", "there is no table total")
+
+
+@scenario(only_marline=True, seconds=120, quick=True)
+def a_view_has_the_dialect_of_its_author_for_every_reader(tmp_path):
+    (tmp_path / "a.csv").write_text("N,price,at\n3,0.5,2026-01-02T10:00:00Z\n2,2.7,2026-01-01T10:00:00Z\n")
+    columns = "n, n ^ 2 AS power, price::INT AS whole, 0.1 + 0.2 = 0.3 AS exact, 1 | 2 & 4 AS bits"
+    query = f"SELECT {columns} FROM 'a.csv' ORDER BY at"
+    of_command = [[2, 0, 2, False, 1], [3, 1, 0, False, 1]]
+    of_port = [[2, 4, 3, True, 0], [3, 9, 0, True, 0]]
+    with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster, connect(cluster.nodes[0]) as client:
+        node = cluster.nodes[0]
+
+        def both_read(text, expected):
+            equal(result(node, text), expected, text)
+            equal([list(row) for row in client.execute(text)], expected, text)
+
+        ask(node, f"CREATE VIEW commanded AS {query}")
+        client.execute(f"CREATE VIEW ported AS {query}")
+        both_read("SELECT * FROM commanded", of_command)
+        both_read("SELECT * FROM ported", of_port)
+
+        client.execute("CREATE VIEW mixed AS SELECT power ^ 3 AS cubed, count(*) FROM commanded GROUP BY power")
+        ask(node, "CREATE VIEW outermost AS SELECT cubed::INT ^ 3 AS flipped, count FROM mixed")
+        both_read("WITH own AS (SELECT * FROM outermost) SELECT * FROM own ORDER BY 1", [[2, 1], [3, 1]])
+        both_read("SELECT a.power, b.power FROM commanded a JOIN ported b USING (n) WHERE n = 3", [[1, 9]])
+        # The query around a view keeps its own dialect.
+        equal(result(node, "SELECT n ^ 2 FROM ported"), [[0], [1]])
+        equal(client.execute("SELECT n ^ %s FROM commanded", [2]).fetchall(), [(4,), (9,)])
+
+        definition = f"AS /* dialect postgresql */ {query}"
+        contains(node.call("TABLE", "LIST").decode(), f"ported {definition}\n")
+        equal(client.execute("SELECT definition FROM pg_views WHERE viewname = 'ported'").fetchall(), [(query,)])
+        ask(node, f"TABLE ADD copied {definition}")
+        both_read("SELECT * FROM copied", of_port)
+        node.call("CONFIG", "SET", "sql-dialect", "postgresql")
+        both_read("SELECT * FROM commanded", of_port)
