@@ -139,7 +139,7 @@ impl Scans {
         json!([self.id, *lock(&self.parts), self.is_shared])
     }
 
-    /// The scans that all tasks of a query share on this engine. An earlier version sends no description.
+    /// The scans that all tasks of a query share on this engine.
     pub fn of_json(json: &Json) -> Arc<Scans> {
         static KNOWN: LazyLock<Mutex<HashMap<u64, Weak<Scans>>>> = LazyLock::new(Mutex::default);
         if let (Some(id), Some(true)) = (json[0].as_u64(), json[2].as_bool()) {

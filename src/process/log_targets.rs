@@ -1,21 +1,9 @@
-//! The targets by which `MARLINE_LOG` selects lines: `marline::`, then the module, as in `marline::cluster::forward`.
-//!
-//! A target names neither the crate nor a folder that only groups files, so that a filter outlasts their moves.
+//! The targets by which `MARLINE_LOG` selects lines: `marline::`, then the module without its crate, as in
+//! `marline::cluster`.
 
 use std::borrow::Cow;
 
 use log::{Log, Metadata, Record};
-
-/// The folders of `cluster/` that are no part of a target.
-const GROUPS: [&str; 7] = [
-    "forwarding::",
-    "health::",
-    "loans::",
-    "members::",
-    "peers::",
-    "pubsub::",
-    "replicas::",
-];
 
 /// The target of the lines that a module writes.
 fn target(module: &str) -> Cow<'_, str> {
@@ -25,14 +13,7 @@ fn target(module: &str) -> Cow<'_, str> {
     else {
         return module.into();
     };
-    if let Some(rest) = path.strip_prefix("directory") {
-        return format!("marline::data{rest}").into();
-    }
-    let in_cluster = path.strip_prefix("cluster::");
-    match in_cluster.and_then(|path| GROUPS.iter().find_map(|group| path.strip_prefix(group))) {
-        Some(rest) => format!("marline::cluster::{rest}").into(),
-        None => format!("marline::{path}").into(),
-    }
+    format!("marline::{path}").into()
 }
 
 /// A logger that passes each line on with its target in place of its module.
@@ -70,32 +51,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_are_those_of_earlier_releases() {
+    fn a_target_names_no_crate() {
         for (module, expected) in [
             (
                 "marline_daemon::server::commands::sql",
                 "marline::server::commands::sql",
-            ),
-            (
-                "marline_daemon::cluster::forwarding::forward",
-                "marline::cluster::forward",
-            ),
-            (
-                "marline_daemon::cluster::loans::cut",
-                "marline::cluster::cut",
-            ),
-            ("marline_daemon::cluster::loans", "marline::cluster::loans"),
-            (
-                "marline_daemon::cluster::moves::mover",
-                "marline::cluster::moves::mover",
-            ),
-            (
-                "marline_daemon::node::peers::link",
-                "marline::node::peers::link",
-            ),
-            (
-                "marline_storage::directory::opening",
-                "marline::data::opening",
             ),
             ("marline_programs::balance", "marline::balance"),
             ("marline::process", "marline::process"),

@@ -5,7 +5,7 @@
 use marline_base::{compact, config, date, machine, text};
 use marline_net::{reactor, tls};
 use marline_protocol::{access, catalog, client, command, order, script, slot, wire};
-use marline_storage::{directory, disk, loan, shard, store, topology};
+use marline_storage::{directory, disk, shard, store, topology};
 
 // L1
 pub mod balance;

@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use marline::config::DATABASES;
-use marline::node::peers::OUTCOMES_VERSION;
 
 use super::history::is_rejection;
 use super::swarm::{Losses, Swarm};
@@ -179,13 +178,11 @@ impl Session {
     }
 
     /// The command that is sent in place of one that was drawn, if the model does not hold for that one.
-    fn adapted(&self, group: Option<usize>, command: Command, version: u32) -> Command {
+    fn adapted(&self, group: Option<usize>, command: Command) -> Command {
         let is_scattered = group.is_some_and(|it| self.groups[it].is_scattered());
         match command {
             // DEL of keys in several shards runs in parts.
             Command::ClearBoth if is_scattered => Command::Clear,
-            // The outcome of a reply from an earlier version follows from its text.
-            Command::Imitation(_) if version < OUTCOMES_VERSION => Command::Script,
             command => command,
         }
     }
@@ -216,8 +213,6 @@ impl Session {
 
 /// What a reply shows about a unit.
 fn effect(world: &World, command: Command, sent_at: u64, reply: &str) -> Effect {
-    let plan = world.plan();
-    let has_parts = plan.shards > 1 && !plan.is_standalone && !plan.has_loans;
     let has_waited = |ms: u64| world.net.now() - sent_at >= ms * 970_000;
     match command {
         Command::Imitation(_) if let Some(result) = imitations::result(reply) => {
@@ -225,9 +220,7 @@ fn effect(world: &World, command: Command, sent_at: u64, reply: &str) -> Effect 
         }
         Command::Imitation(_) if imitations::is_ambiguous(reply) => Effect::Unknown,
         _ if reply.starts_with("-UNKNOWN") => Effect::Unknown,
-        Command::Flush if has_parts && is_rejection(reply) => Effect::Unknown,
         _ if is_rejection(reply) => Effect::None,
-        Command::Undeclared(_) if has_parts && reply.contains("non local key") => Effect::None,
         // It may have timed out before it has reached a leader.
         Command::Move(ms) | Command::Pop(ms)
             if has_waited(ms) && commands::values(reply)[0] == NIL =>
@@ -349,7 +342,8 @@ impl Order {
 
     /// Sends a random pipeline.
     fn send(&mut self, world: &mut World, session: &mut Session) {
-        let (mut text, now, plan) = (String::new(), world.net.now(), world.plan());
+        let mut text = String::new();
+        let now = world.net.now();
         if session.conn.is_none() {
             session.conn = Some(world.open(session.entrance, session.format));
             if let Some([db, _]) = session.databases {
@@ -374,7 +368,6 @@ impl Order {
         for _ in 0..self.rng.usize(1..=most) {
             let group = self.rng.usize(..expected.len());
             self.last_value += 1_000;
-            let can_swap = plan.shards == 1 || plan.is_standalone || plan.has_loans;
             let (group, command) = match self.rng.u8(..64) {
                 _ if is_burst => (
                     Some(group),
@@ -382,7 +375,7 @@ impl Order {
                 ),
                 0..4 => (None, Command::GetAll),
                 4 if session.databases.is_some() => (None, Command::Flush),
-                5 | 6 if session.databases.is_some() && can_swap => (None, Command::Swap),
+                5 | 6 if session.databases.is_some() => (None, Command::Swap),
                 16.. if is_crossing => (
                     Some(group),
                     Command::draw_compound(&mut self.rng, self.last_value),
@@ -392,7 +385,7 @@ impl Order {
                     Command::draw(&mut self.rng, expected[group][0], self.last_value, may_wait),
                 ),
             };
-            let command = session.adapted(group, command, plan.version);
+            let command = session.adapted(group, command);
             match group {
                 Some(group) => {
                     let reply = command.apply(&mut expected[group]);

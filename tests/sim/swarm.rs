@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use marline::config::DATABASES;
-use marline::loan::LOANS_VERSION;
-use marline::node::peers::VERSION;
+use marline::node::peers::{OLDEST_VERSION, VERSION};
 use marline::testing::buggify::Size;
 use marline::testing::failpoint::Point;
 use simulation::failpoints;
@@ -295,7 +294,6 @@ impl Swarm {
             self.plan = Plan {
                 shards: 1,
                 has_loans: false,
-                version: VERSION,
                 ..plan
             };
         }
@@ -359,14 +357,15 @@ impl Swarm {
         let mut varies = || changes_members && disk_loss.is_none() && placing_rng.bool();
         let mut loan_rng = Rng::with_seed(seed.rotate_left(20));
         let shards = draw_shards(seed, failpoint, changes_members);
-        let has_loans = needs_loans || shards > 1 && !is_standalone && loan_rng.u8(..4) > 0;
+        let has_shards = shards > 1 && !is_standalone;
+        let has_loans = needs_loans || has_shards;
+        let is_last_release = !needs_loans && has_shards && loan_rng.u8(..4) == 0;
         let plan = Plan {
             has_loans,
-            // The other clusters with several shards begin as before an upgrade.
-            version: if has_loans || shards == 1 || is_standalone {
-                VERSION
+            version: if is_last_release {
+                OLDEST_VERSION
             } else {
-                LOANS_VERSION - 1
+                VERSION
             },
             zones: 3 * usize::from(varies()),
             replace_after: ["10m", "1s"][usize::from(varies())],

@@ -411,7 +411,7 @@ impl Workload {
         now: u64,
     ) -> Vec<(String, Request)> {
         let watches = self.clients[client].watches;
-        let is_rejected = is_rejection(reply) || watches && reply.starts_with("-CROSSSLOT");
+        let is_rejected = is_rejection(reply);
         let is_unknown = reply.starts_with("-UNKNOWN");
         let fault = format!("{:?}: unexpected reply {reply}", sent.request);
         match &sent.request {

@@ -229,7 +229,7 @@ SLICES = [
     *shares(
         "upgrade",
         1,
-        11,
+        3,
         scenarios("tests/faults/upgrade"),
         "releases",
         f"{FAILOVERS} src/protocol/ tests/faults/upgrade/",

@@ -15,8 +15,7 @@ use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::{BlockedCommand, State};
 use crate::node::clients::ticket::Ticket;
-use crate::node::peers::SESSIONS_VERSION;
-use crate::node::peers::frames::{REPEATABLE, WAITS};
+use crate::node::peers::frames::WAITS;
 use crate::node::peers::messages;
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
@@ -41,13 +40,9 @@ pub fn on_waiting(cx: &mut Cx<'_, Node>, ticket: &Ticket, leader: NodeId) {
     let Some(command) = command_of(cx.app, ticket) else {
         return;
     };
-    let before = command.state;
     command.enter(State::On(leader));
     command.may_be_served |= ticket.command != CommandId::Xread;
-    if before == State::Withdrawing {
-        // A leader of an earlier version, which removes no element for a client that waits.
-        abandon(cx, ticket.conn);
-    } else if command.ending.is_some() {
+    if command.ending.is_some() {
         cx.app.waiting.blocked.due.push(ticket.conn);
     } else {
         cx.net.resume_reading_of(ticket.conn);
@@ -174,9 +169,9 @@ pub fn on_late(cx: &mut Cx<'_, Node>, request: &ForwardedRequest) -> bool {
     let ReplyTo::Client(ticket) = request.reply_to else {
         return false;
     };
-    let is_repeatable = request.flags & (WAITS | REPEATABLE) == WAITS | REPEATABLE;
+    let is_blocking = request.flags & WAITS != 0;
     let Some(command) =
-        command_of(cx.app, &ticket).filter(|it| is_repeatable && it.state != State::Withdrawing)
+        command_of(cx.app, &ticket).filter(|it| is_blocking && it.state != State::Withdrawing)
     else {
         return false;
     };
@@ -318,7 +313,6 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 fn move_away(cx: &mut Cx<'_, Node>, has_moved: impl Fn(&Node, &BlockedCommand) -> bool) {
     let commands = cx.app.waiting.blocked.commands.iter();
     let moved = commands.filter(|(_, command)| has_moved(cx.app, command));
-    let has_sessions = cx.app.common_version() >= SESSIONS_VERSION;
     for conn in moved.map(|(&conn, _)| conn).collect::<Vec<_>>() {
         let blocked = &mut cx.app.waiting.blocked;
         let Some(command) = blocked.commands.get_mut(&conn) else {
@@ -327,7 +321,7 @@ fn move_away(cx: &mut Cx<'_, Node>, has_moved: impl Fn(&Node, &BlockedCommand) -
         blocked.queues.remove_attempts(command.watcher(), None);
         command.on_dequeued();
         // With an id, the next leader knows which entries `$` stands for.
-        let has_note = has_sessions && command.ticket.id.is_some();
+        let has_note = command.ticket.id.is_some();
         match !has_note && resolve::reads_from_last(command.args.args()) {
             true => answer::disconnect(cx.app, &mut cx.net, conn),
             false => blocked.due.push(conn),

@@ -9,20 +9,18 @@
 //! other. Like a write, it has a [number](sessions), and is made once although leaders change.
 //!
 //! Passwords leave the node of the client as hashes. The response is the new map. The node of the client
-//! answers when that map is [confirmed](lease). While a member has no leases, it sends the map to all reachable nodes
-//! instead.
+//! answers when that map is [confirmed](lease).
 
 pub mod lease;
 
 use std::time::Duration;
 
-use crate::command::id::CommandId;
 use crate::node::Node;
 use crate::node::catalog::{self, renewal};
 use crate::node::clients::message::TaskResult;
 use crate::node::clients::ticket::Ticket;
+use crate::node::peers::frames;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
-use crate::node::peers::{ORDER_VERSION, frames};
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -33,17 +31,12 @@ use crate::wire::request::Args;
 
 use super::forwarding::{forward, sessions};
 use super::members::apply_map;
-use super::pubsub::broadcast;
 
 /// Sends a [change](catalog::changed) to the leader of the meta shard. Deferred settings have no client.
 pub fn request(node: &mut Node, now: Nanos, reply: Ticket, args: Args<'_>) {
     let mut request = ForwardedRequest::new(ReplyTo::Client(reply), 0, ReplyFormat::Resp2, 0, args);
-    if node.common_version() >= ORDER_VERSION {
-        request.id = sessions::next_id(node, META);
-    }
-    // Without a number, settings are sent again if the leader is lost, like a read.
-    let is_write = request.id.is_some() || reply.command != CommandId::ConfigSet;
-    forward::send(node, now, META, is_write, request);
+    request.id = sessions::next_id(node, META);
+    forward::send(node, now, META, true, request);
 }
 
 /// The response to a change: the map or an error. The client is answered when its own node has applied the map.
@@ -63,7 +56,6 @@ pub fn on_response(
     }
     let begin = response.iter().position(|&byte| byte == b'\n');
     let text = begin.map_or(&[][..], |begin| &response[begin + 1..]);
-    // Before leases there is no map if nothing has changed.
     let map = text.strip_suffix(b"\r\n").map(Map::decode);
     let request = request.to_vec();
     // Not here: the map may remove links whose responses have arrived and are not processed yet.
@@ -85,10 +77,10 @@ pub fn on_response(
             Some(TaskResult::Bulk(name)) => reply.bulk(&name),
             _ => reply.ok(),
         });
-        match has_map {
-            true if renewal::is_in_use(cx.app) => renewal::confirm(cx.app, pending, out),
-            true => broadcast::send_map(cx, pending, out),
-            false => forward::deliver(cx, &pending, (outcome, &out)),
+        if has_map && renewal::is_in_use(cx.app) {
+            renewal::confirm(cx.app, pending, out);
+        } else {
+            forward::deliver(cx, &pending, (outcome, &out));
         }
     });
 }

@@ -74,7 +74,7 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
         Err(error) => return log::warn!("dropping a malformed message of a loan: {error}"),
     };
     let (sender, node) = (inbound::sender(ctx), &mut *ctx.node);
-    if !node.may_have_loans() || !(MAIN + 1..node.engine.keyspace.count()).contains(&lender) {
+    if !node.has_loans() || !(MAIN + 1..node.engine.keyspace.count()).contains(&lender) {
         return;
     }
     let (from, to) = if message.is_for_lender() {
@@ -131,7 +131,7 @@ fn deliver(node: &mut Node, now: Nanos, lender: u16, message: Message) {
 /// logged anything.
 pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
     let node = &mut *cx.app;
-    if !node.may_have_loans() {
+    if !node.has_loans() {
         return false;
     }
     replica::update_roles(node, &mut cx.net);
@@ -196,7 +196,7 @@ fn advance_borrower(node: &mut Node) {
 /// Ten times a second.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let node = &mut *cx.app;
-    if !node.may_have_loans() {
+    if !node.has_loans() {
         return;
     }
     replica::update_roles(node, &mut cx.net);

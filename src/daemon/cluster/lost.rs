@@ -91,7 +91,7 @@ pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: 
             answer::reject_undecided(node, ticket.conn, ticket.shard, ticket.number);
         }
         // It may have been executed in `main` at its first attempt, to which this shard has referred it.
-        Origin::Peer if ticket.has(REPEATED) && ticket.id.is_some() && node.may_have_loans() => {
+        Origin::Peer if ticket.has(REPEATED) && ticket.id.is_some() && node.has_loans() => {
             answer::reject_undecided(node, ticket.conn, ticket.shard, ticket.number);
         }
         Origin::Peer if is_unknown => send_error(cx, reply, answer::UNKNOWN),

@@ -19,9 +19,9 @@ use crate::node::context::{Context, Flow};
 use crate::node::pause::Stamps;
 use crate::node::peers::frames::{self, Head};
 use crate::node::peers::gathering::Purpose;
+use crate::node::peers::merge;
 use crate::node::peers::messages::{Message, PAUSE};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
-use crate::node::peers::{PAUSE_VERSION, merge};
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::{ReplyFormat, encoded};
 
@@ -31,14 +31,13 @@ use super::route;
 
 /// Whether a pause of this node would stop all writes of the cluster. During an upgrade, it stays on this node.
 pub fn reaches_all_shards(node: &Node) -> bool {
-    node.common_version() >= PAUSE_VERSION || node.leads_all_shards()
+    node.is_cluster_upgraded() || node.leads_all_shards()
 }
 
 /// Passes the state of this node, which the present `command` has changed, to the other nodes. Replies with `OK`.
 pub fn spread(ctx: &mut Context<'_, '_, '_>, command: CommandId) -> Flow {
-    let can_ask = !route::has_no_map(ctx.node)
-        && !ctx.node.is_loading()
-        && ctx.node.common_version() >= PAUSE_VERSION;
+    let can_ask =
+        !route::has_no_map(ctx.node) && !ctx.node.is_loading() && ctx.node.is_cluster_upgraded();
     if ctx.in_transaction || !can_ask {
         ctx.reply.ok();
         return Flow::Continue;
@@ -61,7 +60,7 @@ pub fn spread(ctx: &mut Context<'_, '_, '_>, command: CommandId) -> Flow {
 /// Answers a client's CLIENT PAUSE as soon as the leaders of all shards have confirmed it.
 pub fn ask_leaders(node: &mut Node, now: Nanos, ticket: Ticket) {
     let shards = node.owners().shards();
-    let message = Message::Pause(&node.pause_state(now)).encode(PAUSE_VERSION);
+    let message = Message::Pause(&node.pause_state(now)).encode();
     let peers = node.peers.as_mut().expect("only a cluster has leaders");
     let purpose = Purpose::Split {
         ticket,
@@ -96,7 +95,7 @@ pub fn announce(node: &mut Node, now: Nanos) {
         it.other_links()
             .all(|(_, link)| link.announced.pause == stamps)
     });
-    if is_announced || node.common_version() < PAUSE_VERSION {
+    if is_announced || !node.is_cluster_upgraded() {
         return;
     }
     let request = frames::command(&[PAUSE, &node.pause_state(now)]);

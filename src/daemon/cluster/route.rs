@@ -5,12 +5,10 @@
 
 use crate::command::data::{Command, Many, SearchKind};
 use crate::command::id::CommandId;
-use crate::command::layout::MOVES_VERSION;
 use crate::command::ranges::MAIN;
 use crate::command::ranges::SHARDS_MAX;
 use crate::command::route::Owners;
 use crate::command::route::Reach;
-use crate::command::sort;
 use crate::command::spec::{CommandSpec, flag};
 use crate::engine::cursor::ALL_SLOTS;
 use crate::engine::keyspace::cursor_shard;
@@ -20,14 +18,12 @@ use crate::exec::command::Step;
 use crate::exec::run::{self, Place};
 use crate::exec::search::vacancies;
 use crate::exec::unit::{Unit, Work};
+use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::ONE_MOMENT_VERSION;
 use crate::node::pubsub::monitor;
 use crate::node::waits::Reason;
-use crate::node::{Node, peers};
 use crate::order::outcome::{Failure, Outcome};
-use crate::slot;
 use crate::wire::request::Args;
 
 use super::forwarding::wait::writes;
@@ -38,41 +34,8 @@ use super::members::bootstrap;
 use super::redirect;
 
 /// The error of a command that must be atomic and whose keys are in several shards.
-pub const CROSSSLOT: &str =
+const CROSSSLOT: &str =
     "CROSSSLOT Keys in request don't hash to the same shard: give them a common {tag}";
-
-/// The error of SWAPDB.
-const NOT_TOGETHER: &str =
-    "ERR SWAPDB needs a single shard: several cannot exchange databases at the same moment";
-
-/// The error of SORT with patterns that may name keys of other shards.
-const PATTERNS: &str = "CROSSSLOT BY and GET patterns of SORT may name keys of other shards: begin them with the {tag} of the sorted key";
-
-/// Why a command of a client that uses the database `db` is rejected in this cluster.
-pub fn feature_error(
-    node: &Node,
-    db: u8,
-    spec: &CommandSpec,
-    args: Args<'_>,
-) -> Option<&'static str> {
-    node.peers.as_ref()?;
-    let missing = peers::missing_feature(node.common_version(), db, spec, args);
-    if node.has_loans() {
-        return missing;
-    }
-    if spec.id == CommandId::Swapdb && node.engine.keyspace.count() > 1 {
-        return Some(NOT_TOGETHER);
-    }
-    let has_distant_patterns = || {
-        let owners = node.owners();
-        let named = sort::pattern_slots(args).chain([slot::of_key(args.at(1))]);
-        owners.of_slots(named) == Reach::Several
-    };
-    if spec.has_key_patterns() && has_distant_patterns() {
-        return Some(PATTERNS);
-    }
-    missing
-}
 
 /// What is known about the shard of a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,7 +135,7 @@ fn check_received(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) ->
     match unit.reach(ctx.node.owners()) {
         reach if reach == Reach::All || reach.is_within(shard) => Route::Here(Place::Leader(shard)),
         _ if ctx.node.owners().layout().is_some() => Route::Here(Place::Leader(shard)),
-        _ if shard == MAIN && ctx.node.may_have_loans() && unit.spec.id != CommandId::Migrate => {
+        _ if shard == MAIN && ctx.node.has_loans() && unit.spec.id != CommandId::Migrate => {
             Route::Here(Place::Leader(shard))
         }
         _ => rejected(ctx, unit.spec, CROSSSLOT),
@@ -210,9 +173,6 @@ fn shard_of(
     if has_typed_error(ctx, unit) {
         return Err(Route::Here(Place::Node));
     }
-    if let Some(text) = feature_error(ctx.node, ctx.db, spec, args) {
-        return Err(rejected(ctx, spec, text));
-    }
     if reach != Reach::None && has_no_map(ctx.node) {
         let text = bootstrap::waiting_text(ctx.node);
         run::refuse(ctx, spec, Failure::unavailable(&text));
@@ -238,13 +198,10 @@ fn shard_of(
         (Reach::Several, _) if scatter_gather::is_divisible(spec.id) => {
             return Err(in_parts(ctx, spec, args, scatter_gather::by_keys));
         }
-        (Reach::Several, Step::Data(Err(_))) if ctx.node.has_loans() => {
-            return Err(Route::Here(Place::Node));
-        }
-        (Reach::Several, _) if ctx.node.has_loans() => {
+        (Reach::Several, Step::Data(Err(_))) => return Err(Route::Here(Place::Node)),
+        (Reach::Several, _) => {
             return Err(in_parts(ctx, spec, args, scatter_gather::by_keys));
         }
-        (Reach::Several, _) => return Err(rejected(ctx, spec, CROSSSLOT)),
     };
     let is_invalid_write = matches!(step, Step::Data(Err(_))) && spec.is(flag::WRITE);
     if unit.needs.sees_latest || is_invalid_write {
@@ -285,10 +242,9 @@ fn borrows(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, reach: Reach) -> bool {
                         if cursor_shard(*cursor) == ALL_SLOTS =>
                     {
                         ctx.node.owners().shards() <= SHARDS_MAX
-                            && ctx.node.common_version() >= MOVES_VERSION
                     }
                     Work::Command(_, Step::Data(Ok(Command::Many(Many::Keys { .. }))))
-                        if ctx.node.common_version() >= ONE_MOMENT_VERSION =>
+                        if ctx.node.is_cluster_upgraded() =>
                     {
                         true
                     }

@@ -7,15 +7,14 @@
 //! ```
 
 use crate::command::ranges::MAIN;
-use crate::command::spec::{CommandSpec, flag};
+use crate::command::spec::CommandSpec;
 use crate::exec::command::{self, Handle, Step};
 use crate::exec::loans::gate;
 use crate::exec::run::Place;
 use crate::exec::unit::{self, Unit};
-use crate::exec::{account, once, preconditions, wake};
+use crate::exec::{once, preconditions, wake};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
-use crate::order::outcome::Outcome;
 use crate::wire::request::Args;
 
 use super::forwarding::fence;
@@ -79,7 +78,7 @@ fn run_here(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, place: Place, handle
         ctx.node.moves.spread_writes += u64::from(unit.needs.may_write);
     }
     let flow = match place {
-        Place::Leader(shard) if ctx.node.may_have_loans() && !gate::is_free(ctx, unit, shard) => {
+        Place::Leader(shard) if ctx.node.has_loans() && !gate::is_free(ctx, unit, shard) => {
             gate::run(ctx, unit, shard, handle)
         }
         _ => unit.run(ctx, place, handle),
@@ -112,12 +111,6 @@ pub fn command(
             Flow::Pending if is_alone => Flow::Barrier,
             flow => flow,
         };
-    }
-    if spec.is(flag::WRITE | flag::READONLY)
-        && let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args)
-    {
-        account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
-        return Flow::Continue;
     }
     command::execute(ctx, spec, args, &step, handle)
 }

@@ -38,12 +38,6 @@ use super::members::bootstrap;
 use super::route::{self, Destination};
 use super::submit;
 
-/// The error of a key in another shard than those before.
-const CROSSSLOT: &str =
-    "CROSSSLOT Keys in a transaction don't hash to the same shard: give them a common {tag}";
-/// The error of a command on all keys.
-const ALL_KEYS: &str =
-    "CROSSSLOT Command about all keys not allowed inside a transaction: they are in several shards";
 /// The error of a command that would run on another node than the client's.
 const NOT_HERE: &str =
     "ERR Command not allowed inside a transaction with keys: those may be led by another node";
@@ -67,16 +61,12 @@ pub fn check_queued(
             bootstrap::waiting_text(ctx.node),
         ));
     }
-    if let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args) {
-        return Err((Outcome::Failed, text.to_owned()));
-    }
-    // With loans, all that matters before EXEC is whether there are keys.
-    let (watched, may_cross) = (watched_reach(ctx, 1), ctx.node.has_loans());
+    // All that matters before EXEC is whether there are keys.
+    let watched = watched_reach(ctx, 1);
     let Some(transaction) = &mut ctx.client().transaction else {
         return Ok(());
     };
-    add_reach(transaction, spec, reach, watched, may_cross)
-        .map_err(|text| (Outcome::Failed, text.to_owned()))
+    add_reach(transaction, spec, reach, watched).map_err(|text| (Outcome::Failed, text.to_owned()))
 }
 
 /// A standalone node has become a cluster: notes where the open transactions run, and fails those that cannot.
@@ -96,8 +86,7 @@ pub(super) fn route_open(node: &mut Node) {
         };
         for Part { spec, args, .. } in Part::of_client(&transaction.queued.clone()) {
             let reach = owners.of_command(spec, args);
-            transaction.is_broken |=
-                add_reach(transaction, spec, reach, Reach::None, false).is_err();
+            transaction.is_broken |= add_reach(transaction, spec, reach, Reach::None).is_err();
         }
     }
 }
@@ -108,21 +97,15 @@ fn add_reach(
     spec: &CommandSpec,
     reach: Reach,
     watched: Reach,
-    may_cross: bool,
 ) -> Result<(), &'static str> {
     let together = transaction.reach.and(watched).and(reach);
     let is_local = transaction.is_local || reach == Reach::None && spec.runs_on != RunsOn::AnyNode;
-    let error = match (reach, together) {
-        (Reach::All, _) if !may_cross => ALL_KEYS,
-        (Reach::Several, _) if !may_cross => route::CROSSSLOT,
-        _ if is_local && together != Reach::None => NOT_HERE,
-        (_, Reach::Several) if !may_cross => CROSSSLOT,
-        _ => {
-            (transaction.reach, transaction.is_local) = (together, is_local);
-            return Ok(());
-        }
-    };
-    Err(error)
+    if is_local && together != Reach::None {
+        return Err(NOT_HERE);
+    }
+    transaction.reach = together;
+    transaction.is_local = is_local;
+    Ok(())
 }
 
 /// The shards of the first so many keys that the client watches.
@@ -200,11 +183,8 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, keys: Args<'_>, handle: Handle) -> F
     let shard = match reach {
         _ if !is_clustered => Some(0),
         _ if route::has_no_map(ctx.node) => return bootstrap::refuse(ctx),
-        Reach::One(shard) if ctx.node.has_loans() || watched_reach(ctx, 1).is_within(shard) => {
-            Some(shard)
-        }
-        _ if ctx.node.has_loans() => None,
-        _ => return ctx.error(CROSSSLOT),
+        Reach::One(shard) => Some(shard),
+        _ => None,
     };
     let (db, client, mut new) = (ctx.db, ctx.client(), OwnedArgs::default());
     let is_new = |key: &&[u8]| client.watched.keys.insert((db, (*key).into()));

@@ -22,7 +22,6 @@ pub(crate) mod streams;
 use crate::command::data::{Command, Many, Time};
 use crate::command::encode::{Change, TransferKind};
 use crate::command::op::{Action, Effect, Op};
-use crate::command::stream_options::StreamOptions;
 use crate::pulse;
 use crate::store::serialized::value_of;
 use crate::store::stored_key::StoredKey;
@@ -40,12 +39,6 @@ pub struct Scope {
     pub only: Option<u16>,
     /// What reads see. A unit that may write has the latest view.
     pub view: View,
-    /// Whether all replicas know [`Change::Transfer`].
-    pub logs_transfers: bool,
-    /// Whether a replica does not know [`Action::XRevised`].
-    pub has_earlier_replicas: bool,
-    /// The version of the protocol between nodes that all replicas have; `None` stands for this node's.
-    pub common_version: Option<u32>,
     /// Whether the unit is a single operation.
     pub is_single: bool,
 }
@@ -78,9 +71,6 @@ type Failure = &'static str;
 
 /// The error of a call that no leader of `main` makes.
 const MALFORMED: Failure = "ERR malformed request from another node";
-/// The error of an option that a replica could not replay.
-const NEW_OPTION: Failure =
-    "ERR a node of the cluster has a version without this option: upgrade all nodes first";
 
 impl Interpreter<'_> {
     /// Executes a command, and writes exactly one reply.
@@ -189,23 +179,6 @@ impl Interpreter<'_> {
         self.changes
             .end_fields(self.keyspace.shard_mut(number), first);
         effect
-    }
-
-    /// Executes the operation within a revised one, with its original effects.
-    #[cold]
-    fn operate_unrevised(
-        &mut self,
-        op: &Op<'_>,
-        options: StreamOptions<'_>,
-        action: &Action<'_>,
-        reply: &mut Reply<'_>,
-    ) -> Effect {
-        if options.are_new() {
-            reply.error(NEW_OPTION);
-            return Effect::default();
-        }
-        let (db, key, action) = (op.db, op.key, action.clone());
-        self.operate(&Op { db, key, action }, reply)
     }
 
     /// Executes an operation on a key of the database `db`, without a reply.

@@ -92,8 +92,7 @@ impl<T: Default + 'static> Engine<T> {
         let bytes_max = share.max(taken.fold(hot_bytes_max, usize::saturating_sub));
         let tier = self.tiering.tier(shard);
         tier.is_loaded = true;
-        let mut spills = LoadSpills::beside(files.clone(), bytes_max, Arc::clone(&tier.values));
-        spills.takes_chunks = self.spills.takes_chunks;
+        let spills = LoadSpills::beside(files.clone(), bytes_max, Arc::clone(&tier.values));
         Some((spills, tier.values.begin_reader()))
     }
 

@@ -50,7 +50,7 @@ use super::log_writer::segments::Segments;
 use super::snapshots::Snapshots;
 use super::snapshots::plan::SavedSize;
 use super::startup::{FirstRecord, LoadOptions, Loaded, Loading, Marked, Progress, Spilling};
-use super::tiers::{CHUNKS_VERSION, TIERING_VERSION, Tiering};
+use super::tiers::Tiering;
 use super::{Engine, Event, Thread};
 
 /// The contents of a data directory.
@@ -384,12 +384,10 @@ impl<T: Default + 'static> Engine<T> {
         self.snapshots.has_graphs = has_graphs;
         self.hash_seed = seed;
         // Values that were cold before the stop may be in the log, also if `tiering-size` is 0 by now.
-        let is_upgraded = map.as_ref().is_none_or(|it| it.version >= TIERING_VERSION);
-        let may_spill = has_values || loading.options.has_tiering && is_upgraded;
+        let may_spill = has_values || loading.options.has_tiering;
         let bytes_max = loading.options.hot_bytes_max.filter(|_| may_spill);
         loading.spilling = bytes_max.map(|bytes_max| Spilling {
             bytes_max,
-            takes_chunks: map.as_ref().is_none_or(|it| it.version >= CHUNKS_VERSION),
             history_ms: has_history.then_some(self.clock.at_ms),
             shards: BTreeSet::new(),
         });

@@ -57,14 +57,6 @@ impl<T: Default + 'static> Engine<T> {
             && (0..self.keyspace.count()).any(|it| self.has_spillable(it))
     }
 
-    /// Sets whether lists and streams are spilled in chunks.
-    #[inline]
-    pub fn allow_chunks(&mut self, is_allowed: bool) {
-        if std::mem::replace(&mut self.spills.takes_chunks, is_allowed) != is_allowed {
-            self.spills.searched.clear();
-        }
-    }
-
     /// Whether spills wait for space on the disk.
     pub fn lacks_spill_space(&self) -> bool {
         self.spills.lacks_space || self.log.is_full()
@@ -152,8 +144,7 @@ impl<T: Default + 'static> Engine<T> {
         let due = (0..self.keyspace.count()).filter(is_due);
         let shard = due.min_by_key(|&it| searched(it).map_or(0, |it| it.used_ms))?;
         self.spills.lacks_space = !self.has_spill_space();
-        (!self.spills.lacks_space)
-            .then(|| (shard, SpillSearch::new(bytes, self.spills.takes_chunks)))
+        (!self.spills.lacks_space).then(|| (shard, SpillSearch::new(bytes)))
     }
 
     fn end_search(&mut self, shard: u16, search: SpillSearch) {

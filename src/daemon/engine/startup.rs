@@ -119,8 +119,6 @@ pub(super) struct Loading {
 pub(super) struct Spilling {
     /// The memory of all keys.
     pub(super) bytes_max: usize,
-    /// Whether all members can read chunks.
-    pub(super) takes_chunks: bool,
     /// The time with which removed files enter the history, if there is one.
     pub(super) history_ms: Option<u64>,
     /// The shards whose snapshots were loaded with spills.
@@ -131,9 +129,7 @@ impl Spilling {
     /// The spills for shards that have this part of the memory.
     pub(super) fn of_part(&self, files: &Files, part: u64, of: u64) -> LoadSpills {
         let bytes_max = self.bytes_max as u128 * u128::from(part) / u128::from(of.max(1));
-        let mut spills = LoadSpills::new(files.clone(), bytes_max as usize, self.history_ms);
-        spills.takes_chunks = self.takes_chunks;
-        spills
+        LoadSpills::new(files.clone(), bytes_max as usize, self.history_ms)
     }
 
     /// The spills for the replay of the log.

@@ -15,11 +15,6 @@ use crate::disk::values::{self, ValueFiles};
 use crate::reactor::timer::Nanos;
 use crate::shard::recovery::Recovery;
 
-/// The first version of the protocol between nodes whose members read value files. Until all have it, none writes any.
-pub const TIERING_VERSION: u32 = 27;
-/// The same for the chunks of lists and streams.
-pub const CHUNKS_VERSION: u32 = 28;
-
 /// What has happened to values since the start.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counts {

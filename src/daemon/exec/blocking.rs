@@ -15,8 +15,8 @@
 //! may wait; all get the reply of the first one that is served. If a client has left before the reply, only its own
 //! node or the balancer knows that no attempt follows, and puts popped elements back.
 //!
-//! A node of an earlier version, or one that has been silent, is not sent replies. It is notified ("ready"), and sends
-//! the command again. In MULTI and in scripts these commands do not wait.
+//! A node that has been silent is not sent replies. It is notified ("ready"), and sends the command again.
+//! In MULTI and in scripts these commands do not wait.
 
 use std::time::Duration;
 
@@ -193,7 +193,6 @@ pub fn wait(
             Serving::Always
         }
         None if ctx.node.engine.keyspace.borrowed().is_some() => Serving::Borrowing(term),
-        None if ctx.request.attempt == Attempt::Notify => Serving::Never,
         None => Serving::InTerm(term),
     };
     if serving == Serving::Always && earlier.is_none() && resolve::reads_from_last(args) {

@@ -9,7 +9,6 @@ use crate::engine::interpreter::streams::action_of;
 use crate::engine::keyspace::DbKey;
 use crate::node::Node;
 use crate::node::clients::blocked::{Interest, Waiter};
-use crate::node::peers::TRANSFERS_VERSION;
 use crate::store::cold::needs::Need;
 use crate::wire::request::Args;
 
@@ -50,14 +49,13 @@ fn of_many<'a>(
     many: &Many<'a>,
     add: &mut dyn FnMut(&mut Node, &'a [u8], Need<'_>),
 ) {
-    let keeps_stubs = node.common_version() >= TRANSFERS_VERSION;
     let keyspace = &node.engine.keyspace;
     match *many {
         Many::Set { .. } | Many::SetEx { .. } | Many::Count { .. } | Many::Restore { .. } => {}
-        Many::Move { .. } if keeps_stubs => {}
+        Many::Move { .. } => {}
         Many::Rename { from, to, .. } | Many::Copy { from, to, .. }
-            if keeps_stubs && keyspace.shard_of(from) == keyspace.shard_of(to) => {}
-        Many::Rename { from, .. } | Many::Copy { from, .. } | Many::Move { key: from, .. } => {
+            if keyspace.shard_of(from) == keyspace.shard_of(to) => {}
+        Many::Rename { from, .. } | Many::Copy { from, .. } => {
             add(node, from, Need::Everything);
         }
         Many::Sort(ref sort) => add(node, sort.key, Need::Everything),

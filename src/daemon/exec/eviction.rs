@@ -16,11 +16,10 @@ use crate::config::memory::{Eviction, EvictionOrder};
 use crate::engine::eviction::{LoadedShard, Ranking, Victim};
 use crate::engine::keyspace::DbKey;
 use crate::node::Node;
-use crate::node::eviction::messages::{Message, Receipt, Request, SHARED_EVICTION_VERSION, Usage};
+use crate::node::eviction::messages::{Message, Receipt, Request, Usage};
 use crate::node::eviction::{FullFollower, History, Queue};
-use crate::node::peers::EVICTION_VERSION;
 use crate::node::pubsub::notifications;
-use crate::topology::map::{NodeId, ReplicaId};
+use crate::topology::map::NodeId;
 
 /// Pending keys take this part of `maxmemory`, or half of a larger excess: other nodes choose keys for the same excess.
 const PENDING_DIVISOR: usize = 32;
@@ -157,16 +156,6 @@ pub(super) fn may_evict(node: &Node) -> bool {
         && !node.engine.log.rejects_deletes()
 }
 
-/// Whether the leader of a shard takes requests, unless it is known to have an earlier version.
-fn takes_requests(node: &Node, shard: u16) -> bool {
-    let leader = node.engine.keyspace.leader(shard);
-    node.lifecycle.peer_version >= SHARED_EVICTION_VERSION
-        && node.peers.as_ref().is_some_and(|peers| {
-            let link = leader.and_then(|it| peers.links.to(ReplicaId(it).node()));
-            link.is_none_or(|it| !it.is_ready() || it.speaks(SHARED_EVICTION_VERSION))
-        })
-}
-
 /// Chooses keys, removes those of its own shards, and queues the others. Returns true if more have to follow.
 fn evict_excess(node: &mut Node) -> bool {
     let queues = &node.memory.evictions.queues;
@@ -182,7 +171,8 @@ fn evict_excess(node: &mut Node) -> bool {
         .filter(|&shard| can_remove(node, shard) || is_voter(shard) && !is_silent(shard))
         .collect();
     node.memory.is_exhausted = shards.is_empty() && node.exceeds_maxmemory();
-    shards.retain(|&shard| can_remove(node, shard) || takes_requests(node, shard));
+    // Only in a cluster can a leader be asked to evict.
+    shards.retain(|&shard| can_remove(node, shard) || node.peers.is_some());
     // Keys from the end of a loaded log seem as old as their last write until they have their saved usage.
     let tails = &node.memory.evictions.usage_file.tails;
     shards.retain(|&shard| tails.iter().all(|it| it.shard != shard));
@@ -285,14 +275,12 @@ fn remove(node: &mut Node, shard: u16, victim: &Victim) {
         let last_index = node.engine.keyspace.shard(shard).last_index();
         history(node, shard).add(last_index, victim.bytes);
     }
-    let event = match node.common_version() < EVICTION_VERSION {
-        true => Event::Del,
-        false => Event::Evicted,
-    };
     let op = Op {
         db: victim.key.0,
         key: &victim.key.1,
-        action: Action::Remove { event },
+        action: Action::Remove {
+            event: Event::Evicted,
+        },
     };
     let (at_ms, engine) = (node.engine.at_ms(), &mut node.engine);
     engine

@@ -8,7 +8,6 @@ use crate::node::clients::ticket::{
     ACK_ON_LEADER, BLOCKING, CLOSES, READ, REPEATED, RETRY, Ticket,
 };
 use crate::node::context::Context;
-use crate::node::peers::{REDIS_8_VERSION, TRANSFERS_VERSION};
 use crate::node::pubsub::notifications;
 use crate::node::pubsub::tracking::Writer;
 use crate::order::outcome::{Failure, Outcome};
@@ -40,7 +39,6 @@ pub(super) fn begin<'a>(
     view: View,
     is_single: bool,
 ) -> Running<'a> {
-    let version = ctx.node.common_version();
     let engine = &mut ctx.node.engine;
     let only = shard.filter(|_| engine.batches.is_split());
     if !is_single {
@@ -51,9 +49,6 @@ pub(super) fn begin<'a>(
     ctx.scope = Scope {
         only,
         view,
-        logs_transfers: version >= TRANSFERS_VERSION,
-        has_earlier_replicas: version < REDIS_8_VERSION,
-        common_version: Some(version),
         // A reply that is kept must be in the entry of its write.
         is_single: is_single && ctx.request.id.is_none(),
     };

@@ -4,7 +4,6 @@
 
 use std::ops::Range;
 
-use crate::command::encode::Change;
 use crate::command::id::CommandId;
 use crate::command::session::{RequestId, decode_numbers};
 use crate::command::spec::{CommandSpec, flag};
@@ -15,8 +14,6 @@ use crate::node::clients::held::Notice;
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::context::Context;
 use crate::node::peers::frames::{self, Response};
-use crate::node::peers::unlogged::{self, UNLOGGED_VERSION};
-use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION};
 use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::store::sessions::session::{Found, NOTE};
 use crate::wire::reply::encoded;
@@ -37,8 +34,6 @@ pub const GOES_TO_MAIN: u8 = 1;
 pub(super) const OVERTAKEN: &str = "TRYAGAIN the command has failed on a node that was lost, and later ones have run: it was not executed";
 /// An error is kept in place of a longer reply.
 const KEPT_BYTES_MAX: usize = 64 << 20;
-/// The same for nodes before version 12.
-const SINGLE_BYTES_MAX: usize = 8 << 20;
 /// Replies to requests without an effect wait for the next write, up to this many bytes.
 const UNLOGGED_BYTES_MAX: usize = 16 << 20;
 /// Acknowledgements wait for the next write, unless they free more than this on the followers.
@@ -46,14 +41,7 @@ const FREED_BYTES_MAX: usize = 256 << 10;
 
 pub(super) fn find<'n>(node: &'n Node, shard: u16, id: RequestId, is_repeated: bool) -> Found<'n> {
     let sessions = node.engine.keyspace.shard(shard).store().sessions();
-    let find = |id| sessions.find(id, is_repeated, node.engine.at_ms());
-    match find(id) {
-        // One attempt of a part was sent before all members were upgraded, and the other one afterwards.
-        Found::Unknown if id.is_of_client() && node.owners().layout().is_none() => {
-            find(id.of_part(shard))
-        }
-        found => found,
-    }
+    sessions.find(id, is_repeated, node.engine.at_ms())
 }
 
 /// Whether a request must not be executed any more.
@@ -86,7 +74,7 @@ pub fn kept_reply(node: &Node, shard: u16, id: RequestId) -> Option<&[u8]> {
     }
 }
 
-/// Whether a reply to a blocking command, which was stored or sent without its outcome, refers it to `main`.
+/// Whether a reply to a blocking command, which was stored without its outcome, refers it to `main`.
 pub fn is_referral(reply: &[u8]) -> bool {
     reply.first() == Some(&GOES_TO_MAIN)
 }
@@ -192,13 +180,7 @@ pub(super) fn may_have_ended(node: &Node, shard: u16, id: RequestId) -> bool {
     let at_ms = node.engine.at_ms();
     let sessions = node.engine.keyspace.shard(shard).store().sessions();
     let has_moved = node.owners().layout().is_some_and(|it| it.is_recent(at_ms));
-    !has_moved || !has_marks(node) || sessions.has_ended(id, at_ms)
-}
-
-/// Whether a repeated request without a reply or a mark is known not to have ended.
-pub(super) fn has_marks(node: &Node) -> bool {
-    let map = node.peers.as_ref().and_then(|it| it.map.as_ref());
-    map.is_some_and(|it| unlogged::are_marks_complete(it, node.engine.at_ms()))
+    !has_moved || sessions.has_ended(id, at_ms)
 }
 
 /// Whether a later request of the present one's pipeline has a reply in a shard.
@@ -212,14 +194,11 @@ pub(super) fn is_followed(ctx: &Context<'_, '_, '_>, shard: u16) -> bool {
 /// with this ticket, that node is notified: it may send the later requests to another leader.
 #[cold]
 pub fn note_unlogged(node: &mut Node, id: Option<RequestId>, ticket: Option<Ticket>) {
-    let version = node.common_version().min(node.lifecycle.peer_version);
     let (Some(id), Some(peers)) = (id.filter(|it| it.is_of_balancer()), &mut node.peers) else {
         return;
     };
     (peers.unlogged).add(peers.ticks, id.session, id.number..id.number + 1);
-    if let Some(ticket) = ticket.filter(|it| it.origin == Origin::Peer)
-        && version >= UNLOGGED_VERSION
-    {
+    if let Some(ticket) = ticket.filter(|it| it.origin == Origin::Peer) {
         (peers.forwarded).respond(ticket.conn, ticket.number, Response::Unlogged);
     }
 }
@@ -251,12 +230,6 @@ pub fn keep_error(node: &mut Node, shard: u16, id: Option<RequestId>, error: &[u
     }
 }
 
-/// Whether the log can hold sessions for this request. A node that sends a number has seen that all members can.
-#[inline]
-fn has_sessions(node: &Node, id: RequestId) -> bool {
-    id.number > 0 || node.common_version() >= SESSIONS_VERSION
-}
-
 /// Keeps the reply after the first `before` bytes as that of a request. `must_commit`: it may be sent only when it is
 /// committed, because the request has an effect or another attempt could have one.
 #[inline]
@@ -266,32 +239,22 @@ pub fn keep_reply(
     before: usize,
     must_commit: bool,
 ) {
-    let has_sessions = has_sessions(ctx.node, id);
     let has_published = || {
         let mut notices = ctx.node.listeners.notices.iter();
         notices.any(|notice| matches!(notice, Notice::Published(..)))
     };
     let must_commit = must_commit || has_published();
     // Without a number, an id whose request has had no effect stays free.
-    if id.number == 0 && !must_commit
-        || !has_sessions && ctx.node.common_version() < KEPT_REPLIES_VERSION
-    {
+    if id.number == 0 && !must_commit {
         return;
     }
     let accepts_writes = ctx.node.lifecycle.stopping.accepts_writes();
     ctx.reply.copy_shared(before);
     let reply = ctx.reply.written_from(before);
-    let bytes_max = [SINGLE_BYTES_MAX, KEPT_BYTES_MAX][usize::from(has_sessions)];
-    let error =
-        (reply.len() > bytes_max).then(|| encoded(ctx.reply.format(), |it| it.error(FORGOTTEN)));
+    let error = (reply.len() > KEPT_BYTES_MAX)
+        .then(|| encoded(ctx.reply.format(), |it| it.error(FORGOTTEN)));
     let (reply, engine) = (error.as_deref().unwrap_or(reply), &mut ctx.node.engine);
     let at_ms = engine.at_ms();
-    if !has_sessions {
-        let change = Change::Reply(id.session, reply);
-        return engine
-            .keyspace
-            .change(shard, &change, at_ms, &mut engine.changes);
-    }
     let unlogged = engine
         .keyspace
         .shard(shard)
@@ -335,7 +298,7 @@ pub fn commit_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) {
 
 /// Keeps the arguments with which the present request waits, for its attempts at later leaders.
 pub fn keep_note(ctx: &mut Context<'_, '_, '_>, shard: u16, args: Args<'_>) {
-    if let Some(id) = ctx.request.id.filter(|&id| has_sessions(ctx.node, id)) {
+    if let Some(id) = ctx.request.id {
         let mut note = vec![NOTE];
         frames::put_args(&mut note, args);
         let engine = &mut ctx.node.engine;

@@ -11,7 +11,6 @@ use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::context::Context;
-use crate::node::peers::SCRIPT_READS_VERSION;
 use crate::node::peers::frames::{self, Response};
 use crate::node::pubsub::invalidation;
 use crate::wire::request::{Args, OwnedArgs};
@@ -59,10 +58,7 @@ pub fn is_cached(ctx: &Context<'_, '_, '_>) -> bool {
 /// A repeated request gets the reply of an earlier attempt, whose scripts have read unknown keys.
 #[cold]
 pub fn on_repeated(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) {
-    // The request does not show whether its node knows such reports.
-    let is_understood = ctx.node.common_version() >= SCRIPT_READS_VERSION;
     let ticket = ctx.request.ticket;
-    let is_local = ticket.is_none_or(|it| it.origin != Origin::Peer);
     // `main` has reported the keys of a referred unit before its reply.
     let referral = ctx
         .progress
@@ -72,10 +68,7 @@ pub fn on_repeated(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) {
     let is_reported = referral
         .and_then(|it| it.response.as_ref())
         .is_some_and(|it| kept() == Some(&it.1));
-    if (spec.is_script() || spec.id == CommandId::Exec)
-        && (is_local || is_understood)
-        && !is_reported
-    {
+    if (spec.is_script() || spec.id == CommandId::Exec) && !is_reported {
         report(ctx, None);
     }
 }

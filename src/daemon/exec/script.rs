@@ -17,7 +17,6 @@ use crate::node::auth::users::Denied;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::{Lack, Obstacle};
 use crate::node::long_script::ScriptTimer;
-use crate::node::peers::missing_feature;
 use crate::node::stats::tally::Tally;
 use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
@@ -228,9 +227,6 @@ impl Running<'_, '_> {
         let publishes = matches!(spec.id, CommandId::Publish | CommandId::Spublish);
         if (spec.is(flag::WRITE) || publishes) && self.call.is_readonly {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
-        }
-        if let Some(text) = missing_feature(self.node.common_version(), self.db, spec, args) {
-            return Err(self.stop(text));
         }
         if let Some(denial) = self.denial(spec, args) {
             return Err(self.deny(denial, spec, args));

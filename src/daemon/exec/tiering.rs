@@ -23,7 +23,6 @@ pub fn advance(node: &mut Node, now: Nanos) -> bool {
 fn advance_spills(node: &mut Node, now: Nanos) -> bool {
     node.waiting.cold.end_turn(now);
     node.engine.hot_bytes_max = node.hot_bytes_max().filter(|_| node.has_tiering());
-    node.engine.allow_chunks(node.has_chunks());
     // Writes are rejected until compaction has freed space. A reader may be slow, or wait for those writes itself.
     if node.is_disk_full() {
         node.engine.cancel_readers_in_the_way();

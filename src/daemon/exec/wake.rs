@@ -168,7 +168,7 @@ fn may_serve(node: &Node, now: Nanos, waiter: &Waiter) -> bool {
             link.is_some_and(|link| now.saturating_sub(link.connection.active) < SILENCE_NANOS_MAX)
                 && term == node.engine.keyspace.term(waiter.ticket.shard)
         }
-        Serving::Never | Serving::Borrowing(_) => false,
+        Serving::Borrowing(_) => false,
     }
 }
 
@@ -242,7 +242,7 @@ pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
         .forget_notified(now.saturating_sub(NOTIFIED_NANOS_MAX));
     let is_stale = |it: &Waiter| match it.serving {
         Serving::InTerm(term) | Serving::Borrowing(term) => term != keyspace.term(it.ticket.shard),
-        Serving::Always | Serving::Never => false,
+        Serving::Always => false,
     };
     for number in blocked.queues.select(is_stale) {
         let waiter = node.waiting.blocked.queues.take(number);

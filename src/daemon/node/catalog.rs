@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use crate::access::users;
-use crate::catalog::{CATALOG_VERSION, Catalog, settings, standby};
+use crate::catalog::{Catalog, settings, standby};
 use crate::command::id::CommandId;
 use crate::command::spec::flag;
 use crate::command::table;
@@ -98,20 +98,11 @@ pub fn changed(
 pub fn changed_map(
     node: &mut Node,
     map: &Map,
-    mut command: CommandId,
+    command: CommandId,
     args: Args<'_>,
 ) -> Result<Map, String> {
     let current = map.catalog.clone().with_own_tables();
-    let has_tables = map.version >= CATALOG_VERSION;
-    let is_table = |name| current.tables.keys().any(|table| table.as_bytes() == name);
-    if !has_tables && command == CommandId::FunctionDelete && args.get(2).is_some_and(is_table) {
-        command = CommandId::Table;
-    }
-    let mut next = changed(&mut node.scripts.functions, current, command, args)?;
-    if !has_tables {
-        let converted = next.with_tables_as_libraries();
-        next = converted.map_err(|name| format!("ERR Library '{name}' already exists"))?;
-    }
+    let next = changed(&mut node.scripts.functions, current, command, args)?;
     plan::with_catalog(map, next).map_err(|reason| format!("ERR {reason}"))
 }
 

@@ -17,15 +17,13 @@ use crate::reactor::timer::Nanos;
 use crate::script::{Program, Scripts};
 
 use super::Node;
-use super::peers::{BUSY_VERSION, ScriptKind};
+use super::peers::ScriptKind;
 use state::LongScript;
 
 /// Run time from which a script is announced to other nodes, and the time between two announcements.
 const LONG_NANOS: Nanos = 100_000_000;
 /// Time between two nested turns.
 const TURN_NANOS: Nanos = 2_000_000;
-/// The limit while a member receives no keep-alives: less than an election timeout.
-const MIXED_CLUSTER_NANOS_MAX: Nanos = 700_000_000;
 /// Checks after which a script is stopped if the clock stands still, as it does within a turn of a simulation.
 const STANDSTILL_CHECKS_MAX: u32 = 100_000;
 
@@ -72,10 +70,7 @@ impl<'s> ScriptTimer<'s> {
         self.served = now;
         net.keep_alive();
         let options = node.config.options.busy;
-        let limit = match node.common_version() < BUSY_VERSION {
-            true => MIXED_CLUSTER_NANOS_MAX.min(options.script_limit.as_nanos() as Nanos),
-            false => options.script_limit.as_nanos() as Nanos,
-        };
+        let limit = options.script_limit.as_nanos() as Nanos;
         let threshold = options.reply_threshold;
         let serves_clients = threshold.is_some_and(|it| u128::from(elapsed) >= it.as_nanos());
         if serves_clients || elapsed >= LONG_NANOS {
@@ -132,10 +127,9 @@ fn announce(node: &mut Node, net: &mut Net<'_, Node>, now: Nanos) {
     if now - script.announced >= LONG_NANOS && is_in_time {
         script.announced = now;
         let line = format!("REPL BUSY {} {}", script.kind.word(), script.started);
-        let links = peers
-            .other_links()
-            .filter(|(_, link)| link.speaks(BUSY_VERSION));
-        links.for_each(|(_, link)| link.send_line(net, &line));
+        for (_, link) in peers.other_links() {
+            link.send_line(net, &line);
+        }
     }
 }
 

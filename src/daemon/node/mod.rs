@@ -65,7 +65,6 @@ use crate::engine::Engine;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::snapshots::Policy;
 use crate::engine::startup::LoadOptions;
-use crate::loan::LOANS_VERSION;
 use crate::machine::account::Account;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -609,25 +608,18 @@ impl Node {
             || !self.waiting.blocked.queues.is_empty();
     }
 
-    /// The version of the protocol between nodes that all members of the cluster speak.
+    /// Whether all members have this release. Until then the node acts as the last release, whatever version a stored
+    /// map has.
     #[inline]
-    pub fn common_version(&self) -> u32 {
+    pub fn is_cluster_upgraded(&self) -> bool {
         let map = self.peers.as_ref().and_then(|peers| peers.map.as_ref());
-        map.map_or(peers::VERSION, |map| map.version)
-    }
-
-    /// Whether keys may be lent. Other nodes may learn before this one that all members know loans.
-    #[inline]
-    pub fn may_have_loans(&self) -> bool {
-        self.lifecycle.peer_version >= LOANS_VERSION
-            && self.peers.is_some()
-            && self.engine.keyspace.count() > 1
+        map.is_none_or(|map| map.version >= peers::VERSION)
     }
 
     /// Whether units may have keys of several shards of the cluster.
     #[inline]
     pub fn has_loans(&self) -> bool {
-        self.may_have_loans() && self.common_version() >= LOANS_VERSION
+        self.peers.is_some() && self.engine.keyspace.count() > 1
     }
 
     /// Whether this node is standalone, or the leader of every shard.

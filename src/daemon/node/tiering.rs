@@ -1,7 +1,6 @@
 //! The limits of [tiering](crate::exec::tiering).
 
 use super::Node;
-use crate::engine::tiers::{CHUNKS_VERSION, TIERING_VERSION};
 use crate::shard::Shard;
 use crate::testing::buggify::{self, Size};
 use crate::topology::map::META;
@@ -14,24 +13,16 @@ pub const SPILL_DIVISOR: usize = 32;
 pub const CACHE_DIVISOR: usize = 16;
 
 impl Node {
-    /// `tiering-size`, once all members can read value files.
+    /// `tiering-size`.
     #[inline]
     pub fn cold_bytes_max(&self) -> usize {
-        match self.config.options.memory.cold_bytes_max {
-            bytes @ 1.. if self.common_version() >= TIERING_VERSION => bytes,
-            _ => 0,
-        }
+        self.config.options.memory.cold_bytes_max
     }
 
     /// Whether values are spilled when the memory is short.
     #[inline]
     pub fn has_tiering(&self) -> bool {
         self.cold_bytes_max() > 0 || buggify::size(Size::HotBytes, 0) > 0
-    }
-
-    /// Whether spills take lists and streams in chunks.
-    pub fn has_chunks(&self) -> bool {
-        self.common_version() >= CHUNKS_VERSION
     }
 
     /// The memory of the keys that a load keeps to.

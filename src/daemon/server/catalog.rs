@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::catalog::{CATALOG_VERSION, Catalog, Entries, settings};
+use crate::catalog::{Catalog, Entries, settings};
 use crate::cluster::members::bootstrap;
 use crate::cluster::{catalog as cluster_catalog, route};
 use crate::command::id::CommandId;
@@ -167,7 +167,7 @@ pub(super) fn on_standalone_start(cx: &mut Cx<'_, Node>) {
 /// Whether the settings can be stored now.
 fn stores_settings(node: &Node) -> bool {
     let has_map = !node.is_clustered() || !route::has_no_map(node);
-    has_map && !node.is_loading() && node.common_version() >= CATALOG_VERSION
+    has_map && !node.is_loading()
 }
 
 fn settings_request(changes: &Entries) -> OwnedArgs {

@@ -12,6 +12,7 @@ use crate::cluster::submit;
 use crate::cluster::transaction as cluster_transaction;
 use crate::command::effect::Effect;
 use crate::command::id::CommandId;
+use crate::command::modules::COMMANDS_VERSION;
 use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, Group, flag};
 use crate::command::{parse, resolve, table};
@@ -27,7 +28,6 @@ use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
 use crate::node::clients::marks::Marks;
 use crate::node::context::{Context, DelayedReply, Flow, LateReply, Request};
 use crate::node::peers::messages::Attempt;
-use crate::node::peers::{ORDER_VERSION, OWN_IDS_VERSION, missing_feature};
 use crate::node::pubsub::invalidation;
 use crate::node::waits::Reason;
 use crate::order::outcome::{Failure, Outcome, Refusal};
@@ -47,7 +47,7 @@ const NO_DEBUG: &str = "ERR DEBUG command not allowed: see the option enable-deb
 /// The error of a command that the client's balancer does not know.
 const EARLIER_BALANCER: &str =
     "ERR the balancer has a version without this command: upgrade the balancer first";
-/// The error of a numbered request before the node knows that all members have sessions.
+/// The error of a numbered request before the node has loaded its data and found its cluster.
 const NO_SESSIONS: Failure<'_> = Failure::unavailable(
     "TRYAGAIN this node accepts no numbered requests yet: the command was not executed",
 );
@@ -330,7 +330,7 @@ fn find(ctx: &Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpe
         Some(spec) if parse::exceeds_databases(spec, args, ctx.node.config.options.databases) => {
             Err((Some(spec), parse::NO_SUCH_DATABASE.into()))
         }
-        Some(spec) if spec.group == Group::Module && has_earlier_balancer(ctx, spec, args) => {
+        Some(spec) if spec.group == Group::Module && has_earlier_balancer(ctx) => {
             Err((Some(spec), EARLIER_BALANCER.into()))
         }
         Some(spec) => Ok(spec),
@@ -338,10 +338,10 @@ fn find(ctx: &Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpe
     }
 }
 
-/// Whether the client's balancer does not know a command. After a failure, it would repeat that without a number.
-fn has_earlier_balancer(ctx: &Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> bool {
+/// Whether the client's balancer lacks commands of module types. After a failure, it would repeat them without a number.
+fn has_earlier_balancer(ctx: &Context<'_, '_, '_>) -> bool {
     let client = ctx.node.clients.get(ctx.conn).filter(|it| it.is_guarded());
-    client.is_some_and(|it| missing_feature(it.connection.known_commands, 0, spec, args).is_some())
+    client.is_some_and(|it| it.connection.known_commands < COMMANDS_VERSION)
 }
 
 /// Whether `enable-debug-command` allows DEBUG to the present client.
@@ -363,17 +363,15 @@ fn parse_once(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Request> 
     if !resolve::is_unit(command) || ctx.request.id.is_some() {
         return None;
     }
-    let (version, login) = (ctx.node.common_version(), &ctx.client().connection.login);
+    let login = &ctx.client().connection.login;
     let RequestId {
         session, number, ..
     } = match number::parse_u64(text) {
         None => RequestId::parse(text)?,
-        Some(id) if version >= OWN_IDS_VERSION => RequestId::single(login.request_id(id)),
-        // During an upgrade, another attempt may run on a node that takes the id as it is.
-        Some(id) => RequestId::single(id),
+        Some(id) => RequestId::single(login.request_id(id)),
     };
     let is_withdrawn = attempt == 0 && number > 0 && command.id == CommandId::Exec;
-    let can_revoke = resolve::is_put_back(command.id) && version >= ORDER_VERSION;
+    let can_revoke = resolve::is_put_back(command.id);
     // The reply of another command must not pass for the element that a pop has removed.
     let salt = command.name.bytes().filter(|_| can_revoke && number > 0);
     let owner = salt.fold(login.owner(), |it, byte| {

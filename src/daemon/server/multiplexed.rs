@@ -164,10 +164,9 @@ fn is_undisturbed(node: &Node) -> bool {
 fn permitted(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<&'static CommandSpec> {
     let spec =
         resolve::command(args).filter(|it| it.takes(args.len()) && is_shareable(it, args))?;
-    let client = ctx.client();
-    let (login, db) = (&client.connection.login, client.modes.db);
+    let login = &ctx.client().connection.login;
     let is_allowed = login.is_unlimited || login.check(spec, args).is_ok();
-    (is_allowed && route::feature_error(ctx.node, db, spec, args).is_none()).then_some(spec)
+    is_allowed.then_some(spec)
 }
 
 /// Runs a request, and writes its reply to `out`. `earlier`: the write of its client that precedes it in the frame.

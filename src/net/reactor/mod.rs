@@ -249,12 +249,6 @@ impl<B: Backend, A: App> Reactor<B, A> {
         self.core.next_wake(now)
     }
 
-    /// The former name of [`resource_usage`](Self::resource_usage).
-    #[deprecated(note = "renamed to `resource_usage`")]
-    pub fn holdings(&self) -> ResourceUsage {
-        self.resource_usage()
-    }
-
     /// The resources in use.
     pub fn resource_usage(&self) -> ResourceUsage {
         ResourceUsage {

@@ -145,12 +145,6 @@ impl<'a, A: App> Net<'a, A> {
         self.is_disconnecting_of(self.me)
     }
 
-    /// The former name of [`is_disconnecting`](Self::is_disconnecting).
-    #[deprecated(note = "renamed to `is_disconnecting`")]
-    pub fn is_losing(&self) -> bool {
-        self.is_disconnecting()
-    }
-
     /// [`is_disconnecting`](Self::is_disconnecting) of another connection.
     pub fn is_disconnecting_of(&self, id: ConnId) -> bool {
         let conn = self.core.conns.get(id);

@@ -42,10 +42,6 @@ macro_rules! forward {
 /// Forwards what a policy leaves to the factory inside.
 macro_rules! forward_factory {
     () => {
-        fn refused(&mut self, peer: SocketAddr) -> Option<&[u8]> {
-            self.refusal_message(peer)
-        }
-
         fn plaintext_reply(&self) -> Option<&'static [u8]> {
             self.inner.plaintext_reply()
         }

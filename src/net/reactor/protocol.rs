@@ -72,20 +72,13 @@ pub trait Factory<A: App> {
 
     /// The message for a connection refused because of a limit: this factory's own, or
     /// [`Limits::connections_max`](super::limits::Limits). `None` closes it without a message.
-    fn refusal_message(&mut self, peer: SocketAddr) -> Option<&[u8]> {
-        #[expect(deprecated, reason = "older factories implement it")]
-        self.refused(peer)
+    fn refusal_message(&mut self, _peer: SocketAddr) -> Option<&[u8]> {
+        None
     }
 
     /// The reply to a peer that does not use TLS on an encrypted port. `None` selects that of the
     /// [`TlsConfig`](super::transport::TlsConfig).
     fn plaintext_reply(&self) -> Option<&'static [u8]> {
-        None
-    }
-
-    /// The former name of [`refusal_message`](Self::refusal_message), which calls it by default.
-    #[deprecated(note = "renamed to `refusal_message`")]
-    fn refused(&mut self, _peer: SocketAddr) -> Option<&[u8]> {
         None
     }
 }

@@ -598,34 +598,4 @@ impl Backend for SimBackend {
     }
 }
 
-impl SimNet {
-    /// The former name of [`restart`](Self::restart).
-    #[deprecated(note = "renamed to `restart`")]
-    pub fn again(&self, node: usize) -> SimBackend {
-        self.restart(node)
-    }
-
-    /// The former name of [`has_events`](Self::has_events).
-    #[deprecated(note = "renamed to `has_events`")]
-    pub fn calls(&self, node: usize) -> bool {
-        self.has_events(node)
-    }
-
-    /// The former name of [`heal_link`](Self::heal_link).
-    #[deprecated(note = "renamed to `heal_link`")]
-    pub fn mend(&self, from: usize, to: usize) {
-        self.heal_link(from, to);
-    }
-
-    /// The former name of [`run_for`](Self::run_for).
-    #[deprecated(note = "renamed to `run_for`")]
-    pub fn pass(&self, time: Duration) {
-        self.run_for(time);
-    }
-
-    /// The former name of [`network_time_of`](Self::network_time_of).
-    #[deprecated(note = "renamed to `network_time_of`")]
-    pub fn when(&self, node: usize, at: Nanos) -> Nanos {
-        self.network_time_of(node, at)
-    }
-}
+impl SimNet {}

@@ -51,7 +51,3 @@ pub struct ResourceUsage {
     /// Callbacks waiting for the result of another thread.
     pub deferred: usize,
 }
-
-/// The former name of [`ResourceUsage`].
-#[deprecated(note = "renamed to `ResourceUsage`")]
-pub type Holdings = ResourceUsage;

@@ -3,7 +3,7 @@
 //! The [watch](super::watch) of a node asks for the id before anything else, and a node is used only while its watch is
 //! admitted. Each [connection for clients](super::upstream) asks again, because the address may have changed hands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde_json::{Value as Json, json};
@@ -31,9 +31,8 @@ pub struct Admission {
     /// Why they select no cluster.
     ambiguity: Option<WrongCluster>,
     logged_failure: Option<String>,
-    /// The nodes whose watch is admitted. True: the node does not know `CLUSTER ID`, so its other connections cannot be
-    /// checked before a login.
-    admitted: BTreeMap<usize, bool>,
+    /// The nodes whose watch is admitted.
+    admitted: BTreeSet<usize>,
     /// The nodes whose address has led to another cluster, until a later connection fails or has another result.
     foreign: BTreeMap<usize, (Address, WrongCluster)>,
 }
@@ -125,16 +124,15 @@ impl Admission {
         (is_healthy, state)
     }
 
-    /// Checks the answer on the watch of a node. `is_old`: the node is of an earlier release.
+    /// Checks the answer on the watch of a node.
     pub(super) fn on_watch_answer(
         &mut self,
         (node, address): (usize, &Address),
         answer: &Answer,
-        is_old: bool,
     ) -> Result<(), Refusal> {
         self.vote(node, answer);
         self.check(node, address, answer)?;
-        self.admitted.insert(node, is_old);
+        self.admitted.insert(node);
         Ok(())
     }
 
@@ -172,18 +170,13 @@ impl Admission {
         self.vote(node, &Answer::Unreachable);
     }
 
-    /// Checks the answer on a connection for clients; `None`: the server does not know the question.
+    /// Checks the answer on a connection for clients.
     pub(super) fn admits_connection(
         &mut self,
         (node, address): (usize, &Address),
-        answer: Option<Answer>,
+        answer: &Answer,
     ) -> bool {
-        let answer = answer.unwrap_or_else(|| match self.admitted.get(&node) {
-            Some(true) => Answer::Hidden,
-            Some(false) => Answer::Anonymous,
-            None => Answer::Unreachable,
-        });
-        self.check(node, address, &answer).is_ok()
+        self.check(node, address, answer).is_ok()
     }
 
     fn check(&mut self, node: usize, address: &Address, answer: &Answer) -> Result<(), Refusal> {

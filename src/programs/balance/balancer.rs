@@ -185,7 +185,7 @@ pub struct Upstream {
     pub is_streaming: bool,
     /// Its guard, while it is open.
     pub guard: Option<u64>,
-    /// Whether the node has accepted that. An earlier release does not, nor scripts and revocations.
+    /// Whether the node has accepted that.
     pub is_guarded: bool,
     /// Until when its client counts as one that reads too slowly.
     pub lags_until: Nanos,

@@ -20,11 +20,14 @@ const LAG: Nanos = 3_000_000_000;
 /// As long as a node waits for the end of a TLS handshake.
 pub(super) const HANDSHAKE_GRACE: Duration = Duration::from_secs(10);
 
-/// The answer in the reply to `CLUSTER ID`; `None` if the server does not know the command.
-pub(super) fn answer_in_reply(reply: &[u8]) -> Option<Answer> {
+/// The answer in the reply to `CLUSTER ID`.
+pub(super) fn answer_in_reply(reply: &[u8]) -> Answer {
     let mut decoder = Decoder::new(Limits::default());
     decoder.feed(reply);
-    Answer::of_reply(&decoder.next_value().ok()??)
+    match decoder.next_value() {
+        Ok(Some(reply)) => Answer::of_reply(&reply),
+        Ok(None) | Err(_) => Answer::Anonymous,
+    }
 }
 
 /// Opens a connection to a node for a client.

@@ -178,7 +178,7 @@ impl LinkProtocol {
         } else if std::mem::take(&mut self.awaits_id) {
             let answer = connections::answer_in_reply(reply);
             app.nodes
-                .admits_connection(link.node, answer, now)
+                .admits_connection(link.node, &answer, now)
                 .then_some(())
         } else if self.settings > 0 {
             self.settings -= 1;

@@ -94,8 +94,6 @@ pub struct Node {
     reports: u64,
     /// Whether it is busy with long commands, according to the last report of any node.
     pub is_busy: bool,
-    /// False if its last report shows a release that does not understand the PROXY protocol.
-    pub knows_proxy_header: bool,
     /// What it has reported for shared connections.
     pub offer: Offer,
     /// Members that it reaches, according to its last report.
@@ -127,7 +125,6 @@ impl Node {
             is_departing: None,
             reports: 0,
             is_busy: false,
-            knows_proxy_header: true,
             offer: Offer::default(),
             reach: 0,
             slots: 0,
@@ -355,15 +352,10 @@ impl Nodes {
         }
     }
 
-    /// The watch of a node has received its cluster id. `is_old`: the node is of an earlier release.
-    pub(super) fn on_id(
-        &mut self,
-        node: usize,
-        answer: &Answer,
-        is_old: bool,
-    ) -> Result<(), Refusal> {
+    /// The watch of a node has received its cluster id.
+    pub(super) fn on_id(&mut self, node: usize, answer: &Answer) -> Result<(), Refusal> {
         let it = &mut self.list[node];
-        let result = (self.admission).on_watch_answer((node, &it.address), answer, is_old);
+        let result = (self.admission).on_watch_answer((node, &it.address), answer);
         it.is_refused = result.is_err();
         (it.asked_at, it.avoided_until) = (None, 0);
         if it.is_refused {
@@ -386,13 +378,8 @@ impl Nodes {
         self.admission.follow_restart(members, node, answer)
     }
 
-    /// Checks the cluster id on a connection for clients; `None`: the server does not know the question.
-    pub(super) fn admits_connection(
-        &mut self,
-        node: usize,
-        answer: Option<Answer>,
-        now: Nanos,
-    ) -> bool {
+    /// Checks the cluster id on a connection for clients.
+    pub(super) fn admits_connection(&mut self, node: usize, answer: &Answer, now: Nanos) -> bool {
         let address = &self.list[node].address;
         let is_admitted = self.admission.admits_connection((node, address), answer);
         if !is_admitted && self.admission.is_decided() {
@@ -434,8 +421,6 @@ impl Nodes {
         it.unready_since = (!it.is_ready).then(|| it.unready_since.unwrap_or(now));
         it.is_departing = fields.get("marline_departing").map(|&it| it == "1");
         it.reports += 1;
-        it.knows_proxy_header = fields.contains_key("marline_proxy_protocol")
-            || !fields.contains_key("marline_version");
         if let Some(port) = fields.get("marline_http_port") {
             it.http_port = port.parse().unwrap_or_default();
         }

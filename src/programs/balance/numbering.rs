@@ -35,11 +35,9 @@ pub enum Attempt {
 pub struct Numbering {
     session: String,
     last: u64,
-    /// Whether a node has reported that all members accept numbers.
+    /// Whether a node has reported that it accepts numbers. Until then writes wait: without a number, one that is
+    /// refused could not be sent to another node.
     pub is_accepted: bool,
-    /// Whether a node has reported that or the opposite. Until then writes wait: without a number, one that is refused
-    /// could not be sent to another node.
-    pub is_decided: bool,
     /// Bytes of the replies that have arrived since the last acknowledgement.
     unacknowledged: usize,
     /// Whether one of them is a failure, for whose acknowledgement later requests may wait.
@@ -55,7 +53,6 @@ impl Numbering {
             session: session.to_string(),
             last: 0,
             is_accepted: false,
-            is_decided: false,
             unacknowledged: 0,
             has_failure: false,
             is_planned: false,

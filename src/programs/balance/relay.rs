@@ -66,7 +66,7 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
             return pause_client(cx, id);
         }
     }
-    if !cx.app.numbering.is_decided && client.conversation.has_unsent_write() {
+    if !cx.app.numbering.is_accepted && client.conversation.has_unsent_write() {
         if !client.conversation.is_waiting() {
             pause_client(cx, id);
         }

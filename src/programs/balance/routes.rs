@@ -33,8 +33,7 @@ fn pairs<T>(list: &str, name: impl Fn(&str) -> Option<T>) -> Option<Vec<(T, u32)
 }
 
 impl Routes {
-    /// Reads the fields of INFO. `node_of`: the balancer's number for a member. Returns `None` if no prefix is spread,
-    /// or the node is of an earlier release.
+    /// Reads the fields of INFO. `node_of`: the balancer's number for a member. Returns `None` if no prefix is spread.
     pub fn parse(
         fields: &BTreeMap<&str, &str>,
         node_of: impl Fn(u32) -> Option<usize>,

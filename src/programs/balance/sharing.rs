@@ -55,10 +55,8 @@ impl Default for Rules {
 /// What a node has reported for shared connections.
 #[derive(Debug, Clone, Default)]
 pub struct Offer {
-    /// How many more it accepts; if negative, it has so many too many. `None`: it is of an earlier release.
+    /// How many more it accepts; if negative, it has so many too many. `None`: it has not reported that.
     spare_clients: Option<i64>,
-    /// Whether it keeps the writes of one client in a frame in their order.
-    pub(super) takes_bursts: bool,
     outdated_logins: u64,
     /// When that number has last changed.
     changed_at: Option<Nanos>,
@@ -71,9 +69,7 @@ impl Offer {
             fields.get("marline_spare_clients"),
             fields.get("marline_outdated_logins"),
         );
-        let spare = spare.filter(|_| fields.contains_key("marline_shared_connections"));
         self.spare_clients = spare.and_then(|it| it.parse().ok());
-        self.takes_bursts = fields.contains_key("marline_exact_routes");
         let outdated = outdated.and_then(|it| it.parse().ok()).unwrap_or(0);
         if std::mem::replace(&mut self.outdated_logins, outdated) != outdated {
             self.changed_at = Some(now);

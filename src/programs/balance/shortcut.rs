@@ -72,7 +72,6 @@ pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId) -> Way {
             .as_ref()
             .map_or(Some(own.node), |it| it.leader(shard));
         let leader = leader.filter(|&it| nodes.can_use(it, now) && app.fence.admits(it));
-        let leader = leader.filter(|&it| !is_long_burst || nodes.get(it).offer.takes_bursts);
         let link = leader.zip(profile.as_ref());
         match link.and_then(|(node, profile)| app.sharing.open_link(node, profile)) {
             Some(key) => chosen.push(key),

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::client::identity::{self, Answer};
-use crate::command::feature::COMMANDS_VERSION;
+use crate::command::modules::COMMANDS_VERSION;
 use crate::order::mark::Mark;
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::app::Cx;
@@ -60,7 +60,7 @@ struct UpstreamProtocol {
     has_received: bool,
 }
 
-/// A request with which a connection begins. A node of an earlier release may not know the first four.
+/// A request with which a connection begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Setting {
     Marks,
@@ -84,13 +84,15 @@ impl From<Malformed> for Stop {
     }
 }
 
-/// The answer in the response to [`HTTP_QUESTION`]; `None` if the server does not send the header.
-fn answer_in_response(response: &[u8]) -> Option<Answer> {
+/// The answer in the response to [`HTTP_QUESTION`].
+fn answer_in_response(response: &[u8]) -> Answer {
     let text = String::from_utf8_lossy(response);
     let head = text.lines().take_while(|line| !line.is_empty());
     let mut headers = head.filter_map(|line| line.split_once(':'));
-    let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case(identity::HEADER))?;
-    Some(Answer::of_header(value.trim()))
+    let found = headers.find(|(name, _)| name.eq_ignore_ascii_case(identity::HEADER));
+    found.map_or(Answer::Anonymous, |(_, value)| {
+        Answer::of_header(value.trim())
+    })
 }
 
 impl UpstreamProtocol {
@@ -119,7 +121,7 @@ impl UpstreamProtocol {
             }
             Scanner::Responses(_) => answer_in_response(&reply),
         };
-        if !cx.app.nodes.admits_connection(node, answer, cx.net.now()) {
+        if !cx.app.nodes.admits_connection(node, &answer, cx.net.now()) {
             self.is_misdirected.set(true);
             connections::abandon(cx, self.key, Loss::Refused);
             return None;
@@ -293,7 +295,7 @@ fn take_replies(
         if client.conversation.is_unread() {
             client.failing_since = None;
             out.append(&mut upstream.partial);
-            out.extend_from_slice(client.conversation.marks.passed_on(data));
+            out.extend_from_slice(data);
             break;
         }
         let expected = match () {
@@ -394,9 +396,7 @@ impl Protocol<Balancer> for UpstreamProtocol {
         };
         let guard = app.fence.next_guard();
         (upstream.opening, upstream.guard) = (Some(cx.net.id()), Some(guard));
-        if app.nodes.get(upstream.node).knows_proxy_header {
-            cx.net.write(proxy_header(self.client).as_bytes());
-        }
+        cx.net.write(proxy_header(self.client).as_bytes());
         self.id = app.nodes.admission.is_enabled().then(Vec::new);
         if upstream.http.is_some() {
             cx.net.set_timeout(Some(IDLE_TIMEOUT));

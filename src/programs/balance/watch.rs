@@ -42,8 +42,6 @@ enum Question {
     Id,
     /// For a member that has reported this id.
     Details(ClusterId),
-    /// In place of the id, for a node of an earlier release.
-    Map,
     Relogin,
     Login,
     Acknowledgement,
@@ -65,14 +63,13 @@ struct Watch {
     info: Option<Value>,
     /// The height of the last fence that was sent, unless the node has rejected it.
     fence: Option<u64>,
-    has_logged_in: bool,
     /// Whether this connection leads to the balancer's cluster.
     is_admitted: bool,
 }
 
 impl Watch {
     fn log_in(&mut self, cx: &mut Cx<'_, Balancer>) {
-        if !std::mem::replace(&mut self.has_logged_in, true) && !cx.app.login.is_empty() {
+        if !cx.app.login.is_empty() {
             cx.net.write(RELOGIN);
             cx.net.write(&cx.app.login);
             self.questions.extend([Question::Relogin, Question::Login]);
@@ -91,11 +88,11 @@ impl Watch {
         self.ask(cx);
     }
 
-    fn on_id(&mut self, cx: &mut Cx<'_, Balancer>, answer: &Answer, is_old: bool) {
+    fn on_id(&mut self, cx: &mut Cx<'_, Balancer>, answer: &Answer) {
         if cx.app.nodes.follow_restart(self.node, answer) {
             failover::on_cluster_restarted(cx);
         }
-        match cx.app.nodes.on_id(self.node, answer, is_old) {
+        match cx.app.nodes.on_id(self.node, answer) {
             Ok(()) => return self.begin(cx),
             Err(_) if cx.app.nodes.admission.is_replaced() => failover::on_cluster_replaced(cx),
             // The machine that had the address may not have closed its connections.
@@ -153,29 +150,21 @@ impl Watch {
     fn on_reply(&mut self, cx: &mut Cx<'_, Balancer>, reply: Value) {
         match (self.questions.pop_front(), reply) {
             (Some(Question::Id), reply) => match Answer::of_reply(&reply) {
-                Some(Answer::Id(id)) if !id.is_standalone() => {
+                Answer::Id(id) if !id.is_standalone() => {
                     cx.net.write(identity::DETAILS_QUESTION);
                     self.questions.push_back(Question::Details(id));
                 }
-                Some(answer) => self.on_id(cx, &answer, false),
-                None => {
-                    self.log_in(cx);
-                    cx.net.write(identity::OLD_QUESTION);
-                    self.questions.push_back(Question::Map);
-                }
+                answer => self.on_id(cx, &answer),
             },
             (Some(Question::Details(id)), reply) => {
-                self.on_id(cx, &Answer::Member(id, Details::of_reply(&reply)), false);
+                self.on_id(cx, &Answer::Member(id, Details::of_reply(&reply)));
             }
-            (Some(Question::Map), reply) => self.on_id(cx, &Answer::of_map(&reply), true),
             (Some(Question::Login), Value::Error(text)) if cx.app.siblings.is_first() => {
                 let address = &cx.app.nodes.get(self.node).address;
                 let text = String::from_utf8_lossy(&text);
                 log::warn!("{address} rejects the user of the balancer: {text}");
             }
             (Some(Question::Acknowledgement), reply) => {
-                // An older release does not know the command.
-                cx.app.numbering.is_decided |= reply != Value::Int(-1) && !is_busy(&reply);
                 cx.app.numbering.is_accepted |= reply == Value::Int(1);
             }
             (Some(Question::Fence(height)), reply) => self.on_fence_reply(cx, height, &reply),
@@ -214,11 +203,10 @@ fn ask_later(cx: &mut Cx<'_, Balancer>) {
         .call_later(INTERVAL, move |cx| cx.net.post(id, Message::Ask));
 }
 
-/// The doubts in the reply to a fence; `None` if the node has not taken it. An earlier release has no fences.
+/// The doubts in the reply to a fence; `None` if the node has not taken it.
 fn doubts(reply: &Value) -> Option<i64> {
     match reply {
         Value::Int(doubts) => Some(*doubts),
-        Value::Error(text) if text.starts_with(b"ERR unknown") => Some(0),
         _ => None,
     }
 }
@@ -366,7 +354,6 @@ impl Factory<Balancer> for WatchFactory {
             questions: VecDeque::new(),
             info: None,
             fence: None,
-            has_logged_in: false,
             is_admitted: false,
         }))
     }

@@ -530,14 +530,14 @@ impl Connection {
         if self.is_checked {
             return Ok(());
         }
-        let call = |it: &mut Connection, request: &[u8]| {
-            it.send_encoded(request)?;
-            it.receive().map(|reply| match reply {
+        let call = |request: &[u8]| {
+            self.send_encoded(request)?;
+            self.receive().map(|reply| match reply {
                 Reply::Value(value) => value,
                 Reply::Line(line) | Reply::Json(line) => Value::Bulk(line),
             })
         };
-        let answer = Answer::ask(self, call, |it| it.log_in(node))?;
+        let answer = Answer::ask(call)?;
         let checked = match answer.rejection() {
             Some(error) => Err(Refusal::NotReady(error.to_vec())),
             None => (node.cluster).check(given_nodes(&node.client()), &node.to_string(), &answer),
@@ -559,7 +559,7 @@ impl Connection {
     fn log_in(&mut self, target: &Target<'_>) -> Result<(), ConnectionError> {
         if let Some(login) = target.login.as_ref().filter(|_| !self.has_logged_in) {
             if target.is_login_stored {
-                // After an error, as from an earlier release, the login counts like any other.
+                // After an error, the login counts like any other.
                 self.call_words(&["REPL", "RELOGIN"])?;
             }
             self.call(login)?.checked("AUTH")?;

@@ -33,8 +33,8 @@ pub(super) struct Replica {
     /// Indices of its last entry, and of the last applied one.
     pub(super) index: u64,
     pub(super) applied: u64,
-    /// Term of its last entry; earlier releases do not report it.
-    pub(super) last_term: Option<u64>,
+    /// Term of its last entry.
+    pub(super) last_term: u64,
     /// Number of keys, also of the meta shard.
     pub(super) keys: u64,
     /// Of a leader: the number of log entries that each follower lags behind.
@@ -44,9 +44,9 @@ pub(super) struct Replica {
 impl Replica {
     /// Parses a line of `REPL STATUS`.
     pub(super) fn parse(line: &str) -> Option<Replica> {
-        let (mut shard, mut keys, mut last_term) = (None, None, None);
+        let (mut shard, mut keys) = (None, None);
         let (mut is_leader, mut has_leader, mut lags) = (false, false, Vec::new());
-        let (mut term, mut index, mut applied) = (0, 0, 0);
+        let (mut term, mut index, mut applied, mut last_term) = (0, 0, 0, 0);
         for word in line.split(' ') {
             let (name, value) = word.split_once('=')?;
             match name {
@@ -58,7 +58,7 @@ impl Replica {
                 "index" => index = value.parse().ok()?,
                 "applied" => applied = value.parse().ok()?,
                 "keys" => keys = Some(value.parse().ok()?),
-                "last_term" => last_term = Some(value.parse().ok()?),
+                "last_term" => last_term = value.parse().ok()?,
                 _ => {
                     if let Some(node) = name.strip_prefix("lag-") {
                         let entries = value.trim_end_matches("(away)");
@@ -223,7 +223,7 @@ mod tests {
             term: 2,
             index: 90,
             applied: 90,
-            last_term: Some(1),
+            last_term: 1,
             keys: 41,
             lags: vec![(2, 0), (3, 12)],
         };
@@ -235,7 +235,7 @@ mod tests {
             term: 0,
             index: 0,
             applied: 0,
-            last_term: None,
+            last_term: 0,
             keys: 2,
             lags: Vec::new(),
         };

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use getopts::{Matches, Options};
 
 use super::output::print_report;
-use crate::config::renamed;
 use crate::directory::opening;
 use crate::disk::Disk;
 use crate::disk::encryption::{KEY_BYTES, Keyring};
@@ -76,7 +75,9 @@ pub(super) fn parse_arguments(
     grammar: &Options,
     args: &[String],
 ) -> Result<Matches, i32> {
-    let matches = renamed::parse_flags(grammar, args).map_err(|error| usage_error(tool, &error))?;
+    let matches = grammar
+        .parse(args)
+        .map_err(|error| usage_error(tool, &error))?;
     if matches.opt_present("help") {
         print(&grammar.usage(usage));
         return Err(EXIT_OK);

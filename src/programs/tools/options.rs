@@ -25,8 +25,8 @@ use self::command::Once;
 use self::values::{address, certificate, is_address, keyrings, port, reject, seconds};
 use super::Tool;
 use crate::client::identity::Expected;
+use crate::config::DATABASES;
 use crate::config::table::secret_file;
-use crate::config::{DATABASES, renamed};
 use crate::wire::number::parse_u64;
 use crate::wire::rdb::write::Dialect;
 
@@ -237,7 +237,7 @@ pub(super) fn parse(
     environment: impl Fn(&str) -> Option<String>,
 ) -> Result<Parsed, String> {
     let grammar = table::of_client(&tool.to_string());
-    let matches = renamed::parse_flags(&grammar, args).map_err(|error| match &error {
+    let matches = grammar.parse(args).map_err(|error| match &error {
         Fail::UnrecognizedOption(name) if secret_file(name).is_some() => {
             format!("{name}: {PUBLIC_PASSWORD}")
         }

@@ -10,9 +10,8 @@
 //!
 //! Rules, definitions and values are only text here: a node of an earlier version may not know all of them.
 //!
-//! Before version [`CATALOG_VERSION`] of the protocol between nodes there were no settings, and a table was a library
-//! with the engine `sql`. [`Catalog::with_own_tables`] and [`Catalog::with_tables_as_libraries`] convert between both
-//! forms.
+//! In `FUNCTION LOAD`, and in files before format 3, a table is a library with the engine `sql`.
+//! [`Catalog::with_own_tables`] and [`Catalog::with_tables_as_libraries`] convert between both forms.
 
 pub mod settings;
 pub mod standby;
@@ -24,8 +23,6 @@ use std::fmt;
 use crate::script::library::{self, Libraries};
 use crate::wire::quote;
 
-/// The first version whose nodes know tables and settings as entries of the catalog.
-pub const CATALOG_VERSION: u32 = 12;
 /// Longest text of all tables, and of all settings, in bytes: each change sends it to every node.
 const ENTRIES_BYTES_MAX: usize = 2 << 20;
 /// The same for users.
@@ -136,7 +133,7 @@ impl Catalog {
         self
     }
 
-    /// The same catalog with the tables as libraries, as earlier versions read them.
+    /// The same catalog with the tables as libraries.
     ///
     /// # Errors
     /// The name that a table and a library have in common.

@@ -9,10 +9,6 @@ use std::fmt;
 
 use super::Entries;
 
-/// The first version of the protocol between nodes that has `REPL STANDBY SET`.
-pub const STANDBY_VERSION: u32 = 23;
-/// The first version whose nodes reject writes after `REPL STANDBY FENCE`.
-pub const FENCE_VERSION: u32 = 30;
 /// The name of the entry with which a source is fenced. The value is the id of the standby that takes over.
 pub const FENCED_BY: &str = "standby@fenced-by";
 /// The error of a write to a source that is fenced.

@@ -114,7 +114,6 @@ impl Choice {
     pub fn check(&mut self, answer: &Answer) -> Result<(), Refusal> {
         self.note_recoveries(answer);
         self.expected.check(answer)?;
-        // This also refuses a node of an earlier release that hides its id.
         if let Some(wrong) = self.replaced() {
             return Err(Refusal::Wrong(wrong));
         }

@@ -4,7 +4,6 @@
 //! later replies would be matched to the wrong command.
 
 use std::io::{self, ErrorKind, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use super::builder::Builder;
@@ -67,7 +66,7 @@ impl Connection {
             config.login = None;
         }
         let connection = Connection::connect(node, config).ok();
-        let answer = connection.and_then(|mut it| it.ask(config, config.connect_timeout).ok());
+        let answer = connection.and_then(|mut it| it.ask(config.connect_timeout).ok());
         answer.unwrap_or(Answer::Unreachable)
     }
 
@@ -87,7 +86,7 @@ impl Connection {
             self.is_checked = true;
             return Ok(None);
         }
-        let answer = self.ask(config, config.reply_timeout)?;
+        let answer = self.ask(config.reply_timeout)?;
         match cluster.check(given_nodes(config), node, &answer) {
             Ok(is_checked) => self.is_checked = is_checked,
             Err(Refusal::NotReady(error)) => return Ok(Some(error)),
@@ -96,12 +95,8 @@ impl Connection {
         Ok(None)
     }
 
-    fn ask(&mut self, config: &Builder, timeout: Duration) -> Result<Answer, Cause> {
-        let answer = Answer::ask(
-            self,
-            |it, request| it.call(request, timeout),
-            |it| it.log_in(config, timeout),
-        )?;
+    fn ask(&mut self, timeout: Duration) -> Result<Answer, Cause> {
+        let answer = Answer::ask(|request| self.call(request, timeout))?;
         match answer.rejection() {
             Some(text) => Err(Cause::ErrorReply(text.to_vec())),
             None => Ok(answer),
@@ -111,7 +106,7 @@ impl Connection {
     fn log_in(&mut self, config: &Builder, timeout: Duration) -> Result<(), Cause> {
         if let Some(login) = config.login.as_ref().filter(|_| !self.has_logged_in) {
             if config.is_login_stored {
-                // After an error, as from an earlier release, the login counts like any other.
+                // After an error, the login counts like any other.
                 self.call(b"*2\r\n$4\r\nREPL\r\n$7\r\nRELOGIN\r\n", timeout)?;
             }
             let mut request = Vec::new();
@@ -290,45 +285,4 @@ fn remaining(begun: Instant, timeout: Duration) -> Result<Duration, Cause> {
         Duration::ZERO => Err(Cause::Timeout(timeout)),
         remaining => Ok(remaining),
     }
-}
-
-/// Connects to the first reachable address of `name`.
-///
-/// # Errors
-/// Those of [`Stream::connect`].
-#[deprecated(note = "use `stream::Stream::connect`")]
-pub fn dial(name: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
-    Ok(Stream::connect(name, timeout)?.socket)
-}
-
-/// State of a connection on which no reply is expected.
-#[deprecated(note = "use `stream::IdleState`")]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Idle {
-    /// Open, without input.
-    Quiet,
-    /// There is unexpected input.
-    Input,
-    /// The peer has closed it.
-    Gone,
-}
-
-/// Returns the state of a connection on which no reply is expected, without waiting.
-#[deprecated(note = "use `stream::Stream::probe`")]
-#[expect(deprecated, reason = "its result is deprecated with it")]
-pub fn look(stream: &TcpStream) -> Idle {
-    match stream
-        .try_clone()
-        .map(|socket| Stream::from(socket).probe())
-    {
-        Ok(IdleState::Idle) => Idle::Quiet,
-        Ok(IdleState::HasInput) => Idle::Input,
-        Ok(IdleState::Closed) | Err(_) => Idle::Gone,
-    }
-}
-
-/// Whether a read or write ended by a timeout or a signal, and can be repeated.
-#[deprecated(note = "`stream::Stream::receive` returns 0 in these cases")]
-pub fn is_pause(error: &io::Error) -> bool {
-    is_interrupted(error)
 }

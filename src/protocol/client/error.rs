@@ -83,46 +83,6 @@ impl Cause {
     }
 }
 
-/// The former names of variants. They construct a cause; Rust has no aliases for patterns.
-#[expect(non_snake_case, reason = "they stand in for variants")]
-impl Cause {
-    /// Returns [`Cause::Unsupported`].
-    #[deprecated(note = "renamed to `Unsupported`")]
-    pub const fn Unfit(reason: &'static str) -> Cause {
-        Cause::Unsupported(reason)
-    }
-
-    /// Returns [`Cause::Timeout`].
-    #[deprecated(note = "renamed to `Timeout`")]
-    pub const fn Late(timeout: Duration) -> Cause {
-        Cause::Timeout(timeout)
-    }
-
-    /// Returns [`Cause::Protocol`].
-    #[deprecated(note = "renamed to `Protocol`")]
-    pub const fn Unreadable(error: DecodeError) -> Cause {
-        Cause::Protocol(error)
-    }
-
-    /// Returns [`Cause::ReplyTooLong`].
-    #[deprecated(note = "renamed to `ReplyTooLong`")]
-    pub const fn TooLong(bytes: usize) -> Cause {
-        Cause::ReplyTooLong(bytes)
-    }
-
-    /// Returns [`Cause::ErrorReply`].
-    #[deprecated(note = "renamed to `ErrorReply`")]
-    pub const fn Said(text: Vec<u8>) -> Cause {
-        Cause::ErrorReply(text)
-    }
-
-    /// Returns [`Cause::UnexpectedType`].
-    #[deprecated(note = "renamed to `UnexpectedType`")]
-    pub const fn Unexpected(value: Value) -> Cause {
-        Cause::UnexpectedType(value)
-    }
-}
-
 /// What an error reply implies for a retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorClass {

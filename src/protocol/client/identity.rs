@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A running node never changes its cluster, so one answer holds as long as the connection. `CLUSTER ID` needs no
-//! login. A node of an earlier release lacks the command, and is asked for its map after the login. A member of a
-//! cluster is also asked for its [`Details`], by which the [choice](super::choice) recognizes recoveries and restarts.
+//! login. A member of a cluster is also asked for its [`Details`], by which the [choice](super::choice) recognizes
+//! recoveries and restarts.
 
 use std::str::FromStr;
 
@@ -19,8 +19,6 @@ use crate::wire::decode::Value;
 pub const QUESTION: &[u8] = b"*2\r\n$7\r\nCLUSTER\r\n$2\r\nID\r\n";
 /// The request for the [`Details`].
 pub const DETAILS_QUESTION: &[u8] = b"*3\r\n$7\r\nCLUSTER\r\n$2\r\nID\r\n$7\r\nDETAILS\r\n";
-/// The request for the id of a node that does not know [`QUESTION`].
-pub const OLD_QUESTION: &[u8] = b"*2\r\n$7\r\nCLUSTER\r\n$3\r\nMAP\r\n";
 /// The header with the id in a node's response to `GET /healthz`; [`NO_ID`] while the node has none.
 pub const HEADER: &str = "Marline-Cluster-Id";
 /// The value of [`HEADER`] while a node loads its data or waits for its cluster.
@@ -36,7 +34,7 @@ pub struct Details {
 }
 
 impl Details {
-    /// Reads the reply to [`DETAILS_QUESTION`]. A node of an earlier release returns an error, and so reports nothing.
+    /// Reads the reply to [`DETAILS_QUESTION`].
     pub fn of_reply(reply: &Value) -> Details {
         let mut lines = reply.text().unwrap_or_default().lines();
         let former = lines
@@ -65,9 +63,7 @@ pub enum Answer {
     Member(ClusterId, Details),
     /// The error of a node that has no id yet: it loads its data, or waits for its cluster.
     NotReady(Vec<u8>),
-    /// A node of an earlier release whose map the user may not read. It cannot be checked, and is accepted.
-    Hidden,
-    /// A server without ids: a standalone node of an earlier release, or Redis.
+    /// A server without ids, such as Redis.
     Anonymous,
     /// No reply.
     Unreachable,
@@ -86,28 +82,12 @@ impl Answer {
         matches!(self, Answer::Member(_, details) if details.is_in_memory)
     }
 
-    /// Reads the reply to [`QUESTION`]. `None`: the server does not know the command.
-    pub fn of_reply(reply: &Value) -> Option<Answer> {
+    /// Reads the reply to [`QUESTION`].
+    pub fn of_reply(reply: &Value) -> Answer {
         match reply {
-            Value::Error(text) if is_denial(text) || is_unsupported(text) => None,
-            Value::Error(text) => Some(Answer::NotReady(text.clone())),
-            reply => Some(Answer::of_text(reply.text())),
-        }
-    }
-
-    /// Reads the reply to [`OLD_QUESTION`].
-    pub fn of_map(reply: &Value) -> Answer {
-        match reply {
-            Value::Error(text) if is_denial(text) => Answer::Hidden,
-            Value::Error(text) if text.starts_with(b"ERR this node has no cluster map") => {
-                Answer::NotReady(b"CLUSTERDOWN this node is waiting for its cluster".to_vec())
-            }
-            Value::Error(text) if is_unsupported(text) => Answer::Anonymous,
+            Value::Error(text) if is_denial(text) || is_unsupported(text) => Answer::Anonymous,
             Value::Error(text) => Answer::NotReady(text.clone()),
-            reply => {
-                let mut lines = reply.text().unwrap_or_default().lines();
-                Answer::of_text(lines.find_map(|line| line.strip_prefix("cluster ")))
-            }
+            reply => Answer::of_text(reply.text()),
         }
     }
 
@@ -119,22 +99,14 @@ impl Answer {
         }
     }
 
-    /// Asks a server through `call`, which returns the reply to a request. `log_in` runs before [`OLD_QUESTION`].
-    pub fn ask<C, E>(
-        connection: &mut C,
-        call: impl Fn(&mut C, &[u8]) -> Result<Value, E>,
-        log_in: impl FnOnce(&mut C) -> Result<(), E>,
-    ) -> Result<Answer, E> {
-        match Answer::of_reply(&call(connection, QUESTION)?) {
-            Some(Answer::Id(id)) if !id.is_standalone() => {
-                let details = Details::of_reply(&call(connection, DETAILS_QUESTION)?);
+    /// Asks a server through `call`, which returns the reply to a request.
+    pub fn ask<E>(mut call: impl FnMut(&[u8]) -> Result<Value, E>) -> Result<Answer, E> {
+        match Answer::of_reply(&call(QUESTION)?) {
+            Answer::Id(id) if !id.is_standalone() => {
+                let details = Details::of_reply(&call(DETAILS_QUESTION)?);
                 Ok(Answer::Member(id, details))
             }
-            Some(answer) => Ok(answer),
-            None => {
-                log_in(connection)?;
-                Ok(Answer::of_map(&call(connection, OLD_QUESTION)?))
-            }
+            answer => Ok(answer),
         }
     }
 
@@ -205,7 +177,7 @@ impl Expected {
                 return Err(Refusal::NotReady(UNDECIDED.into()));
             }
             (_, Answer::Id(id) | Answer::Member(id, _)) => *self = Expected::Id(*id),
-            (_, Answer::Hidden | Answer::Anonymous) => {}
+            (_, Answer::Anonymous) => {}
         }
         Ok(())
     }
@@ -264,7 +236,7 @@ pub fn choose(answers: &[(String, Option<Answer>)]) -> Result<Expected, WrongClu
         Some(id) if votes(id) < ids.len() => return Err(WrongCluster::Ambiguous(ids)),
         Some(id) if id.is_standalone() && may_be_cluster => Expected::Undecided,
         Some(id) => Expected::Id(id),
-        None if has(|it| matches!(it, Answer::Hidden | Answer::Anonymous)) => Expected::First,
+        None if has(|it| matches!(it, Answer::Anonymous)) => Expected::First,
         None => Expected::Undecided,
     })
 }
@@ -281,7 +253,6 @@ mod tests {
         match word {
             "?" => None,
             "down" => Some(Answer::Unreachable),
-            "hidden" => Some(Answer::Hidden),
             "loading" => Some(Answer::NotReady(b"LOADING".to_vec())),
             word => Some(Answer::of_text(Some(word))),
         }
@@ -306,7 +277,7 @@ mod tests {
             (&[ALONE, "loading", "down"], Some(Expected::Undecided)),
             (&[ALONE, "down", "down"], Some(Expected::Undecided)),
             (&["down", "loading"], Some(Expected::Undecided)),
-            (&["hidden", "down"], Some(Expected::First)),
+            (&["redis", "down"], Some(Expected::First)),
             (&[A, B], None),
             (&[ALONE, A, "down"], None),
         ];
@@ -327,7 +298,6 @@ mod tests {
             ("aaaaaaaa", false),
             ("aaaaaaaa00000002", false),
             ("loading", false),
-            ("hidden", true),
         ];
         for (word, is_accepted) in steps {
             let result = expected.check(&answer(word).unwrap());

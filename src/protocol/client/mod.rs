@@ -39,7 +39,7 @@
 //! [`Error::UnknownOutcome`], which is never returned for a command that was certainly not executed.
 //!
 //! A script can return any of these errors. If it has had an effect, it is not retried and the error is
-//! [`Error::Rejected`], provided that the nodes are later than 0.4.0.
+//! [`Error::Rejected`].
 //!
 //! **Limits.** Connecting, sending, each reply, each pause, the number of attempts and the length of a reply are
 //! limited. Only name resolution takes as long as the system allows.

@@ -10,31 +10,31 @@ use crate::wire::request::Args;
 macro_rules! bitmap_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Setbit(bitmap::set_bit) "setbit" 4 [WRITE DENYOOM] ONE Bitmap "2.2.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE] []} "O(1); O(N) if the string grows by N bytes"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1); O(N) if the string grows by N bytes"
             "key offset value"
             "Sets or clears one bit; returns its old value.",
         Getbit(bitmap::get_bit) "getbit" 3 [READONLY FAST] ONE Bitmap "2.2.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key offset"
             "Returns one bit.",
         Bitcount(bitmap::bit_count) "bitcount" -2 [READONLY] ONE Bitmap "2.6.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(N) where N is the length of the range"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the length of the range"
             "key [start [end [BYTE|BIT]]]"
             "Returns the number of set bits in a value or a range of it.",
         Bitpos(bitmap::bit_pos) "bitpos" -3 [READONLY] ONE Bitmap "2.8.7"
-            {Read Leader Movable Base [RO ACCESS] []} "O(N) where N is the length of the range"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the length of the range"
             "key bit [start [end [BYTE|BIT]]]"
             "Returns the position of the first bit that is 0 or 1.",
         Bitop(bitmap::bit_op) "bitop" -4 [WRITE DENYOOM] FROM_SECOND Bitmap "2.6.0"
-            {Write Leader Movable Base [OW UPDATE, RO ACCESS] []} "O(N) where N is the total length of the strings"
+            {Write Leader Movable [OW UPDATE, RO ACCESS] []} "O(N) where N is the total length of the strings"
             "<AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE> destkey key [key ...]"
             "Combines values bit by bit and stores the result; returns its length.",
         Bitfield(bitmap::bit_field) "bitfield" -2 [WRITE DENYOOM] ONE Bitmap "3.2.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE](key_access::of_bitfield) []} "O(N) where N is the number of operations"
+            {Write Leader Movable [RW ACCESS UPDATE](key_access::of_bitfield) []} "O(N) where N is the number of operations"
             "key [GET encoding offset|[OVERFLOW <WRAP|SAT|FAIL>] <SET encoding offset value|INCRBY encoding offset increment> ...]"
             "Reads and changes integers of any width inside a value.",
         BitfieldRo(bitmap::bit_field_ro) "bitfield_ro" -2 [READONLY FAST] ONE Bitmap "6.0.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(N) where N is the number of operations"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the number of operations"
             "key [GET encoding offset [GET encoding offset ...]]"
             "Reads integers of any width inside a value.",
     ] $($rest)* } };

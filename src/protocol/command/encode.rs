@@ -51,7 +51,7 @@
 use super::binary::{Coded, Malformed, Reader, put_fixed, put_number, put_string};
 use super::field::{Field, Line};
 use super::loan::{self, Record};
-use super::modules::{ModuleType, Since, search};
+use super::modules::{ModuleType, search};
 use super::op::{
     Action, DATABASE, Encoding, Event, ExpireCondition, FINISHED, FLUSH, FLUSH_DATABASE,
     GetExExpiry, INDEX, LOAN, Op, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition,
@@ -208,39 +208,39 @@ impl Change<'_> {
         )
     }
 
-    /// The versions that it needs, if it defines an index or writes a value of a module type.
-    pub fn since(&self) -> Option<Since> {
+    /// The file format that it needs, if it defines an index or writes a value of a module type.
+    pub fn module_format(&self) -> Option<u16> {
         match self {
-            Change::One(op) => op.action.since(),
-            Change::Index(_, command) => Some(search::since(command.iter())),
+            Change::One(op) => op.action.module_format(),
+            Change::Index(_, command) => Some(search::format(command.iter())),
             _ => None,
         }
     }
 }
 
-impl Since {
-    /// The versions that a flat value needs, if it has a module type.
+impl ModuleType {
+    /// The file format that a flat value needs, if it has a module type.
     #[inline]
-    pub fn of_value(encoding: Encoding, flat: &[u8]) -> Option<Since> {
+    pub fn format_of_value(encoding: Encoding, flat: &[u8]) -> Option<u16> {
         let number = match encoding {
             Encoding::ModuleBytes => flat.first(),
             // The first record has the number, after its length.
             Encoding::ModuleFlat | Encoding::ModuleTree => flat.get(1),
             _ => None,
         };
-        Some(ModuleType::of(*number?)?.since)
+        Some(ModuleType::of(*number?)?.format)
     }
 }
 
 impl Action<'_> {
-    /// The versions that it needs, if it writes a value of a module type.
+    /// The file format that it needs, if it writes a value of a module type.
     #[inline]
-    pub fn since(&self) -> Option<Since> {
+    pub fn module_format(&self) -> Option<u16> {
         match self {
             Action::Put {
                 encoding, value, ..
-            } => Since::of_value(*encoding, value),
-            Action::ModuleWrite { call } => Some(ModuleType::of(call.number)?.since),
+            } => ModuleType::format_of_value(*encoding, value),
+            Action::ModuleWrite { call } => Some(ModuleType::of(call.number)?.format),
             _ => None,
         }
     }

@@ -18,166 +18,166 @@ use crate::wire::request::Args;
 macro_rules! generic_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Del(generic::del) "del" -2 [WRITE] ALL Keyspace "1.0.0"
-            {Write Leader Movable Base [RM DELETE] []} "O(N) where N is the number of keys, plus the time to free their values"
+            {Write Leader Movable [RM DELETE] []} "O(N) where N is the number of keys, plus the time to free their values"
             "key [key ...]"
             "Deletes keys; returns how many existed.",
         Unlink(generic::del) "unlink" -2 [WRITE FAST] ALL Keyspace "4.0.0"
-            {Write Leader Movable Base [RM DELETE] []} "O(N) where N is the number of keys, plus the time to free their values"
+            {Write Leader Movable [RM DELETE] []} "O(N) where N is the number of keys, plus the time to free their values"
             "key [key ...]"
             "Deletes keys; returns how many existed.",
         Exists(generic::exists) "exists" -2 [READONLY FAST] ALL Keyspace "1.0.0"
-            {Read Leader Movable Base [RO] []} "O(N) where N is the number of keys"
+            {Read Leader Movable [RO] []} "O(N) where N is the number of keys"
             "key [key ...]"
             "Returns how many of the keys exist; a key given twice counts twice.",
         Touch(generic::touch) "touch" -2 [READONLY FAST] ALL Keyspace "3.2.1"
-            {Read Leader Movable Base [RO] []} "O(N) where N is the number of keys"
+            {Read Leader Movable [RO] []} "O(N) where N is the number of keys"
             "key [key ...]"
             "Updates the access time of keys; returns how many exist.",
         Type(generic::type_of) "type" 2 [READONLY FAST] ONE Keyspace "1.0.0"
-            {Read Leader Movable Base [RO] []} "O(1)"
+            {Read Leader Movable [RO] []} "O(1)"
             "key"
             "Returns the type of a value: string, list, set, zset, hash, stream or none.",
         Rename(generic::rename) "rename" 3 [WRITE] TWO Keyspace "1.0.0"
-            {Write Leader Movable Base [RW ACCESS DELETE, OW UPDATE] []}
+            {Write Leader Movable [RW ACCESS DELETE, OW UPDATE] []}
             "O(1) within a shard; otherwise O(N) where N is the size of the value"
             "key newkey"
             "Renames a key, replacing the one that has the new name.",
         Renamenx(generic::rename_nx) "renamenx" 3 [WRITE FAST] TWO Keyspace "1.0.0"
-            {Write Leader Movable Base [RW ACCESS DELETE, OW INSERT] []}
+            {Write Leader Movable [RW ACCESS DELETE, OW INSERT] []}
             "O(1) within a shard; otherwise O(N) where N is the size of the value"
             "key newkey"
             "Renames a key unless the new name exists; returns 1 or 0.",
         Copy(generic::copy) "copy" -3 [WRITE DENYOOM] TWO Keyspace "6.2.0"
-            {Write Leader Movable CopyToDatabase [RO ACCESS, OW UPDATE] []}
+            {Write Leader Movable [RO ACCESS, OW UPDATE] []}
             "O(1) within a shard; otherwise O(N) where N is the size of the value"
             "source destination [DB destination-db] [REPLACE]"
             "Copies a value with its expiry; returns 1 or 0.",
         Dump(generic::dump) "dump" 2 [READONLY] ONE Keyspace "2.6.0"
-            {Read Leader Movable Base [RO ACCESS] [Varying]} "O(N) where N is the size of the value"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(N) where N is the size of the value"
             "key"
             "Returns a value in a form that RESTORE accepts, also that of Redis.",
         Restore(generic::restore) "restore" -4 [WRITE DENYOOM DANGEROUS] ONE Keyspace "2.6.0"
-            {Write Leader Movable Payload [OW UPDATE] []} "O(N*log(N)) where N is the size of the value; O(N) for a string"
+            {Write Leader Movable [OW UPDATE] []} "O(N*log(N)) where N is the size of the value; O(N) for a string"
             "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"
             "Creates a key from a value that DUMP has returned; ttl in milliseconds, 0: none.",
         RestoreAsking(generic::restore) "restore-asking" -4 [WRITE DENYOOM DANGEROUS] ONE Keyspace "3.0.0"
-            {Write Leader Movable Redis8 [OW UPDATE] []} "O(N*log(N)) where N is the size of the value; O(N) for a string"
+            {Write Leader Movable [OW UPDATE] []} "O(N*log(N)) where N is the size of the value; O(N) for a string"
             "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"
             "The same as RESTORE; MIGRATE of a Redis Cluster sends it.",
         Migrate(generic::migrate) "migrate" -6 [WRITE DANGEROUS NOSCRIPT NO_MULTI] MIGRATED Keyspace "2.6.0"
-            {Write Leader Movable Redis8 [RW ACCESS DELETE] [Varying]} "O(N) where N is the total size of the values"
+            {Write Leader Movable [RW ACCESS DELETE] [Varying]} "O(N) where N is the total size of the values"
             "host port key db milliseconds [COPY] [REPLACE] [AUTH password|AUTH2 username password] [KEYS key [key ...]]"
             "Moves keys to another server; with KEYS, the third argument is empty.",
         Randomkey(generic::random_key) "randomkey" 1 [READONLY] NONE Keyspace "1.0.0"
-            {Read AllShards Movable Base [] [Varying]} "O(1)"
+            {Read AllShards Movable [] [Varying]} "O(1)"
             ""
             "Returns a random key, or nil if there is none.",
         Keys(generic::keys) "keys" 2 [READONLY DANGEROUS] NONE Keyspace "1.0.0"
-            {Read AllShards Movable Base [] [AnyOrder]} "O(N) where N is the number of keys in the database"
+            {Read AllShards Movable [] [AnyOrder]} "O(N) where N is the number of keys in the database"
             "pattern"
             "Returns all keys that match a pattern; SCAN does it in steps.",
         Scan(generic::scan) "scan" -2 [READONLY] NONE Keyspace "2.8.0"
-            {Read AllShards Movable Base [] [Varying]} "O(COUNT) for a call, O(N) for a complete iteration over N keys"
+            {Read AllShards Movable [] [Varying]} "O(COUNT) for a call, O(N) for a complete iteration over N keys"
             "cursor [MATCH pattern] [COUNT count] [TYPE type]"
             "Iterates over the keys in steps.",
         Clusterscan(generic::scan) "clusterscan" -2 [READONLY] NONE Keyspace "9.1.0"
-            {Read AllShards Movable Base [] [Varying]} "O(COUNT) for a call, O(N) for a complete iteration over N keys"
+            {Read AllShards Movable [] [Varying]} "O(COUNT) for a call, O(N) for a complete iteration over N keys"
             "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]"
             "The same as SCAN, whose permission it needs too; with SLOT, it returns the keys of one hash slot.",
         Dbsize(generic::db_size) "dbsize" 1 [READONLY FAST] NONE Keyspace "1.0.0"
-            {Read AllShards Movable Base [] []} "O(1)"
+            {Read AllShards Movable [] []} "O(1)"
             ""
             "Returns the number of keys in the database.",
         Flushall(generic::flush) "flushall" -1 [WRITE DANGEROUS] NONE Keyspace "1.0.0"
-            {Write AllShards Movable Base [] []} "O(N) where N is the number of keys, whose memory another thread frees"
+            {Write AllShards Movable [] []} "O(N) where N is the number of keys, whose memory another thread frees"
             "[ASYNC|SYNC]"
             "Deletes all keys.",
         Flushdb(generic::flush) "flushdb" -1 [WRITE DANGEROUS] NONE Keyspace "1.0.0"
-            {Write AllShards Movable Base [] []} "O(N) where N is the number of keys, whose memory another thread frees"
+            {Write AllShards Movable [] []} "O(N) where N is the number of keys, whose memory another thread frees"
             "[ASYNC|SYNC]"
             "Deletes all keys of the database.",
         Move(generic::move_key) "move" 3 [WRITE FAST] ONE Keyspace "1.0.0"
-            {Write Leader Movable Databases [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key db"
             "Moves a key to another database; returns 1 or 0.",
         Swapdb(generic::swap_databases) "swapdb" 3 [WRITE FAST DANGEROUS] NONE Keyspace "4.0.0"
-            {Write AllShards Movable Databases [] []} "O(N) where N is the number of watched keys and blocked clients"
+            {Write AllShards Movable [] []} "O(N) where N is the number of watched keys and blocked clients"
             "index1 index2"
             "Exchanges two databases.",
         Expire(generic::expire) "expire" -3 [WRITE FAST] ONE Keyspace "1.0.0"
-            {Write Leader Movable Base [RW UPDATE] []} "O(1)"
+            {Write Leader Movable [RW UPDATE] []} "O(1)"
             "key seconds [NX|XX|GT|LT]"
             "Sets a key to expire after some seconds; returns 1 or 0.",
         Pexpire(generic::pexpire) "pexpire" -3 [WRITE FAST] ONE Keyspace "2.6.0"
-            {Write Leader Movable Base [RW UPDATE] []} "O(1)"
+            {Write Leader Movable [RW UPDATE] []} "O(1)"
             "key milliseconds [NX|XX|GT|LT]"
             "Sets a key to expire after some milliseconds; returns 1 or 0.",
         Expireat(generic::expire_at) "expireat" -3 [WRITE FAST] ONE Keyspace "1.2.0"
-            {Write Leader Movable Base [RW UPDATE] []} "O(1)"
+            {Write Leader Movable [RW UPDATE] []} "O(1)"
             "key unix-seconds [NX|XX|GT|LT]"
             "Sets a key to expire at a time; returns 1 or 0.",
         Pexpireat(generic::pexpire_at) "pexpireat" -3 [WRITE FAST] ONE Keyspace "2.6.0"
-            {Write Leader Movable Base [RW UPDATE] []} "O(1)"
+            {Write Leader Movable [RW UPDATE] []} "O(1)"
             "key unix-milliseconds [NX|XX|GT|LT]"
             "Sets a key to expire at a time in milliseconds; returns 1 or 0.",
         Ttl(generic::ttl) "ttl" 2 [READONLY FAST] ONE Keyspace "1.0.0"
-            {Read Leader Movable Base [RO ACCESS] [Varying]} "O(1)"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(1)"
             "key"
             "Returns the seconds until a key expires; -1 without expiry, -2 without the key.",
         Pttl(generic::pttl) "pttl" 2 [READONLY FAST] ONE Keyspace "2.6.0"
-            {Read Leader Movable Base [RO ACCESS] [Varying]} "O(1)"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(1)"
             "key"
             "Returns the milliseconds until a key expires; -1 without expiry, -2 without the key.",
         Expiretime(generic::expire_time) "expiretime" 2 [READONLY FAST] ONE Keyspace "7.0.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "Returns the unix time at which a key expires; -1 without expiry, -2 without the key.",
         Pexpiretime(generic::pexpire_time) "pexpiretime" 2 [READONLY FAST] ONE Keyspace "7.0.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "As EXPIRETIME, in milliseconds.",
         Persist(generic::persist) "persist" 2 [WRITE FAST] ONE Keyspace "2.2.0"
-            {Write Leader Movable Base [RW UPDATE] []} "O(1)"
+            {Write Leader Movable [RW UPDATE] []} "O(1)"
             "key"
             "Removes the expiry of a key; returns 1 or 0.",
         Sort(generic::sort) "sort" -2 [WRITE DENYOOM DANGEROUS] SORTED Keyspace "1.0.0"
-            {Write Leader Movable Sort [RO ACCESS, OW UPDATE] []} "O(N*log(N)) where N is the number of elements"
+            {Write Leader Movable [RO ACCESS, OW UPDATE] []} "O(N*log(N)) where N is the number of elements"
             "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC] [ALPHA] [STORE destination]"
             "Returns the elements of a list, set or sorted set in order, or other keys named by them; STORE stores them as a list.",
         SortRo(generic::sort) "sort_ro" -2 [READONLY DANGEROUS] ONE Keyspace "7.0.0"
-            {Read Leader Movable Sort [RO ACCESS] []} "O(N*log(N)) where N is the number of elements"
+            {Read Leader Movable [RO ACCESS] []} "O(N*log(N)) where N is the number of elements"
             "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC] [ALPHA]"
             "As SORT, but stores nothing.",
         ObjectEncoding(generic::encoding) "object|encoding" 3 [READONLY] SECOND Keyspace "2.2.3"
-            {Read Leader Movable Base [RO] [Varying]} "O(1)"
+            {Read Leader Movable [RO] [Varying]} "O(1)"
             "key"
             "Returns the encoding of a value, such as int, embstr, raw or listpack.",
         ObjectFreq(generic::frequency) "object|freq" 3 [READONLY] SECOND Keyspace "4.0.0"
-            {Read Leader Movable Base [RO] [Varying]} "O(1)"
+            {Read Leader Movable [RO] [Varying]} "O(1)"
             "key"
             "Returns the access counter of a key; needs a maxmemory-policy with lfu.",
         ObjectIdletime(generic::idle_time) "object|idletime" 3 [READONLY] SECOND Keyspace "2.2.3"
-            {Read Leader Movable Base [RO] [Varying]} "O(1)"
+            {Read Leader Movable [RO] [Varying]} "O(1)"
             "key"
             "Returns the seconds since the last access to a key.",
         ObjectRefcount(generic::ref_count) "object|refcount" 3 [READONLY] SECOND Keyspace "2.2.3"
-            {Read Leader Movable Base [RO] [Varying]} "O(1)"
+            {Read Leader Movable [RO] [Varying]} "O(1)"
             "key"
             "Returns the number of references to a value.",
         MemoryUsage(generic::memory_usage) "memory|usage" -3 [READONLY] SECOND Server "4.0.0"
-            {Read Leader Movable Base [RO] []} "O(1), because each value counts its bytes"
+            {Read Leader Movable [RO] []} "O(1), because each value counts its bytes"
             "key [SAMPLES count] [WITHCOLD]"
             "Returns the bytes that a key and its value take.",
         DebugObject(generic::debug_object) "debug|object" 3 [ADMIN NOSCRIPT LOADING] NONE Server "1.0.0"
-            {Read OwnNode Movable Base [] [Varying]} "O(1)"
+            {Read OwnNode Movable [] [Varying]} "O(1)"
             "key"
             "Shows the internals of a key in this node's replica.",
         ClusterCountkeysinslot(generic::count_keys_in_slot) "cluster|countkeysinslot" 3 [] NONE Cluster "3.0.0"
-            {Read Leader Movable Base [] []} "O(N) where N is the number of keys in the shard"
+            {Read Leader Movable [] []} "O(N) where N is the number of keys in the shard"
             "slot"
             "Returns the number of keys in a slot; scans all keys of its shard.",
         ClusterGetkeysinslot(generic::get_keys_in_slot) "cluster|getkeysinslot" 4 [] NONE Cluster "3.0.0"
-            {Read Leader Movable Base [] [Varying]} "O(N) where N is the number of keys in the shard"
+            {Read Leader Movable [] [Varying]} "O(N) where N is the number of keys in the shard"
             "slot count"
             "Returns up to count keys of a slot; scans keys of its shard.",
     ] $($rest)* } };

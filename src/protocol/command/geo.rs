@@ -14,49 +14,49 @@ use crate::wire::request::Args;
 macro_rules! geo_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Geoadd(geo::add) "geoadd" -5 [WRITE DENYOOM] ONE Geo "3.2.0"
-            {Write Leader Movable Types [RW UPDATE] []} "O(M*log(N)) for M given members and a set of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given members and a set of N"
             "key [NX|XX] [CH] longitude latitude member [longitude latitude member ...]"
             "Adds members with their positions to a sorted set, or moves them; returns how many are new.",
         Geopos(geo::positions) "geopos" -2 [READONLY] ONE Geo "3.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for M given members and a set of N"
+            {Read Leader Movable [RO ACCESS] []} "O(M*log(N)) for M given members and a set of N"
             "key [member [member ...]]"
             "Returns the longitudes and latitudes of members, nil for absent ones.",
         Geodist(geo::distance) "geodist" -4 [READONLY] ONE Geo "3.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)) where N is the number of members"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)) where N is the number of members"
             "key member1 member2 [M|KM|FT|MI]"
             "Returns the distance between two members, or nil.",
         Geohash(geo::hashes) "geohash" -2 [READONLY] ONE Geo "3.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for M given members and a set of N"
+            {Read Leader Movable [RO ACCESS] []} "O(M*log(N)) for M given members and a set of N"
             "key [member [member ...]]"
             "Returns the positions of members as standard geohashes, nil for absent ones.",
         Geosearch(geo::search) "geosearch" -7 [READONLY] ONE Geo "6.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
             "key [FROMMEMBER member|FROMLONLAT longitude latitude] \
              <BYRADIUS radius unit|BYBOX width height unit|BYPOLYGON count longitude latitude ...> \
              [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]"
             "Returns the members within a circle, a box or a polygon.",
         Geosearchstore(geo::search_store) "geosearchstore" -8 [WRITE DENYOOM] TWO Geo "6.2.0"
-            {Write Leader Movable Types [OW UPDATE, RO ACCESS] []}
+            {Write Leader Movable [OW UPDATE, RO ACCESS] []}
             "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
             "destination source [FROMMEMBER member|FROMLONLAT longitude latitude] \
              <BYRADIUS radius unit|BYBOX width height unit|BYPOLYGON count longitude latitude ...> [ASC|DESC] [COUNT count [ANY]] [STOREDIST]"
             "Stores the members within a circle, a box or a polygon, STOREDIST with their distances; returns their number.",
         Georadius(geo::radius) "georadius" -6 [WRITE DENYOOM] STORED Geo "3.2.0"
-            {Write Leader Movable Types [RO ACCESS, OW UPDATE] []}
+            {Write Leader Movable [RO ACCESS, OW UPDATE] []}
             "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
             "key longitude latitude radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]"
             "As GEOSEARCH for a circle around a position; STORE and STOREDIST store the members.",
         GeoradiusRo(geo::radius_ro) "georadius_ro" -6 [READONLY] ONE Geo "3.2.10"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
             "key longitude latitude radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC]"
             "As GEORADIUS, but stores nothing.",
         Georadiusbymember(geo::radius_by_member) "georadiusbymember" -5 [WRITE DENYOOM] STORED Geo "3.2.0"
-            {Write Leader Movable Types [RO ACCESS, OW UPDATE] []}
+            {Write Leader Movable [RO ACCESS, OW UPDATE] []}
             "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
             "key member radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]"
             "As GEOSEARCH for a circle around a member; STORE and STOREDIST store the members.",
         GeoradiusbymemberRo(geo::radius_by_member_ro) "georadiusbymember_ro" -5 [READONLY] ONE Geo "3.2.10"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
             "key member radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC]"
             "As GEORADIUSBYMEMBER, but stores nothing.",
     ] $($rest)* } };

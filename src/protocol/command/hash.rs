@@ -13,117 +13,117 @@ const NOT_FINITE: ArgumentError = ArgumentError::new("ERR value is NaN or Infini
 macro_rules! hash_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Hset(hash::set) "hset" -4 [WRITE DENYOOM FAST] ONE Hash "2.0.0"
-            {Write Leader Movable Types [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key field value [field value ...]"
             "Sets fields of a hash; returns how many are new.",
         Hsetnx(hash::set_nx) "hsetnx" 4 [WRITE DENYOOM FAST] ONE Hash "2.0.0"
-            {Write Leader Movable Types [RW INSERT] []} "O(log(N)) where N is the number of fields"
+            {Write Leader Movable [RW INSERT] []} "O(log(N)) where N is the number of fields"
             "key field value"
             "Sets a field of a hash unless it exists; returns 1 or 0.",
         Hmset(hash::set_many) "hmset" -4 [WRITE DENYOOM FAST] ONE Hash "2.0.0"
-            {Write Leader Movable Types [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key field value [field value ...]"
             "As HSET, but returns OK.",
         Hget(hash::get) "hget" 3 [READONLY FAST] ONE Hash "2.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)) where N is the number of fields"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)) where N is the number of fields"
             "key field"
             "Returns the value of a field, or nil.",
         Hmget(hash::get_many) "hmget" -3 [READONLY FAST] ONE Hash "2.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Read Leader Movable [RO ACCESS] []} "O(M*log(N)) for M given fields and a hash of N"
             "key field [field ...]"
             "Returns the values of several fields, nil for absent ones.",
         Hgetall(hash::get_all) "hgetall" 2 [READONLY] ONE Hash "2.0.0"
-            {Read Leader Movable Types [RO ACCESS] [AnyOrder]} "O(N) where N is the number of fields"
+            {Read Leader Movable [RO ACCESS] [AnyOrder]} "O(N) where N is the number of fields"
             "key"
             "Returns all fields of a hash and their values.",
         Hkeys(hash::keys) "hkeys" 2 [READONLY] ONE Hash "2.0.0"
-            {Read Leader Movable Types [RO ACCESS] [AnyOrder]} "O(N) where N is the number of fields"
+            {Read Leader Movable [RO ACCESS] [AnyOrder]} "O(N) where N is the number of fields"
             "key"
             "Returns the names of all fields.",
         Hvals(hash::values) "hvals" 2 [READONLY] ONE Hash "2.0.0"
-            {Read Leader Movable Types [RO ACCESS] [AnyOrder]} "O(N) where N is the number of fields"
+            {Read Leader Movable [RO ACCESS] [AnyOrder]} "O(N) where N is the number of fields"
             "key"
             "Returns the values of all fields.",
         Hlen(hash::len) "hlen" 2 [READONLY FAST] ONE Hash "2.0.0"
-            {Read Leader Movable Types [RO] []} "O(1)"
+            {Read Leader Movable [RO] []} "O(1)"
             "key"
             "Returns the number of fields.",
         Hexists(hash::exists) "hexists" 3 [READONLY FAST] ONE Hash "2.0.0"
-            {Read Leader Movable Types [RO] []} "O(log(N)) where N is the number of fields"
+            {Read Leader Movable [RO] []} "O(log(N)) where N is the number of fields"
             "key field"
             "Returns whether a field exists: 1 or 0.",
         Hstrlen(hash::strlen) "hstrlen" 3 [READONLY FAST] ONE Hash "3.2.0"
-            {Read Leader Movable Types [RO] []} "O(log(N)) where N is the number of fields"
+            {Read Leader Movable [RO] []} "O(log(N)) where N is the number of fields"
             "key field"
             "Returns the length of the value of a field.",
         Hdel(hash::del) "hdel" -3 [WRITE FAST] ONE Hash "2.0.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW DELETE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key field [field ...]"
             "Deletes fields; returns how many existed.",
         Hincrby(hash::incr_by) "hincrby" 4 [WRITE DENYOOM FAST] ONE Hash "2.0.0"
-            {Write Leader Movable Types [RW ACCESS UPDATE] []} "O(log(N)) where N is the number of fields"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(log(N)) where N is the number of fields"
             "key field increment"
             "Adds to an integer in a field; returns the new value.",
         Hincrbyfloat(hash::incr_by_float) "hincrbyfloat" 4 [WRITE DENYOOM FAST] ONE Hash "2.6.0"
-            {Write Leader Movable Types [RW ACCESS UPDATE] []} "O(log(N)) where N is the number of fields"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(log(N)) where N is the number of fields"
             "key field increment"
             "Adds to a floating-point number in a field; returns the new value.",
         Hrandfield(hash::random) "hrandfield" -2 [READONLY] ONE Hash "6.2.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(M*log(N)) for M returned fields of N"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(M*log(N)) for M returned fields of N"
             "key [count [WITHVALUES]]"
             "Returns random fields.",
         Hscan(hash::scan) "hscan" -3 [READONLY] ONE Hash "2.8.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(log(N)+COUNT) for a call, where N is the number of elements"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(log(N)+COUNT) for a call, where N is the number of elements"
             "key cursor [MATCH pattern] [COUNT count] [NOVALUES]"
             "Iterates over the fields of a hash in steps.",
         Hexpire(field_expiry::expire) "hexpire" -6 [WRITE FAST] ONE Hash "7.4.0"
-            {Write Leader Movable FieldExpiry [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key seconds [NX|XX|GT|LT] FIELDS numfields field [field ...]"
             "Sets when fields expire, in seconds from now; returns 1 for each that it set.",
         Hpexpire(field_expiry::pexpire) "hpexpire" -6 [WRITE FAST] ONE Hash "7.4.0"
-            {Write Leader Movable FieldExpiry [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key milliseconds [NX|XX|GT|LT] FIELDS numfields field [field ...]"
             "As HEXPIRE, in milliseconds.",
         Hexpireat(field_expiry::expire_at_seconds) "hexpireat" -6 [WRITE FAST] ONE Hash "7.4.0"
-            {Write Leader Movable FieldExpiry [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key unix-time-seconds [NX|XX|GT|LT] FIELDS numfields field [field ...]"
             "As HEXPIRE, at a Unix time.",
         Hpexpireat(field_expiry::expire_at_ms) "hpexpireat" -6 [WRITE FAST] ONE Hash "7.4.0"
-            {Write Leader Movable FieldExpiry [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key unix-time-milliseconds [NX|XX|GT|LT] FIELDS numfields field [field ...]"
             "As HEXPIREAT, in milliseconds.",
         Httl(field_expiry::ttl) "httl" -5 [READONLY FAST] ONE Hash "7.4.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(M*log(N)) for M given fields and a hash of N"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(M*log(N)) for M given fields and a hash of N"
             "key FIELDS numfields field [field ...]"
             "Returns the seconds until fields expire, -1 without an expiry, -2 without the field.",
         Hpttl(field_expiry::pttl) "hpttl" -5 [READONLY FAST] ONE Hash "7.4.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(M*log(N)) for M given fields and a hash of N"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(M*log(N)) for M given fields and a hash of N"
             "key FIELDS numfields field [field ...]"
             "As HTTL, in milliseconds.",
         Hexpiretime(field_expiry::expire_time) "hexpiretime" -5 [READONLY FAST] ONE Hash "7.4.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Read Leader Movable [RO ACCESS] []} "O(M*log(N)) for M given fields and a hash of N"
             "key FIELDS numfields field [field ...]"
             "Returns the Unix times at which fields expire; otherwise as HTTL.",
         Hpexpiretime(field_expiry::pexpire_time) "hpexpiretime" -5 [READONLY FAST] ONE Hash "7.4.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Read Leader Movable [RO ACCESS] []} "O(M*log(N)) for M given fields and a hash of N"
             "key FIELDS numfields field [field ...]"
             "As HEXPIRETIME, in milliseconds.",
         Hpersist(field_expiry::persist) "hpersist" -5 [WRITE FAST] ONE Hash "7.4.0"
-            {Write Leader Movable FieldExpiry [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key FIELDS numfields field [field ...]"
             "Removes the expiry of fields; returns 1 for each that had one.",
         Hgetex(field_expiry::get_ex) "hgetex" -5 [WRITE FAST] ONE Hash "8.0.0"
-            {Write Leader Movable FieldExpiry [RW ACCESS UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|PERSIST] \
              FIELDS numfields field [field ...]"
             "Returns the values of fields and sets or removes their expiry.",
         Hsetex(field_expiry::set_ex) "hsetex" -6 [WRITE DENYOOM FAST] ONE Hash "8.0.0"
-            {Write Leader Movable FieldExpiry [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key [NX|XX] [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL] \
              FIELDS numfields field value [field value ...]"
             "Sets fields and their expiry; returns 1, or 0 if the condition is not met.",
         Hgetdel(field_expiry::get_del) "hgetdel" -5 [WRITE FAST] ONE Hash "8.0.0"
-            {Write Leader Movable FieldExpiry [RW ACCESS DELETE] []} "O(M*log(N)) for M given fields and a hash of N"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(M*log(N)) for M given fields and a hash of N"
             "key FIELDS numfields field [field ...]"
             "Returns the values of fields and deletes them.",
     ] $($rest)* } };

@@ -6,15 +6,15 @@ use super::op::Action;
 macro_rules! hyperloglog_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Pfadd(hyperloglog::add) "pfadd" -2 [WRITE DENYOOM FAST] ONE HyperLogLog "2.8.9"
-            {Write Leader Movable Types [RW INSERT] []} "O(N) where N is the number of added elements"
+            {Write Leader Movable [RW INSERT] []} "O(N) where N is the number of added elements"
             "key [element [element ...]]"
             "Adds elements to a HyperLogLog; returns 1 if its estimate may have changed, otherwise 0.",
         Pfcount(hyperloglog::count) "pfcount" -2 [READONLY] ALL HyperLogLog "2.8.9"
-            {Read Leader Movable Types [RW ACCESS] []} "O(N) where N is the number of keys"
+            {Read Leader Movable [RW ACCESS] []} "O(N) where N is the number of keys"
             "key [key ...]"
             "Returns the estimated number of different elements that the keys have together.",
         Pfmerge(hyperloglog::merge) "pfmerge" -2 [WRITE DENYOOM] ALL HyperLogLog "2.8.9"
-            {Write Leader Movable Types [RW ACCESS INSERT, RO ACCESS] []} "O(N) where N is the number of keys"
+            {Write Leader Movable [RW ACCESS INSERT, RO ACCESS] []} "O(N) where N is the number of keys"
             "destkey [sourcekey [sourcekey ...]]"
             "Adds the elements of other HyperLogLogs to the first one.",
     ] $($rest)* } };

@@ -24,10 +24,6 @@ use super::codec::{Encoded, Key, Trailing, encoded};
 use super::ranges::{MAIN, Move, Ranges, SHARDS_MAX, Slots};
 use crate::slot;
 
-/// The first version of the protocol between nodes that has moves.
-pub const MOVES_VERSION: u32 = 17;
-/// The first version that moves tags whole, and large keys in pieces.
-pub const BUNDLES_VERSION: u32 = 20;
 /// Bits of a position in the order of hashes, as in a SCAN cursor.
 pub const POSITION_BITS: u32 = 38;
 /// Number of positions.
@@ -58,7 +54,7 @@ pub struct Boundary {
     pub is_shared: bool,
 }
 
-/// The part of a layout that needs [`BUNDLES_VERSION`] on all members.
+/// The part of a layout that moves tags whole, and large keys in pieces. Stored layouts before format 7 lack it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Extension {
     /// Whether the running move orders the keys by their tags. One that began without that keeps its order.

@@ -10,91 +10,91 @@ use crate::wire::number;
 macro_rules! list_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Lpush(list::push_left) "lpush" -3 [WRITE DENYOOM FAST] ONE List "1.0.0"
-            {Write Leader Movable Types [RW INSERT] []} "O(M*log(N)) for M added elements in a list of N"
+            {Write Leader Movable [RW INSERT] []} "O(M*log(N)) for M added elements in a list of N"
             "key element [element ...]"
             "Adds elements at the head of a list; returns the new length.",
         Rpush(list::push_right) "rpush" -3 [WRITE DENYOOM FAST] ONE List "1.0.0"
-            {Write Leader Movable Types [RW INSERT] []} "O(M*log(N)) for M added elements in a list of N"
+            {Write Leader Movable [RW INSERT] []} "O(M*log(N)) for M added elements in a list of N"
             "key element [element ...]"
             "Adds elements at the tail of a list; returns the new length.",
         Lpushx(list::push_left_if_present) "lpushx" -3 [WRITE DENYOOM FAST] ONE List "2.2.0"
-            {Write Leader Movable Types [RW INSERT] []} "O(M*log(N)) for M added elements in a list of N"
+            {Write Leader Movable [RW INSERT] []} "O(M*log(N)) for M added elements in a list of N"
             "key element [element ...]"
             "As LPUSH, but only if the list exists.",
         Rpushx(list::push_right_if_present) "rpushx" -3 [WRITE DENYOOM FAST] ONE List "2.2.0"
-            {Write Leader Movable Types [RW INSERT] []} "O(M*log(N)) for M added elements in a list of N"
+            {Write Leader Movable [RW INSERT] []} "O(M*log(N)) for M added elements in a list of N"
             "key element [element ...]"
             "As RPUSH, but only if the list exists.",
         Lpop(list::pop_left) "lpop" -2 [WRITE FAST] ONE List "1.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(M*log(N)) for M returned elements of a list of N"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(M*log(N)) for M returned elements of a list of N"
             "key [count]"
             "Removes elements at the head of a list and returns them.",
         Rpop(list::pop_right) "rpop" -2 [WRITE FAST] ONE List "1.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(M*log(N)) for M returned elements of a list of N"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(M*log(N)) for M returned elements of a list of N"
             "key [count]"
             "Removes elements at the tail of a list and returns them.",
         Llen(list::len) "llen" 2 [READONLY FAST] ONE List "1.0.0"
-            {Read Leader Movable Types [RO] []} "O(1)"
+            {Read Leader Movable [RO] []} "O(1)"
             "key"
             "Returns the length of a list.",
         Lindex(list::index) "lindex" 3 [READONLY] ONE List "1.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)) where N is the length of the list"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)) where N is the length of the list"
             "key index"
             "Returns the element at a position, or nil.",
         Lrange(list::range) "lrange" 4 [READONLY] ONE List "1.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for M returned elements of a list of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for M returned elements of a list of N"
             "key start stop"
             "Returns the elements in a range of positions.",
         Lpos(list::position) "lpos" -3 [READONLY] ONE List "6.0.6"
-            {Read Leader Movable Types [RO ACCESS] []} "O(N) where N is the length of the list"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the length of the list"
             "key element [RANK rank] [COUNT num-matches] [MAXLEN len]"
             "Returns the position of an element.",
         Lset(list::set) "lset" 4 [WRITE DENYOOM] ONE List "1.0.0"
-            {Write Leader Movable Types [RW UPDATE] []} "O(log(N)) where N is the length of the list"
+            {Write Leader Movable [RW UPDATE] []} "O(log(N)) where N is the length of the list"
             "key index element"
             "Replaces the element at a position.",
         Linsert(list::insert) "linsert" 5 [WRITE DENYOOM] ONE List "2.2.0"
-            {Write Leader Movable Types [RW INSERT] []} "O(N) where N is the length of the list"
+            {Write Leader Movable [RW INSERT] []} "O(N) where N is the length of the list"
             "key BEFORE|AFTER pivot element"
             "Inserts an element before or after another one; returns the new length.",
         Lrem(list::remove) "lrem" 4 [WRITE] ONE List "1.0.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(N+M*log(N)) for M removed elements of a list of N"
+            {Write Leader Movable [RW DELETE] []} "O(N+M*log(N)) for M removed elements of a list of N"
             "key count element"
             "Removes elements with a value; returns their number.",
         Ltrim(list::trim) "ltrim" 4 [WRITE] ONE List "1.0.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(log(N)+M) for M removed elements of a list of N"
+            {Write Leader Movable [RW DELETE] []} "O(log(N)+M) for M removed elements of a list of N"
             "key start stop"
             "Removes all elements outside of a range of positions.",
         Lmove(list::move_element) "lmove" 5 [WRITE DENYOOM] TWO List "6.2.0"
-            {Write Leader Movable Types [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the length of the lists"
+            {Write Leader Movable [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the length of the lists"
             "source destination LEFT|RIGHT LEFT|RIGHT"
             "Moves an element to another list and returns it.",
         Rpoplpush(list::pop_push) "rpoplpush" 3 [WRITE DENYOOM] TWO List "1.2.0"
-            {Write Leader Movable Types [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the length of the lists"
+            {Write Leader Movable [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the length of the lists"
             "source destination"
             "Moves the last element of a list to the head of another one and returns it.",
         Lmpop(list::pop_first) "lmpop" -4 [WRITE] COUNTED List "7.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(K+M*log(N)) for K keys and M returned elements of N"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(K+M*log(N)) for K keys and M returned elements of N"
             "numkeys key [key ...] LEFT|RIGHT [COUNT count]"
             "Removes elements of the first list that is not empty, and returns them.",
         Blpop(list::pop_left_and_wait) "blpop" -3 [WRITE BLOCKING] ALL_BUT_LAST List "2.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(K+log(N)) for K keys and N elements"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(K+log(N)) for K keys and N elements"
             "key [key ...] timeout"
             "As LPOP on the first list that is not empty; waits for an element.",
         Brpop(list::pop_right_and_wait) "brpop" -3 [WRITE BLOCKING] ALL_BUT_LAST List "2.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(K+log(N)) for K keys and N elements"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(K+log(N)) for K keys and N elements"
             "key [key ...] timeout"
             "As RPOP on the first list that is not empty; waits for an element.",
         Blmove(list::move_and_wait) "blmove" 6 [WRITE DENYOOM BLOCKING] TWO List "6.2.0"
-            {Write Leader Movable Types [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the length of the lists"
+            {Write Leader Movable [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the length of the lists"
             "source destination LEFT|RIGHT LEFT|RIGHT timeout"
             "As LMOVE, but waits for an element.",
         Brpoplpush(list::pop_push_and_wait) "brpoplpush" 4 [WRITE DENYOOM BLOCKING] TWO List "2.2.0"
-            {Write Leader Movable Types [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the length of the lists"
+            {Write Leader Movable [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the length of the lists"
             "source destination timeout"
             "As RPOPLPUSH, but waits for an element.",
         Blmpop(list::pop_first_and_wait) "blmpop" -5 [WRITE BLOCKING] COUNTED_SECOND List "7.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(K+M*log(N)) for K keys and M returned elements of N"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(K+M*log(N)) for K keys and M returned elements of N"
             "timeout numkeys key [key ...] LEFT|RIGHT [COUNT count]"
             "As LMPOP, but waits for an element.",
     ] $($rest)* } };

@@ -10,7 +10,7 @@
 //! - [`modules`]: the data types that Redis has as modules. A new type is one of these.
 //! - `connection`, `server`, `scripting`, `cluster`: the rows of all other commands.
 //! - [`id`], [`spec`], [`rows`], [`table`]: the command table made of these rows, the single source of truth.
-//! - [`effect`], [`feature`], [`key_access`], [`tip`]: the facts that each row states.
+//! - [`effect`], [`key_access`], [`tip`]: the facts that each row states.
 //! - [`resolve`]: the name in a request -> its spec, or the error.
 //! - [`data`]: data commands, made of operations; [`parse`]: arguments -> data commands.
 //! - [`sort`]: the arguments of SORT; [`migrate`]: those of MIGRATE.
@@ -91,7 +91,6 @@ pub mod conditional;
 pub mod data;
 pub mod effect;
 pub mod encode;
-pub mod feature;
 pub mod field;
 mod field_expiry;
 pub mod float;

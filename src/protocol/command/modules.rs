@@ -3,8 +3,7 @@
 //! A type is a file in `modules/` and its name in the list below. The file has:
 //!
 //! - `TYPE`, its [`ModuleType`];
-//! - a macro with the name of the file, which has the [rows](super::rows) of its commands, with the group and the
-//!   feature `Module`;
+//! - a macro with the name of the file, which has the [rows](super::rows) of its commands, with the group `Module`;
 //! - their parsers, which return `Action::ModuleRead`, `Action::ModuleWrite`, a [`Planned`] write or a [`Merge`].
 //!
 //! Its effects are in the storage crate, in `store/modules/`. `tests/toy` has an example.
@@ -14,7 +13,6 @@
 //! ```
 
 use super::binary::{Malformed, Reader};
-use super::feature::COMMANDS_VERSION;
 use super::field::{Field, Line};
 use super::strings::Strings;
 use crate::wire::request::Args;
@@ -59,36 +57,19 @@ pub struct ModuleType {
     pub events: &'static [&'static str],
     /// Shows a logged write to a key as a command, such as [`ModuleCall::as_command`].
     pub describe: fn(ModuleCall<'_>, &[u8], &mut Line),
-    /// The first versions that have the type.
-    pub since: Since,
-}
-
-/// The versions that came with a module type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Since {
-    /// That of the protocol between nodes. The type is refused until all members have it.
-    pub protocol: u32,
-    /// That of the file format. Files get it when the type is first used.
+    /// The first file format that has the type. Files get it when the type is first used.
     pub format: u16,
 }
 
-impl Since {
-    /// JSON documents and indexes.
-    pub const DOCUMENTS: Since = Since {
-        protocol: 21,
-        format: 8,
-    };
-    /// Filters and sketches.
-    pub const PROBABILISTIC: Since = Since {
-        protocol: 22,
-        format: 9,
-    };
-    /// Suggestions, synonyms, dictionaries, tokenizers and vacancies.
-    pub const SEARCH_BOXES: Since = Since {
-        protocol: 25,
-        format: 10,
-    };
-}
+/// The file format of JSON documents and indexes.
+pub const DOCUMENTS_FORMAT: u16 = 8;
+/// The file format of filters and sketches.
+pub const PROBABILISTIC_FORMAT: u16 = 9;
+/// The file format of suggestions, synonyms, dictionaries, tokenizers and vacancies.
+pub const SEARCH_BOXES_FORMAT: u16 = 10;
+
+/// The argument of `REPL COMMANDS` with which a balancer announces that it knows the commands of all these types.
+pub const COMMANDS_VERSION: u32 = 25;
 
 /// The module of Redis that has the filters and sketches.
 pub const PROBABILISTIC_MODULE: (&str, i64) = ("bf", 80800);
@@ -104,10 +85,6 @@ const _: () = {
         assert!(
             first.name.len() == 9,
             "a dump has nine letters for the name of a type"
-        );
-        assert!(
-            first.since.protocol <= COMMANDS_VERSION,
-            "a balancer announces all types"
         );
         (last, rest) = (first.number, others);
     }

@@ -6,8 +6,6 @@ use super::binary::{Malformed, Reader};
 use super::codec::{Encoded, Key, encoded};
 use crate::wire::request::OwnedArgs;
 
-/// The first version of the protocol between nodes that has rehearsals.
-pub const REHEARSAL_VERSION: u32 = 26;
 /// A script whose record would be longer has no rehearsal, and needs a round for each dependent call.
 pub const RECORD_BYTES_MAX: usize = 32 << 20;
 

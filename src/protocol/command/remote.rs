@@ -18,9 +18,6 @@ use super::rehearsal::Rehearsal;
 use super::sort::Pattern;
 use crate::wire::request::OwnedArgs;
 
-/// The first version of the protocol between nodes that has remote keys.
-pub const REMOTE_VERSION: u32 = 19;
-
 /// A lender's task on a remote key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Task {

@@ -2,7 +2,6 @@
 //!
 //! Errors repeat the client's words in Redis's text; a suggestion of ours may follow.
 
-use super::data::{Command, Time};
 use super::id::CommandId;
 use super::parse::{self, as_c_string};
 use super::spec::{CommandSpec, flag};
@@ -259,14 +258,6 @@ const SYNONYMS: [(&str, CommandId); 11] = [
     ("stop", CommandId::Shutdown),
 ];
 
-/// Whether a command in a transaction is one operation that writes. The reply to a transaction that consists of these
-/// is kept, so that it can be repeated.
-pub fn is_single_write(args: Args<'_>) -> bool {
-    let spec = command(args).filter(|spec| spec.takes(args.len()));
-    let parsed = spec.and_then(|spec| parse::data(spec, args, Time::default(), 0));
-    matches!(parsed, Some(Ok(Command::One(op))) if op.action.is_write())
-}
-
 /// Whether a command runs on the leader of a shard as a unit, so that it can have an id.
 pub fn is_unit(spec: &CommandSpec) -> bool {
     spec.parser.is_some() || spec.is_script() || spec.id == CommandId::Exec
@@ -281,7 +272,7 @@ pub fn is_put_back(command: CommandId) -> bool {
     )
 }
 
-/// Whether a command waits for elements and removes them. Its reply is kept, so that it can be repeated.
+/// Whether a command waits for elements and removes them.
 pub fn removes_elements(spec: &CommandSpec) -> bool {
     spec.is(flag::BLOCKING) && !matches!(spec.id, CommandId::Xread | CommandId::Xreadgroup)
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Id(parser) "name" arity [flags] keys group "since"
-//!     {effect runs_on affinity feature [key access] [tips]} "complexity"
+//!     {effect runs_on affinity [key access] [tips]} "complexity"
 //!     "syntax"
 //!     "summary",
 //! ```
@@ -20,7 +20,6 @@
 use super::effect::Setting::{Caching, Capability, Handshake, Login, Mode, Tracking};
 use super::effect::Step::{Discard, Exec, Multi, Unwatch, Watch};
 use super::effect::{self, Affinity, Effect, RunsOn};
-use super::feature::Feature;
 use super::id::CommandId;
 use super::key_access::{self, KeyAccess};
 use super::spec::{CommandSpec, Group, Keys, flag};
@@ -75,7 +74,7 @@ macro_rules! optional {
 
 macro_rules! define_rows {
     ([$($id:ident $(($parser:path))? $name:literal $arity:literal [$($flag:ident)*] $keys:ident $group:ident
-        $since:literal {$effect:ident $(($detail:path))? $runs_on:ident $affinity:ident $feature:ident
+        $since:literal {$effect:ident $(($detail:path))? $runs_on:ident $affinity:ident
         [$($($access:ident)+),*] $(($access_of:path))? [$($tip:ident)*]}
         $complexity:literal $syntax:literal $summary:literal,)+]) => {
         /// One row for every [`CommandId`], in its order.
@@ -90,7 +89,6 @@ macro_rules! define_rows {
             effect: Effect::$effect $(($detail))?,
             runs_on: RunsOn::$runs_on,
             affinity: Affinity::$affinity,
-            feature: Feature::$feature,
             key_access: KeyAccess {
                 flags: &[$($(key_access::$access)|+),*],
                 of_arguments: optional!($($access_of)?),

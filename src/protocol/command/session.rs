@@ -30,7 +30,7 @@ pub struct RequestId {
 }
 
 impl RequestId {
-    /// The id of a request without a session, as nodes before version 12 send it.
+    /// The id of a request without a session.
     pub fn single(id: u64) -> RequestId {
         RequestId {
             session: id,

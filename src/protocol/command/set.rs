@@ -12,72 +12,72 @@ use crate::wire::request::Args;
 macro_rules! set_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Sadd(set::add) "sadd" -3 [WRITE DENYOOM FAST] ONE Set "1.0.0"
-            {Write Leader Movable Types [RW INSERT] []} "O(M*log(N)) for M given members and a set of N"
+            {Write Leader Movable [RW INSERT] []} "O(M*log(N)) for M given members and a set of N"
             "key member [member ...]"
             "Adds members to a set; returns how many are new.",
         Srem(set::remove) "srem" -3 [WRITE FAST] ONE Set "1.0.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(M*log(N)) for M given members and a set of N"
+            {Write Leader Movable [RW DELETE] []} "O(M*log(N)) for M given members and a set of N"
             "key member [member ...]"
             "Removes members from a set; returns how many existed.",
         Sismember(set::is_member) "sismember" 3 [READONLY FAST] ONE Set "1.0.0"
-            {Read Leader Movable Types [RO] []} "O(log(N)) where N is the number of members"
+            {Read Leader Movable [RO] []} "O(log(N)) where N is the number of members"
             "key member"
             "Returns whether a set has a member: 1 or 0.",
         Smismember(set::are_members) "smismember" -3 [READONLY FAST] ONE Set "6.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for M given members and a set of N"
+            {Read Leader Movable [RO ACCESS] []} "O(M*log(N)) for M given members and a set of N"
             "key member [member ...]"
             "Returns 1 or 0 for each of several members.",
         Scard(set::len) "scard" 2 [READONLY FAST] ONE Set "1.0.0"
-            {Read Leader Movable Types [RO] []} "O(1)"
+            {Read Leader Movable [RO] []} "O(1)"
             "key"
             "Returns the number of members.",
         Smembers(set::members) "smembers" 2 [READONLY] ONE Set "1.0.0"
-            {Read Leader Movable Types [RO ACCESS] [AnyOrder]} "O(N) where N is the number of members"
+            {Read Leader Movable [RO ACCESS] [AnyOrder]} "O(N) where N is the number of members"
             "key"
             "Returns all members of a set.",
         Spop(set::pop) "spop" -2 [WRITE FAST] ONE Set "1.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] [Varying]} "O(M*log(N)) for M returned members of N"
+            {Write Leader Movable [RW ACCESS DELETE] [Varying]} "O(M*log(N)) for M returned members of N"
             "key [count]"
             "Removes random members and returns them.",
         Srandmember(set::random) "srandmember" -2 [READONLY] ONE Set "1.0.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(M*log(N)) for M returned members of N"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(M*log(N)) for M returned members of N"
             "key [count]"
             "Returns random members.",
         Smove(set::move_member) "smove" 4 [WRITE FAST] TWO Set "1.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the number of members"
+            {Write Leader Movable [RW ACCESS DELETE, RW INSERT] []} "O(log(N)) where N is the number of members"
             "source destination member"
             "Moves a member to another set; returns 1 or 0.",
         Sinter(set::inter) "sinter" -2 [READONLY] ALL Set "1.0.0"
-            {Read Leader Movable Types [RO ACCESS] [AnyOrder]} "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
+            {Read Leader Movable [RO ACCESS] [AnyOrder]} "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
             "key [key ...]"
             "Returns the members that all sets have.",
         Sintercard(set::inter_card) "sintercard" -3 [READONLY] COUNTED Set "7.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
+            {Read Leader Movable [RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
             "numkeys key [key ...] [LIMIT limit]"
             "Returns the number of members that all sets have.",
         Sinterstore(set::inter_store) "sinterstore" -3 [WRITE DENYOOM] ALL Set "1.0.0"
-            {Write Leader Movable Types [OW UPDATE, RO ACCESS] []}
+            {Write Leader Movable [OW UPDATE, RO ACCESS] []}
             "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
             "destination key [key ...]"
             "Stores the members that all sets have; returns their number.",
         Sunion(set::union) "sunion" -2 [READONLY] ALL Set "1.0.0"
-            {Read Leader Movable Types [RO ACCESS] [AnyOrder]} "O(N*log(N)) where N is the total number of members"
+            {Read Leader Movable [RO ACCESS] [AnyOrder]} "O(N*log(N)) where N is the total number of members"
             "key [key ...]"
             "Returns the members that any of the sets has.",
         Sunionstore(set::union_store) "sunionstore" -3 [WRITE DENYOOM] ALL Set "1.0.0"
-            {Write Leader Movable Types [OW UPDATE, RO ACCESS] []} "O(N*log(N)) where N is the total number of members"
+            {Write Leader Movable [OW UPDATE, RO ACCESS] []} "O(N*log(N)) where N is the total number of members"
             "destination key [key ...]"
             "Stores the members that any of the sets has; returns their number.",
         Sdiff(set::diff) "sdiff" -2 [READONLY] ALL Set "1.0.0"
-            {Read Leader Movable Types [RO ACCESS] [AnyOrder]} "O(K*M*log(N)) for K sets, M members in the first and N in the largest"
+            {Read Leader Movable [RO ACCESS] [AnyOrder]} "O(K*M*log(N)) for K sets, M members in the first and N in the largest"
             "key [key ...]"
             "Returns the members that only the first set has.",
         Sdiffstore(set::diff_store) "sdiffstore" -3 [WRITE DENYOOM] ALL Set "1.0.0"
-            {Write Leader Movable Types [OW UPDATE, RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the first and N in the largest"
+            {Write Leader Movable [OW UPDATE, RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the first and N in the largest"
             "destination key [key ...]"
             "Stores the members that only the first set has; returns their number.",
         Sscan(set::scan) "sscan" -3 [READONLY] ONE Set "2.8.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(log(N)+COUNT) for a call, where N is the number of elements"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(log(N)+COUNT) for a call, where N is the number of elements"
             "key cursor [MATCH pattern] [COUNT count]"
             "Iterates over the members of a set in steps.",
     ] $($rest)* } };

@@ -14,144 +14,144 @@ use crate::wire::request::Args;
 macro_rules! sorted_set_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Zadd(sorted_set::add) "zadd" -4 [WRITE DENYOOM FAST] ONE SortedSet "1.2.0"
-            {Write Leader Movable Types [RW UPDATE] []} "O(M*log(N)) for M given members and a set of N"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given members and a set of N"
             "key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]"
             "Adds members to a sorted set or changes their scores; returns how many are new.",
         Zincrby(sorted_set::incr_by) "zincrby" 4 [WRITE DENYOOM FAST] ONE SortedSet "1.2.0"
-            {Write Leader Movable Types [RW ACCESS UPDATE] []} "O(log(N)) where N is the number of members"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(log(N)) where N is the number of members"
             "key increment member"
             "Adds to the score of a member; returns the new score.",
         Zrem(sorted_set::remove) "zrem" -3 [WRITE FAST] ONE SortedSet "1.2.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(M*log(N)) for M given members and a set of N"
+            {Write Leader Movable [RW DELETE] []} "O(M*log(N)) for M given members and a set of N"
             "key member [member ...]"
             "Removes members from a sorted set; returns how many existed.",
         Zremrangebyrank(sorted_set::remove_by_rank) "zremrangebyrank" 4 [WRITE] ONE SortedSet "2.0.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(M*log(N)) for M removed members of N"
+            {Write Leader Movable [RW DELETE] []} "O(M*log(N)) for M removed members of N"
             "key start stop"
             "Removes the members in a range of ranks; returns their number.",
         Zremrangebyscore(sorted_set::remove_by_score) "zremrangebyscore" 4 [WRITE] ONE SortedSet "1.2.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(M*log(N)) for M removed members of N"
+            {Write Leader Movable [RW DELETE] []} "O(M*log(N)) for M removed members of N"
             "key min max"
             "Removes the members in a range of scores; returns their number.",
         Zremrangebylex(sorted_set::remove_by_lex) "zremrangebylex" 4 [WRITE] ONE SortedSet "2.8.9"
-            {Write Leader Movable Types [RW DELETE] []} "O(M*log(N)) for M removed members of N"
+            {Write Leader Movable [RW DELETE] []} "O(M*log(N)) for M removed members of N"
             "key min max"
             "Removes the members in a lexicographical range; returns their number.",
         Zscore(sorted_set::score) "zscore" 3 [READONLY FAST] ONE SortedSet "1.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)) where N is the number of members"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)) where N is the number of members"
             "key member"
             "Returns the score of a member, or nil.",
         Zmscore(sorted_set::scores) "zmscore" -3 [READONLY FAST] ONE SortedSet "6.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for M given members and a set of N"
+            {Read Leader Movable [RO ACCESS] []} "O(M*log(N)) for M given members and a set of N"
             "key member [member ...]"
             "Returns the scores of several members, nil for absent ones.",
         Zcard(sorted_set::len) "zcard" 2 [READONLY FAST] ONE SortedSet "1.2.0"
-            {Read Leader Movable Types [RO] []} "O(1)"
+            {Read Leader Movable [RO] []} "O(1)"
             "key"
             "Returns the number of members.",
         Zcount(sorted_set::count) "zcount" 4 [READONLY FAST] ONE SortedSet "2.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)) where N is the number of members"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)) where N is the number of members"
             "key min max"
             "Returns the number of members in a range of scores.",
         Zlexcount(sorted_set::lex_count) "zlexcount" 4 [READONLY FAST] ONE SortedSet "2.8.9"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)) where N is the number of members"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)) where N is the number of members"
             "key min max"
             "Returns the number of members in a lexicographical range.",
         Zrank(sorted_set::rank) "zrank" -3 [READONLY FAST] ONE SortedSet "2.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)) where N is the number of members"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)) where N is the number of members"
             "key member [WITHSCORE]"
             "Returns the position of a member, from the lowest score; nil without the member.",
         Zrevrank(sorted_set::reverse_rank) "zrevrank" -3 [READONLY FAST] ONE SortedSet "2.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)) where N is the number of members"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)) where N is the number of members"
             "key member [WITHSCORE]"
             "Returns the position of a member, from the highest score; nil without the member.",
         Zrange(sorted_set::range) "zrange" -4 [READONLY] ONE SortedSet "1.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
             "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]"
             "Returns the members in a range of ranks, scores or names.",
         Zrangestore(sorted_set::range_store) "zrangestore" -5 [WRITE DENYOOM] TWO SortedSet "6.2.0"
-            {Write Leader Movable Types [OW UPDATE, RO ACCESS] []} "O(log(N)+M*log(M)) for M stored members of N"
+            {Write Leader Movable [OW UPDATE, RO ACCESS] []} "O(log(N)+M*log(M)) for M stored members of N"
             "dst src min max [BYSCORE|BYLEX] [REV] [LIMIT offset count]"
             "Stores the members in a range of another sorted set; returns their number.",
         Zrevrange(sorted_set::reverse_range) "zrevrange" -4 [READONLY] ONE SortedSet "1.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
             "key start stop [WITHSCORES]"
             "Returns the members in a range of ranks, from the highest score.",
         Zrangebyscore(sorted_set::range_by_score) "zrangebyscore" -4 [READONLY] ONE SortedSet "1.0.5"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
             "key min max [WITHSCORES] [LIMIT offset count]"
             "Returns the members in a range of scores.",
         Zrevrangebyscore(sorted_set::reverse_range_by_score) "zrevrangebyscore" -4 [READONLY] ONE SortedSet "2.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
             "key max min [WITHSCORES] [LIMIT offset count]"
             "Returns the members in a range of scores, from the highest score.",
         Zrangebylex(sorted_set::range_by_lex) "zrangebylex" -4 [READONLY] ONE SortedSet "2.8.9"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
             "key min max [LIMIT offset count]"
             "Returns the members in a lexicographical range.",
         Zrevrangebylex(sorted_set::reverse_range_by_lex) "zrevrangebylex" -4 [READONLY] ONE SortedSet "2.8.9"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for M returned members of N"
             "key max min [LIMIT offset count]"
             "Returns the members in a lexicographical range, from its end.",
         Zpopmin(sorted_set::pop_min) "zpopmin" -2 [WRITE FAST] ONE SortedSet "5.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(M*log(N)) for M returned members of N"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(M*log(N)) for M returned members of N"
             "key [count]"
             "Removes the members with the lowest scores and returns them.",
         Zpopmax(sorted_set::pop_max) "zpopmax" -2 [WRITE FAST] ONE SortedSet "5.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(M*log(N)) for M returned members of N"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(M*log(N)) for M returned members of N"
             "key [count]"
             "Removes the members with the highest scores and returns them.",
         Zmpop(sorted_set::pop_first) "zmpop" -4 [WRITE] COUNTED SortedSet "7.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(K+M*log(N)) for K keys and M returned elements of N"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(K+M*log(N)) for K keys and M returned elements of N"
             "numkeys key [key ...] MIN|MAX [COUNT count]"
             "Removes members of the first sorted set that is not empty, and returns them.",
         Bzpopmin(sorted_set::pop_min_and_wait) "bzpopmin" -3 [WRITE FAST BLOCKING] ALL_BUT_LAST SortedSet "5.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(K+log(N)) for K keys and N elements"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(K+log(N)) for K keys and N elements"
             "key [key ...] timeout"
             "As ZPOPMIN on the first sorted set that is not empty; waits for a member.",
         Bzpopmax(sorted_set::pop_max_and_wait) "bzpopmax" -3 [WRITE FAST BLOCKING] ALL_BUT_LAST SortedSet "5.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(K+log(N)) for K keys and N elements"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(K+log(N)) for K keys and N elements"
             "key [key ...] timeout"
             "As ZPOPMAX on the first sorted set that is not empty; waits for a member.",
         Bzmpop(sorted_set::pop_first_and_wait) "bzmpop" -5 [WRITE BLOCKING] COUNTED_SECOND SortedSet "7.0.0"
-            {Write Leader Movable Types [RW ACCESS DELETE] []} "O(K+M*log(N)) for K keys and M returned elements of N"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(K+M*log(N)) for K keys and M returned elements of N"
             "timeout numkeys key [key ...] MIN|MAX [COUNT count]"
             "As ZMPOP, but waits for a member.",
         Zrandmember(sorted_set::random) "zrandmember" -2 [READONLY] ONE SortedSet "6.2.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(M*log(N)) for M returned members of N"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(M*log(N)) for M returned members of N"
             "key [count [WITHSCORES]]"
             "Returns random members.",
         Zscan(sorted_set::scan) "zscan" -3 [READONLY] ONE SortedSet "2.8.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(log(N)+COUNT) for a call, where N is the number of elements"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(log(N)+COUNT) for a call, where N is the number of elements"
             "key cursor [MATCH pattern] [COUNT count] [NOSCORES]"
             "Iterates over the members of a sorted set in steps.",
         Zunion(sorted_set::union) "zunion" -3 [READONLY] COUNTED SortedSet "6.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(N*log(N)) where N is the total number of members"
+            {Read Leader Movable [RO ACCESS] []} "O(N*log(N)) where N is the total number of members"
             "numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]"
             "Returns the members that any of the sorted sets has.",
         Zunionstore(sorted_set::union_store) "zunionstore" -4 [WRITE DENYOOM] COUNTED_AFTER_ONE SortedSet "2.0.0"
-            {Write Leader Movable Types [OW UPDATE, RO ACCESS] []} "O(N*log(N)) where N is the total number of members"
+            {Write Leader Movable [OW UPDATE, RO ACCESS] []} "O(N*log(N)) where N is the total number of members"
             "destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT]"
             "Stores the members that any of the sorted sets has; returns their number.",
         Zinter(sorted_set::inter) "zinter" -3 [READONLY] COUNTED SortedSet "6.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
+            {Read Leader Movable [RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
             "numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]"
             "Returns the members that all sorted sets have.",
         Zinterstore(sorted_set::inter_store) "zinterstore" -4 [WRITE DENYOOM] COUNTED_AFTER_ONE SortedSet "2.0.0"
-            {Write Leader Movable Types [OW UPDATE, RO ACCESS] []}
+            {Write Leader Movable [OW UPDATE, RO ACCESS] []}
             "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
             "destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT]"
             "Stores the members that all sorted sets have; returns their number.",
         Zintercard(sorted_set::inter_card) "zintercard" -3 [READONLY] COUNTED SortedSet "7.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
+            {Read Leader Movable [RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the smallest and N in the largest"
             "numkeys key [key ...] [LIMIT limit]"
             "Returns the number of members that all sorted sets have.",
         Zdiff(sorted_set::diff) "zdiff" -3 [READONLY] COUNTED SortedSet "6.2.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the first and N in the largest"
+            {Read Leader Movable [RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the first and N in the largest"
             "numkeys key [key ...] [WITHSCORES]"
             "Returns the members that only the first sorted set has.",
         Zdiffstore(sorted_set::diff_store) "zdiffstore" -4 [WRITE DENYOOM] COUNTED_AFTER_ONE SortedSet "6.2.0"
-            {Write Leader Movable Types [OW UPDATE, RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the first and N in the largest"
+            {Write Leader Movable [OW UPDATE, RO ACCESS] []} "O(K*M*log(N)) for K sets, M members in the first and N in the largest"
             "destination numkeys key [key ...]"
             "Stores the members that only the first sorted set has; returns their number.",
     ] $($rest)* } };

@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use super::data::Parser;
 use super::effect::{Affinity, Effect, RunsOn};
-use super::feature::Feature;
 use super::id::CommandId;
 use super::key_access::{self, KeyAccess};
 use super::modules::MODULE_TYPES;
@@ -38,8 +37,6 @@ pub struct CommandSpec {
     pub runs_on: RunsOn,
     /// Which connection of the balancer may carry it.
     pub affinity: Affinity,
-    /// What all members of a cluster must support before it may run.
-    pub feature: Feature,
     /// How it uses its keys. The ACL relies on this.
     pub key_access: KeyAccess,
     /// The tips for clients in `COMMAND INFO`.

@@ -15,110 +15,110 @@ use crate::wire::request::Args;
 macro_rules! stream_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Xadd(stream::add) "xadd" -5 [WRITE DENYOOM FAST] ONE Stream "5.0.0"
-            {Write Leader Movable Types [RW UPDATE] [Varying]}
+            {Write Leader Movable [RW UPDATE] [Varying]}
             "O(log(N)+M) for N entries, M of them trimmed; with DELREF or ACKED, O(M*G*log(N)) for G groups"
             "key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [IDMPAUTO producer|IDMP producer message] \
              [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...]"
             "Adds an entry to a stream; returns its id.",
         Xlen(stream::len) "xlen" 2 [READONLY FAST] ONE Stream "5.0.0"
-            {Read Leader Movable Types [RO] []} "O(1)"
+            {Read Leader Movable [RO] []} "O(1)"
             "key"
             "Returns the number of entries.",
         Xrange(stream::range) "xrange" -4 [READONLY] ONE Stream "5.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for M returned entries of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for M returned entries of N"
             "key start end [COUNT count]"
             "Returns the entries in a range of ids.",
         Xrevrange(stream::reverse_range) "xrevrange" -4 [READONLY] ONE Stream "5.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for M returned entries of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for M returned entries of N"
             "key end start [COUNT count]"
             "Returns the entries in a range of ids, from the latest.",
         Xdel(stream::del) "xdel" -3 [WRITE FAST] ONE Stream "5.0.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(M*log(N)) for M given ids and a stream of N entries"
+            {Write Leader Movable [RW DELETE] []} "O(M*log(N)) for M given ids and a stream of N entries"
             "key id [id ...]"
             "Deletes entries; returns how many existed.",
         Xdelex(stream::del_ex) "xdelex" -5 [WRITE FAST] ONE Stream "8.2.0"
-            {Write Leader Movable Redis8 [RW DELETE] []} "O(M*G*log(N)) for M given ids, G groups and N entries"
+            {Write Leader Movable [RW DELETE] []} "O(M*G*log(N)) for M given ids, G groups and N entries"
             "key [KEEPREF|DELREF|ACKED] IDS numids id [id ...]"
             "Deletes entries; returns 1 for each deleted one, -1 for an absent one, 2 for one that a group needs.",
         Xtrim(stream::trim) "xtrim" -4 [WRITE] ONE Stream "5.0.0"
-            {Write Leader Movable Types [RW DELETE] [Varying]}
+            {Write Leader Movable [RW DELETE] [Varying]}
             "O(log(N)+M) for N entries, M of them trimmed; with DELREF or ACKED, O(M*G*log(N)) for G groups"
             "key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]"
             "Deletes the oldest entries; returns their number.",
         Xsetid(stream::set_id) "xsetid" -3 [WRITE DENYOOM FAST] ONE Stream "5.0.0"
-            {Write Leader Movable Types [RW UPDATE] []} "O(log(N)) where N is the size of the stream"
+            {Write Leader Movable [RW UPDATE] []} "O(log(N)) where N is the size of the stream"
             "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]"
             "Sets the last id of a stream.",
         Xcfgset(stream::configure) "xcfgset" -2 [WRITE FAST] ONE Stream "8.6.0"
-            {Write Leader Movable Redis8 [RW UPDATE] []} "O(log(N)+M) for a stream of size N that forgets M messages"
+            {Write Leader Movable [RW UPDATE] []} "O(log(N)+M) for a stream of size N that forgets M messages"
             "key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]"
             "Sets for how long and how many messages of each idempotent producer are kept.",
         Xidmprecord(stream::record_message) "xidmprecord" 5 [WRITE DENYOOM FAST] ONE Stream "8.6.2"
-            {Write Leader Movable Redis8 [RW UPDATE] []} "O(log(N)) where N is the size of the stream"
+            {Write Leader Movable [RW UPDATE] []} "O(log(N)) where N is the size of the stream"
             "key producer message id"
             "Records that a message of an idempotent producer has added an existing entry.",
         Xread(stream_groups::read) "xread" -4 [READONLY BLOCKING] STREAMS Stream "5.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(log(N)+M) for each stream, with M returned entries of N"
+            {Read Leader Movable [RO ACCESS] []} "O(log(N)+M) for each stream, with M returned entries of N"
             "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]"
             "Returns the entries after an id of each stream; may wait for some.",
         Xreadgroup(stream_groups::read_group) "xreadgroup" -7 [WRITE BLOCKING] STREAMS Stream "5.0.0"
-            {Write Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for each stream, with M returned entries of N"
+            {Write Leader Movable [RO ACCESS] []} "O(M*log(N)) for each stream, with M returned entries of N"
             "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]"
             "Returns entries that no other consumer of the group has received; may wait for some.",
         Xack(stream_groups::ack) "xack" -4 [WRITE FAST] ONE Stream "5.0.0"
-            {Write Leader Movable Types [RW UPDATE] []} "O(M*log(N)) for M given ids and N pending entries"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given ids and N pending entries"
             "key group id [id ...]"
             "Marks entries as processed by a group; returns how many were pending.",
         Xackdel(stream::ack_del) "xackdel" -6 [WRITE FAST] ONE Stream "8.2.0"
-            {Write Leader Movable Redis8 [RW UPDATE DELETE] []} "O(M*G*log(N)) for M given ids, G groups and N entries"
+            {Write Leader Movable [RW UPDATE DELETE] []} "O(M*G*log(N)) for M given ids, G groups and N entries"
             "key group [KEEPREF|DELREF|ACKED] IDS numids id [id ...]"
             "Acknowledges pending entries and deletes them; returns the same as XDELEX.",
         Xnack(stream_groups::release) "xnack" -7 [WRITE FAST] ONE Stream "8.8.0"
-            {Write Leader Movable Redis8 [RW UPDATE] []} "O(M*log(N)) for M given ids and N pending entries"
+            {Write Leader Movable [RW UPDATE] []} "O(M*log(N)) for M given ids and N pending entries"
             "key group SILENT|FAIL|FATAL IDS numids id [id ...] [RETRYCOUNT count] [FORCE]"
             "Releases pending entries, so that other consumers can claim them at once; returns their number.",
         Xpending(stream_groups::pending) "xpending" -3 [READONLY] ONE Stream "5.0.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(M*log(N)) for N pending entries and M visited entries or consumers"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(M*log(N)) for N pending entries and M visited entries or consumers"
             "key group [[IDLE min-idle-time] start end count [consumer]]"
             "Returns the entries that a group has received and not acknowledged.",
         Xclaim(stream_groups::claim) "xclaim" -6 [WRITE FAST] ONE Stream "5.0.0"
-            {Write Leader Movable Types [RW UPDATE] [Varying]} "O(M*log(N)) for M given ids and N pending entries"
+            {Write Leader Movable [RW UPDATE] [Varying]} "O(M*log(N)) for M given ids and N pending entries"
             "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]"
             "Gives pending entries to another consumer, and returns them.",
         Xautoclaim(stream_groups::auto_claim) "xautoclaim" -6 [WRITE FAST] ONE Stream "6.2.0"
-            {Write Leader Movable Types [RW DELETE] [Varying]} "O(COUNT*log(N)) where N is the size of the stream"
+            {Write Leader Movable [RW DELETE] [Varying]} "O(COUNT*log(N)) where N is the size of the stream"
             "key group consumer min-idle-time start [COUNT count] [JUSTID]"
             "Gives entries that have been pending for long to another consumer, and returns them.",
         XgroupCreate(stream_groups::create_group) "xgroup|create" -5 [WRITE DENYOOM] SECOND Stream "5.0.0"
-            {Write Leader Movable Types [RW INSERT] []} "O(log(N)) where N is the size of the stream"
+            {Write Leader Movable [RW INSERT] []} "O(log(N)) where N is the size of the stream"
             "key group id|$ [MKSTREAM] [ENTRIESREAD entries-read]"
             "Creates a consumer group.",
         XgroupSetid(stream_groups::set_group_id) "xgroup|setid" -5 [WRITE] SECOND Stream "5.0.0"
-            {Write Leader Movable Types [RW UPDATE] []} "O(log(N)) where N is the size of the stream"
+            {Write Leader Movable [RW UPDATE] []} "O(log(N)) where N is the size of the stream"
             "key group id|$ [ENTRIESREAD entries-read]"
             "Sets the last id that a group has received.",
         XgroupDestroy(stream_groups::destroy_group) "xgroup|destroy" 4 [WRITE] SECOND Stream "5.0.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(N) where N is the number of its consumers and pending entries"
+            {Write Leader Movable [RW DELETE] []} "O(N) where N is the number of its consumers and pending entries"
             "key group"
             "Deletes a group; returns 1 or 0.",
         XgroupCreateconsumer(stream_groups::create_consumer) "xgroup|createconsumer" 5 [WRITE DENYOOM] SECOND Stream "6.2.0"
-            {Write Leader Movable Types [RW INSERT] []} "O(log(N)) where N is the size of the stream"
+            {Write Leader Movable [RW INSERT] []} "O(log(N)) where N is the size of the stream"
             "key group consumer"
             "Creates a consumer; returns 1 or 0.",
         XgroupDelconsumer(stream_groups::delete_consumer) "xgroup|delconsumer" 5 [WRITE] SECOND Stream "5.0.0"
-            {Write Leader Movable Types [RW DELETE] []} "O(M*log(N)) for N pending entries, M of them of the consumer"
+            {Write Leader Movable [RW DELETE] []} "O(M*log(N)) for N pending entries, M of them of the consumer"
             "key group consumer"
             "Deletes a consumer; returns how many entries it had pending.",
         XinfoStream(stream::info) "xinfo|stream" -3 [READONLY] SECOND Stream "5.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for M groups or, with FULL, returned items, in a stream of size N"
+            {Read Leader Movable [RO ACCESS] []} "O(M*log(N)) for M groups or, with FULL, returned items, in a stream of size N"
             "key [FULL [COUNT count]]"
             "Describes a stream.",
         XinfoGroups(stream::info_groups) "xinfo|groups" 3 [READONLY] SECOND Stream "5.0.0"
-            {Read Leader Movable Types [RO ACCESS] []} "O(M*log(N)) for M groups in a stream of size N"
+            {Read Leader Movable [RO ACCESS] []} "O(M*log(N)) for M groups in a stream of size N"
             "key"
             "Lists the groups of a stream.",
         XinfoConsumers(stream::info_consumers) "xinfo|consumers" 4 [READONLY] SECOND Stream "5.0.0"
-            {Read Leader Movable Types [RO ACCESS] [Varying]} "O(M*log(N)) for M consumers in a stream of size N"
+            {Read Leader Movable [RO ACCESS] [Varying]} "O(M*log(N)) for M consumers in a stream of size N"
             "key group"
             "Lists the consumers of a group.",
     ] $($rest)* } };

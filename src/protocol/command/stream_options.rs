@@ -112,7 +112,7 @@ impl Default for StreamOptions<'_> {
 }
 
 impl StreamOptions<'_> {
-    /// Whether the nodes of earlier releases reject one of the options.
+    /// Whether one of the options needs a revised operation.
     pub fn are_new(self) -> bool {
         self.references != References::Keep || self.claim.0.is_some() || self.producer.is_some()
     }

@@ -11,118 +11,118 @@ use crate::wire::request::Args;
 macro_rules! string_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Get(string::get) "get" 2 [READONLY FAST] ONE String "1.0.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "Returns the value of a key, or nil.",
         Set(string::set) "set" -3 [WRITE DENYOOM] ONE String "1.0.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE](key_access::of_set) []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE](key_access::of_set) []} "O(1)"
             "key value [NX|XX|IFEQ value|IFNE value|IFDEQ digest|IFDNE digest] [GET] \
              [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]"
             "Sets the value of a key; NX, XX and IFEQ make it conditional, GET returns the old value.",
         Setnx(string::set_nx) "setnx" 3 [WRITE DENYOOM FAST] ONE String "1.0.0"
-            {Write Leader Movable Base [OW INSERT] []} "O(1)"
+            {Write Leader Movable [OW INSERT] []} "O(1)"
             "key value"
             "Sets the value of a key unless it exists; returns 1 or 0.",
         Setex(string::set_ex) "setex" 4 [WRITE DENYOOM] ONE String "2.0.0"
-            {Write Leader Movable Base [OW UPDATE] []} "O(1)"
+            {Write Leader Movable [OW UPDATE] []} "O(1)"
             "key seconds value"
             "Sets the value of a key, which expires after some seconds.",
         Psetex(string::pset_ex) "psetex" 4 [WRITE DENYOOM] ONE String "2.6.0"
-            {Write Leader Movable Base [OW UPDATE] []} "O(1)"
+            {Write Leader Movable [OW UPDATE] []} "O(1)"
             "key milliseconds value"
             "Sets the value of a key, which expires after some milliseconds.",
         Getset(string::get_set) "getset" 3 [WRITE DENYOOM FAST] ONE String "1.0.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key value"
             "Sets the value of a key and returns the old one.",
         Getdel(string::get_del) "getdel" 2 [WRITE FAST] ONE String "6.2.0"
-            {Write Leader Movable Base [RW ACCESS DELETE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(1)"
             "key"
             "Returns the value of a key and deletes the key.",
         Delex(string::del_ex) "delex" -2 [WRITE FAST] ONE String "8.4.0"
-            {Write Leader Movable Redis8 [RW DELETE](key_access::of_delex) []}
+            {Write Leader Movable [RW DELETE](key_access::of_delex) []}
             "O(1); with IFDEQ or IFDNE, O(N) where N is the length of the value"
             "key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]"
             "Deletes a key if its value or digest meets a condition; returns 1 or 0.",
         Delifeq(string::del_if_equal) "delifeq" 3 [WRITE FAST] ONE String "9.0.0"
-            {Write Leader Movable Redis8 [RW ACCESS DELETE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS DELETE] []} "O(1)"
             "key value"
             "Deletes a key if it has this value; returns 1 or 0.",
         Digest(string::digest) "digest" 2 [READONLY FAST] ONE String "8.4.0"
-            {Read Leader Movable Redis8 [RO ACCESS] []} "O(N) where N is the length of the value"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the length of the value"
             "key"
             "Returns the XXH3 hash of a value, for IFDEQ and IFDNE.",
         Getex(string::get_ex) "getex" -2 [WRITE FAST] ONE String "6.2.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST]"
             "Returns the value of a key and changes its expiry.",
         Mget(string::mget) "mget" -2 [READONLY FAST] ALL String "1.0.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(N) where N is the number of keys"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the number of keys"
             "key [key ...]"
             "Returns the values of several keys, nil for absent ones.",
         Mset(string::mset) "mset" -3 [WRITE DENYOOM] PAIRS String "1.0.1"
-            {Write Leader Movable Base [OW UPDATE] []} "O(N) where N is the number of keys"
+            {Write Leader Movable [OW UPDATE] []} "O(N) where N is the number of keys"
             "key value [key value ...]"
             "Sets the values of several keys atomically.",
         Msetnx(string::mset_nx) "msetnx" -3 [WRITE DENYOOM] PAIRS String "1.0.1"
-            {Write Leader Movable Base [OW INSERT] []} "O(N) where N is the number of keys"
+            {Write Leader Movable [OW INSERT] []} "O(N) where N is the number of keys"
             "key value [key value ...]"
             "As MSET, but only if none of the keys exists.",
         Msetex(string::mset_ex) "msetex" -4 [WRITE DENYOOM] COUNTED_PAIRS String "8.4.0"
-            {Write Leader Movable Redis8 [OW UPDATE] []} "O(N) where N is the number of keys"
+            {Write Leader Movable [OW UPDATE] []} "O(N) where N is the number of keys"
             "numkeys key value [key value ...] [NX|XX] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]"
             "Sets the values and the expiry of several keys atomically; returns 1 or 0.",
         Append(string::append) "append" 3 [WRITE DENYOOM FAST] ONE String "2.0.0"
-            {Write Leader Movable Base [RW INSERT] []} "O(N) amortized where N is the number of bytes added"
+            {Write Leader Movable [RW INSERT] []} "O(N) amortized where N is the number of bytes added"
             "key value"
             "Appends bytes to the value of a key; returns the new length.",
         Strlen(string::strlen) "strlen" 2 [READONLY FAST] ONE String "2.2.0"
-            {Read Leader Movable Base [RO] []} "O(1)"
+            {Read Leader Movable [RO] []} "O(1)"
             "key"
             "Returns the length of a value in bytes.",
         Setrange(string::set_range) "setrange" 4 [WRITE DENYOOM] ONE String "2.2.0"
-            {Write Leader Movable Base [RW UPDATE] []} "O(N) where N is the number of bytes written or added"
+            {Write Leader Movable [RW UPDATE] []} "O(N) where N is the number of bytes written or added"
             "key offset value"
             "Overwrites part of a value, padding with zero bytes; returns the new length.",
         Getrange(string::get_range) "getrange" 4 [READONLY] ONE String "2.4.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(N) where N is the length of the returned string"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the length of the returned string"
             "key start end"
             "Returns part of a value; negative positions count from its end.",
         Substr(string::get_range) "substr" 4 [READONLY] ONE String "1.0.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(N) where N is the length of the returned string"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the length of the returned string"
             "key start end"
             "The old name of GETRANGE.",
         Incr(string::incr) "incr" 2 [WRITE DENYOOM FAST] ONE String "1.0.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key"
             "Adds one to an integer; returns the new value.",
         Decr(string::decr) "decr" 2 [WRITE DENYOOM FAST] ONE String "1.0.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key"
             "Subtracts one from an integer; returns the new value.",
         Incrby(string::incr_by) "incrby" 3 [WRITE DENYOOM FAST] ONE String "1.0.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key increment"
             "Adds to an integer; returns the new value.",
         Decrby(string::decr_by) "decrby" 3 [WRITE DENYOOM FAST] ONE String "1.0.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key decrement"
             "Subtracts from an integer; returns the new value.",
         Incrbyfloat(string::incr_by_float) "incrbyfloat" 3 [WRITE DENYOOM FAST] ONE String "2.6.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key increment"
             "Adds to a floating-point number; returns the new value.",
         Increx(string::incr_ex) "increx" -2 [WRITE DENYOOM FAST] ONE String "8.8.0"
-            {Write Leader Movable Redis8 [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key [BYINT increment|BYFLOAT increment] [LBOUND number] [UBOUND number] [SATURATE] \
              [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST] [ENX]"
             "Adds to a number within bounds and sets its expiry; returns the new value and what was added.",
         Lcs(string::lcs) "lcs" -3 [READONLY] TWO String "7.0.0"
-            {Read Leader Movable Base [RO ACCESS] []} "O(N*M) where N and M are the lengths of the strings"
+            {Read Leader Movable [RO ACCESS] []} "O(N*M) where N and M are the lengths of the strings"
             "key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]"
             "Returns the longest common subsequence of two values.",
         Cas(string::cas) "cas" 4 [WRITE DENYOOM FAST] ONE String "7.0.0"
-            {Write Leader Movable Base [RW ACCESS UPDATE] []} "O(1)"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(1)"
             "key expected new"
             "Marline's own: replaces the value if it equals expected; returns 1, 0, or nil without the key.",
     ] $($rest)* } };

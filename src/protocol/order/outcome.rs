@@ -4,7 +4,8 @@
 //!   executor ── outcome, reply ──▶ held ──▶ response to another node ──▶ mark, reply ──▶ balancer, client library
 //! ```
 //!
-//! Code decides by the outcome, never by the text. Only nodes of earlier releases send none: see [`of_text`].
+//! Code decides by the outcome, never by the text. Only the replies before a connection has marks have none: see
+//! [`of_text`].
 
 /// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -108,8 +109,8 @@ impl<'t> Failure<'t> {
     }
 }
 
-/// The beginnings of the errors of releases up to 0.4.0, with their outcomes. The first match counts.
-const EARLIER_ERRORS: [(&str, Outcome); 23] = {
+/// The beginnings of the errors of nodes, with their outcomes. The first match counts.
+const ERRORS: [(&str, Outcome); 23] = {
     use Outcome::{Failed, Refused, Undecided, Unknown};
     use Refusal::{Busy, Denied, Fenced, NoSpace, Unavailable};
     const AWAY: Outcome = Refused(Unavailable);
@@ -161,11 +162,11 @@ const EARLIER_ERRORS: [(&str, Outcome); 23] = {
     ]
 };
 
-/// The outcome of a reply from a node that sends none, judged by its text. A script can mislead it.
+/// The outcome of a reply that has no mark, judged by its text. A script can mislead it.
 pub fn of_text(reply: &[u8]) -> Outcome {
     let text = (reply.strip_prefix(b"-")).or_else(|| reply.strip_prefix(b"{\"error\":\""));
     let known = text.and_then(|text| {
-        (EARLIER_ERRORS.iter()).find(|(beginning, _)| text.starts_with(beginning.as_bytes()))
+        (ERRORS.iter()).find(|(beginning, _)| text.starts_with(beginning.as_bytes()))
     });
     known.map_or(Outcome::Executed, |&(_, outcome)| outcome)
 }
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_earlier_releases_are_recognized_in_every_format() {
+    fn errors_without_marks_are_recognized_in_every_format() {
         let unknown = "UNKNOWN the leader of the shard was lost: the write was either applied or never will be";
         for reply in [
             format!("-{unknown}\r\n"),

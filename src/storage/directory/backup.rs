@@ -29,12 +29,11 @@ use crate::shard::meta::{Meta, Part};
 use crate::store::databases::{self, Databases};
 use crate::store::{Entry, HashSeed};
 use crate::wire::rdb::index::Index;
-use crate::wire::rdb::write::libraries_payload;
 use crate::wire::request::OwnedArgs;
 
 use super::catalog_file;
 use super::files::Files;
-use super::loading::{self, CATALOG, LIBRARIES, Loader};
+use super::loading::{self, CATALOG, Loader};
 
 /// The name under which `marline backup` has a node create its copy, from Unix seconds and a random number.
 pub fn fetched_name(seconds: u64, random: u64) -> String {
@@ -71,15 +70,6 @@ impl CatalogBlock {
         (!catalog.is_empty()).then(|| CatalogBlock {
             tag: CATALOG,
             bytes: catalog.to_string().into_bytes(),
-        })
-    }
-
-    /// The block that releases before format 3 read: only libraries and tables.
-    pub fn of_libraries(catalog: Catalog) -> Option<CatalogBlock> {
-        let libraries = catalog.with_tables_as_libraries().ok()?.libraries;
-        (!libraries.is_empty()).then(|| CatalogBlock {
-            tag: LIBRARIES,
-            bytes: libraries_payload(libraries.values().map(|code| &**code)),
         })
     }
 }

@@ -1,7 +1,7 @@
 //! The version of the file format that a state needs.
 
 use crate::command::layout::Layout;
-use crate::command::modules::Since;
+use crate::command::modules::DOCUMENTS_FORMAT;
 use crate::disk::header::{BUNDLES_FORMAT, FIRST_VERSION, MOVES_FORMAT};
 use crate::store::databases::Databases;
 
@@ -24,7 +24,7 @@ pub fn store_format(store: &Databases) -> u16 {
 
 /// The version that the keys and indexes of a node may need, if its log has the version `of_log`.
 pub fn keys_format(of_log: u16) -> u16 {
-    match of_log >= Since::DOCUMENTS.format {
+    match of_log >= DOCUMENTS_FORMAT {
         true => of_log,
         false => FIRST_VERSION,
     }

@@ -7,10 +7,8 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::catalog::CATALOG_VERSION;
 use crate::command::op::{Action, Op, Set, SetAnswer, SetExpiry};
 use crate::disk::encryption::Entropy;
-use crate::disk::header::FIRST_VERSION;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
@@ -42,10 +40,8 @@ pub fn write(disk: Arc<dyn Disk>, entropy: &mut Entropy, map: &Map) -> io::Resul
     failpoint::reach(Point::MapFileBegun);
     let format = if map.growth.is_some() {
         crate::disk::header::MOVES_FORMAT
-    } else if map.version >= CATALOG_VERSION {
-        3
     } else {
-        FIRST_VERSION
+        super::catalog_file::FORMAT
     };
     let text = map.encode();
     let writer =

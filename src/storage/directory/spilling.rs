@@ -28,8 +28,6 @@ pub struct LoadSpills {
     files: Files,
     /// The bytes of the keys that an attempt leaves.
     kept_bytes: usize,
-    /// Whether lists and streams are spilled in chunks.
-    pub takes_chunks: bool,
     /// The time with which removed files enter the history, if there is one.
     history_ms: Option<u64>,
     /// The value files of a shard whose node is running. Otherwise they are opened.
@@ -55,7 +53,6 @@ impl LoadSpills {
         LoadSpills {
             files,
             kept_bytes: without_spare(bytes_max),
-            takes_chunks: false,
             history_ms,
             given: None,
             due_bytes: bytes_max,
@@ -115,7 +112,7 @@ impl LoadSpills {
     /// Spills up to so many bytes of a shard. Returns whether it has further values.
     fn spill(&mut self, shard: &mut Recovery, bytes: usize) -> io::Result<bool> {
         let (number, at_ms) = (shard.number(), shard.applied().at_ms);
-        let mut search = SpillSearch::new(bytes, self.takes_chunks);
+        let mut search = SpillSearch::new(bytes);
         search.takes_ties = true;
         let search = shard.store_mut().search_spill(search, at_ms);
         let is_fruitful = search.is_fruitful();

@@ -188,12 +188,9 @@ pub enum Refusal {
     Overtaken,
     /// Each run of the unit has needed further keys, until its time was over.
     TooManyRuns,
-    /// A lender cannot read the cold value of this key. Since [`UNREADABLE_VERSION`].
+    /// A lender cannot read the cold value of this key.
     Unreadable(Key),
 }
-
-/// The first version of the protocol between nodes that has [`Refusal::Unreadable`].
-pub const UNREADABLE_VERSION: u32 = 29;
 
 /// A blocked command that waits for keys of a lender: its database and its encoded arguments.
 pub type RemoteWaiter = (u8, Bytes);

@@ -36,8 +36,6 @@ use self::message::Message;
 use crate::command::loan::Record;
 use crate::store::ledger::Ledger;
 
-/// The first version of the protocol between nodes that has loans.
-pub const LOANS_VERSION: u32 = 16;
 /// Ticks after which units fail instead of waiting for a lock.
 pub const OVERDUE_TICKS: u32 = 100;
 

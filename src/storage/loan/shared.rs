@@ -20,8 +20,6 @@ use crate::command::remote::Queries;
 use crate::command::route::Owners;
 use crate::command::session::RequestId;
 
-/// The first version of the protocol between nodes that has shared loans.
-pub const SHARING_VERSION: u32 = 20;
 /// The largest image of one key in a shared loan, in bytes. Each of its units may load and write it again.
 pub const KEY_BYTES_MAX: usize = 16 << 10;
 /// The most that one lender grants for a shared loan, in bytes.

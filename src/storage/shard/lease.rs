@@ -33,7 +33,6 @@
 use super::state::{Clocks, ELECTION_TICKS, TICK_NANOS};
 
 /// The longest promise: the default election timeout, less the tick that may be nearly over when a heartbeat arrives.
-/// Replicas before version 12 of the protocol between nodes always give and expect this one.
 const PROMISE_NANOS_MAX: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NANOS;
 /// The shortest promise. Leases are renewed at ticks, so a promise also lasts for two of those.
 const PROMISE_NANOS_MIN: u64 = 2 * TICK_NANOS;

@@ -7,7 +7,6 @@ use fastrand::Rng;
 use siphasher::sip::SipHasher13;
 
 use crate::command::binary::{Coded, Reader};
-use crate::command::modules::Since;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Event, Op};
 use crate::pulse;
@@ -202,15 +201,15 @@ impl Store {
         }
         visit.end_reads(touching);
         let (effect, has_changed) = (visit.effect, visit.has_changed);
-        if has_changed && let Some(since) = op.action.since() {
-            self.note_format(since);
+        if has_changed && let Some(format) = op.action.module_format() {
+            self.note_format(format);
         }
         (effect, has_changed)
     }
 
     /// Records that its files need a format from now on.
-    pub(super) fn note_format(&mut self, since: Since) {
-        self.modules_format = self.modules_format.max(Some(since.format));
+    pub(super) fn note_format(&mut self, format: u16) {
+        self.modules_format = self.modules_format.max(Some(format));
     }
 
     /// The key of a write, which is removed if it has expired.

@@ -11,7 +11,7 @@ use super::structures::table::Item;
 use super::visit::Visit;
 use super::{Entry, snapshot};
 use crate::command::binary::Reader;
-use crate::command::modules::Since;
+use crate::command::modules::ModuleType;
 use crate::command::op::Encoding;
 
 /// Entries that are loaded together.
@@ -132,15 +132,15 @@ impl Store {
             if Some(nth) == first_existing || self.dict.find(place, key).is_some() {
                 return Err(format!("entry {count}: its key exists already"));
             }
-            let (since, large) = match stub {
+            let (format, large) = match stub {
                 None => (
-                    Since::of_value(entry.encoding, entry.value),
+                    ModuleType::format_of_value(entry.encoding, entry.value),
                     Large::from_flat(entry.encoding, entry.value),
                 ),
                 Some(stub) if self.covers(stub) => {
                     let head = Stub::module_head(entry.value, entry.encoding);
                     (
-                        head.and_then(|it| Since::of_value(Encoding::ModuleBytes, it)),
+                        head.and_then(|it| ModuleType::format_of_value(Encoding::ModuleBytes, it)),
                         None,
                     )
                 }
@@ -151,8 +151,8 @@ impl Store {
                     ));
                 }
             };
-            if let Some(since) = since {
-                self.note_format(since);
+            if let Some(format) = format {
+                self.note_format(format);
             }
             let item = Item {
                 key,

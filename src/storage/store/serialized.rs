@@ -136,8 +136,7 @@ fn read_group(stream: Stream<'_>, name: &[u8], group: Group) -> value::Group {
 }
 
 /// The encoding and the flat value of a serialized value, without fields that had expired at this time. `None` if a
-/// hash has no others. `ahead_ms`: as above. `has_earlier_replicas`: whether a stream must be
-/// [downgraded](value::Stream::downgrade).
+/// hash has no others. `ahead_ms`: as above.
 ///
 /// # Errors
 /// Redis's error for an invalid one.
@@ -145,18 +144,13 @@ pub fn restored(
     payload: &[u8],
     at_ms: u64,
     ahead_ms: u64,
-    has_earlier_replicas: bool,
 ) -> Result<Option<(Encoding, Vec<u8>)>, &'static str> {
     const FOOTER: &str = "ERR DUMP payload version or checksum are wrong";
     const VALUE: &str = "ERR Bad data format";
-    let mut value =
-        read_payload_with(payload, ModuleType::exists).map_err(|error| match error {
-            PayloadError::Footer => FOOTER,
-            PayloadError::Value => VALUE,
-        })?;
-    if let (Value::Stream(stream), true) = (&mut value, has_earlier_replicas) {
-        stream.downgrade();
-    }
+    let value = read_payload_with(payload, ModuleType::exists).map_err(|error| match error {
+        PayloadError::Footer => FOOTER,
+        PayloadError::Value => VALUE,
+    })?;
     if let Some(flat) = large_flat(&value).or_else(|| small_hash(&value, payload.len())) {
         return Ok(Some(flat));
     }
@@ -345,7 +339,7 @@ mod tests {
             let value = Value::Hash(words);
             let (hash, mut flat) = (collection_of(&value, 0, 0, 0), Vec::new());
             hash.view().flatten(0..distinct, &mut flat);
-            let found = restored(&payload(&value), 0, 0, false);
+            let found = restored(&payload(&value), 0, 0);
             assert_eq!(found, Ok(Some((hash.encoding, flat))), "{fields} fields");
         }
     }

@@ -2,8 +2,6 @@
 //!
 //! Programs ask any member for them, so they are in the map: as a setting, which earlier releases keep and ignore.
 
-use crate::catalog::CATALOG_VERSION;
-
 use super::map::Map;
 
 /// The setting with the ids in hex, the oldest first. Because of its `@`, it is not copied to another cluster.
@@ -20,9 +18,7 @@ impl Map {
     /// Gives the map the id of a recovered cluster, and lists its current one as replaced.
     pub fn replace_cluster(&mut self, cluster: u64) {
         let former = std::mem::replace(&mut self.cluster, cluster);
-        if self.version >= CATALOG_VERSION {
-            let list = self.catalog.settings.entry(FORMER_CLUSTERS.to_owned());
-            list.or_default().push_str(&format!("{former:016x},"));
-        }
+        let list = self.catalog.settings.entry(FORMER_CLUSTERS.to_owned());
+        list.or_default().push_str(&format!("{former:016x},"));
     }
 }

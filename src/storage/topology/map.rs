@@ -8,7 +8,7 @@
 //!   shards 16                                            number of shards
 //!   replicas 3                                           replicas per shard, if there are enough nodes
 //!   next-node 5                                          number of the next node that joins
-//!   version 8                                            version that every node speaks; absent if it is 0
+//!   version 30                                           version that every node speaks; absent if it is 0
 //!   leaders chosen                                       optional: FAILOVER has chosen the leaders
 //!   growth 1 16 3                                        optional: keys have moved; see the module `growth`
 //!   node 1 3f9c… 127.0.0.1:8001                          number, name, address
@@ -28,8 +28,6 @@
 //!   moment.
 //! - A node is *lost* if a new node has joined with its address while it was unreachable. Its replicas move away until
 //!   it returns, with its name, at whatever address.
-//! - A map with a *library* has at least version [`LIBRARIES_VERSION`], one with a *table* or a *setting* at least
-//!   [`CATALOG_VERSION`]: earlier nodes cannot read it.
 //!
 //! Invariants: [`Map::check`]. The text is canonical: a text that differs from the encoding of the map it describes is
 //! rejected.
@@ -39,7 +37,7 @@ use std::fmt::{self, Write};
 use std::str::{FromStr, Lines};
 
 use super::growth::Growth;
-use crate::catalog::{CATALOG_VERSION, Catalog};
+use crate::catalog::Catalog;
 use crate::config::NODES_MAX;
 use crate::config::address::Address;
 use crate::config::table::REPLICAS_MAX;
@@ -49,8 +47,6 @@ use crate::slot::SLOTS;
 pub const TEXT_BYTES_MAX: usize = 64 << 20;
 /// Key of the cluster map in the meta shard.
 pub const MAP_KEY: &[u8] = b"map";
-/// The first version whose nodes know functions.
-pub const LIBRARIES_VERSION: u32 = 10;
 /// Length of a node's name, in hex digits.
 pub const NAME_CHARS: usize = 40;
 /// The last epoch: generations are epochs in 32 bits.
@@ -390,7 +386,7 @@ impl Map {
             return Err("the number of placements differs from the number of shards".to_owned());
         }
         self.check_nodes()?;
-        self.check_catalog()?;
+        self.catalog.check()?;
         for (shard, placement) in self.every_placement() {
             self.check_placement(placement)
                 .map_err(|reason| match shard {
@@ -423,20 +419,6 @@ impl Map {
             true => Err("every node is leaving".to_owned()),
             false => Ok(()),
         }
-    }
-
-    fn check_catalog(&self) -> Result<(), String> {
-        let catalog = &self.catalog;
-        if !catalog.libraries.is_empty() && self.version < LIBRARIES_VERSION {
-            return Err(format!("libraries need version {LIBRARIES_VERSION}"));
-        }
-        let is_earlier = catalog.tables.is_empty() && catalog.settings.is_empty();
-        if !is_earlier && self.version < CATALOG_VERSION {
-            return Err(format!(
-                "tables and settings need version {CATALOG_VERSION}"
-            ));
-        }
-        catalog.check()
     }
 
     fn check_placement(&self, placement: &Placement) -> Result<(), String> {

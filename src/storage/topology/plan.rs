@@ -34,7 +34,6 @@ use crate::config::address::Address;
 use super::map::{EPOCH_MAX, META, Map, Member, NodeId, Placement, ReplicaId, is_name, shard_name};
 use super::placement::place;
 use super::target::{Absences, Moves, Target};
-use super::zones::ZONES_VERSION;
 
 /// Why a membership change is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,7 +128,7 @@ pub fn bootstrap(
     map.check().map(|()| map)
 }
 
-/// Places the replicas of a first map, according to its version and zones.
+/// Places the replicas of a first map, according to its zones.
 pub fn place_first(map: &mut Map) {
     let (nodes, each) = (map.active_nodes(), usize::from(map.replicas));
     let zones = map.separation(&nodes);
@@ -376,7 +375,7 @@ pub fn check_leave(map: &Map, node: NodeId, absences: &Absences) -> Result<(), M
 pub fn with_zones(map: &Map, zones: &BTreeMap<String, String>) -> Option<Map> {
     let changed = |member: &Member| {
         let (name, zone) = zones.get_key_value(&member.name)?;
-        (map.version >= ZONES_VERSION && map.named_zone(member) != zone).then_some((name, zone))
+        (map.named_zone(member) != zone).then_some((name, zone))
     };
     let mut changes = map.nodes.values().filter_map(changed).peekable();
     changes.peek()?;

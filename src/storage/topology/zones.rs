@@ -10,8 +10,6 @@ use crate::compact::CollectMap;
 
 use super::map::{Map, Member, NodeId, Placement};
 
-/// The first version whose nodes announce their zones, place replicas by them, and change the number of replicas.
-pub const ZONES_VERSION: u32 = 15;
 /// With fewer zones, one of them has a majority of each shard.
 pub const ZONES_MIN: usize = 3;
 
@@ -54,7 +52,7 @@ impl Map {
             .map(|(&node, it)| (node, it.address.host()));
         let is_enough = |zones: &Zones<'_>| {
             let names: BTreeSet<&str> = nodes.iter().map(|node| zones[node]).collect();
-            names.len() >= ZONES_MIN && self.version >= ZONES_VERSION
+            names.len() >= ZONES_MIN
         };
         [self.zones(), hosts.collect()]
             .into_iter()

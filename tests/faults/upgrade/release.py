@@ -1,4 +1,4 @@
-"""The binaries of earlier releases, built from git into the user's cache. As a program, it builds `UPGRADED`."""
+"""The binaries of earlier releases, built from git into the user's cache. As a program, it builds `LAST`."""
 
 import os
 import pathlib
@@ -8,20 +8,8 @@ import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "marline/releases"
-# The releases whose clusters are upgraded under load: the first with clusters, protocols 12, 13, 16 to 22, and 29.
-UPGRADED = (
-    "1480b58",
-    "4d173b0",
-    "b1d2e93",
-    "d4206d9",
-    "cb5b69d",
-    "1bd6fb6e",
-    "47c84916",
-    "46a1e976",
-    "2693065e",
-    "04fa9beb",
-    "ce59005b",
-)
+# The last release, whose clusters are upgraded under load.
+LAST = "ce59005b"
 # The tests need the behaviour of a release, not its speed. Optimisation would take most of the build's time.
 UNOPTIMISED = {"CARGO_PROFILE_RELEASE_OPT_LEVEL": "0", "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "4"}
 
@@ -48,5 +36,4 @@ def build(commit: str) -> str:
 
 
 if __name__ == "__main__":
-    for upgraded in UPGRADED:
-        build(upgraded)
+    build(LAST)

@@ -1,6 +1,6 @@
 """Upgrades three nodes one by one under load: no acknowledged write may be lost, and the replicas must be equal.
 
-MARLINE_OLD_BIN names an old binary instead of those of the earlier releases.
+MARLINE_OLD_BIN names an old binary instead of that of the last release.
 """
 
 import os
@@ -11,7 +11,6 @@ import pytest
 from faults.upgrade import release
 from faults.upgrade.upgrade_load import Load
 from support.cluster import Cluster
-from support.http import Client
 from support.server import eventually, marline_binary
 
 OLD_BINARY = os.environ.get("MARLINE_OLD_BIN")
@@ -37,16 +36,15 @@ def restart(cluster, load, node, binary, is_killed):
 
 
 @pytest.mark.counts_writes
-@pytest.mark.parametrize("commit", ["given"] if OLD_BINARY else release.UPGRADED)
 # With one shard, the two orders make a new node lead old ones, and the reverse.
 @pytest.mark.parametrize(
     ("shards", "order", "is_killed"),
     [(1, [0, 1, 2], False), (1, [2, 1, 0], True), (16, [1, 2, 0], False)],
     ids=["stopped", "killed", "16-shards"],
 )
-def test_upgrade(commit, shards, order, is_killed):
-    old = os.path.abspath(OLD_BINARY) if OLD_BINARY else release.binary(commit)
-    assert os.path.exists(old), f"{old} does not exist; scripts/install releases builds the earlier releases"
+def test_upgrade(shards, order, is_killed):
+    old = os.path.abspath(OLD_BINARY) if OLD_BINARY else release.binary(release.LAST)
+    assert os.path.exists(old), f"{old} does not exist; scripts/install releases builds the last release"
     cluster = Cluster(shards=shards)
     nodes = [cluster.nodes[index] for index in order]
     for node in nodes:
@@ -73,17 +71,3 @@ def test_upgrade(commit, shards, order, is_killed):
         for node in nodes:
             load.verify(node)
     print(f"{sum(len(client.acknowledged) for client in load.clients)} acknowledged writes")
-
-
-def test_http_stores_a_string_but_refuses_a_document_through_a_leader_without_json():
-    cluster = Cluster()
-    new = cluster.nodes[2]
-    for node in cluster.nodes[:2]:
-        node.binary = os.path.abspath(OLD_BINARY) if OLD_BINARY else release.binary("1480b58")
-    with cluster:
-        eventually(lambda: cluster.leader_of("0") is not new, "no old node leads")
-        assert Client(new).send("POST", "/v1/k", b'{"value": [1]}')[0] == 200
-        # A given binary may have documents.
-        if not OLD_BINARY:
-            assert b"upgrade all nodes" in Client(new).send("POST", "/v1/k?type=json", b'{"value": [2]}')[1]
-        assert new.call("GET", "k") == b"[1]"

@@ -99,7 +99,6 @@ fn execute(
 ) {
     let scope = Scope {
         view: View::Latest,
-        logs_transfers: true,
         ..Scope::default()
     };
     Interpreter {

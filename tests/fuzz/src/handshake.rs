@@ -35,7 +35,7 @@ fn secrets() -> ClusterSecrets {
 
 /// The words of a message that any node of the cluster could have sent.
 fn identity() -> String {
-    format!("{VERSION} - {NAME} {NAME} {ADDRESS}")
+    format!("11 - {NAME} {NAME}/{VERSION} {ADDRESS}")
 }
 
 /// Replaces the bytes that stand for recorded messages.

@@ -12,7 +12,6 @@ use marline::disk::Disk;
 use marline::disk::encryption::KEYRING_VERSION;
 use marline::disk::header::{HEADER_BYTES, SESSIONS_FORMAT, VERSION};
 use marline::disk::snapshot_file::read;
-use marline::node::peers;
 use marline::shard::meta::Meta;
 use marline::store::databases;
 use marline_storage::store::Taker;
@@ -242,17 +241,5 @@ fn identity_and_map_are_written_as_1480b58_wrote_them() {
     assert_eq!(
         map.encode().as_bytes(),
         meta_block(&sandbox, "node-1", "map")
-    );
-}
-
-#[test]
-fn nodes_of_1480b58_accept_the_announced_peer_version() {
-    let theirs = map_file::read(open(&Sandbox::of("1480b58"), "node-1"))
-        .unwrap()
-        .version;
-    let (announced, _) = peers::handshake::version_and_run_text(peers::VERSION, "run");
-    assert!(
-        announced.abs_diff(theirs) <= 1,
-        "they reject it in REPL HELLO"
     );
 }

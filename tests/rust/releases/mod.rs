@@ -8,12 +8,12 @@
 )]
 
 mod api_1480b58;
-mod api_4606e55;
 mod catalog;
 mod data;
 mod formats;
 mod hash_seed;
 mod interrupted;
 mod names;
+mod policies;
 mod restore;
 mod sandbox;

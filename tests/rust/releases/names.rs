@@ -1,4 +1,5 @@
-//! The tools, flags, options, variables, commands, reply fields, routes and metrics of every release still exist.
+//! The tools, flags, options, variables, commands, reply fields, routes and metrics of every release still exist,
+//! unless `CHANGELOG.md` has their removal.
 
 use marline::config::values::{Origin, Values};
 
@@ -12,6 +13,23 @@ const PEER_COMMANDS: [&str; 6] = [
     "repl|msg",
     "repl|snap",
     "repl|undo",
+];
+
+/// The names that `CHANGELOG.md` replaces by others.
+const REMOVED: [&str; 13] = [
+    "seal-keys",
+    "pass-file",
+    "unsealed",
+    "marline_commands_passed_on",
+    "marline_early_writes_lost",
+    "marline_saved_bytes_last",
+    "marline_saved_keys_last",
+    "marline_saved_ms_last",
+    "marline_saving_shards",
+    "marline_turn_us_last",
+    "marline_turn_us_max",
+    "marline_turns",
+    "marline_writes_under_way",
 ];
 
 /// Whether a file and a variable can set the option.
@@ -80,61 +98,22 @@ fn every_recorded_name_exists() {
             ("metric", name) => metrics.contains(&format!("# TYPE {name} ")),
             _ => false,
         };
-        let missing: Vec<&str> = names.lines().filter(|line| !exists(line)).collect();
-        assert!(
-            missing.is_empty(),
-            "see src/base/config/renamed.rs: {missing:#?}"
-        );
+        let missing: Vec<&str> = (names.lines())
+            .filter(|line| !REMOVED.iter().any(|name| line.contains(name)) && !exists(line))
+            .collect();
+        assert!(missing.is_empty(), "{missing:#?}");
     }
 }
 
 #[test]
-fn seal_keys_encrypts_a_new_node_from_every_source() {
+fn a_removed_name_of_the_keyring_starts_no_unencrypted_node() {
     let sandbox = Sandbox::of("4606e55");
     sandbox.write("conf", b"seal-keys keyring\n");
-    sandbox.write("name", b"keyring\n");
-    let sources = [
-        "--seal-keys=keyring",
-        "--config conf",
-        "MARLINE_SEAL_KEYS=keyring",
-        "MARLINE_SEAL_KEYS_FILE=name",
-        "MARLINE_SEAL_KEYS=keyring MARLINE_ENCRYPTION_KEYS=",
-        "MARLINE_SEAL_KEYS=other MARLINE_ENCRYPTION_KEYS=keyring",
-    ];
-    for (number, source) in sources.iter().enumerate() {
-        let node = sandbox.node(&format!("--data new-{number} {source}"));
-        let replies = node.call("SET k v\nCONFIG GET seal-keys");
-        assert_eq!(
-            replies, "+OK\r\n*2\r\n$9\r\nseal-keys\r\n$7\r\nkeyring\r\n",
-            "{source}"
-        );
-        drop(node);
-        sandbox.run(&format!("check new-{number}"), 0, "were not decrypted");
-    }
-}
-
-#[test]
-fn old_flags_are_hidden_and_never_replaced_in_data() {
-    let sandbox = Sandbox::of("1480b58");
-    let node = sandbox.node("--data single");
-    let cli = format!("cli -h {}", node.address);
-    sandbox.write("password", b"golden\n");
-    sandbox.run(&format!("{cli} set --pass-file --seal-keys"), 0, "OK");
-    sandbox.run(
-        &format!("{cli} --user app --pass-file password get --pass-file"),
-        0,
-        "--seal-keys",
-    );
-    sandbox.run(
-        "check single --pass-file password",
-        2,
-        "Unrecognized option: 'pass-file'",
-    );
-    for text in [
-        sandbox.output("--help").1,
-        sandbox.output("import --help").1,
-        node.call("CONFIG GET *"),
+    for (source, name) in [
+        ("--seal-keys=keyring", "seal-keys"),
+        ("--config conf", "seal-keys"),
+        ("MARLINE_SEAL_KEYS=keyring", "MARLINE_SEAL_KEYS"),
     ] {
-        assert!(!text.contains("seal-keys") && !text.contains("pass-file"));
+        sandbox.run(&format!("--data new --check-config {source}"), 2, name);
     }
 }

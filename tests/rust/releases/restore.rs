@@ -29,12 +29,12 @@ fn a_node_starts_from_a_restored_backup_and_accepts_writes() {
 fn a_new_keyring_encrypts_a_plain_backup() {
     let sandbox = Sandbox::of("4606e55");
     sandbox.run(
-        "restore single.backup --data new --seal-keys new-keys",
+        "restore single.backup --data new --encryption-keys new-keys",
         0,
         "created the keyring",
     );
     sandbox.run("check new", 0, "not decrypted: 2");
-    sandbox.assert_has_all_data(&sandbox.node("--data new --seal-keys new-keys"));
+    sandbox.assert_has_all_data(&sandbox.node("--data new --encryption-keys new-keys"));
 }
 
 #[test]

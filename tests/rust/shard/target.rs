@@ -9,7 +9,7 @@ use marline::config::address::Address;
 use marline::topology::map::Map;
 use marline::topology::plan;
 use marline::topology::target::Absences;
-use marline::topology::zones::{self, ZONES_VERSION};
+use marline::topology::zones;
 
 use crate::settings::seed;
 
@@ -20,14 +20,15 @@ fn member(number: u32, host: u32) -> (String, Address) {
     )
 }
 
-/// A cluster that was placed without zones, and then upgraded.
-fn upgraded(hosts: &[u32], shards: u16, replicas: u8) -> Map {
-    let members = (1..).zip(hosts).map(|(number, &host)| member(number, host));
-    plan::upgrade(
-        &plan::bootstrap(1, shards, replicas, members.collect()).unwrap(),
-        ZONES_VERSION,
-    )
-    .unwrap()
+/// A cluster that was placed on one host, and whose members have then moved to these.
+fn moved(hosts: &[u32], shards: u16, replicas: u8) -> Map {
+    let members = (1..).zip(hosts).map(|(number, _)| member(number, 0));
+    let mut map = plan::bootstrap(1, shards, replicas, members.collect()).unwrap();
+    for (node, &host) in map.nodes.values_mut().zip(hosts) {
+        let number = (1..).find(|&it| member(it, 0).0 == node.name).unwrap();
+        node.address = member(number, host).1;
+    }
+    map
 }
 
 /// Number of groups that lose their majority with one zone.
@@ -65,7 +66,7 @@ fn finish(mut map: Map, absences: &Absences) -> Map {
 
 #[test]
 fn six_nodes_on_three_hosts_get_even_shares_and_tolerate_any_host() {
-    let map = upgraded(&[1, 1, 2, 2, 3, 3], 16, 3);
+    let map = moved(&[1, 1, 2, 2, 3, 3], 16, 3);
     assert!(weak_groups(&map) > 0);
     let map = finish(map, &Absences::default());
     assert_eq!(weak_groups(&map), 0);
@@ -86,7 +87,7 @@ fn steps_are_safe_and_end_with_separate_zones_whatever_happens() {
         let mut rng = Rng::with_seed(seed);
         let count = rng.u32(1..6);
         let hosts: Vec<u32> = (0..rng.usize(3..10)).map(|_| rng.u32(..count)).collect();
-        let mut map = upgraded(&hosts, rng.u16(1..12), 3);
+        let mut map = moved(&hosts, rng.u16(1..12), 3);
         for _ in 0..6 {
             let (name, address) = member(map.next_node, rng.u32(..count));
             match rng.u8(..3) {

@@ -114,7 +114,7 @@ impl Background {
     pub(super) fn spill(&mut self, leader: &mut Keyspace, at_ms: u64) {
         let (store, search) = (
             leader.shard_mut(0).store_mut(),
-            SpillSearch::new(usize::MAX, true),
+            SpillSearch::new(usize::MAX),
         );
         if let Some((spill, file)) = self.spill.take() {
             self.values.add_spill(file);

@@ -1,7 +1,9 @@
 //! Streams: the original effects of their operations, and the indexes that are not stored.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use marline::command::data::Time;
+use marline::command::data::{Command, Many, Time};
+use marline::command::op::{Action, Op};
+use marline::command::stream_id::{Count, NoAck, Now, OptionalId, StreamId};
 use marline::command::{parse, resolve};
 use marline::engine::interpreter::{Interpreter, Scope};
 use marline::engine::keyspace::{KeyChanges, Keyspace, View};
@@ -11,17 +13,15 @@ use marline::wire::request::OwnedArgs;
 
 struct Leader {
     keyspace: Keyspace,
-    has_earlier_replicas: bool,
     at_ms: u64,
 }
 
 impl Leader {
     /// Has the stream `s` with three entries, of which the consumer `c` of the group `g` has received two.
-    fn new(has_earlier_replicas: bool) -> Leader {
-        let keyspace = Keyspace::new(1, HashSeed(1, 2));
+    fn new() -> Leader {
+        let keyspace = Keyspace::new(2, HashSeed(1, 2));
         let mut leader = Leader {
             keyspace,
-            has_earlier_replicas,
             at_ms: 1_000_000,
         };
         for line in [
@@ -38,6 +38,10 @@ impl Leader {
 
     /// The reply in JSON, with apostrophes for quotation marks.
     fn run(&mut self, line: &str) -> String {
+        self.run_as(line, |command| command)
+    }
+
+    fn run_as(&mut self, line: &str, change: fn(Command<'_>) -> Command<'_>) -> String {
         let mut args = OwnedArgs::default();
         line.split(' ').for_each(|word| args.push(word.as_bytes()));
         let (args, time) = (args.args(), Time::exact(self.at_ms));
@@ -49,11 +53,10 @@ impl Leader {
             time,
             scope: Scope {
                 view: View::Latest,
-                has_earlier_replicas: self.has_earlier_replicas,
                 ..Scope::default()
             },
         };
-        let command = command.unwrap().unwrap();
+        let command = change(command.unwrap().unwrap());
         let out = reply::encoded(ReplyFormat::Json, |reply| {
             interpreter.execute(&command, reply);
         });
@@ -61,8 +64,34 @@ impl Leader {
     }
 }
 
+/// The operation that releases before format 3 have logged for a command.
+fn unrevised(command: Command<'_>) -> Command<'_> {
+    Command::One(match command {
+        Command::One(op) => match op.action {
+            Action::XRevised { action, .. } => Op {
+                action: *action,
+                ..op
+            },
+            _ => panic!("the operation is not revised"),
+        },
+        Command::Many(Many::ReadGroup(read)) => Op {
+            db: 0,
+            key: b"s",
+            action: Action::XReadGroup {
+                group: read.group,
+                consumer: read.consumer,
+                after: OptionalId(Some(StreamId::default())),
+                count: Count(None),
+                no_ack: NoAck(false),
+                now: Now(read.now_ms),
+            },
+        },
+        _ => panic!("no command on a stream"),
+    })
+}
+
 #[test]
-fn effects_are_corrected_only_when_all_replicas_know_them() {
+fn logged_operations_keep_their_original_effects() {
     for (change, read, original, revised) in [
         (
             "XREADGROUP GROUP g c STREAMS s 0",
@@ -85,34 +114,18 @@ fn effects_are_corrected_only_when_all_replicas_know_them() {
         ("XADD s MAXLEN ~ 0 LIMIT 1 * a b", "XLEN s", "0", "4"),
         ("XTRIM s MINID ~ 9 LIMIT 2", "XLEN s", "0", "3"),
     ] {
-        for (has_earlier_replicas, expected) in [(true, original), (false, revised)] {
-            let mut leader = Leader::new(has_earlier_replicas);
-            leader.run(change);
-            assert_eq!(leader.run(read), expected, "{change}");
-        }
+        let mut leader = Leader::new();
+        leader.run_as(change, unrevised);
+        assert_eq!(leader.run(read), original, "{change}");
+        let mut leader = Leader::new();
+        leader.run(change);
+        assert_eq!(leader.run(read), revised, "{change}");
     }
-}
-
-#[test]
-fn new_options_are_rejected_while_a_replica_does_not_know_them() {
-    let mut leader = Leader::new(true);
-    let logged = leader.keyspace.logged();
-    for line in [
-        "XADD s IDMP p 1 * a b",
-        "XTRIM s MAXLEN 0 DELREF",
-        "XREADGROUP GROUP g c CLAIM 0 STREAMS s >",
-    ] {
-        assert!(
-            leader.run(line).contains("upgrade all nodes first"),
-            "{line}"
-        );
-    }
-    assert_eq!(leader.keyspace.logged(), logged);
 }
 
 #[test]
 fn a_stored_stream_has_no_indexes_and_gets_them_again() {
-    let mut leader = Leader::new(false);
+    let mut leader = Leader::new();
     for line in [
         "XNACK s g FAIL IDS 1 2",
         "XADD s IDMP p 1 * a b",
@@ -126,7 +139,7 @@ fn a_stored_stream_has_no_indexes_and_gets_them_again() {
     leader.run("XREADGROUP GROUP h c CLAIM 0 STREAMS s >");
     leader.run("XGROUP DESTROY s h");
     assert_eq!(digest(&leader), before);
-    // Without `logs_transfers`, COPY stores the flat value.
+    // The copy is in the other shard, so COPY stores the flat value.
     leader.run("COPY s t");
     for read in [
         "XINFO STREAM _ FULL",
@@ -141,7 +154,7 @@ fn a_stored_stream_has_no_indexes_and_gets_them_again() {
 
 #[test]
 fn claim_takes_released_entries_first_and_then_the_longest_idle() {
-    let mut leader = Leader::new(false);
+    let mut leader = Leader::new();
     leader.run("XREADGROUP GROUP g c STREAMS s >");
     for (line, claimed) in [
         ("XCLAIM s g c 0 2 IDLE 50", "['2-0',['f','v'],150,2]"),
@@ -157,7 +170,7 @@ fn claim_takes_released_entries_first_and_then_the_longest_idle() {
 
 #[test]
 fn messages_of_producers_expire_after_their_duration() {
-    let mut leader = Leader::new(false);
+    let mut leader = Leader::new();
     leader.run("XCFGSET s IDMP-DURATION 2");
     for (passed_ms, id) in [
         (0, "'1000000-0'"),

@@ -91,7 +91,6 @@ pub(super) fn run_words(
     let (time, mut out) = (Time::exact(at_ms), Vec::new());
     let scope = Scope {
         view,
-        logs_transfers: true,
         ..Scope::default()
     };
     let mut interpreter = Interpreter {

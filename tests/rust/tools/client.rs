@@ -332,35 +332,16 @@ fn the_client_sends_nothing_to_a_node_of_another_cluster() {
 }
 
 #[test]
-fn a_node_of_an_earlier_release_is_checked_by_its_map() {
-    let old = |map: &'static str| {
-        Fake::with_id("-ERR unknown subcommand 'ID'\r\n", move |_, request| {
-            Action::Reply(if request == "CLUSTER MAP" {
-                map
-            } else {
-                ":1\r\n"
-            })
-        })
-    };
-    for (map, is_used) in [
-        ("$33\r\ncluster 00c0ffee00c0ffee\nepoch 1\n\r\n", true),
-        ("$33\r\ncluster 0badcafe0badcafe\nepoch 1\n\r\n", false),
-        ("-ERR This instance has cluster support disabled\r\n", false),
-        ("-NOPERM no permissions\r\n", true),
-    ] {
-        let fake = old(map);
-        let builder = Client::builder()
+fn a_server_without_cluster_ids_gets_no_password_if_a_cluster_is_named() {
+    for reply in ["-ERR unknown subcommand 'ID'\r\n", "-NOAUTH log in\r\n"] {
+        let fake = Fake::with_id(reply, |_, _| Action::Reply(":1\r\n"));
+        let client = Client::builder()
             .nodes([&fake.address])
-            .login(None, b"secret");
-        let client = builder
+            .login(None, b"secret")
             .cluster_id("00c0ffee00c0ffee".parse().unwrap())
             .connect();
-        assert_eq!(
-            client.and_then(|mut it| it.incr("n")).is_ok(),
-            is_used,
-            "{map}"
-        );
-        assert_eq!(fake.requests()[..2], ["AUTH secret", "CLUSTER MAP"]);
+        assert!(client.and_then(|mut it| it.incr("n")).is_err(), "{reply}");
+        assert!(fake.requests().is_empty(), "{reply}");
     }
 }
 

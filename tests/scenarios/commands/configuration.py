@@ -219,11 +219,11 @@ def a_node_accepts_every_variable_of_the_tools_scripts_and_tests(tmp_path):
     paths = [path for folder in ("src/programs", "scripts", "tests") for path in (ROOT / folder).rglob("*")]
     sources = [it for it in paths if it.is_file() and not {"__pycache__", "target", "corpus"} & set(it.parts)]
     # This file has misspelt ones, and the sandbox a placeholder.
-    sources = [it for it in sources if it.name not in ("configuration.py", "sandbox.rs")]
+    sources = [it for it in sources if it.name not in ("configuration.py", "sandbox.rs", "names.rs")]
     names = {it.decode() for path in sources for it in re.findall(rb"\bMARLINE_\w*[A-Z]\b", path.read_bytes())}
     options = {f"MARLINE_{name.upper().replace('-', '_')}" for name in printed(tmp_path, "")[0]}
     # A node reads these too. The last one is refused, because it is a secret.
-    options |= {"MARLINE_CONFIG", "MARLINE_SEAL_KEYS", "MARLINE_PASSWORD"}
+    options |= {"MARLINE_CONFIG", "MARLINE_PASSWORD"}
     others = {name for name in names if name not in options and name.removesuffix("_FILE") not in options}
     check({"MARLINE_HOST", "MARLINE_COLD", "MARLINE_TEST_HUB"} <= others, f"the search has found only {others}")
     equal(marline(tmp_path, "--check-config", **dict.fromkeys(others, "1")), (0, "the configuration is valid\n", ""))

@@ -10,8 +10,6 @@
 
 use std::collections::BTreeSet;
 
-use marline::node::peers::CATALOG_LEASE_VERSION;
-
 use super::super::world::{Client, World};
 use super::TIMEOUT_NS;
 
@@ -61,7 +59,7 @@ impl Withdrawals {
         self.receive(world);
         let (now, round) = (world.net.now(), self.round);
         match self.step {
-            Step::Idle if round < ROUNDS_MAX && has_leases(world) => {
+            Step::Idle if round < ROUNDS_MAX => {
                 self.round += 1;
                 self.send(world, Step::Create);
             }
@@ -187,9 +185,4 @@ impl Withdrawals {
             assert_eq!(value, "(nil)", "leak{round} was written after a withdrawal");
         }
     }
-}
-
-/// Whether the nodes promise more than to send a change to those that they reach. A standalone node has no map.
-fn has_leases(world: &World) -> bool {
-    (world.map()).is_none_or(|map| map.version >= CATALOG_LEASE_VERSION)
 }

@@ -211,27 +211,10 @@ fn a_node_accepts_the_version_of_its_cluster_and_later_ones() {
     for (version, run, expected) in [
         ("10", "1", too_old),
         ("11", "1", too_old),
-        ("11", "1/12", too_old),
-        ("11", "1/13", too_old),
-        ("11", "1/16", too_old),
-        ("11", "1/17", too_old),
-        ("11", "1/18", too_old),
-        ("11", "1/20", too_old),
-        ("11", "1/21", too_old),
-        ("11", "1/22", too_old),
-        ("11", "1/23", too_old),
-        ("11", "1/24", too_old),
-        ("11", "1/25", too_old),
-        ("11", "1/26", too_old),
-        ("11", "1/27", too_old),
         ("11", "1/28", too_old),
         ("11", "1/29", too_old),
         ("11", "1/30", "11 "),
-        (
-            "one",
-            "1",
-            "-ERR this node speaks version 10 and later with its peers, not one",
-        ),
+        ("11", "1/one", "-ERR a node's version is a number"),
     ] {
         world.close_request_clients();
         let hello = format!("REPL HELLO {version} - {name} {run} node:9 node:8");

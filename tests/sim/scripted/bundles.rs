@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use fastrand::Rng;
+use marline::command::layout::POSITIONS;
 use marline::command::layout::bundle::Stage;
-use marline::command::layout::{BUNDLES_VERSION, POSITIONS};
-use marline::disk::header::{BUNDLES_FORMAT, MOVES_FORMAT};
 use marline::testing::buggify::{self, Size};
 
 use super::script::play_in;
@@ -20,13 +19,12 @@ const SECOND: Duration = Duration::from_secs(1);
 const TWINS: [&str; 2] = ["{c:q}", "{stays}"];
 
 /// Four nodes and two shards besides `main`. A bundle is large from 21 keys or 100 bytes on.
-fn cluster(version: u32) -> World {
+fn cluster() -> World {
     buggify::set(Size::StepKeys, Some(10));
     buggify::set(Size::MovedKey, Some(100));
     let mut world = World::bootstrapped(Plan {
         nodes: 4,
         shards: 1,
-        version,
         snapshot_interval: Some(SECOND / 4),
         resolution_ns: 1_000_000,
         ..Plan::new(seed())
@@ -204,7 +202,7 @@ fn scanned(world: &mut World) -> Vec<String> {
 
 #[test]
 fn the_keys_of_a_tag_have_one_owner_and_need_no_loan_in_moves_and_reversals() {
-    let mut world = cluster(BUNDLES_VERSION);
+    let mut world = cluster();
     // More than one window of a listing has.
     for tag in 0..130 {
         let command = format!("MSET {{c:{tag}}}a 1 x{{c:{tag}}} 1 {{c:{tag}}}b 1 c:{tag} 1");
@@ -253,7 +251,7 @@ fn the_keys_of_a_tag_have_one_owner_and_need_no_loan_in_moves_and_reversals() {
 #[test]
 fn a_large_tag_is_copied_while_it_changes_and_its_copy_is_invisible() {
     for keys in [5, 80] {
-        let (mut world, mut rng) = (cluster(BUNDLES_VERSION), Rng::with_seed(seed()));
+        let (mut world, mut rng) = (cluster(), Rng::with_seed(seed()));
         fill_twins(&mut world, keys);
         for words in ["SPREAD c: FORCE", "RESHARD 2", "RESHARD 3", "GATHER c:"] {
             let before = world.shard_of("c:q");
@@ -280,7 +278,7 @@ fn a_copy_survives_the_loss_of_any_of_its_nodes_at_any_stage() {
         |it| matches!(it, Some(Stage::Sending(_, 8_000..))),
         |it| matches!(it, Some(Stage::Purging(_, 1..))),
     ];
-    let mut world = cluster(BUNDLES_VERSION);
+    let mut world = cluster();
     world.set_round_trips(Duration::from_millis(10));
     fill_twins(&mut world, 80);
     for (is_due, lost) in stages
@@ -309,7 +307,7 @@ fn a_copy_survives_the_loss_of_any_of_its_nodes_at_any_stage() {
 
 #[test]
 fn a_reversal_a_flush_or_an_exchange_discards_the_copy() {
-    let mut world = cluster(BUNDLES_VERSION);
+    let mut world = cluster();
     for command in ["CLUSTER GATHER c:", "SWAPDB 0 3", "FLUSHDB", "FLUSHALL"] {
         assert_eq!(world.request(1, "FLUSHALL"), "OK");
         fill_twins(&mut world, 80);
@@ -328,7 +326,7 @@ fn a_reversal_a_flush_or_an_exchange_discards_the_copy() {
 
 #[test]
 fn a_write_that_is_undone_does_not_reach_the_copy() {
-    let mut world = cluster(BUNDLES_VERSION);
+    let mut world = cluster();
     fill_twins(&mut world, 5);
     assert_eq!(world.request(1, "SET d:foreign 1"), "OK");
     request_move(&mut world, "SPREAD d: FORCE");
@@ -344,7 +342,7 @@ fn a_write_that_is_undone_does_not_reach_the_copy() {
 
 #[test]
 fn a_key_that_is_kept_alive_during_its_copy_does_not_expire_in_the_target() {
-    let mut world = cluster(BUNDLES_VERSION);
+    let mut world = cluster();
     assert_eq!(world.request(1, "SETRANGE c:text 9999 x"), "10000");
     assert_eq!(world.request(1, "CONFIG SET move-rate 1000"), "OK");
     world.run_for(2 * SECOND);
@@ -361,7 +359,7 @@ fn a_key_that_is_kept_alive_during_its_copy_does_not_expire_in_the_target() {
 
 #[test]
 fn a_tag_that_outruns_its_copy_stays_whole_and_is_reported_until_it_is_forced() {
-    let mut world = cluster(BUNDLES_VERSION);
+    let mut world = cluster();
     request_move(&mut world, "SPREAD c:");
     finish(&mut world);
     fill_twins(&mut world, 80);
@@ -412,7 +410,7 @@ fn a_tag_that_outruns_its_copy_stays_whole_and_is_reported_until_it_is_forced() 
 
 #[test]
 fn a_tag_stays_if_a_node_lacks_the_memory_for_its_copy() {
-    let mut world = cluster(BUNDLES_VERSION);
+    let mut world = cluster();
     buggify::set(Size::MovedKey, None);
     assert_eq!(world.request(1, "SETRANGE {c:q}text 9999999 x"), "10000000");
     assert_eq!(world.request(1, "MSET {c:q}n 1"), "OK");
@@ -447,52 +445,9 @@ fn a_tag_stays_if_a_node_lacks_the_memory_for_its_copy() {
 }
 
 #[test]
-fn a_tag_that_an_earlier_release_has_split_is_united_after_the_upgrade() {
-    for is_finished in [true, false] {
-        let mut world = cluster(BUNDLES_VERSION - 1);
-        fill_twins(&mut world, 80);
-        world.set_round_trips(Duration::from_millis(10));
-        request_move(&mut world, "SPREAD c: FORCE");
-        world.run_until("keys have moved", |it| {
-            it.layout().unwrap().boundary.left <= POSITIONS / 2 * u64::from(!is_finished)
-        });
-        assert_eq!(world.request(1, "CONFIG SET move-rate 1"), "OK");
-        let shards = |world: &World| -> BTreeSet<u16> {
-            let keys = (1..80).map(|it| format!("{{c:q}}key{it:03}"));
-            keys.chain(["{c:q}list".to_owned()])
-                .map(|it| world.shard_of(&it))
-                .collect()
-        };
-        assert_eq!(shards(&world).len(), 2);
-        let format = |world: &World| world.node(1).unwrap().engine.log.version();
-        assert_eq!(
-            (format(&world), is_moving(&world)),
-            (MOVES_FORMAT, !is_finished)
-        );
-        let mut world = play_in(
-            world,
-            "upgrade all\nrestart all\nall have leaders within 10 s\nsleep 6 s",
-        );
-        assert_eq!(world.request(1, "CONFIG SET move-rate 0"), "OK");
-        let mut rng = Rng::with_seed(seed());
-        while is_moving(&world) {
-            to_twins(&mut world, &random_write(&mut rng));
-        }
-        finish(&mut world);
-        let owner = world.shard_of("c:q");
-        assert_eq!(
-            (shards(&world), format(&world)),
-            ([owner].into(), BUNDLES_FORMAT)
-        );
-        assert!(owner != 0 && !world.request(1, "CLUSTER RANGES").contains("pinned"));
-        compare_twins(&mut world);
-    }
-}
-
-#[test]
 fn each_key_and_field_that_expires_while_it_moves_is_reported_once() {
     for round_trip_ms in [4, 30] {
-        let mut world = cluster(BUNDLES_VERSION);
+        let mut world = cluster();
         world.set_round_trips(Duration::from_millis(round_trip_ms));
         assert!(bundles::check_events(&mut world), "a leader has changed");
     }
@@ -500,7 +455,7 @@ fn each_key_and_field_that_expires_while_it_moves_is_reported_once() {
 
 #[test]
 fn a_shard_that_does_not_grant_a_step_delays_the_clients_of_the_others_only_briefly() {
-    let mut world = cluster(BUNDLES_VERSION);
+    let mut world = cluster();
     let pairs: String = (0..300).map(|it| format!(" c:{it} 1")).collect();
     assert_eq!(world.request(1, &format!("MSET{pairs}")), "OK");
     request_move(&mut world, "SPREAD c: FORCE");
@@ -533,7 +488,7 @@ fn a_shard_that_does_not_grant_a_step_delays_the_clients_of_the_others_only_brie
 
 #[test]
 fn a_small_tag_whose_key_is_created_and_removed_often_moves_in_one_step() {
-    let mut world = cluster(BUNDLES_VERSION);
+    let mut world = cluster();
     let pairs: String = (0..100).map(|it| format!(" {{c:{it}}}n 1")).collect();
     assert_eq!(world.request(1, &format!("MSET{pairs}")), "OK");
     assert_eq!(world.request(1, "CONFIG SET move-rate 10"), "OK");

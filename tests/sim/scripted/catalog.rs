@@ -40,34 +40,3 @@ fn a_setting_is_stored_although_a_node_is_lost_and_reaches_it_later() {
         });
     }
 }
-
-#[test]
-fn the_map_has_settings_and_tables_only_when_all_members_read_them() {
-    let mut world = World::new(Plan::new(seed()));
-    world.set_version(3, 11);
-    (1..=3).for_each(|node| world.start(node));
-    world.run_for(Duration::from_secs(5));
-    let stored = |world: &World| {
-        let peers = world.node(3).unwrap().peers.as_ref().unwrap();
-        peers.map.as_ref().unwrap().catalog.to_string()
-    };
-    assert_eq!(
-        world.request(1, r##"FUNCTION LOAD "#!sql name=t\n't.csv'""##),
-        "t"
-    );
-    assert_eq!(world.request(1, "FUNCTION FLUSH"), "OK");
-    assert_eq!(world.request(1, "CONFIG SET timeout 600"), "OK");
-    world.run_for(Duration::from_secs(1));
-    assert_eq!(stored(&world), "library t \"#!sql name=t\\n't.csv'\"\n");
-    assert_eq!(timeouts(&world), ["600", "0", "0"]);
-    world.kill(3);
-    world.set_version(3, 12);
-    world.start(3);
-    world.run_until("all have the setting", |world| {
-        timeouts(world) == ["600"; 3]
-    });
-    assert_eq!(
-        stored(&world),
-        "table t \"'t.csv'\"\nsetting timeout \"600\"\n"
-    );
-}

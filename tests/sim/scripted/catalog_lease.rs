@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use marline::node::peers::CATALOG_LEASE_VERSION;
 use marline::topology::map::META;
 
 use super::script::play_in;
@@ -473,37 +472,6 @@ fn a_change_holds_from_the_first_command_after_a_power_failure() {
          node 2 replies -WRONGPASS*
          node 3 replies -WRONGPASS*",
     );
-}
-
-#[test]
-fn a_mixed_cluster_waits_for_no_lease_until_its_last_node_is_upgraded() {
-    let mut world = World::new(Plan::new(seed()));
-    (2..=3).for_each(|node| world.set_version(node, CATALOG_LEASE_VERSION - 1));
-    (1..=3).for_each(|node| world.start(node));
-    for upgraded in 2..=3 {
-        world.run_for(5 * SECOND);
-        create(&mut world, 1);
-        let [leader, still, _] = roles(&world);
-        world.pause(still);
-        assert!(withdraw(&mut world, leader) < SECOND * 3 / 2);
-        world.resume(still);
-        world.run_for(SECOND);
-        for node in 1..=3 {
-            assert_eq!(world.request(node, "FCALL version 1 a"), "2");
-        }
-        world.kill(upgraded);
-        world.set_version(upgraded, CATALOG_LEASE_VERSION);
-        world.start(upgraded);
-    }
-    world.run_for(5 * SECOND);
-    create(&mut world, 1);
-    let [leader, still, _] = roles(&world);
-    let open = log_in(&mut world, still);
-    world.pause(still);
-    withdraw(&mut world, leader);
-    let probes = Probes::send(&mut world, still, open);
-    world.resume(still);
-    probes.check(&mut world, leader);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use marline::engine::tiers::CHUNKS_VERSION;
 use marline::testing::buggify::{self, Size};
 
 use super::damaged_values::{damage_text, drop_damaged};
@@ -318,26 +317,6 @@ fn a_key_is_dropped_if_a_write_in_the_log_needs_a_damaged_chunk_that_a_later_one
     let mut world = play_in(world, "crash 1");
     assert_eq!(drop_damaged(&mut world), ["list"]);
     assert_eq!(world.request(1, "EXISTS list other"), "1");
-}
-
-#[test]
-fn no_chunk_is_written_until_all_members_are_upgraded() {
-    let version = CHUNKS_VERSION - 1;
-    let mut world = chunked(Plan { version, ..plan(3) });
-    let groups = ["XGROUP CREATE stream g 0 MKSTREAM".to_owned()];
-    let entries = (1..400).map(|it| format!("XADD stream {it} f {}", value(it)));
-    let replies = pipeline(&mut world, 1, groups.into_iter().chain(entries));
-    assert!(replies[399].starts_with("-OOM"));
-    for node in 1..=3 {
-        assert_eq!(chunks(&world, 1), 0);
-        world.set_version(node, CHUNKS_VERSION);
-        world = play_in(
-            world,
-            &format!("restart {node}\nall have leaders within 10 s\nsleep 3 s"),
-        );
-    }
-    assert_ne!(chunks(&world, 1), 0);
-    assert_eq!(world.request(1, "XADD stream 400 f v"), "400-0");
 }
 
 #[test]

@@ -25,14 +25,3 @@ fn a_paused_node_delays_a_command_for_all_nodes_by_less_than_a_second() {
     let reply = world.wait_for_line(client, Duration::from_secs(1));
     assert_eq!(reply.as_deref(), Some("2"));
 }
-
-#[test]
-fn a_node_of_an_earlier_version_is_left_out() {
-    let mut world = World::new(Plan::new(seed()));
-    world.set_version(3, 11);
-    (1..=3).for_each(|node| world.start(node));
-    world.run_for(Duration::from_secs(5));
-    subscribe_on_each_node(&mut world);
-    assert_eq!(world.request(1, "CLIENT KILL TYPE pubsub"), "2");
-    assert_eq!(world.request(1, "PUBLISH news x"), "1");
-}

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
-use marline::node::eviction::messages::SHARED_EVICTION_VERSION;
 use marline::node::shortage::Demand;
 use marline::testing::buggify::{self, Size};
 
@@ -517,35 +516,21 @@ fn a_leader_without_expiring_keys_accepts_writes_while_its_other_replicas_have_s
 }
 
 #[test]
-fn a_node_evicts_its_own_keys_if_the_leader_of_colder_ones_is_old_or_does_not_answer() {
-    for is_old in [true, false] {
-        let mut world = World::bootstrapped(Plan {
-            eviction: "allkeys-lru",
-            version: SHARED_EVICTION_VERSION - u32::from(is_old),
-            ..Plan::new(seed())
-        });
-        let node = world.leader(world.shard_of("{a}")).unwrap();
-        world.set_version(node, SHARED_EVICTION_VERSION);
-        world.kill(node);
-        world.start(node);
-        let node = cold_keys_elsewhere(&mut world, "");
-        let other = world.leader(world.shard_of("{b}")).unwrap();
-        if !is_old {
-            world
-                .node_mut(other)
-                .unwrap()
-                .config
-                .options
-                .memory
-                .eviction = None;
-        }
-        let limit = bytes(&world, node) - 50 * VALUE_BYTES;
-        world.set_maxmemory(node, limit);
-        world.run_for(5 * SECOND);
-        assert!(bytes(&world, node) <= limit);
-        assert!((145..=160).contains(&count(&world, "{a}", 200)));
-        assert_eq!(count(&world, "{b}", 200), 200);
-    }
+fn a_node_evicts_its_own_keys_if_the_leader_of_colder_ones_does_not_answer() {
+    let mut world = World::bootstrapped(Plan {
+        eviction: "allkeys-lru",
+        ..Plan::new(seed())
+    });
+    let node = cold_keys_elsewhere(&mut world, "");
+    let other = world.leader(world.shard_of("{b}")).unwrap();
+    let options = &mut world.node_mut(other).unwrap().config.options;
+    options.memory.eviction = None;
+    let limit = bytes(&world, node) - 50 * VALUE_BYTES;
+    world.set_maxmemory(node, limit);
+    world.run_for(5 * SECOND);
+    assert!(bytes(&world, node) <= limit);
+    assert!((145..=160).contains(&count(&world, "{a}", 200)));
+    assert_eq!(count(&world, "{b}", 200), 200);
 }
 
 /// A node that leads no shard, is just above its limit, and applies nothing for so long. Returns it with its limit.

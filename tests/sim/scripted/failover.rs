@@ -157,18 +157,3 @@ fn impossible_failovers_are_rejected() {
         ),
     );
 }
-
-#[test]
-fn failover_waits_for_the_upgrade_of_all_members() {
-    play_in(
-        World::new(Plan::new(seed())),
-        "downgrade 3
-         start 1 2 3
-         all have leaders within 10 s
-         node 1: FAILOVER -> -ERR a node of the cluster has a version without FAILOVER*
-         upgrade 3
-         restart 3
-         sleep 10 s
-         node 1: FAILOVER -> OK",
-    );
-}

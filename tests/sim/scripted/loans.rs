@@ -8,8 +8,6 @@ mod remote;
 use std::time::Duration;
 
 use marline::directory::recover::Survivor;
-use marline::disk::header::LOANS_FORMAT;
-use marline::loan::LOANS_VERSION;
 use marline::store::ledger::Ledger;
 use marline::testing::buggify::{self, Size};
 
@@ -520,47 +518,6 @@ fn recovery_completes_a_unit_whose_lock_the_member_has_or_lacks() {
             ),
         );
     }
-}
-
-#[test]
-fn units_across_shards_are_rejected_until_the_last_member_is_upgraded() {
-    let mut world = World::bootstrapped(Plan {
-        shards: 3,
-        version: LOANS_VERSION - 1,
-        ..Plan::new(seed())
-    });
-    for node in 1..=3 {
-        let (script, formats) = (
-            increment("1 c a"),
-            world
-                .nodes()
-                .map(|it| world.node(it).unwrap().engine.log.version()),
-        );
-        assert!(formats.max() < Some(LOANS_FORMAT));
-        let steps = format!(
-            "node 1: MSET a 1 b 2 -> -CROSSSLOT*
-             node 1: SORT a BY w* -> -CROSSSLOT BY and GET patterns*
-             node 1: SWAPDB 0 1 -> -ERR SWAPDB needs a single shard*
-             node 1: WATCH a b -> -CROSSSLOT*
-             node 1: {script} -> -ERR Script attempted to access a non local key*
-             node 1: MULTI -> OK
-             node 1: SET a 1 -> QUEUED
-             node 1: SET b 1 -> -CROSSSLOT*
-             node 1: DBSIZE -> -CROSSSLOT*
-             node 1: EXEC -> -EXECABORT*
-             node 1: DBSIZE -> 0
-             upgrade {node}
-             restart {node}
-             sleep 5 s"
-        );
-        world = play_in(world, &steps);
-    }
-    assert!(
-        world
-            .nodes()
-            .all(|it| world.node(it).unwrap().engine.log.version() >= LOANS_FORMAT)
-    );
-    finish(world, "MSET a 1 b 2 -> OK");
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use marline::node::peers::VERSION;
+use marline::node::peers::handshake::EARLIER_RELEASE;
+use marline::node::peers::{OLDEST_VERSION, VERSION};
 use marline::testing::buggify::{self, Size};
 
 use super::script::{play, play_in};
@@ -612,6 +613,27 @@ fn a_replica_is_removed_only_when_the_others_can_elect_without_it() {
             assert!(world.leader(shard).is_some(), "shard {shard} is lost");
         }
     }
+}
+
+#[test]
+fn a_node_before_the_last_release_is_refused_with_the_remedy() {
+    let mut world = World::new(Plan::new(seed()));
+    world.set_version(3, OLDEST_VERSION - 1);
+    let world = play_in(
+        world,
+        "start 1 2 3
+         sleep 5 s
+         node 1: SET a 1 -> -CLUSTERDOWN*",
+    );
+    let refusals = &world.node(1).unwrap().access.admission.refusals;
+    assert_eq!(Vec::from_iter(refusals.values()), [EARLIER_RELEASE]);
+    play_in(
+        world,
+        "upgrade 3
+         restart 3
+         all have leaders within 20 s
+         node 1: SET a 1 -> OK",
+    );
 }
 
 #[test]

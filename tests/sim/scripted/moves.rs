@@ -6,7 +6,7 @@ mod repeats;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use marline::command::layout::{MOVES_VERSION, POSITIONS};
+use marline::command::layout::POSITIONS;
 use marline::disk::header::{BUNDLES_FORMAT, MOVES_FORMAT};
 use marline::testing::buggify::{self, Size};
 use marline::topology::map::META;
@@ -585,22 +585,8 @@ fn mget_of_spread_keys_is_atomic_and_takes_no_lock_unless_they_change() {
 }
 
 #[test]
-fn keys_move_and_the_format_rises_only_after_all_members_are_upgraded() {
-    let world = World::bootstrapped(Plan {
-        version: MOVES_VERSION - 1,
-        ..Plan::new(seed())
-    });
-    let mut world = play_in(
-        world,
-        "
-        upgrade 1
-        restart 1
-        sleep 4 s
-        node 1: CLUSTER RESHARD 3 -> -ERR a member has a version that cannot move keys*
-        upgrade all
-        restart all
-        sleep 6 s",
-    );
+fn the_format_rises_with_the_first_move() {
+    let mut world = World::bootstrapped(Plan::new(seed()));
     let formats = |world: &World| [1, 2, 3].map(|it| world.node(it).unwrap().engine.log.version());
     assert_eq!(formats(&world), [MOVES_FORMAT - 1; 3]);
     run_move(&mut world, 1, "RESHARD 3");

@@ -6,7 +6,7 @@ mod reads;
 
 use std::time::Duration;
 
-use marline::loan::shared::{KEY_BYTES_MAX, SHARING_VERSION};
+use marline::loan::shared::KEY_BYTES_MAX;
 
 use super::script::play_in;
 use super::seed;
@@ -581,19 +581,4 @@ fn a_pipeline_keeps_its_order_while_its_keys_move() {
         moves::finish(&mut world);
     }
     check_idle(world);
-}
-
-#[test]
-fn units_borrow_one_by_one_while_a_member_knows_no_shared_loans() {
-    let (mut world, [x, y]) = cluster(Plan {
-        version: SHARING_VERSION - 1,
-        ..Plan::new(seed())
-    });
-    world = play_in(
-        world,
-        "upgrade 1 2\nrestart 1\nsleep 5 s\nrestart 2\nsleep 5 s",
-    );
-    let (client, text) = (world.connect(1), pipeline(|_| increments(&x[0], &y[0])));
-    let (replies, locks, _) = measure(&mut world, client, &text);
-    assert_eq!((replies, locks), (counted(1), DEPTH as u64));
 }

@@ -3,7 +3,7 @@
 use marline::node::stats::finding::Level;
 use marline::topology::map::ReplicaId;
 
-use super::script::{play, play_bootstrapped, play_in};
+use super::script::{play_bootstrapped, play_in};
 use super::seed;
 use super::world::World;
 use super::world::plan::Plan;
@@ -178,18 +178,6 @@ fn the_number_of_replicas_rises_and_falls_also_while_two_nodes_are_down() {
          node 4: INCR a -> 3",
     );
     assert_all_on(&world, &[3, 4, 5]);
-}
-
-#[test]
-fn the_number_of_replicas_stays_until_all_nodes_are_upgraded() {
-    play(
-        seed(),
-        "downgrade 3
-         start 1 2 3
-         sleep 5 s
-         node 1: CONFIG SET replicas 2 -> -ERR CONFIG SET failed*
-         node 1: CONFIG GET replicas -> *2 replicas 3",
-    );
 }
 
 #[test]

@@ -270,7 +270,7 @@ fn member_that_lacks_a_shard_is_not_recovered() {
 }
 
 #[test]
-fn member_that_is_damaged_during_an_upgrade_is_repaired_when_the_others_are_upgraded() {
+fn member_that_is_damaged_during_an_upgrade_is_repaired() {
     let mut world = play_in(
         World::new(plan()),
         "downgrade 2
@@ -283,9 +283,7 @@ fn member_that_is_damaged_during_an_upgrade_is_repaired_when_the_others_are_upgr
          node 3: SAVE -> OK",
     );
     damage(&mut world, 3, "snapshot-0000");
-    let files = world.files(3);
     let world = play_in(world, "upgrade 3\nstart 3\nsleep 10 s");
-    assert!(world.files(3) == files && world.map().unwrap().nodes.len() == 3);
     let mut world = play_in(world, "upgrade 2\nrestart 2");
     world.run_until("the map has the new version", |world| {
         world.map().unwrap().version == marline::node::peers::VERSION

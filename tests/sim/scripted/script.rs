@@ -12,7 +12,7 @@
 //! move 1 to 127.0.0.1:9001                    from its next start on, the node has this address
 //! exchange 1 and 2       likewise, each has the other's address
 //! secrets of 2 are new old                    cluster secrets, the first for proofs; at the start, all have `right`
-//! downgrade 1            upgrade 1            from its next start on, the node has version 11, or the current one
+//! downgrade 1            upgrade 1            from its next start on, the node has the last release, or this one
 //! wipe 2                 the disk becomes empty; a running node crashes first
 //! back up 1              restore 1            saves the disk, and replaces it by the saved one; the node crashes first
 //! halt 1 at file-renamed the node stops at the next hit of this failpoint; `after 3`: three hits later
@@ -43,7 +43,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use marline::node::peers::{FAILOVER_VERSION, VERSION};
+use marline::node::peers::{OLDEST_VERSION, VERSION};
 use marline::testing::failpoint::Point;
 
 use super::world::plan::Plan;
@@ -132,7 +132,7 @@ impl Scenario {
                 self.world.set_secrets(self.node(node)?, names);
             }
             ["downgrade", ..] => self.each(&words[1..], |world, node| {
-                world.set_version(node, FAILOVER_VERSION - 1);
+                world.set_version(node, OLDEST_VERSION);
             })?,
             ["upgrade", ..] => self.each(&words[1..], |world, node| {
                 world.set_version(node, VERSION);

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use marline::engine::tiers::TIERING_VERSION;
 use marline::shard::Shard;
 use marline::testing::buggify::{self, Size};
 
@@ -404,23 +403,6 @@ fn no_value_goes_cold_after_tiering_is_switched_off_and_all_stay_readable() {
     world.run_for(SECOND);
     fill(&mut world, 1_000..1_500);
     check(&mut world, 2, 0..1_500);
-}
-
-#[test]
-fn no_value_file_is_written_until_all_members_are_upgraded() {
-    let version = TIERING_VERSION - 1;
-    let mut world = tiered(Plan { version, ..plan(3) }, 10 << 20);
-    assert!(set(&mut world, 0..400)[399].starts_with("-OOM"));
-    for node in 1..=3 {
-        assert_eq!(value_file_bytes(&world), 0);
-        world.set_version(node, TIERING_VERSION);
-        world = play_in(
-            world,
-            &format!("restart {node}\nall have leaders within 10 s\nsleep 3 s"),
-        );
-    }
-    fill(&mut world, 0..1_000);
-    assert!(value_file_bytes(&world) > 0);
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub struct Plan {
     pub has_secret: bool,
     /// Whether connections are encrypted.
     pub has_tls: bool,
-    /// Whether each process reports either the current or the next protocol version, as in a rolling upgrade.
+    /// Whether each process reports either its first or the next protocol version, as in a rolling upgrade.
     pub mixes_versions: bool,
     /// The version of the protocol between nodes with which they start.
     pub version: u32,

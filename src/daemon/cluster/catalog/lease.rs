@@ -15,7 +15,6 @@ use crate::node::catalog::state::UnconfirmedChange;
 use crate::node::clients::client::Client;
 use crate::node::clients::{answer, closing};
 use crate::node::context::{Context, Flow};
-use crate::node::peers::CATALOG_LEASE_VERSION;
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -90,15 +89,10 @@ fn close_listeners(node: &mut Node, net: &mut Net<'_, Node>) {
 
 /// At the end of a turn, before other messages are sent: acts on what has changed, and sends it to the members.
 pub fn flush(cx: &mut Cx<'_, Node>) {
-    let is_upgraded = renewal::is_in_use(cx.app);
-    let (Some(member), Some(peers)) = (&mut cx.app.catalog.member, &mut cx.app.peers) else {
+    let Some(member) = &mut cx.app.catalog.member else {
         return;
     };
-    let mut links = peers.other_links();
-    let is_mixed = !is_upgraded && links.any(|(_, link)| !link.speaks(CATALOG_LEASE_VERSION));
-    drop(links);
-    let has_changed = std::mem::replace(&mut member.is_mixed, is_mixed) != is_mixed;
-    if std::mem::take(&mut member.is_outdated) || has_changed {
+    if std::mem::take(&mut member.is_outdated) {
         renewal::update_validity(cx);
         answer_changes(cx);
     }
@@ -112,7 +106,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     for (node, link) in peers.other_links() {
         let wants_map = state.validity.source == Some(node) && !expects_entry;
         let message = member.lease.message_for(node, wants_map);
-        if link.announced.lease != message && link.speaks(CATALOG_LEASE_VERSION) {
+        if link.announced.lease != message {
             link.announced.lease = message;
             link.send_line(&mut cx.net, &format!("REPL LEASE {message}"));
         }

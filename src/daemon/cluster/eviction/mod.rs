@@ -17,7 +17,7 @@ use crate::command::codec::Encoded;
 use crate::exec::eviction;
 use crate::node::Node;
 use crate::node::context::Context;
-use crate::node::eviction::messages::{Message, SHARED_EVICTION_VERSION, policy_code};
+use crate::node::eviction::messages::{Message, policy_code};
 use crate::node::peers::frames::{self, Head};
 use crate::reactor::app::Cx;
 
@@ -28,7 +28,7 @@ pub const REQUEST: &[u8] = b"EVICT";
 
 /// Whether this node exchanges the messages.
 fn is_enabled(node: &Node) -> bool {
-    node.lifecycle.peer_version >= SHARED_EVICTION_VERSION && node.place().is_some()
+    node.place().is_some()
 }
 
 /// Ten times a second.
@@ -64,7 +64,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
             cx.net.call_later(Duration::ZERO, announce);
         }
         let link = node.peers.as_mut().and_then(|peers| peers.link_to(to));
-        if let Some(link) = link.filter(|it| it.speaks(SHARED_EVICTION_VERSION)) {
+        if let Some(link) = link {
             let args = frames::command(&[REQUEST, &(policy, message).encode()]);
             frames::put_request(&mut link.requests, Head::of_node(0), args.args());
         }

@@ -1,7 +1,6 @@
 //! The replicas with which this node exchanges messages about eviction.
 
 use crate::node::Node;
-use crate::node::eviction::messages::SHARED_EVICTION_VERSION;
 use crate::topology::map::{NodeId, ReplicaId};
 
 /// The ticks since this node has started.
@@ -13,7 +12,7 @@ pub(super) fn ticks(node: &Node) -> u64 {
 pub(super) fn receiver(node: &Node, replica: u64) -> Option<NodeId> {
     let (peers, to) = (node.peers.as_ref()?, ReplicaId(replica).node());
     let link = peers.links.to(to).filter(|_| to != peers.own.node)?;
-    (link.is_ready() && link.speaks(SHARED_EVICTION_VERSION)).then_some(to)
+    link.is_ready().then_some(to)
 }
 
 /// The leader of a shard, if it is another node that can be sent messages now.

@@ -21,7 +21,6 @@ use crate::command::session::{OF_BALANCER, RequestId, decode_numbers, united_num
 use crate::exec::run;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::ORDER_VERSION;
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
@@ -95,7 +94,7 @@ pub fn activate(ctx: &mut Context<'_, '_, '_>) {
         // A restart closes all connections, so the fence need not be committed.
         finish(node, 0, session, &numbers);
         node.waiting.fences.batches_left = node.engine.batches.unfinished();
-    } else if node.common_version() >= ORDER_VERSION {
+    } else {
         for shard in (0..node.engine.keyspace.count()).chain([META]) {
             send(node, now, shard, session, &numbers);
         }
@@ -105,17 +104,15 @@ pub fn activate(ctx: &mut Context<'_, '_, '_>) {
 /// Sends a fence to the leader of a shard. Later requests for that shard wait until it is committed. It joins a waiting
 /// fence of the same session: they would be committed one after the other.
 pub fn send(node: &mut Node, now: Nanos, shard: u16, session: u64, numbers: &[u8]) {
-    let version = node.common_version();
     let Some(peers) = &mut node.peers else { return };
     for waiting in peers.requests.waiting_fences(shard) {
         let (id, earlier) = decode(waiting);
         if id == session {
-            waiting.args =
-                Message::Fence(session, &united_numbers(&earlier, numbers)).encode(version);
+            waiting.args = Message::Fence(session, &united_numbers(&earlier, numbers)).encode();
             return;
         }
     }
-    let message = Message::Fence(session, numbers).encode(version);
+    let message = Message::Fence(session, numbers).encode();
     let request = ForwardedRequest::encoded(ReplyTo::None, 0, ReplyFormat::Resp2, 0, message);
     peers.requests.add(shard, Kind::Fence, now, request);
 }

@@ -9,7 +9,7 @@
 //! - The commands for one shard reach its leaders in the order in which they arrived here; see
 //!   [`routes`](crate::node::peers::routes).
 //! - A rejected command is sent again. So is one whose link breaks: a write has a [number](super::sessions), by which
-//!   the next leader knows whether it was executed. While a member has no sessions, its outcome is unknown instead.
+//!   the next leader knows whether it was executed.
 //! - A forwarded command is not forwarded again: a node that does not lead the shard rejects it.
 //! - A command that finds no leader for ten seconds fails; it was not executed.
 
@@ -19,20 +19,18 @@ use crate::command::id::CommandId;
 use crate::command::session::{RequestId, encode_numbers};
 use crate::command::spec::flag;
 use crate::command::table;
-use crate::loan::LOANS_VERSION;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::spread::Rank;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::Context;
 use crate::node::peers::frames::{
-    self, ACK_ON_LEADER, FRESH, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATABLE, REPEATED, WAITS,
+    self, ACK_ON_LEADER, FRESH, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED,
 };
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
-use crate::node::peers::unlogged::{UNLOGGED, UNLOGGED_VERSION};
-use crate::node::peers::{ORDER_VERSION, SESSIONS_VERSION};
+use crate::node::peers::unlogged::UNLOGGED;
 use crate::order;
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
@@ -99,12 +97,6 @@ pub fn flags(ctx: &Context<'_, '_, '_>) -> u8 {
         | flag_if(NO_WRITE_PENDING, !request.follows_write)
 }
 
-/// The id that the present client has chosen for its command, if the leader can receive it in the head.
-pub fn chosen_id(ctx: &Context<'_, '_, '_>) -> Option<RequestId> {
-    let has_sessions = ctx.node.common_version() >= SESSIONS_VERSION;
-    ctx.request.id.filter(|_| has_sessions)
-}
-
 /// Forwards an [encoded](Message::encode) message as the present `command`: the response is its reply.
 pub fn request(
     ctx: &mut Context<'_, '_, '_>,
@@ -113,19 +105,18 @@ pub fn request(
     shard: u16,
     is_write: bool,
 ) -> Ticket {
-    request_with(ctx, command, message, (shard, is_write), 0, None)
+    request_with(ctx, command, message, (shard, is_write), None)
 }
 
-/// As [`request`], with further flags. With a rank, the request is [deferred](crate::cluster::loans::deferred).
+/// As [`request`]. With a rank, the request is [deferred](crate::cluster::loans::deferred).
 pub fn request_with(
     ctx: &mut Context<'_, '_, '_>,
     command: CommandId,
     message: Box<[u8]>,
     (shard, is_write): (u16, bool),
-    more_flags: u8,
     deferral: Option<Rank>,
 ) -> Ticket {
-    let (flags, ticket) = (flags(ctx) | more_flags, ctx.reserve_reply(command, shard));
+    let (flags, ticket) = (flags(ctx), ctx.reserve_reply(command, shard));
     let mut request = ForwardedRequest::encoded(
         ReplyTo::Client(ticket),
         ctx.db,
@@ -133,7 +124,7 @@ pub fn request_with(
         flags,
         message,
     );
-    request.id = chosen_id(ctx);
+    request.id = ctx.request.id;
     // WATCH returns nothing that a later write changes.
     request.is_unnumbered_read = !is_write && command != CommandId::Watch;
     ctx.node.metrics.stats.forwarded += 1;
@@ -156,11 +147,7 @@ pub fn send(
     is_write: bool,
     mut request: ForwardedRequest,
 ) {
-    if is_write
-        && request.id.is_none()
-        && request.flags & (WAITS | REPEATABLE) == 0
-        && shard != META
-    {
+    if is_write && request.id.is_none() && shard != META {
         request.id = sessions::next_id(node, shard);
     }
     // Also with one shard: there may be several when the request arrives.
@@ -171,12 +158,9 @@ pub fn send(
             .map_or(u64::MAX, |it| it.id);
     }
     // A numbered read has an effect too: its reply is kept.
-    let is_guarded = (is_write || request.id.is_some()) && node.common_version() >= ORDER_VERSION;
+    let is_guarded = is_write || request.id.is_some();
     let Some(peers) = &mut node.peers else { return };
-    let kind = match (
-        is_write,
-        request.id.is_some() || request.flags & REPEATABLE != 0,
-    ) {
+    let kind = match (is_write, request.id.is_some()) {
         (false, _) => Kind::Read,
         (true, false) => Kind::Write,
         (true, true) => Kind::Repeatable,
@@ -211,7 +195,7 @@ pub fn send(
 /// Sends a message of the node itself to the leader of a shard. The response is ignored; the caller repeats the message
 /// if necessary.
 pub fn send_own(node: &mut Node, now: Nanos, shard: u16, is_write: bool, message: &Message<'_>) {
-    let message = message.encode(node.common_version());
+    let message = message.encode();
     let request = ForwardedRequest::encoded(ReplyTo::None, 0, ReplyFormat::Resp2, 0, message);
     send(node, now, shard, is_write, request);
 }
@@ -251,7 +235,6 @@ pub fn pump_all(node: &mut Node, is_tick: bool) {
 /// last attempt.
 pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
     let leader = leader_of(node, shard);
-    let names_clients = node.common_version().min(node.lifecycle.peer_version) >= LOANS_VERSION;
     let (Some(peers), Some(leader)) = (&mut node.peers, leader) else {
         return;
     };
@@ -262,7 +245,6 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
     let Some(link) = link.filter(|link| link.is_ready()) else {
         return;
     };
-    let knows_unlogged = link.speaks(UNLOGGED_VERSION);
     let unlogged = &peers.unlogged;
     let mut announced = BTreeSet::new();
     let out = &mut link.requests;
@@ -282,7 +264,6 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
         }
         if let Some(RequestId { session, .. }) = request.id
             && let Some(numbers) = unlogged.of(session)
-            && knows_unlogged
             && announced.insert(session)
         {
             let args =
@@ -299,7 +280,7 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
                 | flag_if(REPEATED, is_repeated),
             request: request.id,
             guard: request.guard,
-            client: if names_clients { request.client } else { 0 },
+            client: request.client,
         };
         frames::put_head(out, head, request.pipeline.as_deref().unwrap_or_default());
         out.extend_from_slice(&request.args);

@@ -1,25 +1,22 @@
 //! A unit for a shard that another node leads becomes a [message](crate::node::peers::messages) to that node.
 
 use crate::command::id::CommandId;
-use crate::command::session::RequestId;
+use crate::command::parse;
 use crate::command::spec::{CommandSpec, flag};
-use crate::command::{parse, resolve, table};
 use crate::exec::call::Call;
 use crate::exec::command::Step;
 use crate::exec::search::access;
 use crate::exec::unit::{Exec, Unit, Work};
-use crate::exec::{account, blocking, reads};
+use crate::exec::{account, blocking};
 use crate::loan::message::Crossing;
 use crate::node::clients::spread::Rank;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::frames::{REPEATABLE, REPEATED, WAITS};
+use crate::node::peers::frames::{REPEATED, WAITS};
 use crate::node::peers::messages::{self, Attempt, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
-use crate::node::peers::{KEPT_REPLIES_VERSION, SCRIPT_READS_VERSION, SESSIONS_VERSION};
 use crate::node::pubsub::monitor;
 use crate::order::outcome::Outcome;
 use crate::testing::failpoint::{self, Point};
-use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::{forward, sessions};
@@ -86,12 +83,12 @@ fn wrapped(message: Box<[u8]>, way: Way<'_>) -> Box<[u8]> {
 
 /// As [`send`], in another way.
 pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way: Way<'_>) -> Flow {
-    let (spec, version) = (unit.spec, ctx.node.common_version());
+    let spec = unit.spec;
     let (args, step) = match unit.work {
         Work::Command(args, step) => (args, step),
         Work::Transaction(exec) => return send_transaction(ctx, exec, shard, way),
         Work::Watch(watcher, keys) => {
-            let message = Message::Watch(watcher.id, keys).encode(version);
+            let message = Message::Watch(watcher.id, keys).encode();
             forward::request(ctx, spec.id, message, shard, false);
             return Flow::Pending;
         }
@@ -103,16 +100,14 @@ pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way
             return Flow::Continue;
         }
         Step::Script(call) => encode_call(ctx, call, false),
-        Step::Data(_) if ctx.request.attempt == Attempt::Revoke => {
-            Message::Revoke(args).encode(version)
-        }
+        Step::Data(_) if ctx.request.attempt == Attempt::Revoke => Message::Revoke(args).encode(),
         Step::Data(_) if let Some(timeout_ms) = unit.timeout_ms() => {
             monitor::report(ctx, spec, args);
             blocking::park(ctx, spec, args, shard, timeout_ms);
             send_blocked(ctx, args);
             return Flow::Barrier;
         }
-        Step::Data(_) if unit.needs.is_due => Message::Return(args).encode(version),
+        Step::Data(_) if unit.needs.is_due => Message::Return(args).encode(),
         Step::Data(_) | Step::Server => encode_command(ctx, spec, args),
     };
     monitor::report(ctx, spec, args);
@@ -121,7 +116,6 @@ pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way
         spec.id,
         wrapped(message, way),
         (shard, is_write(unit)),
-        0,
         way.rank(),
     );
     match spec.id == CommandId::Migrate {
@@ -137,7 +131,7 @@ fn encode_command(ctx: &Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>)
         true => Message::Search(access::permit(ctx, spec, args).into(), args),
         false => Message::Command(args),
     };
-    message.encode(ctx.node.common_version())
+    message.encode()
 }
 
 fn encode_call(
@@ -145,43 +139,36 @@ fn encode_call(
     call: &Result<Call<'_>, String>,
     is_part: bool,
 ) -> Box<[u8]> {
-    // Such a leader does not report what the script reads.
-    if ctx.node.common_version() < SCRIPT_READS_VERSION && reads::is_cached(ctx) {
-        reads::report(ctx, None);
-    }
     let mut call = call.as_ref().map(|call| call.message(ctx.node));
     // A transaction with a script keeps its order in all shards, so it relies on no verdict.
     if is_part && let Ok(call) = &mut call {
         call.is_confined = false;
     }
-    Message::Script(call.map_err(Into::into)).encode(ctx.node.common_version())
+    Message::Script(call.map_err(Into::into)).encode()
 }
 
 /// Sends an attempt of the blocked command of the present client.
 fn send_blocked(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
-    let (version, node) = (ctx.node.common_version(), &mut *ctx.node);
-    let ticket = node.waiting.blocked.commands[&ctx.conn].ticket;
-    let id = ticket.id.or_else(|| sessions::next_id(node, ticket.shard));
-    let id = id.unwrap_or_else(|| RequestId::single(ctx.net.random()));
+    let ticket = ctx.node.waiting.blocked.commands[&ctx.conn].ticket;
+    let id = ticket
+        .id
+        .or_else(|| sessions::next_id(ctx.node, ticket.shard));
+    let id = id.expect("only a member of a cluster forwards commands");
     let Some(command) = ctx.node.waiting.blocked.commands.get_mut(&ctx.conn) else {
         return;
     };
     let attempt = command.on_sent(id);
-    let is_repeatable = version >= SESSIONS_VERSION
-        || version >= KEPT_REPLIES_VERSION
-            && (resolve::removes_elements(table::spec(ticket.command))
-                || attempt == Attempt::Withdraw);
     let message = Message::Blocking {
         args,
         client: command.client,
         token: id.token(),
         attempt,
     };
-    let set = forward::flag_if;
-    let flags = WAITS | set(REPEATABLE, is_repeatable) | set(REPEATED, command.is_repeated);
-    let (reply_to, message) = (ReplyTo::Client(command.ticket), message.encode(version));
+    let flags = WAITS | forward::flag_if(REPEATED, command.is_repeated);
+    let reply_to = ReplyTo::Client(command.ticket);
+    let message = message.encode();
     let mut request = ForwardedRequest::encoded(reply_to, ticket.db, ticket.format, flags, message);
-    request.id = (version >= SESSIONS_VERSION).then_some(id);
+    request.id = Some(id);
     forward::send(ctx.node, ctx.net.now(), ticket.shard, true, request);
 }
 
@@ -191,17 +178,6 @@ fn send_transaction(
     shard: u16,
     way: Way<'_>,
 ) -> Flow {
-    let version = ctx.node.common_version();
-    // Among nodes without sessions, only a transaction of single writes has an id.
-    let is_repeatable = (KEPT_REPLIES_VERSION..SESSIONS_VERSION).contains(&version)
-        && exec.watched.is_none()
-        && exec
-            .parts
-            .iter()
-            .all(|part| resolve::is_single_write(part.args))
-        && matches!(ctx.reply.format(), ReplyFormat::Resp2 | ReplyFormat::Resp3);
-    let token =
-        is_repeatable.then(|| (ctx.request.id).map_or_else(|| ctx.net.random(), RequestId::token));
     let (db, mut parts) = (ctx.db, OwnedArgs::default());
     for part in &exec.parts {
         parts.push(&encode_part(ctx, part.spec, part.args));
@@ -215,17 +191,14 @@ fn send_transaction(
         client: (exec.watched.map(|(watcher, _)| watcher.id))
             .or(has_lost_watches.then_some(ctx.request.client)),
         watched: if has_lost_watches { u32::MAX } else { watched },
-        token,
         parts: parts.args(),
     };
     failpoint::reach(Point::TransactionForwarded);
-    let flags = forward::flag_if(REPEATABLE, is_repeatable);
     forward::request_with(
         ctx,
         CommandId::Exec,
-        wrapped(message.encode(version), way),
+        wrapped(message.encode(), way),
         (shard, !only_reads(exec)),
-        flags,
         way.rank(),
     );
     match selected {

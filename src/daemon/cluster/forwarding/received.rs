@@ -8,7 +8,6 @@ use crate::cluster::{moves, pause};
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::resolve;
-use crate::command::session::RequestId;
 use crate::command::spec::CommandSpec;
 use crate::exec::account::{self, Shown};
 use crate::exec::admit::Needs;
@@ -131,25 +130,16 @@ fn state_facts(
     is_own: bool,
 ) {
     let head = request.head;
-    let (client, token, attempt) = match *message {
+    let (client, attempt) = match *message {
         Message::Blocking {
-            client,
-            token,
-            attempt,
-            ..
-        } => (client, Some(token), attempt),
-        Message::Transaction { token, .. } => (0, token, Attempt::Wait),
-        Message::Revoke(_) => (0, None, Attempt::Revoke),
-        _ => (0, None, Attempt::Wait),
+            client, attempt, ..
+        } => (client, attempt),
+        Message::Revoke(_) => (0, Attempt::Revoke),
+        _ => (0, Attempt::Wait),
     };
-    let id = head
-        .request
-        .filter(|_| {
-            resolve::is_unit(spec)
-                || catalog::is_change(spec.id)
-                || moves::commands::is_move(spec.id)
-        })
-        .or(token.map(RequestId::single));
+    let id = head.request.filter(|_| {
+        resolve::is_unit(spec) || catalog::is_change(spec.id) || moves::commands::is_move(spec.id)
+    });
     let has_waited = || {
         ctx.node.waiting.blocked.queues.has(Watcher {
             conn: ctx.conn,

@@ -18,7 +18,7 @@ use crate::node::peers::links::LinkId;
 use crate::node::peers::messages;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::pubsub::invalidation;
-use crate::order::outcome::{self, Failure, Outcome, Refusal};
+use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};
@@ -82,8 +82,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
         return;
     };
     let shard = match response {
-        Response::Ended(outcome, reply) => on_reply(cx, id, (Some(outcome), reply)),
-        Response::Reply(reply) => on_reply(cx, id, (None, reply)),
+        Response::Ended(outcome, reply) => on_reply(cx, id, (outcome, reply)),
         Response::NotLeader(leader) => {
             failpoint::reach(Point::ForwardRejected);
             let leader = Some(ReplicaId(leader).node()).filter(|&node| node != 0);
@@ -111,23 +110,20 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
             }
             shard
         }),
-        Response::Ready | Response::Served(..) | Response::Invalidated(_) | Response::Read(_) => {
-            None
-        }
+        Response::Reply(_)
+        | Response::Ready
+        | Response::Served(..)
+        | Response::Invalidated(_)
+        | Response::Read(_) => None,
     };
     if let Some(shard) = shard {
         forward::pump(cx.app, shard, false);
     }
 }
 
-/// Ends the request with this id, and returns its shard. While a member knows no outcomes, a reply has none.
-fn on_reply(
-    cx: &mut Cx<'_, Node>,
-    id: u64,
-    (stated, reply): (Option<Outcome>, &[u8]),
-) -> Option<u16> {
+/// Ends the request with this id, and returns its shard.
+fn on_reply(cx: &mut Cx<'_, Node>, id: u64, (outcome, reply): (Outcome, &[u8])) -> Option<u16> {
     let requests = &mut cx.app.peers.as_mut()?.requests;
-    let mut outcome = stated.unwrap_or_else(|| outcome::of_text(reply));
     if reply.starts_with(b"-") && requests.is_fence(id) {
         fence::on_error(cx, id, outcome);
         return None;
@@ -137,9 +133,6 @@ fn on_reply(
     let Some(request) = request else {
         return Some(shard);
     };
-    if stated.is_none() && request.flags & WAITS != 0 && once::is_referral(reply) {
-        outcome = Outcome::Referred;
-    }
     // The later requests of its connection must not reach the next leader, or another shard.
     if outcome == Outcome::Refused(Refusal::Fenced)
         && request.id.is_some()
@@ -163,12 +156,12 @@ fn on_reply(
 /// The report precedes only the changes that its sender reports on the same link. Those of this node, of a lender or of
 /// a later leader may have arrived already: they are then reported again after the reply.
 fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
-    let may_have_loans = node.may_have_loans();
+    let has_loans = node.has_loans();
     let Some(peers) = &mut node.peers else { return };
     match peers.requests.pending(id).map(|request| &request.reply_to) {
         Some(&ReplyTo::Client(ticket)) => {
             let keys = messages::arguments(keys);
-            let may_be_late = may_have_loans || peers.own.node == sender;
+            let may_be_late = has_loans || peers.own.node == sender;
             invalidation::on_forwarded_script(
                 node,
                 &ticket,

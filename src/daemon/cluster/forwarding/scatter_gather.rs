@@ -15,10 +15,9 @@
 //! |---|---|---|
 //! | MGET | the keys of each shard | the values in the order of the keys |
 //! | EXISTS, TOUCH, DEL, UNLINK | the keys of each shard | the sum |
-//! | MIGRATE, with loans | the keys of each shard | `NOKEY` if all parts have that reply, else `OK` |
+//! | MIGRATE | the keys of each shard | `NOKEY` if all parts have that reply, else `OK` |
 //! | DBSIZE | all shards | the sum |
 //! | KEYS, before version 30 | all shards | all keys, one shard after the other |
-//! | FLUSHALL, FLUSHDB, without loans | all shards | `OK` |
 //! | RANDOMKEY | DBSIZE and RANDOMKEY of all shards | the key of one, chosen by its size |
 //!
 //! SCAN is forwarded unchanged to the shard in its cursor. Once keys can move, `main` runs the reads of all keys.
@@ -26,7 +25,6 @@
 use std::collections::BTreeMap;
 
 use crate::command::id::CommandId;
-use crate::command::layout::MOVES_VERSION;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
 use crate::node::Node;
@@ -99,7 +97,7 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, client: u64, keys: Args<'_>) -> Flow
     keys.iter()
         .for_each(|key| by_shard.entry(owners.of_key(key)).or_default().push(key));
     let parts = by_shard.iter().filter_map(|(&shard, keys)| {
-        let message = Message::Watch(client, keys.args()).encode(ctx.node.common_version());
+        let message = Message::Watch(client, keys.args()).encode();
         Some((shard, messages::arguments(&message)?))
     });
     let parts = parts.collect();
@@ -130,7 +128,7 @@ fn scatter(
     parts: Vec<(u16, OwnedArgs)>,
 ) -> Flow {
     let (is_write, now) = (spec.is(flag::WRITE), ctx.net.now());
-    let (flags, id) = (forward::flags(ctx), forward::chosen_id(ctx));
+    let (flags, id) = (forward::flags(ctx), ctx.request.id);
     let ticket = ctx.reserve_reply(spec.id, 0);
     if is_write {
         for (shard, _) in &parts {
@@ -155,12 +153,7 @@ fn scatter(
         let reply_to = ReplyTo::Part(token, part);
         let mut request =
             ForwardedRequest::new(reply_to, ctx.db, ReplyFormat::Resp2, flags, args.args());
-        let id =
-            id.filter(|_| is_numbered)
-                .map(|id| match ctx.node.common_version() >= MOVES_VERSION {
-                    true => id.of_part(shard),
-                    false => id,
-                });
+        let id = id.filter(|_| is_numbered).map(|id| id.of_part(shard));
         (request.id, request.is_unnumbered_read) = (id, !is_write && is_numbered);
         forward::send(ctx.node, now, shard, is_write, request);
     }

@@ -182,7 +182,7 @@ fn attempt(
     handle: Handle,
 ) -> bool {
     // With one shard, most requests cannot be set aside.
-    let may_wait = node.may_have_loans()
+    let may_wait = node.has_loans()
         || !node.loans.aside.is_empty()
         || preconditions::may_wait(node, request.head.shard, request.args);
     if !may_wait || request.head.shard == META {

@@ -11,10 +11,10 @@ use crate::node::Node;
 use crate::node::clients::blocked::Blocked;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::Peers;
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
-use crate::node::peers::{ORDER_VERSION, Peers, SESSIONS_VERSION};
 use crate::node::waits::Reason;
 use crate::order;
 use crate::reactor::id::ConnId;
@@ -30,22 +30,19 @@ const UNACKNOWLEDGED_BYTES_MAX: usize = 1 << 20;
 /// The error of REPL ACK with other arguments.
 const MALFORMED: &str = "ERR REPL ACK needs a session and ranges of numbers";
 
-/// The id for the next request to a shard; `None` while a member has no sessions.
+/// The id for the next request to a shard; `None` on a standalone node.
 pub fn next_id(node: &mut Node, shard: u16) -> Option<RequestId> {
-    let has_sessions = node.common_version() >= SESSIONS_VERSION;
-    let peers = node.peers.as_mut().filter(|_| has_sessions)?;
-    Some(peers.session.next(shard))
+    Some(node.peers.as_mut()?.session.next(shard))
 }
 
 /// Before a write of a client is forwarded: numbers its unanswered reads. Returns false if one was sent already, so
 /// that the write must wait for its reply.
 pub fn number_reads(node: &mut Node, conn: ConnId) -> bool {
-    let has_sessions = node.common_version() >= SESSIONS_VERSION;
     let (Some(client), Some(peers)) = (node.clients.get_mut(conn), &mut node.peers) else {
         return true;
     };
     let (order, first) = (&mut client.pending.order, client.pending.first_unnumbered);
-    if order.may_send(order::Kind::Write) || !has_sessions {
+    if order.may_send(order::Kind::Write) {
         return true;
     }
     let Peers {
@@ -91,7 +88,6 @@ pub fn on_finished(node: &mut Node, request: &ForwardedRequest, bytes: usize) {
 /// Sends the leaders the numbers that have ended: at each tick, and in between if their replies are long. After an
 /// unknown outcome they are a [fence](fence).
 pub fn acknowledge(node: &mut Node, now: Nanos, is_tick: bool) {
-    let version = node.common_version();
     let Some(peers) = node.peers.as_mut().filter(|it| !it.session.is_settled()) else {
         return;
     };
@@ -99,12 +95,11 @@ pub fn acknowledge(node: &mut Node, now: Nanos, is_tick: bool) {
     let (session, doubted) = (peers.session.id, peers.session.take_doubted());
     for (shard, last) in peers.session.take_due(bytes_min) {
         let numbers = ended_numbers(peers, &node.waiting.blocked, shard, last);
-        let message = Message::Acknowledge(session, &numbers).encode(version);
+        let message = Message::Acknowledge(session, &numbers).encode();
         let request = ForwardedRequest::encoded(ReplyTo::None, 0, ReplyFormat::Resp2, 0, message);
         peers.requests.add(shard, Kind::Read, now, request);
     }
-    let doubted = doubted.into_iter().filter(|_| version >= ORDER_VERSION);
-    let fences = doubted.map(|(shard, last)| {
+    let fences = doubted.into_iter().map(|(shard, last)| {
         (
             shard,
             ended_numbers(peers, &node.waiting.blocked, shard, last),
@@ -137,8 +132,8 @@ fn ended_numbers(peers: &Peers, blocked: &Blocked, shard: u16, last: u64) -> Vec
     encode_numbers(&finished_numbers(last, own.map(|id| id.number).collect()))
 }
 
-/// REPL ACK session numbers: from a balancer to every node. Returns whether requests may have numbers, or -1 if this
-/// node does not know that yet.
+/// REPL ACK session numbers: from a balancer to every node. Returns 1 if this node accepts numbered requests,
+/// and -1 until then.
 pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let session = args.get(2).and_then(number::parse_u64);
     let (Some(session), Some(Ok(numbers))) = (session, args.get(3).map(decode_numbers)) else {
@@ -155,11 +150,7 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         (0..node.engine.keyspace.count())
             .for_each(|shard| once::acknowledge(node, shard, session | OF_BALANCER, &numbers));
     }
-    let answer = if knows_members(node) {
-        has_sessions(node).into()
-    } else {
-        -1
-    };
+    let answer = if has_sessions(node) { 1 } else { -1 };
     ctx.reply.int(answer);
     Flow::Continue
 }
@@ -186,11 +177,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, session: u64, numbers: &
     Flow::Continue
 }
 
-/// Whether clients may number their requests: the node is standalone, or knows that all members have sessions.
+/// Whether clients may number their requests: the node has loaded its data, and is standalone or has a map.
 pub fn has_sessions(node: &Node) -> bool {
-    knows_members(node) && node.common_version() >= SESSIONS_VERSION
-}
-
-fn knows_members(node: &Node) -> bool {
     !node.is_loading() && node.peers.as_ref().is_none_or(|peers| peers.map.is_some())
 }

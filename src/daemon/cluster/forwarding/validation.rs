@@ -21,7 +21,6 @@ use super::{forward, scatter_gather};
 use crate::cluster::loans::pending;
 use crate::command::data::Command;
 use crate::command::id::CommandId;
-use crate::command::layout::MOVES_VERSION;
 use crate::command::ranges::MAIN;
 use crate::command::resolve;
 use crate::command::route::Reach;
@@ -29,7 +28,6 @@ use crate::command::spec::{CommandSpec, Group, flag};
 use crate::exec::command::Step;
 use crate::exec::unit::{Unit, Work};
 use crate::loan::message::Crossing;
-use crate::loan::shared::SHARING_VERSION;
 use crate::node::Node;
 use crate::node::clients::reads::{BATCH_MAX, Batch, Member, Part, Read, Reading, Reads};
 use crate::node::clients::spread::Mixing;
@@ -62,7 +60,6 @@ pub(in crate::cluster) fn is_divisible_read(ctx: &Context<'_, '_, '_>, unit: &Un
         Work::Transaction(exec) => {
             exec.watched.is_none()
                 && ctx.request.attempt == Attempt::Wait
-                && ctx.node.common_version() >= SHARING_VERSION
                 && format_of_parts(format) == format
                 && !exec.parts.is_empty()
                 && exec.parts.iter().all(|it| is_covered(it.spec, it.args))
@@ -278,7 +275,7 @@ fn split(
 /// The encoded message for a read that one shard executes.
 fn whole(reading: &Reading) -> Box<[u8]> {
     match reading {
-        Reading::Command(args) => Message::Command(args.args()).encode(MOVES_VERSION),
+        Reading::Command(args) => Message::Command(args.args()).encode(),
         Reading::Transaction(commands) => transaction(commands, None, 0),
     }
 }
@@ -287,15 +284,14 @@ fn whole(reading: &Reading) -> Box<[u8]> {
 fn transaction(commands: &[OwnedArgs], watcher: Option<u64>, watched: usize) -> Box<[u8]> {
     let mut parts = OwnedArgs::default();
     for command in commands {
-        parts.push(&Message::Command(command.args()).encode(MOVES_VERSION));
+        parts.push(&Message::Command(command.args()).encode());
     }
     let exec = Message::Transaction {
         client: watcher,
         watched: watched as u32,
-        token: None,
         parts: parts.args(),
     };
-    exec.encode(MOVES_VERSION)
+    exec.encode()
 }
 
 /// The encoded WATCH and EXEC for some commands in one shard.
@@ -307,7 +303,7 @@ fn requests(watcher: u64, commands: &[OwnedArgs]) -> [Box<[u8]>; 2] {
     }
     let mut watched = OwnedArgs::default();
     keys.iter().for_each(|key| watched.push(key));
-    let watch = Message::Watch(watcher, watched.args()).encode(MOVES_VERSION);
+    let watch = Message::Watch(watcher, watched.args()).encode();
     [watch, transaction(commands, Some(watcher), keys.len())]
 }
 

@@ -49,21 +49,14 @@ pub(in crate::cluster) fn take_leader_change(node: &mut Node) -> bool {
     })
 }
 
-/// Records the [`commits`] of a member. An earlier release sends none: the messages of Raft take their place.
-pub(in crate::cluster) fn on_commits(node: &mut Node, sender: NodeId, text: Option<&[u8]>) {
+/// Records the [`commits`] of a member.
+pub(in crate::cluster) fn on_commits(node: &mut Node, text: &[u8]) {
     let parse = |pair: &str| {
         let (shard, index) = pair.split_once(':')?;
         Some((shard.parse().ok()?, index.parse().ok()?))
     };
-    let follows = |it: &&Shard| {
-        it.has_caught_up() && it.leader().is_some_and(|id| ReplicaId(id).node() == sender)
-    };
-    let commits: Vec<(u16, u64)> = match text.map(String::from_utf8_lossy) {
-        Some(text) => text.split(',').filter_map(parse).collect(),
-        None => (node.engine.keyspace.replicas().filter(follows))
-            .map(|it| (it.number(), it.hard_state().commit))
-            .collect(),
-    };
+    let text = String::from_utf8_lossy(text);
+    let commits: Vec<(u16, u64)> = text.split(',').filter_map(parse).collect();
     let Some(peers) = &mut node.peers else { return };
     for (shard, index) in commits {
         if let Some(progress) = peers.readiness.shards.get_mut(&shard) {

@@ -18,7 +18,7 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::exec::admit::{self, Space};
 use crate::exec::unit::{Unit, Work};
 use crate::loan::message::Crossing;
-use crate::loan::shared::{KEY_BYTES_MAX, SHARING_VERSION};
+use crate::loan::shared::KEY_BYTES_MAX;
 use crate::node::Node;
 use crate::node::clients::spread::{Mixing, Rank};
 use crate::node::context::{Context, Flow};
@@ -58,7 +58,6 @@ pub(in crate::cluster) fn follow(
         && !has_shortage(ctx.node)
         && forward::reaches_leader(ctx.node, shard)
         && count <= DETOURS_MAX
-        && ctx.node.common_version() >= SHARING_VERSION
     {
         true => send_to_main(ctx, unit, count),
         false => Flow::Drain,
@@ -84,7 +83,7 @@ pub(in crate::cluster) fn takes_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<
         }
         _ => std::mem::take(mixing) == Mixing::Resumed,
     };
-    (has_crossing || is_mixed && ctx.node.common_version() >= SHARING_VERSION)
+    (has_crossing || is_mixed)
         && !has_shortage(ctx.node)
         && !(unit.claim(Claim::of_command).keys.iter())
             .any(|key| contention::is_contended(ctx.node, key))
@@ -96,7 +95,6 @@ pub(in crate::cluster) fn is_repeated_in_main(ctx: &Context<'_, '_, '_>, unit: &
     ctx.request.id.is_some_and(RequestId::is_of_balancer)
         && ctx.request.ticket.is_none()
         && ctx.node.owners().layout().is_some()
-        && ctx.node.common_version() >= SHARING_VERSION
         && !unit.spec.is(flag::BLOCKING)
         && ![CommandId::Migrate, CommandId::Watch].contains(&unit.spec.id)
         && unit.watched().is_none()

@@ -11,7 +11,6 @@ use crate::exec::loans::inquiry;
 use crate::exec::loans::sharing::{add_returns, close, on_ended};
 use crate::exec::{admit, cold_values};
 use crate::loan::borrower::Status;
-use crate::loan::shared::SHARING_VERSION;
 use crate::node::Node;
 use crate::node::clients::ticket::Requester;
 use crate::node::loans::{Aside, Progress};
@@ -217,7 +216,7 @@ pub(in crate::cluster) fn resume(node: &mut Node, net: &mut Net<'_, Node>, run: 
         }
     }
     // A read that had to wait for the lease of an idle `main` would end its loan. This renews it before the grants.
-    if node.common_version() >= SHARING_VERSION && sharing::widen_all(node) | guests::invite(node) {
+    if sharing::widen_all(node) | guests::invite(node) {
         admit::has_lease(node, net, MAIN);
     }
     has_ended

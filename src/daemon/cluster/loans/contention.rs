@@ -12,7 +12,6 @@
 use std::collections::BTreeSet;
 
 use crate::command::codec::Encoded;
-use crate::loan::shared::SHARING_VERSION;
 use crate::node::Node;
 use crate::node::peers::frames;
 use crate::reactor::timer::Nanos;
@@ -34,7 +33,7 @@ pub(in crate::cluster) fn tick(node: &mut Node, now: Nanos) {
     node.loans.contended.retain(|_, until| *until > now);
     node.loans.unshared.retain(|_, until| *until > now);
     let large = std::mem::take(&mut node.loans.too_large);
-    if node.loans.aside.len() < 2 && large.is_empty() || node.common_version() < SHARING_VERSION {
+    if node.loans.aside.len() < 2 && large.is_empty() {
         return;
     }
     let aside = node.loans.aside.values();

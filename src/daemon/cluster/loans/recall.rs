@@ -29,7 +29,7 @@ use crate::reactor::timer::Nanos;
 
 /// Fewer units are referred in about the time that a recall takes.
 const UNITS_MIN: usize = 4;
-/// The time between two recalls of a client. Its leader may be stalled, or of an earlier release.
+/// The time between two recalls of a client. Its leader may be stalled.
 const INTERVAL_NANOS: Nanos = 500_000_000;
 
 /// Where a unit belongs now.

@@ -37,7 +37,6 @@ use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{MAP_KEY, META, Map};
 use crate::topology::plan;
-use crate::topology::zones::ZONES_VERSION;
 
 use super::apply_map::{self, FIRST_MAP_KEY};
 use super::membership;
@@ -154,9 +153,7 @@ pub fn begin_if_first(cx: &mut Cx<'_, Node>) {
         Ok(mut map) => {
             map.version = version;
             let zones = peers.membership.zones.iter();
-            for (name, zone) in
-                zones.filter(|it| version >= ZONES_VERSION && names.contains(it.0.as_str()))
-            {
+            for (name, zone) in zones.filter(|it| names.contains(it.0.as_str())) {
                 map.set_zone(name, zone);
             }
             plan::place_first(&mut map);

@@ -38,14 +38,13 @@ use crate::directory::map_file::put_text;
 use crate::engine::keyspace::KeyChanges;
 use crate::exec::run;
 use crate::node::Node;
+use crate::node::catalog;
 use crate::node::catalog::standby_mark;
-use crate::node::catalog::{self, renewal};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Message;
-use crate::node::peers::unlogged;
 use crate::node::waits::Reason;
 
-use crate::node::peers::{Peers, REPAIR_VERSION, frames};
+use crate::node::peers::{Peers, frames};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
@@ -147,11 +146,10 @@ fn propose_next_map(node: &mut Node, now: Nanos, map: &Map) {
     let own_version = node.lifecycle.peer_version;
     let Some(peers) = &node.peers else { return };
     let moved = moved_members(peers, map);
-    let version = common_version(peers, map.nodes.keys(), own_version);
+    let version = common_version(peers, map, own_version);
     let next = match plan::with_zones(map, &peers.membership.zones) {
         _ if !moved.is_empty() => plan::locate(map, moved),
-        _ if version > map.version => plan::upgrade(map, version)
-            .map(|next| unlogged::with_upgrade_time(map, next, node.engine.at_ms())),
+        _ if version > map.version => plan::upgrade(map, version),
         with_zones => with_zones.or_else(|| next_step(node, now, map)),
     };
     if let Some(next) = next {
@@ -182,8 +180,8 @@ fn next_step(node: &mut Node, now: Nanos, map: &Map) -> Option<Map> {
     next
 }
 
-/// The version that all of these members speak; 0 if one cannot be reached.
-fn common_version<'m>(peers: &Peers, members: impl Iterator<Item = &'m NodeId>, own: u32) -> u32 {
+/// The version that all members speak; 0 if one cannot be reached.
+fn common_version(peers: &Peers, map: &Map, own: u32) -> u32 {
     let version = |&node: &NodeId| match node == peers.own.node {
         true => own,
         false => {
@@ -191,7 +189,7 @@ fn common_version<'m>(peers: &Peers, members: impl Iterator<Item = &'m NodeId>, 
             identity.map_or(0, |identity| identity.version)
         }
     };
-    members.map(version).min().unwrap_or_default()
+    map.nodes.keys().map(version).min().unwrap_or_default()
 }
 
 /// The members that this node reaches at another address than that of the map, or that the map calls lost.
@@ -403,10 +401,6 @@ pub fn check_replacement(peers: &Peers, map: &Map, former: NodeId) -> Result<(),
     };
     let weak = map.every_placement().find(|(_, it)| lacks_majority(it));
     let is_draining = map.nodes.get(&former).is_none_or(|it| it.is_draining);
-    // The version of the map does not rise while the former member is missing.
-    let others = map.nodes.iter();
-    let others = others.filter(|&(&node, member)| node != former && !member.is_lost);
-    let version = common_version(peers, others.map(|(node, _)| node), REPAIR_VERSION);
     let name = map.describe(former);
     Err(match weak {
         _ if peers.is_reachable(former) => {
@@ -417,10 +411,6 @@ pub fn check_replacement(peers: &Peers, map: &Map, former: NodeId) -> Result<(),
             "the reachable replicas of shard {} are no majority",
             shard_name(shard)
         ),
-        None if map.version.max(version) < REPAIR_VERSION => {
-            "a member has a version without repairs, or is unreachable during an upgrade: upgrade and start all nodes"
-                .to_owned()
-        }
         None => return Ok(()),
     })
 }
@@ -444,8 +434,7 @@ pub fn decide_on_contents(
                 ctx.reply.bulk(next.encode().as_bytes());
             }
             // The request may repeat one that is stored but not confirmed.
-            Ok(_) if renewal::is_in_use(ctx.node) => ctx.reply.bulk(map.encode().as_bytes()),
-            Ok(_) => ctx.reply.ok(),
+            Ok(_) => ctx.reply.bulk(map.encode().as_bytes()),
             Err(text) => ctx.reply.error(&text),
         }
     })
@@ -494,7 +483,7 @@ pub fn leave(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, name: &s
     };
     let node = node.to_string();
     let request = frames::command(&[b"REPL", b"LEAVE", node.as_bytes()]);
-    let message = Message::Command(request.args()).encode(ctx.node.common_version());
+    let message = Message::Command(request.args()).encode();
     forward::request(ctx, spec.id, message, META, spec.is(flag::WRITE));
     Flow::Pending
 }

@@ -27,7 +27,7 @@ use crate::directory::identity::Identity;
 use crate::directory::repair::{REPLICAS_MIN, Remains};
 use crate::disk::Damage;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::{Peers, REPAIR_VERSION, Repair};
+use crate::node::peers::{Peers, Repair};
 use crate::node::stats::value_damage::ValueDamage;
 use crate::node::{Node, Stopping};
 use crate::reactor::app::Cx;
@@ -118,7 +118,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let (name, former) = (&peers.own.name, former.unwrap_or(UNKNOWN_NAME));
     let line = format!("REPL REPLACE {name} {former} {address}");
     let links = peers.links.iter().map(|(_, link)| link);
-    for link in links.filter(|link| link.is_ready() && link.speaks(REPAIR_VERSION)) {
+    for link in links.filter(|link| link.is_ready()) {
         link.send_line(&mut cx.net, &line);
     }
 }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use crate::cluster::forwarding::forward;
 use crate::command::codec::Encoded;
 use crate::command::layout::Layout;
-use crate::command::layout::MOVES_VERSION;
 use crate::command::ranges::MAIN;
 use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
@@ -32,9 +31,7 @@ pub fn flush(node: &mut Node) {
         || std::mem::replace(&mut node.moves.relayed, peers.ticks / RELAY_TICKS)
             != node.moves.relayed;
     for (_, link) in peers.other_links() {
-        if link.announced.layout < layout.boundary.version
-            && (is_due || link.announced.layout == 0)
-            && link.speaks(MOVES_VERSION)
+        if link.announced.layout < layout.boundary.version && (is_due || link.announced.layout == 0)
         {
             link.announced.layout = layout.boundary.version;
             frames::put_request(

@@ -14,7 +14,7 @@ use crate::command::id::CommandId::{
     self, ClusterCrossings, ClusterGather, ClusterPrefixes, ClusterRanges, ClusterReshard,
     ClusterSpread,
 };
-use crate::command::layout::{BUNDLES_VERSION, Layout, MOVES_VERSION};
+use crate::command::layout::Layout;
 use crate::command::loan::Record;
 use crate::command::parse;
 use crate::command::ranges::MAIN;
@@ -37,8 +37,6 @@ const SHARDS_MIN: usize = 16;
 const SHARDS_PER_NODE: usize = 2;
 /// Moves that may be pending.
 const PENDING_MAX: usize = 64;
-/// The first version of the protocol between nodes in which CLUSTER PREFIXES has warnings, and takes a prefix.
-const WARNINGS_VERSION: u32 = 19;
 
 /// Whether a command requests a move.
 pub fn is_move(command: CommandId) -> bool {
@@ -84,20 +82,10 @@ fn parse(node: &Node, command: CommandId, args: Args<'_>) -> Result<(Move, bool)
 pub fn request(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
     if route::has_no_map(ctx.node) {
         return bootstrap::refuse(ctx);
-    } else if ctx.node.common_version() < MOVES_VERSION {
-        return ctx
-            .error("ERR a member has a version that cannot move keys: upgrade all nodes first");
     } else if ctx.node.owners().shards() > SHARDS_MAX {
         return ctx.error("ERR keys cannot move in a cluster with more than 1024 shards");
     } else if command == ClusterPrefixes && args.len() > 3 {
         return ctx.error("ERR syntax error");
-    } else if command == ClusterPrefixes
-        && args.len() == 3
-        && ctx.node.common_version() < WARNINGS_VERSION
-    {
-        return ctx.error(
-            "ERR a member has a version that cannot report on one prefix: upgrade all nodes first",
-        );
     } else if is_move(command)
         && let Err(text) = parse(ctx.node, command, args)
     {
@@ -190,7 +178,7 @@ fn accept(
     (request, is_forced): (Move, bool),
     shards: &[Census],
 ) -> Result<(), String> {
-    let is_due = layout.extension.is_none() && ctx.node.common_version() >= BUNDLES_VERSION;
+    let is_due = layout.extension.is_none();
     let extended = is_due.then(|| layout.extended(ctx.node.engine.at_ms()));
     let layout = extended.as_ref().unwrap_or(layout);
     let accepted = layout.accept(&request, ctx.node.engine.at_ms());

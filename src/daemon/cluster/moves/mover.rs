@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::{commands, room};
 use crate::command::layout::bundle::Stage;
-use crate::command::layout::{BUNDLES_VERSION, Layout, POSITIONS, PREPARING_STEPS};
+use crate::command::layout::{Layout, POSITIONS, PREPARING_STEPS};
 use crate::command::loan::{Claim, Extent};
 use crate::command::ranges::MAIN;
 use crate::compact::CollectMap;
@@ -84,7 +84,7 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     };
     let has_work = !layout.moves.is_empty() || !layout.to.pinned.is_empty();
-    if has_work && layout.extension.is_none() && node.common_version() >= BUNDLES_VERSION {
+    if has_work && layout.extension.is_none() {
         let extended = layout.extended(node.engine.at_ms());
         return commands::log_layout(node, Arc::new(extended));
     }

@@ -6,7 +6,6 @@
 use crate::cluster::forwarding::forward;
 use crate::command::codec::Encoded;
 use crate::command::layout::Layout;
-use crate::command::layout::MOVES_VERSION;
 use crate::command::ranges::MAIN;
 use crate::command::ranges::Ranges;
 use crate::exec::loans::poll::{self, Question};
@@ -51,12 +50,7 @@ fn own(node: &Node, shard: u16, count: u16) -> Census {
 
 fn questions(shards: u16, count: u16) -> Vec<Question> {
     (MAIN + 1..shards)
-        .map(|it| {
-            (
-                it,
-                Message::Census((2 * count).div_ceil(shards)).encode(MOVES_VERSION),
-            )
-        })
+        .map(|it| (it, Message::Census((2 * count).div_ceil(shards)).encode()))
         .collect()
 }
 

@@ -25,16 +25,16 @@ use crate::directory::recover::FORMER_KEY;
 use crate::node::Node;
 use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::Peers;
 use crate::node::peers::handshake::{
-    Candidate, JOIN_WORD, MEMBERS_ONLY, MEMBERS_WORD, PROBE_SUFFIX, REMOTE_WITHOUT_SECRET, REMOVED,
-    REMOVED_WORD, SECRET_REQUIRED, cluster_text, is_removed, is_same_machine,
-    parse_version_and_run, unproven_reason, version_and_run_text,
+    Candidate, EARLIER_RELEASE, GREETING, JOIN_WORD, MEMBERS_ONLY, MEMBERS_WORD, PROBE_SUFFIX,
+    REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD, SECRET_REQUIRED, cluster_text, is_removed,
+    is_same_machine, lowest_version, parse_version_and_run, unproven_reason,
 };
 use crate::node::peers::identity::PeerIdentity;
 use crate::node::peers::identity::Proven;
 use crate::node::peers::missed::Caller;
 use crate::node::peers::secrets::{ClusterSecrets, Role, Transcript};
-use crate::node::peers::{OLDEST_VERSION, Peers};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -84,12 +84,13 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let peers = ctx.node.peers.as_deref();
     let own_address = identity::reported_address(ctx.node, &candidate.name, &candidate.target);
     let lifecycle = &ctx.node.lifecycle;
-    let (version, run) = version_and_run_text(lifecycle.peer_version, &lifecycle.run_id);
+    let version = lifecycle.peer_version;
+    let run = &lifecycle.run_id;
     let (cluster, name) = (
         cluster_text(peers.and_then(Peers::cluster_id)),
         &lifecycle.name,
     );
-    let answer = format!("{version} {cluster} {name} {run} {own_address}");
+    let answer = format!("{GREETING} {cluster} {name} {run}/{version} {own_address}");
     if !candidate.needs_proof {
         ctx.reply.simple(&answer);
         return accept(ctx, candidate, None);
@@ -124,8 +125,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
             "this node was removed from the cluster: use the address of a member".to_owned(),
         );
     }
-    let needed = map.map_or(0, |map| map.version);
-    let run = check_version(&word(2), &word(5), needed)?;
+    let run = check_version(&word(5), map)?;
     let has_nonce = args.get(9).is_some();
     let has_secret = has_nonce && word(10) != MEMBERS_WORD;
     let needs_proof = has_nonce || node.demands_proofs();
@@ -253,18 +253,19 @@ fn check_standalone(node: &Node, is_joining: bool) -> Result<(), &'static str> {
     })
 }
 
-/// Checks the version of a node, and returns its run. `needed`: the lowest version that the cluster accepts.
-fn check_version(version: &str, run: &str, needed: u32) -> Result<String, String> {
-    match parse_version_and_run(version, run) {
-        Some((version, _)) if version < needed => Err(format!(
-            "all nodes of this cluster have been upgraded to version {needed}: upgrade this one, too"
-        )),
-        Some((OLDEST_VERSION.., run)) => Ok(run.to_owned()),
-        _ => Err(format!(
-            "this node speaks version {OLDEST_VERSION} and later with its peers, not {}",
-            version.escape_debug()
-        )),
+/// Checks the word `run/version` of a node, and returns its run.
+fn check_version(word: &str, map: Option<&Map>) -> Result<String, String> {
+    let (version, run) = parse_version_and_run(word).ok_or("a node's version is a number")?;
+    let of_map = map.map_or(0, |map| map.version);
+    if version < of_map {
+        return Err(format!(
+            "all nodes of this cluster have been upgraded to version {of_map}: upgrade this one, too"
+        ));
     }
+    if version < lowest_version(map) {
+        return Err(EARLIER_RELEASE.to_owned());
+    }
+    Ok(run.to_owned())
 }
 
 /// Checks that a node has connected by TCP, to the port for nodes. Returns its IP address.

@@ -166,8 +166,8 @@ pub fn clock(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     time::on_clock(ctx.node, ctx.net, &name, wall_ms);
     let [state, zone] = [3, 4].map(|at| args.get(at).unwrap_or_default());
     ctx.node.on_state(&name, state, zone);
-    if let Some(sender) = sender(ctx) {
-        readiness::on_commits(ctx.node, sender, args.get(5));
+    if sender(ctx).is_some() {
+        readiness::on_commits(ctx.node, args.get(5).unwrap_or_default());
     }
     Flow::Continue
 }

@@ -1,7 +1,7 @@
 //! The links that this node opens: one to each member of the cluster.
 //!
 //! ```text
-//!   connected ─ REPL HELLO ─▶ "7 <cluster> <name> <run> <address>" ─▶ ready ─ REPL OPEN, RAFT, FORWARD, ... ─▶
+//!   connected ─ REPL HELLO ─▶ "11 <cluster> <name> <run> <address>" ─▶ ready ─ REPL OPEN, RAFT, FORWARD, ... ─▶
 //!                                                                  ◀─ a bulk string for each frame of responses
 //! ```
 //!
@@ -37,12 +37,12 @@ use std::time::Duration;
 use crate::config::Options;
 use crate::config::address::{self, Address};
 use crate::node::catalog::renewal;
+use crate::node::peers::Peers;
 use crate::node::peers::handshake::{
     Identity, Initiator, NO_NODE, Progress, REMOTE_WITHOUT_SECRET, REMOVED, is_same_machine,
 };
 use crate::node::peers::link::{AHEAD_BYTES_MAX, Announced, Failures, Link, LinkEvent, LinkTicks};
 use crate::node::peers::links::LinkId;
-use crate::node::peers::{BUSY_VERSION, Peers};
 use crate::node::{Lifecycle, Node, long_script};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnectorId;
@@ -457,9 +457,7 @@ impl LinkProtocol {
                 link.failures = Failures::default();
                 failpoint::reach(Point::LinkEstablished);
                 link.events.push_back(LinkEvent::Ready);
-                if link.speaks(BUSY_VERSION) {
-                    cx.net.set_keepalive(cx.net.id(), b"REPL BUSY\r\n");
-                }
+                cx.net.set_keepalive(cx.net.id(), b"REPL BUSY\r\n");
                 // Before any vote: see `clocks`.
                 link.send_line(&mut cx.net, &clock);
                 cx.net.set_timeout(None);

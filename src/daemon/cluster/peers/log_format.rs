@@ -1,25 +1,19 @@
 //! The version of the log's format in a cluster.
 //!
-//! A node keeps its format until the cluster map shows that all members read a later one. Only then does a leader log
-//! operations of that format. A follower may receive such an entry before the map, which another shard replicates.
-//! Therefore every node announces its format with `REPL FORMAT`, before the messages that may need it: entries,
-//! snapshots and loans. So a format that one node raises at its first use reaches all members.
+//! A cluster starts with the format of client sessions, or with that of loans if it has several shards. A node raises
+//! its format at the first use of a later one, and announces it with `REPL FORMAT` before the messages that may need
+//! it: entries, snapshots and loans. So it reaches all members.
 
-use crate::disk::header::{FIRST_VERSION, LOANS_FORMAT, LOG_FORMAT};
+use crate::disk::header::{FIRST_VERSION, LOANS_FORMAT, LOG_FORMAT, SESSIONS_FORMAT};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::{FORMAT_3_VERSION, LOG_FORMAT_2_VERSION};
 use crate::reactor::app::Cx;
 use crate::wire::number;
 use crate::wire::request::Args;
 
-/// Raises the format if all members read the later one, according to the map that was just applied.
+/// Raises the format to what a member needs, when it has applied a map. That precedes its first write.
 pub fn on_map(node: &mut Node) {
-    for (version, format) in [(LOG_FORMAT_2_VERSION, 2), (FORMAT_3_VERSION, 3)] {
-        if node.common_version() >= version {
-            node.engine.log.raise_version(format);
-        }
-    }
+    node.engine.log.raise_version(SESSIONS_FORMAT);
     if node.has_loans() {
         node.engine.log.raise_version(LOANS_FORMAT);
     }
@@ -32,7 +26,7 @@ pub fn announce(cx: &mut Cx<'_, Node>) {
         return;
     };
     for (_, link) in peers.other_links() {
-        if link.announced.log_format < version && link.speaks(LOG_FORMAT_2_VERSION) {
+        if link.announced.log_format < version {
             link.announced.log_format = version;
             link.send_line(&mut cx.net, &format!("REPL FORMAT {version}"));
         }

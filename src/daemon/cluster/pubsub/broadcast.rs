@@ -1,5 +1,5 @@
-//! Messages to all nodes: PUBLISH, SPUBLISH, keyspace notifications for subscribers on other nodes, commands about
-//! their clients, and a map that a client has changed.
+//! Messages to all nodes: PUBLISH, SPUBLISH, keyspace notifications for subscribers on other nodes, and commands about
+//! their clients.
 //!
 //! ```text
 //!   PUBLISH ─┬─▶ own subscribers ─────────────┐
@@ -35,13 +35,12 @@ use crate::command::{parse, resolve};
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::held::Notice;
-use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::broadcast::{CACHES, COMMITS, PendingPublish};
 use crate::node::peers::frames::{self, Head, Request, Response};
 use crate::node::peers::link::Listening;
 use crate::node::peers::survey::{Question, write_part};
-use crate::node::peers::{Peers, SURVEY_VERSION, merge, messages};
+use crate::node::peers::{Peers, merge, messages};
 use crate::node::pubsub;
 use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
@@ -51,7 +50,7 @@ use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
-use crate::topology::map::{Map, NodeId};
+use crate::topology::map::NodeId;
 use crate::wire::number;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
@@ -101,7 +100,7 @@ pub fn send_to_all(
 ) -> Flow {
     let can_wait = !ctx.in_transaction;
     let nodes_left = match &mut ctx.node.peers {
-        Some(peers) => send(peers, args, can_wait, 0),
+        Some(peers) => send(peers, args, can_wait),
         None => 0,
     };
     if nodes_left == 0 {
@@ -134,9 +133,7 @@ pub fn survey(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>)
     let can_wait = !ctx.in_transaction;
     let is_needed = can_wait || matches!(question, Question::Kill | Question::Unblock);
     let nodes_left = match &mut ctx.node.peers {
-        Some(peers) if is_needed && !survey.is_complete() => {
-            send(peers, args, can_wait, SURVEY_VERSION)
-        }
+        Some(peers) if is_needed && !survey.is_complete() => send(peers, args, can_wait),
         _ => 0,
     };
     if nodes_left == 0 {
@@ -166,12 +163,10 @@ pub fn survey(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>)
     Flow::Barrier
 }
 
-/// Sends a request to all other nodes that have at least this version. Returns how many will answer the next publish
-/// that is inserted.
-pub(super) fn send(peers: &mut Peers, args: Args<'_>, can_wait: bool, version: u32) -> usize {
+/// Sends a request to all other nodes. Returns how many will answer the next publish that is inserted.
+fn send(peers: &mut Peers, args: Args<'_>, can_wait: bool) -> usize {
     let key = peers.broadcast.publishes.vacant_key();
-    let links = peers.other_links().filter(|(_, link)| link.speaks(version));
-    let nodes: Vec<NodeId> = links.map(|(node, _)| node).collect();
+    let nodes: Vec<NodeId> = peers.other_links().map(|(node, _)| node).collect();
     for &node in &nodes {
         let mut id = 0;
         if can_wait {
@@ -204,31 +199,6 @@ fn supply_scripts(node: &mut Node) {
                 let request = frames::command(&[b"SCRIPT", b"LOAD", text]);
                 frames::put_request(&mut link.requests, Head::of_node(0), request.args());
             }
-        }
-    }
-}
-
-/// Sends the present cluster map to all other nodes, and then `answer` to a client.
-pub fn send_map(cx: &mut Cx<'_, Node>, reply: Ticket, answer: Vec<u8>) {
-    let until = cx.net.now() + ANSWER_MAX.as_nanos() as Nanos;
-    let seed = cx.app.engine.hash_seed();
-    let Some(peers) = &mut cx.app.peers else {
-        return;
-    };
-    let map = peers.map.as_ref().map(Map::encode).unwrap_or_default();
-    let request = frames::command(&[b"REPL", b"MAP", format!("{seed}\n{map}").as_bytes()]);
-    match send(peers, request.args(), true, 0) {
-        0 => forward::deliver(cx, &reply, (Outcome::Executed, &answer)),
-        nodes_left => {
-            peers.broadcast.publishes.insert(PendingPublish {
-                reply,
-                answer: Some(answer),
-                own_messages: Vec::new(),
-                survey: None,
-                receivers: 0,
-                nodes_left,
-                until,
-            });
         }
     }
 }
@@ -372,7 +342,6 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             return loans::contention::receive(ctx.node, ctx.net.now(), checksums);
         }
         b"LEADER" => return loans::on_leader(ctx.node, args.get(1).unwrap_or_default()),
-        b"INVALIDATE" => return invalidate(ctx.node, 0, args.skip(1)),
         b"EVENT" => {
             let name = args.get(1).unwrap_or_default();
             let mut events = Notification::all();
@@ -387,10 +356,6 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         barrier::REQUEST => reply.int(1),
         messages::PAUSE => {
             (ctx.node).merge_pause_state(ctx.net, args.get(1).unwrap_or_default());
-            reply.int(1);
-        }
-        b"REPL" if args.len() == 3 && args.at(1) == b"MAP" => {
-            inbound::map(ctx, args);
             reply.int(1);
         }
         command if parse::is(command, "SCRIPT") => {
@@ -460,7 +425,7 @@ fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     };
     let had_caches = before.is_some_and(|(_, before)| before.has_caches);
     if listening.has_caches && !had_caches {
-        peers.invalidate_all_of(conn, sender.unwrap_or(0));
+        peers.invalidate_all_of(conn);
     }
     ctx.node.update_recording();
 }
@@ -477,7 +442,7 @@ fn identify_listeners(node: &mut Node) {
             && let Some((node, _)) = peers.broadcast.listeners.get_mut(&conn)
         {
             *node = sender;
-            peers.invalidate_all_of(conn, sender);
+            peers.invalidate_all_of(conn);
         }
     }
 }

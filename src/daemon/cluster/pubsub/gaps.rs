@@ -44,8 +44,6 @@ use super::broadcast;
 
 /// The request that takes the place of a message which a balancer has reported as lost.
 pub(super) const LOST: &[u8] = b"LOST";
-/// The first version whose nodes know it.
-const LOST_VERSION: u32 = 30;
 /// The age of a message is reduced by this part of it, because the clocks of two machines may have different speeds.
 const DRIFT_DIVISOR: u64 = 4;
 
@@ -106,7 +104,9 @@ pub fn report_lost(ctx: &mut Context<'_, '_, '_>, command: CommandId, channel: &
         peers.count_message(ctx.net.clock(), &ctx.node.lifecycle.run_id);
         let request = frames::command(&[LOST, table::spec(command).name.as_bytes(), channel]);
         // If the reply waited for answers, publishers that also subscribe could interrupt each other for ever.
-        broadcast::send(peers, request.args(), false, LOST_VERSION);
+        for (_, link) in peers.other_links().filter(|(_, link)| link.is_upgraded()) {
+            frames::put_request(&mut link.requests, frames::Head::of_node(0), request.args());
+        }
     }
     interrupt_channel(ctx, command, channel);
     ctx.reply.count(0);

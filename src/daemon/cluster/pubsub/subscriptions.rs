@@ -14,7 +14,6 @@ use crate::command::id::CommandId;
 use crate::node::Node;
 use crate::node::clients::client::SubscriptionKind;
 use crate::node::context::Context;
-use crate::node::peers::SURVEY_VERSION;
 use crate::node::peers::frames::{self, Head};
 use crate::node::pubsub::subscribers::PubSub;
 use crate::wire::number;
@@ -37,7 +36,7 @@ pub fn announce(node: &mut Node) {
     let changed = std::mem::take(pubsub.changed.get_or_insert_default());
     for (_, link) in peers.other_links() {
         let is_complete = link.announced.has_subscribers;
-        if is_complete && changed.is_empty() || !link.speaks(SURVEY_VERSION) {
+        if is_complete && changed.is_empty() {
             continue;
         }
         link.announced.has_subscribers = true;

@@ -35,8 +35,6 @@ pub(super) const REQUEST: &[u8] = b"CUT";
 /// The request that announces a cut, and the one that confirms it.
 pub(super) const ANNOUNCEMENT: &[u8] = b"PRECUT";
 pub(super) const CONFIRMATION: &[u8] = b"PRECUTOK";
-/// The first version whose nodes know them.
-const VERSION: u32 = 30;
 
 /// The content of a marker.
 struct Marker {
@@ -89,7 +87,7 @@ pub fn flush(node: &mut Node, net: &mut Net<'_, Node>) {
         let Some(peers) = &mut node.peers else { return };
         let request = encode_guard(ANNOUNCEMENT, guard);
         let mut nodes = BTreeSet::new();
-        for (other, link) in peers.other_links().filter(|(_, it)| it.speaks(VERSION)) {
+        for (other, link) in peers.other_links().filter(|(_, it)| it.is_upgraded()) {
             frames::put_request(&mut link.requests, Head::of_node(0), request.args());
             nodes.insert(other);
         }
@@ -153,7 +151,7 @@ fn send_once(node: &mut Node, net: &mut Net<'_, Node>, marker: &Marker) {
     for origin in &marker.origins {
         request.push(origin.to_string().as_bytes());
     }
-    for (_, link) in peers.other_links().filter(|(_, it)| it.speaks(VERSION)) {
+    for (_, link) in peers.other_links().filter(|(_, it)| it.is_upgraded()) {
         frames::put_request(&mut link.requests, Head::of_node(0), request.args());
     }
     apply(node, net, marker, OWN);

@@ -16,8 +16,6 @@ use crate::topology::map::{META, Member, NodeId};
 use crate::wire::number;
 use crate::wire::request::{Args, OwnedArgs};
 
-/// The first version whose nodes know the requests `LEADS` and `HOSTS`.
-pub const NOTICES_VERSION: u32 = 19;
 /// The shortest `timeout` with which a client of a balancer may have several connections.
 const IDLE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// Ticks after which `LEADS` is repeated.
@@ -142,7 +140,7 @@ pub fn announce(node: &mut Node) {
     }
     let version = peers.leaders.version;
     for (_, link) in peers.other_links() {
-        if link.announced.leaders < version && link.speaks(NOTICES_VERSION) {
+        if link.announced.leaders < version {
             link.announced.leaders = version;
             let mut request = OwnedArgs::default();
             request.push(b"LEADS");

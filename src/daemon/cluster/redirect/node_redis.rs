@@ -34,7 +34,6 @@ use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::wire::request::OwnedArgs;
 
-use super::masters::NOTICES_VERSION;
 use super::turns;
 
 /// Ticks between two searches for such programs.
@@ -146,7 +145,7 @@ pub(super) fn tick(now: Nanos, node: &mut Node) {
 fn return_reports(peers: &mut Peers) {
     let hosts = std::mem::take(&mut peers.notices.fragile.hosts);
     for (_, link) in peers.other_links() {
-        if !hosts.is_empty() && !link.announced.has_hosts && link.speaks(NOTICES_VERSION) {
+        if !hosts.is_empty() && !link.announced.has_hosts {
             let mut request = OwnedArgs::default();
             request.push(b"HOSTS");
             for report in hosts.keys() {

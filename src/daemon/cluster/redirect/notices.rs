@@ -39,7 +39,7 @@ use crate::topology::map::NodeId;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::masters::{self, NOTICES_VERSION};
+use super::masters;
 use super::{assignments, node_redis, turns};
 
 /// Least time between two changes, unless the node departs. Leaders often change in quick succession.
@@ -360,8 +360,6 @@ fn accepts_ioredis(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool
     let (conn, now, node) = (cx.net.id(), cx.net.now(), &mut *cx.app);
     let main = masters::leader(node, MAIN);
     let follows_masters = node.config.values.get("cluster-notices") == "all";
-    // An earlier release would answer its next reads from a replica.
-    let is_upgraded = node.common_version() >= NOTICES_VERSION;
     let (Some(peers), Some(client)) = (&node.peers, node.clients.get_mut(conn)) else {
         return true;
     };
@@ -399,7 +397,7 @@ fn accepts_ioredis(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool
         // ioredis writes to a replica only if it has lost its master while it was idle.
         || follows_masters && client.modes.allow_stale_reads && client.is_writing();
     let is_closed = is_outdated
-        && (notices.is_departing() || is_upgraded && knows_other && now - since >= CLOSED_AGE_MIN)
+        && (notices.is_departing() || knows_other && now - since >= CLOSED_AGE_MIN)
         && (is_between && !was_cut)
         && !CHANGES_OF_ROLE.iter().any(|it| data.starts_with(it))
         && client.is_plain()
@@ -446,9 +444,6 @@ fn send_hosts(peers: &mut Peers) {
     let mut hosts = std::mem::take(&mut peers.notices.hosts);
     let unsent = std::mem::take(&mut hosts.unsent);
     for (_, link) in peers.other_links() {
-        if !link.speaks(NOTICES_VERSION) {
-            continue;
-        }
         let addresses = match std::mem::replace(&mut link.announced.has_hosts, true) {
             true => unsent.clone(),
             false => hosts.iter().collect(),

@@ -7,7 +7,7 @@
 //! which delays all others until it expires.
 //!
 //! A member that stops repeats `HOSTS stops`, so that no message assigns slots to it. Its condition does not show
-//! that: a member that loads a snapshot announces the same one. Earlier releases ignore both words.
+//! that: a member that loads a snapshot announces the same one.
 
 use crate::node::peers::Peers;
 use crate::node::peers::frames::{self, Head};
@@ -17,7 +17,7 @@ use crate::topology::map::NodeId;
 use crate::wire::number;
 use crate::wire::request::OwnedArgs;
 
-use super::masters::{self, NOTICES_VERSION};
+use super::masters;
 
 /// The time within which two members learn of each other's tickets: two ticks, also if the second is early.
 const EXCHANGE: Nanos = 150_000_000;
@@ -34,9 +34,7 @@ pub(super) fn announce(peers: &mut Peers, words: &[String]) {
         request.push(word.as_bytes());
     }
     for (_, link) in peers.other_links() {
-        if link.speaks(NOTICES_VERSION) {
-            frames::put_request(&mut link.requests, Head::of_node(0), request.args());
-        }
+        frames::put_request(&mut link.requests, Head::of_node(0), request.args());
     }
 }
 

@@ -16,7 +16,7 @@ use crate::exec::loans::poll::{self, Question};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Message;
-use crate::node::peers::{NO_COMMAND, ONE_MOMENT_VERSION, frames, merge};
+use crate::node::peers::{NO_COMMAND, frames, merge};
 use crate::node::{Node, dump};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -90,7 +90,7 @@ pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, then: Then) {
 }
 
 fn can_ask_leaders(node: &Node) -> bool {
-    node.peers.is_some() && node.common_version() >= ONE_MOMENT_VERSION
+    node.peers.is_some() && node.is_cluster_upgraded()
 }
 
 fn run(cx: &mut Cx<'_, Node>, mut catch_up: CatchUp) {
@@ -192,7 +192,7 @@ fn give_up_cut(cx: &mut Cx<'_, Node>, cut: Option<Vec<u8>>) {
 /// Sends READINDEX to the leaders of all shards. Returns the token of that poll.
 fn ask_indices(cx: &mut Cx<'_, Node>) -> u64 {
     let shards = 0..cx.app.engine.keyspace.count();
-    let questions = shards.map(|shard| (shard, Message::ReadIndex.encode(ONE_MOMENT_VERSION)));
+    let questions = shards.map(|shard| (shard, Message::ReadIndex.encode()));
     ask(cx, questions.collect())
 }
 

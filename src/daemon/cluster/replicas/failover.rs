@@ -21,7 +21,7 @@ use crate::exec::command::NO_CLUSTER;
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, LateReply};
-use crate::node::peers::{FAILOVER_VERSION, Failover, NO_FAILOVER, Peers};
+use crate::node::peers::{Failover, Peers};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{Map, Member, NodeId, ReplicaId};
@@ -164,9 +164,6 @@ fn begin(ctx: &mut Context<'_, '_, '_>, request: &Request) -> Flow {
     let Some(map) = peers.map.as_ref().filter(|_| !route::has_no_map(node)) else {
         return bootstrap::refuse(ctx);
     };
-    if map.version < FAILOVER_VERSION {
-        return ctx.error(NO_FAILOVER);
-    }
     if peers.transfers.is_failing_over() {
         return ctx.error(IN_PROGRESS);
     }

@@ -21,7 +21,7 @@ use crate::engine::Engine;
 use crate::node::clients::held::Held;
 use crate::node::context::Context;
 use crate::node::peers::frames::{self, Head};
-use crate::node::peers::{Peers, REACH_VERSION, Transfer};
+use crate::node::peers::{Peers, Transfer};
 use crate::node::{Node, Stopping};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, ReplicaId, shard_name};
@@ -171,7 +171,7 @@ fn announce_reach(peers: &mut Peers, map: &Map) {
     let reached: Vec<_> = others.map(|(&node, it)| (node, it.name.as_str())).collect();
     let count = peers.transfers.reach.tick(&reached);
     for (_, link) in peers.other_links() {
-        if link.announced.reach != count && link.speaks(REACH_VERSION) {
+        if link.announced.reach != count {
             link.announced.reach = count;
             let args = frames::command(&[b"REACH", count.to_string().as_bytes()]);
             frames::put_request(&mut link.requests, Head::of_node(0), args.args());

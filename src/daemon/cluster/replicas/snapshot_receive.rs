@@ -34,7 +34,7 @@ const IDLE_TICKS_MAX: u32 = 600;
 const PAUSE_TICKS: u64 = 50;
 /// Bytes of a store beside which no snapshot is built.
 const DOUBLED_BYTES_MAX: usize = 16 << 20;
-/// Bytes by which a key takes more in memory than in a snapshot, at least. Earlier versions do not send the size.
+/// Bytes by which a key takes more in memory than in a snapshot, at least.
 const KEY_BYTES: usize = 20;
 
 /// REPL SNAPSHOT: a frame of a snapshot.
@@ -206,7 +206,7 @@ fn on_size(cx: &mut Cx<'_, Node>, source: Source, bytes: usize) {
 
 /// Processes a block, or the end of the snapshot.
 fn on_block(cx: &mut Cx<'_, Node>, source: Source, block: Option<Vec<u8>>) {
-    let (has_tiering, has_chunks) = (cx.app.cold_bytes_max() > 0, cx.app.has_chunks());
+    let has_tiering = cx.app.cold_bytes_max() > 0;
     let peers = cx.app.peers.as_mut();
     let incoming = peers.and_then(|peers| peers.snapshots.incoming.get_mut(&source.node));
     let is_same =
@@ -217,7 +217,7 @@ fn on_block(cx: &mut Cx<'_, Node>, source: Source, block: Option<Vec<u8>>) {
         if let (Some(bytes), Some(block)) = (&mut incoming.unloaded_bytes, &block) {
             *bytes = bytes.saturating_add(block.len());
             incoming.resident_bytes += match has_tiering {
-                true => resident_bytes(block, has_chunks),
+                true => resident_bytes(block),
                 false => block.len(),
             };
         }

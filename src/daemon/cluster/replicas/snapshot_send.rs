@@ -26,7 +26,6 @@ use super::feeds;
 use crate::cluster::peers::log_format;
 use crate::directory::expansion::Expanded;
 use crate::node::Node;
-use crate::node::peers::SNAPSHOT_SIZE_VERSION;
 use crate::node::peers::frames::Response;
 use crate::node::peers::snapshot_transfer::{Outgoing, Stage};
 use crate::reactor::app::Cx;
@@ -126,12 +125,10 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
     });
     failpoint::reach(Point::SnapshotSendBegun);
     send_frame(node, &mut cx.net, (to, id), 0, meta.encode());
-    if node.common_version() >= SNAPSHOT_SIZE_VERSION {
-        let store = node.engine.keyspace.shard(shard).store();
-        let used = store.memory_bytes().saturating_sub(store.free_bytes());
-        let bytes = node.memory.account.with_rounding(used) as u64;
-        send_frame(node, &mut cx.net, (to, id), 3, bytes.to_le_bytes().to_vec());
-    }
+    let store = node.engine.keyspace.shard(shard).store();
+    let used = store.memory_bytes().saturating_sub(store.free_bytes());
+    let bytes = node.memory.account.with_rounding(used) as u64;
+    send_frame(node, &mut cx.net, (to, id), 3, bytes.to_le_bytes().to_vec());
     cx.net
         .call_later(Duration::ZERO, move |cx| send_slice(cx, id));
 }

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use crate::command::data::{BitOperator, Counted, LcsAnswer};
 use crate::command::encode::{Change, Transfer, TransferKind};
-use crate::command::feature::NO_TYPE;
 use crate::command::op::{Action, Encoding, Event, Op, Set, SetAnswer, SetCondition, SetExpiry};
 use crate::store::Source;
 use crate::store::types::{hyperloglog_ops, lcs};
@@ -111,7 +110,7 @@ impl Interpreter<'_> {
         };
         let (expire_at_ms, encoding) = (stored.expire_at_ms, stored.encoding);
         let shard = self.keyspace.shard_of(from);
-        if self.scope.logs_transfers && shard == self.keyspace.shard_of(to.1) {
+        if shard == self.keyspace.shard_of(to.1) {
             let change = Change::Transfer(Transfer {
                 kind,
                 from: (db, from),
@@ -155,12 +154,7 @@ impl Interpreter<'_> {
         if !replace && self.outline(key).is_some() {
             return Err("BUSYKEY Target key name already exists.");
         }
-        let restored = serialized::restored(
-            payload,
-            self.time.at_ms,
-            ahead_ms,
-            self.scope.has_earlier_replicas,
-        )?;
+        let restored = serialized::restored(payload, self.time.at_ms, ahead_ms)?;
         let is_expired = expire_at_ms.is_some_and(|at_ms| at_ms <= self.time.at_ms);
         let action = match &restored {
             Some((encoding, value)) if !is_expired => Action::Put {
@@ -171,12 +165,6 @@ impl Interpreter<'_> {
             },
             _ => Action::Del,
         };
-        // An earlier release forwards a payload whose type it does not know.
-        if let (Some(version), Some(since)) = (self.scope.common_version, action.since())
-            && version < since.protocol
-        {
-            return Err(NO_TYPE);
-        }
         self.change(key, action);
         Ok(())
     }

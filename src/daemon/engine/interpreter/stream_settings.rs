@@ -12,16 +12,15 @@ impl Interpreter<'_> {
     /// Executes an operation with the options of Redis 8, or any other while new streams get limits of their own.
     pub(super) fn operate_with_settings(&mut self, op: &Op<'_>, reply: &mut Reply<'_>) -> Effect {
         let (mut options, action) = match &op.action {
-            Action::XRevised { options, action } if self.scope.has_earlier_replicas => {
-                return self.operate_unrevised(op, *options, action, reply);
-            }
             Action::XRevised { options, action } => (*options, &**action),
             action => (StreamOptions::default(), action),
         };
         let creates = matches!(action, Action::XAdd { .. } | Action::XGroupCreate { .. });
-        let idempotency = self.keyspace.streams.idempotency.filter(|_| {
-            creates && !self.scope.has_earlier_replicas && self.lookup(op.key).is_none()
-        });
+        let idempotency = self
+            .keyspace
+            .streams
+            .idempotency
+            .filter(|_| creates && self.lookup(op.key).is_none());
         let (mut first, limit) = (action.clone(), options.limit.0);
         let trim = match &mut first {
             Action::XAdd { trim, .. } | Action::XTrim { trim }

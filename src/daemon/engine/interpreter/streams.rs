@@ -11,7 +11,7 @@ use crate::store::types::{stream, stream_groups};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
-use super::{Interpreter, NEW_OPTION};
+use super::Interpreter;
 
 /// The streams for which an XREADGROUP has a result, each with the id in the command.
 type GroupReads<'a> = Vec<(&'a [u8], Option<StreamId>)>;
@@ -81,9 +81,6 @@ impl Interpreter<'_> {
 
     /// XREADGROUP.
     pub(super) fn read_group(&mut self, read: &GroupRead<'_>, reply: &mut Reply<'_>) {
-        if read.claim_ms.is_some() && self.scope.has_earlier_replicas {
-            return reply.error(NEW_OPTION);
-        }
         let reads = match self.group_reads(read) {
             Ok(reads) => reads,
             Err(text) => return reply.error_bytes(&text),

@@ -37,6 +37,4 @@ pub(in crate::engine) struct Spills {
     pub(in crate::engine) writing: Option<u16>,
     /// Whether the last spill that was due would have taken the space of the next snapshots.
     pub(in crate::engine) lacks_space: bool,
-    /// Whether all members can read chunks.
-    pub(in crate::engine) takes_chunks: bool,
 }

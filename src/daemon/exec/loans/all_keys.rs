@@ -5,7 +5,6 @@
 
 use super::poll::{self, Question};
 use crate::command::data::{Command, Many};
-use crate::command::layout::MOVES_VERSION;
 use crate::command::ranges::MAIN;
 use crate::engine::cursor::Cursor;
 use crate::node::Node;
@@ -73,7 +72,7 @@ fn questions(args: Args<'_>, command: &Command<'_>, shards: u16) -> Vec<Question
     let of_shard = |shard| {
         parts
             .iter()
-            .map(move |it| (shard, Message::Part(it.args()).encode(MOVES_VERSION)))
+            .map(move |it| (shard, Message::Part(it.args()).encode()))
     };
     (0..shards).flat_map(of_shard).collect()
 }

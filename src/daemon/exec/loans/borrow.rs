@@ -11,7 +11,7 @@ use crate::command::codec::Key;
 use crate::command::codec::Trailing;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
-use crate::command::remote::{Queries, REMOTE_VERSION};
+use crate::command::remote::Queries;
 use crate::command::route::Reach;
 use crate::engine::borrowed::Missed;
 use crate::exec::command::Handle;
@@ -21,7 +21,6 @@ use crate::exec::{admit, blocking, once};
 use crate::loan;
 use crate::loan::borrower::{Loan, Status};
 use crate::loan::message::{Crossing, Demand, Refusal, Terms};
-use crate::loan::shared::SHARING_VERSION;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
 use crate::node::waits::Reason;
@@ -213,7 +212,7 @@ fn base_demand(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> Demand {
     Demand {
         guard: ctx.request.guard.or(own.map(|id| id.outside_of(MAIN))),
         only_reads: !unit.needs.may_write,
-        queries: Trailing((ctx.node.common_version() >= REMOTE_VERSION).then(Queries::default)),
+        queries: Trailing(Some(Queries::default())),
         ..Demand::default()
     }
 }
@@ -234,8 +233,7 @@ fn demands(
         .pipeline
         .as_deref()
         .filter(|_| crossing.claim.is_empty() && unit.needs.may_write);
-    let is_detour = ctx.progress.as_ref().is_some_and(|it| it.is_detour)
-        && ctx.node.common_version() >= SHARING_VERSION;
+    let is_detour = ctx.progress.as_ref().is_some_and(|it| it.is_detour);
     let base = Demand {
         terms: Trailing(is_detour.then_some(Terms::Detour)),
         pipeline: ctx.request.id.zip(pipeline.map(Bytes::copy_from_slice)),

@@ -8,7 +8,7 @@ use crate::command::op::Action;
 use crate::command::remote::{Call, Task};
 use crate::command::stream_id::StreamId;
 use crate::exec::{cold_needs, cold_values};
-use crate::loan::message::{Demand, Refusal, Request, UNREADABLE_VERSION};
+use crate::loan::message::{Demand, Refusal, Request};
 use crate::node::Node;
 use crate::node::cold::LentValues;
 use crate::reactor::timer::Nanos;
@@ -57,10 +57,7 @@ fn survey(node: &Node, shard: u16, demand: &Demand) -> Result<Survey, Refusal> {
             });
         }
         if (survey.values[earlier..].iter()).any(|it| it.presence() == Presence::Failed) {
-            return Err(match node.common_version() >= UNREADABLE_VERSION {
-                true => Refusal::Unreadable(key.into()),
-                false => Refusal::Unavailable,
-            });
+            return Err(Refusal::Unreadable(key.into()));
         }
     }
     Ok(survey)

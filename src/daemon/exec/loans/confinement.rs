@@ -13,15 +13,12 @@ use crate::node::Node;
 use crate::script::Program;
 use crate::script::flow::rule::Declared;
 
-/// The first version of the protocol between nodes in which a leader checks the verdict on a function.
-const VERDICTS_VERSION: u32 = 19;
 /// The commands whose subcommands have no key but their second argument.
 const CONTAINERS: [&str; 3] = ["object", "xgroup", "xinfo"];
 
 /// Whether this node may rely on a program to use only its declared keys.
 pub fn holds(node: &Node, program: &Program) -> bool {
-    (matches!(program, Program::Script(_)) || node.common_version() >= VERDICTS_VERSION)
-        && node.scripts.is_confined(program, is_confined)
+    node.scripts.is_confined(program, is_confined)
 }
 
 /// Whether the command with this name uses only declared keys.

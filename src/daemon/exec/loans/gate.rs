@@ -12,7 +12,6 @@ use super::borrow::{self, Verdict};
 use super::{all_keys, inquiry, keys};
 use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
-use crate::command::layout::MOVES_VERSION;
 use crate::command::layout::PREPARING_STEPS;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
@@ -27,9 +26,9 @@ use crate::loan::message::{Crossing, Watched};
 use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::{Obstacle, Referral};
+use crate::node::peers::frames;
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::messages::Message;
-use crate::node::peers::{ONE_MOMENT_VERSION, frames};
 use crate::node::waits::Reason;
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::timer::Nanos;
@@ -193,7 +192,7 @@ fn pattern_of_all_shards<'u>(ctx: &Context<'_, '_, '_>, unit: &Unit<'u>) -> Opti
     // A sender that lacks the layout knows only `main`, and has not marked the command.
     let was_one_shard = owners.layout().is_some() && owners.first_shards() == 1;
     let is_whole = progress.crossing.is_some() || was_one_shard && !progress.is_part;
-    (is_whole && ctx.node.common_version() >= ONE_MOMENT_VERSION).then_some(pattern)
+    (is_whole && ctx.node.is_cluster_upgraded()).then_some(pattern)
 }
 
 /// Whether a unit in `main` is known to need other shards. Otherwise a command on all keys is the part of `main`.
@@ -418,7 +417,7 @@ fn refer(
     if let Work::Command(args, _) = unit.work
         && unit.needs.is_due
     {
-        progress.referred = Some(Message::Return(args).encode(MOVES_VERSION));
+        progress.referred = Some(Message::Return(args).encode());
     }
     let (term, id) = (ctx.node.engine.keyspace.term(shard), ctx.request.id);
     ctx.node.loans.referrals.insert(

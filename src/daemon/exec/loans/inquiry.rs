@@ -13,7 +13,7 @@ use super::declared;
 use super::poll::{self, Question};
 use crate::command::codec::Key;
 use crate::command::id::CommandId;
-use crate::command::layout::{Layout, MOVES_VERSION};
+use crate::command::layout::Layout;
 use crate::command::loan::Claim;
 use crate::command::session::RequestId;
 use crate::command::session::decode_numbers;
@@ -77,7 +77,7 @@ impl Asked {
         let question = |shard: &u16| {
             let numbers = Some(pipeline).filter(|_| self.recent.contains(shard));
             let message = Message::Ask(id, guard, numbers.unwrap_or_default());
-            (*shard, message.encode(MOVES_VERSION))
+            (*shard, message.encode())
         };
         self.homes.iter().map(question).collect()
     }
@@ -183,7 +183,7 @@ fn keep_answer(
 ) -> Option<Verdict> {
     let answers = &ctx.node.poll(token).expect("the poll is complete").replies;
     let is_complete = answers.iter().all(|it| it.first() >= Some(&NEW));
-    let has_marks = !ctx.request.acks_on_leader && once::has_marks(ctx.node);
+    let has_marks = !ctx.request.acks_on_leader;
     let known = match answers.iter().max()?.split_first() {
         Some((&REPLIED, reply)) => reply.to_vec(),
         Some((&FORGOTTEN, _)) => reply::encoded(ctx.reply.format(), |it| it.error(once::FORGOTTEN)),

@@ -15,7 +15,6 @@ use crate::exec::blocking::can_write;
 use crate::loan::borrower::Status;
 use crate::node::context::Context;
 use crate::node::loans::{KeysRead, KeysStage, Progress};
-use crate::node::peers::ONE_MOMENT_VERSION;
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::merge::{self, items};
 use crate::node::peers::messages::Message;
@@ -186,7 +185,7 @@ fn fetch(ctx: &mut Context<'_, '_, '_>, id: u64, states: &[Value]) -> u64 {
 
 /// Sends one message to each shard, in a poll that lasts until the unit ends.
 fn ask<'m>(ctx: &mut Context<'_, '_, '_>, messages: impl Iterator<Item = Message<'m>>) -> u64 {
-    let questions = (0..).zip(messages.map(|it| it.encode(ONE_MOMENT_VERSION)));
+    let questions = (0..).zip(messages.map(|it| it.encode()));
     let topic = Topic::Keys(ctx.node.owners().steps());
     let token = poll::begin(ctx.node, ctx.net, (topic, ctx.db), questions.collect());
     progress(ctx).polls.push(token);

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::trial::{self, Bounds};
 use crate::command::codec::{Encoded, Key};
 use crate::command::data::Command;
-use crate::command::rehearsal::{REHEARSAL_VERSION, Rehearsal};
+use crate::command::rehearsal::Rehearsal;
 use crate::command::remote::{self, Answers, Call, Calls, Queries, Task};
 use crate::engine::interpreter::remote::needs_only_outline;
 use crate::engine::keyspace::Keyspace;
@@ -54,10 +54,7 @@ pub(super) fn prepare(node: &Node, runs: u32, seed: u64) {
     // A run between two rehearsals corrects the arguments that come from other keys.
     let period = 2 * (runs / PATIENT_RUNS).next_power_of_two();
     let is_due = runs >= first && (runs - first).is_multiple_of(period);
-    if is_due
-        && node.common_version() >= REHEARSAL_VERSION
-        && let Some(mut transcript) = node.engine.keyspace.transcript()
-    {
+    if is_due && let Some(mut transcript) = node.engine.keyspace.transcript() {
         *transcript = Transcript::Wanted(seed);
     }
 }

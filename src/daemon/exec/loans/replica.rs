@@ -297,8 +297,8 @@ impl Leading<'_> {
             return;
         }
         for change in encode::changes(&returned.changes) {
-            if let Some(since) = change.since() {
-                log.raise_version(since.format);
+            if let Some(format) = change.module_format() {
+                log.raise_version(format);
             } else if !is_image(&change) {
                 log.raise_version(REMOTE_FORMAT);
             }

@@ -45,7 +45,6 @@ use crate::exec::cold_values::UNREAD;
 use crate::exec::tasks;
 use crate::node::auth::permit::Permit;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::MANNERS_VERSION;
 use crate::node::searches::{Pending, Query, Readiness, Task};
 use crate::reactor::timer::Nanos;
 use crate::store::modules::json::write_answer;
@@ -147,7 +146,6 @@ fn prepare(
     let definition = views::definition(ctx.node, MAIN, (ctx.db, args.at(1)))?;
     access::check(ctx.node, ctx.net, (ctx.conn, &permit), &definition)?;
     let request = (args, ctx.reply.format() != ReplyFormat::Resp2);
-    let has_manners = ctx.node.common_version() >= MANNERS_VERSION;
     jobs::with_request(&definition, request, &Manner::Eager, |it| {
         let mut surroundings = Surroundings {
             notes_keys: usage::is_recorded(ctx.node),
@@ -169,12 +167,8 @@ fn prepare(
                 _ => Readiness::Former,
             },
             surroundings,
-            manner: if has_manners {
-                Manner::KeysFirst
-            } else {
-                Manner::Eager
-            },
-            can_list: has_manners && it.can_list(),
+            manner: Manner::KeysFirst,
+            can_list: it.can_list(),
             ..Query::default()
         };
         Ok((query, it.timeout_ms(settings.timeout_ms)))

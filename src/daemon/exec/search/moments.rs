@@ -20,7 +20,6 @@ use marline_indexes::search::error::{Error, Result};
 use super::{parts, vacancies, views};
 use crate::command::codec::{Encoded, Key, Trailing};
 use crate::command::loan::{Claim, Extent};
-use crate::command::modules::Since;
 use crate::command::ranges::MAIN;
 use crate::compact::CollectMap;
 use crate::exec::admit;
@@ -219,19 +218,15 @@ fn request_views(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Stage {
     // One request goes to each leader.
     let mut groups = BTreeMap::<_, Vec<u16>>::new();
     for &shard in &moment.shards {
-        let leader = node.known_leader(shard).filter(|_| has_groups(node));
+        let leader = node.known_leader(shard);
         groups.entry(leader.ok_or(shard)).or_default().push(shard);
     }
     request(cx, moment, groups.into_values().collect())
 }
 
-fn has_groups(node: &Node) -> bool {
-    node.common_version() >= Since::SEARCH_BOXES.protocol
-}
-
 /// Asks the first shard of each group for a view of all.
 fn request(cx: &mut Cx<'_, Node>, moment: &Moment, groups: Vec<Vec<u16>>) -> Stage {
-    let (readiness, has_groups) = (moment.subject.readiness, has_groups(cx.app));
+    let readiness = moment.subject.readiness;
     let (asked, fingerprint) = (
         groups.iter().map(|it| it[0]).collect(),
         moment.definition.fingerprint(),
@@ -242,7 +237,7 @@ fn request(cx: &mut Cx<'_, Node>, moment: &Moment, groups: Vec<Vec<u16>>) -> Sta
             name: moment.definition.name[..].into(),
             fingerprint,
             may_be_partial: readiness == Readiness::Partial,
-            group: Trailing(has_groups.then_some(Group {
+            group: Trailing(Some(Group {
                 others,
                 accepts_former,
             })),
@@ -302,7 +297,7 @@ fn close(cx: &mut Cx<'_, Node>, moment: &mut Moment) {
     let mut keys = BTreeMap::<u16, Vec<Key>>::new();
     for key in std::mem::take(&mut moment.returned) {
         let found = moment.found.get(&cx.app.owners().of_key(&key));
-        if let Some(&(_, first)) = found.filter(|_| has_groups(cx.app)) {
+        if let Some(&(_, first)) = found {
             keys.entry(first).or_default().push(key);
         }
     }

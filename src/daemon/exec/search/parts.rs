@@ -47,12 +47,7 @@ pub(super) fn send(
     db: u8,
     parts: impl Iterator<Item = (u16, Part)>,
 ) -> u64 {
-    let questions = parts.map(|(shard, it)| {
-        (
-            shard,
-            Message::Query(&it.encode()).encode(node.common_version()),
-        )
-    });
+    let questions = parts.map(|(shard, it)| (shard, Message::Query(&it.encode()).encode()));
     let questions = questions.collect();
     poll::begin(node, net, (Topic::Search, db), questions)
 }

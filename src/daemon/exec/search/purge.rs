@@ -182,10 +182,10 @@ fn ask_lenders(
     if !admit::has_lease(ctx.node, ctx.net, MAIN) {
         return Ok(false);
     }
-    let (shards, version) = (ctx.node.owners().shards(), ctx.node.common_version());
+    let shards = ctx.node.owners().shards();
     let questions = || {
         let all = (MAIN + 1..shards).zip(state.tokens.iter().copied().chain(std::iter::repeat(0)));
-        all.map(|(shard, token)| (shard, Message::Purge(token, name).encode(version)))
+        all.map(|(shard, token)| (shard, Message::Purge(token, name).encode()))
             .collect()
     };
     let poll = poll::complete(ctx, Topic::Purge, questions).map_err(Flow::Waits)?;

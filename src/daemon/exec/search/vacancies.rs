@@ -13,7 +13,6 @@ use crate::command::data::Command;
 use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
 use crate::command::loan::Claim;
-use crate::command::modules::Since;
 use crate::command::op::{Action, Op};
 use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, Group};
@@ -35,8 +34,7 @@ fn is_settled(layout: &Layout) -> bool {
 
 /// The epoch of the vacancies that hold with a layout of `main`. A move or a recovery begins another one.
 pub(super) fn epoch(node: &Node, layout: Option<&Layout>) -> Option<(u64, u64)> {
-    let has_rules = node.common_version() >= Since::SEARCH_BOXES.protocol;
-    let layout = layout.filter(|it| has_rules && is_settled(it))?;
+    let layout = layout.filter(|it| is_settled(it))?;
     Some((node.peers.as_ref()?.cluster_id()?, layout.boundary.version))
 }
 

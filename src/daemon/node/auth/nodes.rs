@@ -4,7 +4,6 @@
 //! may connect as a node without a proof either.
 
 use crate::node::Node;
-use crate::node::peers::handshake::MEMBERS_SECRET_VERSION;
 use crate::node::peers::secrets::ClusterSecrets;
 use crate::reactor::timer::Nanos;
 
@@ -18,7 +17,7 @@ impl Node {
 
     /// Whether this node links only with nodes that prove [its secrets](Self::link_secrets).
     pub fn demands_proofs(&self) -> bool {
-        let can_members_prove = self.common_version() >= MEMBERS_SECRET_VERSION;
+        let can_members_prove = self.is_cluster_upgraded();
         self.access.admission.secrets.is_some() || self.restricts_clients() && can_members_prove
     }
 

@@ -2,7 +2,6 @@
 
 use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
-use crate::node::peers::CATALOG_LEASE_VERSION;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -24,9 +23,9 @@ fn clocks(net: &Net<'_, Node>) -> Clocks {
     Clocks { now, wall_ms }
 }
 
-/// Whether all members have leases.
+/// Whether the node is a member of a cluster, and so needs a lease.
 pub fn is_in_use(node: &Node) -> bool {
-    node.catalog.member.is_some() && node.common_version() >= CATALOG_LEASE_VERSION
+    node.catalog.member.is_some()
 }
 
 /// The node has applied a map and its catalog.
@@ -35,10 +34,6 @@ pub fn on_map(cx: &mut Cx<'_, Node>) {
         return;
     };
     let Some(map) = &peers.map else { return };
-    if cx.app.lifecycle.peer_version < CATALOG_LEASE_VERSION {
-        state.validity.until = Nanos::MAX;
-        return admission::resume(cx.app, &mut cx.net);
-    }
     // After a loss of data, the meta shard may return to an earlier map. The node then begins as after a start.
     if (state.member.as_ref()).is_none_or(|member| member.lease.epoch() >= map.epoch) {
         // The former state may have given grants since this turn has begun.
@@ -57,7 +52,6 @@ pub fn on_map(cx: &mut Cx<'_, Node>) {
             lease,
             computed,
             is_outdated: true,
-            is_mixed: false,
             unconfirmed,
         }));
     }
@@ -77,7 +71,7 @@ pub fn on_persisted(node: &mut Node, epoch: u64) {
 
 /// Whether the voters of a shard may be changed as the map of this node demands.
 pub fn allows_move(node: &Node, placement: &Placement) -> bool {
-    let member = node.catalog.member.as_ref().filter(|_| is_in_use(node));
+    let member = node.catalog.member.as_ref();
     member.is_none_or(|member| member.lease.is_settled_by(placement))
 }
 
@@ -142,7 +136,6 @@ pub fn update_validity(cx: &mut Cx<'_, Node>) {
     validity.source = member.lease.source(|node| peers.is_reachable(node));
     let had_expired = validity.until <= cx.net.clock();
     validity.until = match member.lease.remaining(clocks) {
-        _ if member.is_mixed => Nanos::MAX,
         0 => validity.until.min(clocks.now),
         remaining => clocks.now.saturating_add(remaining),
     };

@@ -56,8 +56,6 @@ pub struct MemberState {
     pub computed: Clocks,
     /// Whether it must be computed again.
     pub is_outdated: bool,
-    /// Whether the node has a link to a member without leases.
-    pub is_mixed: bool,
     /// The changes of this node's clients.
     pub unconfirmed: Vec<UnconfirmedChange>,
 }

@@ -6,7 +6,6 @@
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::table;
-use crate::node::peers::OUTCOMES_VERSION;
 use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -79,13 +78,9 @@ pub fn respond(node: &mut Node, link: ConnId, id: u64, response: Response<'_>) {
     }
 }
 
-/// Adds the reply to a forwarded command to the responses of this turn, with its outcome if all members know those.
+/// Adds the reply to a forwarded command to the responses of this turn, with its outcome.
 pub fn respond_with(node: &mut Node, link: ConnId, id: u64, (outcome, reply): (Outcome, &[u8])) {
-    let response = match node.common_version().min(node.lifecycle.peer_version) {
-        OUTCOMES_VERSION.. => Response::Ended(outcome, reply),
-        _ => Response::Reply(reply),
-    };
-    respond(node, link, id, response);
+    respond(node, link, id, Response::Ended(outcome, reply));
 }
 
 /// Rejects a forwarded command because another node leads its shard.

@@ -236,8 +236,6 @@ pub enum Serving {
     InTerm(u64),
     /// Never: it has to borrow keys first. It has begun to wait in this term.
     Borrowing(u64),
-    /// Never: the node of the client is of an earlier version.
-    Never,
 }
 
 /// For each key and interest, the clients in the order in which they began to wait.

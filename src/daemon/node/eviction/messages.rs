@@ -13,9 +13,6 @@ use crate::config::memory::{Eviction, EvictionOrder};
 use crate::engine::eviction::Victim;
 use crate::engine::keyspace::DbKey;
 
-/// The first version whose nodes know `EVICT`.
-pub const SHARED_EVICTION_VERSION: u32 = 19;
-
 /// A key and its [coldness](crate::store::Sample::coldness).
 pub type Usage = (DbKey, u32);
 

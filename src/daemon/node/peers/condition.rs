@@ -3,9 +3,6 @@
 //! ```text
 //!   DISK <ok|impaired> [is_failing lacks_memory spare_bytes log_bytes wants_snapshots is_indexing is_building]
 //! ```
-//!
-//! Earlier versions ignore the words that they do not know. `is_indexing` is new in version 22, and
-//! `is_building` in 24.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -28,7 +28,7 @@
 //! id 0 is not answered. A command is restricted to the shard of its request: `DBSIZE` counts the keys of that shard.
 //!
 //! [`messages`](super::messages) has the arguments of requests for a shard. Those for a node are `EVENT` and `LISTEN`
-//! for keyspace notifications, `INVALIDATE` for client-side caching, and commands that run on all nodes.
+//! for keyspace notifications, and commands that run on all nodes.
 
 use std::ops::Range;
 
@@ -48,8 +48,6 @@ const NUMBERED: u8 = 1 << 7;
 const GUARDED: u8 = 1 << 3;
 /// Added to the code of the reply format: a client follows.
 const OF_CLIENT: u8 = 1 << 2;
-/// The arguments contain an id, with which the command can be repeated if the leader is lost.
-pub const REPEATABLE: u8 = 1 << 1;
 /// Another leader may have executed the command, or this one.
 pub const REPEATED: u8 = 1 << 6;
 /// The sender had no other request for this shard pending.
@@ -90,20 +88,20 @@ pub struct Head {
     pub db: u8,
     /// Format of the reply.
     pub format: ReplyFormat,
-    /// [`NO_TOUCH`], [`FRESH`], [`ACK_ON_LEADER`], [`NO_WRITE_PENDING`], [`WAITS`], [`REPEATABLE`], [`REPEATED`].
+    /// [`NO_TOUCH`], [`FRESH`], [`ACK_ON_LEADER`], [`NO_WRITE_PENDING`], [`WAITS`], [`REPEATED`].
     pub flags: u8,
     /// The id with which the command runs once.
     pub request: Option<RequestId>,
     /// The guard of its client's connection.
     pub guard: Option<RequestId>,
-    /// Requests with the same number keep their order while one waits for keys. 0 while a member has no loans.
+    /// Requests with the same number keep their order while one waits for keys.
     pub client: u64,
 }
 
 /// The response to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Response<'f> {
-    /// The reply of a node itself, or of a leader while a member knows no outcomes.
+    /// The reply of a node itself.
     Reply(&'f [u8]),
     /// The outcome and the reply.
     Ended(Outcome, &'f [u8]),

@@ -13,15 +13,18 @@ use crate::topology::map::Map;
 
 use super::secrets::{ClusterSecrets, Role, Transcript};
 
-use super::PROBE_VERSION;
 use super::identity::SelfIdentity;
 use super::missed::Caller;
+use super::{OLDEST_VERSION, VERSION};
 
-/// The highest version that stands in the first word of a handshake.
-pub const PLAIN_VERSION_MAX: u32 = 11;
+/// The first word of a handshake. It never changes: the version follows the run.
+pub const GREETING: &str = "11";
 
 /// The reason if another program answers.
 pub const NO_NODE: &str = "the answer is not that of a Marline node";
+/// The reason if the version of the other node is below the [lowest one](lowest_version).
+pub const EARLIER_RELEASE: &str = "the cluster is too old for an upgrade node by node: stop all nodes, and start the \
+    new binary on their directories";
 /// The reason if the proofs of two nodes do not match.
 pub const WRONG_SECRET: &str =
     "cluster secret rejected: start all nodes with the same --cluster-secret-file";
@@ -37,8 +40,6 @@ pub const REMOTE_WITHOUT_SECRET: &str = "nodes on other machines need a cluster 
 pub const MEMBERS_ONLY: &str = "a cluster with a password or a restricted default user admits no new node without a \
     cluster secret: start all nodes with the same --cluster-secret-file";
 
-/// The first version whose nodes know the members' secret.
-pub const MEMBERS_SECRET_VERSION: u32 = 30;
 /// The word after the initiator's nonce if it demands a proof of the members' secret.
 pub const MEMBERS_WORD: &str = "members";
 
@@ -86,32 +87,36 @@ pub fn cluster_text(cluster: Option<u64>) -> String {
     cluster.map_or_else(|| "-".to_owned(), |id| format!("{id:016x}"))
 }
 
-/// The words for the version and the run in a handshake. Nodes of version 10 reject a version above 11, so a later one
-/// follows the run, which they only compare.
-pub fn version_and_run_text(version: u32, run: &str) -> (u32, String) {
-    match version > PLAIN_VERSION_MAX {
-        true => (PLAIN_VERSION_MAX, format!("{run}/{version}")),
-        false => (version, run.to_owned()),
+/// The lowest version with which a node that has this map can work.
+pub fn lowest_version(map: Option<&Map>) -> u32 {
+    // With such a map, the last release would still send the messages of the map's version.
+    let is_map_older = map.is_some_and(|map| map.version < OLDEST_VERSION);
+    if is_map_older {
+        VERSION
+    } else {
+        OLDEST_VERSION
     }
 }
 
-/// The inverse of [`version_and_run_text`].
-pub fn parse_version_and_run<'a>(version: &str, run: &'a str) -> Option<(u32, &'a str)> {
-    let (run, version) = run.split_once('/').unwrap_or((run, version));
-    Some((version.parse().ok()?, run))
+/// The version and the run in the word `run/version`. A node that sends no version gets 0.
+pub fn parse_version_and_run(word: &str) -> Option<(u32, &str)> {
+    match word.split_once('/') {
+        Some((run, version)) => Some((version.parse().ok()?, run)),
+        None => Some((0, word)),
+    }
 }
 
-/// Parses the reply to REPL HELLO: version, cluster, name, run, address. The nonce, if there is one, follows.
+/// Parses the reply to REPL HELLO: greeting, cluster, name, run, address. The nonce, if there is one, follows.
 fn parse_identity(text: &[u8]) -> Option<(Identity, Option<&str>)> {
     let text = str::from_utf8(text).ok()?;
     let mut words = text.split(' ');
-    let version = words.next()?;
+    words.next()?.parse::<u32>().ok()?;
     let cluster = match words.next()? {
         "-" => None,
         id => Some(u64::from_str_radix(id, 16).ok()?),
     };
     let name = words.next()?.to_owned();
-    let (version, run) = parse_version_and_run(version, words.next()?)?;
+    let (version, run) = parse_version_and_run(words.next()?)?;
     let identity = Identity {
         version,
         cluster,
@@ -137,6 +142,8 @@ pub struct Initiator {
     transcript: Transcript,
     /// Whether this node has sent a nonce.
     demands_proof: bool,
+    /// The lowest version that the responder may have.
+    lowest_version: u32,
     /// The responder, once it has replied to REPL HELLO.
     responder: Option<Identity>,
     /// The responder's latest proof.
@@ -159,13 +166,13 @@ impl Initiator {
         let epoch = match map {
             None if own.is_joining => JOIN_WORD.to_owned(),
             None => 0.to_string(),
-            Some(map) if map.version >= PROBE_VERSION && !expects_member(own, map, target) => {
+            Some(map) if map.version >= VERSION && !expects_member(own, map, target) => {
                 format!("{}{PROBE_SUFFIX}", map.epoch)
             }
             Some(map) => map.epoch.to_string(),
         };
-        let (version, run) = version_and_run_text(version, run);
-        let mut line = format!("{version} {cluster} {name} {run} {address} {target} {epoch}");
+        let mut line =
+            format!("{GREETING} {cluster} {name} {run}/{version} {address} {target} {epoch}");
         if let Some(secrets) = secrets {
             line = format!("{line} {}", secrets.nonce());
             if secrets.is_of_members() {
@@ -177,6 +184,7 @@ impl Initiator {
         let initiator = Initiator {
             transcript,
             demands_proof: secrets.is_some(),
+            lowest_version: lowest_version(map),
             responder: None,
             proof: Vec::new(),
             is_complete: false,
@@ -204,6 +212,9 @@ impl Initiator {
             };
         }
         let (identity, nonce) = parse_identity(text).ok_or(NO_NODE)?;
+        if identity.version < self.lowest_version {
+            return Err(EARLIER_RELEASE);
+        }
         self.responder = Some(identity);
         match nonce {
             Some(_) => {

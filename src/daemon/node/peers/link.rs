@@ -220,9 +220,10 @@ impl Link {
         self.conn.is_some() && self.identity().is_some()
     }
 
-    /// Whether the node at the other end has at least this version of the protocol.
-    pub fn speaks(&self, version: u32) -> bool {
-        self.identity().is_some_and(|it| it.version >= version)
+    /// Whether the node at the other end has this release.
+    pub fn is_upgraded(&self) -> bool {
+        self.identity()
+            .is_some_and(|it| it.version >= super::VERSION)
     }
 
     /// Adds a Raft message, to be sent at the end of the turn. Returns false if it was dropped. `memory_bytes`: the

@@ -2,36 +2,35 @@
 //!
 //! ```text
 //!   a command          as the client has sent it
-//!   an FT.* command    PERMIT permit command                      since version 21, like the next one
+//!   an FT.* command    PERMIT permit command
 //!   its deletions      PURGE token index
 //!   a script           EVAL mode rules text count key ... argument ...
 //!   a function         FCALL mode rules name count epoch key ... argument ...
 //!   an invalid call    EVAL e error
 //!   a blocking command as the client has sent it, then: client u64 | token u64 | withdrawn u8     with `WAITS`
-//!   a transaction      EXEC client watched[token] part ...       each part a command or a call, encoded
+//!   a transaction      EXEC client watched part ...               each part a command or a call, encoded
 //!   watches            WATCH client key ...      UNWATCH client
 //!   the end of a wait  UNWATCH client B
 //!   numbers            REPL ACK session numbers
-//!   a fence            REPL FENCE session numbers                 since version 13
-//!   an element         RETURN command                             since version 13
-//!   a revocation       REVOKE command                             since version 13
-//!   across shards      BORROW crossing message                    since version 16
-//!   all keys           PART command                               since version 17, like the next three
+//!   a fence            REPL FENCE session numbers
+//!   an element         RETURN command
+//!   a revocation       REVOKE command
+//!   across shards      BORROW crossing message
+//!   all keys           PART command
 //!   earlier attempts   ASK id-and-guard numbers
 //!   a sample of keys   CENSUS count
 //!   further shards     GROW number-and-weight
-//!   a part of a query  QUERY part                                 since version 21
+//!   a part of a query  QUERY part
 //!   a part of KEYS     FIND id pattern      FOUND id version      since version 30, like the next two
 //!   the last write     READINDEX -
 //!   CLIENT PAUSE       PAUSE state
-//!   waiting units      RECALL client ids                          optional: a node may reply with an error
+//!   waiting units      RECALL client ids
 //! ```
 //!
 //! `client` is the id of a client on its node, 8 bytes; in EXEC it is empty without watches. `watched` has 4 bytes.
-//! Integers are little-endian. `mode` is `r` for a script that may only read, otherwise `w`; since version 14, a `c`
-//! is added if its client may cache the reply. Since version 11, the client's command and the name of its user follow,
-//! each after a blank. Version 10 sends no byte `withdrawn`. Before version 12, `token` is the id with which a
-//! command or a transaction is repeated.
+//! Integers are little-endian. `mode` is `r` for a script that may only read, otherwise `w`. A `k` is added if the
+//! sender relies on a function to use only its declared keys, and a `c` if its client may cache the reply. The client's
+//! command and the name of its user follow, each after a blank.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -47,7 +46,6 @@ use crate::wire::number;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::frames::{self, WAITS};
-use super::{ORDER_VERSION, SCRIPT_READS_VERSION, TRANSFERS_VERSION};
 
 /// The name of [`Message::Pause`], which is also sent to nodes themselves.
 pub const PAUSE: &[u8] = b"PAUSE";
@@ -58,8 +56,6 @@ pub enum Attempt {
     /// It waits, and executes the command when there is one.
     #[default]
     Wait,
-    /// It waits, and notifies the node of the client, which is of an earlier version.
-    Notify,
     /// It replies with nil, and executes nothing: the command has waited long enough, or EXEC has lost its watches.
     Withdraw,
     /// The same, and it puts back the element that an earlier attempt has removed: the client has left.
@@ -119,8 +115,6 @@ pub enum Message<'a> {
         client: Option<u64>,
         /// How many: a new leader does not know those that were watched before its election.
         watched: u32,
-        /// Its id among nodes without sessions.
-        token: Option<u64>,
         /// Its commands, each [encoded](Message::encode).
         parts: Args<'a>,
     },
@@ -166,12 +160,10 @@ fn fixed(bytes: &[u8]) -> Option<u64> {
 }
 
 impl<'a> Message<'a> {
-    /// Its arguments, [encoded](frames::encode_args) for members that all speak this version.
-    pub fn encode(&self, version: u32) -> Box<[u8]> {
+    /// Its arguments, [encoded](frames::encode_args).
+    pub fn encode(&self) -> Box<[u8]> {
         let args = match *self {
-            Message::Return(args) if version >= ORDER_VERSION => {
-                return frames::encode_joined(&[b"RETURN"], args);
-            }
+            Message::Return(args) => return frames::encode_joined(&[b"RETURN"], args),
             Message::Part(args) => return frames::encode_joined(&[b"PART"], args),
             Message::Ask(id, guard, numbers) => {
                 frames::command(&[b"ASK", &(id, guard).encode(), numbers])
@@ -197,8 +189,8 @@ impl<'a> Message<'a> {
                 frames::command(&[b"PURGE", &token.to_le_bytes(), index])
             }
             Message::Revoke(args) => return frames::encode_joined(&[b"REVOKE"], args),
-            Message::Command(args) | Message::Return(args) => return frames::encode_args(args),
-            Message::Script(Ok(ref call)) => call.encode(version),
+            Message::Command(args) => return frames::encode_args(args),
+            Message::Script(Ok(ref call)) => call.encode(),
             Message::Script(Err(ref text)) => frames::command(&[b"EVAL", b"e", text.as_bytes()]),
             Message::Blocking {
                 args,
@@ -214,13 +206,10 @@ impl<'a> Message<'a> {
             Message::Transaction {
                 client,
                 watched,
-                token,
                 parts,
             } => {
-                let bytes =
-                    |id: Option<u64>| id.map_or_else(Vec::new, |id| id.to_le_bytes().into());
-                let numbers = [&watched.to_le_bytes()[..], &bytes(token)].concat();
-                return frames::encode_joined(&[b"EXEC", &bytes(client), &numbers], parts);
+                let client = client.map_or_else(Vec::new, |id| id.to_le_bytes().into());
+                return frames::encode_joined(&[b"EXEC", &client, &watched.to_le_bytes()], parts);
             }
             Message::Watch(client, keys) => {
                 return frames::encode_joined(&[b"WATCH", &client.to_le_bytes()], keys);
@@ -328,27 +317,25 @@ fn decode_search(args: Args<'_>) -> Option<(&'static CommandSpec, Message<'_>)> 
 
 fn decode_blocking(args: Args<'_>) -> Option<Message<'_>> {
     let last = Some(args.len() - 1).filter(|&last| last > 0)?;
-    let ([client, token], rest) = args.at(last).as_chunks() else {
+    let ([client, token], [is_withdrawn]) = args.at(last).as_chunks() else {
         return None;
     };
     Some(Message::Blocking {
         args: args.take(last),
         client: u64::from_le_bytes(*client),
         token: u64::from_le_bytes(*token),
-        attempt: match rest {
-            [0] => Attempt::Wait,
-            [_] => Attempt::Withdraw,
-            _ => Attempt::Notify,
+        attempt: match is_withdrawn {
+            0 => Attempt::Wait,
+            _ => Attempt::Withdraw,
         },
     })
 }
 
 fn decode_transaction(args: Args<'_>) -> Option<Message<'_>> {
-    let (watched, token) = args.get(2)?.split_first_chunk()?;
+    let watched = args.get(2)?.try_into().ok()?;
     Some(Message::Transaction {
         client: fixed(args.at(1)),
-        watched: u32::from_le_bytes(*watched),
-        token: fixed(token),
+        watched: u32::from_le_bytes(watched),
         parts: args.skip(3),
     })
 }
@@ -386,13 +373,11 @@ fn decode_script<'a>(
 }
 
 impl ScriptCall<'_> {
-    fn encode(&self, version: u32) -> OwnedArgs {
+    fn encode(&self) -> OwnedArgs {
         let mut mode = String::from(if self.is_readonly { "r" } else { "w" });
         mode.extend(self.is_confined.then_some('k'));
-        mode.extend((self.is_cached && version >= SCRIPT_READS_VERSION).then_some('c'));
-        if version >= TRANSFERS_VERSION {
-            mode.extend([" ", self.spec.name, " ", &self.user]);
-        }
+        mode.extend(self.is_cached.then_some('c'));
+        mode.extend([" ", self.spec.name, " ", &self.user]);
         let name = self.epoch.map_or("EVAL", |_| "FCALL");
         let [name, mode, rules] = [name, &mode, &self.rules].map(str::as_bytes);
         let count = self.keys.len().to_string();
@@ -451,7 +436,6 @@ pub fn arguments(mut encoded: &[u8]) -> Option<OwnedArgs> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::peers::VERSION;
 
     /// The arguments as releases send them.
     const SENT: [(&[&[u8]], u8); 14] = [
@@ -475,7 +459,7 @@ mod tests {
         (&[b"EVAL", b"e", b"NOSCRIPT No matching script."], 0),
         (&[b"BLPOP", b"q", b"0", b"clientidtoken123\x01"], WAITS),
         (&[b"EXEC", b"clientid", b"\x02\0\0\0", b"part"], 0),
-        (&[b"EXEC", b"", b"\0\0\0\0token123", b"part"], 0),
+        (&[b"EXEC", b"", b"\0\0\0\0", b"part"], 0),
         (&[b"WATCH", b"clientid", b"a", b"b"], 0),
         (&[b"UNWATCH", b"clientid", b"B"], 0),
         (&[b"REPL", b"ACK", b"7", b"\x01\x02"], 0),
@@ -491,7 +475,7 @@ mod tests {
             let args = frames::command(words);
             let (_, message) = Message::decode(args.args(), flags).expect("a message");
             assert_eq!(
-                message.encode(VERSION),
+                message.encode(),
                 frames::encode_args(args.args()),
                 "{message:?}"
             );

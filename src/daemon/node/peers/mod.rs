@@ -47,15 +47,11 @@ pub mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::feature::{Feature, NO_TYPE};
-use crate::command::modules::{self, ModuleType};
-use crate::command::spec::CommandSpec;
 use crate::config::address::Address;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::{Nanos, TimerId};
-use crate::topology::map::{LIBRARIES_VERSION, Map, Member, NodeId};
+use crate::topology::map::{Map, Member, NodeId};
 use crate::topology::target::Absences;
-use crate::wire::rdb::write;
 use crate::wire::request::Args;
 
 use broadcast::Broadcast;
@@ -76,127 +72,15 @@ use snapshot_transfer::SnapshotTransfers;
 use unlogged::Unlogged;
 use waits::Waits;
 
-/// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
+/// Version of the protocol between nodes. A node uses its additions only if
+/// [all members](crate::node::Node::is_cluster_upgraded) have it, or [the receiver](Link::is_upgraded) does.
 pub const VERSION: u32 = 30;
-/// The earliest version that this one works with.
-pub const OLDEST_VERSION: u32 = 10;
-/// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
-pub const TRANSFERS_VERSION: u32 = 11;
-/// The first version whose nodes give each login ids of its own for REPL ONCE.
-pub const OWN_IDS_VERSION: u32 = 11;
-/// The first version whose nodes know other databases than 0.
-const DATABASES_VERSION: u32 = 8;
-/// The first version whose nodes know other types than strings.
-const TYPES_VERSION: u32 = 9;
-/// The first version whose nodes know the event of an evicted key.
-pub const EVICTION_VERSION: u32 = 10;
-/// The first version whose nodes keep the replies to commands that remove elements.
-pub const KEPT_REPLIES_VERSION: u32 = 10;
-/// The first version whose nodes know SORT, shard channels and client-side caching.
-const SORT_VERSION: u32 = 10;
-/// The first version whose nodes know fields that expire.
-const FIELD_EXPIRY_VERSION: u32 = 10;
-/// The first version whose nodes know `REPL LEADERS`, and maps with chosen leaders.
-pub const FAILOVER_VERSION: u32 = 12;
-/// The first version whose nodes number the requests that they forward.
-pub const SESSIONS_VERSION: u32 = 12;
-/// The first version whose nodes know the commands of Redis 8.8 and Valkey 9.1, and their effects on streams.
-pub const REDIS_8_VERSION: u32 = 12;
-/// The first version whose nodes answer PUBSUB and CLIENT for others, and announce their subscribers.
-pub const SURVEY_VERSION: u32 = 12;
-/// The first version whose nodes know `REPL REPLACE`.
-pub const REPAIR_VERSION: u32 = 12;
-/// The first version whose nodes know `REPL BUSY`.
-pub const BUSY_VERSION: u32 = 11;
-/// The first version whose nodes read logs of format 2.
-pub const LOG_FORMAT_2_VERSION: u32 = 11;
-/// The first version whose nodes read files of format 3.
-pub const FORMAT_3_VERSION: u32 = 12;
-/// The first version whose nodes know `REPL LEASE`.
-pub const CATALOG_LEASE_VERSION: u32 = 13;
-/// The version with fences, invalidations among the responses, the return of elements, and numbered changes of the
-/// catalog.
-pub const ORDER_VERSION: u32 = 13;
-/// The first version whose nodes announce how many members they reach.
-pub const REACH_VERSION: u32 = 13;
-/// The first version whose nodes are sent the memory that a snapshot takes.
-pub const SNAPSHOT_SIZE_VERSION: u32 = 13;
-/// The first version whose leaders report the keys that a script has read.
-pub const SCRIPT_READS_VERSION: u32 = 14;
-/// The first version whose leaders state the outcome of a request beside its reply.
-pub const OUTCOMES_VERSION: u32 = 18;
-/// The first version whose followers confirm that they have applied an entry.
-pub const APPLIED_VERSION: u32 = 23;
-/// The first version whose nodes answer queries in several manners.
-pub const MANNERS_VERSION: u32 = 24;
-/// The first version whose nodes mark a handshake at an address where they expect no member.
-pub const PROBE_VERSION: u32 = 30;
-/// The first version whose leaders answer `FIND`, `FOUND` and `READINDEX`.
-pub const ONE_MOMENT_VERSION: u32 = 30;
-/// The first version whose nodes know `PAUSE`.
-pub const PAUSE_VERSION: u32 = 30;
+/// The version of the last release, which is the earliest one that this node works with.
+pub const OLDEST_VERSION: u32 = 29;
 
-/// The error of a command that a member of the cluster does not support.
+/// The error of a command that needs [`VERSION`] on all members.
 pub const NO_COMMAND: &str =
     "ERR a node of the cluster has a version without this command: upgrade all nodes first";
-/// The error of commands on libraries of functions, while members of the cluster do not know any.
-pub const NO_FUNCTIONS: &str =
-    "ERR a node of the cluster has a version without functions: upgrade all nodes first";
-/// The error of FAILOVER, while members of the cluster do not know chosen leaders.
-pub const NO_FAILOVER: &str =
-    "ERR a node of the cluster has a version without FAILOVER: upgrade all nodes first";
-
-/// Why a command is rejected while members of the cluster have only reached this version: they would not understand its
-/// changes. `db`: the database of the client.
-#[inline]
-pub fn missing_feature(
-    version: u32,
-    db: u8,
-    spec: &CommandSpec,
-    args: Args<'_>,
-) -> Option<&'static str> {
-    if version >= VERSION {
-        return None;
-    }
-    let features = (db > 0)
-        .then_some(Feature::Databases)
-        .into_iter()
-        .chain([spec.feature]);
-    let mut needs = features.filter_map(|feature| requirement(feature, args));
-    needs.find_map(|(needed, error)| (version < needed).then_some(error))
-}
-
-/// The first version that supports a command with this feature and these arguments, and the error before it.
-fn requirement(feature: Feature, args: Args<'_>) -> Option<(u32, &'static str)> {
-    let module_of_payload = || ModuleType::named(&write::module_name(args.get(3)?)?);
-    let has_field_expiry = || args.get(3).is_some_and(write::has_field_expiry);
-    Some(match feature {
-        Feature::Base => return None,
-        Feature::CopyToDatabase if args.len() <= 4 => return None,
-        Feature::Databases | Feature::CopyToDatabase => (
-            DATABASES_VERSION,
-            "ERR a node of the cluster has a version with one database: upgrade all nodes first",
-        ),
-        Feature::Payload if has_field_expiry() => return requirement(Feature::FieldExpiry, args),
-        Feature::Payload if let Some(kind) = module_of_payload() => (kind.since.protocol, NO_TYPE),
-        Feature::Module => match ModuleType::of_command(args.get(0)?) {
-            Some(kind) => (kind.since.protocol, NO_TYPE),
-            None => (modules::search::since(args.iter()).protocol, NO_COMMAND),
-        },
-        Feature::Types | Feature::Payload => (
-            TYPES_VERSION,
-            "ERR a node of the cluster has a version with strings only: upgrade all nodes first",
-        ),
-        Feature::FieldExpiry => (
-            FIELD_EXPIRY_VERSION,
-            "ERR a node of the cluster has a version without expiring hash fields: upgrade all nodes first",
-        ),
-        Feature::Sort => (SORT_VERSION, NO_COMMAND),
-        Feature::Functions => (LIBRARIES_VERSION, NO_FUNCTIONS),
-        Feature::Redis8 => (REDIS_8_VERSION, NO_COMMAND),
-        Feature::Failover => (FAILOVER_VERSION, NO_FAILOVER),
-    })
-}
 
 /// What remains to be done after the first replicas of a new cluster were created.
 pub struct Bootstrap {

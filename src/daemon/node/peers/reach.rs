@@ -54,7 +54,7 @@ impl Reach {
         self.behind_ticks >= BEHIND_TICKS_MIN
     }
 
-    /// Whether another member reaches fewer members than some node does. An earlier release announces nothing.
+    /// Whether another member reaches fewer members than some node does.
     pub fn is_member_behind(&self, node: NodeId) -> bool {
         self.of_members.get(&node).is_some_and(|&it| it < self.best)
     }
@@ -78,7 +78,7 @@ mod tests {
         reach.on_announced("c", 2);
         reach.tick(&[(3, "c")]);
         assert!(!reach.is_behind());
-        reach.tick(&[(2, "b"), (3, "c"), (4, "of an earlier release")]);
+        reach.tick(&[(2, "b"), (3, "c"), (4, "without an announcement")]);
         assert_eq!(
             [2, 3, 4].map(|node| reach.is_member_behind(node)),
             [true, true, false]

@@ -11,17 +11,10 @@
 //! ```
 //!
 //! A number too many is safe: at worst, its request fails if it is repeated.
-//!
-//! Earlier versions make no marks. So the map has the time of the upgrade, and every request counts as marked until
-//! those from before that time are no longer repeated.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::topology::map::Map;
-
-/// The first version whose leaders log which requests of a balancer have ended without a logged reply.
-pub const UNLOGGED_VERSION: u32 = 23;
 /// The name of the request between nodes: `UNLOGGED session numbers`.
 pub const UNLOGGED: &[u8] = b"UNLOGGED";
 /// Ranges of one balancer, beyond which the closest two are joined.
@@ -30,25 +23,6 @@ const RANGES_MAX: usize = 256;
 const SESSIONS_MAX: usize = 4_096;
 /// Ticks after which numbers are dropped without an acknowledgement, like the kept replies: five minutes.
 const KEPT_TICKS: u64 = 3_000;
-/// How long after an upgrade a request from before it may be repeated: the same time, in milliseconds.
-const UPGRADE_MS: u64 = 300_000;
-/// The entry of the catalog with the time of that upgrade, in Unix milliseconds.
-const MARKS_SINCE: &str = "cluster@marks-since";
-
-/// The map `next`, with the time if it is the first one whose members all make marks.
-pub fn with_upgrade_time(map: &Map, mut next: Map, at_ms: u64) -> Map {
-    if map.version < UNLOGGED_VERSION && next.version >= UNLOGGED_VERSION {
-        (next.catalog.settings).insert(MARKS_SINCE.to_owned(), at_ms.to_string());
-    }
-    next
-}
-
-/// Whether every request that may be repeated at this time has a mark if it needs one.
-pub fn are_marks_complete(map: &Map, at_ms: u64) -> bool {
-    let is_past = |since_ms: u64| at_ms.saturating_sub(since_ms) >= UPGRADE_MS;
-    let since = map.catalog.settings.get(MARKS_SINCE);
-    map.version >= UNLOGGED_VERSION && since.is_none_or(|it| it.parse().is_ok_and(is_past))
-}
 
 #[derive(Debug, Default)]
 struct UnloggedNumbers {

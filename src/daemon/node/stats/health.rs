@@ -28,8 +28,6 @@ use crate::topology::zones::{self, ZONES_MIN};
 
 /// Percent of its limit from which the memory of a node is short.
 const MEMORY_PERCENT_MAX: u64 = 90;
-/// For members of earlier releases: days before the expiry of a certificate from which it is a warning, and a danger.
-const CERTIFICATE_DAYS: [i64; 2] = [30, 7];
 /// With fewer replicas, a shard accepts no writes while one of them is down.
 const REPLICAS_MIN: usize = 3;
 /// Findings that the verdict names.
@@ -198,10 +196,7 @@ impl Health {
             |field| text_in(state, field).is_some(),
         );
         self.examine_memory(node, id, &name, state);
-        let keys = number("memory").unwrap_or(0);
-        // Earlier releases send neither their need nor their `snapshot-log-size`.
-        let log_bytes = number("log_size").unwrap_or(node.config.options.snapshot_log_bytes);
-        let needed = number("disk_needed").unwrap_or(keys.saturating_add(log_bytes));
+        let needed = number("disk_needed").unwrap_or(0);
         let fix = "free space or enlarge the disk; no restart is needed";
         if has("disk_full") {
             self.add(
@@ -261,12 +256,7 @@ impl Health {
 
     fn examine_certificate(&mut self, id: NodeId, name: &str, state: &str) {
         let signed = |field| text_in(state, field)?.parse::<i64>().ok();
-        let by_days = |days: i64| {
-            let reached = CERTIFICATE_DAYS.iter().filter(|&&limit| days <= limit);
-            (reached.map(|_| 1).sum(), days.saturating_mul(86_400))
-        };
         let renewal = signed("renewal").map(|level| (level, signed("renewal_s").unwrap_or(0)));
-        let renewal = renewal.or_else(|| signed("certificate_days").map(by_days));
         if let Some((level @ 1.., left_s)) = renewal {
             let level = if level > 1 { Danger } else { Warning };
             let when = match left_s {
@@ -373,7 +363,7 @@ impl Health {
             }
             self.examine_move(node, &state);
             if !state.is_empty() {
-                versions.insert(text_in(&state, "version").unwrap_or("0.1.0").to_owned());
+                versions.insert(text_in(&state, "version").unwrap_or("unknown").to_owned());
             }
             if member.is_active() && !with_keys.contains(&id) {
                 self.add_idle(node, map, id);

@@ -58,7 +58,7 @@ impl Node {
         if (0..map.shards).any(|shard| keyspace.is_absent(shard)) {
             let others = counts.iter_mut().filter(|(id, _)| **id != own);
             for (&id, count) in others.filter(|(id, _)| peers.is_reachable(**id)) {
-                // Earlier releases do not send the number.
+                // The first state of a member may not have arrived yet.
                 *count = number_in(&self.state_of(id), "led_shards").unwrap_or(*count);
             }
         }

@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use crate::catalog::CATALOG_VERSION;
 use crate::catalog::settings::LAST_BACKUP;
 use crate::cluster::loans::cut;
 use crate::command::parse;
@@ -177,10 +176,6 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
 
 /// Queues a backup. The one with shard 0 has the catalog. Returns false if the name is in use.
 fn queue(node: &mut Node, name: &str, shards: Vec<u16>, keyring: Option<Arc<Keyring>>) -> bool {
-    let encode = match node.common_version() >= CATALOG_VERSION {
-        true => CatalogBlock::new,
-        false => CatalogBlock::of_libraries,
-    };
     let catalog = shards
         .first()
         .is_none_or(|&it| it == 0)
@@ -188,7 +183,7 @@ fn queue(node: &mut Node, name: &str, shards: Vec<u16>, keyring: Option<Arc<Keyr
     node.engine.queue_backup(QueuedBackup {
         name: name.to_owned(),
         shards,
-        catalog: catalog.and_then(encode),
+        catalog: catalog.and_then(CatalogBlock::new),
         keyring,
     })
 }

@@ -11,7 +11,6 @@ use crate::node::context::{Context, Flow, Observer};
 use crate::node::Node;
 use crate::node::stats::metrics::Stats;
 use crate::server::{catalog, certificates};
-use crate::topology::zones::ZONES_VERSION;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -99,7 +98,7 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 fn replicas_error(node: &Node) -> Option<&'static str> {
     match node.place() {
         None => Some("this node belongs to no cluster: add nodes with --join first"),
-        Some((map, _)) => (map.version < ZONES_VERSION).then_some("upgrade all nodes first"),
+        Some(_) => None,
     }
 }
 

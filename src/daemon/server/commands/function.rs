@@ -1,16 +1,14 @@
 //! FUNCTION, FCALL: libraries of functions.
 
-use crate::catalog::CATALOG_VERSION;
 use crate::command::glob::Glob;
 use crate::command::id::CommandId;
 use crate::command::spec::flag;
 use crate::command::{parse, table};
 use crate::exec::{admit, eviction};
 use crate::node::context::{Context, Flow, Observer};
-use crate::node::peers::{NO_FUNCTIONS, ScriptKind, frames};
+use crate::node::peers::{ScriptKind, frames};
 use crate::script::library::flag_names;
 use crate::server::catalog;
-use crate::topology::map::LIBRARIES_VERSION;
 use crate::wire::rdb::write::libraries_payload;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -23,7 +21,7 @@ pub fn load(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 /// FUNCTION DELETE name. From the SQL engine, which sends it with the permissions of its client, it drops a table.
 pub fn delete(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let is_engine = ctx.node.waiting.queries.is_engine(ctx.conn);
-    if is_engine && ctx.node.common_version() >= CATALOG_VERSION {
+    if is_engine {
         let request = frames::command(&[b"TABLE", b"DROP", args.at(2)]);
         return change(ctx, CommandId::FunctionDelete, request.args());
     }
@@ -43,9 +41,6 @@ pub fn restore(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 fn change(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
     if let Some(flow) = catalog::reject_change(ctx, "libraries") {
         return flow;
-    }
-    if ctx.node.common_version() < LIBRARIES_VERSION {
-        return ctx.error(NO_FUNCTIONS);
     }
     if table::spec(command).is(flag::DENYOOM) && eviction::is_out_of_memory(ctx.node) {
         return ctx.error(admit::OUT_OF_MEMORY);

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use crate::config::renamed;
 use crate::directory::files::{Files, Keys};
 use crate::disk::encryption::Keyring;
 use crate::disk::header::{HEADER_BYTES, Header, Kind};
@@ -107,8 +106,7 @@ fn count_files(files: &Files, keys: &Keys) -> io::Result<TaskResult> {
     }
     if let Some(plaintext) = counts.remove(&0) {
         let facts = vec![("files", plaintext.to_string())];
-        let names = renamed::field_names("unencrypted");
-        fields.extend(names.map(|name| (name.to_owned(), facts.clone())));
+        fields.push(("unencrypted".to_owned(), facts));
     }
     Ok(TaskResult::Fields(fields))
 }

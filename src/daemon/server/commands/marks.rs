@@ -10,8 +10,7 @@ use crate::wire::number::parse_u64;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
-/// REPL MARKS. A balancer sends it before its guard: one of an earlier release would not understand the marks that its
-/// client asks for.
+/// REPL MARKS. A balancer sends it before its guard, so that its client cannot ask for marks.
 pub fn begin(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
     let is_resp = matches!(reply.format(), ReplyFormat::Resp2 | ReplyFormat::Resp3);
     let is_direct = client.connection.guard.is_none() && client.pending.unconverted.is_none();

@@ -1,10 +1,8 @@
 //! SUBSCRIBE, PUBLISH and relatives.
 
 use crate::cluster::pubsub::{broadcast, gaps};
-use crate::cluster::route;
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
-use crate::command::table;
 use crate::config::{CHANNEL_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX};
 use crate::node::clients::client::{SubscriptionKind, Subscriptions};
 use crate::node::clients::marks::Marks;
@@ -58,9 +56,7 @@ pub fn spublish(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 fn publish_as(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
-    let length_error = length_error(SubscriptionKind::Channel, args.at(1));
-    let feature_error = || route::feature_error(ctx.node, ctx.db, table::spec(command), args);
-    match length_error.or_else(feature_error) {
+    match length_error(SubscriptionKind::Channel, args.at(1)) {
         Some(text) => ctx.error(text),
         None if ctx.request.is_lost_message => gaps::report_lost(ctx, command, args.at(1)),
         None => broadcast::publish(ctx, command, args),

@@ -5,10 +5,7 @@ use std::time::Duration;
 use crate::cluster::forwarding::wait as cluster_wait;
 use crate::cluster::forwarding::wait::request::Wanted;
 use crate::cluster::replicas::sentinel;
-use crate::cluster::route;
-use crate::command::id::CommandId;
 use crate::command::parse::{self, SYNTAX};
-use crate::command::table;
 use crate::config::REDIS_VERSION;
 use crate::machine::{allocator, usage};
 use crate::node::Node;
@@ -196,16 +193,12 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 pub fn wait_for_sync(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     const NO_LOG: &str =
         "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
-    let spec = table::spec(CommandId::Waitaof);
-    match (
-        Wanted::parse(args, true),
-        route::feature_error(ctx.node, 0, spec, args),
-    ) {
-        (Err(text), _) | (_, Some(text)) => ctx.error(text),
-        (Ok(wanted), _) if wanted.local == Some(true) && ctx.node.engine.log.is_none() => {
+    match Wanted::parse(args, true) {
+        Err(text) => ctx.error(text),
+        Ok(wanted) if wanted.local == Some(true) && ctx.node.engine.log.is_none() => {
             ctx.error(NO_LOG)
         }
-        (Ok(wanted), _) => cluster_wait::wait(ctx, wanted),
+        Ok(wanted) => cluster_wait::wait(ctx, wanted),
     }
 }
 

@@ -17,10 +17,7 @@
 
 use super::client;
 use crate::catalog::settings::DEFAULT;
-use crate::catalog::standby::{
-    self, CLIENT_PREFIX, COPY_PREFIX, FENCE_KEY, FENCE_VERSION, LISTED_PREFIX, RECORD,
-    STANDBY_VERSION,
-};
+use crate::catalog::standby::{self, CLIENT_PREFIX, COPY_PREFIX, FENCE_KEY, LISTED_PREFIX, RECORD};
 use crate::catalog::standby_mark;
 use crate::command::id::CommandId;
 use crate::command::parse;
@@ -85,9 +82,13 @@ pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         ctx.reply.int(ctx.node.engine.unix_ms().cast_signed());
         Flow::Continue
     } else if is("SET", 5) {
-        change(ctx, args, STANDBY_VERSION)
+        catalog::change(ctx, CommandId::ReplStandby, args)
     } else if is("FENCE", 4) && standby_id(args.at(3)).is_some() || is("UNFENCE", 3) {
-        change(ctx, args, FENCE_VERSION)
+        // The last release would store the fence, and go on writing.
+        if !ctx.node.is_cluster_upgraded() {
+            return ctx.error(crate::node::peers::NO_COMMAND);
+        }
+        catalog::change(ctx, CommandId::ReplStandby, args)
     } else if is("FENCED", 3) {
         match standby::fenced_by(settings) {
             Some(id) => ctx.reply.bulk(id.as_bytes()),
@@ -116,16 +117,6 @@ pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     } else {
         ctx.error(SYNTAX)
     }
-}
-
-/// Changes the catalog, if all members have this version.
-fn change(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, version: u32) -> Flow {
-    if ctx.node.common_version() < version {
-        return ctx.error(
-            "ERR a node of the cluster has a version without this command: upgrade all nodes first",
-        );
-    }
-    catalog::change(ctx, CommandId::ReplStandby, args)
 }
 
 /// Raises a mark of at least `least` to at least `next`, and replies after the commit. Equal numbers only check it.
@@ -168,7 +159,7 @@ fn mark_in_catalog(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow
     let needed = parse_u64(args.at(4))?.max(parse_u64(args.at(5))?);
     // The catalog of this node may be behind, so only the leader can refuse.
     if catalog_mark::get(&ctx.node.catalog.current.settings, id) < needed {
-        return Some(change(ctx, args, STANDBY_VERSION));
+        return Some(catalog::change(ctx, CommandId::ReplStandby, args));
     }
     ctx.reply.ok();
     Some(Flow::Continue)

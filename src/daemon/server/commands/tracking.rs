@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::route;
-use crate::command::id::CommandId;
 use crate::command::parse::{self, NOT_INTEGER, SYNTAX};
-use crate::command::table;
 use crate::node::clients::client::{Client, Clients};
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::invalidation;
@@ -195,7 +192,7 @@ fn overlap(new: &[&[u8]], known: &BTreeSet<Box<[u8]>>) -> Option<Vec<u8>> {
 pub fn tracking(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let error = match parse_options(&ctx.node.clients, args.skip(3)) {
         Err(text) => Err(text),
-        Ok(options) if parse::is(args.at(2), "ON") => enable(ctx, args, &options),
+        Ok(options) if parse::is(args.at(2), "ON") => enable(ctx, &options),
         Ok(_) if parse::is(args.at(2), "OFF") => {
             invalidation::disable(ctx.node, ctx.conn);
             Ok(())
@@ -209,16 +206,8 @@ pub fn tracking(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     Flow::Continue
 }
 
-fn enable(
-    ctx: &mut Context<'_, '_, '_>,
-    args: Args<'_>,
-    options: &TrackingOptions<'_>,
-) -> Result<(), Vec<u8>> {
+fn enable(ctx: &mut Context<'_, '_, '_>, options: &TrackingOptions<'_>) -> Result<(), Vec<u8>> {
     let failed = |text: &str| text.as_bytes().to_vec();
-    let spec = table::spec(CommandId::ClientTracking);
-    if let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args) {
-        return Err(failed(text));
-    }
     let conn = ctx.conn;
     let client = ctx.client();
     let before = client.tracking.as_ref().map(|tracking| tracking.mode);

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-use crate::command::feature::NO_TYPE;
 use crate::store::WRONG_TYPE;
 use crate::store::modules::json::normalized;
 use crate::text::to_utf8;
@@ -338,10 +337,8 @@ impl Exchange {
                 action.is_document = true;
                 self.run()
             }
-            // If JSON.GET is refused, during an upgrade or to this user, the error of GET stands.
-            Stage::Run | Stage::Compare
-                if action.is_document && (is_denied || failed == Some(NO_TYPE.as_bytes())) =>
-            {
+            // If JSON.GET is refused to this user, the error of GET stands.
+            Stage::Run | Stage::Compare if action.is_document && is_denied => {
                 Step::Respond(json::error(WRONG_TYPE.as_bytes()))
             }
             _ if let Some(text) = failed => Step::Respond(json::error(text)),

@@ -27,7 +27,7 @@ impl Conversation {
         last.is_some_and(|it| it.shard.is_some() && it.kind.is_write())
     }
 
-    /// Whether it has several writes for shared connections, which nodes of earlier releases would not keep in order.
+    /// Whether it has several writes for shared connections.
     #[inline]
     pub fn has_long_burst(&self) -> bool {
         self.requests.len() > 1 && self.is_burst()

@@ -9,7 +9,7 @@ const RAW: &[u8] = b"REPL RAW\r\n";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Phase {
-    /// The node is of an earlier release, or has not accepted the settings yet.
+    /// The node has not accepted the settings yet.
     #[default]
     Absent,
     On,
@@ -59,12 +59,6 @@ impl Marks {
     /// Whether the node may send a further mark.
     pub(super) fn are_expected(&self) -> bool {
         matches!(self.phase, Phase::On | Phase::Ending)
-    }
-
-    /// Bytes that are only passed on, without the last words of a node of an earlier release.
-    pub fn passed_on<'d>(&self, data: &'d [u8]) -> &'d [u8] {
-        let rest = data.strip_suffix(KILLED);
-        rest.filter(|_| self.phase == Phase::Absent).unwrap_or(data)
     }
 
     /// Examines a complete message of the node.

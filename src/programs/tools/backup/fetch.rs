@@ -26,13 +26,12 @@ use super::cut;
 use super::source::{PROBE_TIMEOUT, Source};
 use crate::directory::backup::{self, Backup};
 use crate::disk::encryption::Keyring;
-use crate::loan::LOANS_VERSION;
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::output::{counted, print_error, print_warning, progress_bar};
 use crate::tools::streams::{Output, is_discarded, print_summary};
-use crate::tools::{Tool, command_line, members, unix_time};
+use crate::tools::{Tool, members, unix_time};
 use crate::topology::map::Map;
 use crate::wire::decode::Value;
 
@@ -65,15 +64,11 @@ pub(super) fn store(
         true => Ok(()),
         false => note_stored(source, took),
     };
-    match noted {
-        // Earlier releases take the words for shards, or know no further argument.
-        Err(ConnectionError::Rejected(_, text))
-            if text.ends_with(b"no such shard") || text.starts_with(b"ERR usage") => {}
-        Err(error) => print_warning(&format!(
+    if let Err(error) = noted {
+        print_warning(&format!(
             "the health does not know of this backup: {}",
             error.message(&source.target)
-        )),
-        Ok(()) => {}
+        ));
     }
     let (bytes, content, seconds) = (backup.bytes, content(&backup), took.as_secs_f64());
     print_summary(
@@ -220,7 +215,7 @@ impl Fetch<'_> {
             self.source.await_reply(&target, &mut connection),
         );
         if created.is_err() {
-            print_leftover(self.source, &node, &name);
+            print_leftover(&node);
         }
         created?.checked("BACKUP")?;
         self.sections.push(Section {
@@ -357,7 +352,7 @@ impl Fetch<'_> {
             let args = words(&["BACKUP", "REMOVE", &section.name]);
             let removed = section.connection.call(&args);
             if !matches!(removed, Ok(reply) if reply.error().is_none()) {
-                print_leftover(self.source, &section.node, &section.name);
+                print_leftover(&section.node);
             }
         }
     }
@@ -365,7 +360,7 @@ impl Fetch<'_> {
 
 /// Whether units may have keys of several shards.
 fn needs_cut(map: &Map) -> bool {
-    map.shards > 1 && map.version >= LOANS_VERSION
+    map.shards > 1
 }
 
 /// Adds an error that another attempt may avoid to `errors`.
@@ -395,12 +390,8 @@ fn tolerate<T>(
 }
 
 /// Reports a backup on a node that could not be removed.
-fn print_leftover(source: &Source<'_>, node: &str, name: &str) {
-    let connection = command_line::connection(source.options, node);
-    let hint = format!(
-        "{node} may still have its copy, until it notices the closed connection. On a node of an earlier release, run: \
-         marline cli {connection} backup remove {name}"
-    );
+fn print_leftover(node: &str) {
+    let hint = format!("{node} may still have its copy, until it notices the closed connection");
     print_error(Tool::Backup, &hint);
 }
 

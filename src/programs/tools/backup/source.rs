@@ -28,7 +28,6 @@ pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node of the cluster that is saved, or the standalone node.
 pub(in crate::tools) struct Source<'o> {
-    pub(super) options: &'o Options,
     pub(super) target: Target<'o>,
     pub(super) is_cluster: bool,
     /// Set by Ctrl-C.
@@ -76,7 +75,6 @@ impl<'o> Source<'o> {
                         print_warning(&format!("{text}; using {host} instead"));
                     }
                     return Ok(Source {
-                        options,
                         target: host.clone(),
                         is_cluster,
                         interrupt: Arc::clone(interrupt),
@@ -100,7 +98,7 @@ impl<'o> Source<'o> {
         Err(errors.pop().unwrap_or_else(|| Cause::NoNodes.into()).into())
     }
 
-    /// The id; `None` for a standalone node of an earlier release.
+    /// The id; `None` if the check of ids is off.
     pub(super) fn id(&self) -> Option<ClusterId> {
         self.target.cluster().expected().id()
     }

@@ -152,7 +152,7 @@ fn examine_prefixes(connection: &mut Connection, state: &State) -> Vec<Finding> 
             fix,
         })
     };
-    // Earlier releases lack the report, and the health names a shard that does not answer.
+    // The health names a shard that does not answer.
     let rows = report::read(connection, "CLUSTER PREFIXES").unwrap_or_default();
     rows.iter().filter_map(finding).collect()
 }
@@ -432,7 +432,7 @@ fn examine_health(state: &State, add: &mut Add<'_>) {
             false => add(level, text, fix),
         }
     }
-    // A node that loads has no findings, and neither has one of version 0.1.0.
+    // A node that loads has no findings.
     let (verdict, has_danger) = (
         state.info("marline_verdict"),
         state.info("marline_finding1").starts_with("level=2"),

@@ -432,7 +432,7 @@ impl<'o> Tail<'_, 'o> {
             let requested = self.changes.state().requested;
             let is_requested = requested > self.changes.state().confirmed[usize::from(self.shard)];
             if is_requested || self.confirmed_at.elapsed() >= CONFIRM_INTERVAL {
-                self.confirm(connection, leader.term, nodes)?;
+                self.confirm(connection, leader.term)?;
                 self.changes.state().confirmed[usize::from(self.shard)] = requested;
             }
             let covered_at = self.changes.state().covered_at;
@@ -448,18 +448,12 @@ impl<'o> Tail<'_, 'o> {
     }
 
     /// Returns when the changes of all writes that were acknowledged before are collected.
-    fn confirm(
-        &mut self,
-        connection: &mut Connection,
-        term: u64,
-        nodes: &[Target<'o>],
-    ) -> Result<(), ConnectionError> {
+    fn confirm(&mut self, connection: &mut Connection, term: u64) -> Result<(), ConnectionError> {
         let applied = self.check_position(connection, term)?;
         // The lines of an entry precede the reply to every later request.
         self.status(connection, Some(term))?;
-        let members = if self.changes.is_cluster { nodes } else { &[] };
         self.with_mark(connection, |mark, call| {
-            mark.raise(self.shard, members, call)?;
+            mark.raise(self.shard, call)?;
             match self.shard {
                 MAIN => mark.raise_in_catalog(call),
                 _ => Ok(()),

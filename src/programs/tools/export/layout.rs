@@ -13,12 +13,9 @@ use crate::tools::members;
 use crate::tools::output::{print_error_line, print_warning};
 use crate::tools::spread::report;
 use crate::tools::transfer::link::{Link, RETRY_PAUSE, info_field};
-use crate::wire::decode::Value;
 
 /// Time in which a cluster without keys completes a move.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time in which the members of a new cluster agree on their version. Until then they reject moves.
-const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The owners of the keys after all pending moves.
 struct Layout {
@@ -75,13 +72,6 @@ fn copy(source: &mut Link<'_>, target: &mut Link<'_>, is_empty: bool) -> Result<
     let wanted = Layout::read(source)?;
     if !wanted.prefixes.values().any(|&it| it) || !is_empty && has_moves(target)? {
         return Ok(());
-    }
-    let begun = Instant::now();
-    while is_empty
-        && begun.elapsed() < VERSION_TIMEOUT
-        && matches!(target.call(0, &[b"CLUSTER", b"RANGES"])?, Value::Error(text) if text.starts_with(b"ERR"))
-    {
-        thread::sleep(RETRY_PAUSE);
     }
     let mut found = Layout::read(target)?;
     if found.shards < wanted.shards {

@@ -11,7 +11,7 @@
 //! users, settings and tables.
 //!
 //! A shard that has never acknowledged a mark may refuse one, and is still copied. The mark of the catalog then follows
-//! its writes at intervals, because some earlier releases have only that one.
+//! its writes at intervals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,13 +19,13 @@ use std::time::{Duration, Instant};
 
 use crate::catalog::standby::Record;
 use crate::catalog::standby_mark::REVERTED;
-use crate::tools::connection::{Connection, Reply, Target};
+use crate::tools::connection::Reply;
 use crate::tools::failure::ConnectionError;
-use crate::tools::{members, unix_ms};
+use crate::tools::unix_ms;
 use crate::topology::map::META;
 
 const COMMAND: &str = "REPL STANDBY MARK";
-/// A request that changes nothing, because no node leads this shard. A node that knows the form returns `TRYAGAIN`.
+/// A request that changes nothing, because no node leads this shard. It returns `TRYAGAIN`.
 const PROBE: &str = "REPL STANDBY MARK 0 65535 0 0";
 /// How often a source that refuses marks is asked again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -143,20 +143,15 @@ impl Mark {
         least.map_or(Ok(()), |least| self.send(shard, least, call))
     }
 
-    /// Raises the mark of a shard that has new writes. `members`: the nodes that may lead it later.
-    pub(super) fn raise(
-        &self,
-        shard: u16,
-        members: &[Target<'_>],
-        call: Call<'_>,
-    ) -> Result<(), ConnectionError> {
+    /// Raises the mark of a shard that has new writes.
+    pub(super) fn raise(&self, shard: u16, call: Call<'_>) -> Result<(), ConnectionError> {
         if !self.state().covered.insert(shard) {
             return Ok(());
         }
         let is_first = !self.state().acknowledged.contains_key(&shard);
         let mut refusal = None;
         if is_first {
-            refusal = self.probe(members, call)?;
+            refusal = self.probe(call)?;
         }
         if refusal.is_none() {
             let next = self.state().next_number();
@@ -225,27 +220,16 @@ impl Mark {
         Ok(())
     }
 
-    /// Returns why the leader or a reachable member refuses marks. A shard that had one could not be copied while such
-    /// a member leads it, so it gets none in the middle of a rolling upgrade.
-    fn probe(
-        &self,
-        members: &[Target<'_>],
-        call: Call<'_>,
-    ) -> Result<Option<String>, ConnectionError> {
+    /// Returns why the leader refuses marks. It is asked only at intervals.
+    fn probe(&self, call: Call<'_>) -> Result<Option<String>, ConnectionError> {
         let mut last = self.probe.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, refusal)) = &*last
             && at.elapsed() < PROBE_INTERVAL
         {
             return Ok(refusal.clone());
         }
-        let refusal_in = |reply: Reply| refusal_text(&reply.checked(COMMAND).err()?);
-        let of_member = |member: &Target<'_>| {
-            let member = member.with_default_timeout(members::TIMEOUT);
-            let words: Vec<&str> = PROBE.split(' ').collect();
-            let mut connection = Connection::open(&member, None).ok()?;
-            refusal_in(connection.call_words(&words).ok()?)
-        };
-        let refusal = refusal_in(call(PROBE)?).or_else(|| members.iter().find_map(of_member));
+        let error = call(PROBE)?.checked(COMMAND).err();
+        let refusal = error.and_then(|it| refusal_text(&it));
         *last = Some((Instant::now(), refusal.clone()));
         Ok(refusal)
     }
@@ -253,11 +237,6 @@ impl Mark {
 
 /// The cause and the remedy, if the error is a lasting refusal of a mark.
 fn refusal_text(error: &ConnectionError) -> Option<String> {
-    const OF_EARLIER_RELEASES: [&str; 3] = [
-        "ERR syntax error",
-        "ERR unknown",
-        "ERR a node of the cluster has a version",
-    ];
     let text = match error {
         ConnectionError::Rejected(_, text) if !error.is_temporary() => {
             String::from_utf8_lossy(text)
@@ -266,8 +245,6 @@ fn refusal_text(error: &ConnectionError) -> Option<String> {
     };
     Some(if text.starts_with("NOPERM") {
         "its user in the source may not store a mark: grant that user +repl|standby".to_owned()
-    } else if OF_EARLIER_RELEASES.iter().any(|it| text.starts_with(it)) {
-        "a node of the source has an earlier release: upgrade all its nodes".to_owned()
     } else {
         format!("the source cannot store a mark: {text}")
     })

@@ -16,7 +16,7 @@ pub(in crate::tools) type Positions = BTreeMap<u16, Position>;
 pub(in crate::tools) struct Position {
     index: u64,
     term: u64,
-    /// Identifies the process of the leader; 0 in earlier releases.
+    /// Identifies the process of the leader.
     run: u64,
 }
 

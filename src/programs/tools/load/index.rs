@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::request::Request;
 use super::schema::{self, Schema};
 use crate::tools::failure::Failure;
-use crate::tools::transfer::indexes::TOKENIZER;
 use crate::tools::transfer::link::Link;
 use crate::wire::decode::Value;
 
@@ -77,12 +76,9 @@ pub(super) fn existing(
 ///
 /// # Errors
 /// The node rejects it.
-pub(super) fn create(link: &mut Link<'_>, db: u8, schema: &mut Schema) -> Result<(), Failure> {
+pub(super) fn create(link: &mut Link<'_>, db: u8, schema: &Schema) -> Result<(), Failure> {
     let words: Vec<&[u8]> = schema.command.iter().map(String::as_bytes).collect();
     match link.call(db, &words)? {
-        reply if TOKENIZER.is_refused_by(&reply) && schema.remove_tokenizer() => {
-            create(link, db, schema)
-        }
         // The command was repeated after a failover.
         Value::Error(text) if text.ends_with(b"Index already exists") => Ok(()),
         reply => link.checked("FT.CREATE", reply).map(drop),

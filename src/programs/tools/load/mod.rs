@@ -204,14 +204,14 @@ fn prepare_index(
         fit_to_index(plan, request, &string_paths, report);
         return Ok("*".to_owned());
     }
-    let mut schema = Schema::new(name, request, &plan.outline)?;
+    let schema = Schema::new(name, request, &plan.outline)?;
     if schema.is_empty() {
         let reason = "--index: the rows have no field with strings, numbers or booleans";
         return Err(Failure::error(reason));
     }
     match link {
         Some(link) if !request.is_dry_run => {
-            index::create(link, request.db, &mut schema)?;
+            index::create(link, request.db, &schema)?;
             report.print(&format!("Created the index {name}:"));
         }
         _ => report.print(&format!("Would create the index {name}:")),

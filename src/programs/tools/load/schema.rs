@@ -116,15 +116,6 @@ impl Schema {
         Ok(schema)
     }
 
-    /// Leaves out the option that earlier releases lack. Returns whether it had that.
-    pub(super) fn remove_tokenizer(&mut self) -> bool {
-        let has_option = self.command[TOKENIZER_AT] == "TOKENIZER";
-        if has_option {
-            self.command.drain(TOKENIZER_AT..TOKENIZER_AT + 2);
-        }
-        has_option
-    }
-
     /// Whether it has no field.
     pub(super) fn is_empty(&self) -> bool {
         self.names.is_empty()

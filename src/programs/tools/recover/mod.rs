@@ -177,9 +177,6 @@ fn compare_with_running(
         Err(reason) => return Err(reason),
     };
     for (&node, reason) in &survey.unknown {
-        if !survey.may_be_later(node, &survivor.last_entries) {
-            continue;
-        }
         let node = map.describe(node);
         let text = format!(
             "{node} is running and may have later entries, but cannot be compared: {reason}"

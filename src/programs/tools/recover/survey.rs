@@ -25,8 +25,6 @@ pub(in crate::tools) struct Survey {
     pub(in crate::tools) last_entries: BTreeMap<NodeId, LastEntries>,
     /// Members that are running but do not report their last entries, with the reason.
     pub(in crate::tools) unknown: BTreeMap<NodeId, String>,
-    /// The latest entries that each member can have. An earlier release reports no more than these.
-    upper_bounds: BTreeMap<NodeId, LastEntries>,
 }
 
 impl Survey {
@@ -37,8 +35,7 @@ impl Survey {
         for (node, state) in members::query_all(target, &members) {
             let entries = match state {
                 Ok(Some((theirs, replicas, _))) if theirs.cluster == map.cluster => {
-                    survey.upper_bounds.insert(node, upper_bounds(&replicas));
-                    last_entries(&replicas)
+                    Ok(last_entries(&replicas))
                 }
                 Ok(_) => continue,
                 Err(ConnectionError::Cause(Cause::Connect(error))) if !is_tls_error(&error) => {
@@ -72,14 +69,6 @@ impl Survey {
         }
     }
 
-    /// Whether the replies of a member do not rule out that it has a later entry than `own`.
-    pub(super) fn may_be_later(&self, node: NodeId, own: &LastEntries) -> bool {
-        let Some(bounds) = self.upper_bounds.get(&node) else {
-            return true;
-        };
-        !recover::later_nodes(own, &BTreeMap::from([(node, bounds.clone())])).is_empty()
-    }
-
     /// The node to recover, and the further ones that it needs, each with its shards. The node is one that needs the
     /// fewest shards of others; `own` if possible.
     pub(in crate::tools) fn best(
@@ -94,25 +83,15 @@ impl Survey {
     }
 }
 
-fn last_entries(replicas: &[Replica]) -> Result<LastEntries, String> {
+fn last_entries(replicas: &[Replica]) -> LastEntries {
     let entry = |replica: &Replica| {
-        let (term, index) = (replica.last_term?, replica.index);
-        Some((replica.shard, LastEntry { term, index }))
-    };
-    let entries: Option<LastEntries> = replicas.iter().map(entry).collect();
-    entries.ok_or_else(|| "its release does not report the term of its last entry".to_owned())
-}
-
-/// No entry of a replica has a higher term than the replica itself.
-fn upper_bounds(replicas: &[Replica]) -> LastEntries {
-    let bound = |replica: &Replica| {
         let entry = LastEntry {
-            term: replica.term,
+            term: replica.last_term,
             index: replica.index,
         };
         (replica.shard, entry)
     };
-    replicas.iter().map(bound).collect()
+    replicas.iter().map(entry).collect()
 }
 
 /// Names the nodes that have later entries, and their shards.
@@ -150,17 +129,6 @@ mod tests {
             last_entries: (1..).zip(nodes.iter().map(entries)).collect(),
             ..Survey::default()
         }
-    }
-
-    #[test]
-    fn a_member_without_last_entries_may_be_later_unless_its_term_and_index_rule_that_out() {
-        let own = LastEntries::from([(0, LastEntry { term: 3, index: 7 })]);
-        let survey = Survey {
-            upper_bounds: survey(&[&[(3, 7)], &[(3, 8)], &[(4, 1)]]).last_entries,
-            ..Survey::default()
-        };
-        let found = [1, 2, 3, 4].map(|node| survey.may_be_later(node, &own));
-        assert_eq!(found, [false, true, true, true]);
     }
 
     #[test]

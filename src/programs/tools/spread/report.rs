@@ -39,7 +39,7 @@ impl Row {
         }
     }
 
-    /// Of a prefix: what would be slow if it were spread. Earlier releases report nothing.
+    /// Of a prefix: what would be slow if it were spread.
     pub(super) fn warnings(&self) -> impl Iterator<Item = &str> {
         let texts = match self.field("warnings") {
             Some(Value::Array(texts)) => &texts[..],

@@ -237,7 +237,7 @@ impl Listing {
                 settings::is_shared(name) && !SITE_SETTINGS.contains(&name.as_str())
             });
         }
-        // Earlier releases do not list them, and a missing permission is reported with the marks.
+        // 0.14.0 does not list them, and a missing permission is reported with the marks.
         let tables = texts(link, "REPL STANDBY TABLES")?
             .ok()
             .map(|texts| pairs(&texts));

@@ -192,7 +192,7 @@ impl<'o> Service<'o> {
             result => result.map(Some),
         })?;
         let reading = reading.ok_or(Ending::Unsuitable(
-            "is not Marline, or has an earlier version: upgrade it, or use marline export --follow",
+            "is not Marline: use marline export --follow",
         ))?;
         match &reading.record {
             Some(it) if it.phase == Phase::Promoted => return Err(Ending::Promoted),
@@ -308,7 +308,6 @@ impl<'o> Service<'o> {
                 "is the source itself, or a member of its cluster",
             ));
         }
-        // A source of an earlier release has no record.
         let of_source = Ledger::new(&self.source)
             .read()
             .ok()
@@ -343,7 +342,7 @@ impl<'o> Service<'o> {
         }
     }
 
-    /// A source of an earlier release rejects the question, and has no fence.
+    /// A source of 0.14.0 rejects the question, and has no fence.
     fn is_source_fenced(&self) -> bool {
         let ask = |connection: &mut Connection| members::text(connection, "REPL STANDBY FENCED");
         Ledger::new(&self.source).query(ask).is_ok()

@@ -41,7 +41,7 @@ pub(in crate::tools) fn is_missing(reply: &Value) -> bool {
     is_error_with(reply, &MISSING)
 }
 
-/// An option of `FT.CREATE` that Redis and earlier releases lack.
+/// An option of `FT.CREATE` that Redis lacks.
 pub(in crate::tools) struct OwnOption {
     pub(in crate::tools) name: &'static str,
     operands: usize,
@@ -52,7 +52,7 @@ pub(in crate::tools) struct OwnOption {
 }
 
 /// `TOKENIZER name`.
-pub(in crate::tools) const TOKENIZER: OwnOption = OwnOption {
+const TOKENIZER: OwnOption = OwnOption {
     name: "TOKENIZER",
     operands: 1,
     errors: &["`tokenizer`", "upgrade all nodes", "upgrade the balancer"],

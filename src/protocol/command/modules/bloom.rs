@@ -1,7 +1,7 @@
 //! The commands on Bloom filters. A write is logged with its arguments, so the defaults and the meaning of valid
 //! options never change.
 
-use super::{ModuleCall, ModuleType, PROBABILISTIC_MODULE, Since};
+use super::{ModuleCall, ModuleType, PROBABILISTIC_MODULE, PROBABILISTIC_FORMAT};
 use crate::command::data::{ArgumentError, Call, Parsed};
 use crate::command::op::Action;
 use crate::command::parse;
@@ -29,7 +29,7 @@ pub const TYPE: ModuleType = ModuleType {
     ],
     events: &[],
     describe: ModuleCall::as_command,
-    since: Since::PROBABILISTIC,
+    format: PROBABILISTIC_FORMAT,
 };
 
 /// The code of BF.RESERVE.
@@ -70,57 +70,57 @@ macro_rules! bloom {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         BfAdd(super::modules::bloom::parse::<{ super::modules::bloom::ADD }>)
             "bf.add" 3 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
+            {Write Leader Movable [RW INSERT] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
             "key item"
             "Adds an item to a Bloom filter, and returns whether it was new.",
         BfCard(super::modules::bloom::parse::<{ super::modules::bloom::CARD }>)
             "bf.card" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(F) where F is the number of sub-filters"
+            {Read Leader Movable [RO ACCESS] []} "O(F) where F is the number of sub-filters"
             "key"
             "Returns the number of items in a Bloom filter.",
         BfDebug(super::modules::bloom::parse::<{ super::modules::bloom::DEBUG }>)
             "bf.debug" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(F) where F is the number of sub-filters"
+            {Read Leader Movable [RO ACCESS] []} "O(F) where F is the number of sub-filters"
             "key"
             "Describes each sub-filter of a Bloom filter.",
         BfExists(super::modules::bloom::parse::<{ super::modules::bloom::EXISTS }>)
             "bf.exists" 3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
+            {Read Leader Movable [RO ACCESS] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
             "key item"
             "Returns whether a Bloom filter may contain an item.",
         BfInfo(super::modules::bloom::parse::<{ super::modules::bloom::INFO }>)
             "bf.info" -2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(F) where F is the number of sub-filters"
+            {Read Leader Movable [RO ACCESS] []} "O(F) where F is the number of sub-filters"
             "key [CAPACITY | SIZE | FILTERS | ITEMS | EXPANSION]"
             "Returns the properties of a Bloom filter.",
         BfInsert(super::modules::bloom::parse::<{ super::modules::bloom::INSERT }>)
             "bf.insert" -4 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
+            {Write Leader Movable [RW INSERT] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
             "key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [NOCREATE] [NONSCALING] ITEMS item [item ...]"
             "Adds items to a Bloom filter. The options apply if it is created.",
         BfLoadchunk(super::modules::bloom::parse::<{ super::modules::bloom::LOADCHUNK }>)
             "bf.loadchunk" 4 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW UPDATE] []} "O(N) where N is the size of the chunk"
+            {Write Leader Movable [RW UPDATE] []} "O(N) where N is the size of the chunk"
             "key iterator data"
             "Restores a chunk that BF.SCANDUMP has returned.",
         BfMadd(super::modules::bloom::parse::<{ super::modules::bloom::MADD }>)
             "bf.madd" -3 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
+            {Write Leader Movable [RW INSERT] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
             "key item [item ...]"
             "Adds items to a Bloom filter, and returns for each whether it was new.",
         BfMexists(super::modules::bloom::parse::<{ super::modules::bloom::MEXISTS }>)
             "bf.mexists" -3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
+            {Read Leader Movable [RO ACCESS] []} "O(K) for each item, where K is the number of hash functions of all sub-filters"
             "key item [item ...]"
             "Returns for each item whether a Bloom filter may contain it.",
         BfReserve(super::modules::bloom::parse::<{ super::modules::bloom::RESERVE }>)
             "bf.reserve" -4 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(N) where N is the size of the filter"
+            {Write Leader Movable [RW INSERT] []} "O(N) where N is the size of the filter"
             "key error_rate capacity [EXPANSION expansion] [NONSCALING]"
             "Creates an empty Bloom filter.",
         BfScandump(super::modules::bloom::parse::<{ super::modules::bloom::SCANDUMP }>)
             "bf.scandump" 3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(N) where N is the size of the chunk"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the size of the chunk"
             "key iterator"
             "Returns the next iterator and a chunk of a Bloom filter.",
     ] $($rest)* } };

@@ -1,6 +1,6 @@
 //! The commands on count-min sketches. The log has their arguments, and the result of a merge.
 
-use super::{Merge, ModuleCall, ModuleType, Since};
+use super::{Merge, ModuleCall, ModuleType, PROBABILISTIC_FORMAT};
 use crate::command::data::{ArgumentError, Call, Command, Many, Parsed, WithoutKey};
 use crate::command::op::Action;
 use crate::command::parse::wrong_arity;
@@ -23,7 +23,7 @@ pub const TYPE: ModuleType = ModuleType {
     ],
     events: &[],
     describe: ModuleCall::as_command,
-    since: Since::PROBABILISTIC,
+    format: PROBABILISTIC_FORMAT,
 };
 
 /// The code of `CMS.INITBYDIM`.
@@ -45,27 +45,27 @@ pub const NO_KEY: &str = "CMS: key does not exist";
 macro_rules! cms {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         CmsIncrby(super::modules::cms::increment) "cms.incrby" -4 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW ACCESS UPDATE] []} "O(depth) for each item"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(depth) for each item"
             "key item increment [item increment ...]"
             "Adds to the counts of items, and returns their estimates.",
         CmsInfo(super::modules::cms::read) "cms.info" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "Returns the width, the depth and the total count.",
         CmsInitbydim(super::modules::cms::write) "cms.initbydim" 4 [WRITE DENYOOM FAST] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(N) where N is the number of counters"
+            {Write Leader Movable [RW INSERT] []} "O(N) where N is the number of counters"
             "key width depth"
             "Creates a count-min sketch with these dimensions.",
         CmsInitbyprob(super::modules::cms::write) "cms.initbyprob" 4 [WRITE DENYOOM FAST] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(N) where N is the number of counters"
+            {Write Leader Movable [RW INSERT] []} "O(N) where N is the number of counters"
             "key error probability"
             "Creates a count-min sketch for an error bound.",
         CmsMerge(super::modules::cms::merge) "cms.merge" -4 [WRITE DENYOOM] COUNTED_AFTER_ONE Module "8.0.0"
-            {Write Leader Movable Module [RW UPDATE, RO ACCESS] []} "O(N) where N is the number of counters in all sources"
+            {Write Leader Movable [RW UPDATE, RO ACCESS] []} "O(N) where N is the number of counters in all sources"
             "destination numkeys key [key ...] [WEIGHTS weight ...]"
             "Replaces the counts of a sketch by the weighted sum of sketches.",
         CmsQuery(super::modules::cms::read) "cms.query" -3 [READONLY] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(depth) for each item"
+            {Read Leader Movable [RO ACCESS] []} "O(depth) for each item"
             "key item [item ...]"
             "Returns the estimated counts of items.",
     ] $($rest)* } };

@@ -2,7 +2,7 @@
 //! options never change.
 
 use super::bloom::{ARITY, CAPACITY_MAX, EXPANSION_MAX, UNKNOWN, option, within};
-use super::{ModuleCall, ModuleType, PROBABILISTIC_MODULE, Since};
+use super::{ModuleCall, ModuleType, PROBABILISTIC_MODULE, PROBABILISTIC_FORMAT};
 use crate::command::data::{ArgumentError, Call, Parsed};
 use crate::command::op::Action;
 use crate::command::parse;
@@ -33,7 +33,7 @@ pub const TYPE: ModuleType = ModuleType {
     ],
     events: &[],
     describe: ModuleCall::as_command,
-    since: Since::PROBABILISTIC,
+    format: PROBABILISTIC_FORMAT,
 };
 
 /// The code of CF.RESERVE.
@@ -69,72 +69,72 @@ macro_rules! cuckoo {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         CfAdd(super::modules::cuckoo::parse::<{ super::modules::cuckoo::ADD }>)
             "cf.add" 3 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(F + I) for each item, with F sub-filters and at most I iterations"
+            {Write Leader Movable [RW INSERT] []} "O(F + I) for each item, with F sub-filters and at most I iterations"
             "key item"
             "Adds an item to a cuckoo filter, also if it is there already.",
         CfAddnx(super::modules::cuckoo::parse::<{ super::modules::cuckoo::ADDNX }>)
             "cf.addnx" 3 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(F + I) for each item, with F sub-filters and at most I iterations"
+            {Write Leader Movable [RW INSERT] []} "O(F + I) for each item, with F sub-filters and at most I iterations"
             "key item"
             "Adds an item to a cuckoo filter unless it may be there, and returns whether it was added.",
         CfCompact(super::modules::cuckoo::parse::<{ super::modules::cuckoo::COMPACT }>)
             "cf.compact" 2 [WRITE] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW UPDATE] []} "O(N) where N is the number of examined slots"
+            {Write Leader Movable [RW UPDATE] []} "O(N) where N is the number of examined slots"
             "key"
             "Moves items to the earlier sub-filters of a cuckoo filter, and frees the last ones if they are empty.",
         CfCount(super::modules::cuckoo::parse::<{ super::modules::cuckoo::COUNT }>)
             "cf.count" 3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(F) where F is the number of sub-filters"
+            {Read Leader Movable [RO ACCESS] []} "O(F) where F is the number of sub-filters"
             "key item"
             "Returns how often a cuckoo filter may contain an item.",
         CfDebug(super::modules::cuckoo::parse::<{ super::modules::cuckoo::DEBUG }>)
             "cf.debug" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "Describes a cuckoo filter in one line.",
         CfDel(super::modules::cuckoo::parse::<{ super::modules::cuckoo::DEL }>)
             "cf.del" 3 [WRITE FAST] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW DELETE] []} "O(F) where F is the number of sub-filters"
+            {Write Leader Movable [RW DELETE] []} "O(F) where F is the number of sub-filters"
             "key item"
             "Removes an item from a cuckoo filter once, and returns whether it was found.",
         CfExists(super::modules::cuckoo::parse::<{ super::modules::cuckoo::EXISTS }>)
             "cf.exists" 3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(F) where F is the number of sub-filters"
+            {Read Leader Movable [RO ACCESS] []} "O(F) where F is the number of sub-filters"
             "key item"
             "Returns whether a cuckoo filter may contain an item.",
         CfInfo(super::modules::cuckoo::parse::<{ super::modules::cuckoo::INFO }>)
             "cf.info" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "Returns the properties of a cuckoo filter.",
         CfInsert(super::modules::cuckoo::parse::<{ super::modules::cuckoo::INSERT }>)
             "cf.insert" -4 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(F + I) for each item, with F sub-filters and at most I iterations"
+            {Write Leader Movable [RW INSERT] []} "O(F + I) for each item, with F sub-filters and at most I iterations"
             "key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]"
             "Adds items to a cuckoo filter. The capacity applies if it is created.",
         CfInsertnx(super::modules::cuckoo::parse::<{ super::modules::cuckoo::INSERTNX }>)
             "cf.insertnx" -4 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(F + I) for each item, with F sub-filters and at most I iterations"
+            {Write Leader Movable [RW INSERT] []} "O(F + I) for each item, with F sub-filters and at most I iterations"
             "key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]"
             "Adds those items to a cuckoo filter that it does not contain.",
         CfLoadchunk(super::modules::cuckoo::parse::<{ super::modules::cuckoo::LOADCHUNK }>)
             "cf.loadchunk" 4 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW UPDATE] []} "O(N) where N is the size of the chunk"
+            {Write Leader Movable [RW UPDATE] []} "O(N) where N is the size of the chunk"
             "key iterator data"
             "Restores a chunk that CF.SCANDUMP has returned.",
         CfMexists(super::modules::cuckoo::parse::<{ super::modules::cuckoo::MEXISTS }>)
             "cf.mexists" -3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(F) for each item, where F is the number of sub-filters"
+            {Read Leader Movable [RO ACCESS] []} "O(F) for each item, where F is the number of sub-filters"
             "key item [item ...]"
             "Returns for each item whether a cuckoo filter may contain it.",
         CfReserve(super::modules::cuckoo::parse::<{ super::modules::cuckoo::RESERVE }>)
             "cf.reserve" -3 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(N) where N is the size of the filter"
+            {Write Leader Movable [RW INSERT] []} "O(N) where N is the size of the filter"
             "key capacity [BUCKETSIZE bucketsize] [MAXITERATIONS maxiterations] [EXPANSION expansion]"
             "Creates an empty cuckoo filter.",
         CfScandump(super::modules::cuckoo::parse::<{ super::modules::cuckoo::SCANDUMP }>)
             "cf.scandump" 3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(N) where N is the size of the chunk"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the size of the chunk"
             "key iterator"
             "Returns the next iterator and a chunk of a cuckoo filter.",
     ] $($rest)* } };

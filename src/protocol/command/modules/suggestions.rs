@@ -1,6 +1,6 @@
 //! The commands on lists of suggestions. The log has their arguments.
 
-use super::{ModuleCall, ModuleType, Since};
+use super::{ModuleCall, ModuleType, SEARCH_BOXES_FORMAT};
 use crate::command::data::{Call, Parsed};
 use crate::command::op::Action;
 
@@ -14,7 +14,7 @@ pub const TYPE: ModuleType = ModuleType {
     operations: &["FT.SUGADD", "FT.SUGDEL", "FT.SUGGET", "FT.SUGLEN"],
     events: &[],
     describe: ModuleCall::as_command,
-    since: Since::SEARCH_BOXES,
+    format: SEARCH_BOXES_FORMAT,
 };
 
 /// The code of `FT.SUGADD`.
@@ -27,19 +27,19 @@ pub const GET: u8 = 2;
 macro_rules! suggestions {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         FtSugadd(super::modules::suggestions::write) "ft.sugadd" -4 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW ACCESS UPDATE] []} "O(log(N))"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(log(N))"
             "key text score [INCR] [PAYLOAD payload]"
             "Adds a suggestion, or changes its score, and returns their number.",
         FtSugdel(super::modules::suggestions::write) "ft.sugdel" 3 [WRITE] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW DELETE] []} "O(log(N))"
+            {Write Leader Movable [RW DELETE] []} "O(log(N))"
             "key text"
             "Deletes a suggestion.",
         FtSugget(super::modules::suggestions::read) "ft.sugget" -3 [READONLY] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(N) where N is the number of suggestions with the prefix"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the number of suggestions with the prefix"
             "key prefix [FUZZY] [MAX count] [WITHSCORES] [WITHPAYLOADS] [TRIM]"
             "Returns the best suggestions that begin with a prefix.",
         FtSuglen(super::modules::suggestions::read) "ft.suglen" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO] []} "O(1)"
+            {Read Leader Movable [RO] []} "O(1)"
             "key"
             "Returns the number of suggestions.",
     ] $($rest)* } };

@@ -1,6 +1,6 @@
 //! The commands on t-digests. The log has their arguments, and the result of a merge.
 
-use super::{Merge, ModuleCall, ModuleType, Since};
+use super::{Merge, ModuleCall, ModuleType, PROBABILISTIC_FORMAT};
 use crate::command::data::{ArgumentError, Call, Command, Many, Parsed};
 use crate::command::op::Action;
 use crate::command::parse::wrong_arity;
@@ -31,7 +31,7 @@ pub const TYPE: ModuleType = ModuleType {
     ],
     events: &[],
     describe: ModuleCall::as_command,
-    since: Since::PROBABILISTIC,
+    format: PROBABILISTIC_FORMAT,
 };
 
 /// The code of `TDIGEST.CREATE`.
@@ -66,59 +66,59 @@ pub const TRIMMED_MEAN: u8 = 13;
 macro_rules! tdigest {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         TdigestAdd(super::modules::tdigest::write) "tdigest.add" -3 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(log(C)) amortized for each value, where C is the compression"
+            {Write Leader Movable [RW INSERT] []} "O(log(C)) amortized for each value, where C is the compression"
             "key value [value ...]"
             "Adds observations.",
         TdigestByrank(super::modules::tdigest::read) "tdigest.byrank" -3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(C*log(C)) where C is the compression"
+            {Read Leader Movable [RO ACCESS] []} "O(C*log(C)) where C is the compression"
             "key rank [rank ...]"
             "Estimates the values with these ranks; 0 is the smallest.",
         TdigestByrevrank(super::modules::tdigest::read) "tdigest.byrevrank" -3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(C*log(C)) where C is the compression"
+            {Read Leader Movable [RO ACCESS] []} "O(C*log(C)) where C is the compression"
             "key rank [rank ...]"
             "Estimates the values with these ranks; 0 is the largest.",
         TdigestCdf(super::modules::tdigest::read) "tdigest.cdf" -3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(C*log(C)) where C is the compression"
+            {Read Leader Movable [RO ACCESS] []} "O(C*log(C)) where C is the compression"
             "key value [value ...]"
             "Estimates the fractions of the observations that are below these values.",
         TdigestCreate(super::modules::tdigest::create) "tdigest.create" -2 [WRITE DENYOOM FAST] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(1)"
+            {Write Leader Movable [RW INSERT] []} "O(1)"
             "key [COMPRESSION compression]"
             "Creates a t-digest, which estimates quantiles.",
         TdigestInfo(super::modules::tdigest::read) "tdigest.info" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "Returns the compression, the number of observations, and sizes.",
         TdigestMax(super::modules::tdigest::read) "tdigest.max" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "Returns the largest observation.",
         TdigestMerge(super::modules::tdigest::merge) "tdigest.merge" -4 [WRITE DENYOOM] COUNTED_AFTER_ONE Module "8.0.0"
-            {Write Leader Movable Module [RW UPDATE, RO ACCESS] []} "O(C*log(C)) for each source, where C is the compression"
+            {Write Leader Movable [RW UPDATE, RO ACCESS] []} "O(C*log(C)) for each source, where C is the compression"
             "destination numkeys key [key ...] [COMPRESSION compression] [OVERRIDE]"
             "Adds the observations of t-digests to another one.",
         TdigestMin(super::modules::tdigest::read) "tdigest.min" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "Returns the smallest observation.",
         TdigestQuantile(super::modules::tdigest::read) "tdigest.quantile" -3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(C*log(C)) where C is the compression"
+            {Read Leader Movable [RO ACCESS] []} "O(C*log(C)) where C is the compression"
             "key quantile [quantile ...]"
             "Estimates the values below which these fractions of the observations are.",
         TdigestRank(super::modules::tdigest::read) "tdigest.rank" -3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(C*log(C)) where C is the compression"
+            {Read Leader Movable [RO ACCESS] []} "O(C*log(C)) where C is the compression"
             "key value [value ...]"
             "Estimates how many observations are below these values.",
         TdigestReset(super::modules::tdigest::write) "tdigest.reset" 2 [WRITE DENYOOM FAST] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW DELETE] []} "O(1)"
+            {Write Leader Movable [RW DELETE] []} "O(1)"
             "key"
             "Removes all observations.",
         TdigestRevrank(super::modules::tdigest::read) "tdigest.revrank" -3 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(C*log(C)) where C is the compression"
+            {Read Leader Movable [RO ACCESS] []} "O(C*log(C)) where C is the compression"
             "key value [value ...]"
             "Estimates how many observations are above these values.",
         TdigestTrimmedMean(super::modules::tdigest::read) "tdigest.trimmed_mean" 4 [READONLY] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(C*log(C)) where C is the compression"
+            {Read Leader Movable [RO ACCESS] []} "O(C*log(C)) where C is the compression"
             "key low high"
             "Estimates the mean of the observations between two quantiles.",
     ] $($rest)* } };

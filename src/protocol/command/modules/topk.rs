@@ -1,6 +1,6 @@
 //! The commands on top-k sketches. The log has their arguments.
 
-use super::{ModuleCall, ModuleType, Since};
+use super::{ModuleCall, ModuleType, PROBABILISTIC_FORMAT};
 use crate::command::data::{ArgumentError, Call, Parsed};
 use crate::command::op::Action;
 use crate::command::parse::wrong_arity;
@@ -23,7 +23,7 @@ pub const TYPE: ModuleType = ModuleType {
     ],
     events: &[],
     describe: ModuleCall::as_command,
-    since: Since::PROBABILISTIC,
+    format: PROBABILISTIC_FORMAT,
 };
 
 /// The code of `TOPK.RESERVE`.
@@ -44,31 +44,31 @@ pub const INFO: u8 = 6;
 macro_rules! topk {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         TopkAdd(super::modules::topk::write) "topk.add" -3 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW ACCESS UPDATE] []} "O(depth + log(k)) for each item"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(depth + log(k)) for each item"
             "key item [item ...]"
             "Counts items, and returns those that they expel from the list.",
         TopkCount(super::modules::topk::read) "topk.count" -3 [READONLY] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(depth) for each item"
+            {Read Leader Movable [RO ACCESS] []} "O(depth) for each item"
             "key item [item ...]"
             "Returns the estimated counts of items.",
         TopkIncrby(super::modules::topk::increment) "topk.incrby" -4 [WRITE DENYOOM] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW ACCESS UPDATE] []} "O(depth + log(k) + D) for each item, where D is the number of decays"
+            {Write Leader Movable [RW ACCESS UPDATE] []} "O(depth + log(k) + D) for each item, where D is the number of decays"
             "key item increment [item increment ...]"
             "Adds to the counts of items, and returns those that they expel from the list.",
         TopkInfo(super::modules::topk::read) "topk.info" 2 [READONLY FAST] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(1)"
+            {Read Leader Movable [RO ACCESS] []} "O(1)"
             "key"
             "Returns k, the width, the depth and the decay.",
         TopkList(super::modules::topk::list) "topk.list" -2 [READONLY] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(k*log(k))"
+            {Read Leader Movable [RO ACCESS] []} "O(k*log(k))"
             "key [WITHCOUNT]"
             "Returns the most frequent items, in descending order.",
         TopkQuery(super::modules::topk::read) "topk.query" -3 [READONLY] ONE Module "8.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(1) for each item"
+            {Read Leader Movable [RO ACCESS] []} "O(1) for each item"
             "key item [item ...]"
             "Returns whether items are in the list.",
         TopkReserve(super::modules::topk::reserve) "topk.reserve" -3 [WRITE DENYOOM FAST] ONE Module "8.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(k + width * depth)"
+            {Write Leader Movable [RW INSERT] []} "O(k + width * depth)"
             "key k [width depth decay]"
             "Creates a sketch of the k most frequent items.",
     ] $($rest)* } };

@@ -168,17 +168,6 @@ impl Stream {
             || pending.any(|entry| entry.consumer.is_none())
     }
 
-    /// Removes that state. Released entries get a consumer with an empty name, and are idle since 1970.
-    pub fn downgrade(&mut self) {
-        self.producers = Producers::default();
-        self.groups.iter_mut().for_each(Group::assign_released);
-        let consumers = self
-            .groups
-            .iter_mut()
-            .flat_map(|group| &mut group.consumers);
-        consumers.for_each(|(_, times)| *times = Times::single(times.seen_ms));
-    }
-
     /// Whether a consumer has two different times, which the format of Redis 7.0 does not hold.
     pub fn has_two_times(&self) -> bool {
         let mut consumers = self.groups.iter().flat_map(|group| &group.consumers);

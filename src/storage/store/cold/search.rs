@@ -62,8 +62,6 @@ pub struct SpillSearch {
     spill: Spill,
     /// Its values and chunks.
     count: usize,
-    /// Whether lists and streams are spilled in chunks. Earlier releases cannot read them.
-    takes_chunks: bool,
     /// Whether a slice also takes the values that are used as little as the last of its part. In a load most are, and
     /// the search would examine five times as many keys.
     pub takes_ties: bool,
@@ -90,11 +88,10 @@ pub struct SpillSearch {
 
 impl SpillSearch {
     /// A search for values of so many bytes, or as many as one spill takes.
-    pub fn new(bytes: usize, takes_chunks: bool) -> SpillSearch {
+    pub fn new(bytes: usize) -> SpillSearch {
         SpillSearch {
             spill: Spill::default(),
             count: 0,
-            takes_chunks,
             takes_ties: false,
             listed_databases: 0,
             listed_keys: 0,
@@ -129,7 +126,7 @@ impl SpillSearch {
 
     /// The bytes that it can take from the entry at `at`.
     fn spillable_bytes(&self, dict: &Dict, at: u32) -> usize {
-        match dict.chunkable_bytes(at).filter(|_| self.takes_chunks) {
+        match dict.chunkable_bytes(at) {
             Some(bytes) => bytes,
             None => whole_bytes(dict, at),
         }
@@ -160,7 +157,7 @@ fn whole_bytes(dict: &Dict, at: u32) -> usize {
 impl Databases {
     /// Examines the next slice of keys. Returns true if the search has ended.
     pub fn continue_search(&mut self, search: &mut SpillSearch, at_ms: u64) -> bool {
-        if search.takes_chunks && !self.search_long_keys(search) {
+        if !self.search_long_keys(search) {
             return false;
         }
         if search.is_full() {
@@ -210,7 +207,7 @@ impl Databases {
             let store = self.get_mut(db);
             if search.is_full() || left == 0 {
                 break;
-            } else if search.takes_chunks && store.dict.chunkable(at).is_some() {
+            } else if store.dict.chunkable(at).is_some() {
                 // Its elements may be too long, or it has given runs already.
                 if search.take_runs(db, &store.dict, at, Extent::All) == 0 {
                     continue;
@@ -327,7 +324,7 @@ fn chunks_memory(bytes: usize) -> usize {
 
 /// The memory that the keys in a block of a snapshot take at most, if all values are spilled that can be. A malformed
 /// block counts with its length.
-pub fn resident_bytes(block: &[u8], takes_chunks: bool) -> usize {
+pub fn resident_bytes(block: &[u8]) -> usize {
     let mut bytes = 0;
     let read = databases::read_block(block, &mut |_, key, entry: Entry<'_>| {
         let is_spilled = (VALUE_BYTES_MIN..=VALUE_BYTES_MAX).contains(&entry.value.len())
@@ -336,7 +333,7 @@ pub fn resident_bytes(block: &[u8], takes_chunks: bool) -> usize {
         bytes += key.len() + COLD_KEY_BYTES;
         bytes += match entry.value.len() {
             _ if is_spilled => 0,
-            len if takes_chunks && may_have_chunks(entry.encoding) => {
+            len if may_have_chunks(entry.encoding) => {
                 // Consumer groups stay.
                 let is_state =
                     |it: &&[u8]| entry.encoding == Encoding::Stream && it.starts_with(&[1]);

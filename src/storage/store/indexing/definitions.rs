@@ -36,7 +36,7 @@ impl Databases {
         command: Strings<'_>,
         mark: Mark,
     ) -> Result<(), String> {
-        self.get_mut(db).note_format(search::since(command.iter()));
+        self.get_mut(db).note_format(search::format(command.iter()));
         self.may_have_indexes = true;
         let indexing = self.get_mut(db).dict.indexing.get_or_insert_default();
         let revision = indexing

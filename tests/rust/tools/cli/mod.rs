@@ -682,9 +682,7 @@ fn a_failed_backup_leaves_no_files() {
         "MAP" => Some(b"-ERR\r\n".to_vec()),
         _ => Some(b"+OK\r\n".to_vec()),
     });
-    let hint = format!(
-        "On a node of an earlier release, run: marline cli -h 127.0.0.1:{closing} backup remove fetched-"
-    );
+    let hint = format!("127.0.0.1:{closing} may still have its copy");
     (fetching.run(closing, &[])).expect(4, "", &hint);
     let silent = server(|args| match args[1].as_str() {
         "READ" => Some(Vec::new()),

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use marline::node::peers::APPLIED_VERSION;
-
 use super::super::script::play_in;
 use super::super::seed;
 use super::super::world::plan::Plan;
@@ -236,19 +234,6 @@ fn a_wait_continues_at_the_next_leader_and_ends_without_one() {
     assert_eq!(call(&mut world, client, "WAIT 1 0"), "1");
     world.crash(node % 3 + 1);
     assert_eq!(call(&mut world, client, "WAIT 1 100"), "0");
-}
-
-#[test]
-fn followers_of_an_earlier_version_count_when_they_have_logged_the_write() {
-    let mut world = cluster(Plan {
-        version: APPLIED_VERSION - 1,
-        ..plan(3, 2)
-    });
-    for node in world.nodes() {
-        let client = world.connect(node);
-        assert_eq!(call(&mut world, client, "SET k 1\nWAIT 2 0"), "2");
-        assert_eq!(call(&mut world, client, "WAITAOF 1 2 0"), "*2 1 2");
-    }
 }
 
 #[test]

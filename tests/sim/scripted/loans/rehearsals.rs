@@ -1,12 +1,8 @@
 //! Scripts whose calls on a large key of another shard depend on each other.
 
-use marline::command::rehearsal::REHEARSAL_VERSION;
-
 use super::remote::{fill, lent_bytes, three_nodes, transaction};
 use super::{cluster, finish, reply, send};
-use crate::settings::seed;
 use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
 
 const JOBS: u64 = 2_000;
 /// Each key has so many bytes besides its jobs, so that no image is cheaper than its calls.
@@ -179,17 +175,4 @@ fn each_job_moves_once_if_the_lender_is_lost_in_any_round() {
         assert_eq!(world.request(main, "LINDEX b -1"), format!("job-{JOBS}"));
         finish(world, &format!("LLEN b -> {JOBS}"));
     }
-}
-
-#[test]
-fn no_lender_is_asked_for_a_rehearsal_until_the_last_member_is_upgraded() {
-    let mut world = World::bootstrapped(Plan {
-        shards: 3,
-        version: REHEARSAL_VERSION - 1,
-        ..Plan::new(seed())
-    });
-    prepare(&mut world);
-    assert_eq!(world.request(1, &script_that_moves(30)), "1");
-    assert!(work(&world).0 >= 30);
-    assert_eq!(world.request(1, "LINDEX b -1"), "job-30");
 }

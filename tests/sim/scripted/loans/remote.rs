@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use marline::command::remote::REMOTE_VERSION;
 use marline::disk::header::REMOTE_FORMAT;
 
 use super::{SECOND, cluster, finish, reply, send, until};
@@ -374,23 +373,6 @@ fn a_write_to_a_remote_key_breaks_its_watches_and_serves_its_blocked_clients() {
         "(nil)"
     );
     assert!(reply(&mut world, blocked).ends_with("99999-1 *2 k v"));
-}
-
-#[test]
-fn large_keys_have_images_until_the_last_member_is_upgraded() {
-    let mut world = World::bootstrapped(Plan {
-        shards: 3,
-        version: REMOTE_VERSION - 1,
-        ..Plan::new(seed())
-    });
-    fill_list(&mut world);
-    assert_eq!(
-        transaction(&mut world, 1, "LPOP c; INCR b"),
-        "*2 element-1 1"
-    );
-    assert!(lent_bytes(&mut world) > 20 * ELEMENTS as u64);
-    let calls = |node| world.node(node).unwrap().metrics.stats.loans.calls;
-    assert_eq!(world.nodes().map(calls).sum::<u64>(), 0);
 }
 
 /// Three shards with the keys `k1` to `k2000`, which were created with them or have been spread.

@@ -1,7 +1,5 @@
 //! A balancer repeats a pipeline whose keys have moved: only a request that has failed before fails again.
 
-use marline::node::peers::unlogged::UNLOGGED_VERSION;
-
 use super::{SECOND, attempt, begin_half, cluster, keys, reply, run_move, seed, send};
 use crate::sim::moves;
 use crate::sim::world::plan::Plan;
@@ -136,50 +134,30 @@ fn a_write_without_space_does_not_follow_a_later_one_at_the_next_leader() {
     assert_eq!(world.request(node, "GET c:0"), "new");
 }
 
-/// Restarts all nodes, with a version that makes marks.
-fn restart_with_marks(world: &mut World) {
-    for node in world.nodes() {
-        world.crash(node);
-        world.set_version(node, UNLOGGED_VERSION);
-    }
+/// Restarts all nodes at once.
+fn restart_all(world: &mut World) {
+    world.nodes().for_each(|it| world.crash(it));
     world.nodes().for_each(|it| world.start(it));
     world.run_for(8 * SECOND);
-    assert_eq!(world.map().unwrap().version, UNLOGGED_VERSION);
 }
 
 #[test]
-fn an_unmarked_request_follows_a_later_one_unless_an_upgrade_is_recent() {
-    for (version, pause_s, expected) in [
-        (UNLOGGED_VERSION - 1, 0, "-TRYAGAIN"),
-        (UNLOGGED_VERSION - 1, 300, "OK"),
-        (UNLOGGED_VERSION, 0, "OK"),
-    ] {
-        let mut world = World::bootstrapped(Plan {
-            nodes: 3,
-            shards: 1,
-            sync: "always",
-            version,
-            ..Plan::new(seed())
-        });
-        if pause_s > 0 {
-            restart_with_marks(&mut world);
-            world.run_for(pause_s * SECOND);
-        }
-        run_move(&mut world, 1, "RESHARD 3");
-        // Without marks, the logs are the same whether the first request has failed or has not arrived.
-        let requests = "REPL ONCE 1 9:2 SET stays new\nREPL ONCE 1 10:2 SET c:0 new";
-        let first = attempt(&mut world, "8:1", requests);
-        assert_eq!([(); 2].map(|()| reply(&mut world, first)), ["OK", "OK"]);
-        run_move(&mut world, 1, "SPREAD c:");
-        // After the second restart, no process has seen the upgrade.
-        (0..2).for_each(|_| restart_with_marks(&mut world));
-        for request in ["9:1 SET stays old", "10:1 SET c:0 old"] {
-            let second = attempt(&mut world, REPEATING, &format!("REPL ONCE 2 {request}"));
-            let got = reply(&mut world, second);
-            assert!(
-                got.starts_with(expected),
-                "{version} {pause_s} {request}: {got}"
-            );
-        }
+fn an_unmarked_request_follows_a_later_one() {
+    let mut world = World::bootstrapped(Plan {
+        nodes: 3,
+        shards: 1,
+        sync: "always",
+        ..Plan::new(seed())
+    });
+    run_move(&mut world, 1, "RESHARD 3");
+    // The first request of each session has no mark, so it has not arrived.
+    let requests = "REPL ONCE 1 9:2 SET stays new\nREPL ONCE 1 10:2 SET c:0 new";
+    let first = attempt(&mut world, "8:1", requests);
+    assert_eq!([(); 2].map(|()| reply(&mut world, first)), ["OK", "OK"]);
+    run_move(&mut world, 1, "SPREAD c:");
+    (0..2).for_each(|_| restart_all(&mut world));
+    for request in ["9:1 SET stays old", "10:1 SET c:0 old"] {
+        let second = attempt(&mut world, REPEATING, &format!("REPL ONCE 2 {request}"));
+        assert_eq!(reply(&mut world, second), "OK", "{request}");
     }
 }

@@ -14,7 +14,6 @@ use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::written::Copies;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::APPLIED_VERSION;
 use crate::node::peers::frames::{self, Head, Response};
 use crate::node::peers::waits::{AwaitedEntries, Confirmation, CopyCount, ShardWait};
 use crate::order::outcome::Outcome;
@@ -160,7 +159,6 @@ fn last_index(cx: &mut Cx<'_, Node>, count: &mut CopyCount) -> Option<u64> {
 /// Asks the voters that lack the request. Returns true if one has logged the entry, and has not answered yet.
 fn ask_followers(node: &mut Node, id: u64, count: &mut CopyCount, index: u64) -> bool {
     let ShardWait { ticket, wanted, .. } = count.wait;
-    let is_log_enough = wanted.local.is_none() || syncs_always(node);
     let shard = node.engine.keyspace.shard(ticket.shard);
     let peers = node.peers.as_mut().expect("only a cluster has followers");
     let mut expects_answers = false;
@@ -175,17 +173,12 @@ fn ask_followers(node: &mut Node, id: u64, count: &mut CopyCount, index: u64) ->
         let Some(link) = peers.link_to(member) else {
             continue;
         };
-        let has_logged = replica.matched >= index;
-        if link.speaks(APPLIED_VERSION) {
-            let requested = Confirmation::Requested(link.conn);
-            if count.followers.insert(member, requested) != Some(requested) {
-                let request = follower::request(ticket.shard, index, wanted);
-                frames::put_request(&mut link.requests, Head::of_node(id), request.args());
-            }
-            expects_answers |= has_logged;
-        } else if has_logged {
-            (count.followers).insert(member, Confirmation::Received(is_log_enough));
+        let requested = Confirmation::Requested(link.conn);
+        if count.followers.insert(member, requested) != Some(requested) {
+            let request = follower::request(ticket.shard, index, wanted);
+            frames::put_request(&mut link.requests, Head::of_node(id), request.args());
         }
+        expects_answers |= replica.matched >= index;
     }
     expects_answers
 }

@@ -7,9 +7,9 @@ use crate::command::table;
 use crate::config::Sync;
 use crate::node::Node;
 use crate::node::clients::written::Copies;
+use crate::node::peers::frames;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::waits::ShardWait;
-use crate::node::peers::{APPLIED_VERSION, frames};
 use crate::reactor::timer::Nanos;
 use crate::wire::number::parse_i64;
 use crate::wire::reply::ReplyFormat;
@@ -88,9 +88,7 @@ pub(super) fn forward_part(now: Nanos, node: &mut Node, wait: &ShardWait) {
     let ms = wait.until.saturating_sub(now).div_ceil(MILLISECOND).max(1);
     let mut numbers = Vec::from_iter(wait.wanted.local.map(u64::from));
     numbers.extend([wait.wanted.replicas as u64, ms]);
-    if node.common_version() >= APPLIED_VERSION {
-        numbers.extend(wait.term);
-    }
+    numbers.extend(wait.term);
     let mut args = frames::command(&[table::spec(wait.ticket.command).name.as_bytes()]);
     for number in numbers {
         args.push(number.to_string().as_bytes());

@@ -6,17 +6,13 @@ use crate::command::notification::Notification;
 use crate::engine::keyspace::DbKey;
 use crate::node::peers::frames::{Head, Response};
 use crate::node::peers::link::{Link, Listening};
-use crate::node::peers::{ORDER_VERSION, Peers, frames};
+use crate::node::peers::{Peers, frames};
 use crate::node::pubsub::tracking::Writer;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
-use crate::topology::map::NodeId;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::{CACHES, COMMITS, LAST};
-
-/// The first version whose nodes announce how many messages they have published.
-const PUBLISHED_VERSION: u32 = 30;
 
 /// The message that these keys have changed, or all if there are none. A key follows the id of each request that has
 /// changed it, if those came on the same link.
@@ -46,7 +42,7 @@ impl Peers {
         let request = self.message_count(now, run);
         for (_, link) in self.other_links() {
             let is_new = !std::mem::replace(&mut link.announced.has_message_count, true);
-            if is_new && link.speaks(PUBLISHED_VERSION) {
+            if is_new && link.is_upgraded() {
                 frames::put_request(&mut link.requests, Head::of_node(0), request.args());
             }
         }
@@ -58,7 +54,7 @@ impl Peers {
         request.push(LAST);
         for (_, link) in self.other_links() {
             link.announced.has_message_count = true;
-            if link.speaks(PUBLISHED_VERSION) {
+            if link.is_upgraded() {
                 frames::put_request(&mut link.requests, Head::of_node(0), request.args());
             }
         }
@@ -121,41 +117,27 @@ impl Peers {
         }
         let listeners = self.broadcast.listeners.iter();
         let listeners = listeners.filter(|(_, (_, listening))| listening.has_caches);
-        let listeners: Vec<_> = listeners.map(|(&link, &(node, _))| (link, node)).collect();
-        for (link, node) in listeners {
+        let links: Vec<ConnId> = listeners.map(|(&link, _)| link).collect();
+        for link in links {
             let flush = changed
                 .all
                 .filter(|writer| writer.conn == link)
                 .map_or(0, |writer| writer.request);
-            self.send_invalidation((link, node), flush, &invalidation(&changed.keys, link));
+            self.send_invalidation(link, flush, &invalidation(&changed.keys, link));
         }
     }
 
     /// Lets the clients of a node, which listens on this link, empty their caches: it may have missed changes.
-    pub fn invalidate_all_of(&mut self, link: ConnId, node: NodeId) {
-        self.send_invalidation((link, node), 0, &invalidation(&BTreeMap::new(), link));
+    pub fn invalidate_all_of(&mut self, link: ConnId) {
+        self.send_invalidation(link, 0, &invalidation(&BTreeMap::new(), link));
     }
 
     /// The message precedes this turn's responses to that node, which may depend on the changes. `flush`: its request
-    /// that has changed all keys, or 0. An earlier version gets it on the other link; without one, it empties its
-    /// caches when it gets a new one.
-    fn send_invalidation(
-        &mut self,
-        (link, node): (ConnId, NodeId),
-        flush: u64,
-        message: &OwnedArgs,
-    ) {
-        if self
-            .map
-            .as_ref()
-            .is_some_and(|map| map.version >= ORDER_VERSION)
-        {
-            let message = frames::encode_args(message.args());
-            self.forwarded
-                .respond_first(link, flush, Response::Invalidated(&message));
-        } else if let Some(link) = self.link_to(node) {
-            frames::put_request(&mut link.requests, Head::of_node(0), message.args());
-        }
+    /// that has changed all keys, or 0.
+    fn send_invalidation(&mut self, link: ConnId, flush: u64, message: &OwnedArgs) {
+        let message = frames::encode_args(message.args());
+        self.forwarded
+            .respond_first(link, flush, Response::Invalidated(&message));
     }
 
     /// Announces to the other nodes what this one listens for, if that has changed.

@@ -28,7 +28,6 @@ use crate::command::ranges::Slots;
 use crate::command::route::Owners;
 use crate::compact::{CollectMap, CompactSort};
 use crate::config::address::Address;
-use crate::config::renamed;
 use crate::slot::SLOTS;
 use crate::topology::map::{Map, NodeId};
 use crate::wire::reply::{Reply, ReplyFormat};
@@ -412,9 +411,7 @@ impl View {
         let state = if is_ok { "ok" } else { "fail" };
         let mut text = format!("cluster_state:{state}\r\n");
         for (name, value) in facts {
-            for name in renamed::field_names(name) {
-                text.push_str(&format!("{name}:{value}\r\n"));
-            }
+            text.push_str(&format!("{name}:{value}\r\n"));
         }
         text
     }

@@ -2,18 +2,14 @@
 
 use std::fmt::{Display, Write};
 
-use crate::config::renamed;
-
 pub(super) struct InfoWriter {
     pub(super) text: String,
 }
 
 impl InfoWriter {
     pub(super) fn add(&mut self, name: &str, value: impl Display) {
-        for name in renamed::field_names(name) {
-            self.text.extend([name, ":"]);
-            let _ = write!(self.text, "{value}\r\n");
-        }
+        self.text.extend([name, ":"]);
+        let _ = write!(self.text, "{value}\r\n");
     }
 
     /// Adds a number of bytes, and the same in a readable unit.

@@ -89,8 +89,7 @@ function showHead() {
   $("nodes").replaceChildren(element("table", [head, body]));
 }
 
-// Each key is counted by the leader of its shard. The total is unknown while a shard has none, or two, or one of an
-// earlier release.
+// Each key is counted by the leader of its shard. The total is unknown while a shard has none, or two.
 function keysText(reachable, shards) {
   const led = sum(reachable, "led_shards"), keys = counted(sum(reachable, "led_keys"), "key");
   return led === shards ? keys : led < shards ? `${keys} in ${led} of ${counted(shards, "shard")}` : "leaders are changing";

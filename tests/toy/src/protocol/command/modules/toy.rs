@@ -1,6 +1,6 @@
 //! The commands of a module type for tests. A key has either bytes, or a sorted set of words as records.
 
-use super::{ModuleCall, ModuleType, Since};
+use super::{ModuleCall, ModuleType, DOCUMENTS_FORMAT};
 use crate::command::data::{Call, Parsed};
 use crate::command::op::Action;
 
@@ -14,7 +14,7 @@ pub const TYPE: ModuleType = ModuleType {
     operations: &["TOY.GET", "TOY.PUT", "TOY.ADD", "TOY.REM"],
     events: &["toy.put", "toy.add", "toy.rem"],
     describe: ModuleCall::as_command,
-    since: Since::DOCUMENTS,
+    format: DOCUMENTS_FORMAT,
 };
 
 /// The code of TOY.GET.
@@ -29,19 +29,19 @@ pub const REM: u8 = 3;
 macro_rules! toy {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         ToyGet(super::modules::toy::get) "toy.get" 2 [READONLY] ONE Module "1.0.0"
-            {Read Leader Movable Module [RO ACCESS] []} "O(N) where N is the size of the value"
+            {Read Leader Movable [RO ACCESS] []} "O(N) where N is the size of the value"
             "key"
             "Returns the bytes or the words of a toy.",
         ToyPut(super::modules::toy::write::<{ super::modules::toy::PUT }>) "toy.put" 4 [WRITE DENYOOM] ONE Module "1.0.0"
-            {Write Leader Movable Module [RW UPDATE] []} "O(1)"
+            {Write Leader Movable [RW UPDATE] []} "O(1)"
             "key offset bytes"
             "Overwrites bytes of a toy.",
         ToyAdd(super::modules::toy::write::<{ super::modules::toy::ADD }>) "toy.add" -3 [WRITE DENYOOM] ONE Module "1.0.0"
-            {Write Leader Movable Module [RW INSERT] []} "O(log N) for each word"
+            {Write Leader Movable [RW INSERT] []} "O(log N) for each word"
             "key word [word ...]"
             "Adds words to a toy, and returns the number of new ones.",
         ToyRem(super::modules::toy::write::<{ super::modules::toy::REM }>) "toy.rem" -3 [WRITE] ONE Module "1.0.0"
-            {Write Leader Movable Module [RW DELETE] []} "O(log N) for each word"
+            {Write Leader Movable [RW DELETE] []} "O(log N) for each word"
             "key word [word ...]"
             "Removes words from a toy, and returns their number.",
     ] $($rest)* } };
