@@ -27,6 +27,8 @@ use crate::store::ledger::Ledger;
 
 /// Ticks that the first attempt of a unit waits for its grants. Each further one waits twice as long.
 const PATIENCE_TICKS: u32 = 10;
+/// Runs after which a unit counts as one that finds its keys one after the other.
+const SEARCH_RUNS_MIN: u32 = 4;
 /// Ticks after such a timeout, during which other units may have the keys.
 const BACKOFF_TICKS: u32 = 3;
 /// The longest time between two transmissions of a message, in ticks.
@@ -260,6 +262,13 @@ impl Borrower {
         self.reserved = Some(place);
         let mut earlier = self.units.range(..place);
         earlier.all(|(_, it)| it.attempt.is_some() || it.refusal.is_some())
+    }
+
+    /// Whether a unit holds loans, and has needed further keys in run after run for longer than a second. It may keep
+    /// them until its time is over.
+    pub fn has_long_search(&self) -> bool {
+        let mut running = self.attempts.values().map(|number| &self.units[number]);
+        running.any(|it| it.runs >= SEARCH_RUNS_MIN && it.age > PATIENCE_TICKS)
     }
 
     /// As [`add`](Self::add), but at the [reserved](Self::reserve) place, which stays reserved.

@@ -91,15 +91,17 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
     give_way(node, net);
     let (version, is_due) = (layout.boundary.version, is_due(node, &layout, net.now()));
     let (mover, loans) = (&mut node.moves.mover, &mut node.loans);
+    // The step would wait for that unit, and all later units for the step. It keeps its place in the queue.
+    let is_held_up = !layout.moves.is_empty() && loans.borrower.has_long_search();
     if let Some(NextStep {
         unit: Some(unit), ..
-    }) = mover.step.take_if(|it| it.version != version)
+    }) = mover.step.take_if(|it| it.version != version || is_held_up)
     {
         loans.borrower.remove(unit);
     }
     if layout.moves.is_empty() {
         loans.borrower.end_reservation();
-    } else if mover.step.is_none() && loans.borrower.reserve() && is_due {
+    } else if mover.step.is_none() && loans.borrower.reserve() && is_due && !is_held_up {
         let positions = layout.next_positions(width(mover, &layout));
         mover.step = Some(NextStep {
             version,
