@@ -7,8 +7,7 @@
 //! ```
 //!
 //! - A transaction whose keys and watched keys are in several shards runs in `main`, unless it only reads and is
-//!   [validated](super::forwarding::validation). While a member has no [loans](crate::loan), the command with such a
-//!   key is rejected when it is typed, and nothing is executed.
+//!   [validated](super::forwarding::validation).
 //! - Commands without keys run on the leader's node if it does not matter where they run; otherwise they are allowed
 //!   only in transactions without keys, which run here.
 //! - A watch is valid as long as its link is open and the leader leads in the same term. Otherwise EXEC returns nil.

@@ -510,7 +510,7 @@ impl<T: Default + 'static> Engine<T> {
             Ok(recovered) => recovered,
             Err(reason) => return self.fail(reason),
         };
-        // A member of a cluster keeps its format until all members read a later one.
+        // A member of a cluster raises its format when it applies its map.
         let is_alone = |shard: &Recovery| shard.replica() == SOLE_REPLICA;
         let version = match loading.options.is_standalone && recovered.iter().all(is_alone) {
             true => header::SESSIONS_FORMAT.max(replayed.end.version),

@@ -44,6 +44,8 @@ pub struct Mover {
     pub copy_failures: u32,
     /// How long a step waits for its grants; 0 before the first one.
     pub patience: Nanos,
+    /// Since when the next step has given way to scripts that search for their keys.
+    pub held_up_since: Option<Nanos>,
     /// No step begins before this time.
     pub rests_until: Nanos,
     /// Why the last step was given up.

@@ -338,7 +338,7 @@ fn find(ctx: &Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpe
     }
 }
 
-/// Whether the client's balancer lacks commands of module types. After a failure, it would repeat them without a number.
+/// Whether the client's balancer lacks commands of module types. It would repeat them without a number.
 fn has_earlier_balancer(ctx: &Context<'_, '_, '_>) -> bool {
     let client = ctx.node.clients.get(ctx.conn).filter(|it| it.is_guarded());
     client.is_some_and(|it| it.connection.known_commands < COMMANDS_VERSION)

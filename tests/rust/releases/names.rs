@@ -109,11 +109,11 @@ fn every_recorded_name_exists() {
 fn a_removed_name_of_the_keyring_starts_no_unencrypted_node() {
     let sandbox = Sandbox::of("4606e55");
     sandbox.write("conf", b"seal-keys keyring\n");
-    for (source, name) in [
-        ("--seal-keys=keyring", "seal-keys"),
-        ("--config conf", "seal-keys"),
-        ("MARLINE_SEAL_KEYS=keyring", "MARLINE_SEAL_KEYS"),
+    for (source, code, name) in [
+        ("--seal-keys=keyring", 2, "seal-keys"),
+        ("--config conf", 78, "seal-keys"),
+        ("MARLINE_SEAL_KEYS=keyring", 78, "MARLINE_SEAL_KEYS"),
     ] {
-        sandbox.run(&format!("--data new --check-config {source}"), 2, name);
+        sandbox.run(&format!("--data new --check-config {source}"), code, name);
     }
 }

@@ -548,17 +548,12 @@ fn a_map_with_users_and_libraries_is_read_back() {
         *map.catalog.libraries["l"],
         *b"#!lua name=l\nreturn \"\xff \xc3\xbc\""
     );
-    let older = text.replace("version 10", "version 9");
-    let reason = "libraries need version 10";
-    assert_eq!(Map::decode(older.as_bytes()).unwrap_err(), reason);
     let mut catalog = map.catalog.clone();
     let code = vec![0; LIBRARIES_BYTES_MAX];
     catalog.libraries.insert("m".to_owned(), code.into());
     assert!(plan::with_catalog(&map, catalog).is_err());
     let later = format!("{text}table t \"'t.csv'\"\nsetting timeout \"1\"\n");
-    let reason = "tables and settings need version 12";
-    assert_eq!(Map::decode(later.as_bytes()).unwrap_err(), reason);
-    let later = later.replace("version 10", "version 12");
+    // A member that has never returned keeps the version of a map low.
     assert_eq!(Map::decode(later.as_bytes()).unwrap().encode(), later);
 }
 

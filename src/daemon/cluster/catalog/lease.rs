@@ -3,8 +3,6 @@
 //! Each node sends its state to each member, as `REPL LEASE`, whenever it has changed: at least with every round, twice
 //! a second. The message precedes the Raft messages and requests of its turn, and waits for no long frame. A node that
 //! learns of a later epoch requests the map from one member, so a map reaches every node that has any link.
-//!
-//! A node needs no lease while it has a link to a member of a version without leases.
 
 use crate::cluster::forwarding::forward;
 use crate::cluster::peers::inbound;

@@ -42,7 +42,7 @@ pub(in crate::cluster) fn attempt(
     run: Run<'_>,
 ) -> bool {
     let client = (!node.loans.aside.is_empty()).then(|| client_of(request));
-    // Until a node learns that all members know loans, its requests name no client.
+    // A request that names no client precedes all later ones of its lane.
     for client in client.flatten().into_iter().flat_map(|it| [it, 0]) {
         if let Some(aside) = node.loans.aside.get_mut(&(lane, client)) {
             aside.commands.push_back(ParkedCommand::new(request));

@@ -39,6 +39,8 @@ const PAUSE_NANOS: Nanos = 1_000_000_000;
 const PATIENCE_FACTOR: Nanos = 4;
 const PATIENCE_NANOS_MIN: Nanos = 100_000_000;
 const RELEASE_NANOS: Nanos = 300_000_000;
+/// How long a step lets scripts search for their keys: the time of one. Overlapping ones would stop the move for good.
+const HELD_UP_NANOS_MAX: Nanos = 10_000_000_000;
 /// Steps in a row that lack the space for a copy, after which it is given up.
 const COPY_ATTEMPTS: u32 = 10;
 /// The time in which all nodes learn of the first move, before a key moves.
@@ -92,7 +94,9 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
     let (version, is_due) = (layout.boundary.version, is_due(node, &layout, net.now()));
     let (mover, loans) = (&mut node.moves.mover, &mut node.loans);
     // The step would wait for that unit, and all later units for the step. It keeps its place in the queue.
-    let is_held_up = !layout.moves.is_empty() && loans.borrower.has_long_search();
+    let is_held_up = !layout.moves.is_empty()
+        && loans.borrower.has_long_search()
+        && net.now() < *mover.held_up_since.get_or_insert(net.now()) + HELD_UP_NANOS_MAX;
     if let Some(NextStep {
         unit: Some(unit), ..
     }) = mover.step.take_if(|it| it.version != version || is_held_up)
@@ -180,6 +184,7 @@ fn end_step(
 ) {
     node.loans.borrower.end_reservation();
     let mover = &mut node.moves.mover;
+    mover.held_up_since = None;
     if let Err(reason) = &result {
         node.loans.borrower.remove(unit);
         mover.rests_until = now + PAUSE_NANOS;
@@ -314,7 +319,7 @@ fn report(layout: &Layout, handover: &Handover) {
     let shown = |name: &[u8]| name[..name.len().min(100)].escape_ascii().to_string();
     for (key, shard) in &handover.pinned {
         log::warn!(
-            "the key \"{}\" stays in shard {shard} until all members are upgraded: it has more than 16 MiB",
+            "the key \"{}\" stays in shard {shard} until the next move: it has more than 16 MiB",
             shown(key)
         );
     }

@@ -122,9 +122,8 @@ pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mu
 /// The keys and tags that are not where their ranges place them, each with its state and the reason.
 fn exceptions<'l>(node: &Node, layout: &'l Layout) -> Vec<(&'l [u8], &'static str, String)> {
     let pinned = layout.to.pinned.iter().map(|(key, shard)| {
-        let reason = format!(
-            "this key stays in shard {shard} until all members are upgraded: it had more than 16 MiB"
-        );
+        let reason =
+            format!("this key stays in shard {shard} until its own move: it had more than 16 MiB");
         (&key[..], "stable", reason)
     });
     let stayed = layout.to.stayed.iter().map(|(name, (shard, hindrance))| {

@@ -104,7 +104,7 @@ pub enum Message<'a> {
         args: Args<'a>,
         /// The id of its client.
         client: u64,
-        /// The [token](crate::command::session::RequestId::token) of its id.
+        /// The [token](crate::command::session::RequestId::token) of its id. Version 29 expects it.
         token: u64,
         /// What happens without an element.
         attempt: Attempt,

@@ -34,7 +34,7 @@ pub struct Opening {
     pub fingerprint: u64,
     /// Whether its first scan may be incomplete.
     pub may_be_partial: bool,
-    /// `None` before protocol 25.
+    /// The further shards that the view shall have.
     pub group: Trailing<Group>,
 }
 

@@ -172,6 +172,7 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let is_sql_starting = node.waiting.queries.is_starting;
     out.add("marline_sql_starting", u8::from(is_sql_starting));
     out.add("marline_http_port", node.lifecycle.http_port);
+    // The balancer of 0.14.0 reads this.
     out.add("marline_proxy_protocol", 1);
     // An import does not replace these by the less safe settings of a backup.
     let guarded = settings::guarded_options(&node.config.own);
@@ -537,6 +538,7 @@ fn routes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     if !it.node.is_loading() {
         out.add("marline_spare_clients", masters::spare_clients(it.node));
         out.add("marline_outdated_logins", it.node.access.outdated_logins);
+        // The balancer of 0.14.0 reads this.
         out.add("marline_shared_connections", 1);
         out.add(
             "marline_exact_routes",

@@ -55,7 +55,7 @@ pub(in crate::tools) struct OwnOption {
 const TOKENIZER: OwnOption = OwnOption {
     name: "TOKENIZER",
     operands: 1,
-    errors: &["`tokenizer`", "upgrade all nodes", "upgrade the balancer"],
+    errors: &["`tokenizer`"],
     consequence: "gets its rules for words",
 };
 
@@ -184,7 +184,7 @@ pub(in crate::tools) fn definitions(
             break;
         }
         match link.call(db, &[COMMAND.as_bytes()])? {
-            reply if is_unknown(&reply) || is_error_with(&reply, &["upgrade all nodes"]) => break,
+            reply if is_unknown(&reply) => break,
             Value::Error(text) => return Ok(Err(String::from_utf8_lossy(&text).into_owned())),
             Value::Array(all) => commands.extend(all.iter().map(|it| (db, strings(it).collect()))),
             _ => return Err(link.unexpected(COMMAND)),
