@@ -254,6 +254,9 @@ impl Plan {
             Statement::Statement(tree) => spellings.apply(tree),
             _ => Vec::new(),
         };
+        if views::has_dialect(&mut statement, Dialect::Postgres) {
+            typing_of(context).note_postgres_view();
+        }
         for table in &tables {
             register(context, table, &spellings)?;
         }

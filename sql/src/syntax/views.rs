@@ -109,6 +109,13 @@ pub fn define(
     Ok(())
 }
 
+/// Whether a statement reads a view in this dialect.
+pub fn has_dialect(statement: &mut Statement, dialect: Dialect) -> bool {
+    let with = as_query(statement).and_then(|query| query.with.as_ref());
+    let entries = with.into_iter().flat_map(|with| &with.cte_tables);
+    entries.map_while(dialect_of_entry).any(|it| it == dialect)
+}
+
 /// A view that is planned before the query that reads it.
 pub struct Detached {
     /// The name by which queries refer to it.

@@ -1,6 +1,7 @@
 //! The dialect and the time zone of a query, and the types of the operands in one of its places.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use datafusion::arrow::datatypes::DataType;
@@ -19,6 +20,7 @@ use crate::zone;
 pub struct Typing {
     pub dialect: Dialect,
     pub zone: String,
+    has_postgres_view: AtomicBool,
     notices: Mutex<BTreeSet<&'static str>>,
     time_texts: Mutex<TimeTexts>,
 }
@@ -29,6 +31,7 @@ impl Typing {
         Typing {
             dialect,
             zone: zone.to_owned(),
+            has_postgres_view: AtomicBool::new(false),
             notices: Mutex::default(),
             time_texts: Mutex::default(),
         }
@@ -62,7 +65,15 @@ impl Typing {
 
     /// Whether times with any zone are converted to that of the session. By default, those of files keep theirs.
     pub fn has_one_zone(&self) -> bool {
-        self.dialect == Dialect::Postgres || self.zone != zone::UTC
+        self.dialect == Dialect::Postgres
+            || self.zone != zone::UTC
+            || self.has_postgres_view.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the query reads a view in PostgreSQL's dialect. Its tables then need their instants as such: that
+    /// dialect ignores the offset of a literal beside a time without a zone.
+    pub fn note_postgres_view(&self) {
+        self.has_postgres_view.store(true, Ordering::Relaxed);
     }
 }
 

@@ -126,6 +126,17 @@ def a_view_has_the_dialect_of_its_author_for_every_reader(tmp_path):
         equal(result(node, "SELECT n ^ 2 FROM ported"), [[0], [1]])
         equal(client.execute("SELECT n ^ %s FROM commanded", [2]).fetchall(), [(4,), (9,)])
 
+        # The time of this key is 08:00 in UTC.
+        node.call("HSET", "u:1", "at", "2026-01-01T10:00:00+02:00")
+        node.call("JSON.SET", "j:1", "$", '{"at": "2026-01-01T10:00:00+02:00"}')
+        for table in ("'hash:u:*'", "'json:j:*'"):
+            tests = "at > '2026-01-01 09:00+02' AS later, at < '2026-01-01 11:00+02' AS earlier"
+            hour = "extract(hour FROM at AT TIME ZONE 'Europe/Berlin')::INT AS hour"
+            client.execute(f"CREATE OR REPLACE VIEW zoned AS SELECT {tests}, {hour} FROM {table}")
+            both_read("SELECT * FROM zoned", [[True, True, 9]])
+            ask(node, f"CREATE OR REPLACE VIEW zoned AS SELECT at, {tests} FROM {table}")
+            both_read("SELECT later, earlier FROM zoned WHERE at > '2026-01-01 09:00+02'", [[True, True]])
+
         definition = f"AS /* dialect postgresql */ {query}"
         contains(node.call("TABLE", "LIST").decode(), f"ported {definition}\n")
         equal(client.execute("SELECT definition FROM pg_views WHERE viewname = 'ported'").fetchall(), [(query,)])
