@@ -115,8 +115,11 @@ def a_query_reads_only_the_cold_values_of_its_keys():
     with Server(data="data", options=["--shards", 1, "--sql-engine", engine()], environment=SPILLS) as node:
         equal(node.call("HSET", "account:1", "balance", 7, "note", "x" * 5000), 2)
         fill(node)
-        eventually(lambda: isinstance(node.call("SQL", "SELECT 1"), list), "no engine", 30)
+        # A running node may still have the value in memory, or copy it to another file.
+        node.terminate()
         damage(node, 7)
+        node.start()
+        eventually(lambda: isinstance(node.call("SQL", "SELECT 1"), list), "no engine", 30)
         equal(rows(ask(node, "SELECT count(*), sum(balance) FROM 'hash:account:*'")), [[1, 7]])
         equal(rows(ask(node, "SELECT key FROM keys WHERE key LIKE 'absent%'")), [])
         fails(node, "SELECT max(length(value)) FROM keys", "cannot read the values on its disk")
