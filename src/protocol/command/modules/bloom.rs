@@ -1,7 +1,7 @@
 //! The commands on Bloom filters. A write is logged with its arguments, so the defaults and the meaning of valid
 //! options never change.
 
-use super::{ModuleCall, ModuleType, PROBABILISTIC_MODULE, PROBABILISTIC_FORMAT};
+use super::{ModuleCall, ModuleType, PROBABILISTIC_FORMAT, PROBABILISTIC_MODULE};
 use crate::command::data::{ArgumentError, Call, Parsed};
 use crate::command::op::Action;
 use crate::command::parse;

@@ -2,7 +2,7 @@
 //! options never change.
 
 use super::bloom::{ARITY, CAPACITY_MAX, EXPANSION_MAX, UNKNOWN, option, within};
-use super::{ModuleCall, ModuleType, PROBABILISTIC_MODULE, PROBABILISTIC_FORMAT};
+use super::{ModuleCall, ModuleType, PROBABILISTIC_FORMAT, PROBABILISTIC_MODULE};
 use crate::command::data::{ArgumentError, Call, Parsed};
 use crate::command::op::Action;
 use crate::command::parse;

@@ -3,7 +3,7 @@
 use marline_documents::json::patch::Patch;
 use marline_documents::json::path::Path;
 
-use super::{ModuleCall, ModuleType, Planned, DOCUMENTS_FORMAT};
+use super::{DOCUMENTS_FORMAT, ModuleCall, ModuleType, Planned};
 use crate::command::data::{ArgumentError, Call, Command, Many, Parsed};
 use crate::command::field::Line;
 use crate::command::op::Action;

@@ -1,6 +1,6 @@
 //! The commands of a module type for tests. A key has either bytes, or a sorted set of words as records.
 
-use super::{ModuleCall, ModuleType, DOCUMENTS_FORMAT};
+use super::{DOCUMENTS_FORMAT, ModuleCall, ModuleType};
 use crate::command::data::{Call, Parsed};
 use crate::command::op::Action;
 
