@@ -191,9 +191,9 @@ impl<'a> Chooser<'a> {
         let example = profile.first.as_deref().unwrap_or_default();
         Some(match profile.moments.map(|it| it.is_some()) {
             [_, false, false] => return None,
-            _ if self.options.date_formats.is_empty() && profile.may_begin_with_year() => Err(format!(
-                "the dates of the column {name}, such as {example}, begin with the day or the year: use an option \
-                 such as dateformat='%d/%m/%y' or dateformat='%y/%m/%d' of read_csv or read_json"
+            _ if let Some(date) = &profile.without_century => Err(format!(
+                "the dates of the column {name}, such as {date}, have no century: use an option such as \
+                 dateformat='%d/%m/%y' of read_csv or read_json, which reads the years as 1970 to 2069"
             )),
             [true, ..] => Ok(Order::Evident),
             [_, true, false] => Ok(Order::DayFirst),
@@ -417,7 +417,7 @@ impl<'a> Chooser<'a> {
             Order::DayFirst => Some("day before month"),
             Order::MonthFirst => Some("month before day"),
         };
-        let extent = match profile.has_rare_dates && self.options.date_formats.is_empty() {
+        let extent = match profile.has_weekdays && self.options.date_formats.is_empty() {
             _ if are_strings && !profile.has_local_dates => Extent::Text,
             true => Extent::LocalText,
             false => Extent::Typed,

@@ -1,7 +1,7 @@
 //! Whether the values of a column of text resemble numbers or dates, and whether they are in order as text.
 
 use crate::records;
-use crate::values::{self, Notation, Order};
+use crate::values::{self, Notation};
 
 /// Bytes of the longest number or date.
 const BYTES_MAX: usize = 48;
@@ -148,10 +148,7 @@ fn date(text: &str) -> Option<Form> {
 
 /// Whether a text is a date in any order, also with hyphens and a year of two digits.
 fn is_date(text: &str) -> bool {
-    let text = text.replace('-', "/");
-    [Order::DayFirst, Order::MonthFirst]
-        .into_iter()
-        .any(|order| values::moment(&text, order, &[]).is_some())
+    values::resembles_date(&text.replace('-', "/"))
 }
 
 /// The forms of the values of a column.

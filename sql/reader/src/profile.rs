@@ -62,7 +62,7 @@ impl Numbers {
 pub struct Profile {
     /// By [`Notation`]; `None`: a value is not a number in it.
     pub numbers: [Option<Numbers>; 3],
-    /// By [`Order`]; `None`: a value is not a date in it.
+    /// By [`Order`]; `None`: a value is not a date in it, in any century.
     pub moments: [Option<Precision>; 3],
     pub is_boolean: bool,
     /// Whether all values are booleans or answers such as `yes`.
@@ -73,10 +73,10 @@ pub struct Profile {
     pub count: u64,
     /// Whether the numbers of one of the files have two readings.
     pub has_doubtful_file: bool,
-    /// The least and the greatest of the first and of the last numbers in dates such as `25/12/31`.
-    short_dates: Option<[(u32, u32); 2]>,
-    /// Whether a date is in a form that is converted only on demand: `10.11.12`, or with a day of the week.
-    pub has_rare_dates: bool,
+    /// The first date whose century is given neither by its text nor by a format, such as `25/03/65`.
+    pub without_century: Option<String>,
+    /// Whether a date has a day of the week. Such dates are converted only on demand.
+    pub has_weekdays: bool,
     /// Whether all values are times of day, and whether one of them would be sorted wrongly as text, such as `9:30`.
     pub is_time: bool,
     pub has_local_times: bool,
@@ -145,8 +145,8 @@ impl Default for Profile {
             tally: Tally::default(),
             count: 0,
             has_doubtful_file: false,
-            short_dates: None,
-            has_rare_dates: false,
+            without_century: None,
+            has_weekdays: false,
             is_time: true,
             has_local_times: false,
             first: None,
@@ -190,39 +190,28 @@ impl Profile {
             self.add_number(line, text);
         }
         if self.moments.iter().any(Option::is_some) {
-            let precision =
-                |order| values::moment(text, order, &options.date_formats).map(|it| it.1);
-            let evident = precision(Order::Evident);
-            for (known, order) in self.moments.iter_mut().zip(ORDERS) {
-                *known =
-                    known.and_then(|known| Some(known.max(evident.or_else(|| precision(order))?)));
-            }
-            self.has_local_dates |= !values::is_iso(text);
-            let has_offset = values::has_offset(text, &options.date_formats);
-            self.has_offsets |= has_offset;
-            self.lacks_offsets |= !has_offset;
-            let short = values::short_date(text);
-            self.add_short_dates(short.map(|ends| ends.map(|it| (it, it))));
-            self.has_rare_dates |= short.is_some() && text.as_bytes()[2] == b'.'
-                || values::without_weekday(text).is_some();
+            self.add_moment(&options.date_formats, text);
         }
     }
 
-    fn add_short_dates(&mut self, other: Option<[(u32, u32); 2]>) {
-        self.short_dates = match (self.short_dates, other) {
-            (Some(own), Some(other)) => {
-                Some([0, 1].map(|at| (own[at].0.min(other[at].0), own[at].1.max(other[at].1))))
+    fn add_moment(&mut self, formats: &[String], text: &str) {
+        let mut precision = |order| {
+            if let Some((_, precision)) = values::moment(text, order, formats) {
+                return Some(precision);
             }
-            (own, other) => own.or(other),
+            let precision = values::precision_without_century(text, order)?;
+            self.without_century.get_or_insert_with(|| excerpt(text));
+            Some(precision)
         };
-    }
-
-    /// Whether dates such as `25/12/31` are much closer to each other if they begin with the year.
-    pub fn may_begin_with_year(&self) -> bool {
-        self.short_dates.is_some_and(|[first, last]| {
-            let are_days = last.0 >= 1 && last.1 <= 31;
-            are_days && first.0 > 12 && (first.1 - first.0 + 1) * 4 <= last.1 - last.0
-        })
+        let evident = precision(Order::Evident);
+        for (known, order) in self.moments.iter_mut().zip(ORDERS) {
+            *known = known.and_then(|known| Some(known.max(evident.or_else(|| precision(order))?)));
+        }
+        self.has_local_dates |= !values::is_iso(text);
+        let has_offset = values::has_offset(text, formats);
+        self.has_offsets |= has_offset;
+        self.lacks_offsets |= !has_offset;
+        self.has_weekdays |= values::without_weekday(text).is_some();
     }
 
     /// Whether the numbers have different counts of digits after their points.
@@ -344,8 +333,10 @@ impl Profile {
         self.fractions |= other.fractions;
         self.has_padded_fraction |= other.has_padded_fraction;
         self.has_doubtful_file |= other.has_doubtful_file || other.is_doubtful();
-        self.add_short_dates(other.short_dates);
-        self.has_rare_dates |= other.has_rare_dates;
+        if self.without_century.is_none() {
+            self.without_century.clone_from(&other.without_century);
+        }
+        self.has_weekdays |= other.has_weekdays;
         self.is_time &= other.is_time;
         self.has_local_times |= other.has_local_times;
         self.has_local_dates |= other.has_local_dates;

@@ -15,7 +15,7 @@ use crate::csv::{Dialect, Splitter};
 use crate::input::{self, BYTE_ORDER_MARK};
 use crate::margins;
 use crate::options::{Options, Treatment};
-use crate::values::{self, Notation, Order};
+use crate::values::{self, Notation};
 
 /// Lines and bytes that are examined; at least [`LINES_MIN`] lines.
 const LINES_MAX: usize = 200;
@@ -272,12 +272,6 @@ pub fn detect_dialect(head: &[u8], skip: usize) -> io::Result<Dialect> {
     Ok(choose_dialect(&sample.text, b',', sample.delimiter, &options)?.0)
 }
 
-fn is_date(text: &str) -> bool {
-    [Order::DayFirst, Order::MonthFirst]
-        .into_iter()
-        .any(|order| values::moment(text, order, &[]).is_some())
-}
-
 fn split(sample: &[u8], dialect: Dialect) -> io::Result<Vec<Row>> {
     let is_typed = |text: &String| {
         let text = text.trim();
@@ -287,7 +281,7 @@ fn split(sample: &[u8], dialect: Dialect) -> io::Result<Vec<Row>> {
             && ([Notation::Point, Notation::Comma]
                 .into_iter()
                 .any(is_number)
-                || is_date(text)
+                || values::resembles_date(text)
                 || values::time_of_day(text).is_some());
         let is_missing = values::is_missing(text) || text.eq_ignore_ascii_case("nan");
         (!is_missing).then(|| is_typed || values::boolean(text).is_some())
@@ -499,8 +493,11 @@ fn has_numbered_names(rows: &[Row]) -> bool {
     let columns: Vec<usize> = (0..first.cells.len())
         .filter(|it| first.is_typed[*it] == Some(true))
         .collect();
-    let is_date =
-        |row: &Row, column: usize| row.cells.get(column).is_some_and(|it| is_date(it.trim()));
+    let is_date = |row: &Row, column: usize| {
+        row.cells
+            .get(column)
+            .is_some_and(|it| values::resembles_date(it.trim()))
+    };
     let is_dated =
         |column: &usize| is_date(first, *column) && !body.iter().any(|row| is_date(row, *column));
     if typed_columns(body, first.cells.len()).iter().any(is_dated) {

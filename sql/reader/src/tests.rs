@@ -55,8 +55,12 @@ fn rows(text: &str) -> io::Result<Vec<Vec<String>>> {
 }
 
 fn first_column(text: &str) -> Detected {
-    let (file, options): (File, _) = (Arc::new(text.as_bytes().to_vec()), Options::default());
-    let columns = survey(&file, Format::Csv, &options, u64::MAX, &|| false)
+    first_column_with(text, &Options::default())
+}
+
+fn first_column_with(text: &str, options: &Options) -> Detected {
+    let file: File = Arc::new(text.as_bytes().to_vec());
+    let columns = survey(&file, Format::Csv, options, u64::MAX, &|| false)
         .unwrap()
         .profile
         .fields
@@ -69,7 +73,7 @@ fn first_column(text: &str) -> Detected {
         delimiters,
         sampled: 0,
     };
-    Chooser::new(&options, files, &columns).detect(&columns[0].0, &columns[0].1)
+    Chooser::new(options, files, &columns).detect(&columns[0].0, &columns[0].1)
 }
 
 #[test]
@@ -285,6 +289,72 @@ fn kinds_and_orders_follow_from_the_values() {
 }
 
 #[test]
+fn dates_without_a_century_are_text_without_an_order() {
+    for date in [
+        "25/03/65",
+        "3/25/65 9:30",
+        "25.03.65",
+        "25-Mar-65",
+        "29/02/00",
+        "Thu, 25 Mar 65 10:00:00 +0100",
+    ] {
+        for before in ["", "2026-01-15;1\n"] {
+            let found = first_column(&format!("x;n\n{before}{date};1\n"));
+            assert_eq!(found.kind, Kind::Text, "{date}");
+            assert_eq!(found.meaning.describe_order(), Some("no order"));
+            assert!(found.note.contains(&format!("'{date}', have no century")));
+        }
+        // A row after the sample must not fit a column of dates either.
+        for order in [Order::Evident, Order::DayFirst, Order::MonthFirst] {
+            assert_eq!(values::moment(date, order, &[]), None, "{date}");
+        }
+    }
+}
+
+#[test]
+fn a_year_of_two_digits_is_read_only_by_a_format_for_such_years() {
+    for (text, formats, expected) in [
+        ("25/03/65", &["%d/%m/%y"][..], Some("2065-03-25")),
+        ("25/03/70", &["%d/%m/%Y", "%d/%m/%y"], Some("1970-03-25")),
+        ("25/03/65", &["%d/%m/%Y"], None),
+        ("25/03/65", &["%Y%m%d"], None),
+        ("01/01/0001", &["%d/%m/%Y"], Some("0001-01-01")),
+        ("10:30 25/03/1965", &["%H:%M %d/%m/%Y"], Some("1965-03-25")),
+    ] {
+        let options = Options {
+            date_formats: formats.iter().map(|it| it.to_string()).collect(),
+            ..Options::default()
+        };
+        let moment = values::moment(text, Order::Evident, &options.date_formats);
+        let day = moment.map(|it| it.0.date().to_string());
+        assert_eq!(day.as_deref(), expected, "{text} {formats:?}");
+        let found = first_column_with(&format!("x;n\n{text};1\n"), &options);
+        assert_eq!(found.kind == Kind::Text, expected.is_none(), "{text}");
+        assert_eq!(found.note.contains("no century"), expected.is_none());
+    }
+}
+
+#[test]
+fn a_first_row_with_a_date_without_a_century_is_data() {
+    for text in [
+        "Ada,25/03/65\nBob,14/01/71\n",
+        "name,born\nAda,25/03/65\nBob,14/01/71\n",
+    ] {
+        assert_eq!(rows(text).unwrap().len(), 2, "{text}");
+    }
+}
+
+#[test]
+fn an_empty_file_has_no_rows_and_no_columns() {
+    let file: File = Arc::new(Vec::new());
+    for format in [Format::Csv, Format::Json, Format::Lines] {
+        let found = survey(&file, format, &Options::default(), u64::MAX, &|| false).unwrap();
+        assert_eq!(found.rows, 0);
+        assert!(found.profile.fields.is_none_or(|it| it.all.is_empty()));
+    }
+}
+
+#[test]
 fn generated_tables_are_read_back_wherever_they_are_divided() {
     let mut random = random();
     for _ in 0..500 {
@@ -380,7 +450,7 @@ fn generated_dates_have_their_values_in_each_form() {
             ("%F", Order::Evident),
             ("%d.%m.%Y", Order::Evident),
             ("%b %-d, %Y", Order::Evident),
-            ("%d/%m/%y", Order::DayFirst),
+            ("%d/%m/%Y", Order::DayFirst),
             ("%-m/%-d/%Y", Order::MonthFirst),
         ] {
             assert_eq!(

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta, Weekday};
+use chrono::{DateTime, Datelike, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta, Weekday};
 use serde::{Deserialize, Serialize};
 
 /// Digits of the widest integer.
@@ -270,30 +270,65 @@ pub fn is_iso(text: &str) -> bool {
 }
 
 /// Parses a date with an optional time, which is converted to UTC if it has an offset. `formats`: those of
-/// `strftime`; if there are some, only ISO 8601 is accepted besides.
+/// `strftime`; if there are some, only ISO 8601 is accepted besides. A year of two digits needs a format with `%y`.
 pub fn moment(text: &str, order: Order, formats: &[String]) -> Option<(NaiveDateTime, Precision)> {
-    let formatted = formats.iter().find_map(|format| {
-        let zoned = DateTime::parse_from_str(text, format).map(|it| it.naive_utc());
-        match zoned.or_else(|_| NaiveDateTime::parse_from_str(text, format)) {
-            Ok(time) => Some((time, Precision::Microsecond)),
-            Err(_) => {
-                // A month stands for its first day.
-                let month =
-                    |_| NaiveDate::parse_from_str(&format!("1 {text}"), &format!("%d {format}"));
-                let day = NaiveDate::parse_from_str(text, format).or_else(month);
-                Some((day.ok()?.into(), Precision::Day))
-            }
-        }
-    });
+    // `%Y` also accepts `65`, as a year of the first century.
+    let has_century = |(time, _): &(NaiveDateTime, Precision)| {
+        let year = time.year();
+        !(0..100).contains(&year) || text.contains(&format!("{year:04}"))
+    };
+    let formatted = formats
+        .iter()
+        .filter_map(|format| formatted_moment(text, format))
+        .find(has_century);
     if formatted.is_some() || !formats.is_empty() && !is_iso(text) {
         return formatted;
     }
+    usual_moment(text, |day| date(day, order))
+}
+
+/// The precision of a date or time whose year has two digits, such as `25/03/65`; `None` for any other text.
+pub fn precision_without_century(text: &str, order: Order) -> Option<Precision> {
+    let in_any_century = |date: &str| {
+        let (year, month, day) = date_parts(date, order).filter(|it| it.0.len() == 2)?;
+        // The century only serves to check the day. In this one, `00` is a leap year.
+        let year = 2000 + digits(year, 2)?;
+        NaiveDate::from_ymd_opt(year.cast_signed(), month, digits(day, 2)?)
+    };
+    usual_moment(text, in_any_century).map(|it| it.1)
+}
+
+/// Whether a text is a date with an optional time, in any order and with or without its century.
+pub fn resembles_date(text: &str) -> bool {
+    let fits = |order| {
+        moment(text, order, &[]).is_some() || precision_without_century(text, order).is_some()
+    };
+    fits(Order::DayFirst) || fits(Order::MonthFirst)
+}
+
+/// Parses a month, a date or a time in a format of `strftime`.
+fn formatted_moment(text: &str, format: &str) -> Option<(NaiveDateTime, Precision)> {
+    let zoned = DateTime::parse_from_str(text, format).map(|it| it.naive_utc());
+    if let Ok(time) = zoned.or_else(|_| NaiveDateTime::parse_from_str(text, format)) {
+        return Some((time, Precision::Microsecond));
+    }
+    // A month stands for its first day.
+    let month = |_| NaiveDate::parse_from_str(&format!("1 {text}"), &format!("%d {format}"));
+    let day = NaiveDate::parse_from_str(text, format).or_else(month);
+    Some((day.ok()?.into(), Precision::Day))
+}
+
+/// Parses a date with an optional day of the week before it, and an optional time after it.
+fn usual_moment(
+    text: &str,
+    parse_date: impl Fn(&str) -> Option<NaiveDate>,
+) -> Option<(NaiveDateTime, Precision)> {
     let text = without_weekday(text).unwrap_or(text);
     let Some(colon) = text.bytes().position(|it| it == b':') else {
-        return Some((date(text, order)?.into(), Precision::Day));
+        return Some((parse_date(text)?.into(), Precision::Day));
     };
     let at = text[..colon].rfind([' ', 'T'])?;
-    let day = date(text[..at].trim_end_matches([' ', ',']), order)?;
+    let day = parse_date(text[..at].trim_end_matches([' ', ',']))?;
     let (time, offset, precision) = time(&text[at + 1..])?;
     let moment = day.and_time(time).checked_sub_signed(offset)?;
     let fits =
@@ -328,17 +363,6 @@ pub fn without_weekday(text: &str) -> Option<&str> {
     Some(rest)
 }
 
-/// The first and the last number of a date that has three numbers of two digits, such as `25/12/31`.
-pub fn short_date(text: &str) -> Option<[u32; 2]> {
-    match text.as_bytes() {
-        [_, _, b'/' | b'.', _, _, b'/' | b'.', _, _]
-        | [_, _, b'/' | b'.', _, _, b'/' | b'.', _, _, b' ', ..] => {
-            Some([digits(text.get(..2)?, 2)?, digits(text.get(6..8)?, 2)?])
-        }
-        _ => None,
-    }
-}
-
 /// The value of up to `len_max` digits.
 #[inline]
 fn digits(text: &str, len_max: usize) -> Option<u32> {
@@ -351,20 +375,14 @@ fn digits(text: &str, len_max: usize) -> Option<u32> {
         .then(|| text.bytes().try_fold(0, add))?
 }
 
-/// Parses a date without a time.
+/// Parses a date without a time. Its year must have four digits.
 #[inline]
 pub fn date(text: &str, order: Order) -> Option<NaiveDate> {
     let (year, month, day) = match is_iso(text) && text.len() == 10 {
         true => (text.get(..4)?, digits(text.get(5..7)?, 2)?, text.get(8..)?),
         false => date_parts(text, order)?,
     };
-    let year = match (year.len(), digits(year, 4)?) {
-        (4, year) => year,
-        // As in POSIX.
-        (2, year @ ..69) => 2000 + year,
-        (2, year) => 1900 + year,
-        _ => return None,
-    };
+    let year = digits(year, 4).filter(|_| year.len() == 4)?;
     NaiveDate::from_ymd_opt(year.cast_signed(), month, digits(day, 2)?)
 }
 

@@ -169,7 +169,9 @@ def ids_and_numbers_keep_their_digits(server):
 @scenario(only_marline=True, quick=True)
 def a_date_without_a_century_stays_as_it_is_written(server):
     text = "id,born,seen\n1,25/03/65,31/12/1950\n2,NA,NA\n3,14/01/71,14/01/2026\n"
-    contains(load(server, text, *BY_ID).out, "born: text, because its years have no century")
+    out = load(server, text, *BY_ID).out
+    contains(out, "born: text, because the dates of the column born, such as '25/03/65', have no century")
+    contains(out, "--date-format '%d/%m/%y'")
     equal(documents(server, "m:")["1"], {"id": 1, "born": "25/03/65", "seen": "1950-12-31"})
     load(server, "id,born,day\n1,25/03/65,20240131\n", *BY_ID, "--replace", "--date-format", "%Y%m%d")
     equal(documents(server, "m:")["1"], {"id": 1, "born": "25/03/65", "day": "2024-01-31"})

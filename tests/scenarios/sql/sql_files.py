@@ -134,7 +134,7 @@ DATES = [
     (
         "dates.csv",
         'a,b,c,d,e\n31/12/2025,31.12.2025,2025/12/31,31 Dec 2025,"Dec 31, 2025"\n'
-        "2/1/2026,2.1.2026,2026/01/02,2-Jan-26,January 2 2026\n",
+        "2/1/2026,2.1.2026,2026/01/02,2-Jan-2026,January 2 2026\n",
         {"SELECT max(a), max(b), max(c), max(d), max(e) FROM F": [["2026-01-02"] * 5]},
     ),
     (
@@ -386,15 +386,25 @@ ORDERS = [
         "year-first.csv",
         "d\n25/12/31\n26/01/15\n",
         {
-            "SELECT max(d) FROM F": Error("the day or the year"),
+            "SELECT max(d) FROM F": Error("no century"),
             "SELECT max(d) FROM read_csv(F, dateformat='%y/%m/%d')": [["2026-01-15"]],
         },
     ),
-    ("year-last.csv", "d\n31/12/25\n15/01/26\n", {"SELECT max(d) FROM F": [["2026-01-15"]]}),
+    (
+        "year-last.csv",
+        "d\n25/03/65\n14/01/71\n",
+        {
+            "SELECT d FROM F": [["25/03/65"], ["14/01/71"]],
+            "SELECT max(d) FROM F": Error("no century"),
+            "SELECT d FROM read_csv(F, types={'d': 'DATE'})": Error("no century"),
+            "SELECT max(d) FROM read_csv(F, dateformat='%d/%m/%Y')": Error("no century"),
+            "SELECT max(d) FROM read_csv(F, dateformat='%d/%m/%y')": [["2065-03-25"]],
+        },
+    ),
     (
         "points.csv",
         "v\n10.11.12\n12.04.10\n",
-        {"SELECT v FROM F": [["10.11.12"], ["12.04.10"]], "SELECT max(v) FROM F": [["10.11.12"]]},
+        {"SELECT v FROM F": [["10.11.12"], ["12.04.10"]], "SELECT max(v) FROM F": Error("no century")},
     ),
     (
         "mail.csv",

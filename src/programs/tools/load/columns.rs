@@ -16,8 +16,6 @@ use super::source::{Source, with_own_options};
 
 /// Cells of a column that are examined in full. Of later ones, only those that may change its type.
 const SAMPLE_CELLS: u64 = 1000;
-const NO_CENTURY: &str =
-    "text, because its years have no century; --date-format with %y reads them as 1970 to 2069";
 
 /// How the cells of a column are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,13 +76,6 @@ fn is_missing(text: &str) -> bool {
     values::is_missing(text) || text.eq_ignore_ascii_case("nan")
 }
 
-/// Whether a cell of a column of dates has no four digits in a row before its time.
-fn lacks_century(text: &str) -> bool {
-    let date = text.split_once(':').map_or(text, |it| it.0);
-    let mut numbers = date.split(|it: char| !it.is_ascii_digit());
-    !is_missing(text) && numbers.all(|it| it.len() < 4)
-}
-
 fn iso_date(text: &str, order: Order, formats: &[String]) -> Option<String> {
     let (moment, precision) = values::moment(text, order, formats)?;
     let zone = if values::has_offset(text, formats) {
@@ -107,8 +98,6 @@ pub(super) struct Evidence {
     inexact: Option<String>,
     /// Whether a number is not whole.
     has_fractions: bool,
-    /// Whether a cell, if it is a date, lacks the century.
-    has_short_years: bool,
 }
 
 impl Evidence {
@@ -120,7 +109,6 @@ impl Evidence {
         self.cells += 1;
         self.profile.add_text(options, line, cell);
         let text = cell.trim();
-        self.has_short_years |= self.profile.has_local_dates && lacks_century(text);
         if self.profile.obstacle.is_none() && self.inexact.is_none() && !is_missing(text) {
             let number = values::number(text, Notation::Point)
                 .or_else(|| values::number(text, Notation::Comma));
@@ -176,6 +164,10 @@ pub(super) fn decide(
     let chooser = Chooser::new(&source.options, circumstances, &profiles).doubting_points();
     let has_short_year = |format: &String| format.contains("%y") || format.contains("%D");
     let accepts_short_years = source.options.date_formats.iter().any(has_short_year);
+    let century = match accepts_short_years {
+        true => "; years of two digits are taken as 1970 to 2069",
+        false => "",
+    };
     let mut columns = Vec::new();
     for (position, ((name, profile), evidence)) in profiles.iter().zip(evidence).enumerate() {
         // Spreadsheets add columns without a name and without values.
@@ -186,11 +178,6 @@ pub(super) fn decide(
         let detected = chooser.detect(name, profile);
         let is_label =
             ids.contains(&position) && evidence.has_fractions || naming::has_versions(name);
-        let is_century_unknown = evidence.has_short_years && !accepts_short_years;
-        let century = match evidence.has_short_years {
-            true => "; years of two digits are taken as 1970 to 2069",
-            false => "",
-        };
         let (column_type, note) = match (detected.kind, evidence.inexact) {
             _ if texts.contains(&position) => (ColumnType::Text, String::new()),
             (Kind::Number { .. }, Some(example)) => (
@@ -203,9 +190,6 @@ pub(super) fn decide(
             }
             (Kind::Number { notation, .. }, _) => (ColumnType::Number(notation), detected.note),
             (Kind::Boolean, _) => (ColumnType::Boolean, detected.note),
-            (Kind::Moment(..), _) if is_century_unknown => {
-                (ColumnType::Text, NO_CENTURY.to_owned())
-            }
             (Kind::Moment(order, _), _) if profile.has_local_dates => (
                 ColumnType::Date(order),
                 format!(
