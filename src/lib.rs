@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Each `lib.rs` imports the modules of lower crates, so that their paths begin with `crate::` too. It declares its own
-//! modules by layers, from `// L1` up. A module imports only from lower layers, never from another module of its own
-//! layer; `tests/rust/layers.rs` fails on any other import.
+//! modules by layers, from `// L1` up. A module imports only from lower layers, and from its own only if that is
+//! declared `with cycles`; `tests/rust/layers.rs` fails on any other import.
 
 #[doc(inline)]
 pub use marline_net::{reactor, tls};
@@ -22,7 +22,7 @@ pub use marline_protocol::{client, wire};
 #[doc(hidden)]
 pub use marline_base::{config, date, machine, pulse, release, secrets, shared, testing, text};
 #[doc(hidden)]
-pub use marline_daemon::{cluster, engine, exec, node, server};
+pub use marline_daemon::{cluster, engine, exec, features, node, server};
 #[doc(hidden)]
 pub use marline_programs::{balance, jobs, tools};
 #[doc(hidden)]

@@ -9,11 +9,10 @@ use marline_storage::{directory, disk, loan, shard, store, topology};
 
 // L1
 pub mod engine;
-// L2
+// L2, with cycles
+pub mod cluster;
+pub mod exec;
+pub mod features;
 pub mod node;
 // L3
-pub mod exec;
-// L4
-pub mod cluster;
-// L5
 pub mod server;

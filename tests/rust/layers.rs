@@ -1,6 +1,7 @@
 //! The architecture as a test. Each `lib.rs` declares its modules from the lowest layer to the highest: this test reads
-//! the sources and fails if a module imports from its own layer or a higher one. Cargo checks the imports between
-//! crates. The test also checks the length of lines, and that each file begins with its purpose.
+//! the sources and fails if a module imports from a higher layer, or from its own unless that is declared `with
+//! cycles`. Cargo checks the imports between crates. The test also checks the length of lines, and that each file
+//! begins with its purpose.
 //!
 //! It reads text, not syntax trees: comments are removed, then every path that begins with `crate`, `super` or a
 //! submodule is followed to the module that it names. Each error is `file:line: what is wrong`, with the rule.
@@ -29,6 +30,13 @@ struct Import {
     line: usize,
     /// The imported path, from the root of the crate.
     to: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Layer {
+    number: u32,
+    /// Whether its modules may import from each other.
+    has_cycles: bool,
 }
 
 fn root() -> PathBuf {
@@ -78,13 +86,17 @@ fn sources(folder: &str) -> Vec<Source> {
 }
 
 /// The layer of each module, as a `lib.rs` declares them: `// L1`, then its modules.
-fn layers(lib: &str) -> BTreeMap<String, u32> {
+fn layers(lib: &str) -> BTreeMap<String, Layer> {
     let mut layers = BTreeMap::new();
     let mut layer = None;
     for (number, line) in lib.lines().enumerate() {
         let line = line.trim();
-        if let Some(digits) = line.strip_prefix("// L") {
-            let next = digits.parse().unwrap();
+        if let Some(text) = line.strip_prefix("// L") {
+            let digits = text.trim_end_matches(", with cycles");
+            let next = Layer {
+                number: digits.parse().unwrap(),
+                has_cycles: digits != text,
+            };
             assert!(
                 Some(next) > layer,
                 "lib.rs:{}: layers are declared from the lowest up",
@@ -101,7 +113,7 @@ fn layers(lib: &str) -> BTreeMap<String, u32> {
 }
 
 /// The `lib.rs` that declares each module, and its layer there.
-fn layers_of(sources: &[Source]) -> BTreeMap<String, (&str, u32)> {
+fn layers_of(sources: &[Source]) -> BTreeMap<String, (&str, Layer)> {
     let libs = sources.iter().filter(|it| it.path.ends_with("/lib.rs"));
     let mut all = BTreeMap::new();
     for lib in libs {
@@ -275,11 +287,15 @@ fn modules_import_only_from_lower_layers() {
                 _ if other == module => continue,
                 None => "declared in no lib.rs".to_owned(),
                 Some((below, _)) if *below != lib => continue,
-                Some((_, above)) if *above > layer => format!("in a higher layer, L{above}"),
-                Some((_, same)) if *same == layer => "in the same layer".to_owned(),
+                Some((_, above)) if *above > layer => {
+                    format!("in a higher layer, L{}", above.number)
+                }
+                Some((_, same)) if *same == layer && !layer.has_cycles => {
+                    "in the same layer".to_owned()
+                }
                 Some(_) => continue,
             };
-            let (path, line) = (&source.path, import.line);
+            let (path, line, layer) = (&source.path, import.line, layer.number);
             errors.push(format!(
                 "{path}:{line}: {module} (L{layer}) imports {other}, which is {reason}; a module imports only from lower layers"
             ));
@@ -395,7 +411,8 @@ fn imports_and_layers_are_parsed() {
         ]
     );
     let layers = layers(
-        "// L0\npub mod a;\npub mod b;\n// L1\npub mod c;\npub mod d;\n// L2\npub mod e;\npub mod f;\n",
+        "// L0\npub mod a;\npub mod b;\n// L1\npub mod c;\npub mod d;\n// L2, with cycles\npub mod e;\npub mod f;\n",
     );
-    assert_eq!((layers["a"], layers["d"], layers["f"]), (0, 1, 2));
+    let found = ["a", "d", "f"].map(|it| (layers[it].number, layers[it].has_cycles));
+    assert_eq!(found, [(0, false), (1, false), (2, true)]);
 }

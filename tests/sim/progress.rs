@@ -108,7 +108,7 @@ fn has_cut(world: &World) -> bool {
     let running = world.nodes().filter(|&node| !world.is_paused(node));
     running
         .filter_map(|node| world.node(node))
-        .any(|node| node.loans.cut.is_some())
+        .any(|node| node.loans.has_cut())
 }
 
 /// Checks that these nodes and the balancer serve every shard in time.

@@ -87,8 +87,8 @@ def folder(name: str, count: int, minutes: float, needs: str, guards: str, optio
 
 SIMULATOR, RUST_TESTS = ("simulator",), ("rust-tests",)
 REPLICATION = ("src/storage/", "src/daemon/", "src/net/", "src/protocol/order/", "src/programs/balance/", "tests/sim/")
-MOVES = ("src/storage/", "src/daemon/cluster/", "src/daemon/exec/loans/", "tests/sim/")
-SEARCH = ("src/indexes/", "src/documents/", "src/storage/", "src/daemon/exec/", "tests/sim/")
+MOVES = ("src/storage/", "src/daemon/cluster/", "src/daemon/features/", "tests/sim/")
+SEARCH = ("src/indexes/", "src/documents/", "src/storage/", "src/daemon/exec/", "src/daemon/features/", "tests/sim/")
 PARSERS = (
     "src/protocol/",
     "src/storage/",
@@ -98,7 +98,7 @@ PARSERS = (
     "src/net/",
     "sql/reader/",
 )
-COMMANDS = "src/protocol/ src/storage/store/ src/daemon/engine/ src/daemon/exec/"
+COMMANDS = "src/protocol/ src/storage/store/ src/daemon/engine/ src/daemon/exec/ src/daemon/features/"
 FAILOVERS = "src/storage/ src/daemon/ src/programs/balance/"
 NEXT_MUTATIONS = (
     f"basename -s .patch tests/sim/mutations/*.patch | tail -n +$((SEED + 1)) | head -n {MUTATIONS_IN_TURN}"
@@ -174,7 +174,7 @@ SLICES = [
         4,
         f"MARLINE_COLD=1 suite tests scripts/scenarios {APPLICATIONS}",
         "frameworks",
-        "src/storage/store/ src/daemon/engine/ src/daemon/exec/",
+        "src/storage/store/ src/daemon/engine/ src/daemon/exec/ src/daemon/features/",
     ),
     *folder("http", 1, 2, "engine", "src/daemon/server/http/ src/daemon/node/stats/"),
     *folder("jobs", 1, 2, "engine", "src/programs/jobs/"),
@@ -183,7 +183,13 @@ SLICES = [
     *folder(
         "migration", 1, 5, "engine old-redis s3", "src/programs/tools/ src/storage/directory/ src/protocol/catalog/"
     ),
-    *folder("shards", 1, 7, "engine", "src/storage/loan/ src/daemon/cluster/ src/daemon/exec/ src/programs/balance/"),
+    *folder(
+        "shards",
+        1,
+        7,
+        "engine",
+        "src/storage/loan/ src/daemon/cluster/ src/daemon/exec/ src/daemon/features/ src/programs/balance/",
+    ),
     # Queries compute rather than wait, and with the lowest priority.
     *folder(
         "sql", 2, 20, "engine frameworks", "sql/ src/daemon/node/sql/ src/process/sql_engine.rs", "--numprocesses=2"

@@ -17,21 +17,17 @@
 //!
 //! - [`submit`](mod@submit): the one way in; [`route`]: where a unit runs; [`redirect`]: clients that route themselves;
 //!   [`lost`]: after its batch is lost; [`transaction`]: EXEC and WATCH; [`blocking`]: blocked clients of other nodes.
-//! - [`forwarding`]: units that run on another node; [`loans`]: units across shards; [`moves`]: keys are spread over
-//!   shards, and gathered; [`eviction`]: `maxmemory` across nodes; [`pubsub`]: messages for the clients of all nodes.
+//! - [`forwarding`]: units that run on another node; [`pubsub`]: messages for the clients of all nodes.
 //! - [`peers`]: links between nodes; [`members`]: nodes join and leave; [`replicas`]: elections and snapshots;
 //!   [`catalog`]: changes of users, functions, tables and settings; [`health`]: the state of the cluster in the log;
 //!   [`pause`]: CLIENT PAUSE.
 
 pub mod blocking;
 pub mod catalog;
-pub mod eviction;
 pub mod forwarding;
 pub mod health;
-pub mod loans;
 pub mod lost;
 pub mod members;
-pub mod moves;
 pub mod pause;
 pub mod peers;
 pub mod pubsub;
@@ -43,6 +39,8 @@ pub mod transaction;
 
 use crate::engine::keyspace::Keyspace;
 use crate::exec::key_search;
+use crate::features::loans::deferred;
+use crate::features::{eviction, loans, moves};
 use crate::node::Node;
 use crate::node::catalog::renewal;
 use crate::node::peers::Peers;
@@ -57,7 +55,6 @@ use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, NodeId, ReplicaId};
 use forwarding::{fence, forward, responses, sessions, validation, wait};
 use health::{condition, isolation, overdue, readiness};
-use loans::deferred;
 use members::{apply_map, bootstrap, founding, joining, membership, repair};
 use peers::identity::own_identity;
 use peers::{busy, hash_seed, identity, links, log_format, time};
@@ -133,7 +130,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     sentinel::tick(cx);
     sessions::acknowledge(cx.app, cx.net.now(), true);
     responses::tick(cx);
-    loans::tick(cx);
+    loans::turns::tick(cx);
     moves::tick(cx);
     key_search::tick(cx);
     broadcast::tick(cx);
@@ -142,7 +139,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     snapshot_receive::tick(cx.app);
     hash_seed::tick(cx.app);
     condition::tick(cx.app);
-    eviction::tick(cx.app);
+    eviction::exchange::tick(cx.app);
     overdue::tick(cx.app);
     commit_notices::tick(cx.app);
     wait::follower::tick(cx.app, cx.net.now());
@@ -228,7 +225,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     sentinel::announce(cx);
     fence::extend(cx.app, cx.net.now());
     responses::give_up_closed(cx);
-    if !cx.app.loans.deferred.is_empty() {
+    if cx.app.loans.has_deferred() {
         let refused = deferred::release(cx);
         responses::answer_with(cx, refused, responses::NO_LEADER);
     }
@@ -238,8 +235,8 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     pause::announce(cx.app, cx.net.now());
     forward::pump_all(cx.app, false);
     moves::announce::flush(cx.app);
-    loans::flush(cx.app);
-    eviction::flush(cx);
+    loans::turns::flush(cx.app);
+    eviction::exchange::flush(cx);
     subscriptions::announce(cx.app);
     wait::follower::flush(cx.app, cx.net.now());
     feeds::flush(cx);

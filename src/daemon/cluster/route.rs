@@ -16,8 +16,9 @@ use crate::exec::account;
 use crate::exec::admit::STOPPING;
 use crate::exec::command::Step;
 use crate::exec::run::{self, Place};
-use crate::exec::search::vacancies;
 use crate::exec::unit::{Unit, Work};
+use crate::features::loans::{across, deferred};
+use crate::features::search::vacancies;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
@@ -29,7 +30,6 @@ use crate::wire::request::Args;
 use super::forwarding::wait::writes;
 use super::forwarding::{outbound, scatter_gather, validation};
 use super::health::isolation;
-use super::loans::{across, deferred};
 use super::members::bootstrap;
 use super::redirect;
 

@@ -6,19 +6,18 @@
 //!   retry  ─┘                      └─ elsewhere ─▶ message ─▶ submit there
 //! ```
 
-use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
 use crate::exec::command::{self, Handle, Step};
-use crate::exec::loans::gate;
 use crate::exec::run::Place;
 use crate::exec::unit::{self, Unit};
 use crate::exec::{once, preconditions, wake};
+use crate::features::loans::gate;
+use crate::features::moves::sampling;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
 use crate::wire::request::Args;
 
 use super::forwarding::fence;
-use super::moves::sampling;
 use super::route::{self, Destination, Route};
 
 /// Runs a unit on this node, or forwards it.
@@ -71,11 +70,12 @@ pub fn submit(
 /// Runs a unit on this node, and counts it for the advice on moves.
 #[inline(always)]
 fn run_here(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, place: Place, handle: Handle) -> Flow {
-    let is_counted = place == Place::Leader(MAIN) && ctx.node.peers.is_some();
-    if is_counted {
-        sampling::begin(ctx.node, unit);
-    } else if matches!(place, Place::Leader(shard) if shard != MAIN) {
-        ctx.node.moves.spread_writes += u64::from(unit.needs.may_write);
+    let counted = match place {
+        Place::Leader(shard) if ctx.node.peers.is_some() => Some(shard),
+        _ => None,
+    };
+    if let Some(shard) = counted {
+        sampling::begin(ctx.node, unit, shard);
     }
     let flow = match place {
         Place::Leader(shard) if ctx.node.has_loans() && !gate::is_free(ctx, unit, shard) => {
@@ -83,9 +83,9 @@ fn run_here(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, place: Place, handle
         }
         _ => unit.run(ctx, place, handle),
     };
-    if is_counted {
-        let samples = ctx.node.moves.samples(unit.needs.may_write);
-        samples.end(flow.is_retried() || flow == Flow::Pending);
+    if let Some(shard) = counted {
+        let is_unfinished = flow.is_retried() || flow == Flow::Pending;
+        sampling::end(&mut ctx.node.moves, unit, shard, is_unfinished);
     }
     flow
 }

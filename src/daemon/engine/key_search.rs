@@ -9,7 +9,7 @@
 //! lookup replaces what the scan has found. All of it reads the committed state.
 //!
 //! A complete search can be advanced again, to a later moment. That takes time only for the keys that have changed, so
-//! the searches of several shards can be [brought to the same moment](crate::exec::loans::keys).
+//! the searches of several shards can be [brought to the same moment](crate::features::loans::keys).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

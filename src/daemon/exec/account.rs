@@ -113,7 +113,7 @@ fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize)
         .keyspace
         .borrowed()
         .is_some_and(Borrowed::has_missed)
-        || !ctx.node.waiting.cold.missed.is_empty();
+        || !ctx.node.tiering.missed.is_empty();
     if !is_undone
         && (is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)))
     {

@@ -8,9 +8,12 @@ use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::disk::wal::PAYLOAD_BYTES_MAX;
+use crate::features::eviction::{self, evict};
+use crate::features::loans::state::Lack;
+use crate::features::search::long_documents::{self, OVERSIZED, WORDS_DO_NOT_FIT};
+use crate::features::tiering::spills;
 use crate::node::Node;
 use crate::node::context::{Context, Flow, Request};
-use crate::node::loans::Lack;
 use crate::node::peers::condition::Shortage;
 use crate::node::peers::messages::Attempt;
 use crate::node::stats::tally::Tally;
@@ -25,13 +28,10 @@ use crate::store::working;
 use crate::wire::reply::{NO_MEMORY_LEFT, encoded};
 
 use super::demands;
-use super::eviction::{self, evict};
 use super::once;
 use super::overload::{UNCOMMITTED_BYTES_MAX, is_overloaded};
-use super::search::long_documents::{self, OVERSIZED, WORDS_DO_NOT_FIT};
 use super::shortage;
 use super::sizes::{LONG_BYTES, Limits, REPLICAS_LACK_MEMORY};
-use super::tiering;
 
 /// Bytes that one unit may log: enough for the longest value, and for the units before it in the same record.
 const CHANGES_BYTES_MAX: usize = 640 << 20;
@@ -227,7 +227,7 @@ fn has_exceeded_memory(node: &Node) -> bool {
 /// Whether writes that need memory wait until keys are evicted, or values are spilled or moved.
 #[inline]
 pub(super) fn awaits_memory(node: &Node, shard: u16) -> bool {
-    eviction::is_behind(node) || tiering::is_behind(node) || shortage::awaits_room(node, shard)
+    eviction::is_behind(node) || spills::is_behind(node) || shortage::awaits_room(node, shard)
 }
 
 /// The error of a request of so many bytes, if this node or another one lacks the memory for it.

@@ -25,7 +25,6 @@ use crate::command::spec::CommandSpec;
 use crate::command::stream_id::ReadFrom;
 use crate::command::{parse, resolve};
 use crate::engine::keyspace::View;
-use crate::loan::message::Message;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::{BlockedCommand, Ending, Interest, Serving, State, Waiter};
@@ -43,8 +42,8 @@ use crate::store::types::{stream, stream_groups};
 use crate::wire::request::{Args, OwnedArgs};
 use crate::wire::{opening, reply};
 
-use super::loans::access;
 use super::once;
+use crate::features::loans::access;
 
 /// A client that closes its side so soon after a command still reads the reply, as `nc -N` does. Later, it has left.
 const HALF_CLOSE_NANOS_MAX: Nanos = 1_000_000_000;
@@ -273,11 +272,9 @@ fn lacks_answer_to_wait(ctx: &mut Context<'_, '_, '_>, many: &Many<'_>) -> bool 
 /// Adds the present client to the queues of its keys.
 fn enqueue(ctx: &mut Context<'_, '_, '_>, many: &Many<'_>, waiter: Waiter) {
     if let Serving::Borrowing(_) = waiter.serving {
-        let waiters = waiter.by_lender(ctx.node.owners());
-        ctx.node
-            .loans
-            .outgoing
-            .extend(waiters.map(|(lender, it)| (lender, Message::Await(it))));
+        for (lender, remote) in waiter.by_lender(ctx.node.engine.keyspace.owners()) {
+            ctx.node.loans.await_element(lender, remote);
+        }
     } else {
         note_consumer(ctx.node, waiter.ticket, many, waiter.args.args());
     }

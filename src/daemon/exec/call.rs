@@ -17,8 +17,8 @@ use crate::script::library::NO_WRITES;
 use crate::script::{Program, Scripts, shebang};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::loans::confinement;
 use super::reads;
+use crate::features::loans::confinement;
 
 /// The error of a call that was sent beside other commands of its pipeline, but must now keep their order.
 const REPLACED: &str = "TRYAGAIN the function was replaced by one that may use undeclared keys: the call was not executed";

@@ -11,9 +11,10 @@ use crate::wire::request::Args;
 use super::account::{self, Shown};
 use super::admit::{self, Needs, Space};
 use super::call::{self, Call};
-use super::loans::remote;
 use super::sizes::Limits;
-use super::{blocking, cold_values, documents, later, migrate, script};
+use super::{blocking, documents, later, migrate, script};
+use crate::features::loans::remote;
+use crate::features::tiering::values;
 
 /// Runs a command that is neither on keys nor a script: the server layer passes its handlers.
 pub type Handle = fn(&mut Context<'_, '_, '_>, &'static CommandSpec, Args<'_>) -> Flow;
@@ -119,7 +120,7 @@ pub fn execute(
         }
         Step::Data(Ok(command))
             if ctx.node.engine.has_value_files()
-                && let Some(flow) = cold_values::require(ctx, spec, args, command) =>
+                && let Some(flow) = values::require(ctx, spec, args, command) =>
         {
             flow
         }
@@ -173,7 +174,7 @@ fn execute_data(
     let is_borrowing = ctx.node.engine.keyspace.borrowed().is_some();
     if spec.group == Group::Module {
         if let Command::Many(Many::Search(kind, _)) = *command {
-            return super::search::execute(ctx, spec, kind, args);
+            return crate::features::search::execute(ctx, spec, kind, args);
         }
         if documents::is_json(command) && !ctx.in_transaction && !is_borrowing {
             return documents::execute(ctx, spec, args, command);

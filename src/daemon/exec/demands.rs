@@ -11,13 +11,13 @@
 
 use std::ops::Range;
 
-use super::eviction;
 use super::hold::{self, Running};
 use super::overload::COPIES;
-use super::search::long_documents::WORDS_DO_NOT_FIT;
 use super::shortage::{SETTLE_NANOS, freed_soon, is_cache, kept_bytes};
 use super::sizes::Limits;
 use crate::command::spec::CommandSpec;
+use crate::features::eviction;
+use crate::features::search::long_documents::WORDS_DO_NOT_FIT;
 use crate::node::Node;
 use crate::node::clients::ticket::REPEATED;
 use crate::node::context::{Context, Flow};

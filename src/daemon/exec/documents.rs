@@ -233,7 +233,7 @@ fn finish(
 }
 
 /// Drops the results of requests that have not run again, for example during `CLIENT PAUSE`.
-pub(super) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
+pub(crate) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
     for carried in node.waiting.requests.carried.values_mut() {
         if let Some(job) = carried.document.take_if(|it| it.expires_at <= net.now()) {
             net.defer_to_thread(move || drop(job), |_, ()| {});

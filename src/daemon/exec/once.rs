@@ -20,7 +20,7 @@ use crate::wire::reply::encoded;
 use crate::wire::request::{Args, OwnedArgs};
 
 /// The reply to a request that may have been executed, if its first reply is not available.
-pub(super) const FORGOTTEN: &str =
+pub(crate) const FORGOTTEN: &str =
     "UNKNOWN the command may have been executed, and its reply is no longer kept";
 /// The reply to a write whose connection the balancer has given up. No client receives it.
 pub const FENCED: Failure<'_> = Failure::refused(
@@ -31,7 +31,7 @@ pub const FENCED: Failure<'_> = Failure::refused(
 /// keeps no outcome beside a reply, and no other reply of a blocking command begins with this byte.
 pub const GOES_TO_MAIN: u8 = 1;
 /// The reply to a repeated request that has failed before, if it would now take effect behind a later one.
-pub(super) const OVERTAKEN: &str = "TRYAGAIN the command has failed on a node that was lost, and later ones have run: it was not executed";
+pub(crate) const OVERTAKEN: &str = "TRYAGAIN the command has failed on a node that was lost, and later ones have run: it was not executed";
 /// An error is kept in place of a longer reply.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// Replies to requests without an effect wait for the next write, up to this many bytes.
@@ -39,7 +39,7 @@ const UNLOGGED_BYTES_MAX: usize = 16 << 20;
 /// Acknowledgements wait for the next write, unless they free more than this on the followers.
 const FREED_BYTES_MAX: usize = 256 << 10;
 
-pub(super) fn find<'n>(node: &'n Node, shard: u16, id: RequestId, is_repeated: bool) -> Found<'n> {
+pub(crate) fn find<'n>(node: &'n Node, shard: u16, id: RequestId, is_repeated: bool) -> Found<'n> {
     let sessions = node.engine.keyspace.shard(shard).store().sessions();
     sessions.find(id, is_repeated, node.engine.at_ms())
 }
@@ -96,7 +96,7 @@ pub fn reject_late(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
 /// Fences the guard of the present request, which is not executed here: the later ones of its connection would
 /// overtake its attempt in another shard.
 #[cold]
-pub(super) fn end_connection(ctx: &mut Context<'_, '_, '_>, shard: u16) {
+pub(crate) fn end_connection(ctx: &mut Context<'_, '_, '_>, shard: u16) {
     let Some(guard) = ctx
         .request
         .guard
@@ -176,7 +176,7 @@ fn overtaken_error_in(
 
 /// Whether a request without a kept reply has to count as ended if a later one has a reply in a shard. If keys have
 /// just moved, the two may have had different shards: only a [mark](crate::node::peers::unlogged) shows that.
-pub(super) fn may_have_ended(node: &Node, shard: u16, id: RequestId) -> bool {
+pub(crate) fn may_have_ended(node: &Node, shard: u16, id: RequestId) -> bool {
     let at_ms = node.engine.at_ms();
     let sessions = node.engine.keyspace.shard(shard).store().sessions();
     let has_moved = node.owners().layout().is_some_and(|it| it.is_recent(at_ms));
@@ -274,7 +274,7 @@ pub fn keep_reply(
 }
 
 /// The reply after the first `before` bytes, as another shard keeps it.
-pub(super) fn copy_reply(ctx: &mut Context<'_, '_, '_>, before: usize) -> Vec<u8> {
+pub(crate) fn copy_reply(ctx: &mut Context<'_, '_, '_>, before: usize) -> Vec<u8> {
     ctx.reply.fail_if_over_limit(before);
     ctx.reply.copy_shared(before);
     match ctx.reply.written_from(before) {

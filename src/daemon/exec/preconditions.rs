@@ -1,14 +1,14 @@
 //! What the features let a unit wait for, beside the [admission](super::admit) that all units need.
 
-use super::cold_units;
 use super::run::Place;
-use super::search::{pressure, purge, vacancies, waiting_units};
 use super::unit::Unit;
 use crate::command::id::CommandId;
 use crate::command::modules::json;
 use crate::command::ranges::MAIN;
 use crate::command::resolve;
 use crate::command::spec::CommandSpec;
+use crate::features::search::{pressure, purge, vacancies, waiting_units};
+use crate::features::tiering::units;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages;
@@ -22,7 +22,7 @@ pub fn around(
     place: Place,
     run: impl FnOnce(&mut Context<'_, '_, '_>) -> Flow,
 ) -> Flow {
-    if ctx.node.waiting.indexes.congestions > 0
+    if ctx.node.indexes.is_congested()
         && let Some(flow) = pressure::wait(ctx, unit)
     {
         return flow;
@@ -38,13 +38,13 @@ pub fn around(
     if may_query && let Some(flow) = waiting_units::begin(ctx, unit) {
         return flow;
     }
-    let may_be_cold = cold_units::is_compound(ctx.node, unit);
-    let flow = match may_be_cold.then(|| cold_units::begin(ctx, unit)) {
+    let may_be_cold = units::is_compound(ctx.node, unit);
+    let flow = match may_be_cold.then(|| units::begin(ctx, unit)) {
         Some(Some(flow)) => flow,
         _ => run(ctx),
     };
     let flow = match may_be_cold {
-        true => cold_units::end(ctx, flow),
+        true => units::end(ctx, flow),
         false => flow,
     };
     match may_query {
@@ -58,7 +58,7 @@ pub fn around(
 #[inline]
 pub fn may_wait(node: &Node, shard: u16, args: Args<'_>) -> bool {
     let has_commands = |spec: &CommandSpec| spec.is_script() || spec.id == CommandId::Exec;
-    node.waiting.indexes.congestions > 0
+    node.indexes.is_congested()
         || node.engine.has_value_files()
         || messages::has_permit(args)
         || vacancies::has_indexes(node, shard) && resolve::command(args).is_some_and(has_commands)

@@ -63,7 +63,7 @@ pub fn on_repeated(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) {
     let referral = ctx
         .progress
         .as_ref()
-        .and_then(|it| ctx.node.loans.referrals.get(&it.referral?));
+        .and_then(|it| ctx.node.loans.referral(it.referral?));
     let kept = || once::kept_reply(ctx.node, ticket?.shard, ctx.request.id?);
     let is_reported = referral
         .and_then(|it| it.response.as_ref())

@@ -1,11 +1,13 @@
 //! The steps of every unit: it is admitted, executed once, and its reply is sent or held.
 
-use super::loans::{access, outbox};
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
 use crate::engine::keyspace::{DbKey, View};
+use crate::features::loans::state::Obstacle;
+use crate::features::loans::{access, outbox};
+use crate::features::search::vacancies;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::held::Again;
@@ -14,7 +16,6 @@ use crate::node::clients::ticket::{
 };
 use crate::node::clients::transaction::{LeaderTerm, Watcher};
 use crate::node::context::{Context, Flow};
-use crate::node::loans::Obstacle;
 use crate::node::peers::messages::Attempt;
 use crate::node::pubsub::notifications;
 use crate::node::waits::Reason;
@@ -22,7 +23,6 @@ use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::net::Net;
 
 use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
-use super::search::vacancies;
 use super::{account, demands, hold, once, reads};
 
 /// A read of all keys sees the committed state unless there are more undo records: each takes a fraction of a
@@ -197,7 +197,7 @@ pub fn leader_term(node: &Node, shard: u16) -> LeaderTerm {
 }
 
 /// Whether one of so many keys that a client watches in a shard has changed.
-pub(super) fn is_watch_broken(
+pub(crate) fn is_watch_broken(
     node: &Node,
     ((watcher, count), shard): ((Watcher, usize), u16),
 ) -> bool {
@@ -247,7 +247,7 @@ fn end_compound(
         ctx.obstacle = vacancies::first_documents(ctx.node, lender).map(Obstacle::Foreign);
     }
     let is_trial = access::is_trial(ctx.node, ctx.obstacle.as_ref());
-    ctx.node.waiting.indexes.end_run(is_trial);
+    ctx.node.indexes.end_run(is_trial);
     if is_trial {
         hold::undo(ctx, running);
         (ctx.abort, ctx.db, ctx.outcome) = (None, running.db, Outcome::Executed);
@@ -257,7 +257,7 @@ fn end_compound(
     let space = plan.needs.space.unwrap_or(Space::Little);
     let error = ctx.abort.take().or_else(|| admit::limit_error(ctx, space));
     if let Some(text) = error.or_else(|| admit::index_error(ctx, plan.needs)) {
-        let failure = ctx.node.waiting.cold.failure.take();
+        let failure = ctx.node.tiering.failure.take();
         hold::abort(ctx, running, failure.as_deref().unwrap_or(text));
     }
     if !ctx.pushed.is_empty() {

@@ -4,18 +4,19 @@
 //! Redis. A limit that Redis does not have undoes them, also within `pcall`: the script cannot expect it. After its
 //! first write, neither `maxmemory` nor a full disk rejects a command.
 
-use super::loans::access;
 use crate::access::selector::Denial;
 use crate::catalog::standby::SOURCE_FENCED;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, sort, table};
 use crate::engine::interpreter::Scope;
+use crate::features::loans::access;
+use crate::features::loans::state::{Lack, Obstacle};
+use crate::features::search::unready;
 use crate::node::Node;
 use crate::node::auth::permit::Permit;
 use crate::node::auth::users::Denied;
 use crate::node::context::{Context, Flow};
-use crate::node::loans::{Lack, Obstacle};
 use crate::node::long_script::ScriptTimer;
 use crate::node::stats::tally::Tally;
 use crate::order::outcome::Outcome;
@@ -30,7 +31,6 @@ use crate::wire::request::Args;
 use super::admit::{self, Space};
 use super::call::Call;
 use super::reads::Reads;
-use super::search::unready;
 use super::{account, hold};
 
 /// For so many checks of its time, a script that has lacked a key goes on to collect further names: a few milliseconds.
@@ -56,7 +56,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
     // A transaction that has begun to write is completed.
     let has_written = hold::has_written(ctx);
     // A library keeps its variables, which no undo restores.
-    ctx.node.waiting.cold.may_undo &= !matches!(call.program, Program::Function(_));
+    ctx.node.tiering.may_undo &= !matches!(call.program, Program::Function(_));
     // Its commands need the whole node.
     let (scripts, errors) = (std::mem::take(&mut ctx.node.scripts), ctx.reply.errors());
     let before = ctx.reply.len();

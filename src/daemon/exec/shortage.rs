@@ -10,7 +10,8 @@
 //!
 //! Invariant: without `maxmemory`, no key is evicted.
 
-use super::{defragment, eviction};
+use super::defragment;
+use crate::features::eviction;
 use crate::machine::account::reserve_of;
 use crate::node::Node;
 use crate::node::clients::client_memory::UNREAD_BYTES_MIN;
@@ -55,10 +56,10 @@ pub(super) fn can_restore_reserve(node: &Node) -> bool {
 }
 
 /// Bytes that will be free without further evictions.
-pub(super) fn freed_soon(node: &Node) -> usize {
+pub(crate) fn freed_soon(node: &Node) -> usize {
     node.engine.uncommitted_bytes()
         + node.engine.keyspace.reserved().removed
-        + node.waiting.indexes.freeing_bytes
+        + node.indexes.freeing_bytes()
         + node.movable_bytes()
         + node.memory.hard_limit.unread_bytes
 }

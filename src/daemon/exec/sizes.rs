@@ -34,20 +34,20 @@ pub(super) const REPLICAS_LACK_MEMORY: &str =
 
 /// The limits on the memory of a node, and the keys as the next command finds them.
 #[derive(Clone, Copy)]
-pub(super) struct Limits<'n> {
-    pub(super) memory: &'n MemoryLimit,
-    pub(super) account: &'n Account,
-    pub(super) peers: Option<&'n Peers>,
-    pub(super) keyspace: &'n Keyspace,
-    pub(super) at_ms: u64,
+pub(crate) struct Limits<'n> {
+    pub(crate) memory: &'n MemoryLimit,
+    pub(crate) account: &'n Account,
+    pub(crate) peers: Option<&'n Peers>,
+    pub(crate) keyspace: &'n Keyspace,
+    pub(crate) at_ms: u64,
     /// A lender tries commands out on one shard: the bytes of the node's other keys, and whether any has an expiry.
-    pub(super) other_bytes: usize,
-    pub(super) others_expire: bool,
+    pub(crate) other_bytes: usize,
+    pub(crate) others_expire: bool,
 }
 
 impl<'n> Limits<'n> {
     #[inline]
-    pub(super) fn of(node: &'n Node) -> Limits<'n> {
+    pub(crate) fn of(node: &'n Node) -> Limits<'n> {
         Limits {
             memory: &node.config.options.memory,
             account: &node.memory.account,
@@ -61,12 +61,12 @@ impl<'n> Limits<'n> {
 
     /// Why a command is refused.
     #[inline]
-    pub(super) fn error(self, db: u8, command: &Command<'_>) -> Option<&'static str> {
+    pub(crate) fn error(self, db: u8, command: &Command<'_>) -> Option<&'static str> {
         self.growth_error(db, command)
             .or_else(|| self.removal_error(db, command))
     }
 
-    pub(super) fn spare_of_others(self) -> usize {
+    pub(crate) fn spare_of_others(self) -> usize {
         self.peers
             .map_or(usize::MAX, |it| it.conditions.spare_bytes())
     }
@@ -139,7 +139,7 @@ impl<'n> Limits<'n> {
 
     /// The error of a command whose synonyms or words would exceed a limit on memory. Each replica builds its own
     /// copy after the commit, and cannot refuse that.
-    pub(super) fn catalog_error(self, growth: Growth) -> Option<&'static str> {
+    pub(crate) fn catalog_error(self, growth: Growth) -> Option<&'static str> {
         let shards = 0..self.keyspace.count();
         let replicas = shards.filter(|&it| !self.keyspace.is_absent(it)).count();
         let kept = growth.main_bytes + growth.shared_bytes * replicas;

@@ -26,8 +26,8 @@ use crate::wire::request::{Args, OwnedArgs};
 use super::admit::{Needs, Space};
 use super::command::{self, Handle, Step};
 use super::run::{self, Place, Plan};
-use super::search::long_documents::may_write_document;
 use super::{blocking, call, once};
+use crate::features::search::long_documents::may_write_document;
 
 /// What is executed whole or not at all.
 pub struct Unit<'a> {
@@ -282,7 +282,7 @@ impl<'a> Unit<'a> {
     /// Puts back the element that an earlier attempt of this blocking command has removed, with an id of its own. If
     /// there was none, the command is withdrawn, so that no attempt removes one later.
     #[cold]
-    pub(super) fn revoke(
+    pub(crate) fn revoke(
         &self,
         ctx: &mut Context<'_, '_, '_>,
         args: Args<'_>,
@@ -343,7 +343,7 @@ fn withdraw_if_overtaken(
 #[inline]
 pub fn advance_time(ctx: &mut Context<'_, '_, '_>) {
     if ctx.node.waiting.script.is_none() {
-        match ctx.node.loans.keeps_entry {
+        match ctx.node.loans.keeps_entry() {
             true => ctx.node.engine.unpin_time(),
             false => ctx.node.engine.advance_time(ctx.node.metrics.clock()),
         }

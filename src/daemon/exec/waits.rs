@@ -1,8 +1,8 @@
 //! The conditions of [waits](crate::node::waits), and the end of a request that has waited.
 
 use super::admit::{awaits_memory, has_lease, is_lease_overdue};
-use super::cold_values;
 use super::overload::is_overloaded;
+use crate::features::tiering::values;
 use crate::node::Node;
 use crate::node::clients::ticket::Requester;
 use crate::node::waits::Reason;
@@ -34,7 +34,7 @@ fn is_over(node: &mut Node, net: &Net<'_, Node>, reason: Reason) -> bool {
 #[inline]
 pub fn resume(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
     if std::mem::take(&mut node.engine.cold_reads.has_progress) {
-        cold_values::wake(node, net);
+        values::wake(node, net);
     }
     !node.waiting.requests.queues.is_empty() && resume_queues(node, net)
 }

@@ -20,10 +20,10 @@ use crate::store::types::{stream, stream_groups};
 use crate::wire::request::Args;
 
 use super::command::{Handle, Step};
-use super::loans::access;
 use super::run::{self, Place};
 use super::unit::Unit;
 use super::{blocking, once};
+use crate::features::loans::access;
 
 /// No element is removed for a node that has been silent for longer. Nodes send their clocks every second.
 const SILENCE_NANOS_MAX: Nanos = 1_200_000_000;
@@ -53,7 +53,7 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
                 let is_last = matches!(waiter.serving, Serving::Borrowing(_))
                     && interest != Interest::Entries;
                 if access::is_locked(node, shard, table::spec(command), waiter.args.args()) {
-                    node.loans.has_unserved = true;
+                    node.loans.note_unserved();
                 } else if interest != Interest::Entries
                     || waiter
                         .command(node.engine.time())
@@ -129,7 +129,7 @@ fn parse_blocking<'a>(node: &Node, db: u8, args: Args<'a>) -> Option<Command<'a>
 }
 
 /// The keys in this shard of which one must exist before a blocking command gets a reply. Empty: that is not necessary.
-pub(super) fn needed_keys(node: &Node, shard: u16, db: u8, args: Args<'_>) -> Vec<Box<[u8]>> {
+pub(crate) fn needed_keys(node: &Node, shard: u16, db: u8, args: Args<'_>) -> Vec<Box<[u8]>> {
     match parse_blocking(node, db, args) {
         // It fails when its stream is deleted.
         Some(Command::Many(Many::ReadGroup(_)) | Command::One(_)) | None => Vec::new(),
@@ -143,7 +143,7 @@ pub(super) fn needed_keys(node: &Node, shard: u16, db: u8, args: Args<'_>) -> Ve
 }
 
 /// Whether a blocking command would get a reply from one of its keys in this shard that is not lent.
-pub(super) fn can_serve(node: &Node, shard: u16, db: u8, args: Args<'_>) -> bool {
+pub(crate) fn can_serve(node: &Node, shard: u16, db: u8, args: Args<'_>) -> bool {
     let Some(command @ Command::Many(many)) = &parse_blocking(node, db, args) else {
         return false;
     };
@@ -173,7 +173,7 @@ fn may_serve(node: &Node, now: Nanos, waiter: &Waiter) -> bool {
 }
 
 /// Lets the node of a client send its command again.
-pub(super) fn notify(node: &mut Node, now: Nanos, waiter: Waiter) {
+pub(crate) fn notify(node: &mut Node, now: Nanos, waiter: Waiter) {
     answer::respond(
         node,
         waiter.ticket.conn,
@@ -280,7 +280,7 @@ pub fn on_moved(node: &mut Node, now: Nanos) {
 
 /// Serves the blocked clients that have met a lock before.
 pub fn serve_unlocked(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
-    if std::mem::take(&mut node.loans.has_unserved) {
+    if node.loans.take_unserved() {
         node.waiting.blocked.queues.on_all_changed();
         serve(node, net, handle);
     }

@@ -3,13 +3,13 @@
 use std::io;
 use std::rc::Rc;
 
-use super::loans::{Lack, Obstacle, Progress};
 use crate::command::data::Command;
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
 use crate::engine::interpreter::{Interpreter, Scope};
+use crate::features::loans::state::{Lack, Obstacle, Progress};
 use crate::node::stats::tally::Tally;
 use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::id::ConnId;

@@ -76,7 +76,7 @@ impl Node {
             + self.engine.uncommitted_bytes()
             + lua
             + of_stores
-            + self.waiting.indexes.working_bytes()
+            + self.indexes.working_bytes()
     }
 
     /// At the end of each turn: updates the account, and what depends on it.
@@ -244,7 +244,7 @@ impl Node {
     pub(super) fn configure_memory(&mut self) {
         self.set_tracking();
         self.memory.hard_limit.key_bytes_max = None;
-        (self.memory.evictions).set_policy(self.config.options.memory.eviction, self.config.seed);
+        (self.evictions).set_policy(self.config.options.memory.eviction, self.config.seed);
         (self.memory.account).set_target(self.config.options.memory.bytes_max);
         self.engine.hot_bytes_max = self.hot_bytes_max().filter(|_| self.has_tiering());
         if let Some(turn) = self.measure_overhead(0) {

@@ -1,16 +1,16 @@
 //! The state of one node.
 //!
-//! [`Node`] is shared by all sessions of a reactor. Commands run in [`exec`](crate::exec); everything here is state
-//! with the operations on it:
+//! [`Node`] is shared by all sessions of a reactor. Commands run in [`exec`](crate::exec), and each of the
+//! [`features`](crate::features) has its own state. Everything here is the other state, with the operations on it:
 //!
 //! - [`clients`]: their records, the order of their replies, and what waits for a commit or for elements.
 //! - [`auth`]: their users, rights and passwords. [`pubsub`]: what they listen to, and what they have in their caches.
 //! - [`functions`]: function libraries. [`long_script`]: a script that takes long. [`memory`]: `maxmemory`.
 //! - [`catalog`]: stored users, functions, tables and settings. [`migrating`]: the keys that MIGRATE is sending.
-//! - [`eviction`]: the keys to evict. [`sql`]: SQL, which another process computes.
+//! - [`sql`]: SQL, which another process computes.
 //! - [`waits`], [`tasks`]: requests that wait, or take long. [`pause`]: `CLIENT PAUSE`.
 //! - [`stats`]: what is measured and reported.
-//! - [`peers`]: the other nodes of the cluster. [`loans`]: units across shards. [`moves`]: keys change shards.
+//! - [`peers`]: the other nodes of the cluster.
 //! - [`context`]: what a command runs with, and what it returns.
 //!
 //! Time: every command runs as of [`Engine::at_ms`], which never decreases. Expired keys are absent at once and removed
@@ -19,31 +19,22 @@
 pub mod auth;
 pub mod catalog;
 pub mod clients;
-pub mod cold;
 pub mod context;
 pub mod documents;
 pub mod dump;
-pub mod eviction;
 pub mod functions;
-pub mod indexes;
-pub mod loans;
 pub mod long_script;
 pub mod memory;
 pub mod migrating;
-pub mod moves;
 mod overhead;
 pub mod pause;
 pub mod peers;
 pub mod prefetch;
 pub mod pubsub;
-pub mod searches;
-pub mod sharing;
 pub mod shortage;
 pub mod sql;
 pub mod stats;
 pub mod tasks;
-pub mod tiering;
-mod waiting_units;
 pub mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -65,6 +56,12 @@ use crate::engine::Engine;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::snapshots::Policy;
 use crate::engine::startup::LoadOptions;
+use crate::features::eviction::state::Evictions;
+use crate::features::loans::state::Loans;
+use crate::features::moves::state::Moves;
+use crate::features::search::indexes::Indexes;
+use crate::features::search::searches::Searches;
+use crate::features::tiering::Tiering;
 use crate::machine::account::Account;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -205,12 +202,6 @@ pub struct Waiting {
     pub dump: Option<(ConnId, VecDeque<u16>)>,
     /// The script that is running, if it takes long.
     pub script: Option<LongScript>,
-    /// Queries of indexes.
-    pub searches: searches::Searches,
-    /// Cursors, and the work on indexes.
-    pub indexes: indexes::Indexes,
-    /// The cold values of the present unit, and of loans.
-    pub cold: cold::ColdUnits,
     /// SQL queries.
     pub queries: Queries,
     /// The keys of migrations that wait for their targets.
@@ -289,10 +280,18 @@ pub struct Node {
     pub scripts: Scripts,
     /// The other nodes, if this one belongs to a cluster or is about to.
     pub peers: Option<Box<Peers>>,
+    /// The cold values that requests and loans need.
+    pub tiering: Tiering,
+    /// The keys to evict.
+    pub evictions: Evictions,
+    /// The upkeep of indexes, and their cursors.
+    pub indexes: Indexes,
+    /// The queries of indexes.
+    pub searches: Searches,
     /// Units across shards.
-    pub loans: loans::Loans,
+    pub loans: Loans,
     /// Moves of keys between shards.
-    pub moves: moves::Moves,
+    pub moves: Moves,
     /// The limit of the memory.
     pub memory: Memory,
     /// Counters.
@@ -339,8 +338,12 @@ impl Node {
             catalog: CatalogState::default(),
             scripts: Scripts::default(),
             peers: None,
-            loans: loans::Loans::default(),
-            moves: moves::Moves::default(),
+            tiering: Tiering::default(),
+            evictions: Evictions::default(),
+            indexes: Indexes::default(),
+            searches: Searches::default(),
+            loans: Loans::default(),
+            moves: Moves::default(),
             memory: Memory::default(),
             metrics: Metrics::default(),
             config: Config {
@@ -501,7 +504,7 @@ impl Node {
             || self.metrics.slots.is_measuring();
         self.engine.slow_disk_ms = options.slow_disk_ms;
         self.engine.keyspace.streams = StreamSettings::read(&values);
-        self.waiting.searches.settings = searches::Settings::read(&values);
+        self.searches.configure(&values);
         self.access
             .set_log_len(values.get("acllog-max-len").parse().unwrap_or_default());
         self.config.values = values;
@@ -686,8 +689,6 @@ pub struct Memory {
     pub(super) measured_at: Nanos,
     /// When the budget of the logs was last divided.
     pub(super) divided_at: Nanos,
-    /// The state of eviction.
-    pub evictions: eviction::Evictions,
     /// The memory that counted at the end of the last turn, besides keys and values.
     overhead: overhead::Overhead,
     /// Whether writes that need memory are rejected, as of the start of the last unit that may write.

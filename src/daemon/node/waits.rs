@@ -17,10 +17,10 @@ use std::collections::BTreeMap;
 
 use super::clients::message::Message;
 use super::clients::ticket::Requester;
-use super::cold::ColdWait;
 use super::documents::Job;
-use super::indexes::{Dropping, UnitWait};
 use super::shortage::RoomWait;
+use crate::features::search::indexes::{Dropping, UnitWait};
+use crate::features::tiering::ColdWait;
 use crate::reactor::app::App;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -69,11 +69,11 @@ pub enum Reason {
     Purge,
     /// The result of its [task](crate::exec::tasks).
     Task,
-    /// The [cold values](crate::exec::cold_values) that another thread reads.
+    /// The [cold values](crate::features::tiering::values) that another thread reads.
     Disk,
     /// A number, by which the next leader can continue it.
     Number,
-    /// The end of the locks on its [claim](super::loans::Progress::awaited_claim).
+    /// The end of the locks on its [claim](crate::features::loans::state::Progress::awaited_claim).
     Lock,
     /// The end of the pause in which `main` runs one unit alone.
     Exclusion,

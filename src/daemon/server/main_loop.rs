@@ -11,8 +11,11 @@ use crate::cluster::{self, lost, redirect};
 use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
-use crate::exec::search::graph_files;
-use crate::exec::{defragment, eviction, release, shortage, tiering, usage_file, waits};
+use crate::exec::{defragment, release, shortage, waits};
+use crate::features::eviction::{self, usage_file};
+use crate::features::search::graph_files;
+use crate::features::tiering::spills;
+use crate::features::{loans, moves};
 use crate::node::catalog::renewal;
 use crate::node::clients::client::Client;
 use crate::node::clients::held::Held;
@@ -50,7 +53,7 @@ impl App for Node {
     fn begin(cx: &mut Cx<'_, Node>) {
         time::begin(cx);
         renewal::begin_turn(cx);
-        cx.app.memory.evictions.has_searched_in_vain = false;
+        cx.app.evictions.begin_turn();
         if !cx.app.waiting.fences.closed.is_empty() {
             responses::give_up_closed(cx);
         }
@@ -64,7 +67,7 @@ impl App for Node {
             // There is more to evict.
             cx.net.request_turn();
         }
-        if tiering::advance(cx.app, cx.net.now()) {
+        if spills::advance(cx.app, cx.net.now()) {
             cx.net.request_turn();
         }
         run(cx);
@@ -75,7 +78,7 @@ impl App for Node {
             advance_stop(cx);
             run(cx);
         }
-        if !cx.app.is_loading() && crate::exec::search::queue::advance(cx) {
+        if !cx.app.is_loading() && crate::features::search::queue::advance(cx) {
             cluster::flush(cx);
         }
         if serve::awaits_turn(cx.app) {
@@ -96,7 +99,7 @@ fn run(cx: &mut Cx<'_, Node>) {
 /// Moves everything on as far as possible: at the end of each turn, and after each job of the disk.
 fn advance(cx: &mut Cx<'_, Node>) {
     cluster::process_link_events(cx);
-    cluster::moves::announce::adopt(cx.app);
+    moves::announce::adopt(cx.app);
     leader_transfer::advance(cx.app);
     let mut are_clients_first = false;
     loop {
@@ -114,7 +117,7 @@ fn advance(cx: &mut Cx<'_, Node>) {
         let has_resumed = serve::resume_aside(cx, handle);
         if (are_clients_first || !serve::resume(cx, handle))
             && !cluster::blocking::advance(cx, handle)
-            && !(has_resumed | cluster::loans::advance(cx, handle))
+            && !(has_resumed | loans::turns::advance(cx, handle))
             && (cx.app.is_loading() || !cx.app.engine.keyspace.has_ready())
         {
             break;
@@ -163,13 +166,13 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             }
         }
         Event::Applied(entry) => tail::report(cx.app, &mut cx.net, &entry),
-        Event::LayoutChanged => cluster::moves::on_layout(cx),
+        Event::LayoutChanged => moves::on_layout(cx),
         Event::MapChanged => apply_map::on_meta_changed(cx),
         Event::SnapshotInstalled(shard) => {
             snapshot_send::forget(cx.app, shard);
             scan::forget(cx.app, shard);
             dump::forget(cx.app, shard);
-            cx.app.memory.evictions.on_loaded(shard, false);
+            cx.app.evictions.on_loaded(shard, false);
         }
         Event::SnapshotsFinished(is_done) => {
             cx.app
@@ -330,9 +333,9 @@ fn on_loaded(cx: &mut Cx<'_, Node>, loaded: Loaded) {
     cx.app.lifecycle.name = identity.node;
     cx.app.access.admission.has_started_empty = cx.app.engine.keyspace.is_empty();
     for shard in (0..cx.app.engine.keyspace.count()).filter(|_| map.is_some()) {
-        cx.app.memory.evictions.on_loaded(shard, usage.is_some());
+        cx.app.evictions.on_loaded(shard, usage.is_some());
     }
-    cx.app.memory.evictions.usage_file.tails = usage.unwrap_or_default();
+    cx.app.evictions.keep_tails(usage.unwrap_or_default());
     usage_file::restore_tails(cx.app);
     cluster::start(cx, map);
     if cx.app.peers.is_some() {

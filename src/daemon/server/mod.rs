@@ -177,8 +177,8 @@ fn resolve_bind(backend: &mut impl Backend, options: &Options) -> io::Result<Soc
 
 /// Ten times a second: log, snapshots, expired keys, samples for INFO, and the cluster.
 fn tick(cx: &mut Cx<'_, Node>) {
-    crate::exec::search::graph_files::tick(cx);
-    crate::exec::usage_file::tick(cx);
+    crate::features::search::graph_files::tick(cx);
+    crate::features::eviction::usage_file::tick(cx);
     crate::node::sql::queries::tick(cx);
     client_memory::evict_unread(cx.app, &mut cx.net);
     let now = cx.net.clock();

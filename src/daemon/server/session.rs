@@ -23,7 +23,9 @@ use std::time::Duration;
 
 use crate::cluster::peers::handshake;
 use crate::cluster::{self, redirect::notices};
-use crate::exec::{blocking, cold_values, demands, sizes, waits};
+use crate::exec::{blocking, demands, sizes, waits};
+use crate::features::loans::deferred;
+use crate::features::tiering::values;
 use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::Client;
 use crate::node::clients::message::{Message, TaskResult};
@@ -306,7 +308,7 @@ impl Session {
                     self.nodes_only = None;
                 }
                 if flow == Flow::Waits(WaitReason::Disk) {
-                    cold_values::prefetch_pipeline(ctx, &input[consumed..], is_lenient);
+                    values::prefetch_pipeline(ctx, &input[consumed..], is_lenient);
                 }
                 self.apply(ctx, flow).then_some(consumed)
             }
@@ -736,7 +738,7 @@ impl Protocol<Node> for Session {
         if matches!(reason, Reason::Aborted | Reason::Overflow) {
             answer::note_doubt(cx.app, conn);
         } else if matches!(reason, Reason::Lost(_) | Reason::Tls(_)) {
-            cluster::loans::deferred::send_left(cx, conn);
+            deferred::send_left(cx, conn);
         }
         blocking::end(cx.app, &mut cx.net, conn, Ending::Left);
         notices::on_closed(cx.app, conn);

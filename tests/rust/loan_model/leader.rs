@@ -1,4 +1,4 @@
-//! One leader in one term: drives the real state machine as `cluster::loans` and `exec::loans` do.
+//! One leader in one term: drives the real state machine as `features::loans` does.
 
 use std::collections::BTreeMap;
 

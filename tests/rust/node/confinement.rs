@@ -2,7 +2,7 @@
 
 use marline::command::spec::{Group, Keys};
 use marline::command::{resolve, table};
-use marline::exec::loans::confinement;
+use marline::features::loans::confinement;
 use marline::script::commands::Commands;
 use marline::script::flow::rule::Declared;
 use marline::script::library::Libraries;

@@ -4,7 +4,7 @@
 use fastrand::Rng;
 use marline::command::data::Command;
 use marline::engine::keyspace::{Keyspace, View};
-use marline::exec::cold_needs;
+use marline::features::tiering::needs;
 use marline::store::cold::needs::Need;
 use marline::store::cold::prefetch::PinnedValues;
 use marline::store::cold::survey::Survey;
@@ -55,7 +55,7 @@ fn survey_of(keyspace: &mut Keyspace, line: &str, mut survey: Survey) -> Survey 
     };
     with_command(line, AT_MS, |command| match command {
         Command::One(op) => add(op.key, Need::Operation(&op.action)),
-        Command::Many(many) => _ = cold_needs::of_operations(many, &mut add),
+        Command::Many(many) => _ = needs::of_operations(many, &mut add),
     });
     survey
 }

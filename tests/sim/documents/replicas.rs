@@ -259,7 +259,7 @@ pub fn check_graphs(world: &mut World) {
     let pending = |world: &World| {
         Vec::from_iter(world.members().into_iter().map(|it| {
             let node = world.node(it).unwrap();
-            let unsaved: usize = node.waiting.indexes.graph_files.unsaved.values().sum();
+            let unsaved = node.indexes.unsaved_graphs();
             (node.index_report().vectors_waiting, unsaved)
         }))
     };

@@ -305,7 +305,7 @@ fn a_full_disk_ends_the_cursor_that_keeps_deleted_values() {
 fn compaction_waits_for_a_build_whose_documents_are_deleted() {
     let mut world = filled(None);
     // The test takes the scan and the job of its build from the node, and runs that job late.
-    world.node_mut(1).unwrap().waiting.indexes.scan_at = u64::MAX;
+    world.node_mut(1).unwrap().indexes.pause_scans(u64::MAX);
     expect(&mut world, CREATE, "OK");
     let (keyspace, mut jobs) = (&mut world.node_mut(1).unwrap().engine.keyspace, Vec::new());
     while jobs.is_empty() {

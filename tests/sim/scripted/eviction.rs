@@ -679,7 +679,7 @@ fn writes_do_not_each_search_for_a_key_while_a_cut_locks_all_that_may_be_evicted
     let token = world.request(main, "BACKUP CUT BEGIN");
     let writes = Vec::from_iter((0..WRITES).map(|it| format!("SET s:{it} 1")));
     assert_eq!(pipeline(&mut world, &writes), vec!["OK"; WRITES]);
-    let searches = world.node(main).unwrap().memory.evictions.vain_searches;
+    let searches = world.node(main).unwrap().evictions.vain_searches();
     assert!((1..WRITES as u64 / 2).contains(&searches), "{searches}");
     assert_eq!(
         world.request(main, &format!("BACKUP CUT END {token}")),

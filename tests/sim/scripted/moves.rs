@@ -521,7 +521,8 @@ fn an_element_returns_once_to_a_moved_list_if_its_referral_is_repeated() {
     run_move(&mut world, main, "GATHER c:");
     world.set_round_trips(Duration::from_millis(40));
     world.run_until("the element is referred", |it| {
-        !it.node(former).unwrap().loans.referrals.is_empty()
+        let aside = it.node(former).unwrap().loans.aside();
+        aside.values().any(|it| it.progress.referral.is_some())
     });
     world.reset_connections(node, former);
     world.run_for(3 * SECOND);
@@ -529,7 +530,7 @@ fn an_element_returns_once_to_a_moved_list_if_its_referral_is_repeated() {
         world.request(main, &format!("LRANGE {list} 0 -1")),
         "*1 job"
     );
-    assert_eq!(world.node(main).unwrap().loans.aside.len(), 0);
+    assert_eq!(world.node(main).unwrap().loans.aside().len(), 0);
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn lines(node: &Node) -> Vec<String> {
             lines.push(format!("for shard {shard}, of client {client}: {text}"));
         }
     }
-    for (((_, shard), client), aside) in &node.loans.aside {
+    for (((_, shard), client), aside) in node.loans.aside() {
         let words: Vec<&[u8]> = aside.commands[0].request().args.iter().collect();
         let (text, awaited) = (shown(&words.join(&b' ')), &aside.progress.awaited);
         lines.push(format!(

@@ -120,7 +120,7 @@ pub fn send(node: &mut Node, now: Nanos, shard: u16, session: u64, numbers: &[u8
 /// Passes the pending fences on to the shards that were added since the last call.
 pub fn extend(node: &mut Node, now: Nanos) {
     let count = node.engine.keyspace.count();
-    let old = std::mem::replace(&mut node.moves.fenced_shards, count);
+    let old = std::mem::replace(&mut node.waiting.fences.shards, count);
     for shard in (0..old).take_while(|_| old < count) {
         let Some(peers) = &node.peers else { return };
         let (own, pending): (u64, Vec<_>) = (

@@ -108,7 +108,7 @@ pub fn request(
     request_with(ctx, command, message, (shard, is_write), None)
 }
 
-/// As [`request`]. With a rank, the request is [deferred](crate::cluster::loans::deferred).
+/// As [`request`]. With a rank, the request is [deferred](crate::features::loans::deferred).
 pub fn request_with(
     ctx: &mut Context<'_, '_, '_>,
     command: CommandId,
@@ -130,9 +130,9 @@ pub fn request_with(
     ctx.node.metrics.stats.forwarded += 1;
     match deferral {
         Some(rank) => {
-            let deferred = ctx.node.loans.deferred.entry(ctx.conn).or_default();
-            (deferred.since, request.shard, request.is_write) = (ctx.net.now(), shard, is_write);
-            deferred.insert(request, rank);
+            request.shard = shard;
+            request.is_write = is_write;
+            ctx.node.loans.defer(ctx.conn, request, rank, ctx.net.now());
         }
         None => send(ctx.node, ctx.net.now(), shard, is_write, request),
     }
@@ -201,7 +201,7 @@ pub fn send_own(node: &mut Node, now: Nanos, shard: u16, is_write: bool, message
 }
 
 /// Whether this node knows a leader of a shard, and reaches it.
-pub(in crate::cluster) fn reaches_leader(node: &Node, shard: u16) -> bool {
+pub(crate) fn reaches_leader(node: &Node, shard: u16) -> bool {
     let known = leader_of(node, shard).zip(node.peers.as_ref());
     known.is_some_and(|(id, peers)| id == peers.own.node || peers.is_reachable(id))
 }

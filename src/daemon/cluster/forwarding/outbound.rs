@@ -5,9 +5,9 @@ use crate::command::parse;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::call::Call;
 use crate::exec::command::Step;
-use crate::exec::search::access;
 use crate::exec::unit::{Exec, Unit, Work};
 use crate::exec::{account, blocking};
+use crate::features::search::access;
 use crate::loan::message::Crossing;
 use crate::node::clients::spread::Rank;
 use crate::node::context::{Context, Flow};
@@ -28,7 +28,7 @@ pub enum Way<'c> {
     Direct,
     /// The same, as a unit across shards. A blocking command needs no crossing: it declares all of its keys.
     Across(&'c Crossing),
-    /// When the earlier writes of its client are answered: see [`deferred`](crate::cluster::loans::deferred).
+    /// When the earlier writes of its client are answered: see [`deferred`](crate::features::loans::deferred).
     Deferred(Rank),
 }
 

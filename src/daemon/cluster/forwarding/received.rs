@@ -1,10 +1,9 @@
 //! A [message](Message) for a shard that this node leads becomes a unit, and is submitted.
 
 use super::validation::OF_READ;
-use crate::cluster::loans::cut;
 use crate::cluster::members::membership::MembershipRequest;
+use crate::cluster::pause;
 use crate::cluster::replicas::catch_up;
-use crate::cluster::{moves, pause};
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::resolve;
@@ -12,15 +11,16 @@ use crate::command::spec::CommandSpec;
 use crate::exec::account::{self, Shown};
 use crate::exec::admit::Needs;
 use crate::exec::command::{Handle, Step};
-use crate::exec::loans::inquiry;
-use crate::exec::search::{parts, purge};
 use crate::exec::unit::{self, Exec, Part, Unit};
 use crate::exec::{call, key_search, once};
+use crate::features::loans::state::Progress;
+use crate::features::loans::{cut, inquiry};
+use crate::features::moves;
+use crate::features::search::{parts, purge};
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::clients::transaction::Watcher;
 use crate::node::context::{self, Context, Flow};
-use crate::node::loans::Progress;
 use crate::node::peers::forwarded::Turn;
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED, Request,
@@ -198,7 +198,7 @@ fn state_facts(
 
 /// The tally of a request that this node has sent to itself. A referral has that of the original request.
 fn own_tally(node: &Node, client: u64) -> Tally {
-    let referral = node.loans.referrals.get(&client);
+    let referral = node.loans.referral(client);
     referral.map_or(Tally::Looped, |it| it.tally)
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::moves;
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::{resolve, table};
 use crate::exec::once::{self, FENCED};
+use crate::features::loans::recall;
+use crate::features::moves;
 use crate::node::Node;
 use crate::node::catalog::is_change;
 use crate::node::clients::answer;
@@ -27,7 +28,6 @@ use crate::wire::reply::encoded;
 use crate::wire::request::OwnedArgs;
 
 use super::{fence, forward, scatter_gather, sessions, validation, wait};
-use crate::cluster::loans::recall;
 use crate::cluster::pubsub::broadcast;
 use crate::cluster::replicas::snapshot_send;
 use crate::cluster::{blocking, catalog, transaction};
@@ -139,7 +139,7 @@ fn on_reply(cx: &mut Cx<'_, Node>, id: u64, (outcome, reply): (Outcome, &[u8])) 
         && cx.app.owners().layout().is_some()
     {
         let deferred = match request.reply_to {
-            ReplyTo::Client(ticket) => cx.app.loans.deferred.remove(&ticket.conn),
+            ReplyTo::Client(ticket) => cx.app.loans.take_deferred(ticket.conn),
             _ => None,
         };
         fail(cx, vec![request], FENCED);
@@ -170,7 +170,7 @@ fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
             );
         }
         Some(ReplyTo::Referral(token)) => {
-            if let Some(ticket) = node.loans.referrals.get(token).and_then(|it| it.ticket) {
+            if let Some(ticket) = node.loans.referral(*token).and_then(|it| it.ticket) {
                 peers
                     .forwarded
                     .respond_first(ticket.conn, ticket.number, Response::Read(keys));
@@ -230,9 +230,9 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
         }
         ReplyTo::Reads(conn) => validation::on_reply(cx, (conn, request.shard), ended),
         ReplyTo::Referral(token) => {
-            if let Some(referral) = cx.app.loans.referrals.get_mut(&token) {
-                referral.response = Some((outcome, reply.to_vec(), cx.net.now()));
-            }
+            cx.app
+                .loans
+                .on_referral_answered(token, outcome, reply, cx.net.now());
         }
         ReplyTo::None => {}
     }

@@ -16,10 +16,11 @@ use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
 use crate::exec::{preconditions, waits, wake};
+use crate::features::loans::aside;
+use crate::features::loans::state::Progress;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
-use crate::node::loans::Progress;
 use crate::node::peers::forwarded::{Lane, Turn};
 use crate::node::peers::frames::{self, ANY, Head, NO_WRITE_PENDING, Request};
 use crate::node::peers::messages;
@@ -35,7 +36,6 @@ use crate::wire::request::Args;
 
 use super::wait::follower;
 use super::{received, sessions};
-use crate::cluster::loans::aside;
 use crate::cluster::peers::inbound;
 use crate::cluster::pubsub::broadcast;
 
@@ -143,7 +143,7 @@ pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
 
 /// Runs the units whose keys are available now. Returns true if there were any.
 pub fn resume_aside(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
-    if cx.app.loans.aside.is_empty() {
+    if cx.app.loans.aside().is_empty() {
         return false;
     }
     // Blocked clients get the elements of a return before any later command.
@@ -164,7 +164,7 @@ pub fn resume_aside(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
 pub fn awaits_turn(node: &Node) -> bool {
     is_sliced(node)
         && (node.peers.as_ref())
-            .is_some_and(|peers| !peers.forwarded.is_empty() || !node.loans.aside.is_empty())
+            .is_some_and(|peers| !peers.forwarded.is_empty() || !node.loans.aside().is_empty())
 }
 
 /// Whether forwarded commands have used up their time in this turn.
@@ -183,7 +183,7 @@ fn attempt(
 ) -> bool {
     // With one shard, most requests cannot be set aside.
     let may_wait = node.has_loans()
-        || !node.loans.aside.is_empty()
+        || !node.loans.aside().is_empty()
         || preconditions::may_wait(node, request.head.shard, request.args);
     if !may_wait || request.head.shard == META {
         return run(node, net, place, request, None, handle).is_none();

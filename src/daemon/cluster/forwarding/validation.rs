@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{forward, scatter_gather};
-use crate::cluster::loans::pending;
 use crate::command::data::Command;
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
@@ -27,6 +26,7 @@ use crate::command::route::Reach;
 use crate::command::spec::{CommandSpec, Group, flag};
 use crate::exec::command::Step;
 use crate::exec::unit::{Unit, Work};
+use crate::features::loans::pending;
 use crate::loan::message::Crossing;
 use crate::node::Node;
 use crate::node::clients::reads::{BATCH_MAX, Batch, Member, Part, Read, Reading, Reads};
@@ -98,7 +98,7 @@ pub(in crate::cluster) fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -
 }
 
 /// Lets a unit within one shard follow the atomic reads of its client: in their batch, or after their replies.
-pub(in crate::cluster) fn follow(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
+pub(crate) fn follow(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
     if unit.needs.may_write {
         ctx.client().pending.mixing = Mixing::Interrupted;
     }

@@ -11,7 +11,7 @@ use crate::topology::target::{Absences, Target};
 
 /// The absences as the leader of the meta shard plans with them. Its link to a member counts when the member has
 /// announced its zone, which shows that the opposite link works as well.
-pub(in crate::cluster) fn of(node: &Node, now: Nanos, map: &Map) -> Absences {
+pub(crate) fn of(node: &Node, now: Nanos, map: &Map) -> Absences {
     let mut absences = Absences::default();
     let Some(peers) = &node.peers else {
         return absences;

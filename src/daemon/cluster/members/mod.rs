@@ -5,7 +5,7 @@
 //!   others take over from a member; `reconfiguration`: a shard changes its replicas.
 //! - [`repair`]: a member with damaged files joins again.
 
-pub(super) mod absences;
+pub(crate) mod absences;
 pub mod apply_map;
 pub mod bootstrap;
 pub mod founding;

@@ -28,10 +28,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::{loans, pause};
+use crate::cluster::pause;
 use crate::command::id::CommandId;
 use crate::command::notification::Notification;
 use crate::command::{parse, resolve};
+use crate::features::eviction::exchange;
+use crate::features::loans::contention;
+use crate::features::loans::turns;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::held::Notice;
@@ -57,7 +60,6 @@ use crate::wire::request::{Args, OwnedArgs};
 
 use super::barrier;
 use super::{gaps, subscriptions, survey, takeover};
-use crate::cluster::eviction;
 use crate::cluster::forwarding::forward;
 use crate::cluster::health::condition;
 use crate::cluster::peers::inbound;
@@ -329,19 +331,19 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             return condition::on_announced(ctx.node, ctx.conn, sender, args);
         }
         b"REACH" => return leader_transfer::on_reach(ctx, args.get(1).unwrap_or_default()),
-        b"LOAN" => return loans::receive(ctx, args.get(1).unwrap_or_default()),
-        eviction::REQUEST => return eviction::receive(ctx, args.get(1).unwrap_or_default()),
+        b"LOAN" => return turns::receive(ctx, args.get(1).unwrap_or_default()),
+        exchange::REQUEST => return exchange::receive(ctx, args.get(1).unwrap_or_default()),
         b"LAYOUT" => {
-            return crate::cluster::moves::announce::receive(
+            return crate::features::moves::announce::receive(
                 ctx.node,
                 args.get(1).unwrap_or_default(),
             );
         }
         b"CONTENDED" => {
             let checksums = args.get(1).unwrap_or_default();
-            return loans::contention::receive(ctx.node, ctx.net.now(), checksums);
+            return contention::receive(ctx.node, ctx.net.now(), checksums);
         }
-        b"LEADER" => return loans::on_leader(ctx.node, args.get(1).unwrap_or_default()),
+        b"LEADER" => return turns::on_leader(ctx.node, args.get(1).unwrap_or_default()),
         b"EVENT" => {
             let name = args.get(1).unwrap_or_default();
             let mut events = Notification::all();

@@ -6,13 +6,13 @@
 //! ```
 //!
 //! A leader names its index only while it has its lease (Raft thesis, 6.4). The replicas catch up once before the
-//! [cut](crate::cluster::loans::cut), so that other clients wait for it only briefly.
+//! [cut](crate::features::loans::cut), so that other clients wait for it only briefly.
 
 use std::time::Duration;
 
 use crate::command::ranges::MAIN;
 use crate::exec::admit::{self, Needs};
-use crate::exec::loans::poll::{self, Question};
+use crate::features::loans::poll::{self, Question};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Message;

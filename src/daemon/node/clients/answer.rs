@@ -53,7 +53,7 @@ pub fn disconnects_if_unknown(node: &Node, conn: ConnId) -> bool {
 /// Notes that this node closes a connection. If a write has no reply, it needs a
 /// [fence](crate::cluster::forwarding::fence): that of the connection's balancer, or one of this node.
 pub fn note_doubt(node: &mut Node, conn: ConnId) {
-    node.loans.deferred.remove(&conn);
+    node.loans.take_deferred(conn);
     let has_doubt = |it: &&Client| it.pending.count > 0 && it.pending.has_writes;
     let Some(client) = node.clients.get(conn).filter(has_doubt) else {
         return;

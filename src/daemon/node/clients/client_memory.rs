@@ -35,7 +35,7 @@ fn clients<'n>(
 
 /// The memory of all clients and their cursors, in bytes.
 pub fn total(node: &Node, net: &Net<'_, Node>) -> usize {
-    clients(node, net).map(|(_, bytes)| bytes).sum::<usize>() + node.waiting.indexes.cursor_bytes()
+    clients(node, net).map(|(_, bytes)| bytes).sum::<usize>() + node.indexes.cursor_bytes()
 }
 
 /// The memory of cursors, and the buffers of the clients that wait for no write, in bytes.
@@ -43,7 +43,7 @@ pub fn of_readers(node: &Node, net: &Net<'_, Node>) -> usize {
     let is_writing = |client: &Client| client.pending.count > 0 && client.pending.has_writes;
     let readers = clients(node, net).filter(|(client, _)| !is_writing(client));
     let buffers = readers.map(|(_, bytes)| bytes - size_of::<Client>());
-    buffers.sum::<usize>() + node.waiting.indexes.cursor_bytes()
+    buffers.sum::<usize>() + node.indexes.cursor_bytes()
 }
 
 /// Closes the clients that take the most memory, until all together take no more than the limit.

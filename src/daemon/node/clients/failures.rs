@@ -2,7 +2,7 @@
 //!
 //! No log may have such an error, so a balancer that loses this node before it has the error repeats the request. Its
 //! shard refuses that if it has the reply of a later request. But a later unit across shards has its reply in `main`.
-//! So that unit [waits](crate::cluster::loans::across) here until the request cannot be repeated any more. If the
+//! So that unit [waits](crate::features::loans::across) here until the request cannot be repeated any more. If the
 //! request is a script, which may use keys of any shard, all later units do.
 
 use std::collections::BTreeMap;

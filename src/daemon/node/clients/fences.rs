@@ -24,6 +24,8 @@ pub struct Fences {
     pub closed: BTreeSet<ConnId>,
     /// The fence of a standalone node: until so many more batches are committed, reads see uncommitted writes.
     pub batches_left: usize,
+    /// The number of shards for which the fences of this node were sent.
+    pub shards: u16,
 }
 
 impl Fences {

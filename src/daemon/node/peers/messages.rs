@@ -141,7 +141,7 @@ pub enum Message<'a> {
     Census(u16),
     /// For the meta shard: so many shards are in use, and `main` has this weight.
     Grow(u16, u16),
-    /// An encoded [part](super::search::Part) of a query across shards.
+    /// An encoded [part](crate::features::search::messages::Part) of a query across shards.
     Query(&'a [u8]),
     /// The client with this id takes back its last units, if they have not begun. Their ids have 8 bytes each.
     Recall(u64, &'a [u8]),

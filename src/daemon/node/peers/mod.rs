@@ -37,7 +37,6 @@ pub mod reach;
 pub mod readiness;
 pub mod request;
 pub mod routes;
-pub mod search;
 pub mod secrets;
 pub mod session;
 pub mod snapshot_transfer;

@@ -19,7 +19,7 @@ pub enum ReplyTo {
     Part(u64, usize),
     /// To the running batch of this client's [atomic reads](crate::node::clients::reads).
     Reads(ConnId),
-    /// To the [referral](crate::node::loans::Referral) with this token.
+    /// To the [referral](crate::features::loans::state::Referral) with this token.
     Referral(u64),
     /// Nowhere.
     None,

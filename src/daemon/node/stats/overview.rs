@@ -20,7 +20,10 @@ const ZONE_BYTES_MAX: usize = 256;
 impl Node {
     /// On the leader of `main`: the number of tags that a move has left in their shards, if there are any.
     fn stayed_tags(&self) -> Option<i64> {
-        let layout = self.moves.mover.term.and(self.owners().layout())?;
+        if !self.moves.is_mover() {
+            return None;
+        }
+        let layout = self.owners().layout()?;
         Some(layout.to.stayed.len() as i64).filter(|&it| it > 0)
     }
 
@@ -56,7 +59,7 @@ impl Node {
         // Writes are rejected in the shards that it leads, and by the leaders that it has warned.
         let is_stuck = self.memory.is_exhausted
             && (self.led_shards().any(|(shard, _)| shard != META)
-                || !self.memory.evictions.warned.is_empty());
+                || self.evictions.has_warned_leaders());
         let is_excessive = self.excess_bytes() > 0 && self.spill_room_of_load() == 0;
         let is_full = self.is_at_hard_limit()
             || engine.keyspace.is_full()
@@ -99,7 +102,7 @@ impl Node {
                 "own_backup_key",
                 (options.encryption_keys.is_some() && options.backup_keys.is_none()).then_some(1),
             ),
-            ("move_paused", self.moves.mover.pause.as_ref().map(|_| 1)),
+            ("move_paused", self.moves.is_paused().then_some(1)),
             ("tags_stayed", self.stayed_tags()),
             ("evicts", is_cache.then_some(1)),
             (

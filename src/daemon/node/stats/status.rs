@@ -75,13 +75,12 @@ impl Node {
                 ("requests", peers.requests.len()),
                 (
                     "gatherings",
-                    peers.gatherings.iter().len()
-                        - usize::from(self.moves.mover.weighing.is_some()),
+                    peers.gatherings.iter().len() - usize::from(self.moves.is_weighing()),
                 ),
                 ("atomic reads", self.waiting.reads.len()),
                 ("publishes", peers.broadcast.publishes.len()),
                 ("forwarded", peers.forwarded.len()),
-                ("units that wait for keys", self.loans.aside.len()),
+                ("units that wait for keys", self.loans.aside().len()),
                 ("units that borrow", self.loans.borrower.units()),
                 (
                     "locks and returns",

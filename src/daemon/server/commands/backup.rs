@@ -19,7 +19,6 @@ use std::io;
 use std::sync::Arc;
 
 use crate::catalog::settings::LAST_BACKUP;
-use crate::cluster::loans::cut;
 use crate::command::parse;
 use crate::directory::backup::{CatalogBlock, is_fetched};
 use crate::directory::opening;
@@ -27,6 +26,7 @@ use crate::disk::Disk;
 use crate::disk::encryption::Keyring;
 use crate::disk::publish::is_temporary;
 use crate::engine::snapshots::{BackupError, QueuedBackup};
+use crate::features::loans::cut;
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, LateReply};

@@ -4,13 +4,13 @@ pub mod view;
 
 use crate::catalog::Catalog;
 use crate::cluster::members::{bootstrap, founding, membership, repair};
-use crate::cluster::moves;
 use crate::cluster::redirect::masters;
 use crate::command::id::CommandId;
 use crate::command::parse::{self, SYNTAX};
 use crate::command::resolve;
 use crate::command::table;
 use crate::exec::command::NO_CLUSTER;
+use crate::features::moves;
 use crate::node::Node;
 use crate::node::clients::client::Labels;
 use crate::node::context::{Context, Flow, Observer};

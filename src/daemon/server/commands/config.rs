@@ -190,8 +190,7 @@ pub fn reset_stats(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     let changes = &mut engine.changes;
     (changes.expired, changes.evicted) = (0, 0);
     (changes.reads, changes.misses) = (0, 0);
-    let searches = &mut ctx.node.waiting.searches;
-    (searches.queries, searches.timeouts, searches.repeated) = (0, 0, 0);
+    ctx.node.searches.reset_counts();
     ctx.net.reset_turn_max();
     ctx.reply.ok();
     Flow::Continue

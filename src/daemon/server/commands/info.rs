@@ -119,7 +119,8 @@ fn modules(_: &Observer<'_, '_>, out: &mut InfoWriter) {
 }
 
 fn search(it: &Observer<'_, '_>, out: &mut InfoWriter) {
-    let (report, searches) = (it.node.index_report(), &it.node.waiting.searches);
+    let report = it.node.index_report();
+    let searches = it.node.searches.counts();
     // Each shard has all definitions.
     let replicas = it.node.engine.keyspace.replicas();
     let count = replicas.map(|shard| shard.store().index_count()).max();
@@ -127,10 +128,7 @@ fn search(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("search_total_num_docs_in_indexes", report.documents);
     out.add("search_errors_indexing_failures", report.failures);
     out.add("search_total_queries_processed", searches.queries);
-    out.add(
-        "search_global_total_user",
-        it.node.waiting.indexes.cursors.len(),
-    );
+    out.add("search_global_total_user", it.node.indexes.cursor_count());
     out.add("marline_search_backlog", report.backlog);
     out.add("marline_search_scans", report.scans);
     out.add("marline_search_scanned_percent", 100 - report.percent_left);
@@ -139,8 +137,8 @@ fn search(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_search_vectors", report.vectors);
     out.add("marline_search_vectors_waiting", report.vectors_waiting);
     out.add("marline_search_graph_bytes", report.graph_bytes);
-    let unsaved = it.node.waiting.indexes.graph_files.unsaved.values();
-    out.add("marline_search_graphs_unsaved", unsaved.sum::<usize>());
+    let unsaved = it.node.indexes.unsaved_graphs();
+    out.add("marline_search_graphs_unsaved", unsaved);
     out.add("marline_search_timeouts", searches.timeouts);
     out.add("marline_search_reruns", searches.repeated);
 }

@@ -51,7 +51,7 @@ pub fn rotate(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
                     let key = engine.snapshots.files().and_then(Files::active_key);
                     engine.set_log_key(key);
                     engine.snapshots.queue_all(true);
-                    cx.app.memory.evictions.usage_file.has_old_key = true;
+                    cx.app.evictions.on_key_rotated();
                     log::info!("encrypting with key {id} from now on; all shards are saved again");
                     if cx.app.is_clustered() {
                         log::info!("KEY ROTATE concerns this node only; marline keys rotate rotates the keys of all members");

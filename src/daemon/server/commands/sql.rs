@@ -5,12 +5,12 @@ use std::collections::{BTreeSet, VecDeque};
 use serde_json::{Value as Json, json};
 
 use crate::access::user::User;
-use crate::cluster::loans::cut;
 use crate::cluster::redirect::masters;
 use crate::command::id::CommandId;
 use crate::command::{parse, table};
 use crate::config::address::Address;
 use crate::engine::keyspace::Keyspace;
+use crate::features::loans::cut;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::sql::queries;

@@ -76,7 +76,7 @@ fn recalled_reads_keep_their_places_between_the_writes() {
     send_late(&mut world, (node, client), &lines, "GATHER c:");
     let main = world.leader(0).unwrap();
     world.run_until("the recalled units leave", |it| {
-        recalled(it, node) > 0 && it.node(node).unwrap().loans.deferred.is_empty()
+        recalled(it, node) > 0 && !it.node(node).unwrap().loans.has_deferred()
     });
     // They are executed, and then repeated.
     world.clog(main, node, SECOND / 2);
