@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //!
-//! 1. The overhead grows by no more than the bytes that are written. Without writes, it never grows.
+//! 1. The overhead exceeds its recent peak by no more than the bytes that are written.
 //! 2. It does not grow by the memory that reading clients keep, however long they keep it.
 
 use crate::reactor::timer::Nanos;
@@ -14,6 +14,9 @@ use crate::reactor::timer::Nanos;
 /// The memory of reading clients is added up again after this time, or when the measured memory has grown by so much.
 const READERS_NANOS: Nanos = 100_000_000;
 const READERS_STEP_BYTES: usize = 256 << 10;
+/// For so long, the overhead may return to a level without further writes. Its measurement falls short while indexes
+/// are built, because the estimates of those jobs are deducted from it.
+const RETURN_NANOS: Nanos = 5_000_000_000;
 /// The capacity of a client's buffers is up to so many times their length.
 const CAPACITY_FACTOR: usize = 2;
 
@@ -24,6 +27,9 @@ pub(super) struct Overhead {
     bytes: usize,
     /// The bytes of all writes, as of the last turn.
     written_bytes: u64,
+    /// The most bytes that have counted within [`RETURN_NANOS`], and when they last did.
+    recent_bytes: usize,
+    recent_at: Nanos,
     readers: Readers,
 }
 
@@ -59,19 +65,25 @@ impl Overhead {
     pub(super) fn reset(&mut self, turn: Turn) {
         self.bytes = turn.measured_bytes.max(turn.peak_bytes);
         self.written_bytes = turn.written_bytes;
+        self.recent_bytes = 0;
     }
 
     /// The overhead after a turn. `reader_bytes` adds up the memory of reading clients, which visits every client.
     pub(super) fn after(mut self, turn: Turn, reader_bytes: impl FnOnce() -> usize) -> Overhead {
         let new_bytes = turn.written_bytes.saturating_sub(self.written_bytes) as usize;
         self.written_bytes = turn.written_bytes;
+        if self.bytes >= self.recent_bytes || turn.now > self.recent_at + RETURN_NANOS {
+            self.recent_bytes = self.bytes;
+            self.recent_at = turn.now;
+        }
         if turn.measured_bytes <= self.bytes {
             self.bytes = turn.measured_bytes.max(turn.peak_bytes);
             return self;
         }
         let is_old = turn.now >= self.readers.summed_at + READERS_NANOS;
         let has_grown = turn.measured_bytes > self.readers.measured_bytes + READERS_STEP_BYTES;
-        if new_bytes > 0 && (is_old || has_grown) {
+        let bytes_max = self.recent_bytes + new_bytes;
+        if bytes_max > self.bytes && (is_old || has_grown) {
             self.readers = Readers {
                 bytes: reader_bytes(),
                 summed_at: turn.now,
@@ -80,7 +92,7 @@ impl Overhead {
         }
         let of_readers = CAPACITY_FACTOR * self.readers.bytes;
         let own = turn.measured_bytes.saturating_sub(of_readers);
-        self.bytes = own.clamp(self.bytes, self.bytes + new_bytes);
+        self.bytes = own.clamp(self.bytes, bytes_max);
         self
     }
 }
@@ -116,6 +128,18 @@ mod tests {
         assert_eq!(overhead.bytes(), 20 * MIB);
         let overhead = overhead.after(turn(2 * MIB, 100 * MIB), || 0);
         assert_eq!(overhead.bytes(), 2 * MIB);
+    }
+
+    #[test]
+    fn it_returns_to_a_recent_level_without_writes() {
+        let fallen = || one_mebibyte().after(turn(0, 0), || 0);
+        assert_eq!(fallen().bytes(), 0);
+        assert_eq!(fallen().after(turn(20 * MIB, 0), || 0).bytes(), MIB);
+        let late = Turn {
+            now: 2 * RETURN_NANOS,
+            ..turn(20 * MIB, 0)
+        };
+        assert_eq!(fallen().after(late, || 0).bytes(), 0);
     }
 
     #[test]
