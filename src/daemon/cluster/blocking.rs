@@ -8,9 +8,8 @@ use crate::command::{resolve, table};
 use crate::compact::CompactSort;
 use crate::exec::admit::Needs;
 use crate::exec::command::{Handle, Step};
-use crate::exec::once;
 use crate::exec::unit::Unit;
-use crate::exec::{blocking, run, wake};
+use crate::exec::{blocking, once, run, stages, wake};
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::{BlockedCommand, State};
@@ -28,7 +27,6 @@ use crate::wire::request::Args;
 
 use super::forwarding::{forward, outbound};
 use super::route::{self, Destination};
-use super::submit;
 
 fn command_of<'n>(node: &'n mut Node, ticket: &Ticket) -> Option<&'n mut BlockedCommand> {
     let command = node.waiting.blocked.commands.get_mut(&ticket.conn);
@@ -236,7 +234,7 @@ fn put_back(cx: &mut Cx<'_, Node>, mut ticket: Ticket, args: Args<'_>, handle: H
             needs: Needs::DUE,
             ..Unit::command(spec, args, &step)
         };
-        match submit::submit(ctx, &unit, Destination::Shard(ticket.shard), handle) {
+        match stages::submit(ctx, &unit, Destination::Shard(ticket.shard), handle) {
             flow if flow.is_retried() => outbound::send(ctx, &unit, ticket.shard),
             flow => flow,
         }
@@ -275,7 +273,7 @@ fn retry(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
             table::spec(ticket.command),
             Destination::Shard(ticket.shard),
         );
-        submit::command(ctx, spec, args.args(), to, handle)
+        stages::command(ctx, spec, args.args(), to, handle)
     });
     if flow.is_retried() {
         set_state(cx.app, &ticket, State::Due);

@@ -11,13 +11,12 @@
 //! A repeated unit whose earlier attempt has its reply gets that reply on a full disk too. Otherwise the `NOSPACE` of
 //! a [`RETRY`] is committed. If that fails too, or its client has waited, the outcome is unknown.
 
-use crate::command::resolve;
-use crate::command::table;
+use crate::command::{resolve, table};
 use crate::engine::batches::Outcome;
 use crate::exec::admit::NO_SPACE_LEFT;
 use crate::exec::command::{Handle, Step};
 use crate::exec::unit::{Exec, Part, Unit};
-use crate::exec::{blocking, once, run};
+use crate::exec::{blocking, once, run, stages};
 use crate::node::Node;
 use crate::node::clients::held::{Again, HeldReply};
 use crate::node::clients::ticket::{
@@ -33,7 +32,6 @@ use crate::wire::reply::encoded;
 
 use super::forwarding::{outbound, sessions};
 use super::route::Destination;
-use super::submit;
 
 /// The reply if nothing was done because another node leads the shard.
 const NOT_LEADER: Failure<'_> =
@@ -218,7 +216,7 @@ fn read_again(cx: &mut Cx<'_, Node>, reply: &HeldReply, handle: Handle) -> bool 
     let flow = run::resume(cx.app, &mut cx.net, ticket, |ctx| {
         // A read that has not waited before does not begin to.
         ctx.request.attempt = Attempt::Withdraw;
-        submit::command(
+        stages::command(
             ctx,
             spec,
             args.args(),

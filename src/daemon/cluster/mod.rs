@@ -15,7 +15,7 @@
 //! The cluster map is agreed on by the meta shard, which is a shard like the others except for its keys: `map`, and
 //! `first-map`, with which a node that was away during the bootstrap can still create its replicas.
 //!
-//! - [`submit`](mod@submit): the one way in; [`route`]: where a unit runs; [`redirect`]: clients that route themselves;
+//! - [`route`]: where a unit runs; [`redirect`]: clients that route themselves;
 //!   [`lost`]: after its batch is lost; [`transaction`]: EXEC and WATCH; [`blocking`]: blocked clients of other nodes.
 //! - [`forwarding`]: units that run on another node; [`pubsub`]: messages for the clients of all nodes.
 //! - [`peers`]: links between nodes; [`members`]: nodes join and leave; [`replicas`]: elections and snapshots;
@@ -34,7 +34,6 @@ pub mod pubsub;
 pub mod redirect;
 pub mod replicas;
 pub mod route;
-pub mod submit;
 pub mod transaction;
 
 use crate::engine::keyspace::Keyspace;
@@ -218,8 +217,17 @@ fn next_event(node: &mut Node, id: LinkId) -> Option<LinkEvent> {
     links.get_mut(id)?.events.pop_front()
 }
 
-/// Sends everything that this turn has for other nodes.
+/// Sends everything that this turn has for other nodes. A standalone node only gives up the writes of closed clients.
+#[inline]
 pub fn flush(cx: &mut Cx<'_, Node>) {
+    if cx.app.peers.is_some() {
+        flush_as_member(cx);
+    } else if !cx.app.waiting.fences.closed.is_empty() {
+        responses::give_up_closed(cx);
+    }
+}
+
+fn flush_as_member(cx: &mut Cx<'_, Node>) {
     catalog::lease::flush(cx);
     log_format::announce(cx);
     sentinel::announce(cx);

@@ -5,10 +5,8 @@
 
 use crate::command::data::{Command, Many, SearchKind};
 use crate::command::id::CommandId;
-use crate::command::ranges::MAIN;
-use crate::command::ranges::SHARDS_MAX;
-use crate::command::route::Owners;
-use crate::command::route::Reach;
+use crate::command::ranges::{MAIN, SHARDS_MAX};
+use crate::command::route::{Owners, Reach};
 use crate::command::spec::{CommandSpec, flag};
 use crate::engine::cursor::ALL_SLOTS;
 use crate::engine::keyspace::cursor_shard;

@@ -35,7 +35,7 @@ use super::forwarding::wait::writes;
 use super::forwarding::{forward, scatter_gather};
 use super::members::bootstrap;
 use super::route::{self, Destination};
-use super::submit;
+use crate::exec::stages;
 
 /// The error of a command that would run on another node than the client's.
 const NOT_HERE: &str =
@@ -149,7 +149,7 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Ha
     if is_clustered && let Some(shard) = shard {
         writes::of_client(ctx).add(shard, None);
     }
-    let flow = submit::submit(ctx, &unit, to, handle);
+    let flow = stages::submit(ctx, &unit, to, handle);
     if !flow.is_retried() {
         let (db, client) = (ctx.db, ctx.client());
         client.watched = Default::default();
@@ -191,7 +191,7 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, keys: Args<'_>, handle: Handle) -> F
     let watcher = client.watcher();
     let unit = Unit::watch(watcher, new.args());
     let flow = match shard {
-        Some(shard) => submit::submit(ctx, &unit, Destination::Shard(shard), handle),
+        Some(shard) => stages::submit(ctx, &unit, Destination::Shard(shard), handle),
         None if new.args().is_empty() => {
             ctx.reply.ok();
             return Flow::Continue;

@@ -1,9 +1,8 @@
 //! What every command leaves behind, whatever its origin: a line of MONITOR, counters, and entries of the command logs.
 
-use super::{demands, documents};
+use super::traces;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
-use crate::engine::borrowed::Borrowed;
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::monitor;
 use crate::node::stats::recording;
@@ -64,7 +63,7 @@ pub fn call(
     run: impl FnOnce(&mut Context<'_, '_, '_>) -> Flow,
 ) -> Flow {
     let is_monitored = !ctx.node.listeners.monitors.is_empty();
-    if is_monitored && !is_reported_later(spec) && !documents::has_job(ctx) {
+    if is_monitored && !is_reported_later(spec) {
         shown.with(|args| monitor::report(ctx, spec, args));
     }
     let (metrics, request_bytes) = (&ctx.node.metrics, ctx.request.bytes);
@@ -107,20 +106,9 @@ pub fn call(
 #[cold]
 fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize) {
     let is_part = ctx.in_transaction;
-    let is_undone = ctx
-        .node
-        .engine
-        .keyspace
-        .borrowed()
-        .is_some_and(Borrowed::has_missed)
-        || !ctx.node.tiering.missed.is_empty();
-    if !is_undone
-        && (is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)))
-    {
-        match spec.is(flag::WRITE) && demands::is_lack(&ctx.reply, before) {
-            true => ctx.node.memory.hard_limit.uncounted = Some(spec.id),
-            false => ctx.count_error(spec.id, before),
-        }
+    if is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)) {
+        traces::on_error(ctx);
+        ctx.count_error(spec.id, before);
     }
     ctx.is_error_counted = false;
 }
@@ -210,9 +198,11 @@ pub fn reject(
 ) {
     ctx.set_outcome(outcome);
     if !is_counted(ctx) {
+        traces::on_error(ctx);
         let stats = &mut ctx.node.metrics.stats;
-        spec.into_iter()
-            .for_each(|spec| stats.of(spec.id).rejected += 1);
+        if let Some(spec) = spec {
+            stats.count_rejected(spec.id);
+        }
         stats.count_error(text);
     }
     ctx.reply.error_bytes(text);

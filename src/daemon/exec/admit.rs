@@ -27,11 +27,9 @@ use crate::store::indexing::admission::Misfit;
 use crate::store::working;
 use crate::wire::reply::{NO_MEMORY_LEFT, encoded};
 
-use super::demands;
-use super::once;
 use super::overload::{UNCOMMITTED_BYTES_MAX, is_overloaded};
-use super::shortage;
 use super::sizes::{LONG_BYTES, Limits, REPLICAS_LACK_MEMORY};
+use super::{demands, once, shortage};
 
 /// Bytes that one unit may log: enough for the longest value, and for the units before it in the same record.
 const CHANGES_BYTES_MAX: usize = 640 << 20;
@@ -108,8 +106,8 @@ pub struct Needs {
     pub reads_other_keys: bool,
     /// Whether it continues what an admitted unit has begun, and so waits for neither a pause nor a commit.
     pub is_due: bool,
-    /// Whether it has just passed [`wait`].
-    pub is_admitted: bool,
+    /// Whether it runs through the [gate](crate::features::loans::gate) of loans, which can refer it to `main`.
+    pub is_gated: bool,
     /// Whether it runs on borrowed keys.
     pub borrows: bool,
 }
@@ -124,7 +122,7 @@ impl Needs {
         sees_latest: true,
         reads_other_keys: false,
         is_due: false,
-        is_admitted: false,
+        is_gated: false,
         borrows: false,
     };
     /// What a write of the node itself needs. No limit rejects it.

@@ -43,7 +43,6 @@ use crate::wire::request::{Args, OwnedArgs};
 use crate::wire::{opening, reply};
 
 use super::once;
-use crate::features::loans::access;
 
 /// A client that closes its side so soon after a command still reads the reply, as `nc -N` does. Later, it has left.
 const HALF_CLOSE_NANOS_MAX: Nanos = 1_000_000_000;
@@ -266,7 +265,7 @@ fn lacks_answer_to_wait(ctx: &mut Context<'_, '_, '_>, many: &Many<'_>) -> bool 
     if let (Many::ReadGroup(read), Some(_)) = (many, ctx.node.engine.keyspace.borrowed()) {
         ctx.interpreter().0.touch_consumer(read);
     }
-    access::is_trial(ctx.node, None)
+    ctx.run.is_in_vain(&ctx.node.engine.keyspace)
 }
 
 /// Adds the present client to the queues of its keys.

@@ -1,5 +1,7 @@
 //! The one function that executes a command: of a client, of another node, of a transaction or of a script.
 
+use std::borrow::Cow;
+
 use crate::command::data::{ArgumentError, Command, Many, Parsed};
 use crate::command::id::CommandId;
 use crate::command::parse;
@@ -151,15 +153,18 @@ pub fn execute_part(
     handle: Handle,
 ) -> Flow {
     ctx.reply.take_lack_of_memory();
-    ctx.node.waiting.requests.has_lasting_effect |= has_lasting_effect(spec, step);
+    ctx.run.has_lasting_effect |= has_lasting_effect(spec, step);
     let flow = execute(ctx, spec, args, step, handle);
     if matches!(step, Step::Data(_)) && ctx.abort.is_none() {
-        ctx.abort = admit::part_error(ctx);
+        ctx.abort = admit::part_error(ctx).map(Cow::Borrowed);
     }
-    if spec.is(flag::WRITE) && ctx.abort.is_none() {
-        ctx.abort = admit::limit_error(ctx, Space::of(spec));
+    if ctx.abort.is_some() {
+        return flow;
+    }
+    if spec.is(flag::WRITE) {
+        ctx.abort = admit::limit_error(ctx, Space::of(spec)).map(Cow::Borrowed);
     } else if matches!(spec.id, CommandId::Publish | CommandId::Spublish) {
-        ctx.abort = ctx.abort.or(admit::message_error(ctx.node));
+        ctx.abort = admit::message_error(ctx.node).map(Cow::Borrowed);
     }
     flow
 }

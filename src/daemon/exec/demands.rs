@@ -11,6 +11,7 @@
 
 use std::ops::Range;
 
+use super::admit::Needs;
 use super::hold::{self, Running};
 use super::overload::COPIES;
 use super::shortage::{SETTLE_NANOS, freed_soon, is_cache, kept_bytes};
@@ -24,7 +25,6 @@ use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
 use crate::node::shortage::{Demand, RoomWait, WAIT_NANOS_MAX};
 use crate::node::waits::Reason;
-use crate::order::outcome::Outcome;
 use crate::reactor::timer::Nanos;
 use crate::store::working::Refused;
 use crate::wire::reply::{NO_MEMORY_LEFT, Reply, encoded};
@@ -126,44 +126,31 @@ pub fn demand_room(ctx: &mut Context<'_, '_, '_>, missing: Range<usize>, further
 
 /// Whether the reply after the first `before` bytes is the error of a lack of memory.
 #[cold]
-pub(super) fn is_lack(reply: &Reply<'_>, before: usize) -> bool {
+fn is_lack(reply: &Reply<'_>, before: usize) -> bool {
     let is = |text| reply.written_from(before) == encoded(reply.format(), |it| it.error(text));
     reply.lacks_memory() && (is(NO_MEMORY_LEFT) || is(WORDS_DO_NOT_FIT))
 }
 
-/// Follows a unit that may have lacked memory. Returns true if it is undone, has no reply, and has to wait for room.
+/// Follows a run that may have lacked memory. Returns true if the node makes room, and the run has to be undone.
 #[cold]
-pub(super) fn on_lack(
+pub(super) fn awaits_room(
     ctx: &mut Context<'_, '_, '_>,
-    may_wait: bool,
+    needs: Needs,
     running: &Running<'_>,
     is_single: bool,
 ) -> bool {
     let can_undo = match is_single {
         true => !hold::has_written(ctx),
-        false => !ctx.node.waiting.requests.has_lasting_effect,
+        false => !ctx.run.has_lasting_effect,
     };
-    let can_wait = may_wait
+    let can_wait = needs.may_await_room()
         && running.shard.is_some()
         && running.flags & REPEATED == 0
         && ctx.request.attempt == Attempt::Wait
         && can_undo
         && is_lack(&ctx.reply, running.before);
     ctx.reply.take_lack_of_memory();
-    let waits = Refused::take().is_some_and(|it| can_wait && begin_wait(ctx, it));
-    let uncounted = ctx.node.memory.hard_limit.uncounted.take();
-    if waits {
-        if !is_single {
-            hold::undo(ctx, running);
-        }
-        ctx.reply.discard_from(running.before);
-        (ctx.db, ctx.outcome) = (running.db, Outcome::Executed);
-    } else if let Some(command) = uncounted {
-        let stats = &mut ctx.node.metrics.stats;
-        stats.of(command).failed += 1;
-        stats.count_error(NO_MEMORY_LEFT.as_bytes());
-    }
-    waits
+    Refused::take().is_some_and(|it| can_wait && begin_wait(ctx, it))
 }
 
 /// Demands the memory that the present unit has lacked. Returns false if that cannot succeed, or has taken too long.

@@ -43,7 +43,7 @@ pub(super) fn begin<'a>(
     let only = shard.filter(|_| engine.batches.is_split());
     if !is_single {
         engine.keyspace.begin_unit();
-        ctx.node.waiting.requests.has_lasting_effect = false;
+        ctx.run.has_lasting_effect = false;
     }
     engine.keyspace.take_saw_uncommitted();
     ctx.scope = Scope {

@@ -1,29 +1,20 @@
-//! The steps of every unit: it is admitted, executed once, and its reply is sent or held.
+//! The plan of one run of a unit, and the runs that no session begins: writes of the node itself, and resumed requests.
 
+use super::admit::{self, Needs, OUT_OF_MEMORY};
+use super::{account, once, stages};
 use crate::command::id::CommandId;
-use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
 use crate::engine::keyspace::{DbKey, View};
-use crate::features::loans::state::Obstacle;
-use crate::features::loans::{access, outbox};
-use crate::features::search::vacancies;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::held::Again;
-use crate::node::clients::ticket::{
-    ACK_ON_LEADER, BLOCKING, CLOSES, READ, REPEATED, RETRY, Ticket,
-};
+use crate::node::clients::ticket::{ACK_ON_LEADER, BLOCKING, CLOSES, READ, RETRY, Ticket};
 use crate::node::clients::transaction::{LeaderTerm, Watcher};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
-use crate::node::pubsub::notifications;
-use crate::node::waits::Reason;
-use crate::order::outcome::{Failure, Outcome};
+use crate::order::outcome::Failure;
 use crate::reactor::net::Net;
-
-use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
-use super::{account, demands, hold, once, reads};
 
 /// A read of all keys sees the committed state unless there are more undo records: each takes a fraction of a
 /// microsecond.
@@ -41,7 +32,7 @@ pub enum Place {
 impl Place {
     /// The shard that this node leads for the unit.
     #[inline(always)]
-    fn shard(self) -> Option<u16> {
+    pub(super) fn shard(self) -> Option<u16> {
         match self {
             Place::Leader(shard) => Some(shard),
             Place::Node => None,
@@ -49,7 +40,7 @@ impl Place {
     }
 }
 
-/// What the steps must know of a unit.
+/// What the stages must know of a unit.
 pub struct Plan<'a> {
     /// Its command.
     pub spec: &'static CommandSpec,
@@ -80,82 +71,67 @@ impl Plan<'_> {
             again: None,
         }
     }
-}
 
-/// Runs a unit. `execute` gets whether it is [withdrawn](Attempt::Withdraw).
-#[inline]
-pub fn run(
-    ctx: &mut Context<'_, '_, '_>,
-    plan: &Plan<'_>,
-    execute: impl FnOnce(&mut Context<'_, '_, '_>, bool) -> Flow,
-) -> Flow {
-    let (needs, shard) = (plan.needs, plan.place.shard());
-    if let Some(flow) = shard
-        .filter(|_| !needs.is_admitted)
-        .and_then(|shard| admit::wait(ctx, shard, needs))
-    {
-        return flow;
+    /// Whether the unit replies without an execution: its sender has withdrawn it, or a watched key has changed.
+    #[inline]
+    pub(super) fn is_withdrawn(&self, ctx: &Context<'_, '_, '_>) -> bool {
+        let watched = self.watched.zip(self.place.shard());
+        ctx.request.attempt == Attempt::Withdraw
+            || watched.is_some_and(|it| is_watch_broken(ctx.node, it))
     }
-    debug_assert!(!ctx.in_transaction, "units are not nested");
-    let is_withdrawn = ctx.request.attempt == Attempt::Withdraw
-        || plan
-            .watched
-            .zip(shard)
-            .is_some_and(|it| is_watch_broken(ctx.node, it));
-    let view = view(ctx, plan);
-    // A write is undone if the process has no memory for its reply, which may hold the elements that it has removed.
-    let is_single = plan.is_single
-        && !needs.borrows
-        && !(ctx.reply.has_lowered_limit() && needs.may_write && !plan.is_unconditional);
-    let mut running = hold::begin(ctx, plan.spec.id, shard, view, is_single);
-    // The kept reply of a late read would lack the rejected writes before it.
-    let (mut flow, has_effect) = (Flow::Continue, needs.may_write || ctx.request.id.is_some());
-    if shard.is_some_and(|shard| {
-        once::repeat_reply(ctx, plan.spec, shard) || has_effect && once::reject_late(ctx, shard)
-    }) {
-        running.flags |= REPEATED;
-        ctx.remove_attempts();
-        reads::on_repeated(ctx, plan.spec);
-    } else if let Some(failure) = refusal(ctx, plan, shard).filter(|_| !is_withdrawn) {
-        refuse(ctx, plan.spec, failure);
-        if ctx.request.id.is_some() && ctx.node.lifecycle.stopping.accepts_writes() {
-            (running.flags, running.again) = (flags(ctx, plan, flow) & !ACK_ON_LEADER, plan.again);
-            hold::end(ctx, &running);
+
+    /// What its reads see.
+    #[inline]
+    pub(super) fn view(&self, ctx: &Context<'_, '_, '_>) -> View {
+        if self.needs.sees_latest {
+            return View::Latest;
         }
-        return flow;
-    } else {
-        flow = execute(ctx, is_withdrawn);
-    }
-    if flow.is_unfinished() {
-        return suspend(ctx, plan, &running, flow);
-    }
-    if !is_single && !end_compound(ctx, plan, &running) {
-        // The caller knows what it has lacked.
-        return Flow::Waits(Reason::Turn);
-    }
-    if ctx.reply.lacks_memory()
-        && demands::on_lack(ctx, needs.may_await_room(), &running, is_single)
-    {
-        return Flow::Waits(Reason::Room);
-    }
-    if view == View::Latest {
-        running.flags |= flags(ctx, plan, flow);
-        running.again = plan.again;
-        // A unit that has logged nothing is a read: without a lease, a committed entry has to confirm it.
-        if let Some(shard) =
-            shard.filter(|_| needs.may_write && !hold::has_written(ctx) && !is_withdrawn)
-            && !admit::has_lease(ctx.node, ctx.net, shard)
-        {
-            let engine = &mut ctx.node.engine;
-            engine.keyspace.confirm(shard, engine.at_ms());
-            ctx.logged = engine.keyspace.logged();
+        if self.place == Place::Node {
+            return View::Committed;
+        }
+        let keyspace = &ctx.node.engine.keyspace;
+        let is_slow_to_rewind =
+            || self.needs.reads_other_keys && keyspace.undo_records() > REWOUND_MAX;
+        // A client sees its own writes, and so does one whose earlier writes have an unknown outcome.
+        let may_follow_write =
+            || ctx.request.follows_write || ctx.node.waiting.fences.batches_left > 0;
+        let sees_uncommitted =
+            keyspace.has_uncommitted() && (may_follow_write() || is_slow_to_rewind());
+        match ctx.request.sees_latest() || sees_uncommitted {
+            true => View::Latest,
+            false => View::Committed,
         }
     }
-    hold::end(ctx, &running);
-    if flow == Flow::Close && ctx.is_held {
-        Flow::Barrier
-    } else {
-        flow
+
+    /// Why it is not executed.
+    #[inline]
+    pub(super) fn refusal(&self, ctx: &Context<'_, '_, '_>) -> Option<Failure<'static>> {
+        let shard = self.place.shard();
+        admit::refusal(ctx.node, shard.unwrap_or(0), self.needs, ctx.request.lack)
+            .or_else(|| once::overtaken_error(ctx, self.spec.id, shard?).map(Failure::failed))
+    }
+
+    /// The flags of its ticket, if its reply is held.
+    #[inline]
+    pub(super) fn flags(&self, ctx: &Context<'_, '_, '_>, flow: Flow) -> u16 {
+        let set = |flag: u16, is_set: bool| if is_set { flag } else { 0 };
+        let acks_on_leader = ctx.request.acks_on_leader
+            && self.is_unconditional
+            && ctx.node.engine.batches.is_split();
+        set(READ, !self.needs.may_write)
+            | set(BLOCKING, self.spec.is(flag::BLOCKING))
+            | set(CLOSES, flow == Flow::Close)
+            | set(ACK_ON_LEADER, acks_on_leader)
+            | set(RETRY, ctx.request.is_repeated && self.is_retry(ctx))
+    }
+
+    /// Whether a repeated unit is a [`RETRY`].
+    #[cold]
+    fn is_retry(&self, ctx: &Context<'_, '_, '_>) -> bool {
+        self.needs.may_write
+            && self.place != Place::Node
+            && ctx.request.id.is_some_and(|id| id.number > 0)
+            && ctx.node.engine.batches.is_split()
     }
 }
 
@@ -166,11 +142,15 @@ pub fn effect(
     shard: u16,
     write: impl FnOnce(&mut Context<'_, '_, '_>),
 ) -> Flow {
+    if let Some(flow) = admit::wait(ctx, shard, Needs::DUE) {
+        return flow;
+    }
     let plan = Plan::new(table::spec(command), Place::Leader(shard), Needs::DUE);
-    run(ctx, &plan, |ctx, _| {
+    let result = stages::execute(ctx, &plan, |ctx, _| {
         write(ctx);
         Flow::Continue
-    })
+    });
+    result.unwrap_or_else(|missing| stages::park(ctx, missing))
 }
 
 /// Calls `run` for a request whose reply has its place already, and sends that reply if it is complete.
@@ -207,118 +187,6 @@ pub(crate) fn is_watch_broken(
         .listeners
         .watches
         .is_unbroken(watcher, expected, has_expired)
-}
-
-/// Ends the run of a unit whose reply follows later. A blocking command that waits returns its borrowed keys.
-fn suspend(
-    ctx: &mut Context<'_, '_, '_>,
-    plan: &Plan<'_>,
-    running: &hold::Running<'_>,
-    flow: Flow,
-) -> Flow {
-    debug_assert!(
-        !hold::has_written(ctx) || flow == Flow::Barrier,
-        "an unfinished unit has no effect"
-    );
-    if let Some(shard) = running
-        .shard
-        .filter(|_| plan.needs.borrows && !flow.is_retried())
-    {
-        outbox::fill(ctx, running);
-        notifications::hold(ctx.node, shard);
-    }
-    flow
-}
-
-/// Undoes a unit of several operations if it has exceeded a limit, and adds the messages to its own client.
-/// Returns false if it has lacked a key: it is undone, and has no reply.
-fn end_compound(
-    ctx: &mut Context<'_, '_, '_>,
-    plan: &Plan<'_>,
-    running: &hold::Running<'_>,
-) -> bool {
-    if let Some(lender) = running
-        .shard
-        .filter(|&it| it != MAIN && plan.needs.is_admitted)
-        && ctx.obstacle.is_none()
-        && ctx.abort.is_none()
-        && hold::has_written(ctx)
-    {
-        ctx.obstacle = vacancies::first_documents(ctx.node, lender).map(Obstacle::Foreign);
-    }
-    let is_trial = access::is_trial(ctx.node, ctx.obstacle.as_ref());
-    ctx.node.indexes.end_run(is_trial);
-    if is_trial {
-        hold::undo(ctx, running);
-        (ctx.abort, ctx.db, ctx.outcome) = (None, running.db, Outcome::Executed);
-        ctx.pushed.clear();
-        return false;
-    }
-    let space = plan.needs.space.unwrap_or(Space::Little);
-    let error = ctx.abort.take().or_else(|| admit::limit_error(ctx, space));
-    if let Some(text) = error.or_else(|| admit::index_error(ctx, plan.needs)) {
-        let failure = ctx.node.tiering.failure.take();
-        hold::abort(ctx, running, failure.as_deref().unwrap_or(text));
-    }
-    if !ctx.pushed.is_empty() {
-        let pushed = std::mem::take(&mut ctx.pushed);
-        ctx.reply.raw(&pushed);
-    }
-    if plan.needs.borrows {
-        outbox::fill(ctx, running);
-    }
-    true
-}
-
-/// What the reads of a unit see. After its own writes, a client sees all writes.
-#[inline]
-fn view(ctx: &Context<'_, '_, '_>, plan: &Plan<'_>) -> View {
-    let (keyspace, request) = (&ctx.node.engine.keyspace, &ctx.request);
-    let is_latest = plan.needs.sees_latest
-        || request.sees_latest() && plan.place != Place::Node
-        || keyspace.has_uncommitted()
-            && plan.place != Place::Node
-            && (plan.needs.reads_other_keys && keyspace.undo_records() > REWOUND_MAX
-                || request.follows_write
-                || ctx.node.waiting.fences.batches_left > 0);
-    if is_latest {
-        View::Latest
-    } else {
-        View::Committed
-    }
-}
-
-/// The flags of the ticket, if the reply to a unit is held.
-#[inline]
-fn flags(ctx: &Context<'_, '_, '_>, plan: &Plan<'_>, flow: Flow) -> u16 {
-    let set = |flag: u16, is_set: bool| if is_set { flag } else { 0 };
-    let acks_on_leader =
-        ctx.request.acks_on_leader && plan.is_unconditional && ctx.node.engine.batches.is_split();
-    set(READ, !plan.needs.may_write)
-        | set(BLOCKING, plan.spec.is(flag::BLOCKING))
-        | set(CLOSES, flow == Flow::Close)
-        | set(ACK_ON_LEADER, acks_on_leader)
-        | set(RETRY, ctx.request.is_repeated && is_retry(ctx, plan))
-}
-
-/// Whether a repeated unit is a [`RETRY`].
-#[cold]
-fn is_retry(ctx: &Context<'_, '_, '_>, plan: &Plan<'_>) -> bool {
-    plan.needs.may_write
-        && plan.place != Place::Node
-        && ctx.request.id.is_some_and(|id| id.number > 0)
-        && ctx.node.engine.batches.is_split()
-}
-
-/// Why a unit is not executed.
-#[inline]
-fn refusal(
-    ctx: &Context<'_, '_, '_>,
-    plan: &Plan<'_>,
-    shard: Option<u16>,
-) -> Option<Failure<'static>> {
-    admit::refusal(ctx.node, shard.unwrap_or(0), plan.needs, ctx.request.lack)
-        .or_else(|| once::overtaken_error(ctx, plan.spec.id, shard?).map(Failure::failed))
 }
 
 /// Rejects a unit that has done nothing.

@@ -4,6 +4,9 @@
 //! Redis. A limit that Redis does not have undoes them, also within `pcall`: the script cannot expect it. After its
 //! first write, neither `maxmemory` nor a full disk rejects a command.
 
+use std::borrow::Cow;
+
+use super::missing::{Missing, RunState};
 use crate::access::selector::Denial;
 use crate::catalog::standby::SOURCE_FENCED;
 use crate::command::id::CommandId;
@@ -11,7 +14,7 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, sort, table};
 use crate::engine::interpreter::Scope;
 use crate::features::loans::access;
-use crate::features::loans::state::{Lack, Obstacle};
+use crate::features::loans::state::Lack;
 use crate::features::search::unready;
 use crate::node::Node;
 use crate::node::auth::permit::Permit;
@@ -56,7 +59,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
     // A transaction that has begun to write is completed.
     let has_written = hold::has_written(ctx);
     // A library keeps its variables, which no undo restores.
-    ctx.node.tiering.may_undo &= !matches!(call.program, Program::Function(_));
+    ctx.run.may_await_values &= !matches!(call.program, Program::Function(_));
     // Its commands need the whole node.
     let (scripts, errors) = (std::mem::take(&mut ctx.node.scripts), ctx.reply.errors());
     let before = ctx.reply.len();
@@ -75,8 +78,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         logged: ctx.logged,
         lack: ctx.request.lack,
         pushed: &mut ctx.pushed,
-        obstacle: &mut ctx.obstacle,
-        monitored: &mut ctx.monitored,
+        run: &mut ctx.run,
         call,
         execute,
         db: ctx.db,
@@ -94,8 +96,9 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         &mut running,
         &mut ctx.reply,
     );
-    let (reads, abort, may_have_written) =
-        (running.reads.take(), running.abort, running.has_written);
+    let reads = running.reads.take();
+    let abort = running.abort.take();
+    let may_have_written = running.has_written;
     let stopped = running.timer.finish(running.node);
     ctx.is_error_counted = running.has_failed && ctx.reply.errors() != errors;
     ctx.node.scripts = scripts;
@@ -110,12 +113,13 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         ctx.set_outcome(Outcome::Failed);
     }
     if result == Err(Stop::OutOfMemory) {
-        ctx.abort = Some(OUT_OF_MEMORY);
+        ctx.abort = Some(OUT_OF_MEMORY.into());
     } else if result == Err(Stop::NoMemoryLeft) {
-        ctx.abort = Some(NO_MEMORY_LEFT);
+        ctx.abort = Some(NO_MEMORY_LEFT.into());
     } else if result.is_err() {
-        ctx.abort = Some(abort.unwrap_or(stopped));
-    } else if let Some(reads) = reads.filter(|_| !access::is_trial(ctx.node, ctx.obstacle.as_ref()))
+        ctx.abort = Some(abort.unwrap_or(stopped.into()));
+    } else if let Some(reads) = reads
+        && !ctx.run.is_in_vain(&ctx.node.engine.keyspace)
     {
         reads.report(ctx);
     }
@@ -133,8 +137,7 @@ struct Running<'r, 'n> {
     logged: u64,
     lack: Lack,
     pushed: &'r mut Vec<u8>,
-    obstacle: &'r mut Option<Obstacle>,
-    monitored: &'r mut Option<Vec<(ConnId, Vec<u8>)>>,
+    run: &'r mut RunState,
     call: &'r Call<'r>,
     execute: Execute<'r>,
     db: u8,
@@ -149,12 +152,12 @@ struct Running<'r, 'n> {
     earlier_checks: u32,
     trial_checks: u32,
     /// The limit that it has exceeded.
-    abort: Option<&'static str>,
+    abort: Option<Cow<'static, str>>,
 }
 
 impl Commands for Running<'_, '_> {
     fn is_overdue(&mut self) -> bool {
-        match self.is_trial() {
+        match self.is_in_vain() {
             true => self.trial_checks += 1,
             false => self.earlier_checks = self.earlier_checks.saturating_add(1),
         }
@@ -178,7 +181,7 @@ impl Commands for Running<'_, '_> {
         (ctx.in_transaction, ctx.in_script) = (true, true);
         (ctx.db, ctx.scope, ctx.logged) = (self.db, self.scope, self.logged);
         (ctx.request.tally, ctx.request.follows_write) = (self.tally, self.follows_write);
-        ctx.monitored = self.monitored.take();
+        std::mem::swap(&mut ctx.run, self.run);
         if let Some(spec) = admitted.as_ref().ok().filter(|it| it.is_search()) {
             ctx.permit = Some(Permit::of_script(&self.call.users, spec, args).into());
         }
@@ -187,7 +190,7 @@ impl Commands for Running<'_, '_> {
             Err(text) => account::reject(&mut ctx, spec, (Outcome::Failed, text.as_bytes())),
         }
         if ctx.reply.is_over_limit() && ctx.reply.bytes_max() < MEMORY_BYTES_MAX {
-            ctx.abort = Some(NO_MEMORY_LEFT);
+            ctx.abort = Some(NO_MEMORY_LEFT.into());
         }
         ctx.reply.fail_if_over_limit(0);
         self.has_failed = reply::is_error(ctx.reply.written_from(0));
@@ -195,17 +198,20 @@ impl Commands for Running<'_, '_> {
             transcript.on_reply(args, ctx.reply.written_from(0));
         }
         self.pushed.append(&mut ctx.pushed);
-        *self.monitored = ctx.monitored.take();
-        (self.db, self.abort) = (ctx.db, self.abort.or(ctx.abort));
+        std::mem::swap(&mut ctx.run, self.run);
+        self.db = ctx.db;
+        if self.abort.is_none() {
+            self.abort = ctx.abort.take();
+        }
         // A library keeps its variables, so a function must not take a missing key for an absent one.
         self.abort.is_none()
-            && !(matches!(self.call.program, Program::Function(_)) && self.is_trial())
+            && !(matches!(self.call.program, Program::Function(_)) && self.is_in_vain())
     }
 }
 
 impl Running<'_, '_> {
-    fn is_trial(&self) -> bool {
-        access::is_trial(self.node, self.obstacle.as_ref())
+    fn is_in_vain(&self) -> bool {
+        self.run.is_in_vain(&self.node.engine.keyspace)
     }
 
     /// The specification of a command, if this script may run it now.
@@ -237,8 +243,11 @@ impl Running<'_, '_> {
         if let Some(shard) = self.scope.only
             && let Err(obstacle) = access::check(self.node, shard, spec, args)
         {
-            let waits = unready::is_awaited(self.node, self.db, spec, args);
-            *self.obstacle = obstacle.filter(|_| !waits);
+            // The wait for an index goes first: the other shards would be locked during it.
+            unready::check_command(self.node, self.run, self.db, spec, args);
+            if let Some(obstacle) = obstacle {
+                self.run.miss(Missing::Keys(obstacle));
+            }
             return Err(self.stop(FOREIGN_KEY));
         }
         if spec.is(flag::WRITE) && !self.has_written {
@@ -262,7 +271,7 @@ impl Running<'_, '_> {
 
     /// Lets the script be undone with this error, and returns it.
     fn stop(&mut self, text: &'static str) -> String {
-        self.abort = Some(text);
+        self.abort = Some(text.into());
         text.to_owned()
     }
 
@@ -279,7 +288,7 @@ impl Running<'_, '_> {
         let description =
             client.map_or_else(String::new, |client| client.describe(self.net, false));
         let denied = Denied::of(denial, spec, args, "lua", self.call.users[0].name.clone());
-        if !self.is_trial() {
+        if !self.is_in_vain() {
             self.node
                 .access
                 .note(denied, self.node.engine.unix_ms(), description);

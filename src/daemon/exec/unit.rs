@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::missing::Missing;
+use super::{blocking, call, once, stages};
 use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
 use crate::command::layout::Layout;
@@ -26,7 +28,6 @@ use crate::wire::request::{Args, OwnedArgs};
 use super::admit::{Needs, Space};
 use super::command::{self, Handle, Step};
 use super::run::{self, Place, Plan};
-use super::{blocking, call, once};
 use crate::features::search::long_documents::may_write_document;
 
 /// What is executed whole or not at all.
@@ -241,18 +242,34 @@ impl<'a> Unit<'a> {
         }
     }
 
-    /// Runs it on this node. After a transaction, [`Context::db`] is the database that it has selected.
+    /// Whether it is a transaction or a script.
     #[inline]
-    pub fn run(&self, ctx: &mut Context<'_, '_, '_>, place: Place, handle: Handle) -> Flow {
-        let (spec, plan) = (self.spec, Plan::new(self.spec, place, self.needs));
+    pub fn has_commands(&self) -> bool {
+        matches!(
+            self.work,
+            Work::Transaction(_) | Work::Command(_, Step::Script(_))
+        )
+    }
+
+    /// [Executes](stages::execute) it on this node. After a transaction, [`Context::db`] is the database that it has
+    /// selected.
+    ///
+    /// # Errors
+    /// What the run has lacked.
+    #[inline]
+    pub fn execute(
+        &self,
+        ctx: &mut Context<'_, '_, '_>,
+        place: Place,
+        handle: Handle,
+    ) -> Result<Flow, Missing> {
+        let spec = self.spec;
+        let plan = Plan::new(spec, place, self.needs);
         let (args, step) = match self.work {
             Work::Command(args, step) => (args, step),
             Work::Transaction(exec) => return run_transaction(ctx, &plan, exec, handle),
             Work::Watch(watcher, keys) => return run_watch(ctx, &plan, watcher, keys),
         };
-        if ctx.request.attempt == Attempt::Revoke {
-            return self.revoke(ctx, args, place, &|ctx, unit| unit.run(ctx, place, handle));
-        }
         if ctx.pipeline.is_some() {
             withdraw_if_overtaken(ctx, spec, step, place);
         }
@@ -274,7 +291,7 @@ impl<'a> Unit<'a> {
             again: (!self.needs.may_write).then_some(&again),
             ..plan
         };
-        run::run(ctx, &plan, |ctx, _| {
+        stages::execute(ctx, &plan, |ctx, _| {
             command::execute(ctx, spec, args, step, handle)
         })
     }
@@ -282,19 +299,19 @@ impl<'a> Unit<'a> {
     /// Puts back the element that an earlier attempt of this blocking command has removed, with an id of its own. If
     /// there was none, the command is withdrawn, so that no attempt removes one later.
     #[cold]
-    pub(crate) fn revoke(
+    pub(super) fn revoke(
         &self,
         ctx: &mut Context<'_, '_, '_>,
         args: Args<'_>,
-        place: Place,
+        shard: u16,
         run: &dyn Fn(&mut Context<'_, '_, '_>, &Unit<'_>) -> Flow,
     ) -> Flow {
         let (request, format) = (ctx.request, ctx.reply.format());
-        let inverse = match (place, request.id) {
-            (Place::Leader(shard), Some(id)) => once::kept_reply(ctx.node, shard, id)
-                .and_then(|reply| popped::inverse((self.spec.id, Some(args)), format, reply)),
-            _ => None,
-        };
+        let kept = request
+            .id
+            .and_then(|id| once::kept_reply(ctx.node, shard, id));
+        let inverse =
+            kept.and_then(|reply| popped::inverse((self.spec.id, Some(args)), format, reply));
         // The permissions were checked for the keys of this request.
         let is_named = |it: &Args<'_>| {
             self.spec
@@ -350,13 +367,13 @@ pub fn advance_time(ctx: &mut Context<'_, '_, '_>) {
     }
 }
 
-/// Runs the commands of a transaction unless it is withdrawn, and ends the watches of its client.
+/// Runs the commands of a transaction unless it is withdrawn.
 fn run_transaction(
     ctx: &mut Context<'_, '_, '_>,
     plan: &Plan<'_>,
     exec: &Exec<'_>,
     handle: Handle,
-) -> Flow {
+) -> Result<Flow, Missing> {
     let watched = exec.watched;
     let again = (exec.queued).map(|queued| move || Again::Transaction(Arc::clone(queued), watched));
     let plan = Plan {
@@ -364,17 +381,13 @@ fn run_transaction(
         again: again.as_ref().map(|again| again as &dyn Fn() -> Again),
         ..*plan
     };
-    let flow = run::run(ctx, &plan, |ctx, is_withdrawn| match is_withdrawn {
+    stages::execute(ctx, &plan, |ctx, is_withdrawn| match is_withdrawn {
         true => {
             ctx.reply.nil_array();
             Flow::Continue
         }
         false => execute_parts(ctx, &exec.parts, handle),
-    });
-    if let Some((watcher, _)) = watched.filter(|_| !flow.is_retried()) {
-        ctx.node.end_watches(watcher, None);
-    }
-    flow
+    })
 }
 
 fn execute_parts(ctx: &mut Context<'_, '_, '_>, parts: &[Part<'_>], handle: Handle) -> Flow {
@@ -415,7 +428,7 @@ fn run_watch(
     plan: &Plan<'_>,
     watcher: Watcher,
     keys: Args<'_>,
-) -> Flow {
+) -> Result<Flow, Missing> {
     let Place::Leader(shard) = plan.place else {
         unreachable!("watches are kept by a leader");
     };
@@ -425,7 +438,7 @@ fn run_watch(
         again: Some(&again),
         ..*plan
     };
-    run::run(ctx, &plan, |ctx, _| {
+    stages::execute(ctx, &plan, |ctx, _| {
         let (node, db) = (&mut *ctx.node, ctx.db);
         let leader_term = run::leader_term(node, shard);
         for key in keys.iter() {

@@ -3,6 +3,7 @@
 //! They are served directly after the unit that has made their key ready, in the order in which they began to wait. The
 //! cost does not depend on the number of clients that go on waiting.
 
+use super::{admit, blocking, once, stages};
 use crate::command::data::{Command, Many};
 use crate::command::op::ValueType;
 use crate::command::{parse, resolve, table};
@@ -22,7 +23,6 @@ use crate::wire::request::Args;
 use super::command::{Handle, Step};
 use super::run::{self, Place};
 use super::unit::Unit;
-use super::{blocking, once};
 use crate::features::loans::access;
 
 /// No element is removed for a node that has been silent for longer. Nodes send their clocks every second.
@@ -213,7 +213,11 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, handle: H
     unit.needs.is_due = true;
     let flow = run::resume(node, net, ticket, |ctx| {
         (ctx.request.client, ctx.request.guard) = (waiter.client.id, waiter.guard);
-        unit.run(ctx, Place::Leader(ticket.shard), handle)
+        if let Some(flow) = admit::wait(ctx, ticket.shard, unit.needs) {
+            return flow;
+        }
+        let result = unit.execute(ctx, Place::Leader(ticket.shard), handle);
+        result.unwrap_or_else(|missing| stages::park(ctx, missing))
     });
     debug_assert!(
         !flow.is_retried(),

@@ -1,5 +1,6 @@
 //! What a command runs with ([`Context`]), and what it returns: how its session continues ([`Flow`]).
 
+use std::borrow::Cow;
 use std::io;
 use std::rc::Rc;
 
@@ -9,7 +10,8 @@ use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
 use crate::engine::interpreter::{Interpreter, Scope};
-use crate::features::loans::state::{Lack, Obstacle, Progress};
+use crate::exec::missing::RunState;
+use crate::features::loans::state::{Lack, Progress};
 use crate::node::stats::tally::Tally;
 use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::id::ConnId;
@@ -199,16 +201,14 @@ pub struct Context<'c, 'n, 'o> {
     pub pushed: Vec<u8>,
     /// What earlier runs of the present unit have left, if it is forwarded and keys may be lent.
     pub progress: Option<&'c mut Progress>,
-    /// What has stopped a script of the present unit, which is undone and runs again.
-    pub obstacle: Option<Obstacle>,
-    /// The lines of MONITOR, while the present unit may still be undone and run again.
-    pub monitored: Option<Vec<(ConnId, Vec<u8>)>>,
+    /// The state of the present run of that unit.
+    pub run: RunState,
     /// The scope of the present unit.
     pub scope: Scope,
     /// [`Keyspace::logged`](crate::engine::keyspace::Keyspace::logged) when the unit began.
     pub logged: u64,
-    /// The error of the unit, if it has exceeded a limit and must be undone.
-    pub abort: Option<&'static str>,
+    /// The error that stops the commands of the unit. Its run is undone.
+    pub abort: Option<Cow<'static, str>>,
     /// Whether a script has ended with the error of its last command, which is counted already.
     pub is_error_counted: bool,
     /// Whether the reply to the last unit was moved to a batch.
@@ -240,8 +240,7 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             is_typed: false,
             pushed: Vec::new(),
             progress: None,
-            obstacle: None,
-            monitored: None,
+            run: RunState::default(),
             scope: Scope::default(),
             logged: 0,
             abort: None,

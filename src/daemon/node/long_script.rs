@@ -76,9 +76,14 @@ impl<'s> ScriptTimer<'s> {
         if serves_clients || elapsed >= LONG_NANOS {
             publish(node, self, started, serves_clients);
             announce(node, net, now);
+            // The counts of those clients stand, also if the script is undone.
+            node.metrics.end_run(now);
+            let journal = std::mem::take(&mut node.metrics.stats.journal);
             if let Err(error) = net.run_nested_turn(node, is_served) {
                 log::warn!("cannot serve clients during a script: {error}");
             }
+            node.metrics.end_run(net.clock());
+            node.metrics.stats.journal = journal;
         }
         elapsed >= limit || node.waiting.script.as_ref().is_some_and(|it| it.is_killed)
     }

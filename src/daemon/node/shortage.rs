@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::id::CommandId;
 use crate::machine::account::Account;
 use crate::machine::fragmentation::Mover;
 use crate::reactor::id::ConnId;
@@ -65,8 +64,6 @@ pub struct HardLimit {
     pub derived_at: Nanos,
     /// The room that long writes wait for.
     pub demand: Demand,
-    /// The command of the present unit whose `OOM` is counted only if the unit does not run again.
-    pub uncounted: Option<CommandId>,
     /// The unsent output of all connections at the end of the last turn.
     pub unsent_bytes: usize,
     /// Whether a write has begun to wait for memory in this turn.

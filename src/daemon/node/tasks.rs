@@ -138,10 +138,9 @@ impl<A: App> Tasks<A> {
         self.busy[pool as usize].regular >= pool.regular_threads()
     }
 
-    /// When the first unanswered task of a connection began.
-    pub fn since(&self, conn: ConnId) -> Option<Nanos> {
-        let mut all = self.unanswered.range(Requester::all_of(conn));
-        all.next().map(|(_, task)| task.since)
+    /// The first unanswered task of a connection.
+    pub fn first_of(&self, conn: ConnId) -> Option<(&Requester, &Task)> {
+        self.unanswered.range(Requester::all_of(conn)).next()
     }
 
     /// Cancels the tasks of a closed connection.

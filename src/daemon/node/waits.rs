@@ -200,8 +200,6 @@ pub struct Waits {
     pub queues: BTreeMap<Reason, Queue>,
     /// Whether all requests that are set aside run again in this turn.
     pub are_forwarded_due: bool,
-    /// Whether the present transaction or script has done what no undo takes back, so that it must not run again.
-    pub has_lasting_effect: bool,
     /// By the name of the reason, since the start or CONFIG RESETSTAT.
     pub totals: BTreeMap<&'static str, Total>,
 }
@@ -223,10 +221,8 @@ impl Waits {
         self.all.get(&requester).copied()
     }
 
-    /// A run of a request has ended with this reason.
-    #[cold]
-    pub fn note<A: App>(&mut self, net: &mut Net<'_, A>, requester: Requester, reason: Reason) {
-        let now = net.now();
+    /// Shows and counts the wait of a request, without a queue. A [task](super::tasks) continues by itself.
+    pub fn record(&mut self, requester: Requester, reason: Reason, now: Nanos) {
         let wait = (self.all.entry(requester)).or_insert(Wait { reason, since: now });
         let earlier = *wait;
         wait.reason = reason;
@@ -234,6 +230,13 @@ impl Waits {
             wait.since = now;
             self.count(earlier, now);
         }
+    }
+
+    /// A run of a request has ended with this reason.
+    #[cold]
+    pub fn note<A: App>(&mut self, net: &mut Net<'_, A>, requester: Requester, reason: Reason) {
+        let now = net.now();
+        self.record(requester, reason, now);
         let is_forwarded = requester.number.is_some();
         if is_forwarded && reason.pause().is_none() {
             return;

@@ -8,7 +8,6 @@ use crate::cluster::forwarding::sessions;
 use crate::cluster::members::repair;
 use crate::cluster::pubsub::takeover;
 use crate::cluster::route::Destination;
-use crate::cluster::submit;
 use crate::cluster::transaction as cluster_transaction;
 use crate::command::effect::Effect;
 use crate::command::id::CommandId;
@@ -16,12 +15,11 @@ use crate::command::modules::COMMANDS_VERSION;
 use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, Group, flag};
 use crate::command::{parse, resolve, table};
-use crate::exec::account;
 use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
-use crate::exec::demands;
 use crate::exec::once::note_unlogged;
 use crate::exec::sizes::LONG_BYTES;
+use crate::exec::{account, demands, stages};
 use crate::node::catalog::admission;
 use crate::node::clients::answer;
 use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
@@ -680,5 +678,5 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
 /// Runs a command that may run, on this node or on another one.
 #[inline]
 fn run(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
-    submit::command(ctx, spec, args, Destination::Open, handle)
+    stages::command(ctx, spec, args, Destination::Open, handle)
 }

@@ -21,10 +21,9 @@ use crate::node::clients::client::Client;
 use crate::node::clients::held::Held;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::{answer, closing};
-use crate::node::dump;
 use crate::node::pubsub::{invalidation, notifications, tail};
 use crate::node::sql::scan;
-use crate::node::{Node, Stopping};
+use crate::node::{Node, Stopping, dump};
 use crate::reactor::app::{App, Cx};
 use crate::reactor::timer::Nanos;
 use crate::shard::state::SOLE_REPLICA;
@@ -98,9 +97,11 @@ fn run(cx: &mut Cx<'_, Node>) {
 
 /// Moves everything on as far as possible: at the end of each turn, and after each job of the disk.
 fn advance(cx: &mut Cx<'_, Node>) {
-    cluster::process_link_events(cx);
-    moves::announce::adopt(cx.app);
-    leader_transfer::advance(cx.app);
+    if cx.app.peers.is_some() {
+        cluster::process_link_events(cx);
+        moves::announce::adopt(cx.app);
+        leader_transfer::advance(cx.app);
+    }
     let mut are_clients_first = false;
     loop {
         while cx.app.engine.has_work()
@@ -113,13 +114,12 @@ fn advance(cx: &mut Cx<'_, Node>) {
         notifications::report_committed(cx.app, &mut cx.net);
         release::acknowledge(cx);
         are_clients_first |= waits::resume(cx.app, &mut cx.net);
-        // They may hold locks, so they get the room that a commit has made before all other writes.
-        let has_resumed = serve::resume_aside(cx, handle);
-        if (are_clients_first || !serve::resume(cx, handle))
-            && !cluster::blocking::advance(cx, handle)
-            && !(has_resumed | loans::turns::advance(cx, handle))
-            && (cx.app.is_loading() || !cx.app.engine.keyspace.has_ready())
-        {
+        let has_run = match cx.app.peers {
+            Some(_) => resume_as_member(cx, are_clients_first),
+            None => cluster::blocking::advance(cx, handle),
+        };
+        let has_ready = !cx.app.is_loading() && cx.app.engine.keyspace.has_ready();
+        if !has_run && !has_ready {
             break;
         }
     }
@@ -130,7 +130,20 @@ fn advance(cx: &mut Cx<'_, Node>) {
         cluster::pubsub::broadcast::invalidate_after_elections(cx.app);
     }
     invalidation::send(cx.app, &mut cx.net);
-    cluster::pubsub::barrier::advance(cx);
+    if !cx.app.listeners.barrier.is_empty() {
+        cluster::pubsub::barrier::advance(cx);
+    }
+}
+
+/// Runs the forwarded and blocked commands that need not wait any longer, and moves the loans on. Returns true after the
+/// first of these that has done anything, so that the engine is polled before the next one.
+fn resume_as_member(cx: &mut Cx<'_, Node>, are_clients_first: bool) -> bool {
+    // They may hold locks, so they get the room that a commit has made before all other writes.
+    let has_resumed = serve::resume_aside(cx, handle);
+    if !are_clients_first && serve::resume(cx, handle) {
+        return true;
+    }
+    cluster::blocking::advance(cx, handle) || loans::turns::advance(cx, handle) || has_resumed
 }
 
 /// The next event of the engine, which may apply or undo long entries meanwhile.

@@ -14,7 +14,6 @@
 
 use crate::cluster::forwarding::{fence, sessions};
 use crate::cluster::route::{self, Destination};
-use crate::cluster::submit::submit;
 use crate::command::multiplex::{
     self, REPLY_BYTES_MAX, Sessions, SharedAnswer, SharedRequest, is_shareable,
 };
@@ -24,6 +23,7 @@ use crate::command::route::Reach;
 use crate::command::session::{OF_BALANCER, RequestId};
 use crate::command::spec::CommandSpec;
 use crate::exec::command::Step;
+use crate::exec::stages::submit;
 use crate::exec::unit::{self, Unit};
 use crate::node::clients::client::{Client, Modes};
 use crate::node::clients::ticket::{Origin, Ticket};

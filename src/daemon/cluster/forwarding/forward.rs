@@ -55,7 +55,7 @@ pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, (outcome, reply): (Outco
     if let Some(text) = reply.strip_prefix(b"-") {
         let line = text.split(|&byte| matches!(byte, b'\r' | b'\n')).next();
         let stats = &mut cx.app.metrics.stats;
-        stats.of(pending.command).failed += 1;
+        stats.count_failed(pending.command);
         stats.count_error(line.unwrap_or_default());
     }
     // A balancer repeats it, so the deferred units of its connection must not run first.

@@ -12,7 +12,7 @@ use crate::exec::account::{self, Shown};
 use crate::exec::admit::Needs;
 use crate::exec::command::{Handle, Step};
 use crate::exec::unit::{self, Exec, Part, Unit};
-use crate::exec::{call, key_search, once};
+use crate::exec::{call, key_search, once, stages};
 use crate::features::loans::state::Progress;
 use crate::features::loans::{cut, inquiry};
 use crate::features::moves;
@@ -39,7 +39,6 @@ use crate::wire::request::{Args, OwnedArgs};
 use super::{fence, sessions, wait};
 use crate::cluster::members::membership;
 use crate::cluster::route::Destination;
-use crate::cluster::submit;
 
 /// The response to a command that must not be forwarded.
 const NOT_FORWARDABLE: &str = "ERR this command cannot be forwarded";
@@ -292,7 +291,7 @@ impl Received {
     fn submit(&self, ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
         match self.turn == Turn::Overtakes && unit.needs.may_write {
             true => Flow::Waits(Reason::Order),
-            false => submit::submit(ctx, unit, Destination::Here(self.shard), self.handle),
+            false => stages::submit(ctx, unit, Destination::Here(self.shard), self.handle),
         }
     }
 

@@ -12,12 +12,15 @@
 //! ```
 
 use crate::cluster::redirect::notices;
+use crate::command::id::CommandId;
+use crate::command::modules::json;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
-use crate::exec::{preconditions, waits, wake};
+use crate::exec::{waits, wake};
 use crate::features::loans::aside;
 use crate::features::loans::state::Progress;
+use crate::features::search::vacancies;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
@@ -184,7 +187,7 @@ fn attempt(
     // With one shard, most requests cannot be set aside.
     let may_wait = node.has_loans()
         || !node.loans.aside().is_empty()
-        || preconditions::may_wait(node, request.head.shard, request.args);
+        || may_leave_lane(node, request.head.shard, request.args);
     if !may_wait || request.head.shard == META {
         return run(node, net, place, request, None, handle).is_none();
     }
@@ -197,6 +200,17 @@ fn attempt(
             run(node, net, place, request, Some(progress), handle)
         },
     )
+}
+
+/// Whether a request may wait for an index, a task or the disk, and so [leave its lane](Reason::leaves_lane).
+#[inline]
+fn may_leave_lane(node: &Node, shard: u16, args: Args<'_>) -> bool {
+    let has_commands = |spec: &CommandSpec| spec.is_script() || spec.id == CommandId::Exec;
+    node.indexes.is_congested()
+        || node.engine.has_value_files()
+        || messages::has_permit(args)
+        || vacancies::has_indexes(node, shard) && resolve::command(args).is_some_and(has_commands)
+        || args.get(0).is_some_and(|name| json::TYPE.has_command(name))
 }
 
 /// Runs or rejects a command, and notes its wait. Returns the reason, if it has one.

@@ -87,9 +87,11 @@ fn pubsub<T>(
 /// The fields that end the line of a client whose request waits, or is a task.
 fn wait_of(node: &Node, client: &Client, now: Nanos) -> String {
     let wait = (node.waiting.requests).get(Requester::of_session(client.conn));
-    let task = (node.waiting.tasks.since(client.conn)).map(|since| Wait {
-        reason: Reason::Task,
-        since,
+    let task = (node.waiting.tasks.first_of(client.conn)).map(|(&requester, task)| {
+        node.waiting.requests.get(requester).unwrap_or(Wait {
+            reason: Reason::Task,
+            since: task.since,
+        })
     });
     wait.or(task).map_or_else(String::new, |it| {
         let ms = now.saturating_sub(it.since) / 1_000_000;

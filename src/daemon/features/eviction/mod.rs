@@ -11,10 +11,10 @@
 pub mod exchange;
 pub mod full;
 pub mod messages;
-pub mod replicas;
-pub mod requests;
+mod replicas;
+mod requests;
 pub mod state;
-pub mod usage;
+mod usage;
 pub mod usage_file;
 
 use std::collections::BTreeMap;

@@ -4,7 +4,6 @@ use super::state::Obstacle;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
-use crate::engine::borrowed::Borrowed;
 use crate::node::Node;
 use crate::wire::request::Args;
 
@@ -54,17 +53,4 @@ pub(crate) fn is_locked(node: &Node, shard: u16, spec: &CommandSpec, args: Args<
         let claim = Claim::of_access(spec, args);
         !claim.is_empty() && ledger.holders(&claim).next().is_some()
     }
-}
-
-/// Whether the present unit has lacked a key, a value or an index. It is undone, and runs again when it has that.
-#[inline]
-pub(crate) fn is_trial(node: &Node, obstacle: Option<&Obstacle>) -> bool {
-    obstacle.is_some()
-        || node.indexes.unit.awaited.is_some()
-        || !node.tiering.missed.is_empty()
-        || node
-            .engine
-            .keyspace
-            .borrowed()
-            .is_some_and(Borrowed::has_missed)
 }

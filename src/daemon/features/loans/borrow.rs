@@ -14,6 +14,7 @@ use crate::command::remote::Queries;
 use crate::command::route::Reach;
 use crate::engine::borrowed::Missed;
 use crate::exec::command::Handle;
+use crate::exec::missing::Missing;
 use crate::exec::run::Place;
 use crate::exec::unit::Unit;
 use crate::exec::{admit, blocking, once};
@@ -42,8 +43,8 @@ const OUTDATED_MAX: u32 = 2;
 
 /// What becomes of a unit.
 pub(super) enum Verdict {
-    /// It has run, or was not admitted.
-    Ran(Flow),
+    /// It has run, with this result.
+    Ran(Result<Flow, Missing>),
     /// It has done nothing, and waits.
     Waits(Reason),
     /// It is not executed, and gets this error.
@@ -58,7 +59,7 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
     if admit::refusal(ctx.node, MAIN, unit.needs, ctx.request.lack).is_some()
         && ctx.request.attempt != Attempt::Withdraw
     {
-        return Verdict::Ran(unit.run(ctx, Place::Leader(MAIN), handle));
+        return Verdict::Ran(unit.execute(ctx, Place::Leader(MAIN), handle));
     }
     if ctx.node.engine.keyspace.ledger(MAIN).is_stepping() {
         return Verdict::Waits(Reason::Step);
@@ -161,11 +162,10 @@ fn run_in_pipeline(
             ctx.node.loans.borrower.replace(number, own);
         }
         Next::Run => {
-            let (flow, missed) = run_on_images(ctx, unit, 0, handle);
+            let (result, missed) = run_on_images(ctx, unit, 0, handle);
             if missed.is_empty() {
-                return Some(Verdict::Ran(flow));
+                return Some(Verdict::Ran(result));
             }
-            ctx.obstacle = None;
             let crossing = ctx.progress.as_mut()?.crossing.get_or_insert_default();
             crossing.claim.add(&missed.claim);
         }
@@ -299,10 +299,10 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
     pieces::add_to_images(&mut engine.keyspace, progress);
     let runs = runs.saturating_sub(progress.rounds_without_run);
     searching::exchange(ctx);
-    let (flow, missed) = run_on_images(ctx, unit, runs, handle);
+    let (result, missed) = run_on_images(ctx, unit, runs, handle);
     searching::exchange(ctx);
     if missed.is_empty() {
-        return Verdict::Ran(flow);
+        return Verdict::Ran(result);
     }
     if !missed.lacks_keys() {
         searching::keep(ctx, number);
@@ -324,22 +324,23 @@ fn run_on_images(
     unit: &Unit<'_>,
     runs: u32,
     handle: Handle,
-) -> (Flow, Missed) {
+) -> (Result<Flow, Missing>, Missed) {
     pin(ctx, unit, runs);
     // The lenders have the write only after its commit.
     ctx.request.acks_on_leader = false;
     let mut unit = Unit { ..*unit };
     (unit.needs.sees_latest, unit.needs.borrows) = (true, true);
-    let flow = unit.run(ctx, Place::Leader(MAIN), handle);
+    let result = unit.execute(ctx, Place::Leader(MAIN), handle);
     ctx.node.engine.pin_random(None);
     let missed = ctx.node.engine.keyspace.end_borrowing();
     if missed.is_empty() {
         ctx.node.metrics.stats.loans.units += 1;
     } else {
         ctx.node.metrics.stats.loans.reruns += 1;
-        assert!(flow.is_retried(), "a unit that has lacked a key is undone");
+        let is_undone = result.as_ref().map_or(true, |flow| flow.is_retried());
+        assert!(is_undone, "a unit that has lacked a key is undone");
     }
-    (flow, missed)
+    (result, missed)
 }
 
 /// Requests what a unit has lacked in its last run, after so many earlier ones.

@@ -10,7 +10,7 @@ use crate::node::peers::messages::{self, Message};
 use crate::wire::request::{Args, OwnedArgs};
 
 /// The keys that a unit declares; `None` if it may need all keys of a shard.
-pub fn of_unit(unit: &Unit<'_>) -> Option<Declared> {
+pub(super) fn of_unit(unit: &Unit<'_>) -> Option<Declared> {
     let claim = Some(unit.claim(Claim::of_access)).filter(|it| !it.is_whole())?;
     Some(Declared {
         read: match unit.has_script() {
@@ -23,7 +23,7 @@ pub fn of_unit(unit: &Unit<'_>) -> Option<Declared> {
 
 /// The keys of the message in a request with these flags, and whether it only reads. `None` if it is no unit, blocks,
 /// has watches, or may need all keys of a shard.
-pub fn of_message(args: Args<'_>, flags: u8) -> Option<(Declared, bool)> {
+pub(super) fn of_message(args: Args<'_>, flags: u8) -> Option<(Declared, bool)> {
     let (spec, message) = Message::decode(args, flags).ok()?;
     let declared = |work: Work<'_>| {
         let needs = Needs::default();

@@ -17,11 +17,12 @@ use crate::command::layout::PREPARING_STEPS;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
 use crate::command::route::Reach;
-use crate::exec::admit::{self, Needs, Space};
+use crate::exec::admit::{Needs, Space};
 use crate::exec::command::{Handle, Step};
+use crate::exec::missing::Missing;
 use crate::exec::run::{self, Place, Plan};
 use crate::exec::unit::{Unit, Work};
-use crate::exec::{blocking, once};
+use crate::exec::{blocking, once, stages};
 use crate::features::search::vacancies;
 use crate::features::tiering::units;
 use crate::loan::message::{Crossing, Watched};
@@ -49,7 +50,6 @@ const RETURN_NANOS_MAX: Nanos = 1_000_000_000;
 #[inline]
 pub fn is_free(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
     matches!(unit.work, Work::Command(_, Step::Data(_)))
-        && ctx.request.attempt != Attempt::Revoke
         && !ctx.node.engine.keyspace.ledger(shard).has_locks()
         && (shard != MAIN || ctx.node.loans.borrower.pausing().is_none() && !crosses(ctx, unit))
         && (ctx.node.owners().layout().is_none()
@@ -67,23 +67,26 @@ fn may_add_document(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> b
             if vacancies::may_add_document(ctx.node, shard, unit.spec, command))
 }
 
-/// Runs a unit on the leader of a shard, unless it has to wait.
+/// Before a revocation: asks the shards that its keys have left. `None`: this shard knows the earlier attempts.
+pub fn inquire(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Flow> {
+    let verdict = inquiry::run(ctx, unit, shard)?;
+    let result = conclude(ctx, unit, shard, verdict);
+    Some(result.unwrap_or_else(|missing| stages::park(ctx, missing)))
+}
+
+/// Runs an admitted unit on the leader of a shard, unless it has to wait for keys.
+///
+/// # Errors
+/// What its run has lacked besides keys.
 #[inline(never)]
-pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Handle) -> Flow {
-    if let (Attempt::Revoke, Work::Command(args, _)) = (ctx.request.attempt, unit.work) {
-        if let Some(verdict) = inquiry::run(ctx, unit, shard) {
-            return conclude(ctx, unit, shard, verdict);
-        }
-        return unit.revoke(ctx, args, Place::Leader(shard), &|ctx, unit| {
-            run(ctx, unit, shard, handle)
-        });
-    }
-    if let Some(flow) = admit::wait(ctx, shard, unit.needs) {
-        return flow;
-    }
+pub fn run(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+    handle: Handle,
+) -> Result<Flow, Missing> {
     let mut unit = Unit { ..*unit };
-    unit.needs.is_admitted = true;
-    ctx.monitored = Some(Vec::new());
+    unit.needs.is_gated = true;
     let mut verdict = decide(ctx, &unit, shard, handle);
     // An element that is put back has no client that could try again. A shard that has referred it does so itself.
     let referral = || ctx.progress.as_ref()?.crossing.as_ref()?.referral;
@@ -97,21 +100,19 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
     conclude(ctx, &unit, shard, verdict)
 }
 
-fn conclude(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, verdict: Verdict) -> Flow {
-    let lines = ctx.monitored.take();
+fn conclude(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+    verdict: Verdict,
+) -> Result<Flow, Missing> {
     let fail = |ctx: &mut Context<'_, '_, '_>, text: &str| {
         let error = encoded(ctx.reply.format(), |it| it.error(text));
         answer(ctx, unit, shard, (Outcome::Failed, &error))
     };
     match verdict {
-        Verdict::Ran(flow) => {
-            lines
-                .iter()
-                .flatten()
-                .for_each(|(conn, line)| ctx.push(*conn, line));
-            flow
-        }
-        Verdict::Waits(reason) => Flow::Waits(reason),
+        Verdict::Ran(result) => result,
+        Verdict::Waits(reason) => Ok(Flow::Waits(reason)),
         Verdict::Fails(text) => fail(ctx, text),
         Verdict::CannotRead(key) => fail(ctx, &unreadable_error(&key)),
     }
@@ -125,7 +126,7 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
     }
     // A query takes no lock, and waits for none.
     if shard == MAIN && unit.spec.is_search() && !unit.needs.may_write {
-        return Verdict::Ran(unit.run(ctx, Place::Leader(shard), handle));
+        return Verdict::Ran(unit.execute(ctx, Place::Leader(shard), handle));
     }
     let own = ctx.progress.as_ref().and_then(|it| it.unit);
     let is_paused = shard == MAIN
@@ -171,11 +172,10 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
             None => borrow::run(ctx, unit, handle),
         };
     }
-    let flow = unit.run(ctx, Place::Leader(shard), handle);
-    match ctx.obstacle.take() {
-        None => Verdict::Ran(flow),
-        Some(Obstacle::Locked(claim)) => await_unlock(ctx, shard, claim),
-        Some(Obstacle::Foreign(claim)) => on_foreign(ctx, unit, shard, claim, handle),
+    match unit.execute(ctx, Place::Leader(shard), handle) {
+        Err(Missing::Keys(Obstacle::Locked(claim))) => await_unlock(ctx, shard, claim),
+        Err(Missing::Keys(Obstacle::Foreign(claim))) => on_foreign(ctx, unit, shard, claim, handle),
+        result => Verdict::Ran(result),
     }
 }
 
@@ -298,9 +298,9 @@ fn send_to_main(
     // The id of a balancer goes with it, and is not decided here.
     let id = ctx.request.id;
     ctx.request.id.take_if(|id| id.is_of_client());
-    let flow = answer(ctx, unit, shard, (Outcome::Referred, &response));
+    let result = answer(ctx, unit, shard, (Outcome::Referred, &response));
     ctx.request.id = id;
-    Verdict::Ran(flow)
+    Verdict::Ran(result)
 }
 
 /// The keys that the client of a transaction watches in a shard.
@@ -448,7 +448,7 @@ fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -
         return Some(
             match !is_running && ctx.progress.is_some() && ctx.node.loans.is_overdue(shard, attempt)
             {
-                true => Verdict::Ran(ctx.fail(UNKNOWN)),
+                true => Verdict::Ran(Ok(ctx.fail(UNKNOWN))),
                 false => Verdict::Waits(Reason::Referral),
             },
         );
@@ -485,16 +485,12 @@ fn answer(
     unit: &Unit<'_>,
     shard: u16,
     (outcome, reply): (Outcome, &[u8]),
-) -> Flow {
+) -> Result<Flow, Missing> {
     let needs = Needs {
         may_write: unit.needs.may_write,
-        is_admitted: true,
         ..Needs::LATEST
     };
-    if let Some((watcher, _)) = unit.watched() {
-        ctx.node.end_watches(watcher, None);
-    }
-    run::run(
+    stages::execute(
         ctx,
         &Plan::new(unit.spec, Place::Leader(shard), needs),
         |ctx, _| {

@@ -188,7 +188,7 @@ fn keep_answer(
         }
         _ if !is_complete => {
             once::end_connection(ctx, shard);
-            return Some(Verdict::Ran(ctx.fail(UNKNOWN)));
+            return Some(Verdict::Ran(Ok(ctx.fail(UNKNOWN))));
         }
         // No later request starts before a blocking command has ended, so it has timed out.
         Some((&OVERTAKEN, _)) if unit.timeout_ms().is_some() => {

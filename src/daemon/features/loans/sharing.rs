@@ -114,7 +114,11 @@ fn begin_borrowing(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Nex
 
 /// A unit has ended, and so many wait behind it. Closes the loan if no further unit may run on it. Returns it if the
 /// units of its guests are next.
-pub fn on_ended(node: &mut Node, sharing: &mut Sharing, waiting: usize) -> Option<Box<Open>> {
+pub(super) fn on_ended(
+    node: &mut Node,
+    sharing: &mut Sharing,
+    waiting: usize,
+) -> Option<Box<Open>> {
     sharing.overdue = match std::mem::take(&mut sharing.has_timed_out) {
         true => waiting,
         false => sharing.overdue.saturating_sub(1),
@@ -140,7 +144,7 @@ pub fn on_ended(node: &mut Node, sharing: &mut Sharing, waiting: usize) -> Optio
 }
 
 /// Closes the open loan of a client, if there is one.
-pub fn close(node: &mut Node, sharing: &mut Sharing) {
+pub(super) fn close(node: &mut Node, sharing: &mut Sharing) {
     let Some(open) = sharing.open.take() else {
         return;
     };
@@ -152,7 +156,7 @@ pub fn close(node: &mut Node, sharing: &mut Sharing) {
 }
 
 /// Adds the returns of an open loan to the entry of its units.
-pub fn add_returns(node: &mut Node, open: Open) {
+pub(super) fn add_returns(node: &mut Node, open: Open) {
     assert_eq!(
         node.engine.at_ms(),
         open.at_ms,

@@ -8,8 +8,7 @@
 //! Both are requests for a node and have no response, so they never wait behind a unit that waits for them.
 
 use super::replica::{self, with_borrower, with_lender};
-use super::waiters;
-use super::{contention, cut};
+use super::{contention, cut, waiters};
 use crate::cluster::forwarding::forward;
 use crate::cluster::peers::inbound;
 use crate::command::codec::Encoded;

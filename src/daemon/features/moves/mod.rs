@@ -13,16 +13,16 @@
 
 pub mod announce;
 pub mod commands;
-pub mod forecast;
+mod forecast;
 pub mod mover;
-pub mod reports;
-pub mod room;
+mod reports;
+mod room;
 pub mod samples;
 pub mod sampling;
 pub mod sizes;
 pub mod state;
 pub mod step;
-pub mod warnings;
+mod warnings;
 
 use crate::cluster::forwarding::fence;
 use crate::exec::wake;

@@ -12,7 +12,6 @@ use super::jobs;
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, flag};
-use crate::features::loans::access::is_trial;
 use crate::node::Node;
 use crate::node::auth::permit::Permit;
 use crate::node::auth::users::Denied;
@@ -158,7 +157,7 @@ pub(super) fn check_latest(
         (false, true) => "multi",
         (false, false) => "toplevel",
     };
-    if !is_trial(ctx.node, None) {
+    if !ctx.run.is_in_vain(&ctx.node.engine.keyspace) {
         note(ctx.node, ctx.net, (ctx.conn, permit), context, &denied);
     }
     Err(Error(error.into()))

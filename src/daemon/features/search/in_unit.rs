@@ -21,8 +21,8 @@ use super::{jobs, parts};
 use crate::command::codec::{Encoded, Trailing};
 use crate::command::loan::{Claim, Extent};
 use crate::command::ranges::MAIN;
-use crate::exec::once;
 use crate::exec::sizes::Limits;
+use crate::exec::{missing, once};
 use crate::node::Node;
 use crate::node::context::{self, Context};
 use crate::reactor::net::Net;
@@ -34,7 +34,7 @@ use crate::wire::request::{Args, OwnedArgs};
 const TIMEOUT_MS: u64 = 5_000;
 
 /// The error in a run that is undone, and so reaches no client.
-pub(super) const UNDONE: Error = Error(Cow::Borrowed("the unit runs again"));
+pub(super) const UNDONE: Error = Error(Cow::Borrowed(missing::UNDONE));
 
 /// The result of a query.
 pub(super) fn query(

@@ -92,7 +92,7 @@ pub struct UnitWait {
 
 /// What the queries of the present transaction or script do if their index is not ready.
 #[derive(Debug, Default)]
-pub struct RunningUnit {
+pub struct QueryPatience {
     /// Whether it can be undone, and wait.
     pub may_wait: bool,
     /// Whether it has waited already. It then accepts any backlog, which steady writes would renew.
@@ -101,8 +101,6 @@ pub struct RunningUnit {
     pub is_overdue: bool,
     /// Whether it has changed a definition.
     pub has_defined: bool,
-    /// The index for which it is undone.
-    pub awaited: Option<IndexName>,
 }
 
 /// The state of the rounds that load, save and remove the files of vector graphs.
@@ -129,8 +127,6 @@ pub struct Indexes {
     pub(super) cursors: BTreeMap<(u8, u64), OpenCursor>,
     /// Those that the present transaction or script has opened.
     pub(super) opened: Vec<(u8, u64)>,
-    /// The present transaction or script.
-    pub unit: RunningUnit,
     /// By shard, database and name.
     pub(super) purges: BTreeMap<(u16, u8, Key), Purge>,
     /// The number of reasons for which writes wait.
@@ -180,9 +176,15 @@ impl Indexes {
         self.scan_at = until;
     }
 
-    /// A run of a transaction or script has ended. If it is undone, no client gets the ids of its cursors.
-    pub fn end_run(&mut self, is_undone: bool) {
-        for id in self.opened.drain(..).filter(|_| is_undone) {
+    /// A run of a transaction or script counts: its client gets the ids of the cursors that it has opened.
+    #[inline]
+    pub fn keep_opened(&mut self) {
+        self.opened.clear();
+    }
+
+    /// The run is undone instead.
+    pub fn close_opened(&mut self) {
+        for id in self.opened.drain(..) {
             self.cursors.remove(&id);
         }
     }

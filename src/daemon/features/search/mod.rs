@@ -10,30 +10,30 @@
 //! [`searches`] has the state of the queries, and [`indexes`] that of the upkeep and of cursors.
 
 pub mod access;
-pub mod cursors;
-pub mod finished;
+mod cursors;
+mod finished;
 pub mod graph_files;
-pub mod in_unit;
+mod in_unit;
 pub mod indexes;
-pub mod jobs;
-pub mod kept_views;
+mod jobs;
+mod kept_views;
 pub mod long_documents;
 pub mod messages;
-pub mod moments;
-pub mod openings;
+mod moments;
+mod openings;
 pub mod parts;
-pub mod pressure;
+mod pressure;
 pub mod purge;
 pub mod queue;
-pub mod room;
-pub mod rounds;
+mod room;
+mod rounds;
 pub mod searches;
-pub mod surveys;
+mod surveys;
 pub mod unready;
-pub mod upkeep;
-pub mod usage;
+mod upkeep;
+mod usage;
 pub mod vacancies;
-pub mod views;
+mod views;
 pub mod waiting_units;
 
 use marline_documents::json::answer::Answer;
@@ -46,8 +46,9 @@ use crate::command::data::SearchKind;
 use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
+use crate::exec::run::Place;
 use crate::exec::tasks;
-use crate::features::tiering::values::UNREAD;
+use crate::exec::unit::Unit;
 use crate::node::auth::permit::Permit;
 use crate::node::context::{Context, Flow};
 use crate::reactor::timer::Nanos;
@@ -58,6 +59,21 @@ use searches::{Pending, Query, Readiness, Task};
 
 const TIMEOUT_MS: u64 = 30_000;
 const SHORT_NANOS: Nanos = 500_000_000;
+
+/// Lets a write wait while an index of its key is far behind, and `FT.DROPINDEX` while its documents are deleted.
+#[inline(always)]
+pub fn hold_back(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, place: Place) -> Option<Flow> {
+    if ctx.node.indexes.is_congested()
+        && let Some(flow) = pressure::wait(ctx, unit)
+    {
+        return Some(flow);
+    }
+    let drops_index = matches!(unit.spec.id, CommandId::FtDropindex | CommandId::FtDrop);
+    if drops_index && place == Place::Leader(MAIN) {
+        return purge::wait(ctx, unit);
+    }
+    None
+}
 
 /// Executes a command, or begins it.
 pub fn execute(
@@ -74,7 +90,7 @@ pub fn execute(
     }
     let result = match kind {
         SearchKind::Define => {
-            ctx.node.indexes.unit.has_defined = true;
+            ctx.run.queries.has_defined = true;
             in_unit::define(ctx, args)
         }
         SearchKind::List => list(ctx, spec, args),
@@ -94,8 +110,7 @@ pub fn execute(
 /// Replies with an error. After that of an unreadable document, a transaction or script is undone.
 fn fail(ctx: &mut Context<'_, '_, '_>, error: &Error) -> Flow {
     if ctx.in_transaction && error.is_unreadable() {
-        ctx.abort = Some(UNREAD);
-        ctx.node.tiering.failure = Some(error.0.to_string());
+        ctx.abort = Some(error.0.clone());
     }
     ctx.error(&error.0)
 }
@@ -117,7 +132,7 @@ fn list(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Re
 }
 
 fn run_at_once(ctx: &mut Context<'_, '_, '_>, permit: &Permit, args: Args<'_>) -> Result<()> {
-    unready::check(ctx.node, ctx.db, args.at(1))?;
+    unready::check(ctx.node, &mut ctx.run, ctx.db, args.at(1))?;
     let command = with_dialect(args, ctx.node.searches.settings.dialect);
     let args = command.args();
     let (since, format) = (ctx.net.clock(), ctx.reply.format());

@@ -10,7 +10,7 @@ use crate::node::waits::Reason;
 
 /// Lets a unit wait if it may add a document to a congested index.
 #[cold]
-pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+pub(super) fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     let (needs, keyspace) = (unit.needs, &ctx.node.engine.keyspace);
     let may_add = needs.space == Some(Space::Memory) || needs.may_write && unit.has_script();
     let is_congested = |key: &[u8]| {

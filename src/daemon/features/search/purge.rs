@@ -64,8 +64,6 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     }
     if !ctx.can_stall() || ctx.progress.as_ref().is_some_and(|it| it.is_purged) {
         return None;
-    } else if let Some(flow) = admit::wait(ctx, MAIN, unit.needs) {
-        return Some(flow);
     }
     let (requester, carried) = (ctx.requester(), &mut ctx.node.waiting.requests.carried);
     let earlier = match &mut ctx.progress {

@@ -9,8 +9,10 @@ use marline_indexes::search::limits::Allowance;
 use marline_indexes::search::manner::Manner;
 
 use super::finished::Finished;
+use super::indexes::IndexName;
 use super::rounds::{self, Polls};
-use super::searches::{Moment, Pending, Query, Stage, Task};
+use super::searches::{Moment, Pending, Query, Stage, Subject, Task};
+use super::unready;
 use super::{
     access, cursors, jobs, moments, openings, parts, room, surveys, upkeep, vacancies, views,
 };
@@ -18,8 +20,13 @@ use crate::command::ranges::MAIN;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Requester};
+use crate::node::waits::Reason;
 use crate::reactor::app::Cx;
+use crate::reactor::timer::Nanos;
 use crate::wire::reply::ReplyFormat;
+
+/// The time within which other shards usually open their views.
+const OPENING_NANOS: Nanos = 10_000_000;
 
 /// Continues the indexes and the queries. Returns whether there may be messages for other nodes.
 pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
@@ -99,10 +106,35 @@ fn advance_waiting(cx: &mut Cx<'_, Node>) {
             () if pending.deadline <= cx.net.now() => Err(TIMEOUT),
             () => advance_task(cx, pending, task, &mut polls),
         };
+        let requester = Requester::of_ticket(&pending.ticket);
+        let now = cx.net.now();
+        match &result {
+            Ok(Some(Task::Query(query))) if awaits_index(cx.app, &pending, query, now) => {
+                cx.app
+                    .waiting
+                    .requests
+                    .record(requester, Reason::Index, now);
+            }
+            _ => drop(cx.app.waiting.requests.end(requester, now)),
+        }
         match result.inspect_err(|error| jobs::fail(cx, &pending, error)) {
             Ok(Some(task)) => cx.app.searches.waiting.push_back((pending, task)),
             _ => drop(poll.and_then(|it| cx.app.end_poll(it))),
         }
+    }
+}
+
+/// Whether a query that has not started waits for its index, and not for a thread or for other shards.
+fn awaits_index(node: &mut Node, pending: &Pending, query: &Query, now: Nanos) -> bool {
+    let Some(moment) = &query.moment else {
+        return query.lacks_views;
+    };
+    // The other shards do not report why their views are late, but they build the index at the same time as this node.
+    let moment = moment.borrow();
+    let is_late = now > pending.since + OPENING_NANOS && !matches!(moment.stage, Stage::Open);
+    is_late && {
+        let Subject { db, name, .. } = moment.subject.clone();
+        unready::is_unready(node, &IndexName { db, name })
     }
 }
 
@@ -157,6 +189,7 @@ fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Op
         Some(views) => Some(views),
         None => views::open(cx.app, shards, subject, &mut query.builds)?,
     };
+    query.lacks_views = views.is_none();
     let Some(mut views) = views else {
         return Ok(Some(query));
     };

@@ -146,6 +146,8 @@ pub struct Query {
     pub clones: Rc<()>,
     /// If this node has all shards: their builds.
     pub builds: Builds,
+    /// Whether their indexes were not ready when it last tried to start.
+    pub lacks_views: bool,
     /// Their views, if it lists the keys of a cursor or computes a page of one.
     pub views: Option<Views>,
     /// Otherwise: their views.

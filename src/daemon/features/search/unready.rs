@@ -12,6 +12,7 @@ use super::{in_unit, jobs, room};
 use crate::command::data::{Command, Many, SearchKind};
 use crate::command::parse;
 use crate::command::spec::CommandSpec;
+use crate::exec::missing::{Missing, RunState};
 use crate::node::Node;
 use crate::store::indexing::upkeep::LAGGING;
 use crate::wire::request::Args;
@@ -46,7 +47,7 @@ pub(super) fn is_worth_waiting(node: &mut Node, index: &IndexName, builds: &mut 
 }
 
 /// Whether a replica on this node is still building an index, and will complete it.
-fn is_unready(node: &mut Node, index: &IndexName) -> bool {
+pub(super) fn is_unready(node: &mut Node, index: &IndexName) -> bool {
     let spare_bytes = jobs::spare_bytes(node);
     (0..node.engine.keyspace.count()).any(|shard| match find(node, shard, index) {
         None => false,
@@ -83,35 +84,40 @@ fn find<'n>(node: &'n mut Node, shard: u16, index: &IndexName) -> Option<Found<'
 ///
 /// # Errors
 /// The index is not ready, and the unit is undone or has waited for too long.
-pub(super) fn check(node: &mut Node, db: u8, name: &[u8]) -> Result<()> {
-    let unit = &node.indexes.unit;
-    let may_wait = unit.may_wait
-        && node.engine.keyspace.borrowed().is_none()
-        && !node.waiting.requests.has_lasting_effect;
-    if unit.awaited.is_some() {
+pub(super) fn check(node: &mut Node, run: &mut RunState, db: u8, name: &[u8]) -> Result<()> {
+    if run.missing.is_some() {
         return Err(in_unit::UNDONE);
     }
-    if unit.has_defined || !may_wait && !unit.is_overdue {
+    let patience = &run.queries;
+    let may_wait =
+        patience.may_wait && node.engine.keyspace.borrowed().is_none() && !run.has_lasting_effect;
+    // The query then builds what the index lacks.
+    if patience.has_defined || !may_wait && !patience.is_overdue {
         return Ok(());
     }
     let name = name.into();
     let index = IndexName { db, name };
-    match must_wait(node, &index, unit.has_waited || !may_wait) {
+    match must_wait(node, &index, patience.has_waited || !may_wait) {
         false => Ok(()),
         true if may_wait => {
-            node.indexes.unit.awaited = Some(index);
+            run.miss(Missing::Index(index));
             Err(in_unit::UNDONE)
         }
         true => Err(TIMEOUT),
     }
 }
 
-/// Whether a script waits for the index of this command, before it borrows the other shards for it.
-pub fn is_awaited(node: &mut Node, db: u8, spec: &CommandSpec, args: Args<'_>) -> bool {
+/// Lets a script be undone for the index of a command, if that is a query and the script can wait.
+pub fn check_command(
+    node: &mut Node,
+    run: &mut RunState,
+    db: u8,
+    spec: &CommandSpec,
+    args: Args<'_>,
+) {
     let parsed = parse::data(spec, args, node.engine.time(), db);
-    matches!(
-        parsed,
-        Some(Ok(Command::Many(Many::Search(SearchKind::Query, _))))
-    ) && check(node, db, args.at(1)).is_err()
-        && node.indexes.unit.awaited.is_some()
+    if let Some(Ok(Command::Many(Many::Search(SearchKind::Query, _)))) = parsed {
+        // The query itself returns any other error, in the run that has the other shards.
+        _ = check(node, run, db, args.at(1));
+    }
 }

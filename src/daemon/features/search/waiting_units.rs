@@ -5,7 +5,7 @@
 //! when the index is ready. A unit that has changed a definition or the node, or has borrowed keys, cannot wait.
 
 use super::TIMEOUT_MS;
-use super::indexes::{IndexName, RunningUnit, UnitWait};
+use super::indexes::{IndexName, QueryPatience, UnitWait};
 use super::searches::Builds;
 use super::unready::{is_worth_waiting, must_wait};
 use super::vacancies::has_indexes;
@@ -13,24 +13,14 @@ use crate::command::data::{Command, Many, SearchKind};
 use crate::command::id::CommandId;
 use crate::command::parse;
 use crate::exec::command::Step;
+use crate::exec::run::Place;
 use crate::exec::unit::{Exec, Unit, Work};
-use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::waits::Reason;
 use crate::reactor::timer::Nanos;
 
 /// How long a unit waits. Its queries then get the error of a timeout.
 const WAIT_NANOS_MAX: Nanos = TIMEOUT_MS * 1_000_000;
-
-/// Whether a unit on the leader of a shard may have queries.
-#[inline]
-pub fn may_query(node: &Node, unit: &Unit<'_>, shard: u16) -> bool {
-    let has_commands = matches!(
-        unit.work,
-        Work::Transaction(_) | Work::Command(_, Step::Script(_))
-    );
-    has_commands && has_indexes(node, shard)
-}
 
 /// The first index that a transaction queries and that is not ready.
 fn first_unready(
@@ -78,8 +68,11 @@ fn wait(ctx: &mut Context<'_, '_, '_>, index: IndexName, builds: Builds) -> Flow
     Flow::Waits(Reason::Index)
 }
 
-/// Precedes a unit that [may query](may_query). Returns its flow if it waits; otherwise [`end`] has to follow.
-pub fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+/// Precedes a transaction or script. Returns its flow if it waits for an index.
+pub fn fetch(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, place: Place) -> Option<Flow> {
+    if !matches!(place, Place::Leader(shard) if has_indexes(ctx.node, shard)) {
+        return None;
+    }
     let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
     let earlier = carried.and_then(|it| it.index.clone());
     let is_overdue = (earlier.as_ref()).is_some_and(|it| ctx.net.now() - it.since > WAIT_NANOS_MAX);
@@ -97,20 +90,16 @@ pub fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
             return Some(wait(ctx, index, Builds::new()));
         }
     }
-    ctx.node.indexes.unit = RunningUnit {
+    ctx.run.queries = QueryPatience {
         may_wait,
         has_waited,
         is_overdue,
-        ..RunningUnit::default()
+        has_defined: false,
     };
     None
 }
 
-/// Follows the run of such a unit, and returns its flow.
-pub fn end(ctx: &mut Context<'_, '_, '_>, flow: Flow) -> Flow {
-    if let Some(index) = std::mem::take(&mut ctx.node.indexes.unit).awaited {
-        assert!(flow.is_retried(), "the unit was undone");
-        return wait(ctx, index, Builds::new());
-    }
-    flow
+/// Lets a unit wait for the index for which its run was undone.
+pub fn wait_for_missed(ctx: &mut Context<'_, '_, '_>, index: IndexName) -> Flow {
+    wait(ctx, index, Builds::new())
 }

@@ -6,11 +6,11 @@ use crate::testing::buggify::{self, Size};
 use crate::topology::map::META;
 
 /// Values are spilled while less than this part of `maxmemory` is free.
-pub const THRESHOLD_DIVISOR: usize = 16;
+pub(super) const THRESHOLD_DIVISOR: usize = 16;
 /// A spill takes this part of `maxmemory`, or as much as its file may have.
-pub const SPILL_DIVISOR: usize = 32;
+pub(super) const SPILL_DIVISOR: usize = 32;
 /// The caches of cold values take this part of `maxmemory`.
-pub const CACHE_DIVISOR: usize = 16;
+pub(super) const CACHE_DIVISOR: usize = 16;
 
 impl Node {
     /// `tiering-size`.

@@ -1,6 +1,30 @@
-//! The state of the units and loans that need [cold values](crate::features::tiering::values).
+//! Tiering: a node keeps its least used values on the disk only, and reads them when a command needs them.
+//!
+//! The key of a *cold* value stays in memory, with the place of that value in a value file. A `GET` of it runs twice:
+//!
+//! ```text
+//!   first run    values::require finds the value absent from its cache ─▶ values::wait requests and pins it
+//!                ─▶ Flow::Waits(Reason::Disk): the session is parked, and other clients continue
+//!   meanwhile    at the end of the turn, the engine gives all requested values to its reading threads
+//!                ─▶ they return, and the values enter the cache ─▶ values::wake resumes the session
+//!   second run   the request passes all stages again ─▶ values::require finds the value cached ─▶ GET replies
+//!                ─▶ its wait ends, which unpins the value
+//! ```
+//!
+//! - [`values`]: a command waits for its values. [`needs`]: which parts of them it reads.
+//! - [`units`]: transactions and scripts, which learn of some values only while they run.
+//! - [`spills`]: when values go to the disk. `limits`: how much memory and disk they take.
+//!
+//! The [engine](crate::engine::tiering) has the jobs that write, read and compact the files, because a follower and a
+//! node that loads its data need them too.
+//!
+//! Invariants:
+//!
+//! 1. A command runs only when all values that it reads are in memory. So a failed read changes nothing.
+//! 2. A value that a request has waited for is pinned: no cache drops it before that request has ended.
+//! 3. The reactor reads a value itself only for a unit that cannot wait, or has waited too often.
 
-pub mod limits;
+mod limits;
 pub mod needs;
 pub mod spills;
 pub mod units;
@@ -9,17 +33,17 @@ pub mod values;
 use std::collections::BTreeMap;
 
 use crate::reactor::timer::Nanos;
-use crate::store::cold::prefetch::{ColdValue, PinnedValues};
+use crate::store::cold::prefetch::PinnedValues;
 
 /// The values that a request waits for, and keeps until it has ended.
 #[derive(Default)]
 pub struct ColdWait {
     /// The values of all its waits.
-    pub pinned: PinnedValues,
+    pinned: PinnedValues,
     /// How often it has requested values.
-    pub requests: u32,
+    requests: u32,
     /// How often a run of it was undone for that.
-    pub undone_runs: u32,
+    undone_runs: u32,
 }
 
 /// How long the values of a loan are kept for its grant.
@@ -32,17 +56,11 @@ struct LentValues {
     expires_at: Nanos,
 }
 
-/// The cold values of the present unit, and of loans.
+/// The cold values that a node keeps in memory for other work than a waiting request.
 #[derive(Default)]
 pub struct Tiering {
-    /// Whether the present transaction or script is undone if it lacks a value.
-    pub may_undo: bool,
-    /// The values that it has lacked. It is undone, and waits for them.
-    pub missed: Vec<ColdValue>,
-    /// The error for which it is undone.
-    pub failure: Option<String>,
     /// The values that the last command has read while the reactor waited.
-    pub pinned: PinnedValues,
+    pinned: PinnedValues,
     /// Whether the last request that waits for values has begun a read. Later ones of its pipeline may have to.
     has_requested: bool,
     /// Whether reads have ended since the forwarded requests that wait for values were last examined.

@@ -83,40 +83,27 @@ pub(crate) fn wait_for_declared(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) 
     (fits && values.iter().any(is_missing)).then(|| wait(ctx, values))
 }
 
-/// Whether a unit has commands that [`begin`] has to precede.
+/// Precedes a transaction or a script. Returns its flow if it waits for the values of its declared keys.
 #[inline]
-pub(crate) fn is_compound(node: &Node, unit: &Unit<'_>) -> bool {
-    matches!(
-        unit.work,
-        Work::Transaction(_) | Work::Command(_, Step::Script(_))
-    ) && node.engine.has_value_files()
-}
-
-/// Precedes a transaction or a script. Returns its flow if it waits; otherwise [`end`] has to follow.
-pub(crate) fn begin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+pub fn fetch(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
+    if !ctx.node.engine.has_value_files() {
+        return None;
+    }
     if let Some(flow) = wait_for_declared(ctx, unit) {
         return Some(flow);
     }
     let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
     let earlier = carried.and_then(|it| it.cold.as_ref());
-    // MONITOR would show the commands of each run.
-    ctx.node.tiering.may_undo = may_wait(ctx)
-        && ctx.can_stall()
-        && earlier.is_none_or(|it| it.undone_runs < UNDONE_RUNS_MAX)
-        && ctx.node.listeners.monitors.is_empty();
+    // A script that finds one key in each run would otherwise run once for each of them.
+    let has_runs_left = earlier.is_none_or(|it| it.undone_runs < UNDONE_RUNS_MAX);
+    ctx.run.may_await_values = may_wait(ctx) && ctx.can_stall() && has_runs_left;
     None
 }
 
-/// Follows the run of such a unit, and returns its flow.
-pub(crate) fn end(ctx: &mut Context<'_, '_, '_>, flow: Flow) -> Flow {
-    let state = &mut ctx.node.tiering;
-    (state.may_undo, state.failure) = (false, None);
-    let missed = std::mem::take(&mut state.missed);
-    if missed.is_empty() {
-        return flow;
-    }
-    assert!(flow.is_retried(), "the unit was undone");
-    let (flow, requester) = (wait(ctx, missed), ctx.requester());
+/// Lets a unit wait for the values for which its run was undone.
+pub fn wait_for_missed(ctx: &mut Context<'_, '_, '_>, values: Vec<ColdValue>) -> Flow {
+    let flow = wait(ctx, values);
+    let requester = ctx.requester();
     let carried = ctx.node.waiting.requests.carried.get_mut(&requester);
     let state = carried.and_then(|it| it.cold.as_mut());
     state.expect("the request waits").undone_runs += 1;

@@ -16,6 +16,7 @@ use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::command::{parse, resolve};
 use crate::engine::keyspace::View;
 use crate::exec::account;
+use crate::exec::missing::{Missing, UNDONE};
 use crate::node::Node;
 use crate::node::clients::message::Message;
 use crate::node::clients::ticket::Requester;
@@ -37,10 +38,6 @@ const REQUESTS_MAX: u32 = 8;
 const AHEAD_REQUESTS_MAX: usize = 256;
 const AHEAD_BYTES_MAX: usize = 256 << 10;
 
-/// Stands for the error of a unit that is undone for a value, until it runs again or gets its
-/// [`failure`](super::Tiering::failure).
-pub const UNREAD: &str = "IOERR cannot read the value of '<key>' from the disk";
-
 /// Precedes a command. Returns its flow if it waits for values or cannot read them: it is then not executed.
 #[inline(never)]
 pub(crate) fn require<'a>(
@@ -49,19 +46,15 @@ pub(crate) fn require<'a>(
     args: Args<'a>,
     command: &Command<'a>,
 ) -> Option<Flow> {
-    let (parsed, db, view) = (
-        Parsed {
-            spec,
-            args,
-            command,
-        },
-        ctx.db,
-        ctx.scope.view,
-    );
-    let (at_ms, mut survey) = (
-        ctx.node.engine.at_ms(),
-        Survey::new(ctx.node.engine.keyspace.streams),
-    );
+    let parsed = Parsed {
+        spec,
+        args,
+        command,
+    };
+    let db = ctx.db;
+    let view = ctx.scope.view;
+    let at_ms = ctx.node.engine.at_ms();
+    let mut survey = Survey::new(ctx.node.engine.keyspace.streams);
     // A client of BLMOVE is served directly after the command that adds its element, and cannot wait then.
     let may_wake = !ctx.node.waiting.blocked.queues.is_empty()
         && spec.is(flag::DENYOOM)
@@ -74,7 +67,10 @@ pub(crate) fn require<'a>(
             }
         }
     });
-    (!survey.is_empty()).then(|| obtain(ctx, parsed, survey))?
+    if survey.is_empty() {
+        return None;
+    }
+    obtain(ctx, parsed, survey)
 }
 
 /// Brings the values of a survey into their caches. Returns as [`require`].
@@ -88,15 +84,19 @@ fn obtain(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>, survey: Survey)
     }
     let has = |presence| survey.values.iter().any(|it| it.presence() == presence);
     let is_missing = has(Presence::Absent) || has(Presence::Requested);
-    let flow = match has(Presence::Failed) {
-        false if is_missing && may_wait(ctx) => Some(wait(ctx, survey.values)),
-        false if is_missing && may_undo(ctx) => {
-            ctx.node.tiering.missed = survey.values;
-            ctx.abort = Some(UNREAD);
-            Some(ctx.error(UNREAD))
-        }
-        false if !is_missing && !survey.is_partial => None,
-        _ => read_blocking(ctx, parsed),
+    let flow = if has(Presence::Failed) {
+        // The error names the key, which only a read on this thread finds.
+        read_blocking(ctx, parsed)
+    } else if is_missing && may_wait(ctx) {
+        Some(wait(ctx, survey.values))
+    } else if is_missing && may_undo(ctx) {
+        ctx.run.miss(Missing::Values(survey.values));
+        ctx.abort = Some(UNDONE.into());
+        Some(ctx.error(UNDONE))
+    } else if is_missing || survey.is_partial {
+        read_blocking(ctx, parsed)
+    } else {
+        None
     };
     request_ahead(ctx.node, &survey.ahead);
     flow
@@ -104,11 +104,11 @@ fn obtain(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>, survey: Survey)
 
 /// Reads the values of a command while the reactor waits. Returns its flow if it fails.
 fn read_blocking(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>) -> Option<Flow> {
-    let (db, view, node) = (ctx.db, ctx.scope.view, &mut *ctx.node);
-    let (at_ms, mut survey) = (
-        node.engine.at_ms(),
-        Survey::blocking(node.engine.keyspace.streams),
-    );
+    let db = ctx.db;
+    let view = ctx.scope.view;
+    let node = &mut *ctx.node;
+    let at_ms = node.engine.at_ms();
+    let mut survey = Survey::blocking(node.engine.keyspace.streams);
     let mut unreadable = None;
     ctx.net.without_keepalives(&mut || {
         needs::for_each(node, parsed, &mut |node, key, need| {
@@ -145,8 +145,7 @@ fn lack_memory(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) ->
 fn fail(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: String) -> Flow {
     account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
     if ctx.in_transaction {
-        ctx.abort = Some(UNREAD);
-        ctx.node.tiering.failure = Some(text);
+        ctx.abort = Some(text.into());
     }
     Flow::Continue
 }
@@ -169,16 +168,18 @@ pub(super) fn may_wait(ctx: &Context<'_, '_, '_>) -> bool {
         && earlier.is_none_or(|it| it.requests < REQUESTS_MAX)
 }
 
+/// Whether the present transaction or script can be undone, and wait.
 fn may_undo(ctx: &Context<'_, '_, '_>) -> bool {
-    let node = &*ctx.node;
-    node.tiering.may_undo
-        && !node.waiting.requests.has_lasting_effect
-        && node.engine.keyspace.borrowed().is_none()
+    ctx.in_transaction
+        && ctx.run.may_await_values
+        && !ctx.run.has_lasting_effect
+        && ctx.node.engine.keyspace.borrowed().is_none()
 }
 
 /// Lets the present request wait for values. If many bytes are being read already, it waits for those first.
 pub(super) fn wait(ctx: &mut Context<'_, '_, '_>, values: Vec<ColdValue>) -> Flow {
-    let (requester, bytes) = (ctx.requester(), missing_bytes(values.iter()));
+    let requester = ctx.requester();
+    let bytes = missing_bytes(values.iter());
     let engine = &mut ctx.node.engine;
     let carried = ctx
         .node
@@ -191,7 +192,9 @@ pub(super) fn wait(ctx: &mut Context<'_, '_, '_>, values: Vec<ColdValue>) -> Flo
     let may_request = bytes == 0 || engine.may_request();
     if may_request {
         state.requests += 1;
-        (values.into_iter()).for_each(|it| engine.cold_reads.pin(it, &mut state.pinned));
+        for value in values {
+            engine.cold_reads.pin(value, &mut state.pinned);
+        }
     }
     ctx.node.tiering.has_requested = may_request && bytes > 0;
     Flow::Waits(Reason::Disk)
@@ -229,10 +232,8 @@ pub fn prefetch(node: &mut Node, db: u8, args: Args<'_>) -> bool {
     let Some((spec, Ok(command))) = parsed else {
         return true;
     };
-    let (at_ms, mut survey) = (
-        node.engine.at_ms(),
-        Survey::new(node.engine.keyspace.streams),
-    );
+    let at_ms = node.engine.at_ms();
+    let mut survey = Survey::new(node.engine.keyspace.streams);
     let command = &command;
     needs::for_each(
         node,

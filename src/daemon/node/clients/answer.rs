@@ -202,7 +202,7 @@ fn answer_with_care(
         _ if ticket.has(SILENT) => send(node, net, place, &[], Vec::new()),
         Some(Ending::Left) => send(node, net, place, &[], Vec::new()),
         Some(Ending::Error(text)) => {
-            node.metrics.stats.of(ticket.command).failed += 1;
+            node.metrics.stats.count_failed(ticket.command);
             node.metrics.stats.count_error(text.as_bytes());
             send(
                 node,

@@ -3,6 +3,7 @@
 use crate::command::id::CommandId;
 use crate::command::redaction::redact;
 use crate::command::spec::{CommandSpec, flag};
+use crate::exec::traces;
 use crate::wire::quote;
 use crate::wire::reply::Reply;
 use crate::wire::request::{Args, OwnedArgs};
@@ -44,9 +45,6 @@ pub fn report(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>)
         };
         let mut bytes = Vec::new();
         Reply::new(&mut bytes, client.modes.format).simple(&line);
-        match &mut ctx.monitored {
-            Some(lines) if conn != ctx.conn => lines.push((conn, bytes)),
-            _ => ctx.push(conn, &bytes),
-        }
+        traces::add_line(ctx, conn, bytes);
     }
 }

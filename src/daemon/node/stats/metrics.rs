@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::journal::{Counter, Journal};
 use crate::command::id::CommandId;
 use crate::command::rows::ROWS;
 use crate::engine::histogram::{BUCKETS, Histogram, bucket};
@@ -82,6 +83,8 @@ pub struct Stats {
     pub errors: BTreeMap<String, u64>,
     /// Largest memory of keys and values, in bytes.
     pub memory_peak: usize,
+    /// What the present run of a unit has added.
+    pub journal: Journal,
 }
 
 impl Stats {
@@ -105,18 +108,36 @@ impl Stats {
         let code = text.split(|&byte| byte == b' ').next().unwrap_or_default();
         let code = String::from_utf8_lossy(&code[..code.len().min(32)]).into_owned();
         if self.errors.len() < ERROR_CODES_MAX || self.errors.contains_key(&code) {
-            *self.errors.entry(code).or_default() += 1;
+            *self.errors.entry(code.clone()).or_default() += 1;
+            self.journal.note(Counter::Errors(code), 1);
         }
+    }
+
+    /// Counts a call that has returned an error.
+    pub fn count_failed(&mut self, command: CommandId) {
+        self.of(command).failed += 1;
+        self.journal.note(Counter::Failed(command), 1);
+    }
+
+    /// Counts a call that was rejected before it ran.
+    pub fn count_rejected(&mut self, command: CommandId) {
+        self.of(command).rejected += 1;
+        self.journal.note(Counter::Rejected(command), 1);
     }
 
     /// Counts calls of a command that took `nanos` together. `is_own`: they are of clients of this node.
     pub fn add_run(&mut self, (command, is_own): (CommandId, bool), count: u64, nanos: u64) {
+        let bucket = bucket(nanos / count.max(1));
         let stats = self.of(command);
         stats.calls += count;
         stats.nanos += nanos;
-        stats.histogram[bucket(nanos / count.max(1))] += count;
-        if is_own && !ROWS[command as usize].name.starts_with("repl|") {
-            self.commands += count;
+        stats.histogram[bucket] += count;
+        let is_processed = is_own && !ROWS[command as usize].name.starts_with("repl|");
+        let processed = if is_processed { count } else { 0 };
+        self.commands += processed;
+        if self.journal.is_open() {
+            self.journal.note(Counter::Calls(command, bucket), count);
+            self.journal.note(Counter::Processed, processed);
         }
     }
 }

@@ -7,6 +7,7 @@ pub mod health;
 pub mod history;
 pub mod hot_keys;
 mod indexes;
+pub mod journal;
 pub mod latency;
 pub mod leaders;
 pub mod log_lines;

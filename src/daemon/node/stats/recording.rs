@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use super::journal::Counter;
 use crate::command::id::CommandId;
 use crate::command::redaction::redact;
 use crate::command::spec::{CommandSpec, flag};
@@ -69,7 +70,7 @@ impl Context<'_, '_, '_> {
     /// Counts the error reply that was written after the first `before` bytes.
     pub fn count_error(&mut self, command: CommandId, before: usize) {
         let stats = &mut self.node.metrics.stats;
-        stats.of(command).failed += 1;
+        stats.count_failed(command);
         if std::mem::take(&mut self.is_error_counted) {
             return;
         }
@@ -124,4 +125,9 @@ pub fn slow_command(
         client_name,
     });
     log.commands.truncate(log.len_max);
+    ctx.node
+        .metrics
+        .stats
+        .journal
+        .note(Counter::Logged(kind), 1);
 }

@@ -35,8 +35,17 @@ pub struct SlowLog {
     pub(super) len_max: usize,
 }
 
+impl SlowLog {
+    /// Removes so many entries as if they had never been added.
+    pub(super) fn remove_latest(&mut self, count: u64) {
+        self.next_id -= count.cast_signed();
+        let next_id = self.next_id;
+        self.commands.retain(|it| it.id < next_id);
+    }
+}
+
 /// The types of COMMANDLOG.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogType {
     /// Commands that took long.
     Slow,

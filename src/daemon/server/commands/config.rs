@@ -2,10 +2,8 @@
 
 use crate::catalog::{Entries, settings};
 use crate::command::glob::Glob;
-use crate::config::Options;
-use crate::config::redis;
-use crate::config::table;
 use crate::config::values::{Origin, Values};
+use crate::config::{Options, redis, table};
 use crate::node::context::{Context, Flow, Observer};
 
 use crate::node::Node;

@@ -1,0 +1,53 @@
+//! What a run of a unit can lack, and the state by which its commands decide whether it may be undone for that.
+
+use super::traces::MonitorLines;
+use crate::engine::borrowed::Borrowed;
+use crate::engine::keyspace::Keyspace;
+use crate::features::loans::state::Obstacle;
+use crate::features::search::indexes::{IndexName, QueryPatience};
+use crate::store::cold::prefetch::ColdValue;
+
+/// The error of a command that lacks something. Its run is undone, so it reaches no client.
+pub const UNDONE: &str = "ERR the unit runs again";
+
+/// Why a run is undone, and its unit runs again.
+pub enum Missing {
+    /// These cold values.
+    Values(Vec<ColdValue>),
+    /// An index that is not ready.
+    Index(IndexName),
+    /// Memory, which a cache is freeing for it.
+    Memory,
+    /// Keys that are lent, or in other shards.
+    Keys(Obstacle),
+    /// Further keys or answers of its lenders. [`Keyspace::end_borrowing`] returns them.
+    Grants,
+}
+
+/// What the commands of one run of a unit have in common.
+#[derive(Default)]
+pub struct RunState {
+    /// The first thing that one of them has lacked.
+    pub missing: Option<Missing>,
+    /// Whether one has done what no undo takes back. The later ones then have to do without waiting.
+    pub has_lasting_effect: bool,
+    /// Whether a transaction or script is undone if it lacks a cold value.
+    pub may_await_values: bool,
+    /// What its queries do if their index is not ready.
+    pub queries: QueryPatience,
+    /// Their lines for `MONITOR`; `None` outside of a run, and without monitors.
+    pub monitored: Option<MonitorLines>,
+}
+
+impl RunState {
+    /// Lets the run be undone for something, unless it has lacked another thing before.
+    pub fn miss(&mut self, missing: Missing) {
+        self.missing.get_or_insert(missing);
+    }
+
+    /// Whether the run is going to be undone, because it has lacked a key, a value or an index.
+    #[inline]
+    pub fn is_in_vain(&self, keyspace: &Keyspace) -> bool {
+        self.missing.is_some() || keyspace.borrowed().is_some_and(Borrowed::has_missed)
+    }
+}

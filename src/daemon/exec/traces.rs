@@ -1,0 +1,81 @@
+//! What a run leaves besides its changes and its reply: lines of `MONITOR`, counts, entries of the slow log, and cursors.
+//!
+//! A run that is undone has to leave none of them, or a unit would appear once for each of its runs. Lines are held
+//! until the run has ended. Counts are added at once, because `INFO` in a transaction shows them, and are taken back by
+//! the [journal](crate::node::stats::journal). The time of an undone run stays in the statistics: it was spent.
+
+use crate::node::context::Context;
+use crate::reactor::id::ConnId;
+
+/// The most bytes of lines that a run holds. A script may run millions of commands.
+const HELD_BYTES_MAX: usize = 4 << 20;
+
+/// The encoded lines of `MONITOR` that a run has not sent yet.
+#[derive(Default)]
+pub struct MonitorLines {
+    /// Each with its receiver.
+    lines: Vec<(ConnId, Vec<u8>)>,
+    bytes: usize,
+}
+
+/// Begins the traces of a run. One that `is_single` is counted only after its one command, so it needs no journal
+/// unless that [fails for a lack of memory](on_error).
+#[inline]
+pub(super) fn begin(ctx: &mut Context<'_, '_, '_>, is_single: bool) {
+    match is_single {
+        true => ctx.node.metrics.stats.journal.close(),
+        false => ctx.open_journal(),
+    }
+    if !ctx.node.listeners.monitors.is_empty() {
+        ctx.run.monitored = Some(MonitorLines::default());
+    }
+}
+
+/// Precedes the count of an error. After a lack of memory, a cache may make room and run the command again.
+pub(super) fn on_error(ctx: &mut Context<'_, '_, '_>) {
+    if ctx.reply.lacks_memory() && !ctx.node.metrics.stats.journal.is_open() {
+        ctx.open_journal();
+    }
+}
+
+/// Sends a line to a monitor, or holds it while the present run may be undone.
+pub fn add_line(ctx: &mut Context<'_, '_, '_>, monitor: ConnId, line: Vec<u8>) {
+    // A line for the client itself is part of its reply, and is discarded with that.
+    let is_own = monitor == ctx.conn;
+    match &mut ctx.run.monitored {
+        Some(held) if !is_own => {
+            held.bytes += line.len();
+            held.lines.push((monitor, line));
+            if held.bytes > HELD_BYTES_MAX {
+                ctx.run.has_lasting_effect = true;
+                send_lines(ctx);
+            }
+        }
+        _ => ctx.push(monitor, &line),
+    }
+}
+
+#[cold]
+fn send_lines(ctx: &mut Context<'_, '_, '_>) {
+    let held = ctx.run.monitored.take().unwrap_or_default();
+    for (monitor, line) in held.lines {
+        ctx.push(monitor, &line);
+    }
+}
+
+/// The run counts.
+#[inline]
+pub(super) fn keep(ctx: &mut Context<'_, '_, '_>) {
+    ctx.node.metrics.stats.journal.close();
+    if ctx.run.monitored.is_some() {
+        send_lines(ctx);
+    }
+    ctx.node.indexes.keep_opened();
+}
+
+/// The run is undone.
+pub(super) fn discard(ctx: &mut Context<'_, '_, '_>) {
+    ctx.revert_journal();
+    ctx.run.monitored = None;
+    ctx.node.indexes.close_opened();
+}
