@@ -46,11 +46,11 @@ fn is_counted(ctx: &Context<'_, '_, '_>) -> bool {
 }
 
 /// Whether MONITOR shows a command after it has run: EXEC follows the commands of its transaction, and a command that
-/// waited for the hash of a password is shown once.
+/// waited for the hash of a password or for a lease is shown once.
 fn is_reported_later(spec: &CommandSpec) -> bool {
     matches!(
         spec.id,
-        CommandId::Exec | CommandId::Auth | CommandId::Hello
+        CommandId::Exec | CommandId::Auth | CommandId::Hello | CommandId::Watch
     )
 }
 

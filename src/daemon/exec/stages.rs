@@ -92,11 +92,12 @@ pub fn submit(
         {
             break 'here flow;
         }
-        // Fetch. It waits for the indexes and the cold values that it is known to need.
+        // Fetch. A write waits for a congested index; a transaction or script for its indexes and declared cold keys.
         if let Some(flow) = fetch(ctx, unit, place) {
             break 'here flow;
         }
-        // Execute and hold. A run that lacks anything is undone, and the unit is parked.
+        // Execute and hold. A single command may still wait for a cold value before it begins. A run that has begun
+        // and lacks anything is undone, and the unit is parked.
         match run_with_loans(ctx, unit, place, handle) {
             Ok(flow) => flow,
             Err(missing) => park(ctx, missing),
@@ -145,7 +146,7 @@ fn find_place(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) -
     route
 }
 
-/// Submits the unit that takes back a blocking command whose client has left. `None`: the unit has nothing to take back.
+/// Submits the unit that takes back a blocking command whose client has left. `None`: this is no command on a leader.
 #[cold]
 fn revoke(
     ctx: &mut Context<'_, '_, '_>,
@@ -166,8 +167,11 @@ fn revoke(
     }))
 }
 
-/// Lets a unit wait for what it is known to need. A single command finds its cold values only when it is executed,
-/// because a repeated request that has its reply already needs none.
+/// Lets a unit wait for what it is known to need.
+///
+/// A single command passes: a repeated request that has its reply already needs no value. Instead, [`command::execute`]
+/// calls [`require`](tiering::values::require) before each command. For a `GET` of a cold value that returns
+/// [`Flow::Waits`], with which the run ends in [`suspend`].
 #[inline(always)]
 fn fetch(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, place: Place) -> Option<Flow> {
     if let Some(flow) = search::hold_back(ctx, unit, place) {

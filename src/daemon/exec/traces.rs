@@ -2,12 +2,14 @@
 //!
 //! A run that is undone has to leave none of them, or a unit would appear once for each of its runs. Lines are held
 //! until the run has ended. Counts are added at once, because `INFO` in a transaction shows them, and are taken back by
-//! the [journal](crate::node::stats::journal). The time of an undone run stays in the statistics: it was spent.
+//! the [journal](crate::node::stats::journal). The time of an undone run stays in the statistics, because it was spent.
+//! So do its bytes in those of hot keys and slots.
 
 use crate::node::context::Context;
 use crate::reactor::id::ConnId;
 
-/// The most bytes of lines that a run holds. A script may run millions of commands.
+/// The most bytes of lines that a script holds: it may run millions of commands. Beyond that, they are sent, and appear
+/// again if it is undone. The lines of other units are bounded by their requests.
 const HELD_BYTES_MAX: usize = 4 << 20;
 
 /// The encoded lines of `MONITOR` that a run has not sent yet.
@@ -46,8 +48,7 @@ pub fn add_line(ctx: &mut Context<'_, '_, '_>, monitor: ConnId, line: Vec<u8>) {
         Some(held) if !is_own => {
             held.bytes += line.len();
             held.lines.push((monitor, line));
-            if held.bytes > HELD_BYTES_MAX {
-                ctx.run.has_lasting_effect = true;
+            if ctx.in_script && held.bytes > HELD_BYTES_MAX {
                 send_lines(ctx);
             }
         }
@@ -63,7 +64,7 @@ fn send_lines(ctx: &mut Context<'_, '_, '_>) {
     }
 }
 
-/// The run counts.
+/// Ends the traces of a run that is not undone: sends its lines, and lets its counts and cursors stand.
 #[inline]
 pub(super) fn keep(ctx: &mut Context<'_, '_, '_>) {
     ctx.node.metrics.stats.journal.close();
@@ -73,7 +74,7 @@ pub(super) fn keep(ctx: &mut Context<'_, '_, '_>) {
     ctx.node.indexes.keep_opened();
 }
 
-/// The run is undone.
+/// Removes the traces of a run that is undone.
 pub(super) fn discard(ctx: &mut Context<'_, '_, '_>) {
     ctx.revert_journal();
     ctx.run.monitored = None;

@@ -1,4 +1,4 @@
-//! The features that take part in the [stages](crate::stages) of a request, a folder each.
+//! The features that take part in the [stages](crate::exec::stages) of a request, a folder each.
 //!
 //! | folder | what it does | its state in [`Node`](crate::node::Node) |
 //! |---|---|---|

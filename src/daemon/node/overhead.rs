@@ -14,9 +14,9 @@ use crate::reactor::timer::Nanos;
 /// The memory of reading clients is added up again after this time, or when the measured memory has grown by so much.
 const READERS_NANOS: Nanos = 100_000_000;
 const READERS_STEP_BYTES: usize = 256 << 10;
-/// For so long, the overhead may return to a level without further writes. Its measurement falls short while indexes
-/// are built, because the estimates of those jobs are deducted from it.
-const RETURN_NANOS: Nanos = 5_000_000_000;
+/// The overhead may return to its peak of this period and the one before, without further writes. Its measurement falls
+/// short while indexes are built, because the estimates of those jobs are deducted from it.
+const PERIOD_NANOS: Nanos = 2_500_000_000;
 /// The capacity of a client's buffers is up to so many times their length.
 const CAPACITY_FACTOR: usize = 2;
 
@@ -27,10 +27,32 @@ pub(super) struct Overhead {
     bytes: usize,
     /// The bytes of all writes, as of the last turn.
     written_bytes: u64,
-    /// The most bytes that have counted within [`RETURN_NANOS`], and when they last did.
-    recent_bytes: usize,
-    recent_at: Nanos,
+    recent: RecentPeak,
     readers: Readers,
+}
+
+/// The most bytes that have counted in the last two periods.
+#[derive(Debug, Default)]
+struct RecentPeak {
+    /// The number of the current period.
+    period: u64,
+    current_bytes: usize,
+    previous_bytes: usize,
+}
+
+impl RecentPeak {
+    /// Notes the bytes that count now, and returns the peak.
+    fn note(&mut self, bytes: usize, now: Nanos) -> usize {
+        let period = now / PERIOD_NANOS;
+        if period != self.period {
+            let is_next = period == self.period + 1;
+            self.previous_bytes = if is_next { self.current_bytes } else { 0 };
+            self.current_bytes = 0;
+            self.period = period;
+        }
+        self.current_bytes = self.current_bytes.max(bytes);
+        self.current_bytes.max(self.previous_bytes)
+    }
 }
 
 /// The last sum of the memory of reading clients.
@@ -65,24 +87,21 @@ impl Overhead {
     pub(super) fn reset(&mut self, turn: Turn) {
         self.bytes = turn.measured_bytes.max(turn.peak_bytes);
         self.written_bytes = turn.written_bytes;
-        self.recent_bytes = 0;
+        self.recent = RecentPeak::default();
     }
 
     /// The overhead after a turn. `reader_bytes` adds up the memory of reading clients, which visits every client.
     pub(super) fn after(mut self, turn: Turn, reader_bytes: impl FnOnce() -> usize) -> Overhead {
         let new_bytes = turn.written_bytes.saturating_sub(self.written_bytes) as usize;
         self.written_bytes = turn.written_bytes;
-        if self.bytes >= self.recent_bytes || turn.now > self.recent_at + RETURN_NANOS {
-            self.recent_bytes = self.bytes;
-            self.recent_at = turn.now;
-        }
+        let recent_bytes = self.recent.note(self.bytes, turn.now);
         if turn.measured_bytes <= self.bytes {
             self.bytes = turn.measured_bytes.max(turn.peak_bytes);
             return self;
         }
         let is_old = turn.now >= self.readers.summed_at + READERS_NANOS;
         let has_grown = turn.measured_bytes > self.readers.measured_bytes + READERS_STEP_BYTES;
-        let bytes_max = self.recent_bytes + new_bytes;
+        let bytes_max = recent_bytes + new_bytes;
         if bytes_max > self.bytes && (is_old || has_grown) {
             self.readers = Readers {
                 bytes: reader_bytes(),
@@ -135,11 +154,13 @@ mod tests {
         let fallen = || one_mebibyte().after(turn(0, 0), || 0);
         assert_eq!(fallen().bytes(), 0);
         assert_eq!(fallen().after(turn(20 * MIB, 0), || 0).bytes(), MIB);
-        let late = Turn {
-            now: 2 * RETURN_NANOS,
-            ..turn(20 * MIB, 0)
-        };
-        assert_eq!(fallen().after(late, || 0).bytes(), 0);
+        for (periods, bytes) in [(1, MIB), (2, 0)] {
+            let later = Turn {
+                now: periods * PERIOD_NANOS,
+                ..turn(20 * MIB, 0)
+            };
+            assert_eq!(fallen().after(later, || 0).bytes(), bytes);
+        }
     }
 
     #[test]

@@ -11,7 +11,8 @@
 //! [`exec::waits`](crate::exec::waits) checks the conditions at the end of each turn.
 //!
 //! Invariants: a request has a [`Wait`] from its first such flow until it ends or its connection closes. A request
-//! may run again too early: it then waits again.
+//! may run again too early: it then waits again. A query that waits for its index is only [recorded](Waits::record)
+//! here, because it is a task, which continues by itself.
 
 use std::collections::BTreeMap;
 

@@ -597,5 +597,3 @@ impl Backend for SimBackend {
         Arc::new(move || woken.store(true, Ordering::Release))
     }
 }
-
-impl SimNet {}

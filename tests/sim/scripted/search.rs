@@ -179,10 +179,8 @@ fn the_health_shows_a_graph_that_is_built_and_a_failover_prefers_a_ready_replica
         world
             .node_mut(slow)
             .unwrap()
-            .waiting
             .indexes
-            .graph_files
-            .is_running = true;
+            .stall_graph_files(true);
         let field = "v VECTOR HNSW 8 TYPE UINT8 DIM 4 DISTANCE_METRIC L2 EF_CONSTRUCTION 10";
         assert_eq!(
             world.request(leader, &format!("FT.CREATE v SCHEMA {field}")),

@@ -353,7 +353,7 @@ impl Loans {
         self.has_unserved = true;
     }
 
-    /// Whether that has happened since the last call.
+    /// Whether a blocked client was left unserved since the last call.
     pub fn take_unserved(&mut self) -> bool {
         std::mem::take(&mut self.has_unserved)
     }

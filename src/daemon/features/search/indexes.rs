@@ -171,6 +171,11 @@ impl Indexes {
         self.graph_files.unsaved.values().sum()
     }
 
+    /// For tests: lets the round on the files of graphs seem to run, as on a disk that stalls.
+    pub fn stall_graph_files(&mut self, is_stalled: bool) {
+        self.graph_files.is_running = is_stalled;
+    }
+
     /// Lets no scan continue before this time.
     pub fn pause_scans(&mut self, until: Nanos) {
         self.scan_at = until;
@@ -182,7 +187,7 @@ impl Indexes {
         self.opened.clear();
     }
 
-    /// The run is undone instead.
+    /// Closes the cursors of a run that is undone.
     pub fn close_opened(&mut self) {
         for id in self.opened.drain(..) {
             self.cursors.remove(&id);

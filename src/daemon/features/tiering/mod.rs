@@ -1,6 +1,8 @@
 //! Tiering: a node keeps its least used values on the disk only, and reads them when a command needs them.
 //!
-//! The key of a *cold* value stays in memory, with the place of that value in a value file. A `GET` of it runs twice:
+//! The key of a *cold* value stays in memory, with the place of that value in a value file. In the stage *execute*,
+//! [`command::execute`](crate::exec::command::execute) calls [`values::require`] before each command. So a `GET` of a
+//! cold value runs twice:
 //!
 //! ```text
 //!   first run    values::require finds the value absent from its cache ─▶ values::wait requests and pins it
@@ -22,7 +24,8 @@
 //!
 //! 1. A command runs only when all values that it reads are in memory. So a failed read changes nothing.
 //! 2. A value that a request has waited for is pinned: no cache drops it before that request has ended.
-//! 3. The reactor reads a value itself only for a unit that cannot wait, or has waited too often.
+//! 3. The reactor reads a value itself only if its unit cannot wait or has waited too often, if the command needs more
+//!    chunks than are known in advance, or after a failed read.
 
 mod limits;
 pub mod needs;
