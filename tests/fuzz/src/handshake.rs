@@ -75,7 +75,7 @@ fn answer(script: &[u8]) {
     let secrets = secrets();
     let target = ADDRESS.parse().expect("an address");
     let (mut initiator, _) = Initiator::new(
-        (VERSION, NAME),
+        ("11", VERSION, NAME),
         (&peers.own, None),
         Some(&secrets),
         &target,

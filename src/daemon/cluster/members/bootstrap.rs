@@ -40,6 +40,7 @@ use crate::topology::plan;
 
 use super::apply_map::{self, FIRST_MAP_KEY};
 use super::membership;
+use crate::cluster::peers::handshake;
 use crate::cluster::peers::identity;
 use crate::cluster::peers::links;
 
@@ -184,6 +185,11 @@ fn send_first_map(cx: &mut Cx<'_, Node>, id: LinkId) {
         return;
     }
     if peers.membership.meeting.contains(&link.address) {
+        // After CLUSTER MEET, the new node has not connected to this one, so no handshake has refused it.
+        if let Some(reason) = cx.app.refusal_of_weaker(&identity.name, &identity.missing) {
+            let address = link.address.clone();
+            return handshake::log_refusal(cx.app, address, reason);
+        }
         let (name, address) = (identity.name.clone(), identity.address.to_string());
         let request = [&b"REPL"[..], b"JOIN", name.as_bytes(), address.as_bytes()];
         return membership::request(cx.app, cx.net.now(), &request);

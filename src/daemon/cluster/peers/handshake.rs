@@ -11,6 +11,9 @@
 //! A node without keys also lets a member of another cluster prove itself before it refuses it. That member may
 //! [miss this node](crate::node::peers::missed), and only a proven one may make it refuse commands.
 //!
+//! A new node is refused if it lacks a [protection](crate::node::peers::protections) of this one. So it can neither
+//! join, nor take part in a bootstrap, nor turn a standalone node into a cluster.
+//!
 //! A member that was removed is refused from then on. Its present connections stay for [`REMOVAL_GRACE`], so that
 //! commands of its clients can finish. Once it knows, its replicas neither vote nor campaign: together with a node that
 //! has an old copy of its data, they could be a majority of former members.
@@ -27,13 +30,14 @@ use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::Peers;
 use crate::node::peers::handshake::{
-    Candidate, EARLIER_RELEASE, GREETING, JOIN_WORD, MEMBERS_ONLY, MEMBERS_WORD, PROBE_SUFFIX,
+    Candidate, EARLIER_RELEASE, JOIN_WORD, MEMBERS_ONLY, MEMBERS_WORD, PROBE_SUFFIX,
     REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD, SECRET_REQUIRED, cluster_text, is_removed,
     is_same_machine, lowest_version, parse_version_and_run, unproven_reason,
 };
 use crate::node::peers::identity::PeerIdentity;
 use crate::node::peers::identity::Proven;
 use crate::node::peers::missed::Caller;
+use crate::node::peers::protections::Protection;
 use crate::node::peers::secrets::{ClusterSecrets, Role, Transcript};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -90,8 +94,12 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         cluster_text(peers.and_then(Peers::cluster_id)),
         &lifecycle.name,
     );
-    let answer = format!("{GREETING} {cluster} {name} {run}/{version} {own_address}");
+    let greeting = ctx.node.greeting();
+    let answer = format!("{greeting} {cluster} {name} {run}/{version} {own_address}");
     if !candidate.needs_proof {
+        if let Some(reason) = candidate.weakness {
+            return refuse(ctx, candidate.address, reason);
+        }
         ctx.reply.simple(&answer);
         return accept(ctx, candidate, None);
     }
@@ -162,6 +170,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     if is_stranger && !needs_proof && node.restricts_clients() {
         return Err(MEMBERS_ONLY.to_owned());
     }
+    let weakness = node.refusal_of_weaker(&name, &Protection::missing_in(&word(2)));
     let mut transcript = Transcript::new(ctx.net.channel_binding());
     transcript.add(args.skip(2).iter());
     Ok(Candidate {
@@ -177,6 +186,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         needs_proof,
         is_removed,
         missing_in,
+        weakness,
     })
 }
 
@@ -310,7 +320,7 @@ fn refuse(ctx: &mut Context<'_, '_, '_>, address: Address, reason: &str) -> Flow
 }
 
 /// Logs why a node was refused, unless that was for the same reason as before.
-fn log_refusal(node: &mut Node, address: Address, reason: &str) {
+pub(in crate::cluster) fn log_refusal(node: &mut Node, address: Address, reason: &str) {
     let refusals = &mut node.access.admission.refusals;
     let is_known = refusals.get(&address).is_some_and(|known| known == reason);
     if !is_known && (refusals.len() < REFUSALS_MAX || refusals.contains_key(&address)) {
@@ -356,6 +366,9 @@ pub fn prove(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     if let Some(reason) = note_caller(ctx.node, &candidate) {
         return refuse(ctx, candidate.address, &reason);
+    }
+    if let Some(reason) = candidate.weakness {
+        return refuse(ctx, candidate.address, reason);
     }
     ctx.reply.simple(&answer);
     accept(ctx, candidate, Some(proven))

@@ -473,6 +473,7 @@ impl Protocol<Node> for LinkProtocol {
         let (conn, ip) = (cx.net.id(), cx.net.peer().ip());
         let secrets = cx.app.link_secrets(cx.net.now());
         let demanded = cx.app.demands_proofs().then_some(&secrets);
+        let greeting = cx.app.greeting();
         let Some(peers) = &mut cx.app.peers else {
             return;
         };
@@ -481,10 +482,10 @@ impl Protocol<Node> for LinkProtocol {
             return cx.net.lose_connection();
         };
         let lifecycle = &cx.app.lifecycle;
-        let run = (lifecycle.peer_version, lifecycle.run_id.as_str());
+        let run = lifecycle.run_id.as_str();
         let binding = cx.net.channel_binding();
         let (handshake, hello) = Initiator::new(
-            run,
+            (&greeting, lifecycle.peer_version, run),
             (&peers.own, peers.map.as_ref()),
             demanded,
             &address,

@@ -15,9 +15,10 @@ use super::secrets::{ClusterSecrets, Role, Transcript};
 
 use super::identity::SelfIdentity;
 use super::missed::Caller;
+use super::protections::Protection;
 use super::{OLDEST_VERSION, VERSION};
 
-/// The first word of a handshake. It never changes: the version follows the run.
+/// The beginning of a handshake. It never changes: the version follows the run.
 pub const GREETING: &str = "11";
 
 /// The reason if another program answers.
@@ -67,6 +68,8 @@ pub struct Identity {
     pub run: String,
     /// The address that it announces.
     pub address: Address,
+    /// The protections that it lacks, if it waits for a cluster.
+    pub missing: Vec<Protection>,
 }
 
 /// Whether a link with this host needs no secret.
@@ -110,7 +113,8 @@ pub fn parse_version_and_run(word: &str) -> Option<(u32, &str)> {
 fn parse_identity(text: &[u8]) -> Option<(Identity, Option<&str>)> {
     let text = str::from_utf8(text).ok()?;
     let mut words = text.split(' ');
-    words.next()?.parse::<u32>().ok()?;
+    let greeting = words.next()?;
+    greeting.split(',').next()?.parse::<u32>().ok()?;
     let cluster = match words.next()? {
         "-" => None,
         id => Some(u64::from_str_radix(id, 16).ok()?),
@@ -123,6 +127,7 @@ fn parse_identity(text: &[u8]) -> Option<(Identity, Option<&str>)> {
         name,
         run: run.to_owned(),
         address: words.next()?.parse().ok()?,
+        missing: Protection::missing_in(greeting),
     };
     Some((identity, words.next()))
 }
@@ -155,7 +160,7 @@ impl Initiator {
     /// Starts a handshake with the node at `target`. Returns the first line to send. `secrets`: those that the
     /// responder must prove. `binding` identifies the connection if it is encrypted.
     pub fn new(
-        (version, run): (u32, &str),
+        (greeting, version, run): (&str, u32, &str),
         (own, map): (&SelfIdentity, Option<&Map>),
         secrets: Option<&ClusterSecrets>,
         target: &Address,
@@ -172,7 +177,7 @@ impl Initiator {
             Some(map) => map.epoch.to_string(),
         };
         let mut line =
-            format!("{GREETING} {cluster} {name} {run}/{version} {address} {target} {epoch}");
+            format!("{greeting} {cluster} {name} {run}/{version} {address} {target} {epoch}");
         if let Some(secrets) = secrets {
             line = format!("{line} {}", secrets.nonce());
             if secrets.is_of_members() {
@@ -286,6 +291,8 @@ pub struct Candidate {
     pub is_removed: bool,
     /// Its cluster, if that expects a member here whose data this node [may have lost](super::missed).
     pub missing_in: Option<u64>,
+    /// The reason to refuse it after its proof, if it lacks a [protection](super::protections) of this node.
+    pub weakness: Option<&'static str>,
 }
 
 /// Which nodes this one accepts.

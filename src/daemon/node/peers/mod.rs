@@ -1,6 +1,7 @@
 //! The other nodes of the cluster, as this one knows them: state without I/O.
 //!
 //! - [`handshake`]: how two nodes recognize each other; [`secrets`]: how they prove that they belong together.
+//! - [`protections`]: the password and encryption that a new member must not lack.
 //! - [`link`]: a link to another node; [`links`]: which of them leads to which member.
 //! - [`missed`]: a node without keys at the address of a member.
 //! - [`frames`]: the encoding of requests and responses.
@@ -33,6 +34,7 @@ pub mod merge;
 pub mod messages;
 pub mod missed;
 pub mod notices;
+pub mod protections;
 pub mod reach;
 pub mod readiness;
 pub mod request;
