@@ -63,7 +63,7 @@ fn main() {
     if let Some((first, rest)) = raw.split_first()
         && first == "cli"
     {
-        warn_of_misspellings();
+        check_variables();
         exit(tools::subcommands::run_cli(rest));
     }
     let args = tools::subcommands::as_text(&raw);
@@ -73,7 +73,7 @@ fn main() {
         _ => ("node", args.as_slice()),
     };
     if command != "node" {
-        warn_of_misspellings();
+        check_variables();
         marline::testing::failpoint::set_exit(|reason, _| process::fail(EXIT_FAILURE, reason));
     }
     exit(match command {
@@ -135,8 +135,10 @@ fn arguments() -> Vec<OsString> {
     }
 }
 
-fn warn_of_misspellings() {
-    for warning in environment::misspellings() {
+/// Ends a tool or the balancer if it would ignore a variable for TLS or the password, and warns of other misspelt ones.
+fn check_variables() {
+    let checked = environment::check_for_tools();
+    for warning in checked.unwrap_or_else(|error| process::fail(EXIT_USAGE, error)) {
         print_error_line(format!("marline: {warning}").as_bytes());
     }
 }

@@ -15,9 +15,12 @@ from support.server import Connection, eventually, free_port, marline_binary
 class Balancer:
     """A process that is ended with `with`."""
 
-    def __init__(self, nodes, options=(), tls=None, host="127.0.0.1", threads=None):
+    def __init__(self, nodes, options=(), tls=None, host="127.0.0.1", threads=None, variables=None):
         threads = threads or os.environ.get("MARLINE_IO_THREADS")
         self.port, self.tls, self.host = free_port(), tls, host
+        # On named hosts, that variable is set for the tools, but the nodes of this balancer may have no TLS.
+        self.environment = {name: value for name, value in os.environ.items() if name != "MARLINE_TLS_CA"}
+        self.environment.update(variables or {})
         self.command = [
             marline_binary(),
             "balance",
@@ -35,7 +38,7 @@ class Balancer:
         ]
 
     def __enter__(self):
-        self.process = subprocess.Popen(self.command, stderr=subprocess.PIPE, text=True)
+        self.process = subprocess.Popen(self.command, env=self.environment, stderr=subprocess.PIPE, text=True)
         eventually(self.answers, "the balancer does not answer")
         return self
 

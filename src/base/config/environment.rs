@@ -10,6 +10,8 @@ const OTHERS: &str = "config log host user tls-client-cert tls-client-key job ta
     old-bin cluster-dir cluster-port peers redis sql timed commit cold copy-faults mutation";
 /// The prefix of further variables of tests.
 const TEST_PREFIX: &str = "MARLINE_TEST_";
+/// The beginning of the variables for TLS.
+const TLS_PREFIX: &str = "MARLINE_TLS";
 
 /// The name of a variable in the spelling of options; `None` if it has another prefix.
 pub(super) fn option_name(variable: &str) -> Option<String> {
@@ -44,8 +46,12 @@ pub(super) fn is_unknown(variable: &str, value: &str, all: &[(String, String)]) 
         || OTHERS
             .split_whitespace()
             .any(|it| variable_name(it) == variable);
-    let is_of_platform = is_service_link(variable, value) || is_of_linked_container(variable, all);
-    !is_option(variable) && !is_of_other_program && !is_of_platform
+    !is_option(variable) && !is_of_other_program && !is_of_platform(variable, value, all)
+}
+
+/// Whether Kubernetes or Docker has set a variable.
+fn is_of_platform(variable: &str, value: &str, all: &[(String, String)]) -> bool {
+    is_service_link(variable, value) || is_of_linked_container(variable, all)
 }
 
 /// Whether a variable is the `ALIAS_NAME` or an `ALIAS_ENV_…` that Docker sets beside the `ALIAS_PORT` of a link.
@@ -58,14 +64,18 @@ fn is_of_linked_container(variable: &str, all: &[(String, String)]) -> bool {
     endings.any(|ending| ending == "_NAME" || ending.starts_with("_ENV_"))
 }
 
-/// The variable that was probably meant.
-pub(super) fn suggestion(variable: &str) -> Option<String> {
+/// The variables that any program of Marline reads, in the spelling of options.
+fn known_names() -> impl Iterator<Item = &'static str> {
     let options = SETTINGS
         .iter()
         .filter(|it| it.mutability != Mutability::Fixed);
-    let names = options.map(|it| it.name).chain(OTHERS.split_whitespace());
+    options.map(|it| it.name).chain(OTHERS.split_whitespace())
+}
+
+/// The variable that was probably meant.
+pub(super) fn suggestion(variable: &str) -> Option<String> {
     let typed = option_name(&variable.to_ascii_uppercase())?;
-    spelling::nearest(typed.as_bytes(), names).map(variable_name)
+    spelling::nearest(typed.as_bytes(), known_names()).map(variable_name)
 }
 
 /// The variables of this process. In those with the prefix, invalid Unicode becomes U+FFFD, which a node refuses. Other
@@ -82,18 +92,58 @@ pub fn variables() -> Vec<(String, String)> {
     variables
 }
 
-/// A warning for each unknown variable of this process that resembles a known one. Tools ignore the others, because
-/// applications have variables of their own, such as `MARLINE_URL`.
-pub fn misspellings() -> Vec<String> {
+/// Checks the variables of a tool or the balancer, and returns a warning for each unknown one that resembles a known
+/// one. The others are ignored, because applications have variables of their own, such as `MARLINE_URL`.
+///
+/// # Errors
+/// A variable seems to be meant for TLS or the password, but would have no effect.
+pub fn check_for_tools() -> Result<Vec<String>, String> {
     let all = variables();
-    let unknown = all
-        .iter()
-        .filter(|(name, value)| is_unknown(name, value, &all));
-    let warnings = unknown.filter_map(|(name, _)| {
-        let meant = suggestion(name)?;
-        Some(format!("{name} is ignored; did you mean {meant}?"))
-    });
-    warnings.collect()
+    let mut warnings = Vec::new();
+    for (name, value) in &all {
+        if is_of_platform(name, value, &all) {
+            continue;
+        }
+        check_protection(name, value)?;
+        if is_unknown(name, value, &all)
+            && let Some(meant) = suggestion(name)
+        {
+            warnings.push(format!("{name} is ignored; did you mean {meant}?"));
+        }
+    }
+    Ok(warnings)
+}
+
+/// Checks that a variable which seems to be meant for TLS or the password takes effect. Otherwise a tool could send
+/// its password in plain text.
+fn check_protection(variable: &str, value: &str) -> Result<(), String> {
+    let is_for_tls = |name: &str| name.to_ascii_uppercase().starts_with(TLS_PREFIX);
+    let meant = suggestion(variable);
+    let resembles_protection = meant
+        .as_deref()
+        .is_some_and(|it| is_for_tls(it) || it == variable_name("password-file"));
+    if !is_for_tls(variable) && !resembles_protection {
+        return Ok(());
+    }
+    // A template with an unset parameter gives an empty variable.
+    let turns_off_tls = is_for_tls(variable) && value.trim().is_empty();
+    match meant {
+        None => Err(format!(
+            "{variable}: unknown variable: remove it from the environment; tools use TLS with MARLINE_TLS_CA"
+        )),
+        Some(meant) if meant != variable => Err(format!(
+            "{variable}: unknown variable: did you mean {meant}?"
+        )),
+        Some(_) if turns_off_tls => Err(format!(
+            "{variable}: the value is empty, which would remove this protection: set the variable, or unset it"
+        )),
+        Some(_) => Ok(()),
+    }
+}
+
+/// The value of an option's variable, as [`variable`] returns it.
+pub fn of_option(option: &str) -> Option<String> {
+    variable(&variable_name(option))
 }
 
 /// The value of a variable of this process; `None` if it is not set, or is a [service link](is_service_link).

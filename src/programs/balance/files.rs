@@ -8,6 +8,7 @@ use getopts::Matches;
 use rustls::ClientConfig;
 
 use crate::config::TlsFiles;
+use crate::config::environment;
 use crate::config::tls::{ClientAuth, TlsPolicy};
 use crate::reactor::app::Cx;
 use crate::tls;
@@ -16,7 +17,17 @@ use crate::wire::encode::encode_request;
 
 use super::balancer::Balancer;
 
-/// The files that the command line names.
+/// The options that variables can set too, as on a node. `MARLINE_PASSWORD_FILE` and `MARLINE_TLS_CLIENT_CERT` are the
+/// login of a tool's user, which the balancer must not lend to its clients.
+const WITH_VARIABLES: [&str; 5] = [
+    "tls-auth-clients",
+    "tls-ca",
+    "tls-cert",
+    "tls-key",
+    "tls-min-version",
+];
+
+/// The files that the command line and the environment name.
 #[derive(Debug, Clone)]
 pub struct Files {
     /// For connections of clients.
@@ -39,12 +50,16 @@ pub struct Contents {
 }
 
 impl Files {
-    /// The files of a command line.
+    /// The files of a command line, which takes precedence over variables.
     ///
     /// # Errors
     /// An option lacks another one.
     pub fn new(matches: &Matches) -> Result<Files, String> {
-        let path = |name: &str| matches.opt_str(name).map(PathBuf::from);
+        let value = |name: &str| match matches.opt_str(name) {
+            None if WITH_VARIABLES.contains(&name) => environment::of_option(name),
+            given => given,
+        };
+        let path = |name: &str| value(name).map(PathBuf::from);
         let pair = |prefix: &str| match (
             path(&format!("{prefix}-cert")),
             path(&format!("{prefix}-key")),
@@ -55,8 +70,7 @@ impl Files {
                 "--{prefix}-cert and --{prefix}-key belong together"
             )),
         };
-        let option =
-            |name: &str, default: &str| matches.opt_str(name).unwrap_or_else(|| default.to_owned());
+        let option = |name: &str, default: &str| value(name).unwrap_or_else(|| default.to_owned());
         let (own, node_certificate) = (pair("tls")?, pair("tls-node")?);
         let authorities = path("tls-client-ca").or_else(|| path("tls-ca"));
         let (client_auth, version) = (
@@ -68,7 +82,7 @@ impl Files {
         let verifies = policy.client_auth != ClientAuth::No;
         for (name, needed, is_given) in [
             ("tls-client-ca", "tls-auth-clients", verifies),
-            ("tls-node-cert", "tls-ca", matches.opt_present("tls-ca")),
+            ("tls-node-cert", "tls-ca", value("tls-ca").is_some()),
             (
                 "user",
                 "password-file",

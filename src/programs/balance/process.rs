@@ -26,6 +26,8 @@ find the leaders; the permissions +info +cluster|slots are enough. Clients use t
 Clients are encrypted with --tls-cert and --tls-key, nodes with --tls-ca. Renewed certificates are noticed. SIGHUP reads
 them and the password again.
 
+Environment: MARLINE_TLS_CERT, MARLINE_TLS_KEY, MARLINE_TLS_CA, MARLINE_TLS_AUTH_CLIENTS, MARLINE_TLS_MIN_VERSION.
+
 HTTP: /health shows all nodes, /metrics the work of the balancer; everything else is answered by the nodes.
 
 Exit codes: 0 stopped · 1 cannot listen · 2 usage";

@@ -5,6 +5,7 @@ import os
 import pathlib
 import signal
 import socket
+import ssl
 import tempfile
 import threading
 import time
@@ -14,7 +15,7 @@ import redis
 from support.balancer import Balancer
 from support.cluster import Cluster, encrypt
 from support.harness import check, check_time, contains, equal, run, scenario
-from support.server import Connection, eventually, patience
+from support.server import Connection, Server, eventually, patience
 
 
 def calls(node, command):
@@ -168,6 +169,27 @@ def balancer_encrypts_and_authenticates(_server):
             equal(client.get("a"), b"1")
             text = run("nc", "-N", "127.0.0.1", balancer.port, input="GET a\r\n")
             contains(text, "requires TLS")
+
+
+@scenario(only_marline=True, loopback="it sets up TLS itself")
+def balancer_takes_its_options_for_tls_from_variables():
+    with contextlib.ExitStack() as stack:
+        node = Server()
+        authority = encrypt(node)
+        stack.enter_context(node)
+        certificate, key = (str(node.home / "certificates" / it) for it in ("127.0.0.1.pem", "127.0.0.1-key.pem"))
+        variables = {"MARLINE_TLS_CA": authority, "MARLINE_TLS_CERT": certificate, "MARLINE_TLS_KEY": key}
+        variables["MARLINE_TLS_AUTH_CLIENTS"] = "yes"
+        known = ssl.create_default_context(cafile=authority)
+        known.load_cert_chain(certificate, key)
+        with Balancer([node], tls=known, variables=variables) as balancer, balancer.connect() as client:
+            equal(client.call("SET", "a", "1"), "OK")
+            contains(run("nc", "-N", "127.0.0.1", balancer.port, input="GET a\r\n"), "requires TLS")
+            balancer.tls = node.tls
+            check(not balancer.answers(), "a client without a certificate is accepted")
+        options = ["--tls-auth-clients", "no"]
+        with Balancer([node], options, tls=node.tls, variables=variables) as balancer, balancer.connect() as client:
+            equal(client.call("GET", "a"), b"1")
 
 
 @scenario(only_marline=True)

@@ -215,6 +215,33 @@ def misspelt_names_are_reported_and_kubernetes_variables_are_not(server):
 
 
 @scenario(only_marline=True, quick=True)
+def tools_and_the_balancer_exit_for_a_variable_that_would_leave_them_without_tls(server):
+    write_key = ("cli", "-p", server.port, "set", "k", "v")
+    balance = ("balance", "--nodes", server.address, "--port", free_port(), "--http-port", 0)
+    for name, value, reason in (
+        ("MARLINE_TSL_CA", "canary", "did you mean MARLINE_TLS_CA?"),
+        ("MARLINE_tls_ca", "canary", "did you mean MARLINE_TLS_CA?"),
+        ("marline_tls_ca", "canary", "did you mean MARLINE_TLS_CA?"),
+        ("MARLINE_TLS_AUTH_CLIENT", "canary", "did you mean MARLINE_TLS_AUTH_CLIENTS?"),
+        ("MARLINE_PASWORD_FILE", "canary", "did you mean MARLINE_PASSWORD_FILE?"),
+        ("MARLINE_TLS_CA_FILE", "canary", "unknown variable"),
+        ("MARLINE_TLS", "canary", "unknown variable"),
+        ("MARLINE_TLS_CA", "", "the value is empty"),
+    ):
+        for args in (write_key, ("doctor", server.address), balance):
+            code, output, messages = marline(server.home, *args, **{name: value})
+            equal((code, output), (2, ""), name)
+            contains(messages, f"{name}: ")
+            contains(messages, reason)
+            check("canary" not in messages, "the value is logged")
+    equal(server.call("EXISTS", "k"), 0)
+    # Those of a node in the same container, and those of a Service named marline-tls.
+    harmless = {"MARLINE_TLS_CERT": "a", "MARLINE_TLS_KEY": "b", "MARLINE_TLS_AUTH_CLIENTS": "no"}
+    harmless |= {"MARLINE_TLS_PORT": "tcp://127.0.0.1:8001", "MARLINE_TLS_SERVICE_HOST": "127.0.0.1"}
+    equal(marline(server.home, *write_key, **harmless), (0, "OK\n", ""))
+
+
+@scenario(only_marline=True, quick=True)
 def a_node_accepts_every_variable_of_the_tools_scripts_and_tests(tmp_path):
     paths = [path for folder in ("src/programs", "scripts", "tests") for path in (ROOT / folder).rglob("*")]
     sources = [it for it in paths if it.is_file() and not {"__pycache__", "target", "corpus"} & set(it.parts)]
