@@ -253,28 +253,29 @@ impl Values {
         }
     }
 
-    /// Applies [`DEFAULT_DATA`]. If that directory `has_data`, neither the file nor a variable makes the node abandon
-    /// them.
+    /// Applies [`DEFAULT_DATA`].
     ///
     /// # Errors
-    /// The path is invalid.
+    /// The path is invalid. Or that directory `has_data`, and the file or a variable names another one: the node would
+    /// either abandon its data, or write to a disk that the operator has not chosen.
     pub fn set_default_data(&mut self, directory: &str, has_data: bool) -> Result<(), Invalid> {
         let Some((index, _)) = table::find("data") else {
             return Ok(());
         };
-        match &mut self.values[index] {
-            (_, Origin::Default) => {}
-            (path, line @ (Origin::File(..) | Origin::Environment(_))) if has_data => {
-                let note = format!(
-                    "ignored, because {directory} holds the data of this node; to use {path}, stop the node and move \
-                     all files there"
-                );
-                let line = std::mem::replace(line, Origin::Default).to_string();
-                self.notes.add(&line, "data", Level::Warn, &note);
+        match &self.values[index] {
+            (_, Origin::Default) => self.set("data", directory, Origin::Flag),
+            (path, origin @ (Origin::File(..) | Origin::Environment(_))) if has_data => {
+                Err(Invalid {
+                    origin: origin.clone(),
+                    name: "data".to_owned(),
+                    reason: format!(
+                        "{directory} holds the data of this node: to keep them there, remove this setting; \
+                         to use {path}, stop the node and move all files out of {directory}"
+                    ),
+                })
             }
-            _ => return Ok(()),
+            _ => Ok(()),
         }
-        self.set("data", directory, Origin::Flag)
     }
 
     /// Computes `maxmemory-clients` from the current `maxmemory`.

@@ -81,7 +81,8 @@ def data_in_the_configuration_is_used_once_the_files_are_moved():
         other, additions = "/var/srv", "/etc/systemd/system/marline.service.d"
         machine.run(f"""{STOP} && install -d -o marline -m 700 {other} && echo data {other} >> {CONFIGURATION}
             mkdir -p {additions} && printf '[Service]\\nReadWritePaths={other}\\n' > {additions}/data.conf""")
-        contains(restart(machine), f"data: ignored, because {DATA} holds the data of this node")
+        contains(failed_start(machine), f"data: {DATA} holds the data of this node")
+        equal(machine.run(f"ls {other}"), "", "files of the refused start")
         machine.run(f"mv {DATA}/* {other}")
         check("ignored" not in restart(machine), "there is a warning")
         equal(machine.run(f"ls {DATA}"), "", "files in the state directory")

@@ -713,3 +713,20 @@ def a_line_of_the_file_that_a_flag_or_a_variable_overrides_is_reported(tmp_path)
     contains(messages, f"{file}:2: bind: ignored, because the variable MARLINE_BIND takes precedence")
     for text, data in (("", "state"), ("data mine\n", "mine")):
         equal(printed(tmp_path, text, "--default-data", "state")[0]["data"], data)
+
+
+@scenario(only_marline=True, quick=True)
+def another_data_directory_is_refused_while_the_default_one_holds_data():
+    with Server(data="state") as node:
+        node.terminate()
+        home, default = node.home, ("--default-data", "state")
+        for text, variables in (("data mine\n", {}), ("data none\n", {}), ("", {"MARLINE_DATA": "mine"})):
+            for args in (["--check-config"], ["--port", 0]):
+                code, output, messages = marline(home, "--config", write(home, text), *default, *args, **variables)
+                equal((code, output), (78, ""), messages)
+                contains(messages, "data: state holds the data of this node")
+        check(not (home / "mine").exists(), "a refused start has created a data directory")
+        equal(printed(home, "", *default)[0]["data"], "state")
+        equal(printed(home, f"data {node.data}\n", *default)[0]["data"], str(node.data))
+        node.data.rename(home / "mine")
+        equal(printed(home, "data mine\n", *default)[0]["data"], "mine")
