@@ -150,6 +150,45 @@ def users_that_the_service_may_not_read_are_a_warning_until_it_may():
             wait_for_finding(target, 0, "s behind")
 
 
+def withdraw_unnoticed(source, target):
+    """Changes a password while the service may not read the users."""
+    set_user(source, "app", "on >old +ping")
+    wait_for_login(target, "app", "old")
+    set_user(source, "default", "-acl|list")
+    set_user(source, "app", "<old >new")
+    wait_for_finding(target, 1, "the users are not copied")
+
+
+@scenario(only_marline=True, seconds=180)
+def a_standby_without_the_users_of_its_running_source_is_not_promoted():
+    with durable() as source, durable() as target, service([source], [target]) as running:
+        running.wait_for()
+        withdraw_unnoticed(source, target)
+        output = tool("standby", "--promote", target.address, code=1)
+        for text in ("a withdrawn password may still work", "acl|list", "Nothing was changed"):
+            contains(output, text)
+        contains(str(target.call("SET", "own", 1)), "READONLY")
+        wait_for_copy(source, target, "the source is not fenced")
+        set_user(source, "default", "+acl|list")
+        wait_for_finding(target, 0, "s behind")
+        contains(tool("standby", "--promote", target.address), "has all writes")
+        equal([accepts(target, "app", it) for it in ("old", "new")], [False, True])
+
+
+@scenario(only_marline=True, seconds=180)
+def a_standby_without_the_users_is_promoted_by_force_or_when_its_source_is_lost():
+    for is_lost in (False, True):
+        with durable() as source, durable() as target, service([source], [target]) as running:
+            running.wait_for()
+            withdraw_unnoticed(source, target)
+            if is_lost:
+                source.kill()
+                contains(tool("standby", "--promote", target.address), "not fenced yet")
+            else:
+                contains(tool("standby", "--promote", "--force", target.address), "the users are not copied")
+            equal(target.call("SET", "own", 1), "OK")
+
+
 @scenario(only_marline=True, seconds=180)
 def a_reverted_source_does_not_bring_a_withdrawn_password_back():
     with durable() as source, durable() as target, service([source], [target]) as running:

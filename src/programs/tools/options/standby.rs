@@ -58,7 +58,7 @@ pub(in crate::tools) enum Standby<T> {
 /// The options of a promotion.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::tools) struct Promoting {
-    /// Whether the standby may lack writes of a source that runs, or have keys of different moments.
+    /// Whether the standby may lack writes or users of a source that runs, or have keys of different moments.
     pub(in crate::tools) is_forced: bool,
     /// Whether the source stays in use.
     pub(in crate::tools) is_drill: bool,

@@ -94,7 +94,7 @@ const OPTIONS: &[Row] = &[
     ("standby",       "",  "max-lag",       "SECONDS", "lag above which the health has a warning (default 60)"),
     ("standby",       "",  "buffer",        "MIB",     "changed keys to collect after an outage before any is written (default 256)"),
     ("standby",       "",  "replace",       "ID",      "overwrite the target with this cluster id, which is no standby yet"),
-    ("standby",       "",  "force",         "",        "replace them although the source has none; promote a standby that lacks writes"),
+    ("standby",       "",  "force",         "",        "replace them although the source has none; promote a standby that lacks writes or users"),
     ("standby",       "",  "allow-loss",    "",        "accept that the standby evicts keys or lacks an index"),
     ("standby",       "",  "follow",        "",        "as for export; the service always follows"),
     ("standby",       "",  "promote",       "",        "fence the source, copy its last writes, and let clients write to the standby"),

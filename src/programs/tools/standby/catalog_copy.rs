@@ -20,6 +20,8 @@ use crate::wire::decode::Value;
 const SOURCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the standby is read while the source does not change, and how soon a rejected command is repeated.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
+/// Begins the problem in the record while the copy is incomplete. A promotion recognizes it there.
+pub(super) const INCOMPLETE: &str = "its users, settings or tables may be outdated";
 /// A flag without effect, which the rule `reset` adds.
 const SANITIZE: &str = "sanitize-payload";
 /// Removes the passwords and the permissions of a user, but adds no flag.
@@ -63,7 +65,8 @@ impl CatalogCopy {
 
     /// Why the last copy was incomplete.
     pub(super) fn problem(&self) -> Option<String> {
-        (!self.problems.is_empty()).then(|| self.problems.join("; "))
+        let causes = self.problems.join("; ");
+        (!causes.is_empty()).then(|| format!("{INCOMPLETE}: {causes}"))
     }
 
     /// Copies the changes. A command that a cluster rejects is only a [problem](Self::problem): the keys are still

@@ -188,13 +188,15 @@ impl<'c, 'o> Claim<'c, 'o> {
             record.positions = self.changes.positions();
             let of_marks = self.changes.mark.as_ref().and_then(Mark::warning);
             let of_catalog = lock(&self.catalog_problem).clone();
-            let mut problems = Vec::from_iter(of_marks.into_iter().chain(of_catalog));
+            // A promotion looks for that of the catalog at the beginning.
+            let mut problems = Vec::from_iter(of_catalog);
             if let Some(round) = progress.round {
                 record.complete_ms = reading.time_ms(round.begun);
                 if !round.has_indexes {
-                    problems.insert(0, LOST_INDEX.to_owned());
+                    problems.push(LOST_INDEX.to_owned());
                 }
             }
+            problems.extend(of_marks);
             // The failure of the last attempt stays until a round has ended.
             if progress.round.is_some() || record.problem.is_empty() {
                 record.problem = as_problem(&problems.join("; "));

@@ -1,12 +1,14 @@
 //! `marline standby --promote`, `--reset` and `--unfence`. Each needs only the cluster that it names.
 //!
 //! A promotion asks the [fencer](super::fencer) of a service for a handover, through the record. If the source runs,
-//! the standby is promoted only with all its writes. If it is lost, the standby is promoted as it is.
+//! the standby is promoted only with all its writes, users and settings. If it is lost, the standby is promoted as
+//! it is.
 
 use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::catalog_copy;
 use super::ledger::Ledger;
 use super::site::Site;
 use super::stand_in::{self, Start};
@@ -27,6 +29,8 @@ const REACH_TIME: Duration = Duration::from_secs(10);
 const COPY_TIME: Duration = Duration::from_secs(60);
 /// How often the record gets a sign that this command still waits. Each may fail a compare-and-set of the service.
 const AWAITED_INTERVAL_MS: u64 = 20_000;
+const LACKS_CATALOG: &str =
+    "lacks users, settings or tables of its source, so a withdrawn password may still work";
 
 /// The next step of a promotion.
 enum Step {
@@ -53,6 +57,9 @@ struct Promotion<'o> {
 pub(super) fn promote(options: &Options, promoting: Promoting) -> Result<(), Failure> {
     let site = Site::new(options)?;
     let mut ledger = Ledger::new(&site);
+    if !promoting.is_forced {
+        require_catalog(options, &mut ledger)?;
+    }
     let first = ledger.read()?;
     let has_fenced_before = first.record.is_some_and(|it| {
         it.phase == Phase::Promoted && matches!(it.handover, Handover::Fenced | Handover::Complete)
@@ -84,6 +91,31 @@ pub(super) fn promote(options: &Options, promoting: Promoting) -> Result<(), Fai
         ),
     };
     print(format!("promoted {options}, which {outcome}\n{of_source}\n").as_bytes())
+}
+
+/// Fails if the source runs, and its service cannot copy the users, settings or tables. This precedes the request for
+/// the handover, so that a promotion which is going to be refused does not end the writes of the source.
+fn require_catalog(options: &Options, ledger: &mut Ledger<'_>) -> Result<(), Failure> {
+    let begun = Instant::now();
+    let begun_ms = ledger.read()?.now_ms;
+    while begun.elapsed() < REACH_TIME {
+        let reading = ledger.read()?;
+        let record = reading.record.unwrap_or_default();
+        if !lacks_catalog(&record) || !record.is_served(reading.now_ms) {
+            break;
+        }
+        let has_source_answered = record.complete_ms >= begun_ms;
+        if has_source_answered {
+            return Err(Failure::error(refusal(options, &record, LACKS_CATALOG)));
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+    Ok(())
+}
+
+/// Whether the last copy of the users, settings and tables was incomplete.
+fn lacks_catalog(record: &Record) -> bool {
+    record.problem.starts_with(catalog_copy::INCOMPLETE)
 }
 
 impl Promotion<'_> {
@@ -135,7 +167,7 @@ impl Promotion<'_> {
                     thread::sleep(RETRY_PAUSE);
                 }
                 Step::Refuse(reason) => {
-                    let message = self.refusal(&record, &reason);
+                    let message = refusal(options, &record, &reason);
                     // Without this, a service might still fence the source.
                     record.awaited_ms = 0;
                     if !reading
@@ -183,6 +215,10 @@ impl Promotion<'_> {
                 };
             }
             Phase::Mixed | Phase::Copying | Phase::Following => {}
+        }
+        // The problem may have begun after `require_catalog`, or be that of a stand-in.
+        if self.has_all_writes(record) && lacks_catalog(record) && !is_forced {
+            return Step::Refuse(LACKS_CATALOG.to_owned());
         }
         // A source that has lost its data has nothing that the standby could get.
         let has_lost_data = matches!(record.mismatch, Some(Mismatch::Source | Mismatch::Log));
@@ -305,20 +341,17 @@ impl Promotion<'_> {
             Phase::Promoted => "was promoted before".to_owned(),
         }
     }
+}
 
-    fn refusal(&self, record: &Record, reason: &str) -> String {
-        let state = match record.handover {
-            Handover::Reached | Handover::Fenced | Handover::Complete => {
-                "Its source may be fenced: repeat this command, or run marline standby --unfence on the source."
-            }
-            _ => "Nothing was changed.",
-        };
-        let reason = with_problem(reason, record);
-        format!(
-            "{} {reason}\n{state} --force promotes it nevertheless.",
-            self.options
-        )
-    }
+fn refusal(options: &Options, record: &Record, reason: &str) -> String {
+    let state = match record.handover {
+        Handover::Reached | Handover::Fenced | Handover::Complete => {
+            "Its source may be fenced: repeat this command, or run marline standby --unfence on the source."
+        }
+        _ => "Nothing was changed.",
+    };
+    let reason = with_problem(reason, record);
+    format!("{options} {reason}\n{state} --force promotes it nevertheless.")
 }
 
 fn with_problem(text: &str, record: &Record) -> String {
