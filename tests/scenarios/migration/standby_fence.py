@@ -1,6 +1,7 @@
 """A promotion fences the source, so that the promoted site has every acknowledged write."""
 
 import contextlib
+import re
 import shutil
 import signal
 import threading
@@ -138,12 +139,16 @@ def a_forgotten_service_does_not_fill_the_replacement_of_the_promoted_site():
 def a_running_source_that_cannot_be_fenced_needs_force(tmp_path):
     password = tmp_path / "password"
     password.write_text("secret")
-    with durable() as source, durable() as target:
-        equal(source.call("ACL", "SETUSER", "copy", "on", ">secret", "~*", "+@all", "-repl|standby"), "OK")
-        with service([source], [target], "--user", "copy", "--password-file", password) as running:
+    with durable() as source, durable() as target, Tunnel(source) as tunnel:
+        equal(source.call("ACL", "SETUSER", "copy", "on", ">secret", "~*", "+@all"), "OK")
+        with service([tunnel], [target], "--user", "copy", "--password-file", password) as running:
             running.wait_for()
+            # The marks need the same permission, so it is withdrawn just before the fence.
+            tunnel.on_request = b"FENCE", lambda: source.call("ACL", "SETUSER", "copy", "-repl|standby")
             contains(promote(target, code=1), "its service cannot fence it")
-            running.wait_for("NOPERM")
+            eventually(lambda: re.search("cannot fence the source.*NOPERM", running.output()), "no cause is printed")
+            tunnel.on_request = None
+            equal(source.call("ACL", "SETUSER", "copy", "+repl|standby"), "OK")
             wait_for_copy(source, target, "still a standby")
             running.interrupt()
         with source.connect() as admin:

@@ -8,7 +8,6 @@ from support.copying import LIBRARY, content
 from support.deployment import Error, expect
 from support.harness import check, equal, scenario
 from support.standby import (
-    UNMARKED,
     copy_once,
     durable,
     record,
@@ -43,19 +42,18 @@ def each_node_checks_and_raises_the_mark_in_the_catalog():
 
 
 @scenario(only_marline=True, seconds=180, counts_writes=True)
-def a_source_without_the_permission_is_copied_with_a_warning_until_it_has_marks():
+def a_source_is_not_copied_until_the_service_may_store_marks():
     with durable("--shards", 3) as source, durable() as target:
         expect(
             source, ("ACL SETUSER default -repl|standby", "OK"), (("FUNCTION", "LOAD", LIBRARY.format(1, 1)), b"lib1")
         )
-        with service([source], [target]) as running:
-            running.wait_for()
-            wait_for_copy(source, target, "unmarked")
-            equal(len(target.call("FUNCTION", "LIST")), 1)
-            wait_for_finding(target, 1, UNMARKED)
-            wait_for_finding(target, 1, "grant that user +repl|standby")
-            equal(stored_marks(target), (0, [0, 0, 0]))
+        expect(source, ("SET unmarked 1", "OK"))
+        with service([source], [target]):
+            wait_for_finding(target, 1, "repl|standby")
+            equal(content(target), {})
             expect(source, ("ACL SETUSER default +repl|standby", "OK"))
+            wait_for_copy(source, target, "marked")
+            equal(content(target), content(source))
             wait_for_marks(target)
             wait_for_finding(target, 0, "s behind")
             save_while_running([source])

@@ -10,8 +10,8 @@
 //! The catalog has a mark too, which counts as that of the shard [`META`]. It is raised for function libraries,
 //! users, settings and tables.
 //!
-//! A shard that has never acknowledged a mark may refuse one, and is still copied. The mark of the catalog then follows
-//! its writes at intervals.
+//! A shard that has never acknowledged a mark is still copied if it cannot store one, as with a full disk. The mark of
+//! the catalog then follows its writes at intervals. A missing permission ends the attempt instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -60,7 +60,7 @@ struct State {
     raises: u64,
     /// The shards without a known write after their last raise.
     covered: BTreeSet<u16>,
-    /// The shards that are copied without a mark, each with the cause and the remedy.
+    /// The shards that are copied without a mark, each with the cause.
     refusals: BTreeMap<u16, String>,
     /// Whether a change of the catalog waits for its mark.
     has_catalog_change: bool,
@@ -235,17 +235,16 @@ impl Mark {
     }
 }
 
-/// The cause and the remedy, if the error is a lasting refusal of a mark.
+/// The cause, if the error is a lasting refusal of a mark despite which the source is copied. A source with a full
+/// disk needs its standby most, whereas a permission can be granted at once.
 fn refusal_text(error: &ConnectionError) -> Option<String> {
-    let text = match error {
-        ConnectionError::Rejected(_, text) if !error.is_temporary() => {
-            String::from_utf8_lossy(text)
-        }
-        _ => return None,
+    let ConnectionError::Rejected(_, text) = error else {
+        return None;
     };
-    Some(if text.starts_with("NOPERM") {
-        "its user in the source may not store a mark: grant that user +repl|standby".to_owned()
-    } else {
-        format!("the source cannot store a mark: {text}")
-    })
+    let lacks_permission = text.starts_with(b"NOPERM");
+    if lacks_permission || error.is_temporary() {
+        return None;
+    }
+    let text = String::from_utf8_lossy(text);
+    Some(format!("the source cannot store a mark: {text}"))
 }
