@@ -174,6 +174,8 @@ def a_backup_and_an_earlier_state_fill_a_cluster_that_is_larger_than_any_process
         moment = time.time()
         eventually(lambda: time.time() > moment + 0.01, "the clock stands still")
         equal(node.call("FLUSHALL"), "OK")
+        # The flush proves that a replica lacks no earlier write.
+        cluster.wait_until_caught_up()
         for node in cluster.nodes:
             node.kill()
         keyrings = [word for node in needed for word in ("--encryption-keys", node.keyring)]

@@ -218,7 +218,9 @@ def uncommitted_writes_of_a_deposed_leader_are_reported_and_yield_to_a_later_ter
                 node.kill()
         until = f"{time.time():.3f}"
         [at] = times_of("DEL", deposed.data)
-        contains(warnings(until, deposed.data), f"shards [0], from {at} on, are restored but not known to be committed")
+        contains(refusal("restore", deposed.data, "--until", until, "--data", deposed.home / "new"), "--incomplete")
+        unconfirmed = f"shards [0], from {at} on, are restored but not known to be committed"
+        contains(warnings(until, deposed.data, "--incomplete"), unconfirmed)
         equal(warnings(before, deposed.data), "")
         for node in others:
             node.launch()
@@ -227,6 +229,25 @@ def uncommitted_writes_of_a_deposed_leader_are_reported_and_yield_to_a_later_ter
         equal(warnings(until, successor.data, deposed.data), "")
         with restored(until, successor.data, deposed.data) as past:
             equal(past.call("MGET", "k", "later"), [b"committed", None])
+
+
+@scenario(only_marline=True, alone=True)
+def a_member_that_may_lag_is_restored_only_with_another_one_or_as_incomplete(tmp_path):
+    with Cluster(KEEP) as cluster:
+        leader = cluster.leader_of("0")
+        lagging = next(node for node in cluster.nodes if node is not leader)
+        equal(leader.call("SET", "k", "old"), "OK")
+        cluster.wait_until_caught_up()
+        lagging.kill()
+        equal(leader.call("SET", "k", "new"), "OK")
+        until = moment(leader)
+        for directories in ([lagging.data], [lagging.data, lagging.data]):
+            message = refusal("restore", *directories, "--until", until, "--data", tmp_path / "new")
+            contains(message, "has no write to the shards [0]")
+        with restored(until, lagging.data, "--incomplete") as past:
+            equal(past.call("GET", "k"), b"old")
+        with restored(until, lagging.data, leader.data) as past:
+            equal(past.call("GET", "k"), b"new")
 
 
 @scenario(only_marline=True)

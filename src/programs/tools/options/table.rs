@@ -115,7 +115,7 @@ const OPTIONS: &[Row] = &[
     ("unflush",       "",  "ignore-swaps",  "",        "restore keys under their former database numbers, also after a SWAPDB"),
     ("history",       "",  "pattern",       "GLOB",    "list only the deletions of keys that match"),
     ("restore",       "",  "until",         "TIME",    "restore the writes before this time, from a data directory"),
-    ("restore",       "",  "incomplete",    "",        "with --until: leave out the shards that the directories lack"),
+    ("restore",       "",  "incomplete",    "",        "with --until: accept that the directories may lack shards or their last writes"),
     ("verify",        "",  "verify",        "",        "verify a backup instead of creating one"),
     ("check",         "",  "verbose",       "",        "print every change in the log"),
     ("restore",       "",  "data",          "DIR",     "the data directory to create"),

@@ -23,6 +23,7 @@ use crate::store::HashSeed;
 use crate::tools::history::{directories, time};
 use crate::tools::offline::CommandLine;
 use crate::tools::output::{counted, print_warning};
+use crate::topology::map::ReplicaId;
 
 /// The parts of one directory. Each takes a pass over its log. With one, the tool needs more memory than the node.
 const PARTS_PER_DIRECTORY: usize = 2;
@@ -122,12 +123,13 @@ pub(super) fn load(
             directories::reach(&pasts)
         ));
     }
+    let accepts_incomplete = line.matches.opt_present("incomplete");
     if !missing.is_empty() {
         let text = format!(
             "the files do not have the shards {missing:?} of {until}: {}",
             directories::reach(&pasts)
         );
-        if !line.matches.opt_present("incomplete") {
+        if !accepts_incomplete {
             return Err(format!("{text}. --incomplete restores the other shards"));
         }
         print_warning(&text);
@@ -139,8 +141,16 @@ pub(super) fn load(
         print_warning(&warning);
     }
     for (at, (past, path)) in pasts.iter().zip(paths).enumerate() {
-        warn_of_lag(past, path, &plans_of(&plans, at));
-        warn_of_unconfirmed(past, path, &plans_of(&plans, at));
+        let own = plans_of(&plans, at);
+        if let Some(text) = possible_lag(&pasts, past, path, &own) {
+            if !accepts_incomplete {
+                return Err(format!(
+                    "{text}. Name the directories of most members, or add --incomplete if that node was up to date"
+                ));
+            }
+            print_warning(&text);
+        }
+        warn_of_unconfirmed(past, path, &own);
     }
     let mut outlines: Vec<Recovery> = shards.iter().map(Recovery::outline).collect();
     let warnings = Settlement::of(&outlines, true).apply(&mut outlines);
@@ -224,22 +234,56 @@ fn add_empty(shards: &mut Vec<Recovery>, count: u16, seed: HashSeed) -> Result<(
     Ok(())
 }
 
-/// A member whose log ends before the wanted time may have been down or behind.
-fn warn_of_lag(past: &Past, path: &str, plans: &BTreeMap<u16, Plan>) {
-    let ended = plans
-        .iter()
-        .filter(|(_, plan)| !plan.is_followed && past.map.is_some());
-    let ended: Vec<usize> = ended.map(|(&shard, _)| shard.into()).collect();
-    if let Some(at_ms) = ended
-        .iter()
-        .map(|&shard| past.timelines[shard].end_ms())
-        .max()
-    {
-        let at = time::format(at_ms);
-        print_warning(&format!(
-            "{path} has no write to the shards {ended:?} after {at}; if its node was down or behind, other members have more"
-        ));
+/// The message about the shards for which the member `past` may lack writes before the wanted time. Its own log cannot
+/// tell an idle shard from one that has continued without it.
+fn possible_lag(
+    pasts: &[Past],
+    past: &Past,
+    path: &str,
+    plans: &BTreeMap<u16, Plan>,
+) -> Option<String> {
+    // A standalone node has the only log.
+    past.map.as_ref()?;
+    let mut shards = Vec::new();
+    for (&shard, plan) in plans {
+        let timeline = &past.timelines[usize::from(shard)];
+        // A deposed leader may have added later entries too.
+        let is_confirmed = (timeline.first_unconfirmed).is_none_or(|(index, _)| index > plan.last);
+        let is_proven = plan.is_followed && is_confirmed;
+        if !is_proven && !has_all_commits(pasts, shard, timeline.end_ms()) {
+            shards.push(shard);
+        }
     }
+    let end_ms = |&shard: &u16| past.timelines[usize::from(shard)].end_ms();
+    let at = time::format(shards.iter().map(end_ms).max()?);
+    Some(format!(
+        "{path} has no write to the shards {shards:?} after {at}; if its node was down, behind or cut off, other \
+         members have more"
+    ))
+}
+
+/// Whether a log that ends at `end_ms` has all committed writes of a shard: each majority of the replicas includes one
+/// of the directories, and that has no later write.
+fn has_all_commits(pasts: &[Past], shard: u16, end_ms: u64) -> bool {
+    let maps = pasts.iter().filter_map(|past| past.map.as_ref());
+    let Some(map) = maps.max_by_key(|map| map.epoch) else {
+        return false;
+    };
+    let has_no_later_write = |past: &&Past| {
+        let timeline = past.timelines.get(usize::from(shard));
+        timeline.is_none_or(|it| it.end_ms() <= end_ms)
+    };
+    let nodes: BTreeSet<_> = (pasts.iter().filter(has_no_later_write))
+        .filter_map(|past| map.node_by_name(&past.identity.node))
+        .collect();
+    let meets_each_majority = |voters: &[ReplicaId]| {
+        let named = voters.iter().filter(|it| nodes.contains(&it.node()));
+        2 * named.count() >= voters.len()
+    };
+    map.placement(shard).is_some_and(|placement| {
+        let next = placement.next.as_deref();
+        meets_each_majority(&placement.replicas) && next.is_none_or(meets_each_majority)
+    })
 }
 
 /// The log of a member may end with writes that the cluster has discarded.
