@@ -43,6 +43,7 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 const HELP: Help = Help {
     options: &[
         ("file", "PATH", "append the lines of this file as it grows"),
+        ("allow-loss", "", "let --file continue with a warning if it cannot find the next lines"),
         ("listen", "[ADDRESS:]PORT", "append lines from TCP connections (default address: 127.0.0.1)"),
         ("insecure", "", "let --listen accept other machines, whose clients need no password"),
         ("maxlen", "N", "keep only the newest N entries of the stream"),
@@ -58,6 +59,7 @@ If the cluster is slow or unavailable, the input is not read until it is back: n
 
 --file continues through rotation, by renaming or by truncation, and stores its position in the cluster
 together with the lines: it can be stopped, killed and started again without losing or repeating a line.
+If a rotated file is gone or out of order, it exits instead of skipping lines.
 
 --listen accepts lines from many connections, for example of `nc` or a syslog daemon. When a client closes
 its sending side, it receives the number of its lines as soon as all of them are stored:
@@ -83,7 +85,7 @@ Examples:
 /// Where the lines come from.
 enum Source {
     Stdin,
-    File(PathBuf),
+    File { path: PathBuf, allows_loss: bool },
     Connections(Vec<SocketAddr>),
 }
 
@@ -106,7 +108,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
     }
     let client = RetryingClient::new(&arguments::client(&matches)?, &stop);
     match source {
-        Source::File(path) => feed_file(&path, client, target, &stop),
+        Source::File { path, allows_loss } => feed_file(&path, allows_loss, client, target, &stop),
         Source::Stdin => feed_stdin(client, target, &stop),
         Source::Connections(addresses) => feed_connections(&addresses, client, target, &stop),
     }
@@ -124,9 +126,16 @@ fn options(matches: &Matches) -> Result<(Target, Source), Failure> {
     } else if length_max > Some(i64::MAX.cast_unsigned()) {
         return Err(Failure::usage("--maxlen: the number is too large"));
     }
+    let allows_loss = matches.opt_present("allow-loss");
+    if allows_loss && !matches.opt_present("file") {
+        return Err(Failure::usage("--allow-loss requires --file"));
+    }
     let source = match (matches.opt_str("file"), matches.opt_str("listen")) {
         (None, None) => Source::Stdin,
-        (Some(path), None) => Source::File(PathBuf::from(path)),
+        (Some(path), None) => Source::File {
+            path: PathBuf::from(path),
+            allows_loss,
+        },
         (None, Some(address)) => Source::Connections(addresses(&address).map_err(Failure::usage)?),
         (Some(_), Some(_)) => {
             return Err(Failure::usage("--file cannot be combined with --listen"));
@@ -135,7 +144,7 @@ fn options(matches: &Matches) -> Result<(Target, Source), Failure> {
     let is_insecure = matches.opt_present("insecure");
     match &source {
         Source::Connections(addresses) if !is_insecure => require_loopback(addresses)?,
-        Source::Stdin | Source::File(_) if is_insecure => {
+        Source::Stdin | Source::File { .. } if is_insecure => {
             return Err(Failure::usage("--insecure requires --listen"));
         }
         _ => {}
@@ -174,6 +183,7 @@ fn addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
 /// Appends the lines of a file until `stop` is set.
 fn feed_file(
     path: &Path,
+    allows_loss: bool,
     client: RetryingClient,
     target: Target,
     stop: &AtomicBool,
@@ -182,7 +192,9 @@ fn feed_file(
     let path = &std::path::absolute(path).map_err(failed)?;
     let source = format!("{}:{}", host_name(), path.display());
     let mut appender = Appender::resume(client, target, &source)?;
-    let mut log = LogFile::open(path, appender.position().parse().ok()).map_err(failed)?;
+    let open =
+        |position: &str| LogFile::open(path, position.parse().ok(), allows_loss).map_err(failed);
+    let mut log = open(appender.position())?;
     while !stop.load(Ordering::Relaxed) {
         // The first position is stored also without a line: the log may be rotated before the next run.
         let first = appender.position().is_empty().then(Vec::new);
@@ -195,7 +207,7 @@ fn feed_file(
                 "{}: another process has changed the position",
                 path.display()
             );
-            log = LogFile::open(path, appender.position().parse().ok()).map_err(failed)?;
+            log = open(appender.position())?;
         }
     }
     Ok(())

@@ -12,6 +12,8 @@
 //! that has content, and nothing was added to the rotated one for [`ROTATION_TIME`] since. Files that were rotated
 //! while nothing read them are read in the order of their modification.
 //!
+//! If lines would be skipped, because the file with the position is gone or an unread file precedes it, reading fails.
+//!
 //! A truncated log may have the same content again; its [`copies`] show that. If its program does not append, it begins
 //! with a hole as long as its former content, which is skipped.
 
@@ -148,14 +150,24 @@ pub(super) struct LogFile {
     has_warned: bool,
     /// The same for the name of a rotated file.
     has_warned_of_name: bool,
+    /// Whether lines that cannot be found are skipped with a warning.
+    allows_loss: bool,
+    /// When the last read has left no complete line in the file; `None` if it has left some.
+    exhausted_at: Option<Instant>,
+    /// Whether that was just before the last truncation. No tool could have read more of the file.
+    was_truncated_at_end: bool,
 }
 
 impl LogFile {
     /// Continues at `position`; without one, at the beginning of the file at `path`, which may not exist yet.
     ///
     /// # Errors
-    /// The file or its directory cannot be read.
-    pub(super) fn open(path: &Path, position: Option<Position>) -> io::Result<LogFile> {
+    /// The file or its directory cannot be read, or lines would be skipped without `allows_loss`.
+    pub(super) fn open(
+        path: &Path,
+        position: Option<Position>,
+        allows_loss: bool,
+    ) -> io::Result<LogFile> {
         let mut log = LogFile {
             path: path.to_owned(),
             file: None,
@@ -166,6 +178,9 @@ impl LogFile {
             copied_ns: 0,
             has_warned: false,
             has_warned_of_name: false,
+            allows_loss,
+            exhausted_at: None,
+            was_truncated_at_end: false,
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         log.find()?;
@@ -184,7 +199,7 @@ impl LogFile {
     /// Returns the next complete lines in UTF-8, or `None` if there are none yet. Each ends in a newline.
     ///
     /// # Errors
-    /// The file cannot be read or is compressed, a rotated file is damaged, or a line is too long.
+    /// The file cannot be read or is compressed, a rotated file is damaged or gone, or a line is too long.
     pub(super) fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
         self.continue_in_copy()?;
         let lines = self.read_file()?;
@@ -220,7 +235,11 @@ impl LogFile {
                 return self.on_truncation();
             }
             let new = &bytes[checked..];
-            match first_lines(encoding, new) {
+            let count = first_lines(encoding, new);
+            let rest = &new[count.unwrap_or(0)..];
+            let is_exhausted = new.len() < size && first_lines(encoding, rest).is_none();
+            self.exhausted_at = is_exhausted.then(Instant::now);
+            match count {
                 Some(count) => {
                     self.position = self.position.after(count, &bytes[..checked + count]);
                     self.position.modified_ns = modified_ns;
@@ -340,6 +359,8 @@ impl LogFile {
 
     /// The content before the position has changed: the file was truncated, and perhaps copied before.
     fn on_truncation(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let exhausted_at = self.exhausted_at.take();
+        self.was_truncated_at_end = exhausted_at.is_some_and(|it| it.elapsed() < ROTATION_TIME);
         self.file = None;
         self.current_at = Instant::now();
         self.find()?;
@@ -375,7 +396,7 @@ impl LogFile {
         likely.compact_sort_by_key(|file| (!is_same(file), file.number_mark.is_some()));
         for file in likely {
             match self.continue_in(file)? {
-                Some(true) if file.path != self.path => warn_of_skipped(&files, file, position),
+                Some(true) if file.path != self.path => self.check_order(&files, file)?,
                 Some(false) => continue,
                 Some(true) | None => {}
             }
@@ -399,15 +420,49 @@ impl LogFile {
         let Some(file) = Content::open(next)? else {
             return Ok(());
         };
-        if position.offset > 0 {
-            log::warn!(
-                "{}: there is no file any more that continues after byte {}; reading from the beginning",
-                next.path.display(),
-                position.offset
-            );
+        let path = next.path.display();
+        if self.was_truncated_at_end {
+            log::warn!("{path}: the log was truncated without a copy; reading from the beginning");
+        } else if position.offset > 0 {
+            let offset = position.offset;
+            self.report_loss(
+                &format!(
+                    "there is no file any more that continues after byte {offset}, so lines before {path} may be \
+                     missing"
+                ),
+                "Put the rotated file back beside the log",
+            )?;
         }
         self.file = Some(file);
         self.position = Position::beginning(&next.metadata);
+        Ok(())
+    }
+
+    /// Fails if one of the `files` has changed since the position was stored, and yet precedes the one that has it.
+    fn check_order(&self, files: &[Candidate], found: &Candidate) -> io::Result<()> {
+        let is_skipped = |file: &&Candidate| {
+            modified_ns(&file.metadata) > self.position.modified_ns
+                && file.metadata.len() > 0
+                && [None, found.number_mark].contains(&file.number_mark)
+        };
+        let earlier = files.iter().take_while(|it| it.path != found.path);
+        for file in earlier.filter(is_skipped) {
+            let (path, found) = (file.path.display(), found.path.display());
+            self.report_loss(
+                &format!("{path} has changed, but is not read: it is older than {found}, which has the last stored line"),
+                "Touch the unread files from the oldest to the newest",
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Fails with a message about skipped lines. With `--allow-loss`, it is only a warning.
+    fn report_loss(&self, message: &str, remedy: &str) -> io::Result<()> {
+        if !self.allows_loss {
+            let reason = format!("{message}. {remedy}, or add --allow-loss to continue");
+            return Err(io::Error::other(reason));
+        }
+        log::warn!("{message}");
         Ok(())
     }
 
@@ -448,23 +503,6 @@ impl LogFile {
             is_later && file.metadata.len() > 0 && [None, mark].contains(&file.number_mark)
         };
         Ok(files.into_iter().enumerate().find(is_next).map(|it| it.1))
-    }
-}
-
-/// Warns of the `files` that have changed since `position` was stored, and yet precede the one that has it.
-fn warn_of_skipped(files: &[Candidate], found: &Candidate, position: Position) {
-    let is_skipped = |file: &&Candidate| {
-        let modified_ns = modified_ns(&file.metadata);
-        modified_ns > position.modified_ns
-            && file.metadata.len() > 0
-            && [None, found.number_mark].contains(&file.number_mark)
-    };
-    let earlier = files.iter().take_while(|it| it.path != found.path);
-    for file in earlier.filter(is_skipped) {
-        let (path, found) = (file.path.display(), found.path.display());
-        log::warn!(
-            "{path} has changed, but is not read: it is older than {found}, which has the last stored line"
-        );
     }
 }
 

@@ -243,7 +243,7 @@ impl Content {
             return Ok(());
         };
         let reason = format!(
-            "{}: {error}. Put an intact copy in its place, or move it to another directory to skip its rest",
+            "{}: {error}. Put an intact copy in its place, or move it to another directory and add --allow-loss to skip its rest",
             path.display()
         );
         Err(io::Error::new(ErrorKind::InvalidData, reason))

@@ -31,15 +31,24 @@ def copy_and_truncate(path):
     os.truncate(path, 0)
 
 
-def feed(server, path, expected, key="log"):
+def feed(server, path, expected, key="log", options=()):
     """Runs feed until the stream has as many lines as this text, and compares them. Returns its messages."""
     # One path in 16,384 is in the slot of its stream without braces.
     positions = (f"marline:feed:{{{key}}}:*", f"marline:feed:{key}:*")
-    with Tool(server, "feed", key, "--file", path) as tool:
+    with Tool(server, "feed", key, "--file", path, *options) as tool:
         eventually(lambda: any(server.call("KEYS", it) for it in positions), "no position is stored")
         eventually(lambda: server.call("XLEN", key) >= expected.count(b"\n"), "lines are missing", 20)
         tool.stop()
     equal(lines(server, key), expected.splitlines())
+    return tool.messages
+
+
+def refusal(server, path, key="log"):
+    """Runs feed, which must exit with 1 and store nothing. Returns its messages."""
+    before = lines(server, key)
+    with Tool(server, "feed", key, "--file", path) as tool:
+        equal(tool.process.wait(patience(20)), 1, "exit code")
+    equal(lines(server, key), before)
     return tool.messages
 
 
@@ -215,15 +224,50 @@ def a_pipe_or_a_directory_is_refused_as_a_file(server):
 
 
 @scenario(only_marline=True)
-def a_file_that_is_skipped_because_an_older_one_was_touched_is_named(server):
-    path = server.home / "app.log"
+def a_touched_file_stops_the_feed_until_the_order_is_restored_or_the_loss_is_allowed(server):
+    for key in ("restored", "allowed"):
+        path = server.home / f"{key}.log"
+        unread = path.with_name(f"{key}.log.1")
+        append(path, numbered(0, 10))
+        feed(server, path, numbered(0, 10), key)
+        oldest = path.rename(path.with_name(f"{key}.log.2"))
+        append(unread, numbered(10, 20))
+        append(path, numbered(20, 30))
+        oldest.touch()
+        message = f"{unread} has changed, but is not read"
+        contains(refusal(server, path, key), message)
+        if key == "restored":
+            later = oldest.stat().st_mtime_ns + 1_000_000
+            os.utime(unread, ns=(later, later))
+            feed(server, path, numbered(0, 30), key)
+        else:
+            contains(feed(server, path, numbered(0, 10) + numbered(20, 30), key, ["--allow-loss"]), message)
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_rotated_file_that_is_gone_stops_the_feed_until_it_is_back(server):
+    path, old = server.home / "app.log", server.home / "old"
+    old.mkdir()
     append(path, numbered(0, 10))
     feed(server, path, numbered(0, 10))
-    oldest = path.rename(server.home / "app.log.2")
-    append(server.home / "app.log.1", numbered(10, 20))
+    append(path, numbered(10, 20))
+    moved = path.rename(old / "app.log.1")
     append(path, numbered(20, 30))
-    oldest.touch()
-    contains(feed(server, path, numbered(0, 10) + numbered(20, 30)), "app.log.1 has changed, but is not read")
+    contains(refusal(server, path), "there is no file any more that continues")
+    moved.rename(server.home / "app.log.1")
+    feed(server, path, numbered(0, 30))
+
+
+@scenario(only_marline=True, counts_writes=True, alone=True)
+def a_running_feed_that_has_read_all_lines_continues_after_a_truncation(server):
+    path = server.home / "app.log"
+    append(path, numbered(0, 10))
+    with Tool(server, "feed", "log", "--file", path) as tool:
+        eventually(lambda: server.call("XLEN", "log") == 10, "lines are missing")
+        path.write_bytes(numbered(10, 15))
+        eventually(lambda: server.call("XLEN", "log") >= 15, "the feed does not continue", 20)
+        tool.stop()
+    equal(lines(server, "log"), numbered(0, 15).splitlines())
 
 
 @scenario(only_marline=True, counts_writes=True, seconds=60)
@@ -250,4 +294,5 @@ def a_damaged_compressed_log_stops_the_feed_until_it_is_replaced_or_moved(server
             feed(server, path, numbered(0, 40), key)
         else:
             rotated.unlink()
-            feed(server, path, numbered(0, 20) + numbered(30, 40), key)
+            contains(refusal(server, path, key), "--allow-loss")
+            feed(server, path, numbered(0, 20) + numbered(30, 40), key, ["--allow-loss"])
